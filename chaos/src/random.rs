@@ -40,6 +40,7 @@ pub struct Programs {
     pub narthex: PathBuf,
     /// Whether it has skeletons, Parquet blocks and `retention_by_series`, which came in one version.
     pub is_recent: bool,
+    pub has_removal_delay: bool,
     pub prometheus: PathBuf,
     pub promtool: PathBuf,
     pub alertmanager: PathBuf,
@@ -55,6 +56,7 @@ impl Programs {
         Ok(Programs {
             narthex,
             is_recent: help.contains("--compactor.format"),
+            has_removal_delay: help.contains("--storage.removal-delay"),
             prometheus: peer("PROMETHEUS")?,
             promtool: peer("PROMTOOL")?,
             alertmanager: peer("ALERTMANAGER")?,

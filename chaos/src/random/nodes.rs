@@ -98,6 +98,10 @@ impl<'a> Nodes<'a> {
         let grpc = format!("{}:{}", self.host, port + 1);
         let proxy = TcpProxy::start(&grpc, self.owners.clone())?;
         let mut flags = config::flags(role);
+        if role == Role::Compactor && self.run.programs.has_removal_delay {
+            // Old samples must expire within the run.
+            flags.push("--storage.removal-delay=0s".to_owned());
+        }
         flags.push(format!("--tenants.file={name}.tenants"));
         flags.extend(more_flags.iter().map(|flag| (*flag).to_owned()));
         let description = Node {

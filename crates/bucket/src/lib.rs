@@ -7,6 +7,7 @@
 //! closed/<cluster>/<group>/<start of the range in ms>.json  the manifest of a closed range, created once
 //! closed/changed.json                                      written anew after a change of old blocks
 //! closed/<cluster>/expired.json                            how far history was deleted by its age
+//! closed/<cluster>/removals.json                           announced removals, and how long they have waited
 //! closed/<cluster>/retention.json                          the retention of each tenant
 //! closed/<cluster>/retention-by-series.json                the lists of `retention_by_series` that hold
 //! closed/<cluster>/state.json                              its deletions and stored rule groups

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use model::TenantId;
 use object_store::path::Path as Key;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 
@@ -81,7 +82,20 @@ fn retentions_key(cluster: &str) -> Key {
     Key::from(format!("closed/{cluster}/retention.json"))
 }
 
+fn removals_key(cluster: &str) -> Key {
+    Key::from(format!("closed/{cluster}/removals.json"))
+}
+
 impl Bucket {
+    /// The compactor's note of announced removals. Nothing else reads it, so the compactor defines its contents.
+    pub async fn removals<T: DeserializeOwned>(&self, cluster: &str) -> Result<Option<T>, Error> {
+        self.read_json(&removals_key(cluster)).await
+    }
+
+    pub async fn set_removals(&self, cluster: &str, note: &impl Serialize) -> Result<(), Error> {
+        self.write_json(&removals_key(cluster), note).await
+    }
+
     /// Whether a block that ends at `maxt` is gone because it has expired, or all of its samples were deleted.
     pub async fn is_deleted_on_purpose(
         &self,

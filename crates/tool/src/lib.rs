@@ -18,6 +18,7 @@ mod metrics_text;
 mod progress;
 pub mod push;
 pub mod query;
+pub mod removals;
 pub mod test_rules;
 mod text;
 pub mod token;

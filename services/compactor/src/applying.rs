@@ -20,20 +20,58 @@ use crate::{Compactor, Error};
 /// ingesters hold older ones is checked by [`crate::Config::forget_deletions`].
 const IN_FORCE_AFTER: DurationMs = DurationMs::hours(48);
 
+/// How far the samples of a deletion have left the bucket.
+pub(crate) struct Erasure {
+    pub(crate) deleted: DeletedRange,
+    /// Those that may have its series, also replaced ones that are not deleted yet.
+    pub(crate) blocks: usize,
+    /// Whether ingesters may still write blocks with its samples.
+    pub(crate) is_recent: bool,
+}
+
 impl Compactor {
+    /// Counts the blocks of each deletion, and announces the end of those that have none. The unfinished come first.
+    pub(crate) async fn follow_deletions(&mut self, view: &View) -> Vec<Erasure> {
+        let deletions = self.config.deletions.current();
+        let mut blocks: BTreeMap<u64, usize> = deletions.iter().map(|deleted| (deleted.id, 0)).collect();
+        self.is_affected.retain(|(_, id), _| blocks.contains_key(id));
+        let by_tenant = by_tenant(&deletions);
+        for meta in view.metas.values() {
+            let Some(of_tenant) = by_tenant.get(tenant_of(meta)) else { continue };
+            if bucket::is_downsampled(meta) || view.deleted.contains(&meta.ulid) {
+                continue;
+            }
+            let affected = self.affected(view, meta, of_tenant).await;
+            for id in BTreeSet::from_iter(affected.iter().map(|deleted| deleted.id)) {
+                *blocks.entry(id).or_default() += 1;
+            }
+        }
+        let unknown = usize::from(self.config.blocks.has_unknown());
+        let erasure = |deleted: &DeletedRange| Erasure {
+            deleted: deleted.clone(),
+            blocks: blocks[&deleted.id].max(unknown),
+            is_recent: view.now < deleted.range.maxt + IN_FORCE_AFTER,
+        };
+        let mut erasures: Vec<Erasure> = deletions.iter().map(erasure).collect();
+        erasures.sort_by_key(|erasure| (erasure.blocks == 0, !erasure.is_recent));
+        let unneeded = erasures.iter().filter(|erasure| erasure.blocks == 0 && !erasure.is_recent);
+        let unneeded: Vec<u64> = unneeded.map(|erasure| erasure.deleted.id).collect();
+        self.announce_forgetting(view, &unneeded).await;
+        erasures
+    }
+
     /// Writes the next block of each tenant anew that has deleted samples, and begins no further one after `until`.
-    /// Returns false if there is none. Then deletions that no block needs any more are removed from the cluster map.
+    /// Returns false if there is none. Then deletions that no block has needed for the removal delay are
+    /// removed from the cluster map.
     pub(crate) async fn apply_next_deletions(&mut self, view: &View, until: TimestampMs) -> Result<bool, Error> {
         let deletions = self.config.deletions.current();
         if deletions.is_empty() {
-            self.unaffected.clear();
             return Ok(false);
         }
         let young = deletions.iter().filter(|deleted| view.now < deleted.range.maxt + IN_FORCE_AFTER);
         let mut in_force: BTreeSet<u64> = young.map(|deleted| deleted.id).collect();
-        let mut waiting = HashMap::<&str, Vec<DeletedRange>>::new();
+        let mut waiting = by_tenant(&deletions);
         let mut has_rewritten = false;
-        deletions.iter().for_each(|deleted| waiting.entry(deleted.tenant.as_str()).or_default().push(deleted.clone()));
         for meta in view.metas.values().filter(|meta| !bucket::is_downsampled(meta)) {
             let Some(of_tenant) = waiting.get(tenant_of(meta)) else { continue };
             let affected = self.affected(view, meta, of_tenant).await;
@@ -54,6 +92,7 @@ impl Compactor {
         if has_rewritten || view.policy.keeps_deletions {
             return Ok(has_rewritten);
         }
+        in_force.extend(deletions.iter().map(|deleted| deleted.id).filter(|id| !self.may_forget(view, *id)));
         self.forget_deletions(view, deletions.iter().filter(|deleted| !in_force.contains(&deleted.id)).collect())
             .await?;
         Ok(false)
@@ -74,11 +113,12 @@ impl Compactor {
         let applied = applied_deletions(meta);
         let is_open = |deleted: &&DeletedRange| {
             !applied.contains(&deleted.id)
-                && !self.unaffected.contains(&(meta.ulid, deleted.id))
+                && self.is_affected.get(&(meta.ulid, deleted.id)) != Some(&false)
                 && applies(deleted, meta)
         };
         let open: Vec<DeletedRange> = deletions.iter().filter(is_open).cloned().collect();
-        if open.is_empty() || view.deleted.contains(&meta.ulid) {
+        let is_known = open.iter().all(|deleted| self.is_affected.contains_key(&(meta.ulid, deleted.id)));
+        if is_known || view.deleted.contains(&meta.ulid) {
             return open;
         }
         let source = self.bucket().source(meta.ulid);
@@ -100,9 +140,8 @@ impl Compactor {
             }
             Err(_) => return open,
         };
-        let (affected, unaffected): (Vec<_>, Vec<_>) = open.into_iter().zip(found).partition(|(_, found)| *found);
-        self.unaffected.extend(unaffected.into_iter().map(|(deleted, _)| (meta.ulid, deleted.id)));
-        affected.into_iter().map(|(deleted, _)| deleted).collect()
+        self.is_affected.extend(open.iter().zip(&found).map(|(deleted, found)| ((meta.ulid, deleted.id), *found)));
+        open.into_iter().zip(found).filter(|(_, found)| *found).map(|(deleted, _)| deleted).collect()
     }
 
     /// `deletions` are those that no block of `view` needs.
@@ -136,4 +175,12 @@ impl Compactor {
         }
         Ok(())
     }
+}
+
+fn by_tenant(deletions: &[DeletedRange]) -> HashMap<&str, Vec<DeletedRange>> {
+    let mut by_tenant = HashMap::<&str, Vec<DeletedRange>>::new();
+    for deleted in deletions {
+        by_tenant.entry(deleted.tenant.as_str()).or_default().push(deleted.clone());
+    }
+    by_tenant
 }

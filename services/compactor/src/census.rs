@@ -63,6 +63,15 @@ impl Census {
         self.series.keys().any(|(in_force, _)| *in_force <= age)
     }
 
+    /// For each wanted retention, the shortest one in force.
+    pub(crate) fn retentions(&self) -> BTreeMap<DurationMs, DurationMs> {
+        let mut retentions = BTreeMap::new();
+        for (in_force, wanted) in self.series.keys() {
+            retentions.entry(*wanted).or_insert(*in_force);
+        }
+        retentions
+    }
+
     /// Needs about 40 bytes for each series.
     fn take(block: &Block, change: &Change) -> Result<Census, ReadError> {
         let mut series = block.postings(&[])?;

@@ -14,6 +14,7 @@ use tracing::{info, warn};
 use ulid::Ulid;
 
 use crate::converting::Conversions;
+use crate::gate::Gate;
 use crate::series_expiry::{SeriesAges, SeriesState};
 use crate::tenancy::TenancyState;
 use crate::{Config, Policy};
@@ -72,8 +73,8 @@ pub struct Compactor {
     pub(crate) skipped: BTreeMap<Ulid, String>,
     /// Merged blocks that were opened and found complete.
     pub(crate) checked: BTreeSet<Ulid>,
-    /// Blocks and deletions that have no series in common.
-    pub(crate) unaffected: BTreeSet<(Ulid, u64)>,
+    /// Whether a block has series of a deletion.
+    pub(crate) is_affected: BTreeMap<(Ulid, u64), bool>,
     /// Merges that failed, by the first of their blocks, and when to try them again.
     pub(crate) postponed: BTreeMap<Ulid, TimestampMs>,
     /// Blocks to which skeletons could not be added, and when to try them again.
@@ -87,6 +88,7 @@ pub struct Compactor {
     pub(crate) conversions: Conversions,
     pub(crate) tenancy: TenancyState,
     pub(crate) series: SeriesState,
+    pub(crate) gate: Gate,
 }
 
 /// The bucket at the beginning of a round.
@@ -101,6 +103,8 @@ pub(crate) struct View {
     /// Those of `metas` that this round has deleted.
     pub(crate) deleted: BTreeSet<Ulid>,
     pub(crate) series: SeriesAges,
+    /// Whether the operator has ended the wait of what earlier rounds announced.
+    pub(crate) ends_wait: bool,
 }
 
 impl Compactor {
@@ -114,7 +118,7 @@ impl Compactor {
             is_only_cluster: false,
             skipped: BTreeMap::new(),
             checked: BTreeSet::new(),
-            unaffected: BTreeSet::new(),
+            is_affected: BTreeMap::new(),
             postponed: BTreeMap::new(),
             postponed_skeletons: BTreeMap::new(),
             kept: BTreeSet::new(),
@@ -123,6 +127,7 @@ impl Compactor {
             conversions: Conversions::default(),
             tenancy: TenancyState::default(),
             series: SeriesState::default(),
+            gate: Gate::default(),
         }
     }
 
@@ -155,6 +160,7 @@ impl Compactor {
                 // Cancel-safe because only time and signals are awaited.
                 () = tokio::time::sleep(self.config.interval) => {}
                 () = self.config.wake.notified() => {}
+                () = self.config.progress.removals.wake.notified() => {}
                 _ = reloaded.changed() => {}
             }
         }
@@ -171,16 +177,17 @@ impl Compactor {
         if does_chores {
             let ages = self.follow_tenants(&view).await?;
             let ages = self.follow_series(&mut view, ages).await?;
-            self.mark_merged(&view).await;
-            self.expire(&view, &ages).await;
-            self.delete_marked(&view, &ages).await;
+            self.pass_gate(&view, &ages).await?;
             let left = self.metas();
             view.deleted = view.metas.keys().filter(|ulid| !left.contains_key(ulid)).copied().collect();
+            let erasures = self.follow_deletions(&view).await;
+            self.report_removals(&view, &ages, &erasures);
             let holdings = self.publish_holdings(&view);
             self.announce_series(&view, &ages, &holdings).await;
         } else {
             self.leave_tenants();
             self.leave_series();
+            self.leave_gate();
             self.publish_holdings(&view);
         }
         self.follow_formats(&view, does_chores);
@@ -215,15 +222,17 @@ impl Compactor {
         self.skipped.retain(|ulid, _| listed.contains_key(ulid));
         self.checked.retain(|ulid| listed.contains_key(ulid));
         self.kept.retain(|ulid| listed.contains_key(ulid));
-        self.unaffected.retain(|(ulid, _)| listed.contains_key(ulid));
+        self.is_affected.retain(|(ulid, _), _| listed.contains_key(ulid));
         self.show_skipped();
         let now = (self.config.clock)();
         let policy = (self.config.policy)();
         let superseded = self.config.blocks.superseded();
         let deleted = BTreeSet::new();
         let tenants = self.config.tenants.current();
-        let view = View { now, policy, tenants, listed, metas, superseded, deleted, series: SeriesAges::default() };
-        self.find_owners(&view).await;
+        let ends_wait = self.config.progress.removals.is_end_requested();
+        let mut view =
+            View { now, policy, tenants, listed, metas, superseded, deleted, series: SeriesAges::default(), ends_wait };
+        self.find_owners(&mut view).await;
         Ok(view)
     }
 

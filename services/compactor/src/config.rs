@@ -22,7 +22,7 @@ pub type ForgetDeletions = Arc<dyn Fn(Vec<u64>) -> BoxFuture<'static, Result<(),
 /// Which blocks of a bucket expire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExpiryScope {
-    /// All: the bucket is a folder of this process alone.
+    /// All, unless another cluster writes its state there: the bucket is a folder of this process.
     All,
     /// Those that this cluster wrote: others may keep theirs in the same bucket.
     OwnCluster,
@@ -57,6 +57,8 @@ pub struct Policy {
     pub merged_delay: DurationMs,
     /// The same for a block that has expired.
     pub expired_delay: DurationMs,
+    /// How long a removal is announced before it happens.
+    pub removal_delay: DurationMs,
     /// Whether deletions stay in force after their samples have left the blocks.
     pub keeps_deletions: bool,
 }

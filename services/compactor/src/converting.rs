@@ -1,7 +1,7 @@
 //! The format of merged blocks, and the conversion of older ones.
 //!
 //! A conversion is a merge of one block. The new block is read twice before the old one is marked: in the scratch folder
-//! by the merge, and in the bucket by [`crate::deleting`].
+//! by the merge, and in the bucket by [`crate::gate`].
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -17,9 +17,9 @@ use tracing::error;
 use ulid::Ulid;
 
 use crate::compactor::View;
+use crate::gate::RewritePermit;
 use crate::merging::SETTLED_AFTER;
 use crate::progress::FormatReport;
-use crate::series_expiry::ExpiredSeries;
 use crate::{Compactor, Error};
 
 /// The way back leaves this part of the retention's size to new samples, so that the operator has time to raise it.
@@ -108,7 +108,7 @@ impl Compactor {
         &mut self,
         view: &View,
         inputs: Vec<Arc<BlockMeta>>,
-        expired: Option<ExpiredSeries>,
+        permit: &RewritePermit,
     ) -> Result<Option<BlockMeta>, Error> {
         let has_parquet = inputs.iter().any(|meta| meta.format() == Format::Parquet);
         let format = match view.policy.usable_format() {
@@ -117,11 +117,11 @@ impl Compactor {
             Some(Format::Prometheus) | None if has_parquet => Format::Parquet,
             Some(Format::Prometheus) | None => Format::Prometheus,
         };
-        let mut written = self.write_merged(inputs.clone(), format, expired.clone()).await;
+        let mut written = self.write_merged(inputs.clone(), format, permit).await;
         let failure = failure_of_parquet(format, &written);
         if let Some(error) = &failure {
             error!(error, "the Parquet block differs from its inputs, so a Prometheus block is written");
-            written = self.write_merged(inputs.clone(), Format::Prometheus, expired).await;
+            written = self.write_merged(inputs.clone(), Format::Prometheus, permit).await;
         }
         let Some(meta) = written? else { return Ok(None) };
         if has_parquet && meta.format() == Format::Prometheus {
@@ -173,7 +173,7 @@ impl Compactor {
         Err(Error::NoRoom { growth_bytes })
     }
 
-    fn is_marked(&self, view: &View, ulid: Ulid) -> bool {
+    pub(crate) fn is_marked(&self, view: &View, ulid: Ulid) -> bool {
         view.has_mark(ulid) || self.marks.contains_key(&ulid)
     }
 }

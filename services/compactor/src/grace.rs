@@ -81,7 +81,7 @@ pub(crate) fn for_all(retention_ms: u64) -> Vec<RetentionEntry> {
 
 fn next(before: RetentionLists, wanted: Vec<RetentionEntry>, times: Times) -> RetentionLists {
     let RetentionLists { current, mut earlier } = before;
-    let if_replaced_now = (times.latest + SHORTENING_DELAY).0;
+    let if_replaced_now = (times.latest + times.grace).0;
     earlier.push(EarlierList { entries: current, until: if_replaced_now });
     earlier.retain(|list| list.entries != wanted && times.settled.0 < list.until);
     for list in &mut earlier {
@@ -105,7 +105,7 @@ mod tests {
 
     fn at(hour: i64) -> Times {
         let now = TimestampMs(0) + DurationMs::hours(hour);
-        Times { settled: now, latest: now }
+        Times { settled: now, latest: now, grace: SHORTENING_DELAY }
     }
 
     /// The retention of each earlier list, and the hour at which it ends.

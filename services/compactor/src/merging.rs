@@ -15,7 +15,7 @@ use ulid::Ulid;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::compactor::View;
-use crate::series_expiry::ExpiredSeries;
+use crate::gate::RewritePermit;
 use crate::sparing::AppliedDeletions;
 use crate::{Compactor, Error};
 
@@ -117,9 +117,9 @@ impl Compactor {
         self.prepare_scratch(bytes)?;
         let blocks: Vec<Ulid> = job.blocks.iter().map(|meta| meta.ulid).collect();
         let sources: BTreeSet<Ulid> = job.blocks.iter().flat_map(|meta| bucket::sources(meta)).copied().collect();
-        let expired = self.expired_series(view, &job.blocks);
-        let removes_series = expired.is_some();
-        let merged = match self.write_in_format(view, job.blocks, expired).await {
+        let permit = self.rewrite_permit(view, &job.blocks);
+        let removes_series = permit.expired().is_some();
+        let merged = match self.write_in_format(view, job.blocks, &permit).await {
             Ok(_) if removes_series && self.has_new_file(view) => return Ok(()),
             Ok(merged) => merged,
             Err(Error::Merge(e)) if damaged_block(&e).is_some() || e.is_too_large() => {
@@ -136,13 +136,12 @@ impl Compactor {
             for ulid in sources.iter().chain(blocks.iter().filter(|ulid| !sources.contains(ulid))) {
                 self.bucket().note_emptied(&self.config.cluster, *ulid).await?;
             }
-            for ulid in blocks {
-                self.mark(ulid, "all samples were deleted", view.now).await;
-            }
+            self.mark_emptied(view, &blocks, &permit).await;
             self.bucket().write_change_notice().await;
             return Ok(());
         };
         self.put(&meta).await?;
+        self.note_rewrite(view, &blocks, &permit);
         self.config.metrics.merges.inc();
         let series = meta.stats.num_series;
         let samples = meta.stats.num_samples;
@@ -160,7 +159,7 @@ impl Compactor {
         }
         std::fs::create_dir_all(path).map_err(failed)?;
         let (free_bytes, disk_bytes) = space(path).map_err(failed)?;
-        let needed_bytes = bytes.saturating_add(RESERVE_BYTES.min(disk_bytes / 20));
+        let needed_bytes = bytes.saturating_add(reserve_bytes(disk_bytes));
         if free_bytes < needed_bytes {
             return Err(Error::NoSpace { path: path.clone(), free_bytes, needed_bytes });
         }
@@ -172,12 +171,12 @@ impl Compactor {
         &self,
         metas: Vec<Arc<BlockMeta>>,
         format: Format,
-        expired: Option<ExpiredSeries>,
+        permit: &RewritePermit,
     ) -> Result<Option<BlockMeta>, Error> {
         let bucket = self.bucket().clone();
         let folder = self.config.scratch.clone();
-        let applied = AppliedDeletions::new(&self.config.cluster, &self.config.deletions.current(), &metas);
-        let applied = applied.without(expired);
+        let applied = AppliedDeletions::new(&self.config.cluster, permit.deletions(), &metas);
+        let applied = applied.without(permit.expired().cloned());
         let series = self.config.metrics.merged_series.clone();
         let shown = self.config.progress.clone();
         let is_stopped = Arc::new(AtomicBool::new(false));
@@ -220,8 +219,12 @@ impl Compactor {
     }
 }
 
+pub(crate) fn reserve_bytes(disk_bytes: u64) -> u64 {
+    RESERVE_BYTES.min(disk_bytes / 20)
+}
+
 /// Free space for this process, and size of the disk.
-fn space(path: &Path) -> std::io::Result<(u64, u64)> {
+pub(crate) fn space(path: &Path) -> std::io::Result<(u64, u64)> {
     let disk = rustix::fs::statvfs(path)?;
     Ok((disk.f_bavail.saturating_mul(disk.f_frsize), disk.f_blocks.saturating_mul(disk.f_frsize)))
 }

@@ -34,7 +34,7 @@ impl Compactor {
     }
 
     /// Looks which clusters use the bucket, if a block's owner depends on that. After an error such blocks are kept.
-    pub(crate) async fn find_owners(&mut self, view: &View) {
+    pub(crate) async fn find_owners(&mut self, view: &mut View) {
         let own = Owner::Cluster(self.config.cluster.clone());
         let metas: Vec<Arc<BlockMeta>> = view.metas.values().cloned().collect();
         let owners: Vec<Owner> = metas.iter().filter_map(|meta| self.owner(meta)).filter(|by| *by != own).collect();
@@ -42,10 +42,19 @@ impl Compactor {
         if !owners.is_empty() {
             match self.bucket().clusters(&metas).await {
                 Ok(clusters) => self.clusters = clusters,
-                Err(e) => warn!(error = storage::chain(&e), "blocks that may belong to other clusters are kept"),
+                Err(e) => {
+                    warn!(error = storage::chain(&e), "blocks that may belong to other clusters are kept");
+                    view.policy.expiring = ExpiryScope::OwnCluster;
+                }
             }
         }
         let cluster = &self.config.cluster;
+        let mut states =
+            self.clusters.iter().filter(|(other, _)| other != cluster).filter_map(|(_, of)| of.state.as_ref());
+        if states.any(|state| state.is_fresh(view.now)) {
+            // The folder is the bucket of a running cluster.
+            view.policy.expiring = ExpiryScope::OwnCluster;
+        }
         let is_other = |owner: &Owner| matches!(owner, Owner::Cluster(by) if !self.clusters.is_owner(cluster, by));
         let is_shared = owners.iter().any(is_other) || self.clusters.in_use().iter().any(|by| by != cluster);
         let is_certain = self.clusters.is_only(cluster) && !is_shared && !self.config.blocks.has_unknown();

@@ -17,6 +17,8 @@ const CLUSTER_RETENTION_MIN: DurationMs = DurationMs::hours(48);
 const LOCAL_DELETE_DELAY: DurationMs = DurationMs::mins(10);
 /// Other processes list an object store, and their lists count for five minutes.
 const DELETE_DELAY: DurationMs = DurationMs::hours(2);
+/// Time for an operator to see an announced removal, and to correct its setting.
+const REMOVAL_DELAY: DurationMs = DurationMs::hours(24);
 
 /// The retention of a cluster is shorter than ingesters name their blocks.
 #[derive(Debug, thiserror::Error)]
@@ -81,6 +83,7 @@ impl Policy {
             expiring: ExpiryScope::OwnCluster,
             merged_delay: delete_delay,
             expired_delay: delete_delay,
+            removal_delay: REMOVAL_DELAY,
             keeps_deletions: false,
         })
     }
@@ -107,6 +110,7 @@ impl Policy {
             expiring: if is_shared { ExpiryScope::OwnCluster } else { ExpiryScope::All },
             merged_delay: if is_shared { DELETE_DELAY } else { LOCAL_DELETE_DELAY },
             expired_delay: DurationMs::ZERO,
+            removal_delay: REMOVAL_DELAY,
             keeps_deletions: false,
         }
     }

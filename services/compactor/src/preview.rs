@@ -22,7 +22,7 @@ use tracing::warn;
 use crate::backup_api::as_json;
 use crate::census::{Censuses, Change, SizedBlock};
 use crate::compactor::View;
-use crate::retention::{Ages, SHORTENING_DELAY};
+use crate::retention::Ages;
 use crate::schedule::Schedule;
 use crate::{Compactor, Policy, Progress};
 
@@ -121,7 +121,7 @@ impl Holdings {
         let blocks = self.blocks_of(&tenant);
         let mut censuses = Censuses::default();
         censuses.allow(COUNTING_TIME);
-        let loss = censuses.loss(bucket, blocks, &change, *now + SHORTENING_DELAY).await;
+        let loss = censuses.loss(bucket, blocks, &change, *now + policy.grace()).await;
         let unused = censuses.unused_entries(bucket, blocks, &change, entries).await;
         Ok(json!({
             "series": loss.series,

@@ -8,6 +8,7 @@ use model::{TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use ulid::Ulid;
 
+use crate::gate::Removals;
 use crate::preview::Holdings;
 
 /// Limits of the damaged blocks in a report, and of characters for each. The control plane sends the report to all
@@ -70,6 +71,7 @@ pub struct Progress {
     holdings: Arc<Mutex<Option<Arc<Holdings>>>>,
     /// Imported blocks that are kept because they have no owner.
     owner_problem: Arc<Mutex<Option<Problem>>>,
+    pub(crate) removals: Arc<Removals>,
 }
 
 impl Progress {

@@ -9,7 +9,7 @@ use tenants::TenantsFile;
 
 use crate::Policy;
 
-/// Time until a shorter retention takes effect.
+/// The least time until a shorter retention takes effect.
 pub(crate) const SHORTENING_DELAY: DurationMs = DurationMs::hours(24);
 
 /// The value of a retention that keeps all blocks.
@@ -32,6 +32,8 @@ pub(crate) struct Times {
     pub(crate) settled: TimestampMs,
     /// Its delay starts by this one. After a long stop, the settled clock is behind for a while and then jumps.
     pub(crate) latest: TimestampMs,
+    /// See [`Policy::grace`].
+    pub(crate) grace: DurationMs,
 }
 
 impl Ages {
@@ -43,9 +45,27 @@ impl Ages {
             Ages::Unknown => None,
         }
     }
+
+    /// The same once a pending retention has taken effect.
+    pub(crate) fn wanted(&self, tenant: &str, policy: &Policy) -> Option<DurationMs> {
+        match self.pending(tenant) {
+            Some(pending) => policy.retention_of(pending.retention_ms),
+            None => self.retention(tenant, policy),
+        }
+    }
+
+    pub(crate) fn pending(&self, tenant: &str) -> Option<PendingRetention> {
+        let Ages::ByTenant(retentions) = self else { return None };
+        retentions.tenants.get(tenant)?.pending
+    }
 }
 
 impl Policy {
+    /// Time until a shorter retention in the tenants file takes effect.
+    pub(crate) fn grace(&self) -> DurationMs {
+        SHORTENING_DELAY.max(self.removal_delay)
+    }
+
     /// How long a series is kept that no entry matches, once `file` is in force; `None` is for ever.
     pub(crate) fn retention_of_tenant(&self, file: &TenantsFile, tenant: &str) -> Option<DurationMs> {
         let own = TenantId::new(tenant).and_then(|tenant| file.limits(&tenant).retention);
@@ -78,10 +98,19 @@ pub(crate) fn follow(before: Option<&Retentions>, file: &TenantsFile, policy: &P
     Retentions { tenants: tenants.collect() }
 }
 
+/// Puts the pending retentions into force.
+pub(crate) fn end_grace(retentions: &mut Retentions) {
+    for retention in retentions.tenants.values_mut() {
+        if let Some(pending) = retention.pending.take() {
+            retention.in_force_ms = pending.retention_ms;
+        }
+    }
+}
+
 fn next(before: TenantRetention, wanted_ms: Option<u64>, policy: &Policy, times: Times) -> TenantRetention {
     let length = |retention_ms| policy.retention_of(retention_ms).unwrap_or(DurationMs(i64::MAX));
     let announced = before.pending.filter(|pending| pending.retention_ms == wanted_ms).map(|pending| pending.from);
-    let if_announced_now = times.latest + SHORTENING_DELAY;
+    let if_announced_now = times.latest + times.grace;
     // A time that is much later was written by a clock that was ahead.
     let from = announced.filter(|from| *from <= (if_announced_now + SHORTENING_DELAY).0).unwrap_or(if_announced_now.0);
     if length(wanted_ms) >= length(before.in_force_ms) || from <= times.settled.0 {

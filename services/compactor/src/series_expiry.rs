@@ -7,7 +7,7 @@ use std::time::Duration;
 use block::BlockMeta;
 use bucket::{RetentionLists, SeriesRetentions, tenant_of};
 use compaction::Job;
-use model::{DurationMs, Labels, TimestampMs};
+use model::{DurationMs, TimestampMs};
 use storage::chain;
 use tenants::TenantsFile;
 use tracing::{info, warn};
@@ -15,7 +15,8 @@ use ulid::Ulid;
 
 use crate::census::{Censuses, Change};
 use crate::compactor::View;
-use crate::retention::{Ages, Times};
+use crate::removals::{StoredBlock, newest_end};
+use crate::retention::Ages;
 use crate::schedule::{Schedule, age};
 use crate::{Compactor, Error, ExpiryScope, grace};
 
@@ -39,28 +40,18 @@ pub(crate) struct SeriesAges {
     /// For each tenant of `lists`.
     pub(crate) changes: BTreeMap<String, Arc<Change>>,
     /// Ages count back from it.
-    newest: TimestampMs,
+    pub(crate) newest: TimestampMs,
     /// The cluster uses lists, and this process has no tenants file.
     pub(crate) lacks_file: bool,
 }
 
-/// The series that a merge leaves out.
-#[derive(Clone)]
-pub(crate) struct ExpiredSeries {
-    change: Arc<Change>,
-    /// Of the youngest of the blocks.
-    age: DurationMs,
-    /// See [`Schedule::expired_id`].
-    pub(crate) id: u64,
-}
-
-impl ExpiredSeries {
-    pub(crate) fn contains(&self, labels: &Labels) -> bool {
-        self.change.in_force.retention(labels) <= self.age
-    }
-}
-
 impl View {
+    /// When the earlier lists and the earlier retention of a tenant stop holding.
+    pub(crate) fn grace_ends(&self, ages: &Ages, tenant: &str) -> Vec<i64> {
+        let lists = self.series.lists.tenants.get(tenant).into_iter().flat_map(|lists| &lists.earlier);
+        lists.map(|list| list.until).chain(ages.pending(tenant).map(|pending| pending.from)).collect()
+    }
+
     /// The age at which whole blocks of a tenant are deleted; `None` is never.
     pub(crate) fn longest_retention(&self, ages: &Ages, tenant: &str) -> Option<DurationMs> {
         match self.series.changes.get(tenant) {
@@ -87,10 +78,15 @@ impl Compactor {
         }
         let no_file = TenantsFile::default();
         let file: &TenantsFile = if is_unknown { &no_file } else { &view.tenants };
-        let times = Times { settled: view.now, latest: view.now.max((self.config.wall_clock)()) };
+        let mut holding = before.clone();
+        if view.ends_wait {
+            for lists in holding.tenants.values_mut() {
+                lists.earlier.clear();
+            }
+        }
         let expiring = view.metas.values().filter(|meta| self.expires(view, meta));
         let with_blocks: BTreeSet<&str> = expiring.map(|meta| tenant_of(meta)).collect();
-        let lists = grace::follow(&before, file, &view.policy, &ages, &with_blocks, times);
+        let lists = grace::follow(&holding, file, &view.policy, &ages, &with_blocks, self.times(view));
         self.write_lists(&before, &lists).await;
         self.clear_inherited_lists(&predecessors).await;
         if file.tenants.is_empty() {
@@ -103,8 +99,7 @@ impl Compactor {
             let wanted = Schedule::new(&current, view.policy.retention_of_tenant(file, tenant), &view.policy);
             view.series.changes.insert(tenant.clone(), Arc::new(Change { in_force, wanted }));
         }
-        let ends = view.metas.values().filter(|meta| self.expires(view, meta)).map(|meta| meta.max_time);
-        view.series.newest = TimestampMs(ends.max().unwrap_or(i64::MIN)).min(view.now);
+        view.series.newest = newest_end(view.metas.values().filter(|meta| self.expires(view, meta)), view.now);
         view.series.lists = lists;
         self.series.censuses.retain(|ulid| view.listed.contains_key(ulid));
         Ok(ages)
@@ -189,14 +184,33 @@ impl Compactor {
         self.series.unwritten = written.err().map(|_| lists.clone());
     }
 
-    /// The series that have expired in all of these blocks of one tenant. `None` if there can be none.
-    pub(crate) fn expired_series(&self, view: &View, metas: &[Arc<BlockMeta>]) -> Option<ExpiredSeries> {
-        let change = view.series.changes.get(tenant_of(metas.first()?))?.clone();
-        let age = metas.iter().map(|meta| age(meta, view.series.newest)).min()?;
-        let id = change.in_force.expired_id(age)?;
-        let is_own =
-            |meta: &Arc<BlockMeta>| self.is_own(meta) && !bucket::foreign_labels(meta) && !bucket::is_downsampled(meta);
-        (view.policy.expires_series && metas.iter().all(is_own)).then_some(ExpiredSeries { change, age, id })
+    /// Whether single series are removed from a block.
+    pub(crate) fn loses_series(&self, view: &View, meta: &BlockMeta) -> bool {
+        let is_raw = !bucket::foreign_labels(meta) && !bucket::is_downsampled(meta);
+        view.policy.expires_series && view.policy.merges && is_raw && self.is_own(meta) && self.can_rewrite(view, meta)
+    }
+
+    /// The blocks that can expire, with the retentions of their series.
+    pub(crate) async fn stored_blocks(&mut self, view: &View) -> Vec<StoredBlock> {
+        self.series.censuses.allow(COUNTING_TIME);
+        let mut blocks = Vec::new();
+        for meta in view.metas.values() {
+            if !self.expires(view, meta) {
+                continue;
+            }
+            let mut series = Some(BTreeMap::new());
+            let later_age = age(meta, view.series.newest + view.policy.removal_delay);
+            if let Some(change) = view.series.changes.get(tenant_of(meta))
+                && change.wanted.expired_id(later_age).is_some_and(|id| bucket::expired_series(meta) != Some(id))
+                && self.loses_series(view, meta)
+            {
+                let census = self.series.censuses.get(self.config.blocks.bucket(), meta, change).await;
+                series = census.map(|census| census.retentions());
+            }
+            let bytes = view.listed.get(&meta.ulid).map_or(0, |listed| listed.bytes);
+            blocks.push(StoredBlock { meta: meta.clone(), bytes, series });
+        }
+        blocks
     }
 
     /// Whether the file has been reloaded during this round. A longer retention in it must hold at once.
@@ -213,16 +227,10 @@ impl Compactor {
             .filter(|(source, _)| view.metas.get(source).is_some_and(|source| self.expires(view, source)))
             .map(|(_, merged)| merged)
             .collect();
-        let bucket = self.bucket().clone();
         let mut has_rewritten = false;
         self.series.censuses.allow(COUNTING_TIME);
         for meta in view.metas.values().filter(|meta| !has_sources_left.contains(&meta.ulid)) {
-            let Some(expired) = self.expired_series(view, std::slice::from_ref(meta)) else { continue };
-            if bucket::expired_series(meta) == Some(expired.id) || !self.can_rewrite(view, meta) {
-                continue;
-            }
-            let census = self.series.censuses.get(&bucket, meta, &expired.change).await;
-            if census.is_some_and(|census| census.has_expired(expired.age)) {
+            if self.has_expired_series(view, meta).await {
                 has_rewritten |= self.run_job(view, Job { window: meta.range(), blocks: vec![meta.clone()] }).await?;
             }
             if self.has_new_file(view) || (has_rewritten && (self.config.clock)() >= until) {

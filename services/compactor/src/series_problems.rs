@@ -30,11 +30,8 @@ impl Compactor {
 
     async fn shortened(&mut self, view: &View, ages: &Ages, holdings: &Holdings) -> Vec<Problem> {
         let mut problems = Vec::new();
-        for (tenant, lists) in &view.series.lists.tenants {
-            let mut ends: Vec<i64> = lists.earlier.iter().map(|list| list.until).collect();
-            if let Ages::ByTenant(retentions) = ages {
-                ends.extend(retentions.tenants.get(tenant).and_then(|of| of.pending).map(|pending| pending.from));
-            }
+        for tenant in view.series.lists.tenants.keys() {
+            let ends = view.grace_ends(ages, tenant);
             let (Some(first), Some(last)) = (ends.iter().min(), ends.iter().max()) else { continue };
             let (Some(change), Some(id)) = (view.series.changes.get(tenant), TenantId::new(tenant)) else { continue };
             let blocks = holdings.blocks_of(tenant);

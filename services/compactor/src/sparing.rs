@@ -9,7 +9,7 @@ use deletions::{DeletedRange, DeletedSeries};
 use model::{Labels, TimeRange, TimestampMs};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::series_expiry::ExpiredSeries;
+use crate::gate::ExpiredSeries;
 
 /// Whether a block may have samples that a deletion removes.
 pub(crate) fn applies(deleted: &DeletedRange, meta: &BlockMeta) -> bool {

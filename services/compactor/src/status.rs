@@ -12,6 +12,8 @@ impl Progress {
         let progress = self.clone();
         health.add_source(move || progress.retention_problems());
         let progress = self.clone();
+        health.add_source(move || progress.removals.problems());
+        let progress = self.clone();
         health.add_source(move || progress.owner_problem());
         let progress = self.clone();
         health.add_source(move || progress.format_problems());

@@ -10,7 +10,7 @@ use tenants::Pause;
 use tracing::{info, warn};
 
 use crate::compactor::View;
-use crate::retention::{Ages, SHORTENING_DELAY, Times, follow};
+use crate::retention::{Ages, SHORTENING_DELAY, Times, end_grace, follow};
 use crate::{Compactor, Error};
 
 /// Pending retentions are cancelled if tenants stay off for this long. After a start they are off for a moment.
@@ -30,6 +30,11 @@ pub(crate) struct TenancyState {
 }
 
 impl TenancyState {
+    /// Whether tenants may be unknown only because the process has just started.
+    pub(crate) fn is_starting(&self, now: TimestampMs) -> bool {
+        self.unknown_since.is_some() && !self.is_unknown_for_long(now)
+    }
+
     /// Whether tenants have been unknown for longer than after a start.
     pub(crate) fn is_unknown_for_long(&self, now: TimestampMs) -> bool {
         self.unknown_since.is_some_and(|since| since + CANCEL_AFTER <= now)
@@ -64,14 +69,23 @@ impl Compactor {
             return Ok(Ages::Unknown);
         }
         self.tenancy.unknown_since = None;
-        let times = Times { settled: view.now, latest: view.now.max((self.config.wall_clock)()) };
-        let retentions = follow(stored.as_ref(), &view.tenants, &view.policy, times);
+        let mut before = stored.clone();
+        if view.ends_wait
+            && let Some(before) = &mut before
+        {
+            end_grace(before);
+        }
+        let retentions = follow(before.as_ref(), &view.tenants, &view.policy, self.times(view));
         self.write_retentions(stored.as_ref(), &retentions).await;
         let ends = self.block_ends(view);
         let shortenings = shortenings(view, &retentions, &ends);
         self.log_pending(view, &retentions, &shortenings);
         self.config.progress.set_retention_problems(problems(view, &retentions, &ends, &shortenings));
         Ok(Ages::ByTenant(retentions))
+    }
+
+    pub(crate) fn times(&self, view: &View) -> Times {
+        Times { settled: view.now, latest: view.now.max((self.config.wall_clock)()), grace: view.policy.grace() }
     }
 
     /// Tenants are off, or another compactor deletes blocks and announces it.
@@ -218,7 +232,7 @@ fn problems(
 }
 
 /// What the file calls a tenant.
-fn shown_name<'a>(view: &'a View, tenant: &'a str) -> &'a str {
+pub(crate) fn shown_name<'a>(view: &'a View, tenant: &'a str) -> &'a str {
     view.tenants.default_tenant.as_ref().filter(|_| tenant == TenantId::ANONYMOUS).map_or(tenant, TenantId::as_str)
 }
 

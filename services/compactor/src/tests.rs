@@ -5,6 +5,8 @@ mod by_series;
 mod formats;
 mod imports;
 mod lost_clusters;
+mod mistakes;
+mod removals;
 mod series_model;
 mod skeletons;
 mod store;
@@ -54,6 +56,7 @@ fn policy() -> Policy {
         expiring: ExpiryScope::OwnCluster,
         merged_delay: DELAY,
         expired_delay: DELAY,
+        removal_delay: DurationMs::ZERO,
         keeps_deletions: false,
     }
 }

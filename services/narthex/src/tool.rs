@@ -10,6 +10,7 @@ mod manual;
 mod probes;
 mod push;
 mod query;
+mod removals;
 mod sql_view;
 mod token;
 mod tsdb;
@@ -76,6 +77,8 @@ enum Task {
     Push(push::Push),
     /// Asks a server.
     Query(query::Query),
+    /// Lists what the retention is going to remove, what it has removed, and how far deletions are.
+    Removals(removals::RemovalsFlags),
     /// Prints a view for DuckDB over the Parquet blocks of a bucket.
     SqlView(sql_view::SqlViewFlags),
     /// Tests rules.
@@ -234,6 +237,7 @@ pub(crate) fn run(tool: &Tool, program: fn() -> clap::Command) -> anyhow::Result
         Task::Backup(backup) => Some(backup.run()),
         Task::Export(export) => Some(export.run()),
         Task::Import(import) => Some(import.run()),
+        Task::Removals(removals) => Some(removals.run()),
         Task::Restore(restore) => Some(restore.run()),
         Task::SqlView(view) => Some(view.run()),
         Task::Usage(usage) => Some(usage.run()),
@@ -280,6 +284,7 @@ impl Tool {
             | Task::Backup(_)
             | Task::Export(_)
             | Task::Import(_)
+            | Task::Removals(_)
             | Task::Restore(_)
             | Task::SqlView(_)
             | Task::Usage(_) => {

@@ -131,7 +131,7 @@ fn a_deletion_stays_in_force_for_the_old_samples_of_an_endpoint() -> Result<()> 
     let served = Setup::narthex(&folder.path().join("served"))?.with_config(crate::object_store::LONG_WINDOW);
     let _served = start(served.with_flag(&format!("--thanos.listen-address={address}")), &scraped(&[], then, 0..9))?;
     let global = Setup::narthex(&folder.path().join("global"))?.with_flag(&format!("--endpoint={address}"));
-    let mut global = global.with_flag("--web.enable-admin-api").start()?;
+    let mut global = global.with_flag("--web.enable-admin-api").with_flag("--storage.removal-delay=0s").start()?;
     let deletion = [("match[]", "latency"), ("end", &api::seconds(then))];
     ensure!(global.client.post_form("/api/v1/admin/tsdb/delete_series", &deletion)?.status == 204);
     // No block has these samples, so a compactor without endpoints would forget the deletion.

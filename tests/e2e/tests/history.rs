@@ -357,7 +357,7 @@ fn blocks_older_than_the_retention_are_deleted() -> Result<()> {
     ensure!(first.mint < from_ms + BLOCK_MS, "{first:?}");
 
     let kept_ms = 20 * HOUR_MS;
-    let setup = setup.with_flag("--storage.tsdb.retention.time=20h");
+    let setup = setup.with_flag("--storage.tsdb.retention.time=20h").with_flag("--storage.removal-delay=0s");
     let mut server = setup.start()?;
     let mut left = Vec::new();
     wait::until("old blocks are deleted", CLOSE_TIMEOUT, || {

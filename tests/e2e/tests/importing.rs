@@ -89,6 +89,28 @@ fn blocks(folder: &Path) -> Result<Vec<PathBuf>> {
 }
 
 #[test]
+fn a_start_without_the_retention_only_announces_removals_until_the_wait_is_ended() -> Result<()> {
+    let tool = Tool::new()?;
+    let server = tool.server("to", &["--storage.tsdb.retention.time=3y"])?;
+    fs::write(tool.path("in.om"), history("m", [400, 2].into_iter(), 1) + "# EOF\n")?;
+    let url = format!("--url={}", server.setup.address());
+    tool.check(&format!("import {url} --from=in.om"), 0, &[])?;
+    tool.check(&format!("removals {url} --now"), 1, &["--web.enable-admin-api"])?;
+    server.stop()?;
+
+    let mut server = tool.server("to", &["--web.enable-admin-api"])?;
+    let list = format!("removals --url={}", server.setup.address());
+    let until_listed = |words: &[&str]| wait::until_ok("the list", PATIENCE, || tool.check(&list, 0, words));
+    until_listed(&["Announced, with a delay of 1d: 1", "storage.tsdb.retention.time of 15d"])?;
+    let ready = String::from_utf8(server.client.get("/-/ready")?.body)?;
+    ensure!(ready.contains("NarthexRemovalWaiting") && server.number(COUNT, now_ms())? == 8.0, "{ready}");
+    tool.check(&format!("{list} --now"), 0, &["The wait of 1 removals ends"])?;
+    until_listed(&["Removed lately: 1"])?;
+    ensure!(server.number(COUNT, now_ms())? == 4.0);
+    Ok(())
+}
+
+#[test]
 fn text_is_imported_once_and_only_after_the_retention_was_accepted() -> Result<()> {
     let tool = Tool::new()?;
     let mut server = tool.server("to", &["--web.enable-admin-api"])?;

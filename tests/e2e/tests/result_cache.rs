@@ -107,7 +107,7 @@ impl Dashboard {
 fn one_process_is_never_stale_through_late_samples_deletions_closing_and_retention() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let setup = FLAGS.iter().fold(Setup::narthex(folder.path())?, |setup, flag| setup.with_flag(flag));
-    let setup = setup.with_config(LONG_WINDOW);
+    let setup = setup.with_config(LONG_WINDOW).with_flag("--storage.removal-delay=0s");
     backfill(&setup.data(), &[now_ms() - 40 * HOUR_MS], 1_000_000)?;
     let server = setup.start()?;
     let mut dashboard = Dashboard::new(&setup.address(), 48);

@@ -61,7 +61,7 @@ fn skip_a_day(data: &Path) -> Result<()> {
 fn series_expire_by_their_own_retention_after_a_preview_and_a_day() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let [samples, file, next] = ["samples.txt", "tenants.yml", "next.yml"].map(|name| folder.path().join(name));
-    let setup = Setup::narthex(&folder.path().join("server"))?;
+    let setup = Setup::narthex(&folder.path().join("server"))?.with_flag("--storage.removal-delay=0s");
     let setup = setup.with_flag(&format!("--tenants.file={}", file.display()));
     let now = now_ms();
     let lines = |metric| [100, 10, 1].map(|days| format!("{metric} 1 {}\n", (now - days * DAY_MS) / 1000)).concat();

@@ -93,7 +93,7 @@ fn until_the_bucket_can_be_reached_answers_have_a_warning() -> Result<()> {
     let server = writer.start()?;
     let mut blocks = 0;
     wait::until("ranges are closed", CLOSE_TIMEOUT, || {
-        let is_manifest = |key: &&String| key.starts_with("closed/") && !key.ends_with("/state.json");
+        let is_manifest = |key: &&String| key.starts_with("closed/") && key.contains("/0/");
         let before = std::mem::replace(&mut blocks, source.keys().iter().filter(is_manifest).count());
         Ok((blocks > 1 && before == blocks && server.process.plain_log().contains("range closed")).then_some(()))
     })?;

@@ -27,7 +27,11 @@ fn import(from: &Path, data: &Path, tenant: &str) -> Result<Option<String>> {
 
 fn start(setup: &Setup, file: &Path, text: &str) -> Result<Server> {
     std::fs::write(file, text)?;
-    setup.clone().with_flag(&format!("--tenants.file={}", file.display())).start()
+    setup
+        .clone()
+        .with_flag(&format!("--tenants.file={}", file.display()))
+        .with_flag("--storage.removal-delay=0s")
+        .start()
 }
 
 /// The number of the tenant's samples, from an answer without warnings.

@@ -97,7 +97,7 @@ fn recorded(server: &mut Server, from_ms: i64, until_ms: i64) -> Result<Vec<Poin
 fn the_printed_lines_shrink_the_bucket_to_a_tenth_and_keep_the_curve_of_the_dashboard() -> Result<()> {
     let Some(library) = peer::find("LIBFAKETIME")? else { return Ok(()) };
     let folder = tempfile::tempdir()?;
-    let setup = setup_with_files(folder.path())?;
+    let setup = setup_with_files(folder.path())?.with_flag("--storage.removal-delay=0s");
     let mut server = setup.start()?;
     let start = now_ms();
     for part in requests(start).chunks(2000) {

@@ -142,7 +142,7 @@ async fn a_lower_retention_of_the_process_waits_for_a_day_if_there_is_a_list() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lower_retention_of_the_process_acts_at_once_without_a_list() {
+async fn a_lower_retention_of_the_process_acts_at_once_without_a_list_and_a_removal_delay() {
     for file in [TenantsFile::default(), file(&[])] {
         let place = Place::with_month().await;
         for policy in [keep_all(), ten_days()] {

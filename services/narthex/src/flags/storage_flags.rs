@@ -91,6 +91,9 @@ pub(crate) struct RetentionFlags {
     /// Most bytes of blocks, log and head; 0 is no limit. Also in the configuration, which wins.
     #[arg(long = "storage.tsdb.retention.size", value_name = "SIZE", default_value = "0B", value_parser = byte_size)]
     pub(crate) size: ByteSize,
+    /// How long the removal of a block by a retention is announced before it happens; 0s removes at once.
+    #[arg(long = "storage.removal-delay", value_name = "DURATION", default_value = "24h", value_parser = model_duration)]
+    pub(crate) removal_delay: DurationMs,
 }
 
 impl RetentionFlags {

@@ -98,6 +98,8 @@ async fn serve(flags: &AllFlags, values: FlagValues, memory: limits::Memory) -> 
     })?);
     let routes = routes.merge(flags.backup.routes(storage.backup_source(), access.tenants().clone()));
     let routes = routes.merge(storage.compaction.routes());
+    let routes =
+        routes.merge(flags.api.guard(storage.compaction.removal_routes(flags.api.enable_admin_api), &flags.web)?);
     let routes = if flags.is_agent() { querier::refuse_queries(routes) } else { routes };
     let otlp = listen_otlp(&flags.receiver, &flags.web, access, &roles.distributor).await?;
 

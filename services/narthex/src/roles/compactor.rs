@@ -55,6 +55,9 @@ pub(crate) struct CompactorFlags {
     /// foreign buckets.
     #[arg(long = "compactor.keep-deletions")]
     pub(crate) keep_deletions: bool,
+    /// Let `narthex tool removals --now` end the wait of announced removals.
+    #[arg(long = "web.enable-admin-api")]
+    pub(crate) enable_admin_api: bool,
 }
 
 /// Without Prometheus' old name of the flag, which has no effect in a cluster.
@@ -66,7 +69,8 @@ impl CompactorFlags {
     fn policy(&self) -> anyhow::Result<Policy> {
         let policy =
             Policy::of_cluster(self.retention.time(), self.retention.size, self.delete_delay, self.small_window)?;
-        Ok(Policy { keeps_deletions: self.keep_deletions, format: self.formats.format, ..policy })
+        let removal_delay = self.retention.removal_delay;
+        Ok(Policy { removal_delay, keeps_deletions: self.keep_deletions, format: self.formats.format, ..policy })
     }
 }
 
@@ -156,8 +160,9 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
     };
     let compacting = tokio::spawn(compact);
     let keeping_time = tokio::spawn(time.keep(node.stopped.clone()));
+    let removals = server::refuse_foreign_pages(shown.removal_routes(flags.enable_admin_api), |_| false);
     Ok(RunningRole {
-        router: process_routes(values, None).merge(uploads).merge(backups).merge(shown.routes()),
+        router: process_routes(values, None).merge(uploads).merge(backups).merge(shown.routes()).merge(removals),
         status: Arc::new(move || RoleStatus {
             compactor: Some(shown.status()),
             wanted: shown.wanted_features(),

@@ -23,8 +23,9 @@ const SERIES: usize = 500;
 /// The first sample of the foreign bucket, at the start of a block.
 pub(super) const FOREIGN_START_S: usize = 1_699_999_200;
 
-const FLAGS: [&str; 7] = [
+const FLAGS: [&str; 8] = [
     "--memory.limit=512MiB",
+    "--storage.tsdb.retention.time=0s",
     "--web.enable-backup-api",
     "--web.enable-block-upload",
     "--web.enable-admin-api",

@@ -85,9 +85,9 @@ fn check_of_api(route: &str) -> Option<Check> {
         "admin/tsdb/delete_series" => Check::DeletesSeries,
         "admin/tsdb/clean_tombstones" => Check::Admin,
         "status/queries/{id}/cancel" => Check::CancelsQuery,
-        "admin/tsdb/snapshot" | "status/retention" => Check::Operator("POST"),
+        "admin/tsdb/snapshot" | "status/retention" | "admin/removals/now" => Check::Operator("POST"),
         "status/config" | "status/flags" | "status/flags/given" | "status/runtimeinfo" | "status/cluster"
-        | "status/problems" | "notifications" | "stores" => Check::Operator("GET"),
+        | "status/problems" | "status/removals" | "notifications" | "stores" => Check::Operator("GET"),
         "format_query" | "parse_query" | "features" | "status/buildinfo" | "status/walreplay" => Check::NoData,
         // These answer that they are not implemented.
         "search/metric_names"

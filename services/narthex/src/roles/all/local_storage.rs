@@ -200,6 +200,7 @@ impl LocalStorage {
         let reads_other_systems = inputs.flags.query.endpoints.name_endpoints() || inputs.flags.foreign.is_given();
         let reloaded = config.clone();
         let format = inputs.flags.formats.format;
+        let removal_delay = inputs.flags.retention.removal_delay;
         let map = self.control_plane.map();
         Compactor::new(compactor::Config {
             blocks: self.blocks.clone(),
@@ -212,7 +213,7 @@ impl LocalStorage {
             tenants: inputs.access.tenants().clone(),
             policy: Arc::new(move || {
                 let config = config.borrow().clone();
-                Policy { format, ..Policy::of_single_process(&config.storage, location, &storage) }
+                Policy { format, removal_delay, ..Policy::of_single_process(&config.storage, location, &storage) }
                     .with_features(&map.borrow())
             }),
             deletions: Deletions::new(self.control_plane.map()),

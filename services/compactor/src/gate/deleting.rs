@@ -3,21 +3,24 @@
 //! A block is marked first, then deleted. The mark names the cluster that owns the block, and is removed last. So the
 //! compactor can finish an interrupted deletion although `meta.json` is gone.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use block::{Block, BlockMeta};
 use bucket::{DeletionMark, may_pass, tenant_of};
-use compaction::{CheckError, check_digest};
+use compaction::{CheckError, check_digest, check_whole};
 use model::{DurationMs, TenantId, TimestampMs};
 use storage::chain;
 use tracing::{error, info, warn};
 use ulid::Ulid;
 
+use super::report::Line;
+use super::{Permit, RewritePermit};
 use crate::compactor::View;
 use crate::merging::StopOnDrop;
+use crate::removals::{Reason, Removal};
 use crate::retention::Ages;
 use crate::{Compactor, Error};
 
@@ -30,11 +33,26 @@ const KEPT_NAMED_MAX: usize = 20;
 /// Begins the details of a mark on a block whose samples are in a merged one.
 const MERGED: &str = "merged into ";
 
-/// Why blocks expire.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Expiry {
-    Age,
-    Size,
+/// The details of the marks on expired blocks.
+const TOO_OLD: &str = "older than the retention";
+const TOO_LARGE: &str = "more than the retention's size";
+
+/// How a merged block is read.
+type Check = fn(&Block, &dyn Fn(u64) -> ControlFlow<()>) -> Result<(), CheckError>;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Condition {
+    Sound,
+    Damaged,
+    /// The bucket did not answer. The block is looked at again in the next round.
+    Unknown,
+}
+
+impl Permit {
+    pub(super) fn of_expiry(removal: &Removal) -> Permit {
+        let reason = if removal.reason == Reason::Size { TOO_LARGE } else { TOO_OLD };
+        Permit { block: removal.meta.ulid, reason: reason.to_owned() }
+    }
 }
 
 impl Compactor {
@@ -77,14 +95,14 @@ impl Compactor {
     }
 
     /// Marks the blocks whose samples are in a merged block of this cluster.
-    pub(crate) async fn mark_merged(&mut self, view: &View) {
+    pub(super) async fn mark_merged(&mut self, view: &View) {
         for (ulid, by) in &view.superseded {
             let [Some(meta), Some(merged)] = [ulid, by].map(|ulid| view.metas.get(ulid)) else { continue };
             let is_marked = self.marks.contains_key(ulid) || view.has_mark(*ulid);
             if is_marked || !self.expires(view, meta) || !self.is_own(merged) || !self.is_complete(merged, view).await {
                 continue;
             }
-            self.mark(*ulid, &format!("{MERGED}{by}"), view.now).await;
+            self.mark(&Permit { block: *ulid, reason: format!("{MERGED}{by}") }, view.now).await;
         }
     }
 
@@ -95,6 +113,11 @@ impl Compactor {
         if self.checked.contains(&ulid) || self.skipped.contains_key(&ulid) {
             return self.checked.contains(&ulid);
         }
+        self.examine(meta, view, check_digest).await == Condition::Sound
+    }
+
+    async fn examine(&mut self, meta: &Arc<BlockMeta>, view: &View, check: Check) -> Condition {
+        let ulid = meta.ulid;
         let files = meta.thanos.iter().flat_map(|thanos| &thanos.files);
         let expected_bytes: u64 = files.map(|file| file.size_bytes).sum();
         let listed_bytes = view.listed.get(&ulid).map_or(0, |listed| listed.bytes - listed.skeleton_bytes);
@@ -104,7 +127,7 @@ impl Compactor {
         let _stop_on_drop = StopOnDrop(is_stopped.clone());
         let count = move || {
             let block = Block::open_known(source, opened).map_err(CheckError::Read)?;
-            check_digest(&block, &|_| {
+            check(&block, &|_| {
                 if is_stopped.load(Ordering::Relaxed) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             })?;
             block.postings(&[]).map(|series| series.len() as u64).map_err(CheckError::Read)
@@ -112,19 +135,19 @@ impl Compactor {
         let reason = match tokio::task::spawn_blocking(count).await {
             Ok(Ok(series)) if series == meta.stats.num_series && listed_bytes >= expected_bytes => {
                 self.checked.insert(ulid);
-                return true;
+                return Condition::Sound;
             }
             Ok(Ok(series)) => format!(
                 "it has {series} series and {listed_bytes} bytes instead of {} and {expected_bytes}",
                 meta.stats.num_series
             ),
-            // It is looked at again in the next round.
-            Ok(Err(CheckError::Read(e))) if may_pass(&e) => return false,
+            Ok(Err(CheckError::Read(e))) if may_pass(&e) => return Condition::Unknown,
             Ok(Err(e)) => chain(&e),
-            Err(_) => return false,
+            Err(_) => return Condition::Unknown,
         };
+        self.checked.remove(&ulid);
         self.skip(ulid, reason);
-        false
+        Condition::Damaged
     }
 
     pub(crate) fn skip(&mut self, ulid: Ulid, reason: String) {
@@ -145,7 +168,9 @@ impl Compactor {
     }
 
     /// Returns whether the mark was written. Otherwise the next round tries again.
-    pub(crate) async fn mark(&mut self, ulid: Ulid, reason: &str, now: TimestampMs) -> bool {
+    pub(super) async fn mark(&mut self, permit: &Permit, now: TimestampMs) -> bool {
+        let ulid = permit.block;
+        let reason = permit.reason.as_str();
         let details = self.signature() + reason;
         if let Err(e) = self.bucket().mark_for_deletion(ulid, details.clone(), now.0).await {
             warn!(block_ulid = %ulid, error = chain(&e), "mark block for deletion failed");
@@ -158,71 +183,61 @@ impl Compactor {
         true
     }
 
-    /// Marks the blocks that are older than their tenant's retention, or do not fit into its size.
-    ///
-    /// Age counts back from the newest block of any tenant, as in Prometheus. By the clock alone, one that is wrong for a moment would delete
-    /// everything.
-    pub(crate) async fn expire(&mut self, view: &View, ages: &Ages) {
-        self.name_kept(view);
-        let expired = self.expired(view, ages);
-        for meta in expired.keys().filter_map(|ulid| view.metas.get(ulid)) {
-            if self.is_own(meta) {
-                self.expired.add(noted_tenant(meta, ages), meta.max_time);
+    /// Marks the blocks of which a merge has left no sample.
+    pub(crate) async fn mark_emptied(&mut self, view: &View, blocks: &[Ulid], permit: &RewritePermit) {
+        for block in blocks {
+            self.mark(&Permit { block: *block, reason: "all samples were deleted".to_owned() }, view.now).await;
+        }
+        self.note_rewrite(view, blocks, permit);
+    }
+
+    /// Marks the blocks that are due, and whose wait is over.
+    pub(super) async fn expire(&mut self, view: &View, ages: &Ages) {
+        let permitted =
+            self.gate.announced.iter().filter(|one| one.removal.reason != Reason::Series && one.is_permitted());
+        let mut expired: Vec<Removal> = permitted.map(|one| one.removal.clone()).collect();
+        expired.dedup_by_key(|removal| removal.meta.ulid);
+        expired.retain(|removal| !self.is_marked(view, removal.meta.ulid));
+        let metas: Vec<_> = expired.iter().map(|removal| &removal.meta).collect();
+        self.share_expired(&metas, ages).await;
+        let mut removed = BTreeSet::new();
+        for removal in &expired {
+            let permit = Permit::of_expiry(removal);
+            // If the mark fails, the disk may be full. Deleting makes room.
+            if self.mark(&permit, view.now).await
+                || view.policy.expired_delay == DurationMs::ZERO && self.delete(&permit).await
+            {
+                self.note_removed(view, removal);
+                removed.insert(permit.block);
             }
         }
-        if let Err(e) = self.share_expired().await {
-            warn!(error = chain(&e), "note how far history has expired failed, and is tried again");
-        }
-        let mut is_changed = false;
-        for (ulid, expiry) in expired {
-            if self.marks.contains_key(&ulid) || view.has_mark(ulid) {
-                continue;
-            }
-            is_changed = true;
-            let metrics = &self.config.metrics;
-            let (reason, counter) = match expiry {
-                Expiry::Age => ("older than the retention", metrics.expired_by_time.clone()),
-                Expiry::Size => ("more than the retention's size", metrics.expired_by_size.clone()),
-            };
-            if self.mark(ulid, reason, view.now).await {
-                counter.inc();
-            } else if view.policy.expired_delay == DurationMs::ZERO {
-                // The disk may be full. Deleting makes room.
-                self.delete(ulid).await;
-            }
-        }
-        if is_changed {
+        self.gate.announced.retain(|announced| !removed.contains(&announced.removal.meta.ulid));
+        if !expired.is_empty() {
             self.bucket().write_change_notice().await;
         }
     }
 
-    fn expired(&self, view: &View, ages: &Ages) -> BTreeMap<Ulid, Expiry> {
-        let mut blocks: Vec<&Arc<BlockMeta>> = view.metas.values().filter(|meta| self.expires(view, meta)).collect();
-        blocks.sort_by_key(|meta| (std::cmp::Reverse(meta.max_time), meta.ulid));
-        let newest = blocks.first().map_or(i64::MIN, |meta| meta.max_time.min(view.now.0));
-        let is_old = |meta: &BlockMeta| {
-            let retention = view.longest_retention(ages, tenant_of(meta));
-            retention.is_some_and(|retention| meta.max_time <= newest.saturating_sub(retention.0))
-        };
-        let mut expired: BTreeMap<Ulid, Expiry> =
-            blocks.iter().filter(|meta| is_old(meta)).map(|meta| (meta.ulid, Expiry::Age)).collect();
-        if let Some(limit) = view.policy.retention_bytes {
-            let mut bytes = view.policy.other_bytes;
-            let settled = view.now - view.policy.kept_at_least;
-            let is_counted = |meta: &&&Arc<BlockMeta>| !view.superseded.contains_key(&meta.ulid) && !is_old(meta);
-            for meta in blocks.iter().filter(is_counted) {
-                bytes = bytes.saturating_add(view.listed.get(&meta.ulid).map_or(0, |listed| listed.bytes));
-                if bytes > limit && meta.max_time <= settled.0 {
-                    expired.insert(meta.ulid, Expiry::Size);
-                }
-            }
-        }
-        expired
+    pub(super) fn note_removed(&mut self, view: &View, removal: &Removal) {
+        let metrics = &self.config.metrics;
+        let counter = if removal.reason == Reason::Size { &metrics.expired_by_size } else { &metrics.expired_by_time };
+        counter.inc();
+        self.gate.note.add_removed(Line::new(removal, view, view.now));
     }
 
-    /// Says in the bucket how far history has expired. An ingester that was away looks for the blocks of its old ranges, and must know
-    /// that they are gone on purpose.
-    async fn share_expired(&mut self) -> Result<(), bucket::Error> {
+    /// Says in the bucket that history has expired up to these blocks. An ingester that was away looks for the blocks of
+    /// its old ranges, and must know that they are gone on purpose.
+    pub(super) async fn share_expired(&mut self, metas: &[&Arc<BlockMeta>], ages: &Ages) {
+        for meta in metas {
+            if self.is_own(meta) {
+                self.expired.add(noted_tenant(meta, ages), meta.max_time);
+            }
+        }
+        if let Err(e) = self.write_expired().await {
+            warn!(error = chain(&e), "note how far history has expired failed, and is tried again");
+        }
+    }
+
+    async fn write_expired(&mut self) -> Result<(), bucket::Error> {
         if self.expired_written.as_ref() == Some(&self.expired) {
             return Ok(());
         }
@@ -237,7 +252,7 @@ impl Compactor {
     }
 
     /// Logs each old block of others once.
-    fn name_kept(&mut self, view: &View) {
+    pub(super) fn name_kept(&mut self, view: &View) {
         let Some(retention) = view.policy.retention else { return };
         let newest = view.metas.values().map(|meta| meta.max_time).max().unwrap_or(i64::MIN);
         let kept_since = newest.min(view.now.0).saturating_sub(retention.0);
@@ -255,30 +270,47 @@ impl Compactor {
         }
     }
 
-    /// Deletes the blocks that were marked long enough ago.
-    pub(crate) async fn delete_marked(&mut self, view: &View, ages: &Ages) {
-        let mut marked: Vec<Ulid> = view.listed.keys().filter(|ulid| view.has_mark(**ulid)).copied().collect();
-        marked.extend(self.marks.keys().filter(|ulid| !view.has_mark(**ulid)));
-        for ulid in marked {
-            let Some(mark) = self.read_mark(ulid).await else { continue };
-            let is_signed = self.signed_reason(&mark).is_some();
-            let is_complete = view.listed.get(&ulid).is_some_and(|listed| listed.is_complete);
-            if !is_complete {
+    /// Deletes the blocks that were marked long enough ago, if the reason of the mark still holds. `due` are the blocks
+    /// that the retention does not keep.
+    pub(super) async fn delete_marked(&mut self, view: &View, ages: &Ages, due: &BTreeSet<Ulid>) {
+        let mut marks = BTreeMap::new();
+        for ulid in view.listed.keys() {
+            if self.is_marked(view, *ulid)
+                && let Some(mark) = self.read_mark(*ulid).await
+            {
+                marks.insert(*ulid, mark);
+            }
+        }
+        let has_expired = |ulid: &Ulid| due.contains(ulid) && marks.get(ulid).is_some_and(is_of_expiry);
+        let mut successors = BTreeMap::new();
+        // Sources come first, because their merged block is read for them, and may be marked too.
+        let mut marked = Vec::from_iter(&marks);
+        marked.sort_by_key(|(ulid, _)| !view.superseded.contains_key(*ulid));
+        for (ulid, mark) in marked {
+            let permit = Permit { block: *ulid, reason: mark.details.clone() };
+            let is_signed = self.signed_reason(mark).is_some();
+            if !view.listed[ulid].is_complete {
                 if is_signed {
-                    self.delete(ulid).await;
+                    self.delete(&permit).await;
                 }
                 continue;
             }
             // Others mark blocks for their own compactor.
-            let Some(meta) = view.metas.get(&ulid).filter(|meta| self.expires(view, meta)) else { continue };
+            let Some(meta) = view.metas.get(ulid).filter(|meta| self.expires(view, meta)) else { continue };
             if !is_signed && !view.policy.merges {
                 continue;
             }
-            // The merged block may have expired with it.
-            let is_merged = signer_and_reason(&mark).is_some_and(|(_, reason)| reason.starts_with(MERGED))
-                && !self.expired.covers(noted_tenant(meta, ages), meta.max_time);
-            if is_merged && !view.superseded.contains_key(&ulid) {
-                self.keep(ulid).await;
+            if is_of_expiry(mark) && !due.contains(ulid) {
+                if !self.tenancy.is_starting(view.now) {
+                    self.keep(*ulid, "the retention has been raised").await;
+                }
+                continue;
+            }
+            let successor = view.superseded.get(ulid).and_then(|by| view.metas.get(by));
+            let is_merged = signer_and_reason(mark).is_some_and(|(_, reason)| reason.starts_with(MERGED))
+                && !successor.is_some_and(|successor| has_expired(&successor.ulid));
+            if is_merged && successor.is_none() {
+                self.keep(*ulid, "the merged block that has its samples is gone or damaged").await;
                 continue;
             }
             let delay = if is_merged { view.policy.merged_delay } else { view.policy.expired_delay };
@@ -286,12 +318,40 @@ impl Compactor {
             if marked_at + delay > view.now {
                 continue;
             }
+            if is_merged
+                && let Some(successor) = successor
+                && !self.is_replaced(view, *ulid, successor, &mut successors).await
+            {
+                continue;
+            }
+            if is_of_expiry(mark) {
+                self.share_expired(&[meta], ages).await;
+            }
             // Signed, so that the deletion can be finished if it is interrupted.
-            if is_signed || self.mark(ulid, &mark.details, marked_at).await {
+            if is_signed || self.mark(&permit, marked_at).await {
                 info!(block_ulid = %ulid, max_time = meta.max_time, details = mark.details, "delete block");
-                self.delete(ulid).await;
+                self.delete(&permit).await;
             }
         }
+    }
+
+    /// Reads all of `successor`, unless it is among those `read` in this round. If it is damaged, `source` loses its mark.
+    async fn is_replaced(
+        &mut self,
+        view: &View,
+        source: Ulid,
+        successor: &Arc<BlockMeta>,
+        read: &mut BTreeMap<Ulid, Condition>,
+    ) -> bool {
+        let condition = match read.get(&successor.ulid) {
+            Some(condition) => *condition,
+            None => self.examine(successor, view, check_whole).await,
+        };
+        read.insert(successor.ulid, condition);
+        if condition == Condition::Damaged {
+            self.keep(source, "the merged block that has its samples is damaged").await;
+        }
+        condition == Condition::Sound
     }
 
     async fn read_mark(&mut self, ulid: Ulid) -> Option<DeletionMark> {
@@ -310,9 +370,9 @@ impl Compactor {
         }
     }
 
-    /// Removes the mark of a block because the merged block cannot be read.
-    async fn keep(&mut self, ulid: Ulid) {
-        warn!(block_ulid = %ulid, "block is kept: the merged block that has its samples is gone or damaged");
+    /// Removes the mark of a block.
+    async fn keep(&mut self, ulid: Ulid, reason: &str) {
+        warn!(block_ulid = %ulid, "block is kept: {reason}");
         match self.bucket().remove_deletion_mark(ulid).await {
             Ok(()) => {
                 self.marks.remove(&ulid);
@@ -322,15 +382,21 @@ impl Compactor {
         }
     }
 
-    async fn delete(&mut self, ulid: Ulid) {
-        match self.config.blocks.delete(ulid).await {
-            Ok(()) => {
-                self.marks.remove(&ulid);
-                self.config.metrics.deleted_blocks.inc();
-            }
-            Err(e) => warn!(block_ulid = %ulid, error = chain(&e), "delete block failed, and is tried again"),
+    /// Returns whether the block is gone.
+    pub(super) async fn delete(&mut self, permit: &Permit) -> bool {
+        let ulid = permit.block;
+        if let Err(e) = self.config.blocks.delete(ulid).await {
+            warn!(block_ulid = %ulid, error = chain(&e), "delete block failed, and is tried again");
+            return false;
         }
+        self.marks.remove(&ulid);
+        self.config.metrics.deleted_blocks.inc();
+        true
     }
+}
+
+fn is_of_expiry(mark: &DeletionMark) -> bool {
+    signer_and_reason(mark).is_some_and(|(_, reason)| reason == TOO_OLD || reason == TOO_LARGE)
 }
 
 /// The tenant under which `expired.json` notes a block. While tenants are off, it has one time for all blocks.

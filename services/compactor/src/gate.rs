@@ -1,0 +1,254 @@
+//! The only way by which a compactor removes samples. It announces what [`crate::removals`] proposes, and carries that
+//! out after the removal delay.
+//!
+//! Marking or deleting a block needs a [`Permit`], and leaving samples out of a merge a [`RewritePermit`]. Only this
+//! module can make them.
+
+mod deleting;
+mod note;
+mod report;
+mod room;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use block::BlockMeta;
+use bucket::tenant_of;
+use deletions::DeletedRange;
+use model::{DurationMs, Labels, TenantId};
+use storage::chain;
+use tokio::time::Instant;
+use tracing::{info, warn};
+use ulid::Ulid;
+
+use self::note::{Announced, Note, Round, Step};
+use self::report::Line;
+pub(crate) use self::report::Removals;
+use crate::census::Change;
+use crate::compactor::View;
+use crate::removals::{self, Reason, StoredBlock};
+use crate::retention::Ages;
+use crate::schedule::age;
+use crate::{Compactor, Error};
+
+/// Allows marking and deleting one block.
+struct Permit {
+    block: Ulid,
+    /// For the mark.
+    reason: String,
+}
+
+/// The samples that a merge may leave out.
+#[derive(Clone)]
+pub(crate) struct RewritePermit {
+    deletions: Vec<DeletedRange>,
+    expired: Option<ExpiredSeries>,
+}
+
+#[derive(Clone)]
+pub(crate) struct ExpiredSeries {
+    change: Arc<Change>,
+    /// The longest retention whose series may go in all of the blocks.
+    age: DurationMs,
+    /// See [`crate::schedule::Schedule::expired_id`].
+    pub(crate) id: u64,
+}
+
+/// What the owner of the chores remembers between rounds.
+pub(crate) struct Gate {
+    /// The monotonic clock.
+    pub(crate) uptime: Box<dyn Fn() -> Duration + Send + Sync>,
+    pub(crate) disk_space: room::DiskSpace,
+    /// The uptime at the last round, if this process did the chores then.
+    last_round: Option<Duration>,
+    note: Note,
+    /// What the bucket has. It differs from `note` while writing fails.
+    stored: Note,
+    is_write_failing: bool,
+    /// The removals of this round that have not happened.
+    announced: Vec<Announced>,
+    /// For each block, the longest retention whose series may go.
+    series_ages: BTreeMap<Ulid, DurationMs>,
+}
+
+impl Default for Gate {
+    fn default() -> Gate {
+        let started = Instant::now();
+        Gate {
+            uptime: Box::new(move || started.elapsed()),
+            disk_space: Box::new(crate::merging::space),
+            last_round: None,
+            note: Note::default(),
+            stored: Note::default(),
+            is_write_failing: false,
+            announced: Vec::new(),
+            series_ages: BTreeMap::new(),
+        }
+    }
+}
+
+impl RewritePermit {
+    pub(crate) fn deletions(&self) -> &[DeletedRange] {
+        &self.deletions
+    }
+
+    pub(crate) fn expired(&self) -> Option<&ExpiredSeries> {
+        self.expired.as_ref()
+    }
+}
+
+impl ExpiredSeries {
+    pub(crate) fn contains(&self, labels: &Labels) -> bool {
+        self.change.in_force.retention(labels) <= self.age
+    }
+}
+
+impl Compactor {
+    /// Announces removals, and marks and deletes the blocks whose wait is over.
+    pub(crate) async fn pass_gate(&mut self, view: &View, ages: &Ages) -> Result<(), Error> {
+        let blocks = self.stored_blocks(view).await;
+        let mut removals = removals::propose(&blocks, view, ages);
+        let due = removals.iter().filter(|removal| removal.reason != Reason::Series && removal.is_due());
+        let due: BTreeSet<Ulid> = due.map(|removal| removal.meta.ulid).collect();
+        removals.retain(|removal| !self.is_marked(view, removal.meta.ulid));
+
+        let step = self.read_note(view).await?;
+        if view.ends_wait {
+            info!("the wait of the announced removals ends on request");
+            self.gate.note.end_wait(step.delay_ms);
+            self.config.progress.removals.clear_request();
+        }
+        let round = Round {
+            step,
+            removals,
+            retentions: (!self.tenancy.is_starting(view.now)).then(|| age_limits(&blocks, view, ages)),
+            size: removals::size_limit(view),
+            uncounted: blocks.iter().filter(|block| block.series.is_none()).map(|block| block.meta.ulid).collect(),
+        };
+        self.gate.announced = self.gate.note.follow(round);
+        self.gate.series_ages = series_ages(&blocks, &self.gate.announced, view);
+        // Before the steps that may take long, so that a restart finds no announcement that was dropped.
+        self.write_note(view).await;
+
+        self.name_kept(view);
+        self.mark_merged(view).await;
+        self.expire(view, ages).await;
+        self.delete_marked(view, ages, &due).await;
+        self.make_room(view, ages).await;
+        self.write_note(view).await;
+        Ok(())
+    }
+
+    /// Another compactor does the chores, and counts the time.
+    pub(crate) fn leave_gate(&mut self) {
+        self.gate.last_round = None;
+        self.gate.announced.clear();
+        self.gate.series_ages.clear();
+        self.config.progress.removals.withdraw();
+    }
+
+    /// What a merge of these blocks of one tenant may leave out. Deleted samples do not wait.
+    pub(crate) fn rewrite_permit(&self, view: &View, metas: &[Arc<BlockMeta>]) -> RewritePermit {
+        RewritePermit { deletions: self.config.deletions.current().to_vec(), expired: self.expired_series(view, metas) }
+    }
+
+    /// Whether a rewrite of this block would leave out expired series.
+    pub(crate) async fn has_expired_series(&mut self, view: &View, meta: &Arc<BlockMeta>) -> bool {
+        let Some(expired) = self.expired_series(view, std::slice::from_ref(meta)) else { return false };
+        if bucket::expired_series(meta) == Some(expired.id) {
+            return false;
+        }
+        let census = self.series.censuses.get(self.config.blocks.bucket(), meta, &expired.change).await;
+        census.is_some_and(|census| census.has_expired(expired.age))
+    }
+
+    /// Records the expired series that a merge of `blocks` has left out.
+    pub(crate) fn note_rewrite(&mut self, view: &View, blocks: &[Ulid], permit: &RewritePermit) {
+        let Some(expired) = &permit.expired else { return };
+        let is_done = |Announced { removal, .. }: &mut Announced| {
+            removal.reason == Reason::Series && removal.in_force <= expired.age.0 && blocks.contains(&removal.meta.ulid)
+        };
+        for done in self.gate.announced.extract_if(.., is_done) {
+            self.gate.note.add_removed(Line::new(&done.removal, view, view.now));
+        }
+    }
+
+    /// `unneeded` are the deletions of which no block has samples. The wait of all others starts again.
+    pub(crate) async fn announce_forgetting(&mut self, view: &View, unneeded: &[u64]) {
+        let before = std::mem::take(&mut self.gate.note.deletions);
+        if view.policy.removal_delay > DurationMs::ZERO {
+            self.gate.note.deletions = unneeded.iter().map(|id| (*id, before.get(id).copied().unwrap_or(0))).collect();
+        }
+        self.write_note(view).await;
+    }
+
+    pub(crate) fn may_forget(&self, view: &View, deletion: u64) -> bool {
+        self.gate.note.deletions.get(&deletion).copied().unwrap_or(0) >= view.policy.removal_delay.0
+    }
+
+    /// `None` if there can be none.
+    fn expired_series(&self, view: &View, metas: &[Arc<BlockMeta>]) -> Option<ExpiredSeries> {
+        let change = view.series.changes.get(tenant_of(metas.first()?))?.clone();
+        // `None` sorts first.
+        let age = *metas.iter().map(|meta| self.gate.series_ages.get(&meta.ulid)).min()??;
+        let id = change.in_force.expired_id(age)?;
+        metas.iter().all(|meta| self.loses_series(view, meta)).then_some(ExpiredSeries { change, age, id })
+    }
+
+    /// The time since the last round counts only if no other compactor has written the note meanwhile. So no time
+    /// counts twice.
+    async fn read_note(&mut self, view: &View) -> Result<Step, Error> {
+        let stored: Note = match self.bucket().removals(&self.config.cluster).await {
+            Err(e @ bucket::Error::Json { .. }) => {
+                warn!(error = chain(&e), "the delay of all removals starts again");
+                Note::default()
+            }
+            read => read?.unwrap_or_default(),
+        };
+        let gate = &mut self.gate;
+        let uptime = (gate.uptime)();
+        let last_round = gate.last_round.replace(uptime).filter(|_| stored == gate.stored);
+        if last_round.is_none() {
+            gate.note = stored.clone();
+            gate.stored = stored;
+        }
+        let elapsed = last_round.map_or(Duration::ZERO, |last| uptime.saturating_sub(last));
+        Ok(Step { elapsed_ms: i64::try_from(elapsed.as_millis()).unwrap_or(0), delay_ms: view.policy.removal_delay.0 })
+    }
+
+    /// After a failure the note lives on in memory. A full disk must not stop the removals that make room.
+    async fn write_note(&mut self, view: &View) {
+        // A bucket of others, or a wrong one, gets no note.
+        let is_unused = !view.metas.values().any(|meta| self.expires(view, meta));
+        if self.gate.note == self.gate.stored || is_unused && self.gate.stored == Note::default() {
+            return;
+        }
+        let written = self.bucket().set_removals(&self.config.cluster, &self.gate.note).await;
+        match &written {
+            Ok(()) => self.gate.stored = self.gate.note.clone(),
+            Err(_) if self.gate.is_write_failing => {}
+            Err(e) => warn!(error = chain(e), "note the announced removals failed, and is tried again"),
+        }
+        self.gate.is_write_failing = written.is_err();
+    }
+}
+
+fn age_limits(blocks: &[StoredBlock], view: &View, ages: &Ages) -> BTreeMap<String, i64> {
+    let mut tenants: BTreeSet<&str> = blocks.iter().map(|block| tenant_of(&block.meta)).collect();
+    tenants.extend(view.tenants.tenants.keys().map(TenantId::as_str).chain([TenantId::ANONYMOUS]));
+    tenants.into_iter().map(|tenant| (tenant.to_owned(), removals::age_limit(view, ages, tenant))).collect()
+}
+
+/// A block counts as younger than each retention whose removal still waits.
+fn series_ages(blocks: &[StoredBlock], announced: &[Announced], view: &View) -> BTreeMap<Ulid, DurationMs> {
+    let counted = blocks.iter().filter(|block| block.series.is_some());
+    let mut ages: BTreeMap<_, _> =
+        counted.map(|block| (block.meta.ulid, age(&block.meta, view.series.newest))).collect();
+    for waiting in announced.iter().filter(|one| one.left_ms > 0 && one.removal.reason != Reason::Size) {
+        if let Some(age) = ages.get_mut(&waiting.removal.meta.ulid) {
+            *age = DurationMs(age.0.min(waiting.removal.limit - 1));
+        }
+    }
+    ages
+}

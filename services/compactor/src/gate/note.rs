@@ -1,0 +1,204 @@
+//! The file `removals.json`: for how long each removal has been announced, and each setting has held. Pure.
+//!
+//! All times of waiting are milliseconds in which the owner of the chores ran. They stop at the delay, so a note in
+//! which nothing waits is not written again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bucket::tenant_of;
+use serde::{Deserialize, Serialize};
+use ulid::Ulid;
+
+use super::report::Line;
+use crate::removals::{Reason, Removal};
+
+/// Higher values of a setting that still hold. Beyond it, the last of them holds for longer.
+const EARLIER_MAX: usize = 16;
+/// Removals that are remembered.
+const REMOVED_MAX: usize = 256;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Note {
+    announced: Vec<Announcement>,
+    /// By tenant, in milliseconds.
+    retentions: BTreeMap<String, Setting>,
+    /// In bytes.
+    size: Option<Setting>,
+    /// For how long no block has needed a deletion, by its id.
+    pub(super) deletions: BTreeMap<u64, i64>,
+    /// The disk is short of space, and a removal has freed none.
+    pub(super) frees_nothing: bool,
+    /// The latest is the last.
+    pub(super) removed: Vec<Line>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Announcement {
+    block: String,
+    /// The retention of the series that go; `None` if the whole block does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    series_ms: Option<i64>,
+    waited_ms: i64,
+}
+
+/// The values that a limit had during the delay.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Setting {
+    value: i64,
+    /// For how long it has been recorded. Before that, it may have had any value.
+    known_ms: i64,
+    /// Those above `value`, the highest first.
+    earlier: Vec<EarlierValue>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct EarlierValue {
+    value: i64,
+    /// Since it was replaced.
+    waited_ms: i64,
+}
+
+/// The time from the last round to this one.
+#[derive(Clone, Copy)]
+pub(super) struct Step {
+    pub(super) elapsed_ms: i64,
+    pub(super) delay_ms: i64,
+}
+
+/// What a round has found.
+pub(super) struct Round {
+    pub(super) step: Step,
+    /// Of blocks without a mark, the oldest first.
+    pub(super) removals: Vec<Removal>,
+    /// By tenant; `None` in the moment after a start in which tenants are not known.
+    pub(super) retentions: Option<BTreeMap<String, i64>>,
+    pub(super) size: i64,
+    /// Blocks whose series are not counted yet.
+    pub(super) uncounted: BTreeSet<Ulid>,
+}
+
+pub(super) struct Announced {
+    pub(super) removal: Removal,
+    /// What is left of its wait.
+    pub(super) left_ms: i64,
+    /// Whether an earlier value of the setting would keep the samples.
+    pub(super) is_lowered: bool,
+}
+
+impl Announced {
+    pub(super) fn is_permitted(&self) -> bool {
+        self.left_ms == 0 && self.removal.is_due()
+    }
+}
+
+impl Step {
+    fn after(self, waited_ms: i64) -> i64 {
+        waited_ms.saturating_add(self.elapsed_ms).min(self.delay_ms).max(0)
+    }
+}
+
+impl Note {
+    /// Drops what is no longer proposed, and returns how long the rest still waits.
+    pub(super) fn follow(&mut self, round: Round) -> Vec<Announced> {
+        let step = round.step;
+        self.follow_settings(&round);
+        for waited_ms in self.deletions.values_mut() {
+            *waited_ms = step.after(*waited_ms);
+        }
+        let before: BTreeMap<_, _> =
+            self.announced.iter().map(|one| ((one.block.clone(), one.series_ms), step.after(one.waited_ms))).collect();
+        // What this round cannot judge keeps its time, and gains none.
+        let is_uncounted = |one: &Announcement| {
+            one.series_ms.is_some() && one.block.parse().is_ok_and(|block: Ulid| round.uncounted.contains(&block))
+        };
+        self.announced.retain(|one| round.retentions.is_none() || is_uncounted(one));
+
+        let mut with_older_waiting = BTreeSet::new();
+        let mut all = Vec::new();
+        for removal in round.removals {
+            let tenant = tenant_of(&removal.meta);
+            let (mut left_ms, is_lowered) = self.judge_setting(&removal, step);
+            if removal.reason != Reason::Size {
+                let series_ms = (removal.reason == Reason::Series).then_some(removal.limit);
+                let waited = |block: Ulid| before.get(&(block.to_string(), series_ms)).copied();
+                let of_parents = removal.meta.compaction.parents.iter().map(|parent| waited(parent.ulid).unwrap_or(0));
+                let waited_ms = waited(removal.meta.ulid).or(of_parents.min()).unwrap_or(0);
+                self.announced.push(Announcement { block: removal.meta.ulid.to_string(), series_ms, waited_ms });
+                // With a retention of hours, a block is due before it can have been announced for the delay.
+                let is_young = removal.reached.max(removal.limit) <= step.delay_ms;
+                if !is_young || with_older_waiting.contains(tenant) {
+                    left_ms = left_ms.max(step.delay_ms - waited_ms);
+                }
+                if left_ms > 0 && removal.reached >= removal.limit {
+                    with_older_waiting.insert(tenant.to_owned());
+                }
+            }
+            all.push(Announced { removal, left_ms, is_lowered });
+        }
+        all
+    }
+
+    /// Counts all that is noted as having waited. What a later round adds waits as usual.
+    pub(super) fn end_wait(&mut self, delay_ms: i64) {
+        for waited_ms in self.announced.iter_mut().map(|one| &mut one.waited_ms).chain(self.deletions.values_mut()) {
+            *waited_ms = delay_ms;
+        }
+        for setting in self.retentions.values_mut().chain(&mut self.size) {
+            setting.known_ms = delay_ms;
+            setting.earlier.clear();
+        }
+    }
+
+    pub(super) fn add_removed(&mut self, line: Line) {
+        self.removed.push(line);
+        self.removed.drain(..self.removed.len().saturating_sub(REMOVED_MAX));
+    }
+
+    fn follow_settings(&mut self, round: &Round) {
+        if round.step.delay_ms == 0 {
+            self.size = None;
+            self.retentions.clear();
+            return;
+        }
+        self.size = Some(Setting::next(self.size.take(), round.size, round.step));
+        let Some(retentions) = &round.retentions else { return };
+        let mut before = std::mem::take(&mut self.retentions);
+        for (tenant, value) in retentions {
+            self.retentions.insert(tenant.clone(), Setting::next(before.remove(tenant), *value, round.step));
+        }
+    }
+
+    /// The time until the setting of a removal has held for the delay, and whether it was lowered.
+    fn judge_setting(&self, removal: &Removal, step: Step) -> (i64, bool) {
+        let setting = match removal.reason {
+            Reason::Age | Reason::Series => self.retentions.get(tenant_of(&removal.meta)),
+            Reason::Size => self.size.as_ref(),
+        };
+        let Some(setting) = setting else { return (step.delay_ms, false) };
+        let keeps = |value: i64| value > removal.reached.max(removal.limit);
+        // The earlier retentions of series are in `in_force`.
+        let earlier = setting.earlier.iter().filter(|earlier| removal.reason != Reason::Series && keeps(earlier.value));
+        let since_lowered = earlier.map(|earlier| earlier.waited_ms).min();
+        let held_ms = since_lowered.unwrap_or(step.delay_ms).min(setting.known_ms);
+        (step.delay_ms - held_ms, since_lowered.is_some())
+    }
+}
+
+impl Setting {
+    fn next(before: Option<Setting>, value: i64, step: Step) -> Setting {
+        let Some(Setting { value: last, known_ms, mut earlier }) = before else {
+            return Setting { value, ..Setting::default() };
+        };
+        for one in &mut earlier {
+            one.waited_ms = step.after(one.waited_ms);
+        }
+        earlier.push(EarlierValue { value: last, waited_ms: 0 });
+        earlier.retain(|one| one.value > value && one.waited_ms < step.delay_ms);
+        if earlier.len() > EARLIER_MAX {
+            earlier.truncate(EARLIER_MAX);
+            earlier[EARLIER_MAX - 1].waited_ms = 0;
+        }
+        Setting { value, known_ms: step.after(known_ms), earlier }
+    }
+}
