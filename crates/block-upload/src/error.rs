@@ -2,7 +2,7 @@
 
 use axum::http::StatusCode;
 use block::VerifyError;
-use model::{TimestampMs, date};
+use model::{DurationMs, TimestampMs, date};
 use server::BodyError;
 use tenant_access::Denial;
 
@@ -39,6 +39,12 @@ pub(crate) enum Error {
     TooLarge { bytes: u64, bytes_max: u64 },
     #[error("the tenant has too many imported blocks that are not merged yet")]
     TooManyBlocks,
+    #[error("the block ends at {}, so the retention of {retention} would remove it: raise the retention", date::format(*.end))]
+    Expired { end: TimestampMs, retention: DurationMs },
+    #[error(
+        "with this block, storage.tsdb.retention.size would remove the oldest blocks: raise it, or give --accept-retention"
+    )]
+    BeyondSize,
     /// The text is Mimir's.
     #[error("block already exists")]
     Exists,
@@ -74,7 +80,9 @@ impl Error {
             Body(BodyError::TooLong) | TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
             Name | Body(_) | Meta(_) | Range | Future(_) | Downsampled | Parquet | OtherTenant(_)
             | ExternalLabel(_) | File(_) | SmallFiles(_) | Tombstones | Incomplete(_) => StatusCode::BAD_REQUEST,
-            Check(_) | TooManySeries { .. } | TooManyBlocks => StatusCode::UNPROCESSABLE_ENTITY,
+            Check(_) | TooManySeries { .. } | TooManyBlocks | Expired { .. } | BeyondSize => {
+                StatusCode::UNPROCESSABLE_ENTITY
+            }
             Exists => StatusCode::CONFLICT,
             NotStarted => StatusCode::NOT_FOUND,
             Busy | TooManyUploads => StatusCode::TOO_MANY_REQUESTS,

@@ -10,6 +10,7 @@ mod admission;
 mod error;
 mod metrics;
 mod names;
+mod retention;
 mod routes;
 mod storing;
 mod uploads;

@@ -17,6 +17,7 @@ use ulid::Ulid;
 
 use crate::Uploads;
 use crate::error::Error;
+use crate::retention::AcceptedLoss;
 use crate::uploads::Phase;
 
 /// Enough for 30,000 sources.
@@ -101,7 +102,10 @@ async fn start(
                 _ => Value::Null,
             };
         }
-        uploads.start(tenant, meta, query.as_of.map(TimestampMs)).await.map(|()| Value::Null)
+        uploads
+            .start(tenant, meta, query.as_of.map(TimestampMs), AcceptedLoss::of(&head.headers))
+            .await
+            .map(|()| Value::Null)
     };
     let started = started.await;
     uploads.respond(&caller, started)

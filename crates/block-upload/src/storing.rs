@@ -46,6 +46,8 @@ impl Uploads {
         let held = Held::of(blocks, tenant);
         let name = held.stored_name(upload.meta.ulid);
         if !held.has(&upload.meta) && !bucket.has(name).await? {
+            // Other uploads may have taken the room since this one began.
+            self.check_retention(tenant, upload).await?;
             write_meta(&upload.folder(), &stored_meta(upload, &verified, &held, tenant, &cluster, now))?;
             // The rest of an interrupted deletion would have the block deleted again.
             if bucket.deletion_mark(name).await?.is_some() {

@@ -15,7 +15,7 @@ use tenant_access::Caller;
 use tenants::Tenants;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
-use transfer::{BlockBuilder, Connection, Progress, RawSeries, Uploaded};
+use transfer::{AcceptedLoss, BlockBuilder, Connection, Progress, RawSeries, Uploaded};
 use ulid::Ulid;
 
 use crate::{Options, Uploads};
@@ -37,6 +37,10 @@ struct Rig {
 
 impl Rig {
     fn new() -> Rig {
+        Rig::with_size(None)
+    }
+
+    fn with_size(bytes: Option<u64>) -> Rig {
         let folder = tempfile::tempdir().unwrap();
         let runtime = Runtime::new().unwrap();
         let now = Arc::new(AtomicI64::new(NOW));
@@ -51,10 +55,10 @@ impl Rig {
                 cluster: Box::new(|| Some("ours".to_owned())),
                 takes_parquet: Box::new(move || is_enabled.load(Ordering::Relaxed)),
                 tenants: Tenants::new(config::tenants::parse_tenants(TENANTS, "").unwrap()),
-                retention: Arc::new(|_| Retention {
-                    time: Some(DurationMs(HOUR)),
+                retention: Arc::new(move |_| Retention {
+                    time: Some(DurationMs(100 * HOUR)),
                     time_min: Some(DurationMs(1)),
-                    bytes: None,
+                    bytes,
                 }),
                 bytes_max: BYTES_MAX,
                 memory_bytes_max: 1 << 30,
@@ -144,7 +148,7 @@ fn with_thanos(meta: &BlockMeta, change: impl FnOnce(&mut ThanosMeta)) -> BlockM
 fn a_block_is_stored_once_for_each_tenant_and_belongs_to_the_cluster() {
     let rig = Rig::new();
     let limits = transfer::upload_limits(&rig.connect("a")).unwrap();
-    assert_eq!((limits.retention, limits.retention_min), (Some(DurationMs(HOUR)), Some(DurationMs(1))));
+    assert_eq!((limits.retention, limits.retention_min), (Some(DurationMs(100 * HOUR)), Some(DurationMs(1))));
     let meta = rig.block(1, 3, NOW - HOUR);
     let is_uploaded = |tenant| transfer::is_uploaded(&rig.connect(tenant), meta.ulid, &Progress::hidden()).unwrap();
     assert_eq!(rig.upload("a", &meta).unwrap(), Uploaded::Stored);
@@ -157,6 +161,26 @@ fn a_block_is_stored_once_for_each_tenant_and_belongs_to_the_cluster() {
     assert_eq!((tenants, rig.entries("uploads")), (vec!["a", "b"], 0));
     assert_eq!(stored[0].stats.num_samples, 6);
     assert_eq!(bucket::import_owner(&stored[0]), Some(Owner::Cluster("ours".to_owned())));
+}
+
+#[test]
+fn a_block_that_would_expire_or_push_out_others_is_refused_unless_the_loss_is_accepted() {
+    let rig = Rig::with_size(Some(40_000));
+    let accepting = |loss, meta: &BlockMeta| {
+        let mut connection = rig.connect("b");
+        connection.accept_loss(loss);
+        transfer::upload(&connection, &rig.path(meta), meta, None, &Progress::hidden()).ok()
+    };
+    let old = rig.block(1, 1, NOW - 101 * HOUR);
+    rig.check_refused("b", &old, "the retention of 4d4h would remove it");
+    assert_eq!(accepting(AcceptedLoss::Age, &old), Some(Uploaded::Stored));
+
+    let [first, second] = [2, 3].map(|name| rig.block(name, 300, NOW - HOUR));
+    assert_eq!(rig.upload("a", &first).unwrap(), Uploaded::Stored);
+    rig.check_refused("b", &second, "storage.tsdb.retention.size would remove");
+    assert_eq!(rig.upload("a", &first).unwrap(), Uploaded::Held);
+    assert_eq!(accepting(AcceptedLoss::Age, &second), None);
+    assert_eq!(accepting(AcceptedLoss::Any, &second), Some(Uploaded::Stored));
 }
 
 #[test]

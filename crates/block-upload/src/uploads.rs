@@ -24,6 +24,7 @@ use crate::admission::admit;
 use crate::error::Error;
 use crate::metrics::Metrics;
 use crate::names::Held;
+use crate::retention::AcceptedLoss;
 
 /// Uploads of a tenant at a time. Each has its `meta.json` in memory.
 const UPLOADS_MAX: usize = 16;
@@ -92,6 +93,7 @@ pub(crate) struct Upload {
     pub(crate) files: BTreeMap<String, u64>,
     /// Deletions after this time apply to the block.
     pub(crate) as_of: Option<TimestampMs>,
+    pub(crate) accepted: AcceptedLoss,
     /// Removed with the upload.
     scratch: TempDir,
     /// The files that are complete. Held while one is written, and while the block is checked and stored.
@@ -103,7 +105,7 @@ impl Upload {
         self.scratch.path().join("block")
     }
 
-    fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.files.values().sum()
     }
 }
@@ -174,6 +176,7 @@ impl Uploads {
         tenant: &TenantId,
         meta: BlockMeta,
         as_of: Option<TimestampMs>,
+        accepted: AcceptedLoss,
     ) -> Result<(), Error> {
         let now = (self.options.clock)();
         let bytes_max = self.options.bytes_max;
@@ -190,7 +193,8 @@ impl Uploads {
         }
         let name = meta.ulid;
         let scratch = tempfile::tempdir_in(&self.options.folder)?;
-        let upload = Upload { meta, files, as_of, scratch, received: Arc::default() };
+        let upload = Upload { meta, files, as_of, accepted, scratch, received: Arc::default() };
+        self.check_retention(tenant, &upload).await?;
         std::fs::create_dir_all(upload.folder().join("chunks"))?;
         // An earlier attempt gives its space back first.
         drop(self.take_idle(tenant, name)?);
