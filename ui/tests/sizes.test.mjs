@@ -34,6 +34,23 @@ const histogram = {
   result: [{ metric: { __name__: 'latency_seconds' }, histogram: [0, { count: '7', sum: '3.5', buckets }] }],
 };
 const alertmanagers = { activeAlertmanagers: [], droppedAlertmanagers: [] };
+const removal = {
+  block: '01HZZZ',
+  tenant: 'anonymous',
+  reason: 'age',
+  setting: 'storage.tsdb.retention.time of 15d',
+  mint: 0,
+  maxt: 7_200_000,
+  bytes: 4096,
+  at: 1e12,
+};
+const removals = {
+  delay: '1d',
+  announced: [removal],
+  announcedCount: 3,
+  removed: [{ ...removal, reason: 'series' }],
+  deletions: [{ tenant: 'anonymous', selector: '{user="x"}', blocks: 2, state: 'hidden' }],
+};
 
 async function start() {
   const series = manySeries(10_000);
@@ -44,6 +61,7 @@ async function start() {
     explain: () => explanation,
     rules: () => alerts(),
     targets: manyTargets,
+    'status/removals': () => removals,
     'status/cluster': () => cluster(),
   };
   const server = await startStubServer(routes, { isStarting: () => isStarting });
@@ -128,6 +146,18 @@ check('shows what the compactor merges, and damaged blocks', async (page, { url 
   await see(page, /merging 6 blocks from 1970-01-01 .* 120,000 series written. 3 merges are due./);
   await see(page, '01HZZZ: the index ends early');
   cluster = clusterWithLostIngester;
+});
+
+check('lists announced removals, deletions and what was removed', async (page, { url }) => {
+  await page.goto(`${url}status?show=removals`);
+  for (const name of [
+    /goes 2001-.*retention.time of 15d/,
+    /user="x".*still in 2 blocks/,
+    /some series.*removed 2001-/,
+  ]) {
+    await page.getByRole('row', { name }).waitFor();
+  }
+  await see(page, /2 more are announced/);
 });
 
 check('explains an expression with one request, and what each node had to do', async (page, { url }) => {

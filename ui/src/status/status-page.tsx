@@ -17,6 +17,7 @@ import { Licenses } from './licenses';
 import { LimitsView } from './limits-view';
 import { pairsOption, PairsView, type Pairs } from './pairs-view';
 import { QueriesView } from './queries-view';
+import { removalsOption, RemovalsView, type Removals } from './removals-view';
 import { ServerFacts, type BuildInfo, type RuntimeInfo } from './server-facts';
 import { useView, ViewTools, type View } from './status-views';
 import { TenantStatus } from './tenant-status';
@@ -36,6 +37,7 @@ function ServerStatus() {
   const runtime = useApi<RuntimeInfo>('status/runtimeinfo', { everyMs: REFRESH_MS });
   const stores = useApi<Stores>('stores', { everyMs: answersQueries ? REFRESH_MS : undefined });
   const pairs = useApi<Pairs>('status/pairs', { everyMs: answersQueries ? REFRESH_MS : undefined });
+  const removals = useApi<Removals>('status/removals', { everyMs: view === 'removals' ? REFRESH_MS : undefined });
   const list = useObservable(problems);
   if (!runtime.response) {
     return runtime.error ? <Failure error={runtime.error} subject="status" /> : <div class="blank" />;
@@ -54,6 +56,7 @@ function ServerStatus() {
     ...(answersQueries ? [{ id: 'queries' as const, label: 'Queries' }] : []),
     ...(answersQueries || view === 'limits' ? [{ id: 'limits' as const, label: 'Limits' }] : []),
     ...pairsOption(pairs, view),
+    ...removalsOption(removals, view),
     ...(endpoints.length || view === 'endpoints' ? [endpointsOption] : []),
     { id: 'config', label: 'Configuration' },
     { id: 'flags', label: 'Flags' },
@@ -75,6 +78,7 @@ function ServerStatus() {
       <ViewTools view={view} options={options} filter={filter} />
       {view === 'limits' && <LimitsView filter={filter} />}
       {view === 'pairs' && <PairsView pairs={pairs} filter={filter} />}
+      {view === 'removals' && <RemovalsView removals={removals} filter={filter} />}
       {view === 'queries' && <QueriesView filter={filter} />}
       {view === 'endpoints' && stores.error && <Failure error={stores.error} subject="list of endpoints" />}
       {view === 'endpoints' && stores.response && <EndpointsView endpoints={endpoints} filter={filter} />}

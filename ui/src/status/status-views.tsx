@@ -4,15 +4,16 @@ import { useObservable } from '../app/observable';
 import { Choice, type Option } from '../components/choice';
 import { FilterField } from '../components/filter-field';
 
-export type View = 'status' | 'queries' | 'limits' | 'pairs' | 'endpoints' | 'config' | 'flags';
+export type View = 'status' | 'queries' | 'limits' | 'pairs' | 'removals' | 'endpoints' | 'config' | 'flags';
 
 /** The views without an address in Prometheus. */
-const SHOWN: View[] = ['queries', 'limits', 'pairs', 'endpoints'];
+const SHOWN: View[] = ['queries', 'limits', 'pairs', 'removals', 'endpoints'];
 
 const FILTERS = {
   queries: 'Filter queries',
   limits: 'Filter by tenant, refused metric or budget',
   pairs: 'Filter pairs',
+  removals: 'Filter removals',
   endpoints: 'Filter endpoints',
   config: 'Find in the configuration',
   flags: 'Filter flags',
