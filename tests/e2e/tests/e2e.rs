@@ -45,6 +45,7 @@ mod limits;
 mod logins;
 mod memory;
 mod migration;
+mod mistakes;
 mod mixin;
 mod native;
 mod object_store;
