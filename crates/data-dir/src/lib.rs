@@ -2,6 +2,7 @@
 //! can be trusted. It knows the names of an ingester's folders, and none of their formats.
 
 mod lock;
+mod owner;
 mod quarantine;
 mod settled_time;
 pub mod unsynced;
@@ -10,6 +11,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 pub use lock::{DataDir, write_durably};
+pub use owner::{claim_for_cluster, claim_for_role};
 pub use quarantine::{quarantine, retire};
 pub use settled_time::SettledTime;
 
@@ -23,6 +25,18 @@ pub enum Error {
     BadIncarnation(PathBuf, #[source] std::num::ParseIntError),
     #[error("{} is missing beside a log: the directory is damaged", .0.display())]
     NoIncarnation(PathBuf),
+    #[error(
+        "data directory {} belongs to `narthex {owner}`, and `narthex {role}` cannot take it over; give another \
+         --storage.path. `narthex tool backup` and `restore` move history between servers",
+        path.display()
+    )]
+    OtherRole { path: PathBuf, owner: String, role: String },
+    #[error(
+        "data directory {} has samples of cluster {owner}, not of {cluster}; check --storage.path and \
+         --cluster.control-plane. If its `raft/` or `map` is lost for good, delete its file `owner`",
+        path.display()
+    )]
+    OtherCluster { path: PathBuf, owner: String, cluster: cluster::ClusterId },
     #[error("{action} {}", path.display())]
     Io { action: &'static str, path: PathBuf, source: io::Error },
 }

@@ -150,6 +150,9 @@ async fn run_until(
     let (grpc_listen, address) = flags.grpc_addresses()?;
     let (server_tls, client_tls) = flags.grpc_tls()?;
     let data = if kind.has_disk { Some(DataDir::open(&flags.storage.path)?) } else { None };
+    if kind.has_disk {
+        data_dir::claim_for_role(&flags.storage.path, kind.role.as_str())?;
+    }
     let incarnation = data.as_ref().map_or_else(|| Incarnation(rand::random()), |data| data.incarnation);
     let process = crate::environment::process(memory);
     let access = flags.tenants.open(&process)?;

@@ -66,6 +66,7 @@ impl Context {
         let storage = &self.config.storage;
         let group = entry.id();
         let cluster = map.cluster().ok_or(NodeError::NoMember)?;
+        data_dir::claim_for_cluster(storage, cluster)?;
         // Without peers, nothing can replace lost samples: the member continues with what it has.
         let has_peers = entry.newest().members.len() > 1;
         let boot_id = unsynced::boot_id()?;

@@ -94,6 +94,7 @@ async fn serve(flags: &RulerFlags, values: FlagValues) -> anyhow::Result<()> {
     let active_config = flags.config.config_file.as_ref().map(load).transpose()?;
     let access = flags.node.tenants.open(&process)?;
     let data = DataDir::open(&flags.node.storage.path)?;
+    data_dir::claim_for_role(&flags.node.storage.path, Role::Ruler.as_str())?;
     let config = control_plane_config(flags, data.incarnation).await?;
     register_process(&process.metrics, Some(&flags.node.storage.path));
     let http = startup::listen_http(&flags.node.web, &access, &process).await?;

@@ -1,0 +1,99 @@
+//! The role and the cluster that a data directory belongs to. Another role would ignore a part of what it holds, such as
+//! deletions, and another cluster would hide its history.
+
+use std::path::Path;
+
+use cluster::ClusterId;
+
+use crate::{Error, write_durably};
+
+/// Has the subcommand, and after a space the cluster of the samples.
+const FILE: &str = "owner";
+
+/// Records that the subcommand `role` uses the locked directory. Fails if it has the data of another one.
+pub fn claim_for_role(storage: &Path, role: &str) -> Result<(), Error> {
+    let (recorded, _) = read(storage)?;
+    let has = |name: &str| storage.join(name).exists();
+    let owners = match (has("raft"), has("log"), has("map")) {
+        _ if recorded == role => return Ok(()),
+        (false, false, false) => &[role][..],
+        _ if !recorded.is_empty() => &[recorded.as_str()],
+        // Earlier versions recorded no role.
+        (true, true, false) => &["all"],
+        (true, false, false) => &["ruler", "all"],
+        (false, true, false) => &["ingester", "all"],
+        (false, true, true) => &["ingester"],
+        (false, false, true) => &["store", "compactor", "ingester"],
+        // Several roles have used it.
+        (true, _, true) => &[role],
+    };
+    if !owners.contains(&role) {
+        return Err(Error::OtherRole { path: storage.into(), owner: owners[0].to_owned(), role: role.to_owned() });
+    }
+    write(storage, role)
+}
+
+/// Records the cluster of the directory's samples. Fails if it has the log of another one.
+pub fn claim_for_cluster(storage: &Path, cluster: ClusterId) -> Result<(), Error> {
+    let (role, owner) = read(storage)?;
+    if owner == cluster.to_string() {
+        return Ok(());
+    }
+    if !owner.is_empty() && storage.join("log").exists() {
+        return Err(Error::OtherCluster { path: storage.into(), owner, cluster });
+    }
+    write(storage, &format!("{role} {cluster}"))
+}
+
+/// The role and the cluster; each is empty if it is not recorded.
+fn read(storage: &Path) -> Result<(String, String), Error> {
+    let file = storage.join(FILE);
+    let text = match std::fs::read_to_string(&file) {
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound => String::new(),
+        read => read.map_err(Error::io("read", &file))?,
+    };
+    let (role, cluster) = text.split_once(' ').unwrap_or((&text, ""));
+    Ok((role.trim().to_owned(), cluster.trim().to_owned()))
+}
+
+fn write(storage: &Path, line: &str) -> Result<(), Error> {
+    let file = storage.join(FILE);
+    write_durably(storage, &file, &format!("{line}\n")).map_err(Error::io("write", &file))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_with_data_refuses_other_roles() {
+        for (recorded, names, role, is_accepted) in [
+            (None, "raft log", "all", true),
+            (None, "raft log", "ingester", false),
+            (None, "raft log", "ruler", false),
+            (None, "log map", "ingester", true),
+            (None, "log map", "all", false),
+            (None, "raft log map", "ingester", true),
+            (Some("ruler"), "raft", "ruler", true),
+            (Some("ruler"), "raft", "all", false),
+            (Some("store"), "wal", "all", true),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            if let Some(recorded) = recorded {
+                claim_for_role(dir.path(), recorded).unwrap();
+            }
+            names.split(' ').for_each(|name| std::fs::create_dir(dir.path().join(name)).unwrap());
+            assert_eq!(claim_for_role(dir.path(), role).is_ok(), is_accepted, "{recorded:?} {names} {role}");
+        }
+    }
+
+    #[test]
+    fn a_directory_with_a_log_refuses_other_clusters() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("log")).unwrap();
+        for (cluster, is_accepted) in [(1, true), (2, false), (1, true)] {
+            claim_for_role(dir.path(), "all").unwrap();
+            assert_eq!(claim_for_cluster(dir.path(), ClusterId(cluster)).is_ok(), is_accepted);
+        }
+    }
+}
