@@ -115,6 +115,7 @@ impl Blocks {
             let Inner { bucket, known, open, refreshing, .. } = &*self.0;
             let mut searched = refreshing.lock().await;
             bucket.release_cache_space().await;
+            bucket.check_binding().await?;
             let top = bucket.top_folders().await?;
             let listed = top.iter().filter_map(|name| name.parse().ok()).collect();
             let unread = known.write().list(&listed);
@@ -181,7 +182,17 @@ impl Blocks {
     /// checks that the bucket can be listed.
     pub async fn refresh_if_small(&self) -> Result<(), Error> {
         let is_large = self.0.bucket.is_remote() && self.0.known.read().metas().nth(SMALL_BLOCKS_MAX).is_some();
-        if is_large { self.0.bucket.probe().await } else { self.refresh().await }
+        if !is_large {
+            return self.refresh().await;
+        }
+        self.0.bucket.check_binding().await?;
+        self.0.bucket.probe().await
+    }
+
+    /// New queries read no block any more.
+    pub(crate) fn forget_all(&self) {
+        *self.0.known.write() = BlockList::default();
+        self.0.open.lock().clear();
     }
 
     /// Waits until a refresh has completed.
@@ -262,9 +273,12 @@ impl Blocks {
     }
 
     fn unread_samples(&self, tenant: &TenantId, range: TimeRange) -> Missing {
+        if let Some(warnings) = self.0.bucket.binding_warnings(range) {
+            return warnings.iter().copied().collect();
+        }
         let tenancy = self.0.bucket.tenancy();
         let known = self.0.known.read();
-        if !known.is_listed() && self.0.bucket.is_remote() {
+        if !known.is_listed() && (self.0.bucket.is_remote() || self.0.bucket.binding.is_some()) {
             return Missing::from_iter(["the bucket could not be listed yet, the samples of its blocks are missing"]);
         }
         known.missing(tenant, range, tenancy)

@@ -112,6 +112,10 @@ impl Follower {
             let bucket = &self.bucket;
             let state = &mut *self.state.lock().await;
             bucket.release_cache_space().await;
+            if let Err(e) = bucket.check_binding().await {
+                state.notice.take_if(|_| bucket.is_refused());
+                return Err(e);
+            }
             let began_ms = now_ms();
             if self.is_whole_wanted.swap(false, Ordering::Relaxed) {
                 state.notice = None;

@@ -5,6 +5,7 @@
 //! <ULID>/{deletion-mark.json, no-compact-mark.json}       marks, as Thanos has them
 //! <ULID>/adoption-mark.json                                who owns a block that was imported without an owner
 //! closed/<cluster>/<group>/<start of the range in ms>.json  the manifest of a closed range, created once
+//! closed/<cluster>/mark.json                               binds the data directories of the cluster to this bucket
 //! closed/changed.json                                      written anew after a change of old blocks
 //! closed/<cluster>/expired.json                            how far history was deleted by its age
 //! closed/<cluster>/retention.json                          the retention of each tenant
@@ -22,6 +23,7 @@
 
 mod azure;
 mod backup;
+mod binding;
 mod blocks;
 mod by_tenant;
 mod bytes_read;
@@ -62,6 +64,7 @@ mod survey;
 mod threads;
 
 pub use backup::{BackupFile, TenantBlock, TenantContents, is_block_file};
+pub use binding::{Announcement, Binding, BucketMark, ManifestId, Move};
 pub use blocks::Blocks;
 pub use by_tenant::{BlockState, BlocksByTenant};
 pub use bytes_read::BytesRead;
@@ -86,7 +89,7 @@ pub use series_retention::{
 };
 pub use sizes::{note_prometheus_bytes, prometheus_bytes};
 pub use sql_view::{SqlView, SqlViewError};
-pub use state::{ClusterState, StoredDeletion, StoredRuleGroup};
+pub use state::{ClusterState, StateVersions, StoredDeletion, StoredRuleGroup};
 pub use store::{Bucket, Error, Tenancy, Writers};
 pub use stream::{OnFailure, Readers, merged, stream_block};
 pub use superseded::{sources, substitutes, superseded};

@@ -81,10 +81,12 @@ impl Bucket {
     pub(crate) async fn write_json(&self, key: &Key, value: &impl Serialize) -> Result<(), Error> {
         let json = serde_json::to_vec_pretty(value).map_err(|source| Error::Json { key: key.to_string(), source })?;
         self.check_folder()?;
+        self.ensure_binding().await?;
         self.objects().put(key, PutPayload::from(json)).await.map(drop).map_err(fail("put", key))
     }
 
     async fn remove(&self, key: &Key) -> Result<(), Error> {
+        self.ensure_binding().await?;
         match self.objects().delete(key).await {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
             Err(e) => Err(fail("delete", key)(e)),

@@ -69,8 +69,11 @@ impl Blocks {
     pub async fn load(bucket: Bucket) -> Result<Arc<Blocks>, Error> {
         let is_remote = bucket.is_remote();
         let blocks = Arc::new(Blocks::new(bucket));
-        if !is_remote {
-            blocks.refresh().await?;
+        if !is_remote
+            && let Err(e) = blocks.refresh().await
+            && !blocks.bucket().is_refused()
+        {
+            return Err(e);
         }
         Ok(blocks)
     }

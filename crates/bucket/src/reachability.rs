@@ -20,7 +20,14 @@ impl Bucket {
             let answer = self.has(Ulid::nil()).await.and_then(|_| self.check_folder());
             answer.map_err(|e| storage::chain(&e))
         };
-        probe(ask, consequence, &health).await;
+        // Follows the leader's announcements sooner than the work of a role does. The binding lists its own problem.
+        let follow = async {
+            loop {
+                sleep(INTERVAL).await;
+                drop(self.ensure_binding().await);
+            }
+        };
+        tokio::join!(probe(ask, consequence, &health), follow);
     }
 }
 

@@ -22,6 +22,23 @@ pub struct ClusterState {
     pub holes: Vec<(i64, i64)>,
     pub deletions: Vec<StoredDeletion>,
     pub rule_groups: Vec<StoredRuleGroup>,
+    /// What the control plane had committed at least. Zero if an earlier version wrote the file.
+    pub versions: StateVersions,
+}
+
+/// The versions of the cluster map and of the stored rule groups.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StateVersions {
+    pub map: u64,
+    pub rules: u64,
+}
+
+impl StateVersions {
+    /// Rulers that have restored the map count the versions of rule groups anew. The upper half of the map's version
+    /// counts such restorations: see [`cluster::ClusterMap::ahead_of_later_versions`].
+    pub fn has_older_rules_than(self, other: StateVersions) -> bool {
+        (self.map >> 32, self.rules) < (other.map >> 32, other.rules)
+    }
 }
 
 impl ClusterState {

@@ -56,6 +56,14 @@ pub enum Error {
     /// The blocks of an object store cannot be linked into a folder.
     #[error("the blocks are in an object store: copy them from there")]
     NotLocal,
+    #[error("this is not the bucket with the cluster's history: it lacks {lacks}")]
+    WrongBucket { lacks: &'static str },
+    #[error("the local blocks are still being copied to the object store")]
+    Moving,
+    #[error("the object store returns other bytes for {key} than it was sent")]
+    CopyDiffers { key: String },
+    #[error("write {path}")]
+    SaveBinding { path: PathBuf, source: std::io::Error },
     /// An object has other contents than it should have.
     #[error("{key} is malformed")]
     Json {
@@ -76,6 +84,7 @@ pub struct Bucket {
     pub(crate) writers: Writers,
     /// The cluster that answers queries from it.
     pub(crate) reader: Option<Arc<str>>,
+    pub(crate) binding: Option<crate::Binding>,
 }
 
 /// Whether tenants share a bucket.
@@ -143,7 +152,15 @@ impl Bucket {
     }
 
     fn new(store: Arc<dyn ObjectStore>, reads: Reads, part_bytes: usize) -> Bucket {
-        Bucket { store, reads, part_bytes, tenancy: Arc::new(|| Tenancy::Off), writers: Writers::Several, reader: None }
+        Bucket {
+            store,
+            reads,
+            part_bytes,
+            tenancy: Arc::new(|| Tenancy::Off),
+            writers: Writers::Several,
+            reader: None,
+            binding: None,
+        }
     }
 
     /// `tenancy` is asked for each query, because tenants are switched on while a process runs.
@@ -228,6 +245,7 @@ impl Bucket {
     #[inline(never)]
     pub fn upload<'a>(&'a self, folder: &'a Path, ulid: Ulid) -> BoxFuture<'a, Result<u64, Error>> {
         Box::pin(async move {
+            self.ensure_binding().await?;
             let mut files = list_files(folder).map_err(|source| Error::Local { path: folder.to_owned(), source })?;
             files.sort_by_key(|f| (f.ends_with("meta.json"), f.clone()));
             let mut bytes = 0;
@@ -237,6 +255,7 @@ impl Bucket {
                 bytes += self.upload_file(&file, &Key::from(format!("{ulid}/{relative}"))).await?;
             }
             self.announce_if_old(ulid).await;
+            self.mirror_block(folder, ulid).await?;
             Ok(bytes)
         })
     }
@@ -245,7 +264,10 @@ impl Bucket {
     #[inline(never)]
     pub fn adopt<'a>(&'a self, folder: &'a Path, ulid: Ulid) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            if let Reads::Folder(bucket) = &self.reads {
+            self.ensure_binding().await?;
+            if let Reads::Folder(bucket) = &self.reads
+                && !self.is_mirrored()
+            {
                 let block = bucket.join(ulid.to_string());
                 // A folder without `meta.json` is the rest of a block.
                 if !block.join("meta.json").exists() {
@@ -267,7 +289,7 @@ impl Bucket {
         if self.has(ulid).await? { Ok(()) } else { self.delete(ulid).await }
     }
 
-    async fn upload_file(&self, file: &Path, key: &Key) -> Result<u64, Error> {
+    pub(crate) async fn upload_file(&self, file: &Path, key: &Key) -> Result<u64, Error> {
         use std::io::Read;
         let local = |source| Error::Local { path: file.to_owned(), source };
         let mut source = std::fs::File::open(file).map_err(local)?;
@@ -346,11 +368,14 @@ impl Bucket {
 
     /// Whether a block exists, that is, has a `meta.json`.
     pub async fn has(&self, ulid: Ulid) -> Result<bool, Error> {
-        let key = Key::from(format!("{ulid}/meta.json"));
-        match self.store.head(&key).await {
+        self.has_object(&Key::from(format!("{ulid}/meta.json"))).await
+    }
+
+    pub(crate) async fn has_object(&self, key: &Key) -> Result<bool, Error> {
+        match self.store.head(key).await {
             Ok(_) => Ok(true),
             Err(object_store::Error::NotFound { .. }) => Ok(false),
-            Err(e) => Err(fail("look for", &key)(e)),
+            Err(e) => Err(fail("look for", key)(e)),
         }
     }
 
@@ -359,6 +384,7 @@ impl Bucket {
     #[inline(never)]
     pub fn delete(&self, ulid: Ulid) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
+            self.ensure_binding().await?;
             let prefix = Key::from(ulid.to_string());
             let listed = self.store.list(Some(&prefix)).try_collect::<Vec<_>>().await.map_err(fail("list", &prefix))?;
             let mut keys: Vec<Key> = listed.into_iter().map(|o| o.location).collect();
@@ -417,7 +443,7 @@ impl Bucket {
     }
 
     /// Creates an object; fails if it exists.
-    async fn create(&self, key: &Key, content: Vec<u8>) -> object_store::Result<()> {
+    pub(crate) async fn create(&self, key: &Key, content: Vec<u8>) -> object_store::Result<()> {
         // Some servers ignore the condition, and some refuse it.
         if self.is_remote() {
             match self.store.head(key).await {

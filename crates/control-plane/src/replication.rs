@@ -123,6 +123,7 @@ impl ReplicationReports {
         v1::Replication {
             members: self.members(map, is_noteworthy, NEWS_MAX),
             waiting,
+            bucket: self.bucket(),
             in_blocks_before_ms: self.in_blocks_before_ms(map),
         }
     }
@@ -133,8 +134,22 @@ impl ReplicationReports {
         v1::Replication {
             members: self.members(map, |_| true, MEMBERS_MAX),
             waiting,
+            bucket: self.bucket(),
             in_blocks_before_ms: self.in_blocks_before_ms(map),
         }
+    }
+
+    /// The bucket that was accepted last. Of several, one with history, then that of most members.
+    fn bucket(&self) -> Option<v1::BoundBucket> {
+        let members = self.ingesters.values().filter(|(_, status)| status.member.is_some());
+        let reported = members.filter_map(|(_, status)| status.bucket.as_ref());
+        let mut counts = BTreeMap::<&str, usize>::new();
+        for bucket in reported.clone() {
+            *counts.entry(&bucket.mark).or_default() += 1;
+        }
+        let best = reported
+            .max_by_key(|b| (b.accepted_ms, b.newest_start_ms.is_some(), counts[b.mark.as_str()], b.newest_start_ms));
+        best.cloned()
     }
 
     /// The oldest time that a member has reported. 0 if there is a group of which none has.
@@ -170,6 +185,23 @@ mod tests {
     use cluster::{Address, ClusterId, GroupId, Role, Roles, State, Zone};
 
     use super::*;
+
+    #[test]
+    fn the_leader_announces_the_accepted_bucket_or_one_with_history_or_that_of_most_members() {
+        let mut reports = ReplicationReports::default();
+        for (node, mark, accepted_ms, newest_start_ms, expected) in [
+            ("a", "x", 0, None, "x"),
+            ("b", "x", 0, None, "x"),
+            ("c", "y", 0, None, "x"),
+            ("c", "y", 0, Some(1), "y"),
+            ("a", "z", 1, None, "z"),
+        ] {
+            let bucket = Some(v1::BoundBucket { mark: mark.into(), accepted_ms, newest_start_ms, newest_group: 0 });
+            let status = v1::IngesterStatus { member: Some(Default::default()), bucket, stays_spare: false };
+            reports.on_report(&Replica { node: NodeId::new(node).unwrap(), incarnation: Incarnation(1) }, status);
+            assert_eq!(reports.bucket().unwrap().mark, expected);
+        }
+    }
 
     #[test]
     fn the_report_says_what_is_in_blocks_and_why_a_lost_member_waits() {

@@ -323,8 +323,14 @@ async fn heartbeat(
 ) {
     let cluster = identity.cluster.clone();
     let node = wire::node_message(&identity.sender());
+    // The first reply names the bucket, for which a new node waits.
+    let mut is_first = true;
     loop {
-        let pause = if *publish.borrow() == JoinState::Joined { HEARTBEAT_INTERVAL } else { RETRY_INTERVAL };
+        let pause = if !std::mem::take(&mut is_first) && *publish.borrow() == JoinState::Joined {
+            HEARTBEAT_INTERVAL
+        } else {
+            RETRY_INTERVAL
+        };
         tokio::time::sleep(pause).await;
         let map_version = caller.map_version();
         let cluster = cluster.clone();

@@ -221,7 +221,12 @@ mod tests {
         apply(Command::ReplaceMember { group, seen, leaving: replica("a"), joining: replica("b") });
         let status = v1::MemberStatus { copies_from: "a".into(), copied_percent: 35, ..Default::default() };
         let member = v1::MemberReport { node: "b".into(), incarnation: 1, status: Some(status) };
-        let report = v1::Replication { members: vec![member], waiting: vec!["why".into()], in_blocks_before_ms: 7 };
+        let report = v1::Replication {
+            members: vec![member],
+            waiting: vec!["why".into()],
+            in_blocks_before_ms: 7,
+            bucket: None,
+        };
         let mut data = json!({});
         add_replication(&mut data, state.map(), Some(&report));
         let expected = json!({

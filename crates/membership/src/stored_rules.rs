@@ -18,6 +18,15 @@ const FIELD_BYTES_MAX: usize = 32;
 const _: () = assert!(cluster::COMMAND_BYTES_MAX + FIELD_BYTES_MAX <= PAGE_BYTES_MAX);
 
 impl Reporter {
+    /// The leader's reply without any group, for its versions.
+    #[inline(never)]
+    pub fn committed_versions(&self) -> BoxFuture<'_, Result<v1::StoredRulesReply, CallError>> {
+        Box::pin(self.caller.call(|mut client| {
+            let request = v1::StoredRulesRequest { cluster: self.identity.cluster.clone(), skip: u32::MAX };
+            async move { client.stored_rules(request).await }
+        }))
+    }
+
     /// All stored rule groups; `None` if the rulers never had one. Succeeds only if the cluster map of this node is as
     /// new as the leader's was.
     #[inline(never)]

@@ -105,11 +105,12 @@ pub(crate) async fn import_new(
     }
     let last_segment = crate::log::last_segment(storage)?;
     let is_empty_log_new = contents.log.is_none() && last_segment.is_some() && last_segment != record.last_segment;
+    let is_listed = !blocks.bucket().is_remote() && !blocks.bucket().is_refused();
     let arrivals = Arrivals {
         storage,
         blocks,
         cluster: &cluster.to_string(),
-        is_listed: !blocks.bucket().is_remote(),
+        is_listed,
         has_prometheus_run: contents.has_new_log(&record.finished) || is_empty_log_new,
         now: process::clock::now(),
     };
@@ -117,7 +118,7 @@ pub(crate) async fn import_new(
     let moved = arrivals.note(&contents.blocks, &mut record).await?;
     let is_finished = contents.names().is_subset(&record.finished);
     let uploads = storage.join(UPLOADS);
-    let waiting = if uploads.exists() || !is_finished && blocks.bucket().is_remote() {
+    let waiting = if uploads.exists() || !is_finished && !is_listed {
         let target = blocks.bucket().clone();
         Some(Blocks::load(Bucket::local(&uploads)?.with_tenancy(move || target.tenancy())).await?)
     } else {

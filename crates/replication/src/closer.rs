@@ -140,6 +140,11 @@ impl Closer {
         }
     }
 
+    /// The manifest whose blocks the caller is asked to find.
+    pub fn checked_manifest(&self) -> Option<&Manifest> {
+        if let Phase::Checking { manifest } = &self.phase { Some(manifest) } else { None }
+    }
+
     /// The members that have sealed the range, and the positions up to which this replica has to pull from them. Empty
     /// unless the closer waits for pulls.
     pub fn awaited(&self) -> &[(ReplicaId, Position)] {

@@ -330,6 +330,13 @@ impl<P: Payload> Replica<P> {
         effects
     }
 
+    /// See [`Record::Reopened`].
+    pub fn reopen(&mut self, from: TimestampMs) -> Effects<P> {
+        let mut effects = Effects::default();
+        self.append(Record::Reopened { from }, &mut effects);
+        effects
+    }
+
     /// The log is synced up to `position`. Repeated calls and older positions are ignored.
     pub fn synced(&mut self, position: Position) -> Effects<P> {
         let mut effects = Effects::default();

@@ -39,6 +39,9 @@ pub enum Record<P> {
     Freed { start: TimestampMs },
     /// All ranges before `before` are dropped, and are no longer listed by name.
     Watermark { before: TimestampMs },
+    /// The time from `from` on, the start of a range, is neither sealed nor dropped any more. Only a single process logs
+    /// this, after its clock was set back.
+    Reopened { from: TimestampMs },
 }
 
 /// Name of a manifest in the bucket.
@@ -113,7 +116,7 @@ impl State {
         state
     }
 
-    /// Applies a record. No part of the state ever goes back.
+    /// Applies a record. No part of the state ever goes back, except by [`Record::Reopened`].
     pub(crate) fn apply<P: Payload>(&mut self, me: &ReplicaId, position: Position, record: &Record<P>, rules: Rules) {
         match record {
             // The snapshot may already contain the replayed record.
@@ -141,6 +144,11 @@ impl State {
                 }
             }
             Record::Watermark { before } => self.raise_watermark(*before),
+            Record::Reopened { from } => {
+                self.sealed_before = self.sealed_before.min(*from);
+                self.watermark = self.watermark.min(*from);
+                self.dropped.retain(|start, _| start < from);
+            }
         }
     }
 
@@ -246,6 +254,7 @@ impl PositionContent {
             | Record::Sealed { .. }
             | Record::Dropped { .. }
             | Record::Freed { .. }
+            | Record::Reopened { .. }
             | Record::Watermark { .. } => None,
         }
     }

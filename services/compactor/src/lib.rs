@@ -23,6 +23,7 @@ mod ownership;
 mod policy;
 mod preview;
 mod progress;
+mod put_back;
 mod retention;
 mod schedule;
 mod series_expiry;

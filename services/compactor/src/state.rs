@@ -5,17 +5,22 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use bucket::{Blocks, ClusterState, StoredDeletion, StoredRuleGroup};
+use bucket::{Blocks, ClusterState, StateVersions, StoredDeletion, StoredRuleGroup};
 use cluster::{ClusterMap, Command, NewRuleGroup};
 use futures::future::BoxFuture;
 use health::Problem;
-use model::{TimestampMs, date};
+use model::{DurationMs, TimestampMs, date};
 use parking_lot::Mutex;
 use storage::chain;
 use tokio::sync::{Notify, watch};
 use tracing::warn;
 
 use crate::Clock;
+
+/// Until the first write, a data directory that was put back shows deleted samples.
+const FIRST_RETRY_INTERVAL: DurationMs = DurationMs::secs(5);
+/// How long a data directory that was put back is listed as a problem.
+const PUT_BACK_LISTED: DurationMs = DurationMs::hours(24);
 
 /// Why the control plane has not answered, or has refused a command.
 pub type ControlPlaneError = Box<dyn std::error::Error + Send + Sync>;
@@ -25,6 +30,8 @@ pub trait ControlPlane: Send + Sync + 'static {
     /// All stored rule groups; `None` if it never had one. Fails unless they and the cluster map of this process are
     /// current.
     fn rule_groups(&self) -> BoxFuture<'_, Result<Option<Vec<NewRuleGroup>>, ControlPlaneError>>;
+    /// What it has committed by now.
+    fn versions(&self) -> BoxFuture<'_, Result<StateVersions, ControlPlaneError>>;
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), ControlPlaneError>>;
 }
 
@@ -40,6 +47,11 @@ pub struct StateKeeper {
     pub(crate) recorded: BTreeSet<String>,
     /// Whether new rulers still lack some of the rule groups in the bucket.
     is_restoring: bool,
+    /// The versions of the last complete write of this process.
+    pub(crate) written: Option<StateVersions>,
+    /// The versions of a control plane that was put back, until it has caught up.
+    pub(crate) behind: Option<StateVersions>,
+    first_write: Arc<Notify>,
     pub(crate) status: Arc<Mutex<StateStatus>>,
 }
 
@@ -48,6 +60,8 @@ pub(crate) struct StateStatus {
     current_at: TimestampMs,
     error: Option<String>,
     pub(crate) of_others: Vec<Problem>,
+    /// With the time at which it was found.
+    pub(crate) put_back: Option<(TimestampMs, Problem)>,
 }
 
 /// Why the state is not current.
@@ -70,7 +84,12 @@ impl StateKeeper {
         control_plane: Box<dyn ControlPlane>,
         clock: Clock,
     ) -> StateKeeper {
-        let status = Arc::new(Mutex::new(StateStatus { current_at: clock(), error: None, of_others: Vec::new() }));
+        let status = Arc::new(Mutex::new(StateStatus {
+            current_at: clock(),
+            error: None,
+            of_others: Vec::new(),
+            put_back: None,
+        }));
         StateKeeper {
             blocks,
             cluster,
@@ -79,8 +98,16 @@ impl StateKeeper {
             clock,
             recorded: BTreeSet::new(),
             is_restoring: false,
+            written: None,
+            behind: None,
+            first_write: Arc::default(),
             status,
         }
+    }
+
+    /// Notified after the first attempt to write the state. If it succeeded, the bucket's deletions are in force.
+    pub fn first_write(&self) -> Arc<Notify> {
+        self.first_write.clone()
     }
 
     /// Lists a state that is out of date, and clusters that seem lost.
@@ -101,7 +128,8 @@ impl StateKeeper {
                 }
                 // A deletion is written at once.
                 let changed = map.wait_for(|map| deletion_ids(map) != written);
-                if let Ok(Err(_closed)) = tokio::time::timeout(ClusterState::INTERVAL.to_std(), changed).await {
+                let interval = if self.written.is_some() { ClusterState::INTERVAL } else { FIRST_RETRY_INTERVAL };
+                if let Ok(Err(_closed)) = tokio::time::timeout(interval.to_std(), changed).await {
                     return;
                 }
             }
@@ -117,6 +145,7 @@ impl StateKeeper {
     pub(crate) async fn run_round(&mut self) -> bool {
         let now = (self.clock)();
         let error = self.write_state(now).await.err().map(|e| chain(&e));
+        self.first_write.notify_one();
         let was_failing = {
             let mut status = self.status.lock();
             if error.is_none() {
@@ -142,25 +171,38 @@ impl StateKeeper {
     /// compactor has written.
     async fn write_state(&mut self, now: TimestampMs) -> Result<(), StateError> {
         let bucket = self.blocks.bucket().clone();
+        bucket.check_binding().await?;
         let stored = match bucket.state(&self.cluster).await {
             Err(bucket::Error::Json { .. }) => None,
             read => read?,
         };
         let mut state = stored.unwrap_or_else(|| ClusterState { since: now.0, ..ClusterState::default() });
-        let rule_groups = self.current_rule_groups(&state.rule_groups).await;
+        let followed = self.follow_control_plane(&mut state).await;
         let map = self.map.borrow().clone();
         state.cluster.clone_from(&self.cluster);
+        if self.behind.is_some() {
+            // The next attempt needs the state as it is.
+            return followed;
+        }
         state.written = (self.clock)().0;
         state.groups = map.groups_in_use().map(|group| group.id().0).collect();
         state.holes = map.holes().iter().map(|hole| (hole.range.mint.0, hole.range.maxt.0)).collect();
-        if let Ok(groups) = &rule_groups {
-            state.rule_groups = groups.iter().cloned().map(StoredRuleGroup::new).collect();
-            state.deletions.clear();
-        }
         let known: BTreeSet<String> = state.deletions.iter().map(|stored| stored.id.clone()).collect();
         state.deletions.extend(map.deletions().map(StoredDeletion::new).filter(|stored| !known.contains(&stored.id)));
         bucket.set_state(&state).await?;
-        rule_groups.map(drop)
+        followed.map(|()| self.written = Some(state.versions))
+    }
+
+    /// Gives the control plane what only `state` has. Then replaces deletions and rule groups of `state` with its own.
+    async fn follow_control_plane(&mut self, state: &mut ClusterState) -> Result<(), StateError> {
+        let versions = self.catch_up(state).await?;
+        let groups = self.current_rule_groups(&state.rule_groups).await?;
+        let map = self.map.borrow().clone();
+        let restored = self.restore_deletions(state, &deletion_ids(&map).into_iter().collect()).await?;
+        state.deletions = map.deletions().chain(&restored).map(StoredDeletion::new).collect();
+        state.rule_groups = groups.into_iter().map(StoredRuleGroup::new).collect();
+        state.versions = versions;
+        Ok(())
     }
 
     /// Rulers that have all lost their disks get the map from other nodes, but rule groups only from `stored`.
@@ -198,6 +240,9 @@ impl StateKeeper {
 impl StateStatus {
     pub(crate) fn problems(&self, now: TimestampMs) -> Vec<Problem> {
         let mut problems = self.of_others.clone();
+        if let Some((_, problem)) = self.put_back.as_ref().filter(|(found, _)| now < *found + PUT_BACK_LISTED) {
+            problems.push(problem.clone());
+        }
         if self.current_at + ClusterState::FRESH_FOR <= now {
             let since = date::format(self.current_at);
             let error = self.error.as_deref().unwrap_or("no answer");

@@ -85,7 +85,12 @@ impl StateKeeper {
 
     /// Makes answers warn about the time that a lost cluster had not written to the bucket, and about its own losses.
     /// `since` is the start of this cluster.
-    async fn record_lost_hours(&mut self, lost: &str, objects: &ClusterObjects, since: i64) -> Result<(), StateError> {
+    pub(crate) async fn record_lost_hours(
+        &mut self,
+        lost: &str,
+        objects: &ClusterObjects,
+        since: i64,
+    ) -> Result<(), StateError> {
         let state = objects.state.as_ref();
         let groups = state.map_or_else(|| objects.groups.iter().copied().collect(), |state| state.groups.clone());
         let mut ends = Vec::new();

@@ -7,7 +7,9 @@
 //! deleted only after the manifest was read, because until then a manifest that lists them might still have been
 //! created.
 
+mod further;
 mod inherit;
+mod reopen;
 mod uploads;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -15,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bucket::{Blocks, CreateOutcome, Manifest as Stored, ManifestBlock};
+use bucket::{Blocks, CreateOutcome, Manifest as Stored, ManifestBlock, ManifestId};
 use cluster::{ClusterId, GenerationNumber, GroupId, Incarnation, Member, NodeId, Replica as ReplicaId};
 use futures::{StreamExt, TryStreamExt};
 use model::{DurationMs, TenantId, TimeRange, TimestampMs};
@@ -29,6 +31,7 @@ use tokio::sync::Mutex;
 use tracing::{debug, info, warn};
 use ulid::Ulid;
 
+use self::uploads::{Purpose, UploadedRange};
 use crate::cut::CutError;
 use crate::group::Core;
 use crate::ingester::{LogFailed, log_failed};
@@ -107,6 +110,9 @@ pub struct Closer {
     closed: Arc<ClosedInHead>,
     /// Whether the samples of a range are deleted instead of cut into blocks.
     discards: bool,
+    /// Set if ranges are reopened after the clock was set back.
+    wall_clock: Option<crate::Clock>,
+    health: health::Registry,
     /// Held during a run, so that there is one at a time. The lock is asynchronous, because a run waits for the bucket.
     state: Mutex<CloseState>,
 }
@@ -119,6 +125,24 @@ struct CloseState {
     closed: usize,
     /// Since when a range is due, and no other member has closed one.
     unclosed_since: Option<TimestampMs>,
+    /// The last manifest that this closer has created.
+    created: Option<Manifest>,
+    /// Since when the present is closed, and waits to be reopened.
+    closed_ahead_since: Option<tokio::time::Instant>,
+}
+
+impl CloseState {
+    fn new(cluster: ClusterId, ingester: &Ingester) -> CloseState {
+        let core = closer::Closer::new(closer::Identity { cluster, window: (ingester.window)() }, Rules::ALL);
+        CloseState {
+            core,
+            cut: BTreeMap::new(),
+            closed: 0,
+            unclosed_since: None,
+            created: None,
+            closed_ahead_since: None,
+        }
+    }
 }
 
 impl Closer {
@@ -131,9 +155,7 @@ impl Closer {
         cluster: ClusterId,
         record_loss: RecordLoss,
     ) -> Closer {
-        let identity = closer::Identity { cluster, window: (ingester.window)() };
-        let core = closer::Closer::new(identity, Rules::ALL);
-        let state = Mutex::new(CloseState { core, cut: BTreeMap::new(), closed: 0, unclosed_since: None });
+        let state = Mutex::new(CloseState::new(cluster, &ingester));
         Closer {
             ingester,
             members,
@@ -143,6 +165,8 @@ impl Closer {
             record_loss,
             closed: Arc::default(),
             discards: false,
+            wall_clock: None,
+            health: health::Registry::default(),
             state,
         }
     }
@@ -151,6 +175,11 @@ impl Closer {
     #[must_use]
     pub fn discarding(self) -> Closer {
         Closer { discards: true, ..self }
+    }
+
+    #[must_use]
+    pub fn with_health(self, health: &health::Registry) -> Closer {
+        Closer { health: health.clone(), ..self }
     }
 
     /// The closed ranges that are still in the head.
@@ -167,13 +196,18 @@ impl Closer {
     /// error.
     pub async fn run(&self) -> Result<usize, CloseError> {
         let mut closing = self.state.lock().await;
+        self.reopen_present(&mut closing).await?;
         closing.core.set_window((self.ingester.window)());
         closing.closed = 0;
         // This visits all series, so it is done once per run. The next run sees ranges that appear meanwhile.
         let began = self.now();
         let held = self.held().await?;
         self.ingester.set_held_ranges(&held, began);
-        let outcome = self.close_all(&mut closing, &held).await;
+        let outcome = match self.blocks.bucket().ensure_binding().await {
+            Ok(()) => self.close_all(&mut closing, &held).await,
+            Err(e) if self.blocks.bucket().is_refused() => return Err(e.into()),
+            Err(e) => Err(e.into()),
+        };
         if let Some(foreign) = closing.core.foreign() {
             return Err(CloseError::ForeignManifest { start: foreign.manifest.start });
         }
@@ -274,20 +308,7 @@ impl Closer {
                 Ok((Vec::new(), attempt))
             }
             Ask::Cut { start } => {
-                // A cover is durable before the batches behind it are applied, and the cut reads the head. So wait
-                // until everything is applied.
-                self.ingester.change(|_| Effects::default()).await?;
-                // If no other member could cut the range either, damaged chunks are skipped, unless a restart can
-                // restore them from the log.
-                let skip_damaged = closing.core.is_damaged(start);
-                if skip_damaged && self.ingester.head().needs_log() {
-                    return Err(CloseError::NeedsRestart { start });
-                }
-                let cut = self.cut_all(TimeRange::new(start, end_of(start)), skip_damaged).await;
-                if matches!(&cut, Err(CloseError::Cut { source, .. }) if source.is_damage()) {
-                    closing.core.damaged(start, self.now());
-                }
-                let uploads::UploadedRange { blocks, holes } = cut?;
+                let UploadedRange { blocks, holes } = self.cut(closing, start, Purpose::Manifest).await?;
                 let names = blocks.keys().copied().collect();
                 closing.cut = blocks;
                 let now = self.now();
@@ -296,7 +317,7 @@ impl Closer {
             Ask::Create(manifest) => {
                 let stored = to_stored(&manifest, &closing.cut);
                 let created = match self.blocks.bucket().create_manifest(&stored).await? {
-                    CreateOutcome::Ours => manifest,
+                    CreateOutcome::Ours => closing.created.insert(manifest).clone(),
                     CreateOutcome::Theirs(theirs) => {
                         closing.unclosed_since = None;
                         from_stored(&theirs)?
@@ -307,11 +328,17 @@ impl Closer {
                 self.step(|replica| closing.core.created(replica, attempt, created, now)).await
             }
             Ask::FindMetas(blocks) => {
-                let Some(start) = closing.core.range() else { return Ok((Vec::new(), attempt)) };
+                let Some(manifest) = closing.core.checked_manifest().cloned() else { return Ok((Vec::new(), attempt)) };
+                let start = manifest.start;
                 self.find_blocks(start, &blocks).await?;
-                self.remove_left_overs(start, &blocks).await?;
+                let further = self.upload_uncovered(closing, &manifest).await?;
+                self.remove_left_overs(start, &blocks, &further).await?;
+                self.blocks.bucket().remember_manifest(ManifestId { start: start.0, group: manifest.group.0 }).await?;
                 let now = self.now();
                 let next = self.step(|replica| closing.core.metas_found(replica, attempt, true, now)).await?;
+                // Until the range is dropped, these show whether the manifest covers it. Afterwards they do no harm.
+                drop(std::fs::remove_dir_all(self.scratch_of(start)));
+                drop(std::fs::remove_file(self.uncovered_note(start)));
                 closing.closed += 1;
                 info!(start = start.0, end = end_of(start).0, blocks = blocks.len(), "range closed");
                 Ok(next)
@@ -321,6 +348,28 @@ impl Closer {
                 Ok((Vec::new(), attempt))
             }
         }
+    }
+
+    async fn cut(
+        &self,
+        closing: &mut CloseState,
+        start: TimestampMs,
+        purpose: Purpose,
+    ) -> Result<UploadedRange, CloseError> {
+        // A cover is durable before the batches behind it are applied, and the cut reads the head. So wait
+        // until everything is applied.
+        self.ingester.change(|_| Effects::default()).await?;
+        // If no other member could cut the range either, damaged chunks are skipped, unless a restart can
+        // restore them from the log.
+        let skip_damaged = closing.core.is_damaged(start);
+        if skip_damaged && self.ingester.head().needs_log() {
+            return Err(CloseError::NeedsRestart { start });
+        }
+        let cut = self.cut_all(TimeRange::new(start, end_of(start)), skip_damaged, purpose).await;
+        if matches!(&cut, Err(CloseError::Cut { source, .. }) if source.is_damage()) {
+            closing.core.damaged(start, self.now());
+        }
+        cut
     }
 
     /// Runs a step of the core, and waits until its records are durable and applied. Returns the next steps and the
@@ -416,9 +465,31 @@ impl Closer {
         }
     }
 
-    /// Deletes blocks of this range that this replica has uploaded, at least in part, and that the manifest does not
-    /// list. The caller must have read the manifest.
-    async fn remove_left_overs(&self, start: TimestampMs, listed: &[BlockName]) -> Result<(), CloseError> {
+    /// Deletes blocks of this range that this replica has uploaded, at least in part, and that are neither `listed` by
+    /// the manifest nor `further` blocks. The caller must have read the manifest.
+    async fn remove_left_overs(
+        &self,
+        start: TimestampMs,
+        listed: &[BlockName],
+        further: &[BlockName],
+    ) -> Result<(), CloseError> {
+        let scratch = self.scratch_of(start);
+        let failed = |source| CloseError::Scratch { path: scratch.clone(), source };
+        for block in further {
+            std::fs::remove_dir(scratch.join(Ulid(*block).to_string())).map_err(failed)?;
+        }
+        let listed: BTreeSet<&BlockName> = listed.iter().collect();
+        let uploaded = &marked_blocks(&scratch).map_err(failed)? | &self.blocks_under_own_name(start);
+        let left: Vec<Ulid> = uploaded.into_iter().filter(|ulid| !listed.contains(&ulid.0)).collect();
+        for ulid in left {
+            warn!(block_ulid = %ulid, "block of an unfinished attempt removed");
+            self.blocks.delete(ulid).await?;
+        }
+        Ok(())
+    }
+
+    /// The complete blocks which say that this replica has cut them from the range.
+    fn blocks_under_own_name(&self, start: TimestampMs) -> BTreeSet<Ulid> {
         let ours = self.extensions(start);
         let is_ours = |meta: &Arc<block::BlockMeta>| {
             let extensions = meta.thanos.as_ref().and_then(|thanos| thanos.extensions.clone());
@@ -426,24 +497,12 @@ impl Closer {
             // Thanos' compactor keeps the extensions of a block that it merges.
             is_cut_here && bucket::written_by(meta).is_some()
         };
-        let whole = self.blocks.metas().into_iter().filter(is_ours).map(|meta| meta.ulid);
-        let scratch = self.scratch_of(start);
-        let marked = marked_blocks(&scratch).map_err(|source| CloseError::Scratch { path: scratch.clone(), source })?;
-        let listed: BTreeSet<&BlockName> = listed.iter().collect();
-        let left: BTreeSet<Ulid> = whole.chain(marked).filter(|ulid| !listed.contains(&ulid.0)).collect();
-        for ulid in left {
-            warn!(block_ulid = %ulid, "block of an unfinished attempt removed");
-            self.blocks.delete(ulid).await?;
-        }
-        match std::fs::remove_dir_all(&scratch) {
-            Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(CloseError::Scratch { path: scratch, source: e }),
-            _ => Ok(()),
-        }
+        self.blocks.metas().into_iter().filter(is_ours).map(|meta| meta.ulid).collect()
     }
 
     /// The folder for blocks of a range. It keeps a *marker* for each block whose upload was started: an empty folder
-    /// with the block's name, which says that the bucket may have left-overs of the block. Markers are deleted after
-    /// the manifest was read.
+    /// with the block's name, which says that the bucket may have left-overs of the block. Markers are deleted when
+    /// the range is dropped.
     fn scratch_of(&self, start: TimestampMs) -> PathBuf {
         self.scratch.join(start.0.to_string())
     }

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use block::{BlockMeta, LocalDirectory, Origin, SymbolsBuilder, WriterLimits};
+use deletions::DeletedSeries;
 use head::{Head, Order};
 use model::{DurationMs, TenantId, TimeRange, TimestampMs};
 use replication::range::end_of;
@@ -80,9 +81,22 @@ impl Cut<'_> {
     /// Writes the block `ulid` into `folder`. Memory holds the distinct labels, the references of all series, and the chunks of a
     /// few hundred.
     pub(crate) fn write(&self, folder: &Path, ulid: Ulid) -> Result<CutOutcome, CutError> {
+        self.write_without(&DeletedSeries::default(), folder, ulid)
+    }
+
+    /// As [`Cut::write`], without deleted samples.
+    pub(crate) fn write_without(
+        &self,
+        deleted: &DeletedSeries,
+        folder: &Path,
+        ulid: Ulid,
+    ) -> Result<CutOutcome, CutError> {
         let mut symbols = SymbolsBuilder::default();
         let mut known = Vec::new();
         self.for_each_series(WantedSamples::None, Order::Any, |s| {
+            if deleted.ranges(&s.labels).iter().any(|all| all.mint <= self.range.mint && self.range.maxt <= all.maxt) {
+                return Ok(());
+            }
             known.push(s.id);
             symbols.add_labels(&s.labels)?;
             Ok(())
@@ -107,7 +121,7 @@ impl Cut<'_> {
                 chunks.retain(|c| storage::values::decode(c.encoding, &c.data).is_ok());
                 undecodable += before - chunks.len();
             }
-            let chunks = trim(chunks, self.range)?;
+            let chunks = trim(chunks, self.range, &deleted.ranges(&s.labels))?;
             if !chunks.is_empty() {
                 writer.add_series(&s.labels, &chunks)?;
                 written += 1;
@@ -167,12 +181,12 @@ impl Cut<'_> {
     }
 }
 
-/// Returns the samples of `chunks` that are in the range, in chunks that do not overlap. Encodes them again only if
-/// necessary.
-fn trim(chunks: Vec<Chunk>, range: TimeRange) -> Result<Vec<Chunk>, CutError> {
+/// Returns the samples of `chunks` that are in the range and not `deleted`, in chunks that do not overlap. Encodes them
+/// again only if necessary.
+fn trim(chunks: Vec<Chunk>, range: TimeRange, deleted: &[TimeRange]) -> Result<Vec<Chunk>, CutError> {
     let inside = chunks.iter().all(|c| range.contains(c.mint) && range.contains(c.maxt));
     let disjoint = chunks.windows(2).all(|w| w[0].maxt < w[1].mint);
-    if inside && disjoint {
+    if inside && disjoint && deleted.is_empty() {
         return Ok(chunks);
     }
     let mut samples = Vec::new();
@@ -180,6 +194,7 @@ fn trim(chunks: Vec<Chunk>, range: TimeRange) -> Result<Vec<Chunk>, CutError> {
         let read = storage::values::decode(c.encoding, &c.data)?;
         samples.extend(read.into_iter().filter(|(t, _)| range.contains(TimestampMs(*t))));
     }
+    samples.retain(|(t, _)| !deleted.iter().any(|range| range.contains(TimestampMs(*t))));
     let chunk = |c: storage::values::EncodedChunk| Chunk {
         encoding: c.encoding,
         mint: TimestampMs(c.mint),
@@ -225,11 +240,11 @@ mod tests {
         let range = TimeRange::new(TimestampMs(10), TimestampMs(30));
         let a = encode(&[(5, 1.0), (10, 2.0), (20, 3.0)]);
         let b = encode(&[(15, 4.0), (20, 9.0), (30, 5.0)]);
-        let trimmed = trim(vec![a, b], range).unwrap();
+        let trimmed = trim(vec![a, b], range, &[]).unwrap();
         assert_eq!(samples(&trimmed), [(10, 2.0), (15, 4.0), (20, 9.0)]);
         let whole = encode(&[(10, 1.0), (29, 1.0)]);
-        assert_eq!(trim(vec![whole.clone()], range).unwrap(), [whole], "kept as it is");
-        assert!(trim(vec![encode(&[(1, 1.0)])], range).unwrap().is_empty());
+        assert_eq!(trim(vec![whole.clone()], range, &[]).unwrap(), [whole], "kept as it is");
+        assert!(trim(vec![encode(&[(1, 1.0)])], range, &[]).unwrap().is_empty());
     }
 
     #[test]
@@ -241,7 +256,7 @@ mod tests {
         let mint = TimestampMs(h.mint);
         let maxt = TimestampMs(h.maxt);
         let histograms = Chunk { encoding: h.encoding, mint, maxt, data: h.data.clone().into() };
-        let trimmed = trim(vec![encode(&[(5, 1.0), (10, 2.0), (25, 3.0)]), histograms.clone()], range).unwrap();
+        let trimmed = trim(vec![encode(&[(5, 1.0), (10, 2.0), (25, 3.0)]), histograms.clone()], range, &[]).unwrap();
         assert_eq!(trimmed, [encode(&[(5, 1.0)]), histograms, encode(&[(25, 3.0)])]);
     }
 }

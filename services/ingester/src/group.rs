@@ -38,6 +38,7 @@ impl LogEntry {
             | Record::Sealed { .. }
             | Record::Dropped { .. }
             | Record::Freed { .. }
+            | Record::Reopened { .. }
             | Record::Watermark { .. } => 0,
         }
     }

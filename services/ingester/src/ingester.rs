@@ -464,6 +464,34 @@ impl Ingester {
         tokio::task::spawn_blocking(collect).await
     }
 
+    /// Accepts samples from `from` on again. See [`replication::Record::Reopened`].
+    pub(crate) async fn reopen(self: &Arc<Ingester>, from: TimestampMs) -> Result<(), crate::CloseError> {
+        let this = self.clone();
+        // First, so that no snapshot deletes the chunk files of new samples.
+        let lower = move || {
+            let mut snapshot = this.snapshot.lock();
+            *snapshot = SnapshotState::default();
+            let mut freed_before = this.freed_before.lock();
+            *freed_before = from.min(*freed_before);
+        };
+        tokio::task::spawn_blocking(lower).await?;
+        self.change(|replica| replica.reopen(from)).await?;
+        // Earlier versions ignore the record, and would discard the batches after it.
+        let this = self.clone();
+        if let Err(e) = tokio::task::spawn_blocking(move || this.write_snapshot()).await? {
+            tracing::warn!(error = %chain(&e), "write head snapshot failed");
+        }
+        Ok(())
+    }
+
+    /// The manifest of the newest range that this replica has dropped.
+    pub fn newest_manifest(&self) -> Option<bucket::ManifestId> {
+        let state = self.state();
+        let unnamed = (state.watermark > TimestampMs::MIN).then(|| state.watermark - RANGE);
+        let start = state.dropped.keys().next_back().copied().or(unnamed)?;
+        Some(bucket::ManifestId { start: start.0, group: self.group.0 })
+    }
+
     /// Starts of the ranges that have samples here and are not freed. Includes ranges that would have samples if peers
     /// could still define their series. Visits all series.
     pub(crate) fn held_ranges(&self) -> std::collections::BTreeSet<TimestampMs> {

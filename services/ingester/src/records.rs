@@ -8,6 +8,7 @@
 //!   19 sealed     = before i64
 //!   20 dropped    = start i64 · manifest text · at i64
 //!   21 freed      = start i64
+//!      reopened   = from + 1 i64, with the same kind: no range starts there, so earlier versions ignore it
 //!   22 watermark  = before i64
 //!   23 merged     = replica · position u64 · count u32 · (replica · position u64)* · sealed before i64
 //!                   · count u32 · (start i64 · manifest text)* · watermark i64 · at i64
@@ -113,6 +114,10 @@ pub(crate) fn encode(record: &Record) -> (Vec<u8>, Option<&Bytes>) {
             e = Encoder::new(KIND_FREED);
             e.i64(start.0);
         }
+        Record::Reopened { from } => {
+            e = Encoder::new(KIND_FREED);
+            e.i64(from.0 + 1);
+        }
         Record::Watermark { before } => {
             e = Encoder::new(KIND_WATERMARK);
             e.i64(before.0);
@@ -141,7 +146,10 @@ pub(crate) fn decode(payload: &[u8]) -> Result<Record, RecordError> {
         KIND_COVERED => Record::Covered { of: get_replica(&mut d)?, position: d.u64()? },
         KIND_SEALED => Record::Sealed { before: time(&mut d)? },
         KIND_DROPPED => Record::Dropped { start: time(&mut d)?, manifest: get_manifest(&mut d)?, at: time(&mut d)? },
-        KIND_FREED => Record::Freed { start: time(&mut d)? },
+        KIND_FREED => match time(&mut d)? {
+            TimestampMs(at) if at.rem_euclid(crate::RANGE.0) == 1 => Record::Reopened { from: TimestampMs(at - 1) },
+            start => Record::Freed { start },
+        },
         KIND_WATERMARK => Record::Watermark { before: time(&mut d)? },
         KIND_MERGED => Record::Merged(get_merged(&mut d)?),
         other => return Err(RecordError::Kind(other)),
@@ -302,6 +310,7 @@ mod tests {
                 at: TimestampMs(1),
             },
             Record::Freed { start: TimestampMs(7_200_000) },
+            Record::Reopened { from: TimestampMs(7_200_000) },
             Record::Watermark { before: TimestampMs(14_400_000) },
             Record::Part(batch()),
             Record::Merged(MergedSnapshot {

@@ -78,6 +78,7 @@ pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError
     let ingester = ingester.unwrap_or_else(|e| std::panic::resume_unwind(e.into_panic()))?;
     metrics::register(options.process, &ingester);
     ingester.report_to(&options.process.health, options.log_bytes_max);
+    ingester.report_closed_present(&options.process.health);
     let r = ingester.recovery();
     let elapsed_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
     info!(records = r.records, snapshot = r.snapshot, last = r.last, elapsed_ms, "log replayed");

@@ -80,12 +80,16 @@ impl Upkeep {
         loop {
             // In a cluster, stores and compactors follow the blocks.
             let listed = if compact.is_some() { blocks.refresh().await } else { blocks.refresh_if_small().await };
-            let is_reachable = bucket_status.record(listed).is_some();
+            let is_reachable = listed.is_ok();
+            // A move has a problem of its own.
+            let is_moving = matches!(listed, Err(bucket::Error::Moving));
+            bucket_status.record(if is_moving { Ok(()) } else { listed });
             metrics.listings.inc();
-            metrics.failed_listings.inc_by(u64::from(!is_reachable));
+            metrics.failed_listings.inc_by(u64::from(!is_reachable && !is_moving));
             let closed = closer.run().await;
             match &closed {
                 Ok(ranges) => drop(metrics.closed_ranges.inc_by(*ranges as u64)),
+                Err(CloseError::Bucket(bucket::Error::Moving)) => {}
                 Err(_) => drop(metrics.failed_closings.inc()),
             }
             match closed {
@@ -103,6 +107,7 @@ impl Upkeep {
             tokio::select! {
                 // Cancel-safe because only time and signals are awaited.
                 () = tokio::time::sleep(interval) => {}
+                () = blocks.until_refreshed(), if is_moving => {}
                 _ = reloaded.changed() => compact.iter().for_each(|compact| compact.notify_one()),
             }
         }

@@ -1,6 +1,7 @@
 //! The roles of `narthex ROLE`. Each file has the flags of a role, and connects its parts.
 
 pub(crate) mod all;
+mod binding;
 pub(crate) mod compactor;
 pub(crate) mod distributor;
 pub(crate) mod ingester;

@@ -1,5 +1,6 @@
 //! `narthex tool`: the command line of promtool's commands. The crate `tool` implements them.
 
+mod accept_bucket;
 mod backup;
 mod connection;
 mod edit_promql;
@@ -54,6 +55,8 @@ pub(crate) struct Tool {
 
 #[derive(Subcommand, Debug, Clone)]
 enum Task {
+    /// Lets a cluster go on with a bucket that lacks its history, or a part of it.
+    AcceptBucket(accept_bucket::AcceptBucketFlags),
     /// Lets a cluster merge and expire the blocks that were imported for no cluster, or those of a lost cluster.
     Adopt(import::AdoptFlags),
     /// Copies what is new of a server's samples, deletions and rule groups to a folder or a bucket.
@@ -230,6 +233,7 @@ struct TestRules {
 /// Runs the command, and returns promtool's exit code.
 pub(crate) fn run(tool: &Tool, program: fn() -> clap::Command) -> anyhow::Result<ExitCode> {
     let moved = match &tool.task {
+        Task::AcceptBucket(accept) => Some(accept.run()),
         Task::Adopt(adopt) => Some(adopt.run()),
         Task::Backup(backup) => Some(backup.run()),
         Task::Export(export) => Some(export.run()),
@@ -276,7 +280,8 @@ impl Tool {
             Task::Check(Check::Healthy(check)) => check.run(Probe::Healthy, console),
             Task::Check(Check::Ready(check)) => check.run(Probe::Ready, console),
             Task::Check(Check::ServiceDiscovery(check)) => check.run(console),
-            Task::Adopt(_)
+            Task::AcceptBucket(_)
+            | Task::Adopt(_)
             | Task::Backup(_)
             | Task::Export(_)
             | Task::Import(_)

@@ -202,7 +202,7 @@ impl Catalog {
         let cluster = (self.cluster)();
         let tenancy = self.bucket.tenancy();
         let known = self.known.lock();
-        let age = known.listed_at?.elapsed();
+        let age = known.listed_at.filter(|_| !self.bucket.is_refused())?.elapsed();
         let entry = |ulid: Ulid, meta: Option<&BlockMeta>, unreadable: Option<String>| IndexEntry {
             block: ulid.0,
             origin: meta.and_then(|meta| origin(meta, cluster.as_deref()?)),

@@ -199,6 +199,7 @@ impl Simulation {
             Record::Batch(_)
             | Record::Part(_)
             | Record::Adopted(_)
+            | Record::Reopened { .. }
             | Record::Covered { .. }
             | Record::Sealed { .. }
             | Record::Watermark { .. } => {}

@@ -177,6 +177,7 @@ pub(crate) fn apply(
         | Record::Covered { .. }
         | Record::Sealed { .. }
         | Record::Dropped { .. }
+        | Record::Reopened { .. }
         | Record::Watermark { .. } => {}
     }
 }

@@ -50,6 +50,7 @@ impl<P: Payload> Recovery<P> {
                 | Record::Sealed { .. }
                 | Record::Dropped { .. }
                 | Record::Freed { .. }
+                | Record::Reopened { .. }
                 | Record::Watermark { .. } => self.lacks_start = true,
             }
         }

@@ -1,6 +1,6 @@
 //! The state in the bucket, and a new cluster on the bucket of a lost one.
 
-use bucket::{Adoption, ClusterState, StoredDeletion, StoredRuleGroup};
+use bucket::{Adoption, ClusterState, StateVersions, StoredDeletion, StoredRuleGroup};
 use cluster::NewRuleGroup;
 use futures::future::BoxFuture;
 
@@ -16,6 +16,7 @@ const LOST: &str = "lost";
 pub(super) struct Rulers {
     pub(super) groups: Arc<Mutex<Option<Vec<NewRuleGroup>>>>,
     are_new: Arc<std::sync::atomic::AtomicBool>,
+    versions: Arc<Mutex<StateVersions>>,
     commands: Arc<Mutex<Vec<Command>>>,
 }
 
@@ -25,6 +26,10 @@ impl ControlPlane for Rulers {
             let groups = self.groups.lock().clone().ok_or("no ruler answers")?;
             Ok((!self.are_new.load(Ordering::SeqCst)).then_some(groups))
         })
+    }
+
+    fn versions(&self) -> BoxFuture<'_, Result<StateVersions, ControlPlaneError>> {
+        Box::pin(async { Ok(*self.versions.lock()) })
     }
 
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), ControlPlaneError>> {
@@ -86,6 +91,8 @@ impl Place {
 async fn the_state_follows_the_control_plane_and_loses_nothing_without_it() {
     let place = Place::new();
     let (mut keeper, rulers) = place.keeper(vec![group("a")]);
+    let forgotten = map_with_requests(&[60]).deletions().map(StoredDeletion::new).collect();
+    place.bucket().add_past_deletions(CLUSTER, &TenantId::anonymous(), forgotten).await.unwrap();
     for (hours, groups, expected) in
         [(&[60], Some(vec![group("a")]), (1, 1, 0)), (&[61], None, (2, 1, 1)), (&[61], Some(Vec::new()), (1, 0, 0))]
     {
@@ -195,4 +202,25 @@ async fn rulers_that_have_lost_their_disks_get_the_rule_groups_of_the_bucket() {
     keeper.run_round().await;
     assert_eq!(*rulers.commands.lock(), [Command::SetRuleGroup(group("a"))]);
     assert_eq!(place.bucket().state(CLUSTER).await.unwrap().unwrap().rule_groups.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_control_plane_that_was_put_back_takes_the_newer_deletions_and_rule_groups() {
+    // The bucket has the versions 5 and 7. The last rulers have restored the map, and count rule groups anew.
+    for (map, rules, takes_group, problems) in
+        [(4, 3, true, 1), (5, 6, true, 1), (4, 7, false, 1), (9, 8, false, 0), (5 + (1 << 32), 2, false, 0)]
+    {
+        let place = Place::new();
+        let versions = StateVersions { map: 5, rules: 7 };
+        let state = ClusterState { cluster: CLUSTER.to_owned(), versions, ..place.put_lost_state().await };
+        place.bucket().set_state(&state).await.unwrap();
+        let (mut keeper, rulers) = place.keeper(vec![group("a")]);
+        *rulers.versions.lock() = StateVersions { map, rules };
+        keeper.run_round().await;
+        let commands = rulers.commands.lock().clone();
+        assert!(commands.contains(&Command::DeleteSeries(deletion())), "{map} {rules}");
+        assert_eq!(commands.contains(&Command::SetRuleGroup(group("b"))), takes_group, "{map} {rules}");
+        assert_eq!(place.problems(&keeper).len(), problems, "{map} {rules}");
+        assert_eq!(place.bucket().state(CLUSTER).await.unwrap().unwrap().deletions, state.deletions);
+    }
 }

@@ -15,6 +15,7 @@ impl Closer {
     /// blocks.
     pub(crate) async fn inherit_closed_ranges(&self) -> Result<TimestampMs, CloseError> {
         let group = self.ingester.group;
+        self.blocks.bucket().check_binding().await?;
         let starts = self.blocks.bucket().closed_ranges(&cluster_text(self.cluster), group.0).await?;
         let named: Vec<TimestampMs> = starts.into_iter().rev().take(NAMED_RANGES).map(TimestampMs).collect();
         let Some((&newest, &oldest)) = named.first().zip(named.last()) else { return Ok(TimestampMs::MIN) };

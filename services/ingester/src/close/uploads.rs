@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bucket::ManifestBlock;
+use deletions::DeletedSeries;
 use futures::StreamExt;
 use model::{TenantId, TimeRange};
 use replication::manifest::BlockName;
@@ -13,7 +14,7 @@ use tokio::sync::Semaphore;
 use tracing::{error, warn};
 use ulid::Ulid;
 
-use super::{BLOCKS_AT_ONCE, CloseError, Closer, clean_folder, empty_folder, marked_blocks};
+use super::{BLOCKS_AT_ONCE, CloseError, Closer, clean_folder, cluster_text, empty_folder, marked_blocks};
 use crate::cut::Cut;
 
 /// Blocks that are written at the same time. Each takes a core from ingestion, and memory for the labels of its tenant.
@@ -27,18 +28,33 @@ pub(super) struct UploadedRange {
     pub(super) holes: Vec<TenantId>,
 }
 
+/// Why a range is cut.
+#[derive(Clone, Copy)]
+pub(super) enum Purpose {
+    /// For its manifest.
+    Manifest,
+    /// For blocks beside those of its manifest.
+    Further,
+}
+
 /// One attempt to cut a range.
 struct Attempt<'a> {
     closer: &'a Closer,
     range: TimeRange,
     skip_damaged: bool,
+    purpose: Purpose,
     folder: &'a Path,
     cuts: Semaphore,
 }
 
 impl Closer {
     /// Cuts and uploads a block for each tenant that has samples.
-    pub(super) async fn cut_all(&self, range: TimeRange, skip_damaged: bool) -> Result<UploadedRange, CloseError> {
+    pub(super) async fn cut_all(
+        &self,
+        range: TimeRange,
+        skip_damaged: bool,
+        purpose: Purpose,
+    ) -> Result<UploadedRange, CloseError> {
         if self.discards {
             return Ok(UploadedRange::default());
         }
@@ -48,7 +64,7 @@ impl Closer {
         clean_folder(&folder).map_err(failed)?;
         let earlier = marked_blocks(&folder).map_err(failed)?;
         let attempt =
-            Attempt { closer: self, range, skip_damaged, folder: &folder, cuts: Semaphore::new(CUTS_AT_ONCE) };
+            Attempt { closer: self, range, skip_damaged, purpose, folder: &folder, cuts: Semaphore::new(CUTS_AT_ONCE) };
         let cut = attempt.run().await;
         if cut.is_err() {
             // The files could keep a disk full that had no room for them, and the next attempt uses other names. No
@@ -108,9 +124,17 @@ impl Attempt<'_> {
         let owner = tenant.clone();
         let scratch = self.folder.to_owned();
         let partition_count = closer.ingester.partition_count;
-        let extensions = closer.extensions(range.mint);
+        let (extensions, deleted) = match self.purpose {
+            Purpose::Manifest => (closer.extensions(range.mint), DeletedSeries::default()),
+            // Without a group and a range, queriers read the block although no manifest lists it.
+            Purpose::Further => {
+                let extensions = serde_json::json!({ "narthex": { "cluster": cluster_text(closer.cluster) } });
+                (extensions, closer.past_deletions(&tenant).await?)
+            }
+        };
         let cut = tokio::task::spawn_blocking(move || {
-            Cut { head: &head, tenant: &owner, range, skip_damaged, partition_count, extensions }.write(&scratch, ulid)
+            Cut { head: &head, tenant: &owner, range, skip_damaged, partition_count, extensions }
+                .write_without(&deleted, &scratch, ulid)
         });
         let written = cut.await?.map_err(|source| CloseError::Cut { tenant: tenant.clone(), source })?;
         drop(permit);

@@ -103,6 +103,9 @@ impl MemberTasks {
             }
             bucket = bucket_status.record((node.open_bucket)());
         };
+        if let Some(binding) = bucket.binding() {
+            binding.set_ingester(&cluster.to_string(), ingester.newest_manifest());
+        }
         let blocks = Arc::new(Blocks::new(bucket));
         let scratch = node.storage.join("cut");
         let closer = || {
@@ -110,7 +113,7 @@ impl MemberTasks {
             Closer::new(ingester.clone(), members, blocks.clone(), scratch.clone(), cluster, record_loss.clone())
         };
         let inheriting = inherit_after_loss(closer(), &ingester, &context);
-        let closer = closer();
+        let closer = closer().with_health(&node.process.health);
         let metrics = UpkeepMetrics::new(&node.process.metrics, &blocks, &node.config);
         let interval = node.process.timers.upkeep;
         let config = node.config.clone();

@@ -58,6 +58,7 @@ async fn serve(flags: &AllFlags, values: FlagValues, memory: limits::Memory) -> 
         if flags.is_agent() { "none: agent mode".to_owned() } else { retention_text(&active_config.config()) };
     info!(retention = if retention.is_empty() { "for ever" } else { &retention }, "configuration loaded");
     let data = DataDir::open(&flags.storage.path)?;
+    data_dir::claim_for_role(&flags.storage.path, "all")?;
     let incarnation = data.incarnation;
     let bucket = flags.bucket.open_to_write(&flags.storage, bucket::Writers::One, process)?;
     let cache = flags.page_cache.open(&flags.storage, bucket.is_remote() || flags.foreign.is_given(), process);
@@ -111,7 +112,7 @@ async fn serve(flags: &AllFlags, values: FlagValues, memory: limits::Memory) -> 
         running.serve(listener, router);
     }
     // Clients send queries when `/-/ready` succeeds. Most buckets are listed by then, so that the results are complete.
-    drop(tokio::time::timeout(BLOCKS_TIMEOUT, storage.blocks.until_refreshed()).await);
+    drop(tokio::time::timeout(BLOCKS_TIMEOUT, storage.until_bucket_read()).await);
     status.set_ready();
     info!("ready");
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bucket::{Blocks, Writers};
+use bucket::{Blocks, StateVersions, Writers};
 use clap::{Arg, Args};
 use cluster::{Command, NewRuleGroup, Role};
 use compactor::{
@@ -81,6 +81,7 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
     let storage = &flags.node.storage.path;
     let tenants = node.access.tenants().clone();
     let bucket = flags.bucket.open_to_write(&flags.node.storage, Writers::Several, &node.process)?;
+    let bucket = bucket.with_binding(&super::binding::open(node, &flags.node.storage)?);
     let bucket = bucket.with_tenancy(tenancy(tenants.clone(), node.map.clone()));
     tokio::spawn(bucket.clone().watch("blocks are neither merged nor deleted", node.process.health.clone()));
     let blocks = Arc::new(Blocks::new(bucket));
@@ -190,6 +191,14 @@ struct Rulers(Reporter);
 impl ControlPlane for Rulers {
     fn rule_groups(&self) -> BoxFuture<'_, Result<Option<Vec<NewRuleGroup>>, ControlPlaneError>> {
         self.0.stored_rule_groups().err_into().boxed()
+    }
+
+    fn versions(&self) -> BoxFuture<'_, Result<StateVersions, ControlPlaneError>> {
+        self.0
+            .committed_versions()
+            .map_ok(|of| StateVersions { map: of.map_version, rules: of.version })
+            .err_into()
+            .boxed()
     }
 
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), ControlPlaneError>> {

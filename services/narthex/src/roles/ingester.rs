@@ -63,7 +63,8 @@ async fn start_role(node: &Node, flags: &IngesterFlags, values: FlagValues) -> a
     let active_config = flags.config.load(&node.process)?;
     reload_together(&active_config, &node.access);
     let (reloaded, config) = watch::channel(active_config.config());
-    let ingester = Arc::new(ingester::Node::start(node_config(node, flags, config)).await?);
+    let binding = super::binding::open(node, &flags.node.storage)?;
+    let ingester = Arc::new(ingester::Node::start(node_config(node, flags, config, binding.clone())).await?);
     active_config.start(Reloaders::default().with_channel("storage", reloaded), node.stopped.clone()).await?;
     let mut services = Routes::builder();
     let refused = RefusedBatches::default();
@@ -79,7 +80,8 @@ async fn start_role(node: &Node, flags: &IngesterFlags, values: FlagValues) -> a
         not_ready_reasons: Arc::new(move || for_reasons.not_ready_reasons()),
         notes: Arc::new(move || for_notes.notes()),
         status: Arc::new(move || {
-            let ingester = Some(IngesterStatus { stays_spare, member: for_status.status() });
+            let bucket = super::binding::for_heartbeat(&binding);
+            let ingester = Some(IngesterStatus { stays_spare, member: for_status.status(), bucket });
             RoleStatus { ingester, ..RoleStatus::default() }
         }),
         leaves: Arc::new(move || for_leaving.is_replaced()),
@@ -88,7 +90,12 @@ async fn start_role(node: &Node, flags: &IngesterFlags, values: FlagValues) -> a
     })
 }
 
-fn node_config(node: &Node, flags: &IngesterFlags, config: watch::Receiver<Arc<config::Config>>) -> NodeConfig {
+fn node_config(
+    node: &Node,
+    flags: &IngesterFlags,
+    config: watch::Receiver<Arc<config::Config>>,
+    binding: bucket::Binding,
+) -> NodeConfig {
     let bucket = flags.bucket.clone();
     let storage = flags.node.storage.clone();
     let process = node.process.clone();
@@ -104,7 +111,7 @@ fn node_config(node: &Node, flags: &IngesterFlags, config: watch::Receiver<Arc<c
         log_bytes_max: flags.wal_retention_bytes,
         config,
         open_bucket: Box::new(move || {
-            let bucket = bucket.open_to_write(&storage, bucket::Writers::Several, &process)?;
+            let bucket = bucket.open_to_write(&storage, bucket::Writers::Several, &process)?.with_binding(&binding);
             tokio::spawn(bucket.clone().watch("samples stay in memory", process.health.clone()));
             Ok(bucket)
         }),

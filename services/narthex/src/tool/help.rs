@@ -6,7 +6,7 @@ use super::Task;
 
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Move data", &["export", "import", "push", "tsdb"]),
-    ("Back up and recover", &["backup", "restore", "adopt"]),
+    ("Back up and recover", &["backup", "restore", "adopt", "accept-bucket"]),
     ("Query", &["query", "promql", "sql-view", "usage"]),
     ("Check and test", &["check", "test"]),
     ("Set up", &["token", "completions", "man-pages"]),

@@ -91,7 +91,7 @@ struct TargetFlags {
     cluster: Option<ClusterId>,
 }
 
-fn cluster_id(text: &str) -> anyhow::Result<ClusterId> {
+pub(super) fn cluster_id(text: &str) -> anyhow::Result<ClusterId> {
     let id = u128::from_str_radix(text, 16).ok().filter(|_| text.len() == 32);
     id.map(ClusterId).context("the id of a cluster has 32 hexadecimal digits")
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bucket::StateVersions;
 use cluster::{Command, Feature, NewRuleGroup};
 use compactor::{ControlPlane, ControlPlaneError};
 use control_plane::single;
@@ -29,6 +30,12 @@ impl ControlPlane for LocalControlPlane {
             }));
         }
         futures::future::ready(Ok((rules.version() > 0).then_some(groups))).boxed()
+    }
+
+    fn versions(&self) -> BoxFuture<'_, Result<StateVersions, ControlPlaneError>> {
+        let map = self.voter.map().borrow().version().0;
+        let rules = self.voter.stored_rules().borrow().version();
+        futures::future::ready(Ok(StateVersions { map, rules })).boxed()
     }
 
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), ControlPlaneError>> {

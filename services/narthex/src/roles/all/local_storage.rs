@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::Context;
-use bucket::{Blocks, Bucket};
+use bucket::{Binding, Blocks, Bucket, Move};
 use cluster::{ClusterId, Command, Feature, Features, Incarnation};
 use compactor::{BackupSource, BlockLocation, Compactor, Format, Policy, Progress, StateKeeper};
 use config::Config;
@@ -68,6 +68,9 @@ pub(super) struct LocalStorage {
     loops: Option<(Upkeep, Compactor, MovedIn)>,
     /// Likewise. Only with an object store.
     state_keeper: Option<StateKeeper>,
+    /// Likewise.
+    moving: Option<Move>,
+    state_written: Option<Arc<Notify>>,
     tasks: Vec<JoinHandle<()>>,
 }
 
@@ -84,6 +87,7 @@ impl LocalStorage {
         let control_plane = single::open(storage, inputs.incarnation, features).await?;
         inputs.access.follow_own_map(control_plane.map(), enable_features(&control_plane)).await?;
         let cluster = control_plane.map().borrow().cluster().context("the cluster map has no cluster id")?;
+        data_dir::claim_for_cluster(storage, cluster)?;
         let ingester = start_ingester(&inputs, &control_plane, &time).await?;
         let options = flags.remote_write.options();
         let transport = remote_write_transport();
@@ -102,6 +106,7 @@ impl LocalStorage {
         let writer = Arc::new(writer.with_settled_clock(time.clock()).with_health(&process.health));
         process.metrics.register(|registry| writer.register(registry));
         let bucket = inputs.bucket.clone().with_tenancy(tenancy(inputs.access.tenants().clone(), control_plane.map()));
+        let (bucket, moving) = bind(&inputs, bucket, cluster, &ingester).await?;
         let blocks = Blocks::load(bucket.read_by(&cluster.to_string())).await?;
         let replay = inputs.replay.clone();
         let on_log_read = move |done, total| replay.set(done, total);
@@ -120,15 +125,21 @@ impl LocalStorage {
         let cut = storage.join("cut");
         let closer = Closer::new(ingester.clone(), member, blocks.clone(), cut, cluster, record_loss.clone());
         let closer = if flags.is_agent() { closer.discarding() } else { closer };
+        let closer = closer.with_health(&process.health).reopening(process.clock.clone());
+        // After an error, the upkeep tries again and logs it.
+        drop(closer.reopen().await);
         let recent = Recent { ingester: ingester.clone(), blocks: blocks.clone(), closed: closer.closed() };
-        let mut stores: Vec<Arc<dyn Queryable>> = vec![Arc::new(recent), blocks.clone()];
-        stores.extend(uploads.iter().map(|uploads| uploads.clone() as Arc<dyn Queryable>));
-        let imports = [&blocks].into_iter().chain(&uploads).map(|blocks| blocks.clone() as Arc<dyn ImportedBlocks>);
-        let listed = blocks.clone();
+        let mut stores: Vec<Arc<dyn Queryable>> = vec![Arc::new(recent)];
+        let all_blocks = moving.iter().map(|moving| &moving.blocks).chain([&blocks]).chain(&uploads);
+        let listed: Vec<Arc<Blocks>> = all_blocks.cloned().collect();
+        stores.extend(listed.iter().map(|blocks| blocks.clone() as Arc<dyn Queryable>));
+        let imports = listed.iter().map(|blocks| blocks.clone() as Arc<dyn ImportedBlocks>);
         let own = OwnStorage {
             store: Arc::new(Union::new(stores)),
             imports: imports.collect(),
-            oldest_block: Arc::new(move || listed.metas().iter().map(|meta| TimestampMs(meta.min_time)).min()),
+            oldest_block: Arc::new(move || {
+                listed.iter().flat_map(|blocks| blocks.metas()).map(|meta| TimestampMs(meta.min_time)).min()
+            }),
             map: control_plane.map(),
         };
         let mut local = LocalStorage {
@@ -146,7 +157,9 @@ impl LocalStorage {
             record_loss,
             uploads,
             loops: None,
+            state_written: state_keeper.as_ref().map(StateKeeper::first_write),
             state_keeper,
+            moving,
             tasks: Vec::new(),
         };
         local.bucket_status.report_to(&process.health);
@@ -157,6 +170,14 @@ impl LocalStorage {
         let moved_in = MovedIn::new(storage.clone(), local.blocks.clone(), cluster, local.control_plane.map());
         local.loops = Some((local.upkeep(&inputs, closer), local.compactor(&inputs, cluster), moved_in));
         Ok(local)
+    }
+
+    /// Waits until the blocks are listed, and the deletions of the bucket's state are in force.
+    pub(super) async fn until_bucket_read(&self) {
+        self.blocks.until_refreshed().await;
+        if let Some(written) = &self.state_written {
+            written.notified().await;
+        }
     }
 
     pub(super) fn backup_source(&self) -> BackupSource {
@@ -197,6 +218,7 @@ impl LocalStorage {
         let ingester = self.ingester.clone();
         let uploads = self.uploads.clone();
         let folder = storage.clone();
+        let bucket = self.blocks.bucket().clone();
         let reads_other_systems = inputs.flags.query.endpoints.name_endpoints() || inputs.flags.foreign.is_given();
         let reloaded = config.clone();
         let format = inputs.flags.formats.format;
@@ -220,7 +242,7 @@ impl LocalStorage {
                 let copies = OtherCopies {
                     closed: ingester.closed_ranges(),
                     is_uploading: uploads.as_ref().is_some_and(|uploads| !uploads.metas().is_empty()),
-                    may_import: prometheus_import::may_return(&folder),
+                    may_import: prometheus_import::may_return(&folder) || bucket.is_mirrored(),
                     has_endpoints: reads_other_systems || !reloaded.borrow().remote_read.is_empty(),
                 };
                 let ids = copies.forgettable(&voter.map().borrow(), &ids);
@@ -253,6 +275,9 @@ impl LocalStorage {
         if let Some(keeper) = self.state_keeper.take() {
             self.tasks.push(tokio::spawn(keeper.run(self.compact.clone(), stopped.clone())));
         }
+        if let Some(moving) = self.moving.take() {
+            self.tasks.push(tokio::spawn(moving.run(self.blocks.clone(), DurationMs::hours(24), stopped.clone())));
+        }
         if let Some(uploads) = self.uploads.clone() {
             let storage = flags.storage.path.clone();
             let blocks = self.blocks.clone();
@@ -268,6 +293,23 @@ impl LocalStorage {
         self.control_plane.shutdown().await;
         Ok(())
     }
+}
+
+/// An agent keeps no history, so any bucket will do.
+async fn bind(
+    inputs: &StorageInputs<'_>,
+    bucket: Bucket,
+    cluster: ClusterId,
+    ingester: &Ingester,
+) -> Result<(Bucket, Option<Move>), bucket::Error> {
+    if inputs.flags.is_agent() {
+        return Ok((bucket, None));
+    }
+    let storage = &inputs.flags.storage.path;
+    let (binding, moving) =
+        Binding::of_single_process(storage, &cluster.to_string(), ingester.newest_manifest(), &bucket).await?;
+    binding.report_to(&inputs.process.health);
+    Ok((bucket.with_binding(&binding), moving))
 }
 
 /// What the compactor keeps of imported blocks.

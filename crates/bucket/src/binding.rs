@@ -1,0 +1,416 @@
+//! Binds a data directory to its bucket (`docs/internals/binding.md`).
+//!
+//! A bucket is the right one if it has the cluster's mark and the newest manifest that the node remembers. A bound
+//! [`Bucket`] checks that before each listing, and refuses listings and changes while it is another one.
+
+mod moving;
+#[cfg(test)]
+mod tests;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use health::Problem;
+use model::{DurationMs, TimeRange, TimestampMs};
+use object_store::path::Path as Key;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use tracing::warn;
+use ulid::Ulid;
+
+use crate::{Bucket, Error};
+pub use moving::Move;
+
+const FILE: &str = "binding.json";
+/// How long after its start a node that knows no bucket waits for the leader to name one.
+const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(10);
+const ANNOUNCEMENT_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The least out-of-order window. Younger samples are in no closed range.
+const OPEN_TIME: DurationMs = DurationMs::hours(1);
+
+/// The object `closed/<cluster>/mark.json`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BucketMark {
+    /// Random.
+    pub id: String,
+    /// When an operator accepted the bucket in the place of another, in ms; otherwise 0. The latest acceptance holds.
+    pub accepted: i64,
+}
+
+/// Names a manifest of the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ManifestId {
+    pub start: i64,
+    pub group: u32,
+}
+
+/// What a node has learned from its cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Announcement {
+    pub cluster: String,
+    /// The mark that the ingesters are bound to, if they are.
+    pub mark: Option<BucketMark>,
+    pub newest: Option<ManifestId>,
+}
+
+/// The bucket that a data directory belongs to. Clones share it.
+#[derive(Clone)]
+pub struct Binding(Arc<Inner>);
+
+struct Inner {
+    storage: PathBuf,
+    announcement: Box<dyn Fn() -> Option<Announcement> + Send + Sync>,
+    opened: Instant,
+    /// Never held across I/O.
+    state: Mutex<State>,
+    /// What the file has. Held while it is written.
+    saved: Mutex<Record>,
+    /// Held while a mark is created, because a single process may lack conditional writes.
+    creating: tokio::sync::Mutex<()>,
+}
+
+#[derive(Clone, Default)]
+struct State {
+    record: Record,
+    /// Of the last check that could read the bucket.
+    verdict: Option<Verdict>,
+    /// What that check went by.
+    announced: Option<Announcement>,
+    /// Whether this node closes ranges. Only such a node makes a mark.
+    is_ingester: bool,
+    local: moving::LocalBucket,
+}
+
+/// The file of the data directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct Record {
+    cluster: String,
+    mark: Option<BucketMark>,
+    newest: Option<ManifestId>,
+    /// The mark of `bucket/` in the data directory, while that has all history.
+    local: Option<BucketMark>,
+    /// The mark that the last move gave its object store.
+    moved_to: Option<BucketMark>,
+    /// How long the process has run since that move.
+    mirrored_ms: i64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verdict {
+    /// It is the cluster's, or nothing is known against it.
+    Usable,
+    /// It gets the history of the local bucket first.
+    Moving,
+    Wrong {
+        lacks: &'static str,
+        since: TimestampMs,
+    },
+}
+
+impl Binding {
+    /// `announcement` returns `None` until the leader has answered.
+    pub fn open(
+        storage: &Path,
+        announcement: impl Fn() -> Option<Announcement> + Send + Sync + 'static,
+    ) -> Result<Binding, Error> {
+        let path = storage.join(FILE);
+        let record: Record = match std::fs::read(&path) {
+            Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(Record::default()),
+            read => read.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
+        }
+        .map_err(|source| Error::Local { path, source })?;
+        Ok(Binding(Arc::new(Inner {
+            storage: storage.to_owned(),
+            announcement: Box::new(announcement),
+            opened: Instant::now(),
+            saved: Mutex::new(record.clone()),
+            state: Mutex::new(State { record, ..State::default() }),
+            creating: tokio::sync::Mutex::default(),
+        })))
+    }
+
+    /// Says that this node closes ranges of `cluster`. `newest` is the last one in its log; it binds the data of versions
+    /// that made no mark.
+    pub fn set_ingester(&self, cluster: &str, newest: Option<ManifestId>) {
+        let mut state = self.0.state.lock();
+        state.is_ingester = true;
+        state.record.set_cluster(cluster);
+        // A bucket that was accepted lacks the earlier manifests.
+        if accepted(state.record.mark.as_ref()) == 0 {
+            state.record.newest = state.record.newest.max(newest);
+        }
+    }
+
+    /// What this node is bound to, for its heartbeats.
+    pub fn bound_to(&self) -> Option<(BucketMark, Option<ManifestId>)> {
+        let record = &self.0.state.lock().record;
+        Some((record.mark.clone()?, record.newest))
+    }
+
+    /// Lists a wrong bucket, and the state of a move.
+    pub fn report_to(&self, health: &health::Registry) {
+        let binding = self.clone();
+        health.add_source(move || {
+            let state = binding.0.state.lock().clone();
+            let Some(Verdict::Wrong { lacks, .. }) = state.verdict else {
+                return state.local.problem(&binding.0.storage);
+            };
+            let description = format!(
+                "The bucket is not the one with this cluster's history: it lacks {lacks}. This node neither reads nor \
+                 changes it, and new samples stay in memory."
+            );
+            let advice = format!(
+                "Correct --objstore.config-file, or mount the bucket. To go on without the history that it lacks, run \
+                 `narthex tool accept-bucket --cluster={}` with this node's --objstore.config-file or --storage.path.",
+                state.record.cluster
+            );
+            Some(Problem::critical("NarthexWrongBucket", "", description, advice))
+        });
+    }
+
+    /// Writes the file if the record has changed.
+    async fn save(&self) -> Result<(), Error> {
+        let inner = self.0.clone();
+        let write = move || {
+            let mut saved = inner.saved.lock();
+            let record = inner.state.lock().record.clone();
+            if *saved != record {
+                data_dir::write_durably(&inner.storage, &inner.storage.join(FILE), &serde_json::to_string(&record)?)?;
+                *saved = record;
+            }
+            Ok(())
+        };
+        let written = tokio::task::spawn_blocking(write).await.unwrap_or_else(|e| Err(std::io::Error::other(e)));
+        written.map_err(|source| Error::SaveBinding { path: self.0.storage.join(FILE), source })
+    }
+
+    async fn announcement(&self) -> Option<Announcement> {
+        loop {
+            let announced = (self.0.announcement)();
+            if announced.is_some() || self.bound_to().is_some() || self.0.opened.elapsed() >= ANNOUNCEMENT_TIMEOUT {
+                return announced;
+            }
+            tokio::time::sleep(ANNOUNCEMENT_POLL_INTERVAL).await;
+        }
+    }
+
+    /// `bucket` is not bound.
+    async fn check(&self, bucket: &Bucket) -> Result<Verdict, Error> {
+        loop {
+            let announced = self.announcement().await;
+            let before = {
+                let mut state = self.0.state.lock();
+                if let Some(announced) = &announced {
+                    state.record.set_cluster(&announced.cluster);
+                }
+                State { announced, ..state.clone() }
+            };
+            let mut record = before.record.clone();
+            let verdict = self.judge(bucket, &before, &mut record).await?;
+            let mut state = self.0.state.lock();
+            // Otherwise another task has bound the directory or closed a range meanwhile.
+            if state.record == before.record {
+                state.record = record;
+                state.announced = before.announced;
+                state.verdict = Some(verdict);
+                return Ok(verdict);
+            }
+        }
+    }
+
+    /// Binds `record` to the bucket if it is the cluster's.
+    async fn judge(&self, bucket: &Bucket, state: &State, record: &mut Record) -> Result<Verdict, Error> {
+        if record.cluster.is_empty() {
+            return Ok(Verdict::Usable);
+        }
+        let (expected, mut newest) = state.expectation();
+        bucket.check_folder()?;
+        let found = bucket.mark(&record.cluster).await?;
+        let has_newest = bucket.has_manifest(&record.cluster, newest).await?;
+        if state.local.moves_to(record, found.as_ref(), has_newest) {
+            return Ok(Verdict::Moving);
+        }
+        let may_found = state.is_ingester && state.announced.is_some();
+        let mark = match (found, expected) {
+            (Some(found), expected) if found.accepted > accepted(expected.as_ref()) => {
+                newest = None;
+                Some(found)
+            }
+            (Some(found), Some(expected)) if found != expected => return Ok(state.wrong("the cluster's mark")),
+            (None, Some(_)) if newest.is_none() || !has_newest => return Ok(state.wrong("the cluster's mark")),
+            _ if !has_newest => return Ok(state.wrong("the newest closed range")),
+            (_, None) if !may_found => None,
+            (Some(found), _) => Some(found),
+            (None, None) => self.create_mark(bucket, &record.cluster, BucketMark::new(0)).await,
+            // The manifest proves the bucket. A lifecycle rule may have removed the mark for its age.
+            (None, Some(expected)) => {
+                if state.is_ingester {
+                    self.create_mark(bucket, &record.cluster, expected.clone()).await;
+                }
+                Some(expected)
+            }
+        };
+        if mark.is_some() {
+            record.mark = mark;
+            record.newest = newest;
+            state.local.on_bound(record);
+        }
+        Ok(Verdict::Usable)
+    }
+
+    /// Returns the mark that the bucket has afterwards. A bucket that takes no writes can still be read, and has a
+    /// problem of its own.
+    async fn create_mark(&self, bucket: &Bucket, cluster: &str, mark: BucketMark) -> Option<BucketMark> {
+        let _creating = self.0.creating.lock().await;
+        drop(bucket.create(&mark_key(cluster), serde_json::to_vec(&mark).ok()?).await);
+        bucket.mark(cluster).await.ok()?
+    }
+}
+
+impl State {
+    /// The mark and the manifest that the bucket must have.
+    fn expectation(&self) -> (Option<BucketMark>, Option<ManifestId>) {
+        let own = &self.record;
+        let own_accepted = accepted(own.mark.as_ref());
+        match self.announced.clone() {
+            Some(Announcement { mark: Some(mark), newest, .. }) if mark.accepted > own_accepted => (Some(mark), newest),
+            Some(Announcement { mark: Some(mark), newest, .. }) if mark.accepted == own_accepted => {
+                // An ingester must be able to cut a range again whose manifest an operator has deleted.
+                (Some(mark), if self.is_ingester { own.newest.or(newest) } else { own.newest.max(newest) })
+            }
+            _ => (own.mark.clone(), own.newest),
+        }
+    }
+
+    fn wrong(&self, lacks: &'static str) -> Verdict {
+        if let Some(Verdict::Wrong { since, .. }) = self.verdict {
+            return Verdict::Wrong { lacks, since };
+        }
+        Verdict::Wrong { lacks, since: TimestampMs(Ulid::new().timestamp_ms().cast_signed()) }
+    }
+}
+
+impl Record {
+    /// Only a directory without samples changes its cluster: see [`data_dir::claim_for_cluster`].
+    fn set_cluster(&mut self, cluster: &str) {
+        if self.cluster != cluster {
+            *self = Record { cluster: cluster.to_owned(), ..Record::default() };
+        }
+    }
+}
+
+impl Verdict {
+    fn result(self) -> Result<(), Error> {
+        match self {
+            Verdict::Usable => Ok(()),
+            Verdict::Moving => Err(Error::Moving),
+            Verdict::Wrong { lacks, .. } => Err(Error::WrongBucket { lacks }),
+        }
+    }
+}
+
+impl BucketMark {
+    fn new(accepted: i64) -> BucketMark {
+        BucketMark { id: Ulid::new().to_string(), accepted }
+    }
+}
+
+fn accepted(mark: Option<&BucketMark>) -> i64 {
+    mark.map_or(0, |mark| mark.accepted)
+}
+
+fn mark_key(cluster: &str) -> Key {
+    Key::from(format!("closed/{cluster}/mark.json"))
+}
+
+impl Bucket {
+    pub fn with_binding(mut self, binding: &Binding) -> Bucket {
+        self.binding = Some(binding.clone());
+        self
+    }
+
+    pub fn binding(&self) -> Option<&Binding> {
+        self.binding.as_ref()
+    }
+
+    fn unbound(&self) -> Bucket {
+        let mut bucket = self.clone();
+        bucket.binding = None;
+        bucket
+    }
+
+    /// Makes this the bucket of a cluster, whatever it lacks. Its nodes follow at their next check.
+    pub async fn accept_for(&self, cluster: &str, now: TimestampMs) -> Result<(), Error> {
+        self.write_json(&mark_key(cluster), &BucketMark::new(now.0)).await
+    }
+
+    /// Fails if this is not the bucket of the data directory, or cannot be read.
+    #[inline(never)]
+    pub fn check_binding(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let Some(binding) = &self.binding else { return Ok(()) };
+            binding.check(&self.unbound()).await?.result()?;
+            // A full disk must not stop queries, or the expiry that frees it.
+            if let Err(e) = binding.save().await {
+                warn!(error = storage::chain(&e), "record the bucket failed, and is tried again");
+            }
+            Ok(())
+        })
+    }
+
+    /// As [`Bucket::check_binding`], without a request if the last check has passed and the leader has said nothing new.
+    pub async fn ensure_binding(&self) -> Result<(), Error> {
+        let is_current = self.binding.as_ref().is_none_or(|binding| {
+            let announced = (binding.0.announcement)();
+            let state = binding.0.state.lock();
+            state.verdict == Some(Verdict::Usable) && state.announced == announced
+        });
+        if is_current { Ok(()) } else { self.check_binding().await }
+    }
+
+    /// Whether the last check has shown that the history is elsewhere.
+    pub fn is_refused(&self) -> bool {
+        self.verdict().is_some_and(|verdict| verdict != Verdict::Usable)
+    }
+
+    fn verdict(&self) -> Option<Verdict> {
+        self.binding.as_ref()?.0.state.lock().verdict
+    }
+
+    /// The warnings about a range, if they do not depend on this bucket's blocks. Recent samples are complete with any
+    /// bucket, so rules go on.
+    pub(crate) fn binding_warnings(&self, range: TimeRange) -> Option<&'static [&'static str]> {
+        match self.verdict() {
+            Some(Verdict::Wrong { since, .. }) if range.mint < since - OPEN_TIME => {
+                Some(&["the server has another bucket than the one with its history, so older samples are missing"])
+            }
+            Some(Verdict::Wrong { .. }) => Some(&[]),
+            _ => self.binding.as_ref()?.0.state.lock().local.answers().then_some(&[]),
+        }
+    }
+
+    /// From now on, a bucket without this manifest is another one. To be called before its range is dropped.
+    #[inline(never)]
+    pub fn remember_manifest(&self, manifest: ManifestId) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let Some(binding) = &self.binding else { return Ok(()) };
+            self.mirror_manifest(manifest).await?;
+            binding.0.state.lock().record.newest = Some(manifest);
+            binding.save().await
+        })
+    }
+
+    async fn mark(&self, cluster: &str) -> Result<Option<BucketMark>, Error> {
+        self.read_json(&mark_key(cluster)).await
+    }
+
+    /// True if none is wanted.
+    async fn has_manifest(&self, cluster: &str, wanted: Option<ManifestId>) -> Result<bool, Error> {
+        let Some(ManifestId { start, group }) = wanted else { return Ok(true) };
+        self.has_object(&Key::from(Bucket::manifest_name(cluster, group, start))).await
+    }
+}

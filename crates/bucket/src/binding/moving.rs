@@ -1,0 +1,331 @@
+//! Moves the history of a single process from `bucket/` of its data directory to an object store.
+//!
+//! The object store gets its mark last, so a move that is interrupted starts again. The local bucket then gets all new
+//! blocks for a while, so that removing the flag undoes the move.
+
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::{StreamExt, TryStreamExt};
+use health::Problem;
+use model::DurationMs;
+use object_store::path::Path as Key;
+use object_store::{ObjectMeta, ObjectStoreExt};
+use storage::chain;
+use tokio::sync::watch;
+use tracing::{info, warn};
+use ulid::Ulid;
+
+use super::{Announcement, Binding, BucketMark, ManifestId, Record, accepted, mark_key};
+use crate::store::fail;
+use crate::{Blocks, Bucket, Error};
+
+const FOLDER: &str = "bucket";
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// How often the time since the move is recorded.
+const COUNT_INTERVAL: DurationMs = DurationMs::mins(1);
+/// Blocks or manifests that are copied at the same time. Each holds up to two parts of a file in memory.
+const COPIES_AT_ONCE: usize = 4;
+/// Size of a part that is read back.
+const COMPARED_BYTES: usize = 4 << 20;
+
+/// What `bucket/` of the data directory is used for.
+#[derive(Clone, Default)]
+pub(super) enum LocalBucket {
+    #[default]
+    Absent,
+    /// It is the bucket of the process.
+    InUse,
+    /// It has all history, and answers queries until the object store is listed.
+    Source { bucket: Bucket, error: Option<String> },
+    /// It gets a copy of each new block.
+    Mirror(Bucket),
+    /// It has blocks that nothing reads.
+    LeftBehind { is_copied: bool },
+}
+
+impl LocalBucket {
+    pub(super) fn answers(&self) -> bool {
+        matches!(self, LocalBucket::Source { .. })
+    }
+
+    /// Whether a bucket with the mark `found` has yet to get the local history.
+    pub(super) fn moves_to(&self, record: &Record, found: Option<&BucketMark>, has_newest: bool) -> bool {
+        let is_moved = has_newest && found == record.mark.as_ref() && (found.is_none() || record.mark != record.local);
+        // Any other mark shows a later history, as after this directory was put back. Old blocks must not return to it.
+        let is_known = found.is_none() || found == record.local.as_ref() || found == record.moved_to.as_ref();
+        self.answers() && is_known && !is_moved
+    }
+
+    pub(super) fn on_bound(&self, record: &mut Record) {
+        match self {
+            LocalBucket::InUse => record.local = record.mark.clone(),
+            LocalBucket::Source { .. } | LocalBucket::Mirror(_) if record.mark == record.moved_to => {}
+            _ => record.local = None,
+        }
+    }
+
+    pub(super) fn problem(&self, storage: &Path) -> Option<Problem> {
+        const NAME: &str = "NarthexLocalBucket";
+        let folder = storage.join(FOLDER);
+        let folder = folder.display();
+        let (state, advice) = match self {
+            LocalBucket::Absent | LocalBucket::InUse => return None,
+            LocalBucket::Source { error: Some(error), .. } => {
+                let description = format!("The move of {folder} to the object store fails: {error}.");
+                return Some(Problem::warning(NAME, "", description, "Remove the cause, or --objstore.config-file."));
+            }
+            LocalBucket::Source { .. } => ("are being copied to the object store", "Keep the folder."),
+            LocalBucket::Mirror(_) => (
+                "are in the object store, and the folder still gets new ones",
+                "Keep it. Within --storage.removal-delay, a start without --objstore.config-file undoes the move.",
+            ),
+            LocalBucket::LeftBehind { is_copied: true } => ("were moved to the object store", "Delete the folder."),
+            LocalBucket::LeftBehind { is_copied: false } => (
+                "are not read, because the process has an object store",
+                "If answers lack them, copy them there, which can bring deleted samples back. Then delete the folder.",
+            ),
+        };
+        folder_exists(storage).then(|| Problem::info(NAME, "", format!("The blocks of {folder} {state}."), advice))
+    }
+}
+
+fn folder_exists(storage: &Path) -> bool {
+    storage.join(FOLDER).is_dir()
+}
+
+/// A move to an object store that is not over.
+pub struct Move {
+    binding: Binding,
+    /// Queries must read these too, before those of the object store.
+    pub blocks: Arc<Blocks>,
+}
+
+impl Binding {
+    /// The binding of a single process that was given `bucket`. `newest` is the last closed range in its log.
+    #[inline(never)]
+    pub fn of_single_process<'a>(
+        storage: &'a Path,
+        cluster: &'a str,
+        newest: Option<ManifestId>,
+        bucket: &'a Bucket,
+    ) -> BoxFuture<'a, Result<(Binding, Option<Move>), Error>> {
+        Box::pin(async move {
+            let announcement = Announcement { cluster: cluster.to_owned(), ..Announcement::default() };
+            let binding = Binding::open(storage, move || Some(announcement.clone()))?;
+            binding.set_ingester(cluster, newest);
+            if !folder_exists(storage) {
+                return Ok((binding, None));
+            }
+            let given = bucket.clone();
+            let local = Bucket::local(&storage.join(FOLDER))?.with_tenancy(move || given.tenancy()).read_by(cluster);
+            let record = binding.0.state.lock().record.clone();
+            if local.folder() == bucket.folder() {
+                binding.0.state.lock().record.mark = record.local.or(record.mark);
+                binding.set_local(LocalBucket::InUse);
+                return Ok((binding, None));
+            }
+            let is_bound = match record.mark {
+                Some(_) => record.local.is_some() && local.mark(cluster).await? == record.local,
+                None => record.newest.is_some(),
+            };
+            if is_bound && local.has_manifest(cluster, record.newest).await? {
+                binding.set_local(LocalBucket::Source { bucket: local.clone(), error: None });
+                return Ok((binding.clone(), Some(Move { binding, blocks: Blocks::load(local).await? })));
+            }
+            if !local.names().await?.is_empty() {
+                binding.set_local(record.left_behind());
+            }
+            Ok((binding, None))
+        })
+    }
+
+    fn set_local(&self, local: LocalBucket) {
+        self.0.state.lock().local = local;
+    }
+
+    /// From now on, the local bucket is a wrong one.
+    async fn leave_local(&self) -> Result<(), Error> {
+        {
+            let mut state = self.0.state.lock();
+            state.record.local = None;
+            state.local = state.record.left_behind();
+        }
+        self.save().await
+    }
+}
+
+impl Record {
+    fn left_behind(&self) -> LocalBucket {
+        LocalBucket::LeftBehind { is_copied: self.moved_to.is_some() && self.moved_to == self.mark }
+    }
+}
+
+impl Move {
+    /// Copies the history to the bound bucket of `target`, and keeps the local bucket complete until the process has run
+    /// for `delay` since.
+    #[inline(never)]
+    pub fn run(
+        self,
+        target: Arc<Blocks>,
+        delay: DurationMs,
+        mut stopped: watch::Receiver<bool>,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let steps = async {
+                self.copy(&target).await;
+                self.mirror(delay).await;
+            };
+            tokio::select! {
+                // Cancel-safe because the next start continues the move.
+                () = steps => {}
+                _ = stopped.wait_for(|stopped| *stopped) => {}
+            }
+        })
+    }
+
+    pub(super) async fn copy(&self, target: &Blocks) {
+        let bucket = self.blocks.bucket();
+        while let Err(e) = self.try_copy(target).await {
+            self.binding.set_local(LocalBucket::Source { bucket: bucket.clone(), error: Some(chain(&e)) });
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+        self.binding.set_local(LocalBucket::Mirror(bucket.clone()));
+        self.blocks.forget_all();
+    }
+
+    pub(super) async fn mirror(&self, delay: DurationMs) {
+        let state = &self.binding.0.state;
+        loop {
+            let record = state.lock().record.clone();
+            let step = COUNT_INTERVAL.min(DurationMs(delay.0 - record.mirrored_ms));
+            if record.local.is_none() || step <= DurationMs::ZERO {
+                break;
+            }
+            tokio::time::sleep(step.to_std()).await;
+            // The next check of the bucket saves it.
+            state.lock().record.mirrored_ms += step.0;
+        }
+        if let Err(e) = self.binding.leave_local().await {
+            warn!(error = chain(&e), "record the end of the move failed, and is tried again");
+        }
+    }
+
+    async fn try_copy(&self, target: &Blocks) -> Result<(), Error> {
+        match target.refresh().await {
+            Err(Error::Moving) => {}
+            listed => return listed,
+        }
+        let local = self.blocks.bucket();
+        let to = &target.bucket().unbound();
+        let record = self.binding.0.state.lock().record.clone();
+        let cluster = &record.cluster;
+        let names = local.names().await?;
+        info!(blocks = names.len(), "copying the local bucket to the object store");
+        let names = futures::stream::iter(names).map(Ok);
+        names.try_for_each_concurrent(COPIES_AT_ONCE, |ulid| copy_block(local, to, ulid)).await?;
+        let notes = futures::stream::iter(list(local, "closed").await?).map(Ok);
+        notes.try_for_each_concurrent(COPIES_AT_ONCE, |note| copy_note(local, to, cluster, note.location)).await?;
+
+        let accepted = accepted(record.mark.as_ref());
+        let own = record.local.unwrap_or_else(|| BucketMark::new(accepted));
+        // An object store keeps the mark of an earlier attempt, so that it is known after a crash at any step.
+        let earlier = to.mark(cluster).await?.filter(|found| Some(found) == record.moved_to.as_ref());
+        let new = earlier.unwrap_or_else(|| BucketMark::new(accepted));
+        local.write_json(&mark_key(cluster), &own).await?;
+        {
+            let record = &mut self.binding.0.state.lock().record;
+            record.local = Some(own);
+            record.mark = Some(new.clone());
+            record.moved_to = Some(new.clone());
+            record.mirrored_ms = 0;
+        }
+        self.binding.save().await?;
+        to.write_json(&mark_key(cluster), &new).await?;
+        info!("the object store has the history of the local bucket");
+        target.refresh().await
+    }
+}
+
+async fn list(bucket: &Bucket, folder: &str) -> Result<Vec<ObjectMeta>, Error> {
+    let folder = Key::from(folder);
+    bucket.objects().list(Some(&folder)).try_collect().await.map_err(fail("list", &folder))
+}
+
+/// Copies `meta.json` last, so a block that has one was checked.
+async fn copy_block(local: &Bucket, to: &Bucket, ulid: Ulid) -> Result<(), Error> {
+    if !local.has(ulid).await? || to.has(ulid).await? && to.block_files(ulid).await? == local.block_files(ulid).await? {
+        return Ok(());
+    }
+    let mut files = list(local, &ulid.to_string()).await?;
+    files.sort_by_key(|file| file.location.filename() == Some("meta.json"));
+    for file in files {
+        copy_file(local, to, &file.location).await?;
+    }
+    to.announce_if_old(ulid).await;
+    Ok(())
+}
+
+/// Copies an object of `closed/`. It replaces none of another cluster, which may share the object store.
+async fn copy_note(local: &Bucket, to: &Bucket, cluster: &str, key: Key) -> Result<(), Error> {
+    let is_own = key.as_ref().starts_with(&format!("closed/{cluster}/"));
+    if key.filename() == mark_key(cluster).filename() || !is_own && to.has_object(&key).await? {
+        return Ok(());
+    }
+    copy_file(local, to, &key).await
+}
+
+/// Uploads a file, reads it back and compares.
+async fn copy_file(local: &Bucket, to: &Bucket, key: &Key) -> Result<(), Error> {
+    let path = local.folder().ok_or(Error::NotLocal)?.join(key.as_ref());
+    let unreadable = |source| Error::Local { path: path.clone(), source };
+    let bytes = to.upload_file(&path, key).await?;
+    let file = std::fs::File::open(&path).map_err(unreadable)?;
+    for start in (0..bytes).step_by(COMPARED_BYTES) {
+        let end = bytes.min(start + COMPARED_BYTES as u64);
+        let mut original = vec![0; (end - start) as usize];
+        file.read_exact_at(&mut original, start).map_err(unreadable)?;
+        if to.objects().get_range(key, start..end).await.map_err(fail("get", key))? != original {
+            to.objects().delete(key).await.map_err(fail("delete", key))?;
+            return Err(Error::CopyDiffers { key: key.to_string() });
+        }
+    }
+    Ok(())
+}
+
+impl Bucket {
+    /// Whether the process can still return to its local bucket, whose blocks may have deleted samples.
+    pub fn is_mirrored(&self) -> bool {
+        self.mirror().is_some()
+    }
+
+    fn mirror(&self) -> Option<(&Binding, Bucket)> {
+        let binding = self.binding.as_ref()?;
+        match &binding.0.state.lock().local {
+            LocalBucket::Source { bucket, .. } | LocalBucket::Mirror(bucket) => Some((binding, bucket.clone())),
+            LocalBucket::Absent | LocalBucket::InUse | LocalBucket::LeftBehind { .. } => None,
+        }
+    }
+
+    pub(crate) async fn mirror_block(&self, folder: &Path, ulid: Ulid) -> Result<(), Error> {
+        let Some((binding, local)) = self.mirror() else { return Ok(()) };
+        end_mirror_on_error(binding, local.upload(folder, ulid).await.map(drop)).await
+    }
+
+    pub(super) async fn mirror_manifest(&self, id: ManifestId) -> Result<(), Error> {
+        let Some((binding, local)) = self.mirror() else { return Ok(()) };
+        let cluster = binding.0.state.lock().record.cluster.clone();
+        let Some(manifest) = self.manifest(&cluster, id.group, id.start).await? else { return Ok(()) };
+        end_mirror_on_error(binding, local.create_manifest(&manifest).await.map(drop)).await
+    }
+}
+
+/// A full local disk must not keep blocks from the object store.
+async fn end_mirror_on_error(binding: &Binding, copied: Result<(), Error>) -> Result<(), Error> {
+    let Err(e) = copied else { return Ok(()) };
+    warn!(error = chain(&e), "the local bucket gets no more blocks, so the move can no longer be undone");
+    binding.leave_local().await
+}

@@ -1,0 +1,141 @@
+use super::*;
+use crate::{Blocks, Manifest};
+
+const CLUSTER: &str = "c";
+
+/// A data directory `data`, and buckets beside it.
+struct Site(tempfile::TempDir);
+
+impl Site {
+    fn new() -> Site {
+        let site = Site(tempfile::tempdir().unwrap());
+        std::fs::create_dir(site.path("data")).unwrap();
+        site
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn bucket(&self, name: &str) -> Bucket {
+        Bucket::local(&self.path(name)).unwrap()
+    }
+
+    fn copy(&self, from: &str, to: &str) {
+        let copied = std::process::Command::new("cp").arg("-a").args([self.path(from), self.path(to)]).status();
+        assert!(copied.unwrap().success());
+    }
+
+    /// Starts a single process whose log has closed the range at `newest`.
+    async fn start(&self, name: &str, newest: Option<i64>) -> (Bucket, Option<Move>) {
+        let bucket = self.bucket(name);
+        let newest = newest.map(|start| ManifestId { start, group: 0 });
+        let (binding, moving) = Binding::of_single_process(&self.path("data"), CLUSTER, newest, &bucket).await.unwrap();
+        (bucket.with_binding(&binding), moving)
+    }
+
+    async fn passes(&self, name: &str, newest: Option<i64>) -> bool {
+        self.start(name, newest).await.0.check_binding().await.is_ok()
+    }
+
+    /// Closes a range with one block, which is named by `start`.
+    async fn close(&self, bucket: &Bucket, start: i64) {
+        let block = tempfile::tempdir().unwrap();
+        for file in ["index", "meta.json"] {
+            std::fs::write(block.path().join(file), file).unwrap();
+        }
+        bucket.upload(block.path(), Ulid(start as u128)).await.unwrap();
+        let cluster = CLUSTER.to_owned();
+        let manifest = Manifest {
+            cluster,
+            group: 0,
+            generation: 1,
+            start,
+            end: start + 1,
+            sealed: vec![],
+            blocks: vec![],
+            holes: vec![],
+        };
+        bucket.create_manifest(&manifest).await.unwrap();
+        bucket.remember_manifest(ManifestId { start, group: 0 }).await.unwrap();
+    }
+
+    async fn move_to(&self, name: &str, newest: i64) -> (Bucket, Move) {
+        let (bucket, moving) = self.start(name, Some(newest)).await;
+        assert!(matches!(bucket.check_binding().await, Err(Error::Moving)), "{name}");
+        let moving = moving.unwrap();
+        moving.copy(&Blocks::new(bucket.clone())).await;
+        (bucket, moving)
+    }
+}
+
+#[tokio::test]
+async fn a_whole_copy_passes_and_a_stale_or_empty_bucket_only_once_it_is_accepted() {
+    let site = Site::new();
+    assert!(site.passes("first", None).await && !site.passes("empty", None).await);
+    site.copy("first", "stale");
+    site.close(&site.start("first", None).await.0, 1).await;
+    site.copy("first", "whole");
+    for (name, passes) in [("empty", false), ("data/bucket", false), ("stale", false), ("whole", true), ("first", true)]
+    {
+        assert_eq!(site.passes(name, None).await, passes, "{name}");
+    }
+    let (stale, _) = site.start("stale", None).await;
+    assert!(matches!(stale.note_emptied(CLUSTER, Ulid(1)).await, Err(Error::WrongBucket { .. })));
+    let warnings = |mint| stale.binding_warnings(TimeRange::new(TimestampMs(mint), TimestampMs::MAX)).unwrap().len();
+    assert_eq!([warnings(0), warnings(harness::now_ms() - 600_000)], [1, 0]);
+    site.bucket("stale").accept_for(CLUSTER, TimestampMs(5)).await.unwrap();
+    stale.ensure_binding().await.unwrap();
+    assert!(site.passes("stale", Some(1)).await && !site.passes("first", Some(1)).await);
+}
+
+#[tokio::test]
+async fn the_newest_manifest_binds_where_no_mark_is_and_an_unreadable_mark_is_not_a_missing_one() {
+    let site = Site::new();
+    site.close(&site.bucket("first"), 1).await;
+    assert!(!site.passes("empty", Some(1)).await && site.passes("first", Some(1)).await);
+    let mark = site.path("first/closed/c/mark.json");
+    std::fs::write(&mark, "{").unwrap();
+    let (bucket, _) = site.start("first", Some(1)).await;
+    assert!(bucket.check_binding().await.is_err() && !bucket.is_refused());
+    std::fs::remove_file(&mark).unwrap();
+    assert!(bucket.check_binding().await.is_ok() && mark.exists());
+}
+
+#[tokio::test]
+async fn a_node_with_an_empty_directory_goes_by_the_announcement_of_the_leader() {
+    let site = Site::new();
+    let (first, _) = site.start("first", None).await;
+    first.check_binding().await.unwrap();
+    site.copy("first", "stale");
+    site.close(&first, 1).await;
+    let (mark, newest) = first.binding().unwrap().bound_to().unwrap();
+    for (name, passes) in [("empty", false), ("stale", false), ("first", true)] {
+        let storage = tempfile::tempdir().unwrap();
+        let announced = Announcement { cluster: CLUSTER.to_owned(), mark: Some(mark.clone()), newest };
+        let binding = Binding::open(storage.path(), move || Some(announced.clone())).unwrap();
+        binding.set_ingester(CLUSTER, None);
+        assert_eq!(site.bucket(name).with_binding(&binding).check_binding().await.is_ok(), passes, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_move_can_be_undone_or_redirected_until_its_delay_ends() {
+    for is_released in [false, true] {
+        let site = Site::new();
+        let local = if is_released { site.bucket("data/bucket") } else { site.start("data/bucket", None).await.0 };
+        site.close(&local, 1).await;
+        site.close(&site.move_to("mistyped", 1).await.0, 2).await;
+        site.close(&site.move_to("store", 2).await.0, 3).await;
+        site.close(&site.start("data/bucket", Some(3)).await.0, 4).await;
+        let (store, moving) = site.move_to("store", 4).await;
+        assert_eq!(store.names().await.unwrap(), [1, 2, 3, 4].map(Ulid).into());
+        assert_eq!(store.closed_ranges(CLUSTER, 0).await.unwrap(), [1, 2, 3, 4].into());
+        assert!(site.passes("store", Some(4)).await, "a restart copies nothing again");
+        moving.mirror(DurationMs(1)).await;
+        assert!(!store.is_mirrored());
+        for (name, passes) in [("data/bucket", false), ("mistyped", false), ("store", true)] {
+            assert_eq!(site.passes(name, Some(4)).await, passes, "{name}");
+        }
+    }
+}
