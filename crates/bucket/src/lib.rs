@@ -8,6 +8,7 @@
 //! closed/<cluster>/mark.json                               binds the data directories of the cluster to this bucket
 //! closed/changed.json                                      written anew after a change of old blocks
 //! closed/<cluster>/expired.json                            how far history was deleted by its age
+//! closed/<cluster>/removals.json                           announced removals, and how long they have waited
 //! closed/<cluster>/retention.json                          the retention of each tenant
 //! closed/<cluster>/retention-by-series.json                the lists of `retention_by_series` that hold
 //! closed/<cluster>/state.json                              its deletions and stored rule groups
