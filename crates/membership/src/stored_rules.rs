@@ -18,13 +18,22 @@ const FIELD_BYTES_MAX: usize = 32;
 const _: () = assert!(cluster::COMMAND_BYTES_MAX + FIELD_BYTES_MAX <= PAGE_BYTES_MAX);
 
 impl Reporter {
-    /// The leader's reply without any group, for its versions.
+    /// The leader's reply without any group, for its versions. Fails if this node has a newer cluster map, as while new
+    /// rulers have not restored it yet.
     #[inline(never)]
     pub fn committed_versions(&self) -> BoxFuture<'_, Result<v1::StoredRulesReply, CallError>> {
-        Box::pin(self.caller.call(|mut client| {
-            let request = v1::StoredRulesRequest { cluster: self.identity.cluster.clone(), skip: u32::MAX };
-            async move { client.stored_rules(request).await }
-        }))
+        Box::pin(async move {
+            let held = self.caller.map_version();
+            let reply = self.caller.call(|mut client| {
+                let request = v1::StoredRulesRequest { cluster: self.identity.cluster.clone(), skip: u32::MAX };
+                async move { client.stored_rules(request).await }
+            });
+            let reply = reply.await?;
+            if reply.map_version < held {
+                return Err(CallError::Unavailable(Some(Status::unavailable("the rulers have an older cluster map"))));
+            }
+            Ok(reply)
+        })
     }
 
     /// All stored rule groups; `None` if the rulers never had one. Succeeds only if the cluster map of this node is as

@@ -149,14 +149,14 @@ impl History {
                 self.site.push(&[Series::new("ahead", &[]).with_sample(self.site.now_ms(), 1.0)])?;
                 self.close_ranges()?;
                 self.site.hours_ahead = right;
-                self.site.until_problem("retention")
+                self.site.until_problem("NarthexRemovalWaiting")
             }
         }
     }
 
     fn shorten(&mut self, retention: &str) -> Result<()> {
         self.site.start(Some("bucket"), retention)?;
-        self.site.until_problem("retention")
+        self.site.until_problem("NarthexRemovalWaiting")
     }
 
     /// Runs on another bucket while a range is due.

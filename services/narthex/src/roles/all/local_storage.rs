@@ -277,7 +277,8 @@ impl LocalStorage {
             self.tasks.push(tokio::spawn(keeper.run(self.compact.clone(), stopped.clone())));
         }
         if let Some(moving) = self.moving.take() {
-            self.tasks.push(tokio::spawn(moving.run(self.blocks.clone(), DurationMs::hours(24), stopped.clone())));
+            let delay = flags.retention.removal_delay;
+            self.tasks.push(tokio::spawn(moving.run(self.blocks.clone(), delay, stopped.clone())));
         }
         if let Some(uploads) = self.uploads.clone() {
             let storage = flags.storage.path.clone();
