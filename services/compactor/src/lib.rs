@@ -23,6 +23,7 @@ mod ownership;
 mod policy;
 mod preview;
 mod progress;
+mod put_back;
 mod removals;
 mod retention;
 mod schedule;
