@@ -46,6 +46,18 @@ pub struct TenantContents {
     pub rule_groups: Vec<StoredRuleGroup>,
     /// Start and end of the times in which the cluster has lost samples.
     pub holes: Vec<(i64, i64)>,
+    /// `None` from a server that does not report it.
+    pub retention: Option<ServerRetention>,
+}
+
+/// What a server keeps of a tenant's blocks, as in `/api/v1/upload/limits`. `None` is no limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServerRetention {
+    pub retention_ms: Option<i64>,
+    /// After it, some series are removed. Without `retention_by_series`, it is `retention_ms`.
+    pub retention_min_ms: Option<i64>,
+    /// Of the blocks of all tenants.
+    pub retention_bytes: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -61,7 +61,7 @@ mod superseded;
 mod survey;
 mod threads;
 
-pub use backup::{BackupFile, TenantBlock, TenantContents, is_block_file};
+pub use backup::{BackupFile, ServerRetention, TenantBlock, TenantContents, is_block_file};
 pub use blocks::Blocks;
 pub use by_tenant::{BlockState, BlocksByTenant};
 pub use bytes_read::BytesRead;

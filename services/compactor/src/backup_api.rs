@@ -8,6 +8,7 @@ use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use bucket::ServerRetention;
 use futures::StreamExt;
 use model::TenantId;
 use serde_json::json;
@@ -29,6 +30,7 @@ const REQUESTS_MAX: usize = 8;
 
 struct Api {
     source: BackupSource,
+    retention: Box<dyn Fn(&TenantId) -> ServerRetention + Send + Sync>,
     requests: FairSemaphore,
 }
 
@@ -50,8 +52,13 @@ enum ApiError {
 }
 
 impl BackupSource {
-    pub fn routes(self, tenants: Tenants) -> Router {
-        let api = Arc::new(Api { source: self, requests: FairSemaphore::new(REQUESTS_MAX, tenants) });
+    pub fn routes(
+        self,
+        tenants: Tenants,
+        retention: impl Fn(&TenantId) -> ServerRetention + Send + Sync + 'static,
+    ) -> Router {
+        let requests = FairSemaphore::new(REQUESTS_MAX, tenants);
+        let api = Arc::new(Api { source: self, retention: Box::new(retention), requests });
         Router::new().route(CONTENTS, get(contents)).route(FILES, get(files)).route(FILE, get(file)).with_state(api)
     }
 }
@@ -59,7 +66,8 @@ impl BackupSource {
 async fn contents(State(api): State<Arc<Api>>, caller: Caller) -> Result<Response, ApiError> {
     let tenant = caller.tenant()?;
     let _permit = api.admit(tenant)?;
-    let contents = api.source.contents(tenant).await?;
+    let mut contents = api.source.contents(tenant).await?;
+    contents.retention = Some((api.retention)(tenant));
     Ok(as_json(StatusCode::OK, &json!({ "status": "success", "data": contents })))
 }
 

@@ -88,6 +88,7 @@ impl BackupSource {
             deletions,
             rule_groups: groups.map(StoredRuleGroup::new).collect(),
             holes: map.holes().iter().map(|hole| (hole.range.mint.0, hole.range.maxt.0)).collect(),
+            ..TenantContents::default()
         })
     }
 

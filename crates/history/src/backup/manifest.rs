@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use block::{BlockMeta, Compaction};
-use bucket::{StoredDeletion, StoredRuleGroup, TenantBlock, TenantContents, sources, superseded};
+use bucket::{ServerRetention, StoredDeletion, StoredRuleGroup, TenantBlock, TenantContents, sources, superseded};
 use model::TimestampMs;
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
@@ -22,6 +22,8 @@ pub(crate) struct Manifest {
     /// All that any run has seen. Each block names those that concern it.
     pub(crate) deletions: Vec<StoredDeletion>,
     pub(crate) rule_groups: Vec<StoredRuleGroup>,
+    /// That of the server at the last run. `None` if it is unknown, because an earlier version took part.
+    pub(crate) retention: Option<ServerRetention>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -72,6 +74,7 @@ impl Manifest {
             blocks: Vec::new(),
             deletions: Vec::new(),
             rule_groups: Vec::new(),
+            retention: None,
         }
     }
 
@@ -113,6 +116,7 @@ impl Manifest {
             blocks,
             deletions: deletions.into_values().collect(),
             rule_groups: contents.rule_groups,
+            retention: contents.retention,
             ..self
         }
     }

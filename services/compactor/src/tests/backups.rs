@@ -22,7 +22,8 @@ impl Place {
             wall_clock: Arc::new(|| TimestampMs(9 * HOUR)),
         };
         let request = Request::get(format!("/api/v1/backup{path}")).extension(Caller::for_tests(&[tenant], false));
-        let response = source.routes(self.tenants.clone()).oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
+        let routes = source.routes(self.tenants.clone(), |_| bucket::ServerRetention::default());
+        let response = routes.oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
         (response.status().as_u16(), to_bytes(response.into_body(), 1 << 20).await.unwrap().to_vec())
     }
 

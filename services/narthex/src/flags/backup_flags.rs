@@ -1,8 +1,10 @@
 //! The flag for the routes of backups.
 
 use axum::Router;
+use bucket::ServerRetention;
 use clap::Args;
 use compactor::BackupSource;
+use prometheus_import::RetentionOfTenant;
 use tenants::Tenants;
 
 #[derive(Args, Debug, Clone)]
@@ -13,7 +15,17 @@ pub(crate) struct BackupApiFlags {
 }
 
 impl BackupApiFlags {
-    pub(crate) fn routes(&self, source: BackupSource, tenants: Tenants) -> Router {
-        if self.enable_backup_api { source.routes(tenants) } else { Router::new() }
+    pub(crate) fn routes(&self, source: BackupSource, tenants: Tenants, retention: RetentionOfTenant) -> Router {
+        if !self.enable_backup_api {
+            return Router::new();
+        }
+        source.routes(tenants, move |tenant| {
+            let retention = retention(tenant.as_str());
+            ServerRetention {
+                retention_ms: retention.time.map(|time| time.0),
+                retention_min_ms: retention.time_min.map(|time| time.0),
+                retention_bytes: retention.bytes,
+            }
+        })
     }
 }

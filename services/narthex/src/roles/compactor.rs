@@ -85,20 +85,21 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
     tokio::spawn(bucket.clone().watch("blocks are neither merged nor deleted", node.process.health.clone()));
     let blocks = Arc::new(Blocks::new(bucket));
     let file = tenants.clone();
+    let retention = Arc::new(move |tenant: &str| Retention {
+        time: policy.longest_retention(&file.current(), tenant),
+        time_min: policy.shortest_retention(&file.current(), tenant),
+        bytes: policy.retention_bytes,
+    });
     let uploads = flags.upload.routes(UploadInputs {
         storage: &flags.node.storage,
         blocks: blocks.clone(),
         map: node.map.clone(),
         tenants: tenants.clone(),
-        retention: Arc::new(move |tenant| Retention {
-            time: policy.longest_retention(&file.current(), tenant),
-            time_min: policy.shortest_retention(&file.current(), tenant),
-            bytes: policy.retention_bytes,
-        }),
+        retention: retention.clone(),
         stopped: node.stopped.clone(),
         process: &node.process,
     })?;
-    let backups = flags.backup.routes(backup_source(node, blocks.clone()), tenants.clone());
+    let backups = flags.backup.routes(backup_source(node, blocks.clone()), tenants.clone(), retention);
     let time = SettledTime::open(storage)?;
     time.report_to(&node.process.health);
     let metrics = Metrics::default();
