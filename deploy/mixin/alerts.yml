@@ -262,6 +262,16 @@ groups:
           description: "{{ $labels.instance }} has samples in memory that should be in a block for hours. Its memory and its log grow."
           runbook: docs/runbooks.md#narthexrangesnotclosed
 
+      - alert: NarthexBackupOld
+        # A daily backup may fail once.
+        expr: time() - max by (cluster, namespace, job, tenant) (narthex_compactor_last_backup_timestamp_seconds) > 50 * 3600
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last backup is old"
+          description: "The last complete backup of the tenant {{ $labels.tenant }} is {{ $value | humanizeDuration }} old."
+          runbook: docs/runbooks.md#narthexbackupold
+
       - alert: NarthexCompactionStuck
         expr: |
           (

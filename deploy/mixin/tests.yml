@@ -327,6 +327,18 @@ tests:
           - {labels: 'ALERTS{alertname="NarthexCompactionStuck", alertstate="firing", job="failing", severity="warning"}', value: 1}
           - {labels: 'ALERTS{alertname="NarthexCompactionStuck", alertstate="firing", job="blind", severity="warning"}', value: 1}
 
+  - name: an old backup, unless another compactor knows a newer one
+    interval: 1m
+    input_series:
+      - {series: 'narthex_compactor_last_backup_timestamp_seconds{job="one", instance="a", tenant="old"}', values: '-190000x30'}
+      - {series: 'narthex_compactor_last_backup_timestamp_seconds{job="one", instance="a", tenant="new"}', values: '-190000x30'}
+      - {series: 'narthex_compactor_last_backup_timestamp_seconds{job="one", instance="b", tenant="new"}', values: '-90000x30'}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 20m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="NarthexBackupOld", alertstate="firing", job="one", tenant="old", severity="warning"}', value: 1}
+
   - name: damaged blocks, seen by stores or by the compactor
     interval: 1m
     input_series:

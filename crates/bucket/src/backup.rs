@@ -7,14 +7,16 @@
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 
 use block::{BlockFile, BlockMeta};
 use bytes::Bytes;
+use config::object_store::Bucket as Kind;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
-use model::TenantId;
+use model::{TenantId, TimestampMs};
 use object_store::ObjectStoreExt;
 use object_store::path::Path as Key;
 use object_store::prefix::PrefixStore;
@@ -22,8 +24,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 
+use crate::open::read_config;
 use crate::store::fail;
-use crate::{Bucket, Error, StoredDeletion, StoredRuleGroup};
+use crate::{Bucket, Error, OpenError, StoredDeletion, StoredRuleGroup};
 
 /// Size of one read of a file. A slow consumer holds this much memory, and no request to the object store.
 const PIECE_BYTES: u64 = 4 << 20;
@@ -48,6 +51,14 @@ pub struct TenantContents {
     pub holes: Vec<(i64, i64)>,
     /// `None` from a server that does not report it.
     pub retention: Option<ServerRetention>,
+    /// The retention has removed blocks that end by this time.
+    pub expired_before: Option<i64>,
+    /// Warnings about blocks of other systems, which are not in `blocks`.
+    #[serde(default)]
+    pub foreign: Vec<String>,
+    /// Only for an operator: the tenants that have blocks, and that the tenants file does not serve.
+    #[serde(default)]
+    pub unlisted_tenants: BTreeSet<String>,
 }
 
 /// What a server keeps of a tenant's blocks, as in `/api/v1/upload/limits`. `None` is no limit.
@@ -104,6 +115,21 @@ impl Bucket {
         Ok(files.filter(|(path, _)| is_block_file(path)).map(|(path, bytes)| (path.to_owned(), bytes)).collect())
     }
 
+    /// [`Bucket::block_files`] of all blocks, from one listing.
+    pub async fn files_by_block(&self) -> Result<BTreeMap<Ulid, BTreeMap<String, u64>>, Error> {
+        let mut blocks: BTreeMap<Ulid, BTreeMap<String, u64>> = BTreeMap::new();
+        let mut objects = self.objects().list(None);
+        while let Some(object) = objects.try_next().await.map_err(fail("list", &Key::from("blocks")))? {
+            if let Some((folder, path)) = object.location.as_ref().split_once('/')
+                && let Ok(block) = folder.parse()
+                && is_block_file(path)
+            {
+                blocks.entry(block).or_default().insert(path.to_owned(), object.size);
+            }
+        }
+        Ok(blocks)
+    }
+
     /// The size and content of a file of a block, if it exists.
     #[inline(never)]
     pub fn block_file<'a>(
@@ -157,6 +183,42 @@ impl Bucket {
             let kept = &past[past.len().saturating_sub(PAST_DELETIONS_MAX)..];
             self.write_json(&past_deletions_key(cluster, tenant), &kept).await
         })
+    }
+
+    /// Notes in a server's bucket that a backup of the tenant is complete. The time is that of the object.
+    pub async fn note_backup(&self, cluster: &str, tenant: &TenantId) -> Result<(), Error> {
+        let key = Key::parse(format!("closed/{cluster}/backups/{tenant}.json")).expect("both names are valid in keys");
+        self.write_json(&key, &serde_json::json!({})).await
+    }
+
+    /// The time of each tenant's last [`Bucket::note_backup`].
+    pub async fn backup_times(&self, cluster: &str) -> Result<Vec<(TenantId, TimestampMs)>, Error> {
+        let folder = Key::from(format!("closed/{cluster}/backups"));
+        let listed: Vec<_> = self.objects().list(Some(&folder)).try_collect().await.map_err(fail("list", &folder))?;
+        let times = listed.iter().filter_map(|object| {
+            let tenant = TenantId::new(object.location.filename()?.strip_suffix(".json")?)?;
+            Some((tenant, TimestampMs(object.last_modified.timestamp_millis())))
+        });
+        Ok(times.collect())
+    }
+
+    /// The buckets with a shorter prefix than the one that `file` describes. None for a local bucket.
+    pub fn enclosing(file: &Path, variable: &dyn Fn(&str) -> Option<String>) -> Result<Vec<Bucket>, OpenError> {
+        let mut config = read_config(file)?;
+        let mut buckets = Vec::new();
+        while !config.prefix.is_empty() && !matches!(config.bucket, Kind::Filesystem { .. }) {
+            config.prefix.truncate(config.prefix.rfind('/').unwrap_or(0));
+            buckets.push(Bucket::of_config(file, &config, variable)?);
+        }
+        Ok(buckets)
+    }
+
+    /// Whether the cluster writes to this bucket, or to a local folder around it.
+    pub async fn is_used_by(&self, cluster: &str) -> Result<bool, Error> {
+        match self.folder() {
+            Some(folder) => Ok(folder.ancestors().any(|outer| outer.join("closed").join(cluster).is_dir())),
+            None => Ok(self.folders_in("closed").await?.contains(cluster)),
+        }
     }
 
     /// The folder of a tenant in a backup, as a bucket of its own. Must be called within a runtime.

@@ -271,7 +271,7 @@ impl Blocks {
     }
 
     /// Warnings about blocks of other systems in the range.
-    fn foreign(&self, tenant: &TenantId, range: TimeRange) -> Vec<String> {
+    pub fn foreign(&self, tenant: &TenantId, range: TimeRange) -> Vec<String> {
         let tenancy = self.0.bucket.tenancy();
         self.0.known.read().foreign.of(tenant, range, tenancy).iter().map(ToString::to_string).collect()
     }

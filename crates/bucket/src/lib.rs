@@ -12,6 +12,7 @@
 //! closed/<cluster>/state.json                              its deletions and stored rule groups
 //! closed/<cluster>/adoption.json                           the cluster that has taken its place
 //! closed/<cluster>/deleted/<tenant>.json                   deletions that are no longer in force, for backups
+//! closed/<cluster>/backups/<tenant>.json                   written anew after each complete backup
 //! closed/<cluster>/emptied/<ULID>.json                     all samples of a block were deleted
 //! merging/<cluster>/<ULID>.json                            a merged block is being uploaded
 //! debug/probe-<name>/object                                exists for a moment when a process that writes starts

@@ -29,8 +29,12 @@ impl Default for ExpiryTimes {
 impl ExpiryTimes {
     /// Whether a block of the tenant that ends at `maxt` may have been deleted.
     pub fn covers(&self, tenant: &str, maxt: i64) -> bool {
-        let before = if tenant == TenantId::ANONYMOUS { Some(&self.before) } else { self.tenants.get(tenant) };
-        before.is_some_and(|before| maxt <= *before)
+        self.before(tenant).is_some_and(|before| maxt <= before)
+    }
+
+    /// The latest end of a block of the tenant that may have been deleted.
+    pub fn before(&self, tenant: &str) -> Option<i64> {
+        if tenant == TenantId::ANONYMOUS { Some(self.before) } else { self.tenants.get(tenant).copied() }
     }
 
     /// Notes that a block of the tenant that ends at `maxt` has expired.

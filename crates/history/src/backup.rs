@@ -4,8 +4,10 @@
 //! only when all of its blocks are complete. `manifest` decides what is kept and restored; `saving` and `restoring` do
 //! it. All functions block, and must not be called inside an async runtime.
 
+mod coverage;
 mod error;
 mod files;
+mod keeping;
 mod manifest;
 mod restoring;
 mod saving;

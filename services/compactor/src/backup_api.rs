@@ -1,37 +1,45 @@
 //! The routes that list and read the blocks of a tenant, for `narthex tool backup` and `restore`.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use axum::routing::{get, post};
 use bucket::ServerRetention;
 use futures::StreamExt;
 use model::TenantId;
 use serde_json::json;
 use storage::chain;
 use tenant_access::{Caller, Denial};
-use tenants::{FairSemaphore, Permit, Tenants};
+use tenants::{FairSemaphore, Permit, Tenants, TenantsFile};
 use tracing::warn;
 use ulid::Ulid;
 
-use crate::BackupSource;
 use crate::contents::ContentsError;
+use crate::{BackupMetrics, BackupSource};
 
 const CONTENTS: &str = "/api/v1/backup";
 const FILES: &str = "/api/v1/backup/blocks/{block}";
 const FILE: &str = "/api/v1/backup/blocks/{block}/{*path}";
+const EMPTIED: &str = "/api/v1/backup/emptied/{block}";
+const COMPLETE: &str = "/api/v1/backup/complete";
 
 /// Requests at a time. Each holds a piece of a file, or a list of blocks.
 const REQUESTS_MAX: usize = 8;
+/// Time between two listings of the backups that other compactors, or earlier starts, have noted.
+const TIMES_INTERVAL: Duration = Duration::from_secs(300);
 
 struct Api {
     source: BackupSource,
     retention: Box<dyn Fn(&TenantId) -> ServerRetention + Send + Sync>,
     requests: FairSemaphore,
+    tenants: Tenants,
+    metrics: BackupMetrics,
 }
 
 /// The text is for the client. Its sources name paths and buckets, and go only to the log.
@@ -52,14 +60,23 @@ enum ApiError {
 }
 
 impl BackupSource {
+    /// Must be called within a runtime, which keeps `metrics` current as long as the routes exist.
     pub fn routes(
         self,
         tenants: Tenants,
+        metrics: BackupMetrics,
         retention: impl Fn(&TenantId) -> ServerRetention + Send + Sync + 'static,
     ) -> Router {
-        let requests = FairSemaphore::new(REQUESTS_MAX, tenants);
-        let api = Arc::new(Api { source: self, retention: Box::new(retention), requests });
-        Router::new().route(CONTENTS, get(contents)).route(FILES, get(files)).route(FILE, get(file)).with_state(api)
+        let requests = FairSemaphore::new(REQUESTS_MAX, tenants.clone());
+        let api = Arc::new(Api { source: self, retention: Box::new(retention), requests, tenants, metrics });
+        tokio::spawn(follow_times(Arc::downgrade(&api)));
+        Router::new()
+            .route(CONTENTS, get(contents))
+            .route(FILES, get(files))
+            .route(FILE, get(file))
+            .route(EMPTIED, get(emptied))
+            .route(COMPLETE, post(complete))
+            .with_state(api)
     }
 }
 
@@ -68,6 +85,9 @@ async fn contents(State(api): State<Arc<Api>>, caller: Caller) -> Result<Respons
     let _permit = api.admit(tenant)?;
     let mut contents = api.source.contents(tenant).await?;
     contents.retention = Some((api.retention)(tenant));
+    if caller.is_operator() {
+        contents.unlisted_tenants = api.unlisted_tenants();
+    }
     Ok(as_json(StatusCode::OK, &json!({ "status": "success", "data": contents })))
 }
 
@@ -98,7 +118,59 @@ async fn file(
     Ok((headers, Body::from_stream(pieces)).into_response())
 }
 
+async fn emptied(State(api): State<Arc<Api>>, caller: Caller, Path(block): Path<String>) -> Result<Response, ApiError> {
+    let _permit = api.admit(caller.tenant()?)?;
+    let block = block.parse().map_err(|_| ApiError::NotFound)?;
+    let is_emptied = api.source.blocks.bucket().is_emptied(&api.cluster()?, block).await?;
+    Ok(as_json(StatusCode::OK, &json!({ "status": "success", "data": is_emptied })))
+}
+
+async fn complete(State(api): State<Arc<Api>>, caller: Caller) -> Result<StatusCode, ApiError> {
+    let tenant = caller.tenant()?;
+    let _permit = api.admit(tenant)?;
+    api.source.blocks.bucket().note_backup(&api.cluster()?, tenant).await?;
+    api.metrics.set(api.tenants.current().name(tenant), (api.source.wall_clock)());
+    Ok(StatusCode::NO_CONTENT)
+}
+
+async fn follow_times(api: Weak<Api>) {
+    let Some(mut map) = api.upgrade().map(|api| api.source.map.clone()) else { return };
+    drop(map.wait_for(|map| map.cluster().is_some()).await);
+    while let Some(api) = api.upgrade() {
+        if let Err(e) = api.read_times().await {
+            warn!(error = chain(&e), "list the times of backups failed");
+        }
+        drop(api);
+        tokio::time::sleep(TIMES_INTERVAL).await;
+    }
+}
+
 impl Api {
+    fn cluster(&self) -> Result<String, ContentsError> {
+        Ok(self.source.map.borrow().cluster().ok_or(ContentsError::NotKnownYet)?.to_string())
+    }
+
+    async fn read_times(&self) -> Result<(), ContentsError> {
+        let times = self.source.blocks.bucket().backup_times(&self.cluster()?).await?;
+        let file = self.tenants.current();
+        for (tenant, time) in times {
+            if is_served(&file, &tenant) {
+                self.metrics.set(file.name(&tenant), time);
+            } else {
+                self.metrics.remove(file.name(&tenant));
+            }
+        }
+        Ok(())
+    }
+
+    fn unlisted_tenants(&self) -> BTreeSet<String> {
+        let file = self.tenants.current();
+        let metas = self.source.blocks.all_metas();
+        let stored: BTreeSet<&str> = metas.iter().map(|meta| bucket::tenant_of(meta)).collect();
+        let is_unlisted = |name: &&str| TenantId::new(name).is_none_or(|tenant| !is_served(&file, &tenant));
+        stored.into_iter().filter(is_unlisted).map(str::to_owned).collect()
+    }
+
     fn admit(&self, tenant: &TenantId) -> Result<Permit, ApiError> {
         self.requests.try_acquire(tenant, 1).ok_or(ApiError::Busy)
     }
@@ -110,6 +182,10 @@ impl Api {
         let is_own = meta.is_some_and(|meta| bucket::belongs(&meta, tenant) && !bucket::foreign_labels(&meta));
         if is_own { Ok(ulid) } else { Err(ApiError::NotFound) }
     }
+}
+
+fn is_served(file: &TenantsFile, tenant: &TenantId) -> bool {
+    tenant.is_anonymous() || file.enabled && file.tenants.contains_key(tenant)
 }
 
 impl IntoResponse for ApiError {

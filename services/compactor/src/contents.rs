@@ -7,8 +7,10 @@ use block::BlockMeta;
 use bucket::{Blocks, Clusters, StoredDeletion, StoredRuleGroup, TenantBlock, TenantContents};
 use cluster::ClusterMap;
 use deletions::DeletedRange;
-use model::{TenantId, TimestampMs};
+use futures::{StreamExt, TryStreamExt};
+use model::{TenantId, TimeRange, TimestampMs};
 use tokio::sync::watch;
+use ulid::Ulid;
 
 use crate::sparing::applies;
 use crate::{Clock, ControlPlane, ControlPlaneError};
@@ -79,6 +81,7 @@ impl BackupSource {
             past.retain(|past| all.iter().all(|known| known.id != past.id));
             all.extend(past);
         }
+        let expired = self.blocks.bucket().expired(&own).await?;
         Ok(TenantContents {
             cluster: own,
             tenant: tenant.to_string(),
@@ -88,6 +91,8 @@ impl BackupSource {
             deletions,
             rule_groups: groups.map(StoredRuleGroup::new).collect(),
             holes: map.holes().iter().map(|hole| (hole.range.mint.0, hole.range.maxt.0)).collect(),
+            expired_before: expired.before(tenant.as_str()).filter(|before| *before > i64::MIN),
+            foreign: self.blocks.foreign(tenant, TimeRange::new(TimestampMs::MIN, TimestampMs::MAX)),
             ..TenantContents::default()
         })
     }
@@ -96,15 +101,36 @@ impl BackupSource {
     /// has the samples of the listing before it.
     async fn list_blocks(&self, tenant: &TenantId) -> Result<Vec<Arc<BlockMeta>>, ContentsError> {
         let mut before = self.list_once(tenant).await?;
+        // Read before the listing that counts, which thus has the successor of each merged block among them.
+        let marked = self.marked(&before).await?;
         for _ in 1..LISTINGS_MAX {
-            let listed = self.list_once(tenant).await?;
+            let mut listed = self.list_once(tenant).await?;
             let held: BTreeSet<_> = listed.iter().flat_map(|meta| bucket::sources(meta)).copied().collect();
             if before.iter().flat_map(|meta| bucket::sources(meta)).all(|source| held.contains(source)) {
+                // Stores do not read marked blocks. Only the sources of a damaged block are still worth a copy.
+                let all = listed.iter().map(|meta| &**meta);
+                let of_damaged = bucket::superseded(all.clone(), all);
+                listed.retain(|meta| !marked.contains(&meta.ulid) || of_damaged.contains_key(&meta.ulid));
                 return Ok(listed);
             }
             before = listed;
         }
         Err(ContentsError::Changing)
+    }
+
+    /// The blocks among `metas` that are marked for deletion.
+    async fn marked(&self, metas: &[Arc<BlockMeta>]) -> Result<BTreeSet<Ulid>, bucket::Error> {
+        let bucket = self.blocks.bucket();
+        let names: Vec<Ulid> = metas.iter().map(|meta| meta.ulid).collect();
+        let reads = futures::stream::iter(names).map(|block| async move {
+            match bucket.deletion_mark(block).await {
+                // Stores go by the name of the mark.
+                Err(bucket::Error::Json { .. }) => Ok(Some(block)),
+                read => read.map(|mark| mark.map(|_| block)),
+            }
+        });
+        let marked: Vec<Option<Ulid>> = reads.buffer_unordered(bucket.meta_reads_max()).try_collect().await?;
+        Ok(marked.into_iter().flatten().collect())
     }
 
     /// Includes damaged blocks, so that a backup fails on them instead of leaving them out.

@@ -40,7 +40,7 @@ pub use compactor::{Compactor, Error};
 pub use config::{Clock, Config, ExpiryScope, ForgetDeletions, Policy};
 pub use contents::BackupSource;
 pub use copies::remove_deleted;
-pub use metrics::Metrics;
+pub use metrics::{BackupMetrics, Metrics};
 pub use policy::{BlockLocation, RetentionTooShort};
 pub use progress::{CurrentMerge, DamagedBlock, FormatReport, Progress, ProgressReport};
 pub use sharing::{task_owner, wait_for_cluster, wake_for_parquet};

@@ -1,6 +1,8 @@
 //! Metrics of the compactor, with Prometheus' names where it has the same.
 
+use model::TimestampMs;
 use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
@@ -53,5 +55,24 @@ impl Metrics {
         for (name, help, gauge) in gauges {
             registry.register(name, help, gauge.clone());
         }
+    }
+}
+
+/// When each tenant's last backup was complete. Clones are the same.
+#[derive(Clone, Debug, Default)]
+pub struct BackupMetrics(Family<[(&'static str, String); 1], Gauge>);
+
+impl BackupMetrics {
+    pub fn register(&self, registry: &mut Registry) {
+        let name = "narthex_compactor_last_backup_timestamp_seconds";
+        registry.register(name, "When the last backup of a tenant was complete", self.0.clone());
+    }
+
+    pub(crate) fn set(&self, tenant: &str, time: TimestampMs) {
+        self.0.get_or_create(&[("tenant", tenant.to_owned())]).set(time.0 / 1000);
+    }
+
+    pub(crate) fn remove(&self, tenant: &str) {
+        self.0.remove(&[("tenant", tenant.to_owned())]);
     }
 }

@@ -162,3 +162,37 @@ fn tenants_are_saved_and_restored_apart_and_bad_input_names_its_cause() -> Resul
     tool(folder, &format!("restore {to} --from-tenant=a own"), 0, "restored 1 blocks")?;
     check(&mut plain.client, 10.0)
 }
+
+#[test]
+fn a_backup_needs_no_deletions_stays_out_of_the_servers_bucket_and_has_its_time_in_a_metric() -> Result<()> {
+    const METRIC: &str = "narthex_compactor_last_backup_timestamp_seconds{tenant=\"anonymous\"}";
+    let patience = std::time::Duration::from_secs(30);
+    let folder = tempfile::tempdir()?;
+    let folder = folder.path();
+    let s3 = MockS3::start()?;
+    for (name, prefix) in [("own.yml", "live"), ("inside.yml", "live/a/b"), ("beside.yml", "zürich")] {
+        std::fs::write(folder.join(name), format!("{}\nprefix: {prefix}\n", s3.config("")))?;
+    }
+    let setup =
+        setup(folder, "source")?.with_flag(&format!("--objstore.config-file={}", folder.join("own.yml").display()));
+    let mut source = setup.start()?;
+    let from = url(&source);
+    let has_metric =
+        |server: &mut Server| anyhow::Ok(String::from_utf8(server.client.get("/metrics")?.body)?.contains(METRIC));
+    push(&mut source.client, "early", 1.0)?;
+    e2e::wait::until("the server uses its bucket", patience, || {
+        Ok(s3.keys().into_iter().find(|key| key.ends_with("state.json")))
+    })?;
+    tool(folder, &format!("backup {from} inside.yml"), 1, "the server's own bucket")?;
+    ensure!(!has_metric(&mut source)?);
+
+    tool(folder, &format!("backup {from} beside.yml"), 0, "has 1 blocks")?;
+    ensure!(has_metric(&mut source)? && s3.get("zürich/anonymous/backup.json").is_some());
+    s3.doom(s3mock::Trouble::Denied, 1, |request| request.method == "DELETE" && request.key.starts_with("zürich"));
+    tool(folder, &format!("backup {from} beside.yml"), 0, "1 unneeded blocks are not deleted")?;
+    tool(folder, &format!("backup {from} beside.yml"), 0, "removed 2 blocks")?;
+
+    source.stop()?;
+    let mut source = setup.start()?;
+    e2e::wait::until("the metric is back", patience, || Ok(has_metric(&mut source)?.then_some(())))
+}

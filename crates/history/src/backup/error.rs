@@ -43,6 +43,8 @@ pub enum Error {
     NotSaved(TenantId),
     #[error("the destination has files that are not those of a backup; choose an empty one")]
     ForeignBlocks,
+    #[error("the destination lies in the server's own bucket, and would be lost with it; choose another one")]
+    OwnBucket,
     #[error("the backup has version {0}, which needs a newer program")]
     Version(u32),
     #[error("the backup is of the cluster {saved}, and the server is {server}; choose a new destination for it")]

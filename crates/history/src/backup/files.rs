@@ -48,6 +48,21 @@ pub(crate) fn scratch_in(parent: &Path) -> Result<Scratch, Error> {
     Ok(created.map_err(transfer::Error::file("create a folder in", parent))?)
 }
 
+/// The name of a file that is missing from `listed`, or has another size.
+pub(crate) fn first_missing<'a>(expected: &'a Files, listed: Option<&Files>) -> Option<&'a str> {
+    let size = |name: &str| listed.and_then(|listed| listed.get(name));
+    let differing = expected.iter().find(|(name, bytes)| size(name) != Some(*bytes)).map(|(name, _)| name.as_str());
+    differing.or_else(|| ["meta.json", "index"].into_iter().find(|name| size(name).is_none()))
+}
+
+/// The files whose sizes a `meta.json` has. Prometheus writes none.
+pub(crate) fn of_meta(meta: &BlockMeta) -> Files {
+    let named = meta.thanos.iter().flat_map(|thanos| &thanos.files);
+    let sized = named
+        .filter(|file| file.size_bytes > 0 && file.rel_path != "meta.json" && bucket::is_block_file(&file.rel_path));
+    sized.map(|file| (file.rel_path.clone(), file.size_bytes)).collect()
+}
+
 /// Reads every series and sample of the block in `folder`, and compares their checksums.
 pub(crate) fn check(folder: &Path, meta: &BlockMeta, files: &Files) -> Result<(), Damage> {
     for (name, bytes) in files {

@@ -8,6 +8,9 @@ use model::TimestampMs;
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 
+use crate::backup::coverage::Coverage;
+use crate::backup::files::{self, Files};
+
 pub(crate) const VERSION: u32 = 1;
 
 /// The file `backup.json`.
@@ -24,6 +27,9 @@ pub(crate) struct Manifest {
     pub(crate) rule_groups: Vec<StoredRuleGroup>,
     /// That of the server at the last run. `None` if it is unknown, because an earlier version took part.
     pub(crate) retention: Option<ServerRetention>,
+    /// The names of the blocks that the last run has dropped, and may have failed to delete. `None` after a run of an
+    /// earlier version, which has dropped all that it does not list.
+    pub(crate) dropped: Option<BTreeSet<String>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -32,6 +38,15 @@ pub(crate) struct SavedBlock {
     pub(crate) meta: BlockMeta,
     /// The ids of the deletions whose samples may be in the block.
     pub(crate) deletions: BTreeSet<String>,
+    /// Empty after a run of an earlier version.
+    #[serde(default)]
+    pub(crate) files: Files,
+    /// Of a kept block: a hash of the blocks and deletions that it was last compared with, and the result.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) compared: Option<(u64, Coverage)>,
+    /// Of a kept block: whether the server's listing shows that it has expired or was rewritten.
+    #[serde(skip)]
+    pub(crate) is_removal_recorded: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,7 +60,7 @@ pub(crate) enum Kind {
     Kept,
 }
 
-/// What a run does with samples that the server no longer has.
+/// What a run does with samples that the server has deleted or expired. Samples that it has lost always stay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Vanished {
     Keep,
@@ -64,6 +79,12 @@ pub(crate) struct Restorable<'a> {
     pub(crate) only_for: Vec<&'a StoredDeletion>,
 }
 
+impl SavedBlock {
+    fn new(kind: Kind, meta: BlockMeta, deletions: BTreeSet<String>) -> SavedBlock {
+        SavedBlock { kind, files: files::of_meta(&meta), meta, deletions, compared: None, is_removal_recorded: false }
+    }
+}
+
 impl Manifest {
     pub(crate) fn empty(contents: &TenantContents) -> Manifest {
         Manifest {
@@ -75,11 +96,19 @@ impl Manifest {
             deletions: Vec::new(),
             rule_groups: Vec::new(),
             retention: None,
+            dropped: Some(BTreeSet::new()),
         }
     }
 
+    /// Adds a block that an interrupted run has left. Any known deletion of its time may concern it.
+    pub(crate) fn adopt(&mut self, meta: BlockMeta) {
+        let concerning = self.deletions.iter().filter(|deletion| overlaps(&meta, deletion.mint, deletion.maxt));
+        let deletions = concerning.map(|deletion| deletion.id.clone()).collect();
+        self.blocks.push(SavedBlock::new(Kind::Kept, meta, deletions));
+    }
+
     /// The manifest after a run that has copied `contents`, and then the samples from its `complete_before` on as
-    /// `recent`.
+    /// `recent`. It keeps each block about which the listing proves nothing; `keeping` looks at those more closely.
     pub(crate) fn next(self, contents: TenantContents, recent: Vec<BlockMeta>, vanished: Vanished) -> Manifest {
         let later: Vec<StoredDeletion> = self.later_deletions(&contents).into_iter().cloned().collect();
         let listed: BTreeSet<Ulid> = contents.blocks.iter().map(|block| block.meta.ulid).collect();
@@ -88,25 +117,21 @@ impl Manifest {
         for mut block in self.blocks.into_iter().filter(|block| !listed.contains(&block.meta.ulid)) {
             let concerning = later.iter().filter(|deletion| overlaps(&block.meta, deletion.mint, deletion.maxt));
             block.deletions.extend(concerning.map(|deletion| deletion.id.clone()));
-            let is_replaced = match block.kind {
-                Kind::Recent => has_range_of(&contents, &block.meta),
-                Kind::Copy | Kind::Kept => merged.contains_key(&block.meta.ulid),
-            };
+            let is_replaced = merged.contains_key(&block.meta.ulid);
             let new = contents.blocks.iter().map(|new| &new.meta);
             let is_whole = block.deletions.is_empty() && !may_lack_series_of(new, &block.meta);
-            if vanished == Vanished::Keep && !(is_replaced && is_whole) {
-                blocks.push(SavedBlock { kind: Kind::Kept, ..block });
+            let is_removal_recorded =
+                is_replaced || contents.expired_before.is_some_and(|before| block.meta.max_time <= before);
+            let is_dropped = is_replaced && is_whole || is_removal_recorded && vanished == Vanished::Remove;
+            if !is_dropped {
+                blocks.push(SavedBlock { kind: Kind::Kept, is_removal_recorded, ..block });
             }
         }
         for TenantBlock { meta, deletions } in contents.blocks {
-            blocks.push(SavedBlock { kind: Kind::Copy, meta, deletions });
+            blocks.push(SavedBlock::new(Kind::Copy, meta, deletions));
         }
         // Remote read has left out what was deleted.
-        blocks.extend(recent.into_iter().map(|meta| SavedBlock {
-            kind: Kind::Recent,
-            meta,
-            deletions: BTreeSet::new(),
-        }));
+        blocks.extend(recent.into_iter().map(|meta| SavedBlock::new(Kind::Recent, meta, BTreeSet::new())));
         blocks.sort_by_key(|block| (block.meta.min_time, block.meta.ulid));
         let seen = self.deletions.into_iter().chain(contents.deletions.into_values().flatten());
         let deletions: BTreeMap<String, StoredDeletion> =
@@ -190,18 +215,6 @@ fn overlaps(meta: &BlockMeta, mint: i64, maxt: i64) -> bool {
 fn may_lack_series_of<'a>(blocks: impl Iterator<Item = &'a BlockMeta>, saved: &BlockMeta) -> bool {
     let same_time = blocks.filter(|meta| overlaps(meta, saved.min_time, saved.max_time));
     same_time.filter_map(bucket::expired_series).any(|id| bucket::expired_series(saved) != Some(id))
-}
-
-/// Whether the server still has the whole range of recent samples, in memory or as blocks, and has lost none of it.
-fn has_range_of(server: &TenantContents, recent: &BlockMeta) -> bool {
-    let closed = server.blocks.iter().map(|block| &block.meta).filter(|meta| bucket::import_owner(meta).is_none());
-    let mut ranges: Vec<(i64, i64)> = closed.map(|meta| (meta.min_time, meta.max_time)).collect();
-    ranges.push((server.complete_before, i64::MAX));
-    ranges.sort_unstable();
-    let extend = |until: i64, (mint, maxt): (i64, i64)| if mint <= until { until.max(maxt) } else { until };
-    let covered_until = ranges.into_iter().fold(recent.min_time, extend);
-    let has_hole = server.holes.iter().any(|(mint, maxt)| overlaps(recent, *mint, *maxt));
-    recent.max_time <= covered_until && !has_hole
 }
 
 fn undone_name(block: Ulid, undone: &[&StoredDeletion]) -> Ulid {

@@ -1,22 +1,26 @@
 //! Makes and checks a backup.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use block::BlockMeta;
-use bucket::TenantContents;
+use bucket::{StoredRuleGroup, TenantContents};
 use model::{DurationMs, TenantId, TimeRange, TimestampMs, date};
 use transfer::{BlockBuilder, Progress, Reader, View};
 use ulid::Ulid;
 
+use crate::backup::error::Damage;
+use crate::backup::files::Files;
 use crate::backup::manifest::{Kind, Manifest};
 use crate::backup::store::TenantBackup;
-use crate::backup::{Backup, Error, Report, Server, Vanished, files};
+use crate::backup::{Backup, Error, Report, Server, Vanished, files, keeping};
 
 /// How often a run lists the blocks, if the server merges or deletes one before it is copied.
 const LISTINGS_MAX: usize = 10;
 /// A server accepts samples that are this far ahead of its clock.
 const AHEAD_MAX: DurationMs = DurationMs::mins(10);
+/// After so many blocks that it cannot delete, a run tries no others.
+const FAILED_REMOVALS_MAX: usize = 3;
 
 #[derive(Default)]
 struct Saved {
@@ -33,21 +37,33 @@ struct Run<'a> {
     server: &'a Server,
     store: TenantBackup<'a>,
     what: String,
+    /// The files that the backup must have of the server's blocks.
+    expected: BTreeMap<Ulid, Files>,
     saved: &'a mut Saved,
     report: &'a mut Report,
 }
 
 /// Brings the backup of each selected tenant of `server` up to date.
 pub fn save(server: &mut Server, backup: &Backup, vanished: Vanished, on_tenant: &mut dyn FnMut(Report)) {
+    let mut unlisted = BTreeSet::new();
     for tenant in server.tenants.clone() {
         server.select(&tenant);
         let mut report = Report::new(tenant);
         let mut saved = Saved::default();
         // The server is asked first, so that a refusal leaves no folder.
         let ended = server.contents().and_then(|contents| {
+            backup.check_outside(&contents.cluster)?;
+            report.warnings.extend(contents.foreign.iter().map(|warning| format!("not saved: {warning}")));
+            for name in &contents.unlisted_tenants {
+                if server.is_whole && unlisted.insert(name.clone()) {
+                    let advice = "list it in the tenants file, with `enabled: true`";
+                    report.warnings.push(format!("the blocks of the tenant {name:?} are not saved; {advice}"));
+                }
+            }
             let store = backup.of(&report.tenant)?;
             let what = format!("backup of {}", report.tenant);
-            Run { server, store, what, saved: &mut saved, report: &mut report }.run(contents, vanished)
+            Run { server, store, what, expected: BTreeMap::new(), saved: &mut saved, report: &mut report }
+                .run(contents, vanished)
         });
         report.errors.extend(ended.err());
         report.done = saved.to_string();
@@ -93,38 +109,124 @@ fn verify_tenant(store: &TenantBackup<'_>, manifest: &Manifest, report: &mut Rep
 
 impl Run<'_> {
     fn run(mut self, contents: TenantContents, vanished: Vanished) -> Result<(), Error> {
-        let last = self.last_manifest(&contents)?;
+        let mut last = self.last_manifest(&contents)?;
         let run = self.store.begin_run()?;
+        let with_files = last.blocks.iter().filter(|block| !block.files.is_empty());
+        self.expected = with_files.map(|block| (block.meta.ulid, block.files.clone())).collect();
         let contents = self.copy_blocks(contents, &last)?;
+        // Listed before the run is checked, so that no block of a later run is removed.
+        let mut unneeded = self.store.names()?;
+        self.adopt_leftovers(&mut last, &contents, &mut unneeded);
         let recent = self.copy_recent(&contents)?;
         // Older blocks may have the samples of a damaged one.
         let vanished = if self.report.errors.is_empty() { vanished } else { Vanished::Keep };
 
-        // Listed before the run is checked, so that no block of a later run is removed.
-        let names = self.store.names()?;
-        self.store.check_run(&run)?;
-        let mut next = last.next(contents, recent, vanished);
-        for block in next.blocks.extract_if(.., |block| !names.contains(&block.meta.ulid)) {
-            if block.kind != Kind::Kept {
-                return Err(Error::OtherRun);
-            }
-            let BlockMeta { ulid, min_time, max_time, .. } = block.meta;
-            let [from, to] = [min_time, max_time].map(|time| date::format(TimestampMs(time)));
-            self.report
-                .warnings
-                .push(format!("block {ulid}, from {from} to {to}, is gone from the backup and the server"));
+        let mut next = last.clone().next(contents, recent, vanished);
+        self.check_files(&mut next, &last)?;
+        self.report.warnings.extend(keeping::drop_unneeded(&mut next, self.server, &self.store, vanished)?);
+        for block in &next.blocks {
+            unneeded.remove(&block.meta.ulid);
         }
+        next.dropped = Some(unneeded.iter().map(|block| block.to_string()).collect());
+        self.store.check_run(&run)?;
         self.store.set_manifest(&next)?;
         self.saved.complete = Some(describe(&next));
-        let needed: BTreeSet<Ulid> = next.blocks.iter().map(|block| block.meta.ulid).collect();
-        for block in names.difference(&needed) {
-            self.store.remove(*block)?;
-            self.saved.removed += 1;
+        self.name_dropped_groups(&last, &next);
+        self.remove(&unneeded);
+        if self.report.errors.is_empty()
+            && let Err(error) = self.server.report_complete()
+        {
+            self.report.warnings.push(format!("the server's metric lacks this backup: {}", storage::chain(&error)));
         }
         Ok(())
     }
 
-    /// A manifest exists before the first block, because a run removes the blocks that it does not list.
+    /// Adds the complete blocks of interrupted runs to `last`, because the server may have lost them since. A block
+    /// that cannot be read is taken out of `names`, so that it stays.
+    fn adopt_leftovers(&mut self, last: &mut Manifest, contents: &TenantContents, names: &mut BTreeSet<Ulid>) {
+        let Some(dropped) = &last.dropped else { return };
+        let mut known: BTreeSet<Ulid> = dropped.iter().filter_map(|name| name.parse().ok()).collect();
+        known.extend(last.blocks.iter().map(|block| block.meta.ulid));
+        known.extend(contents.blocks.iter().map(|block| block.meta.ulid));
+        for block in &*names - &known {
+            match self.store.meta(block) {
+                Ok(Some(meta)) => last.adopt(BlockMeta { ulid: block, ..meta }),
+                Ok(None) => {}
+                Err(error) => {
+                    names.remove(&block);
+                    self.report
+                        .warnings
+                        .push(format!("block {block} is not part of the backup: {}", storage::chain(&error)));
+                }
+            }
+        }
+    }
+
+    /// Compares the files of all blocks with a listing, and records them in `next`.
+    fn check_files(&mut self, next: &mut Manifest, last: &Manifest) -> Result<(), Error> {
+        let mut listing = self.store.files()?;
+        for mut saved in std::mem::take(&mut next.blocks) {
+            let block = saved.meta.ulid;
+            let listed = listing.remove(&block);
+            let expected = self.expected.remove(&block).unwrap_or_else(|| files::of_meta(&saved.meta));
+            if let Some(name) = files::first_missing(&expected, listed.as_ref()) {
+                let error = Error::Damaged { block, source: Box::new(Damage::File(name.to_owned())) };
+                if saved.kind != Kind::Kept {
+                    return Err(error);
+                }
+                let range = saved.meta.range();
+                if last.blocks.iter().any(|old| old.meta.ulid == block && old.kind == Kind::Recent) {
+                    self.report.warnings.push(format!("block {block}, {range}, has lost files; this run replaces it"));
+                    continue;
+                }
+                if listed.is_none() {
+                    self.report
+                        .warnings
+                        .push(format!("block {block}, {range}, is gone from the backup and the server"));
+                    continue;
+                }
+                self.report.errors.push(error);
+            } else {
+                saved.files = listed.unwrap_or_default();
+            }
+            next.blocks.push(saved);
+        }
+        Ok(())
+    }
+
+    fn name_dropped_groups(&mut self, last: &Manifest, next: &Manifest) {
+        let kept: BTreeSet<_> = next.rule_groups.iter().map(|group| (&group.namespace, &group.name)).collect();
+        for StoredRuleGroup { namespace, name, .. } in &last.rule_groups {
+            if !kept.contains(&(namespace, name)) {
+                self.report
+                    .warnings
+                    .push(format!("the rule group {name:?} of {namespace:?} has left the server, and now the backup"));
+            }
+        }
+    }
+
+    /// A failure is only a warning: the backup is complete, and its credentials may not allow deletions.
+    fn remove(&mut self, blocks: &BTreeSet<Ulid>) {
+        let mut errors = Vec::new();
+        for block in blocks {
+            match self.store.remove(*block) {
+                Ok(()) => self.saved.removed += 1,
+                Err(error) => errors.push(error),
+            }
+            if errors.len() == FAILED_REMOVALS_MAX {
+                break;
+            }
+        }
+        if let Some(error) = errors.first() {
+            let left = blocks.len() - self.saved.removed;
+            let cause = storage::chain(error);
+            self.report
+                .warnings
+                .push(format!("{left} unneeded blocks are not deleted; backup.json lists them as dropped: {cause}"));
+        }
+    }
+
+    /// A manifest exists before the first block, because a run may remove any block of its folder.
     fn last_manifest(&self, contents: &TenantContents) -> Result<Manifest, Error> {
         match self.store.manifest()? {
             Some(last) if last.cluster == contents.cluster => Ok(last),
@@ -154,14 +256,27 @@ impl Run<'_> {
     }
 
     fn copy_missing(&mut self, contents: &mut TenantContents, last: &Manifest) -> Result<(), Error> {
-        let names = self.store.names()?;
-        let listed: BTreeSet<Ulid> = last.blocks.iter().map(|block| block.meta.ulid).collect();
+        let listing = self.store.files()?;
+        let saved: BTreeSet<Ulid> = last.blocks.iter().map(|block| block.meta.ulid).collect();
         let mut missing = Vec::new();
         for meta in contents.blocks.iter().map(|block| &block.meta) {
-            // One that the manifest lacks is of an interrupted run.
-            if !(names.contains(&meta.ulid) && (listed.contains(&meta.ulid) || self.store.is_complete(meta.ulid)?)) {
+            let block = meta.ulid;
+            let listed = listing.get(&block);
+            let expected = match self.expected.remove(&block) {
+                Some(files) => files,
+                // It is of an interrupted run, or of an earlier version.
+                None if listed.is_some() => self.server.files(block)?,
+                None => Files::new(),
+            };
+            if let Some(name) = files::first_missing(&expected, listed) {
+                if saved.contains(&block) {
+                    self.report
+                        .warnings
+                        .push(format!("{name} of block {block} is missing, or has the wrong size; it is copied again"));
+                }
                 missing.push(meta);
             }
+            self.expected.insert(block, expected);
         }
         let mut progress = Progress::new(&self.what, samples(missing.iter().copied()), "bytes");
         let mut damaged = BTreeSet::new();
@@ -195,6 +310,7 @@ impl Run<'_> {
             return Err(Error::DamagedOnServer { block, source: Box::new(source) });
         }
         self.store.add(&folder, block)?;
+        self.expected.insert(block, files);
         self.saved.blocks += 1;
         self.saved.bytes += bytes;
         Ok(())

@@ -101,6 +101,24 @@ impl Server {
         Ok(files)
     }
 
+    /// Whether the server has recorded that all samples of a block were deleted.
+    pub(crate) fn is_emptied(&self, block: Ulid) -> Result<bool, Error> {
+        match self.get(&format!("/api/v1/backup/emptied/{block}")) {
+            // An earlier version.
+            Err(transfer::Error::Refused { status: 404, .. }) => Ok(false),
+            answered => parse(answered?),
+        }
+    }
+
+    /// Updates the server's metric of the last backup.
+    pub(crate) fn report_complete(&self) -> Result<(), Error> {
+        match self.blocks.send(Method::POST, "/api/v1/backup/complete", HeaderMap::new(), bytes::Bytes::new()) {
+            // An earlier version has no such route.
+            Ok(_) | Err(transfer::Error::Refused { status: 404 | 405, .. }) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     /// Copies one of [`Server::files`] into `folder`. `on_piece` gets the bytes of each piece.
     pub(crate) fn download(
         &self,

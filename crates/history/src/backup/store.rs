@@ -1,6 +1,6 @@
 //! A backup in a folder or a bucket.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use block::BlockMeta;
@@ -13,7 +13,7 @@ use transfer::Scratch;
 use ulid::Ulid;
 
 use crate::backup::Error;
-use crate::backup::files::{self, FileWriter};
+use crate::backup::files::{self, FileWriter, Files};
 use crate::backup::manifest::{Manifest, VERSION};
 
 /// In the folder of a tenant: blocks that are being copied.
@@ -24,6 +24,8 @@ const PROBES_MAX: usize = 10;
 pub struct Backup {
     place: PathBuf,
     bucket: Bucket,
+    /// The same object store with shorter prefixes.
+    enclosing: Vec<Bucket>,
     runtime: Runtime,
 }
 
@@ -46,9 +48,13 @@ impl Backup {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.map_err(Error::Runtime)?;
         let is_yaml = place.extension().is_some_and(|extension| extension == "yml" || extension == "yaml");
-        let bucket = {
+        let (bucket, enclosing) = {
             let _within = runtime.enter();
-            if place.is_file() || is_yaml { Bucket::from_file(place, variable)? } else { Bucket::local(place)? }
+            if place.is_file() || is_yaml {
+                (Bucket::from_file(place, variable)?, Bucket::enclosing(place, variable)?)
+            } else {
+                (Bucket::local(place)?, Vec::new())
+            }
         };
         // It may be the bucket of a server. A tenant may have a name like a block.
         for name in runtime.block_on(bucket.names())?.into_iter().take(PROBES_MAX) {
@@ -56,7 +62,7 @@ impl Backup {
                 return Err(Error::ForeignBlocks);
             }
         }
-        let backup = Backup { place: place.to_owned(), bucket, runtime };
+        let backup = Backup { place: place.to_owned(), bucket, enclosing, runtime };
         // A server has this folder before its first block. That of a tenant with this name has a manifest.
         let tenants = backup.runtime.block_on(backup.bucket.backup_tenants())?;
         if let Some(closed) = tenants.iter().find(|name| name.as_str() == "closed")
@@ -75,6 +81,13 @@ impl Backup {
             None | Some(Err(Error::ForeignBlocks)) => Err(no_backup()),
             Some(opened) => opened,
         }
+    }
+
+    /// Fails if the backup lies in the bucket of this cluster, whose queries would take it for foreign blocks.
+    pub(crate) fn check_outside(&self, cluster: &str) -> Result<(), Error> {
+        // The credentials need not allow a listing outside the backup.
+        let is_used = |bucket: &Bucket| self.runtime.block_on(bucket.is_used_by(cluster)).unwrap_or(false);
+        if is_used(&self.bucket) || self.enclosing.iter().any(is_used) { Err(Error::OwnBucket) } else { Ok(()) }
     }
 
     /// The tenants whose folders have a manifest or blocks. At least one.
@@ -143,8 +156,14 @@ impl TenantBackup<'_> {
         Ok(self.runtime.block_on(self.bucket.names())?)
     }
 
-    pub(crate) fn is_complete(&self, block: Ulid) -> Result<bool, Error> {
-        Ok(self.runtime.block_on(self.bucket.has(block))?)
+    /// Lists the files of all blocks.
+    pub(crate) fn files(&self) -> Result<BTreeMap<Ulid, Files>, Error> {
+        Ok(self.runtime.block_on(self.bucket.files_by_block())?)
+    }
+
+    /// `None` if the block is incomplete.
+    pub(crate) fn meta(&self, block: Ulid) -> Result<Option<BlockMeta>, block::ReadError> {
+        self.runtime.block_on(self.bucket.meta(block))
     }
 
     /// A folder for blocks on their way into the backup. On its disk if possible, so that they are only moved.

@@ -22,6 +22,8 @@ use super::*;
 struct Mock {
     blocks: PathBuf,
     contents: TenantContents,
+    emptied: Vec<String>,
+    completed: usize,
     /// The next response for a file of this block has the fault.
     fault: Option<(Ulid, Fault)>,
 }
@@ -58,6 +60,11 @@ impl Mock {
             }
             ["status", "cluster"] => data(json!({ "cluster": self.contents.cluster })),
             ["backup"] => data(json!(self.contents)),
+            ["backup", "emptied", block] => data(json!(self.emptied.iter().any(|name| name == block))),
+            ["backup", "complete"] => {
+                self.completed += 1;
+                Vec::new()
+            }
             ["backup", "blocks", block] => {
                 let size = |name| (name, fs::metadata(self.blocks.join(block).join(name)).unwrap().len());
                 data(json!(BTreeMap::from(["chunks/000001", "index", "meta.json"].map(size))))
@@ -101,13 +108,20 @@ impl Place {
     }
 
     fn block(&self, name: u128) -> TenantBlock {
+        self.block_with(name, &[("m", &[name.try_into().unwrap()])])
+    }
+
+    /// Creates a block of metrics with samples at these times, unless it exists.
+    fn block_with(&self, name: u128, series: &[(&str, &[i64])]) -> TenantBlock {
         let blocks = self.folder.path().join("server");
         if let Ok(json) = fs::read(blocks.join(Ulid(name).to_string()).join("meta.json")) {
             return TenantBlock { meta: BlockMeta::parse(&json).unwrap(), deletions: [].into() };
         }
         let mut builder = BlockBuilder::new(&blocks, Ulid(name)).unwrap();
-        let chunks = storage::chunks::encode(vec![(name.try_into().unwrap(), SampleValue::Float(1.0))]);
-        builder.add(RawSeries { labels: Labels::from_pairs([("__name__", "m")]).unwrap(), chunks }).unwrap();
+        for (metric, times) in series {
+            let chunks = storage::chunks::encode(times.iter().map(|at| (*at, SampleValue::Float(1.0))).collect());
+            builder.add(RawSeries { labels: Labels::from_pairs([("__name__", *metric)]).unwrap(), chunks }).unwrap();
+        }
         TenantBlock { meta: builder.finish().unwrap().unwrap(), deletions: [].into() }
     }
 
@@ -177,8 +191,7 @@ fn a_run_that_fails_leaves_the_last_backup_and_the_next_one_continues() {
         assert_eq!(place.names(), [1, 2]);
         check(place.save(Vanished::Keep), 1, "");
         check(place.verify(), 3, "");
-        check(place.save(Vanished::Remove), 0, "");
-        assert_eq!(place.names(), [2, 3]);
+        assert_eq!(place.mock.lock().unwrap().completed, 2, "a failed run is not reported");
     }
 }
 
@@ -187,7 +200,8 @@ fn a_block_that_vanishes_during_a_run_makes_it_list_again() {
     let place = Place::new();
     place.serve(&[1, 2, 3], Some((3, Fault::Merged(Box::new(place.contents(&[1, 4]))))));
     check(place.save(Vanished::Keep), 2, "");
-    assert_eq!(place.names(), [1, 4]);
+    assert_eq!(place.names(), [1, 2, 4], "no other block has the samples of 2");
+    check(place.verify(), 3, "");
 }
 
 #[test]
@@ -252,5 +266,71 @@ fn a_check_finds_damage_in_each_file_and_the_next_run_replaces_the_block() {
         check(place.verify(), 0, "of the backup is damaged");
         check(place.save(Vanished::Keep), 1, "");
         check(place.verify(), 1, "");
+    }
+}
+
+#[test]
+fn pruning_needs_a_record_of_the_removal() {
+    let place = Place::new();
+    place.serve(&[1, 2, 3], None);
+    check(place.save(Vanished::Remove), 2, "");
+    place.serve(&[], None);
+    check(place.save(Vanished::Remove), 0, "");
+    place.mock.lock().unwrap().contents.expired_before = Some(2);
+    place.mock.lock().unwrap().emptied.push(Ulid(3).to_string());
+    check(place.save(Vanished::Keep), 0, "");
+    assert_eq!(place.names(), [1, 2, 3]);
+    check(place.save(Vanished::Remove), 0, "");
+    assert_eq!(place.names(), [2]);
+}
+
+#[test]
+fn a_block_goes_only_if_each_of_its_samples_is_in_another_one_or_is_deleted_and_pruned() {
+    // The times of `b` on the server, the deleted metric, and whether the block stays without and with pruning.
+    let cases: [(&[i64], &str, [bool; 2]); 5] = [
+        (&[10, 15, 20, 30], "c", [false, false]),
+        (&[10, 21, 30], "c", [true, true]),
+        (&[], "a", [true, true]),
+        (&[], "b", [true, false]),
+        (&[10, 30], "b", [true, false]),
+    ];
+    for (times, deleted, expected) in cases {
+        let place = Place::new();
+        place.block_with(2, &[("a", &[10, 20, 30]), ("b", &[10, 20, 30])]);
+        place.block_with(3, &[("a", &[5, 10])]);
+        place.block_with(4, &[("a", &[20, 30, 40]), ("b", times)]);
+        place.serve(&[1, 2], None);
+        check(place.save(Vanished::Keep), 1, "");
+        place.serve(&[1, 3, 4], None);
+        let deletion = json!({ "id": "7", "tenant": "anonymous", "selector": deleted, "mint": 0, "maxt": 99 });
+        place.mock.lock().unwrap().contents.deletions = serde_json::from_value(json!({ "": [deletion] })).unwrap();
+        let stays = [Vanished::Keep, Vanished::Remove].map(|vanished| {
+            assert_eq!(place.save(vanished).1, "");
+            place.names().contains(&2)
+        });
+        assert_eq!(stays, expected, "{times:?} {deleted}");
+    }
+}
+
+#[test]
+fn a_run_copies_a_lost_or_cut_file_again_and_fails_if_the_server_lacks_it_too() {
+    let place = Place::new();
+    let block = place.saved().join(Ulid(1).to_string());
+    for name in ["chunks/000001", "index", "meta.json"] {
+        fs::write(block.join(name), "cut").unwrap();
+        check(place.save(Vanished::Keep), 1, "");
+        // An earlier version has recorded no files.
+        let path = place.saved().join("backup.json");
+        let mut manifest: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+        manifest["blocks"][0].as_object_mut().unwrap().remove("files").unwrap();
+        fs::write(path, manifest.to_string()).unwrap();
+        fs::remove_file(block.join(name)).unwrap();
+        check(place.save(Vanished::Keep), 1, "");
+        check(place.verify(), 1, "");
+    }
+    place.serve(&[], None);
+    fs::remove_file(block.join("chunks/000001")).unwrap();
+    for _ in 0..2 {
+        check(place.save(Vanished::Remove), 0, "chunks/000001 is missing");
     }
 }

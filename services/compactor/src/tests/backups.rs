@@ -22,7 +22,8 @@ impl Place {
             wall_clock: Arc::new(|| TimestampMs(9 * HOUR)),
         };
         let request = Request::get(format!("/api/v1/backup{path}")).extension(Caller::for_tests(&[tenant], false));
-        let routes = source.routes(self.tenants.clone(), |_| bucket::ServerRetention::default());
+        let routes = source
+            .routes(self.tenants.clone(), crate::BackupMetrics::default(), |_| bucket::ServerRetention::default());
         let response = routes.oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
         (response.status().as_u16(), to_bytes(response.into_body(), 1 << 20).await.unwrap().to_vec())
     }
@@ -72,4 +73,31 @@ async fn a_tenant_gets_the_files_of_its_own_blocks_and_nothing_else() {
     {
         assert_eq!(place.get(tenant, &format!("/blocks/{block}{path}")).await.0, 404, "{tenant} {path}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_marked_block_is_not_listed_and_recorded_removals_are() {
+    let mut place = Place::new();
+    let marked = place.put(cut(0, 0)).await;
+    let kept = place.put(cut(2, 0)).await;
+    place.map.send_replace(imports::map_with_requests(&[]));
+    let cluster = place.map.borrow().cluster().unwrap().to_string();
+    let mut expired = bucket::ExpiryTimes::default();
+    expired.add(TenantId::ANONYMOUS, 7);
+    place.bucket().set_expired(&cluster, &expired).await.unwrap();
+    place.bucket().note_emptied(&cluster, marked).await.unwrap();
+    place.bucket().mark_for_deletion(marked, String::new(), 0).await.unwrap();
+    place.tenant = "unlisted".to_owned();
+    place.put(cut(4, 0)).await;
+
+    let data = async |path: &str| {
+        serde_json::from_slice::<serde_json::Value>(&place.get(TenantId::ANONYMOUS, path).await.1).unwrap()["data"]
+            .take()
+    };
+    let contents: TenantContents = serde_json::from_value(data("").await).unwrap();
+    assert_eq!(Vec::from_iter(contents.blocks.iter().map(|block| block.meta.ulid)), [kept]);
+    assert_eq!(contents.expired_before, Some(7));
+    assert!(contents.unlisted_tenants.is_empty(), "only an operator learns the names of other tenants");
+    assert_eq!(data(&format!("/emptied/{marked}")).await, true);
+    assert_eq!(data(&format!("/emptied/{kept}")).await, false);
 }

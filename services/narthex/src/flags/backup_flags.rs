@@ -3,7 +3,8 @@
 use axum::Router;
 use bucket::ServerRetention;
 use clap::Args;
-use compactor::BackupSource;
+use compactor::{BackupMetrics, BackupSource};
+use process::Process;
 use prometheus_import::RetentionOfTenant;
 use tenants::Tenants;
 
@@ -15,11 +16,19 @@ pub(crate) struct BackupApiFlags {
 }
 
 impl BackupApiFlags {
-    pub(crate) fn routes(&self, source: BackupSource, tenants: Tenants, retention: RetentionOfTenant) -> Router {
+    pub(crate) fn routes(
+        &self,
+        source: BackupSource,
+        tenants: Tenants,
+        retention: RetentionOfTenant,
+        process: &Process,
+    ) -> Router {
         if !self.enable_backup_api {
             return Router::new();
         }
-        source.routes(tenants, move |tenant| {
+        let metrics = BackupMetrics::default();
+        process.metrics.register(|registry| metrics.register(registry));
+        source.routes(tenants, metrics, move |tenant| {
             let retention = retention(tenant.as_str());
             ServerRetention {
                 retention_ms: retention.time.map(|time| time.0),

@@ -96,7 +96,8 @@ async fn serve(flags: &AllFlags, values: FlagValues, memory: limits::Memory) -> 
         stopped: running.stopped.clone(),
         process,
     })?);
-    let backups = flags.backup.routes(storage.backup_source(), access.tenants().clone(), storage.retention.clone());
+    let backups =
+        flags.backup.routes(storage.backup_source(), access.tenants().clone(), storage.retention.clone(), process);
     let routes = routes.merge(backups);
     let routes = routes.merge(storage.compaction.routes());
     let routes = if flags.is_agent() { querier::refuse_queries(routes) } else { routes };

@@ -99,7 +99,7 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
         stopped: node.stopped.clone(),
         process: &node.process,
     })?;
-    let backups = flags.backup.routes(backup_source(node, blocks.clone()), tenants.clone(), retention);
+    let backups = flags.backup.routes(backup_source(node, blocks.clone()), tenants.clone(), retention, &node.process);
     let time = SettledTime::open(storage)?;
     time.report_to(&node.process.health);
     let metrics = Metrics::default();

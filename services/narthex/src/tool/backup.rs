@@ -18,7 +18,7 @@ pub(super) struct BackupFlags {
     url: Option<String>,
     #[command(flatten)]
     common: CommonFlags,
-    /// Remove from the backup what the server has deleted, expired or lost.
+    /// Remove from the backup what the server has deleted or expired. What it has lost stays.
     #[arg(long = "prune", requires = "url")]
     prune: bool,
     /// Read the whole backup at the end. Without --url, do only that.

@@ -38,13 +38,14 @@ fn first() -> Manifest {
     Manifest::empty(&contents).next(contents, vec![meta(3, 4, 6, &[])], Vanished::Keep)
 }
 
+/// `pruned` are those of `kept` that only a run without `--prune` keeps.
 #[track_caller]
-fn check_next(contents: TenantContents, kept: &[(u128, Kind)]) {
+fn check_next(contents: TenantContents, kept: &[(u128, Kind)], pruned: &[u128]) {
     for vanished in [Vanished::Keep, Vanished::Remove] {
         let next = first().next(contents.clone(), Vec::new(), vanished);
         let mut found: Vec<_> = next.blocks.iter().map(|block| (block.meta.ulid.0, block.kind)).collect();
         found.sort_by_key(|(name, _)| *name);
-        let expected = kept.iter().filter(|(_, kind)| vanished == Vanished::Keep || *kind != Kept);
+        let expected = kept.iter().filter(|(name, _)| vanished == Vanished::Keep || !pruned.contains(name));
         assert_eq!(found, expected.copied().collect::<Vec<_>>(), "{vanished:?}");
     }
 }
@@ -69,8 +70,13 @@ fn summary(block: &Restorable<'_>) -> (u128, usize) {
 #[test]
 fn a_run_drops_what_other_blocks_hold() {
     assert_eq!(first().blocks.iter().map(|block| block.kind).collect::<Vec<_>>(), [Copy, Copy, Recent]);
-    check_next(server("a", 4, &[meta(10, 0, 4, &[1, 2])]), &[(10, Copy)]);
-    check_next(server("a", 6, &[meta(10, 0, 4, &[1, 2]), meta(11, 4, 6, &[])]), &[(10, Copy), (11, Copy)]);
+    check_next(server("a", 4, &[meta(10, 0, 4, &[1, 2])]), &[(3, Kept), (10, Copy)], &[]);
+    // A range proves nothing about the samples in it.
+    check_next(
+        server("a", 6, &[meta(10, 0, 4, &[1, 2]), meta(11, 4, 6, &[])]),
+        &[(3, Kept), (10, Copy), (11, Copy)],
+        &[],
+    );
 }
 
 #[test]
@@ -80,35 +86,25 @@ fn a_run_keeps_the_blocks_whose_series_have_expired_unless_it_prunes() {
     let thanos = block::ThanosMeta { source: "narthex".into(), extensions: Some(extensions), ..Default::default() };
     let thinned = BlockMeta { thanos: Some(thanos), ..meta(10, 0, 2, &[1]) };
     let now = server("a", 4, &[thinned, meta(2, 2, 4, &[])]);
-    check_next(now.clone(), &[(1, Kept), (2, Copy), (10, Copy)]);
+    check_next(now.clone(), &[(1, Kept), (2, Copy), (3, Kept), (10, Copy)], &[1]);
 
     let backup = first().next(now.clone(), Vec::new(), Vanished::Keep);
     let restored = |server: &TenantContents| {
         let blocks = backup.restorable(server, None);
         Vec::from_iter(blocks.iter().map(|block| (block.meta.ulid.0, block.name == block.meta.ulid)))
     };
-    assert_eq!(restored(&now), [(1, false)], "the series come back in a block with another name");
-    assert_eq!(restored(&server("b", 0, &[])), [(2, true), (10, true), (1, false)]);
+    assert_eq!(restored(&now), [(3, true), (1, false)], "the series come back in a block with another name");
+    assert_eq!(restored(&server("b", 0, &[])), [(3, true), (2, true), (10, true), (1, false)]);
 }
 
 #[test]
-fn a_run_keeps_what_has_expired_or_was_deleted_or_lost_unless_it_prunes() {
-    check_next(server("a", 4, &[meta(2, 2, 4, &[])]), &[(1, Kept), (2, Copy)]);
-    check_next(server("a", 6, &[]), &[(1, Kept), (2, Kept), (3, Kept)]);
+fn a_run_prunes_what_has_expired_or_was_rewritten_and_never_what_is_only_absent() {
+    let all = [(1, Kept), (2, Kept), (3, Kept)];
+    check_next(server("a", 6, &[]), &all, &[]);
+    check_next(TenantContents { expired_before: Some(3), ..server("a", 6, &[]) }, &all, &[1]);
+    check_next(with_deletion(server("a", 6, &[]), 0, 9, 200), &all, &[]);
     let merged = server("a", 4, &[meta(10, 0, 4, &[1, 2])]);
-    check_next(with_deletion(merged.clone(), 3, 5, 200), &[(2, Kept), (3, Kept), (10, Copy)]);
-    check_next(TenantContents { holes: vec![(5, 9)], ..merged }, &[(3, Kept), (10, Copy)]);
-}
-
-#[test]
-fn recent_samples_stay_unless_the_server_has_written_all_of_their_range() {
-    let merged = meta(10, 0, 5, &[1, 2]);
-    check_next(server("a", 5, std::slice::from_ref(&merged)), &[(10, Copy)]);
-    check_next(server("a", 6, std::slice::from_ref(&merged)), &[(3, Kept), (10, Copy)]);
-    let extensions = Some(bucket::imported_for(&bucket::Owner::AnyCluster, TimestampMs(0)));
-    let thanos = Some(block::ThanosMeta { source: "narthex".to_owned(), extensions, ..Default::default() });
-    let imported = BlockMeta { thanos, ..meta(11, 4, 6, &[]) };
-    check_next(server("a", 6, &[merged, imported]), &[(3, Kept), (10, Copy), (11, Copy)]);
+    check_next(with_deletion(merged, 3, 5, 200), &[(2, Kept), (3, Kept), (10, Copy)], &[2]);
 }
 
 #[test]

@@ -1,0 +1,111 @@
+//! Proves, sample by sample, that other blocks of a backup hold what one block has.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use block::{Block, BlockMeta, LocalBlock, SeriesRef};
+use deletions::DeletedSeries;
+use model::{TimeRange, TimestampMs};
+use serde::{Deserialize, Serialize};
+use storage::Chunk;
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::backup::Error;
+use crate::backup::store::TenantBackup;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Coverage {
+    /// The other blocks have a sample for each series and time.
+    Held,
+    /// They lack only samples that the server has removed on purpose.
+    Removed,
+    /// The block may have the only copy of a sample.
+    Lacking,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CompareError {
+    #[error(transparent)]
+    Fetch(#[from] Error),
+    #[error(transparent)]
+    Read(#[from] block::ReadError),
+    #[error(transparent)]
+    Decode(#[from] chunkenc::DecodeError),
+}
+
+struct Comparison<'a> {
+    block: Block,
+    deleted: &'a DeletedSeries,
+    has_deleted: bool,
+}
+
+/// Reads one of `holders` at a time, so they must be sorted by their start. Samples of one series that alternate
+/// between two of them count as lacking, until the server has merged the two.
+pub(crate) fn compare(
+    store: &TenantBackup<'_>,
+    meta: &BlockMeta,
+    holders: &[&BlockMeta],
+    deleted: &DeletedSeries,
+) -> Result<Coverage, CompareError> {
+    let fetched = store.fetch(meta)?;
+    let block = Block::open(Arc::new(LocalBlock::new(&fetched.folder)))?;
+    // By the hash of their labels, each with the time that is not covered yet.
+    let mut pending = HashMap::new();
+    for series in block.postings(&[])? {
+        pending.insert(xxh3_128(block.series(series)?.0.as_packed()), (series, meta.range()));
+    }
+    let mut comparison = Comparison { block, deleted, has_deleted: false };
+    for holder in holders {
+        if pending.is_empty() {
+            break;
+        }
+        let fetched = store.fetch(holder)?;
+        let holder = Block::open(Arc::new(LocalBlock::new(&fetched.folder)))?;
+        for held in holder.postings(&[])? {
+            let hash = xxh3_128(holder.series(held)?.0.as_packed());
+            let Some((series, rest)) = pending.remove(&hash) else { continue };
+            let held = times(&holder.read_series_in(held, rest)?.1, rest)?;
+            if let Some(mint) = comparison.first_lacking(series, rest, &held)? {
+                pending.insert(hash, (series, TimeRange { mint, ..rest }));
+            }
+        }
+    }
+    for (series, rest) in pending.into_values() {
+        if comparison.first_lacking(series, rest, &[])?.is_some() {
+            return Ok(Coverage::Lacking);
+        }
+    }
+    Ok(if comparison.has_deleted { Coverage::Removed } else { Coverage::Held })
+}
+
+impl Comparison<'_> {
+    /// The first time of the series in `range` that is neither held nor deleted.
+    fn first_lacking(
+        &mut self,
+        series: SeriesRef,
+        range: TimeRange,
+        held: &[TimestampMs],
+    ) -> Result<Option<TimestampMs>, CompareError> {
+        let (labels, chunks) = self.block.read_series_in(series, range)?;
+        let deleted = self.deleted.ranges(&labels);
+        for time in times(&chunks, range)?.into_iter().filter(|time| held.binary_search(time).is_err()) {
+            if !deleted.iter().any(|deleted| deleted.contains(time)) {
+                return Ok(Some(time));
+            }
+            self.has_deleted = true;
+        }
+        Ok(None)
+    }
+}
+
+/// The sorted times of the samples in `range`.
+fn times(chunks: &[Chunk], range: TimeRange) -> Result<Vec<TimestampMs>, CompareError> {
+    let mut times = Vec::new();
+    for chunk in chunks {
+        let all = storage::chunks::decode(chunk)?.into_iter().map(|(at, _)| TimestampMs(at));
+        times.extend(all.filter(|time| range.contains(*time)));
+    }
+    times.sort_unstable();
+    Ok(times)
+}
