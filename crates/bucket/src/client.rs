@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::object_store::StoreHttp;
-use object_store::prefix::PrefixStore;
 use object_store::{BackoffConfig, Certificate, ClientOptions, ObjectStore, RetryConfig};
 
 use crate::http::{Region, Requests};
+use crate::prefix::{ChosenPrefix, below};
 
 /// Retries of a request if the file sets none.
 const RETRIES: usize = 5;
@@ -85,6 +85,7 @@ impl Settings<'_> {
         let Settings { url, prefix, retries_max, stalled_after, .. } = *self;
         let authority = url.split('/').nth(2).unwrap_or_default();
         let region = Arc::<Region>::default();
+        let chosen = ChosenPrefix::default();
         let max_retries = if retries_max == 0 { RETRIES } else { retries_max.min(RETRIES_MAX) as usize };
         let create = |retry_timeout, timeout_after| -> Result<Arc<dyn ObjectStore>, ClientError> {
             let authority = authority.to_owned();
@@ -99,7 +100,7 @@ impl Settings<'_> {
             };
             let backoff = BackoffConfig { max_backoff: BACKOFF_MAX, ..BackoffConfig::default() };
             let client = client(requests, RetryConfig { backoff, max_retries, retry_timeout })?;
-            Ok(if prefix.is_empty() { Arc::new(client) } else { Arc::new(PrefixStore::new(client, prefix)) })
+            Ok(below(Arc::new(client), prefix, &chosen))
         };
         let part_bytes = self.part_bytes.clamp(*PART_BYTES.start(), *PART_BYTES.end());
         Ok(Stores {

@@ -46,6 +46,7 @@ mod marks;
 mod open;
 mod other_deletions;
 mod partitions;
+mod prefix;
 mod probe;
 mod reachability;
 mod read_only;
