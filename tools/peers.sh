@@ -14,7 +14,7 @@ set -u -o pipefail
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/narthex-peers
 # Part of every stamp: raise it when what a peer's folder holds changes, and each is fetched anew.
 recipe=1
-all="prometheus alertmanager node-exporter pushgateway blackbox-exporter victoria-metrics fastapi opentelemetry moto libfaketime"
+all="prometheus alertmanager node-exporter pushgateway blackbox-exporter victoria-metrics fastapi opentelemetry moto libfaketime parquet-readers"
 
 # What a peer is: "deb PACKAGE" or "pip REQUIREMENT…". Python versions are fixed so that a run next year compares the same.
 source_of() {
@@ -26,6 +26,7 @@ source_of() {
     fastapi) echo pip prometheus-fastapi-instrumentator==7.1.0 fastapi==0.115.14 uvicorn==0.35.0 ;;
     opentelemetry) echo pip opentelemetry-sdk==1.38.0 opentelemetry-exporter-otlp-proto-http==1.38.0 ;;
     moto) echo pip 'moto[server]==5.1.9' ;;
+    parquet-readers) echo pip polars==1.35.2 duckdb==1.4.1 pyarrow==22.0.0 ;;
     *) return 1 ;;
   esac
 }
@@ -41,6 +42,7 @@ variables_of() {
     victoria-metrics) echo VICTORIA_METRICS=usr/bin/victoria-metrics ;;
     fastapi) echo FASTAPI_PYTHON=bin/python ;;
     opentelemetry) echo OPENTELEMETRY_PYTHON=bin/python ;;
+    parquet-readers) echo PARQUET_PYTHON=bin/python ;;
     moto) echo MOTO_SERVER=bin/moto_server ;;
     libfaketime) echo "LIBFAKETIME=usr/lib/$(uname -m)-linux-gnu/faketime/libfaketimeMT.so.1" ;;
   esac

@@ -143,8 +143,8 @@ fn csv_has_columns_for_labels_and_no_formula() {
     assert_eq!(rig.run(), Ok(Summary { days: 1, days_from_before: 0, counts }));
     assert_eq!(rig.files(), ["1970-01-01.csv"]);
     let expected = r#"name,labels,label_name,time,value
-a,{},,1970-01-01T00:00:00.000Z,-0
-a,{},,1970-01-01T00:00:01.001Z,Inf
+a,{},"",1970-01-01T00:00:00.000Z,-0
+a,{},"",1970-01-01T00:00:01.001Z,Inf
 b.c,"{""name"":""=1\u003b\""\n"",""x.y"":""\\""}","'=1;""
 ",1970-01-01T23:59:59.999Z,1e+300
 "#;

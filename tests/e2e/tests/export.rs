@@ -149,6 +149,30 @@ fn a_cluster_gives_each_sample_once_and_obeys_deletions() -> Result<()> {
     cluster.kill("ingester-2")?;
     let out = folder.path().join("out");
     expect(command(cluster.http("querier-1"), &["--format=csv", "--labels=n"], &out)?, 0, "99 samples of ")?;
-    ensure!(texts(&out)?.contains(r#"m,"{""n"":""8""}",8,"#));
+    ensure!(texts(&out)?.contains(r#"m,"{""n"":""8""}","8","#));
+    Ok(())
+}
+
+#[test]
+fn polars_duckdb_and_pyarrow_read_an_export() -> Result<()> {
+    const READ: &str = r#"
+import duckdb, polars, pyarrow.parquet
+for table in (
+    polars.read_parquet("out/*.parquet").to_arrow(),
+    duckdb.sql("from 'out/*.parquet'").fetch_arrow_table(),
+    pyarrow.parquet.read_table("out"),
+):
+    [label] = table["labels"][0].as_py()
+    name, value = label.values() if isinstance(label, dict) else label
+    print(len(table), table["name"][0], name, value, table["time"].cast(pyarrow.timestamp("ms", "UTC"))[0].value, table["value"][0])
+"#;
+    let Some(python) = e2e::peer::find("PARQUET_PYTHON")? else { return Ok(()) };
+    let folder = tempfile::tempdir()?;
+    let mut server = Setup::narthex(folder.path())?.start()?;
+    let at = now_ms() - 1000;
+    write::push(&mut server.client, &[Series::new("m", &[("v", "1.10")]).with_sample(at, 2.5)])?;
+    expect(command(&server.setup.address(), &[], &folder.path().join("out"))?, 0, "1 samples")?;
+    let output = Command::new(python).args(["-c", READ]).current_dir(folder.path()).output()?;
+    ensure!(output.stdout == format!("1 m v 1.10 {at} 2.5\n").repeat(3).as_bytes(), "{output:?}");
     Ok(())
 }

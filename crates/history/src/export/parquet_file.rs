@@ -4,6 +4,7 @@ mod texts;
 
 use std::fs::File;
 use std::io;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -60,7 +61,8 @@ impl ParquetFile {
             .set_column_statistics_enabled("time".into(), EnabledStatistics::Chunk)
             .set_column_encoding("time".into(), Encoding::DELTA_BINARY_PACKED);
         let schema = Arc::new(parse_message_type(SCHEMA).expect("a valid schema"));
-        let writer = SerializedFileWriter::new(File::create(path)?, schema, Arc::new(properties.build()))?;
+        let file = File::options().read(true).write(true).create(true).truncate(true).open(path)?;
+        let writer = SerializedFileWriter::new(file, schema, Arc::new(properties.build()))?;
         Ok(ParquetFile { writer, group: RowGroup::default() })
     }
 
@@ -115,8 +117,22 @@ impl FloatFile for ParquetFile {
             self.flush()?;
         }
         self.writer.finish()?;
+        use_type_order(self.writer.inner())?;
         self.writer.inner().sync_all()
     }
+}
+
+/// Gives `value` the column order `TYPE_ORDER`. The library always writes `IEEE_754_TOTAL_ORDER` for doubles, for which
+/// Polars 1.35 refuses the file. An order only says how to read statistics, and the column has none.
+fn use_type_order(file: &File) -> io::Result<()> {
+    // In Thrift, the footer ends with the order of the last column: the field of a union, and the ends of three structs.
+    const TOTAL_ORDER: [u8; 4] = [0x2c, 0, 0, 0];
+    const TYPE_ORDER: [u8; 4] = [0x1c, 0, 0, 0];
+    // The footer's length and `PAR1` follow.
+    let offset = file.metadata()?.len().saturating_sub(12);
+    let mut order = [0; 4];
+    file.read_exact_at(&mut order, offset)?;
+    if order == TOTAL_ORDER { file.write_all_at(&TYPE_ORDER, offset) } else { Ok(()) }
 }
 
 fn write_column<T: DataType>(

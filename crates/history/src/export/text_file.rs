@@ -93,7 +93,12 @@ fn csv_series(labels: &Labels, columns: &[String]) -> io::Result<Vec<u8>> {
     json::put_labels(&mut object, &labels.without_metric_name());
     // The object stays exact. Tabs and line breaks are escaped already.
     let object = String::from_utf8_lossy(&object).replace(';', "\\u003b");
-    csv_cells([cell(METRIC_NAME), object].into_iter().chain(columns.iter().map(|name| cell(name))))
+    let mut line = csv_cells([cell(METRIC_NAME), object].into_iter())?;
+    // Always in quotes, so that a spreadsheet can be told to keep `1.10` and `007` as text.
+    for name in columns {
+        write!(line, "\"{}\",", cell(name).replace('"', "\"\""))?;
+    }
+    Ok(line)
 }
 
 /// Each cell is followed by a comma.
