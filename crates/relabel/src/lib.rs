@@ -7,10 +7,12 @@ mod configured;
 pub mod fuzzing;
 mod name_filter;
 mod process;
+mod pushed;
 mod rule;
 
 pub use config::NameValidation;
 pub use configured::compile;
 pub use name_filter::NameFilter;
 pub use process::{Verdict, dropping_rule, process, relabel};
+pub use pushed::{drops_all_pushed, relabel_pushed};
 pub use rule::{Draft, Fields, InvalidRule, ReadError, Rule};

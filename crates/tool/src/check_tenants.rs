@@ -57,6 +57,8 @@ fn warnings(file: &TenantsFile) -> Vec<String> {
         warnings.push(format!("the tenant {name} is named like a key: check its indentation"));
     }
     for (id, tenant) in &file.tenants {
+        let rules = relabel::compile(&tenant.metric_relabel_configs).unwrap_or_default();
+        warnings.extend(relabel::drops_all_pushed(&rules, file.name(id)));
         let unmatched =
             tenant.rule_files.iter().filter(|pattern| files::matching(pattern).is_ok_and(|all| all.is_empty()));
         warnings

@@ -42,10 +42,20 @@ struct InUse {
 /// One version of a tenant's rules. A reload that changes them replaces it, and so forgets its results.
 pub(crate) struct TenantRules {
     tenant: TenantId,
+    /// As in the tenants file, which can rename the default tenant.
+    name: String,
     configs: Vec<RelabelConfig>,
     rules: Vec<Rule>,
+    /// The warning about a rule that drops every series.
+    drops_all: Option<String>,
     /// Read for a whole walk over a request, because a lock for each series would cost more than the lookup.
     known: RwLock<KnownResults>,
+}
+
+impl TenantRules {
+    fn apply(&self, sent: &Labels) -> Option<Labels> {
+        relabel::relabel_pushed(&self.rules, &self.name, sent)
+    }
 }
 
 impl Relabelling {
@@ -60,17 +70,21 @@ impl Relabelling {
         // Read under the lock, so that a slow request cannot bring back the rules from before a reload.
         let file = self.tenants.current();
         let configs = file.tenants.get(tenant).map_or(&[][..], |tenant| &tenant.metric_relabel_configs);
-        if let Some(same) = by_tenant.get(tenant).filter(|known| known.configs == configs) {
+        let name = file.name(tenant);
+        if let Some(same) = by_tenant.get(tenant).filter(|known| known.configs == configs && known.name == name) {
             return Ok(Some(same.clone()));
         }
         by_tenant.remove(tenant);
         if configs.is_empty() {
             return Ok(None);
         }
+        let rules = relabel::compile(configs).map_err(AppendError::Unavailable)?;
         let new = Arc::new(TenantRules {
             tenant: tenant.clone(),
             configs: configs.to_vec(),
-            rules: relabel::compile(configs).map_err(AppendError::Unavailable)?,
+            name: name.to_owned(),
+            drops_all: relabel::drops_all_pushed(&rules, name),
+            rules,
             known: RwLock::new(KnownResults::new(self.budget.of_tenant(tenant).reservation())),
         });
         by_tenant.insert(tenant.clone(), new.clone());
@@ -94,9 +108,21 @@ impl Relabelling {
         }
     }
 
+    /// Lists a problem if one of the rules, which were applied to a request, drops every series.
+    pub(crate) fn report_if_all_dropped(&self, rules: &TenantRules, now: TimestampMs) {
+        let Some(warning) = &rules.drops_all else { return };
+        let description = format!("In the tenants file, {warning}.");
+        let advice = "Check its source_labels and regex.";
+        self.health.report(
+            Problem::warning("NarthexAllSeriesDropped", rules.name.clone(), description, advice),
+            now,
+            LISTED_FOR,
+        );
+    }
+
     /// Lists the problem that the rules give `sent` and other series the same labels.
     pub(crate) fn report_mixed(&self, rules: &TenantRules, sent: &Labels, now: TimestampMs) {
-        let stored = relabel::relabel(&rules.rules, sent).unwrap_or_default();
+        let stored = rules.apply(sent).unwrap_or_default();
         let metric = stored.metric_name().unwrap_or_default();
         let file = self.tenants.current();
         let subject = if file.enabled { format!("{metric} of {}", file.name(&rules.tenant)) } else { metric.into() };

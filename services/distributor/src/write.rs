@@ -384,6 +384,7 @@ impl Distributor {
                 let request = RelabelledRequest::new(samples, &rules);
                 let outcome = self.writer.write_from(Some(client), &tenant.id, &request, now).await?;
                 let effects = request.into_effects();
+                self.relabelling.report_if_all_dropped(&rules, now);
                 effects.mixed.iter().for_each(|sent| self.relabelling.report_mixed(&rules, sent, now));
                 Stored { outcome, dropped_samples: effects.dropped_samples }
             }

@@ -77,7 +77,7 @@ impl<A: Appender> Relabeller<'_, A> {
     /// Applies the rules to a series that is not remembered.
     #[cold]
     fn new_series(&mut self, sent: SeriesId, labels: &Labels, count: u64) -> Option<SeriesId> {
-        let Some(stored) = relabel::relabel(&self.rules.rules, labels).filter(|stored| !stored.is_empty()) else {
+        let Some(stored) = self.rules.apply(labels).filter(|stored| !stored.is_empty()) else {
             self.new.push(KnownResult::new(sent, None));
             return self.effects.drop_series(count);
         };
@@ -131,7 +131,7 @@ impl<A: Appender> Appender for Relabeller<'_, A> {
             self.effects.note_mixed(packed);
         }
         // The writer does not hash the labels again, and asks for them only if it does not know the series.
-        let labels = || relabel::relabel(&self.rules.rules, &PackedLabels::check(packed)?.to_labels());
+        let labels = || self.rules.apply(&PackedLabels::check(packed)?.to_labels());
         self.appender.known_series(stored, labels, count)
     }
 

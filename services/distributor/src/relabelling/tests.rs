@@ -214,3 +214,17 @@ async fn results_stay_within_their_budget_and_those_of_ended_series_are_forgotte
     }
     assert_eq!(server.remembered_bytes(), 3 * 83);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rules_see_the_tenant_and_one_that_drops_all_its_series_is_a_problem() {
+    let server = Server::new("", 1 << 20);
+    let rules = "{source_labels: [__meta_tenant_id], regex: shop, action: keep}, \
+                 {source_labels: [__meta_tenant_id], target_label: team}";
+    let file =
+        format!("{{enabled: true, defaults: {{metric_relabel_configs: [{rules}]}}, tenants: {{shop: {{}}, b: {{}}}}}}");
+    server.distributor.tenancy.tenants.set(Arc::new(config::tenants::parse_tenants(&file, "").unwrap()));
+    assert_eq!(server.floats("shop", &["m"]).await, ["{__name__=m,team=shop}"]);
+    assert_eq!(server.problems(), []);
+    assert_eq!(server.floats("b", &["m __meta_tenant_id=shop"]).await, [""; 0]);
+    assert_eq!(server.problems()[0].name, "NarthexAllSeriesDropped");
+}
