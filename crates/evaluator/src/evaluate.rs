@@ -259,6 +259,10 @@ impl Evaluator {
         Evaluator { rule_usage: Some(table), ..self }
     }
 
+    pub fn rule_usage(&self) -> Option<&usage::Table> {
+        self.rule_usage.as_ref()
+    }
+
     pub fn with_query_log(self, log: QueryLog) -> Evaluator {
         Evaluator { log: Some(Arc::new(log)), ..self }
     }
@@ -302,7 +306,8 @@ impl Evaluator {
         timeout: Duration,
     ) -> Result<QueryOutcome, EvaluateError> {
         if let Some(table) = &self.rule_usage {
-            table.record_rule(tenant, expr, process::clock::now());
+            let times = usage::ReadTimes { now: process::clock::now(), start: params.start, lookback: params.lookback };
+            table.record_rule(tenant, expr, times);
         }
         let is_divisible = engine::can_slice(expr, &params);
         let memory = Reservation::new(&self.memory_of(tenant));

@@ -33,6 +33,7 @@ use crate::pace::Pace;
 use crate::problems::named;
 use crate::retries::Retries;
 use crate::runner::Shared;
+use crate::storage::keep_usage_recorded;
 use crate::{Storage, StorageError};
 
 /// If the pending writes have more samples than this, they are written before the next rule is evaluated.
@@ -184,11 +185,14 @@ impl GroupLoop {
     pub(crate) async fn run(mut self) -> StoppedGroup {
         (0..self.reads.len()).filter(|rule| self.group.gap(*rule).is_some()).for_each(|rule| self.show_gap(rule));
         let keep_firing = self.keep_firing.clone().run(self.tenant.clone(), self.stop.clone());
+        let usage = keep_usage_recorded(Arc::clone(&self.storage), Arc::clone(self.group.definition()));
         tokio::select! {
             biased;
             () = self.follow_schedule() => {}
             // Cancel-safe because it only waits between notifications. It never ends.
             () = keep_firing => {}
+            // Cancel-safe because it only sleeps.
+            () = usage => {}
         }
         let evaluated_at = self.term.map_or(RuleGroup::NEVER, |term| term.evaluated_at);
         StoppedGroup { group: self.group, evaluated_at }

@@ -11,7 +11,7 @@ use model::{DurationMs, Labels, METRIC_NAME, SampleValue, TenantId, TimestampMs,
 use promql::ast::Expr;
 use promql::{ParseOptions, parse_expr, quoted};
 use promql_engine::{QueryError, QueryParams, Value};
-use rules::{RejectedSample, RuleSample, Write};
+use rules::{GroupDefinition, RejectedSample, RuleSample, Write};
 use storage::{AppendError, AppendOutcome, Appender, ErrorClass, SampleSource};
 use writer::Writer;
 
@@ -86,11 +86,23 @@ pub trait Storage: Send + Sync + 'static {
         self.query(expr, text, at, None)
     }
 
+    /// Records as used what the group is going to read, although its rules and templates may not have run yet.
+    fn record_usage(&self, _group: &GroupDefinition) {}
+
     /// Stores the samples of rules. Returns the rejected samples of each write.
     fn write<'a>(&'a self, writes: &'a [Write]) -> BoxFuture<'a, Result<Vec<Vec<RejectedSample>>, StorageError>>;
 
     /// Writes staleness markers for series without samples after `at`.
     fn end<'a>(&'a self, series: &'a [Labels], at: TimestampMs) -> BoxFuture<'a, Result<(), StorageError>>;
+}
+
+/// Keeps the uses of a loaded group recent, for reports that ignore older ones. It never ends.
+pub(crate) async fn keep_usage_recorded(storage: Arc<dyn Storage>, group: Arc<GroupDefinition>) {
+    const INTERVAL: Duration = Duration::from_secs(600);
+    loop {
+        storage.record_usage(&group);
+        tokio::time::sleep(INTERVAL).await;
+    }
 }
 
 /// Settings for queries of rules.
@@ -119,6 +131,22 @@ pub struct EvaluatorStorage {
 }
 
 impl Storage for EvaluatorStorage {
+    fn record_usage(&self, group: &GroupDefinition) {
+        let Some(table) = self.evaluator.rule_usage() else { return };
+        let now = (self.now)();
+        let start = now - group.query_offset.unwrap_or(DurationMs::ZERO);
+        for rule in &group.rules {
+            table.record_rule(
+                &self.tenant,
+                &rule.expr,
+                usage::ReadTimes { now, start, lookback: self.options.lookback },
+            );
+            for text in rule.alerting().into_iter().flat_map(|alerting| alerting.query_texts()) {
+                table.record_template(&self.tenant, &text, now);
+            }
+        }
+    }
+
     fn query<'a>(
         &'a self,
         expr: &'a Expr,

@@ -111,6 +111,12 @@ impl GroupDefinition {
 }
 
 impl AlertingDefinition {
+    /// The texts from which its templates may build queries.
+    pub fn query_texts(&self) -> impl Iterator<Item = String> {
+        let templates = self.label_templates.iter().chain(self.annotation_templates.iter());
+        templates.flat_map(|named| &named.template).flat_map(Template::query_texts)
+    }
+
     /// Whether templates of the rule contain queries. `labels` are the labels of the rule.
     pub fn has_queries(&self, labels: &BTreeMap<String, String>) -> bool {
         labels.values().chain(self.annotations.values()).any(|text| text.contains("{{") && text.contains("query"))

@@ -42,6 +42,7 @@ mod methods;
 mod nodes;
 mod parser;
 mod printf;
+mod query_texts;
 mod template;
 #[cfg(test)]
 mod tests;

@@ -13,6 +13,7 @@ use crate::functions::lossy;
 use crate::limits::BYTES_PER_UNIT;
 use crate::nodes::Tree;
 use crate::parser;
+use crate::query_texts::QueryTexts;
 use crate::value::{Alert, Text, Value};
 
 /// Declares `$labels` and the other variables at the start of each template of an alert.
@@ -79,6 +80,16 @@ impl Template {
         } else {
             Template::parse(&name, text)
         }
+    }
+
+    /// All quoted texts in its actions, if it calls `query`.
+    pub fn query_texts(&self) -> Vec<String> {
+        let Content::Trees(trees, _) = &self.content else { return Vec::new() };
+        let mut found = QueryTexts::default();
+        for tree in trees.values() {
+            found.add_nodes(&tree.body);
+        }
+        if found.has_query { found.texts } else { Vec::new() }
     }
 
     /// Expands the template for an alert.

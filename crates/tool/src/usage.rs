@@ -101,6 +101,7 @@ fn finding(metric: &MetricReport) -> String {
     match metric.state {
         State::Used if unused.is_empty() => String::new(),
         State::Used => format!(" (unused labels: {unused})"),
+        State::PerhapsUsed => " (perhaps used)".to_owned(),
         State::Unused => " (unused)".to_owned(),
         State::SentOn => " (sent on by remote_write)".to_owned(),
         State::Unknown => " (use unknown)".to_owned(),
@@ -125,6 +126,9 @@ fn write_details(out: &mut String, metric: &MetricReport) -> fmt::Result {
 fn write_selector(out: &mut String, used: &SelectorReport) -> fmt::Result {
     let selector = if used.selector.is_empty() { "(of a request for several tenants)" } else { &used.selector };
     write!(out, "  {}  {:11} {:>8}x  {selector}", date(TimestampMs(used.last_used)), used.source.as_str(), used.count)?;
+    if let Some(days) = used.needed_days {
+        write!(out, " (needs {days}d)")?;
+    }
     if !used.loses.is_empty() {
         write!(out, " (would lose {})", printable(&used.loses.join(", ")))?;
     }

@@ -9,13 +9,17 @@ mod file;
 #[doc(hidden)]
 pub mod fuzzing;
 mod lines;
+mod reach;
 mod report;
 mod selector;
 mod table;
+mod unnamed;
 
 pub use exchange::{Peer, Unreadable};
 pub use file::FileError;
 pub use lines::{Lines, LinesKind};
+pub use reach::ReadTimes;
 pub use report::{LabelReport, MetricReport, Question, Report, SelectorReport, State, Stored, Uses};
 pub use selector::Source;
 pub use table::{Reason, Table};
+pub use unnamed::UnnamedGroup;

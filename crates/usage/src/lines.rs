@@ -7,7 +7,10 @@ use promql::ast::ExprKind;
 use serde::{Deserialize, Serialize};
 
 /// Long enough to notice a mistake, also over a weekend.
-const SHORT_RETENTION: &str = "3d";
+const RETENTION_DAYS_MIN: i64 = 3;
+/// A selector that reads further back is taken to need all history.
+const RETENTION_DAYS_MAX: i64 = 3650;
+const DAY_MS: i64 = 86_400_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -28,19 +31,36 @@ pub struct Lines {
     pub yaml: String,
 }
 
+/// The shortest retention that keeps the samples up to this age, in days.
+pub(crate) fn retention_days(reach_ms: i64) -> Option<i64> {
+    Some(RETENTION_DAYS_MIN.max(reach_ms / DAY_MS + 1)).filter(|days| *days <= RETENTION_DAYS_MAX)
+}
+
 /// For a metric that nothing reads. `tenant` is the name in the tenants file; `None` while tenants are off.
 pub(crate) fn for_unused(metric: &str, tenant: Option<&str>) -> Vec<Lines> {
     let rule = format!("{{source_labels: [__name__], regex: {}, action: drop}}", yaml(&pattern(metric)));
     let help = "Or store it no longer. For pushed samples, add this to the tenants file; for scraped ones, add its last \
                 line to metric_relabel_configs of the job; for recorded ones, remove the rule.";
     vec![
-        retention(metric, tenant, &format!("Keep it for {SHORT_RETENTION} only: add this to the tenants file.")),
+        retention(
+            metric,
+            RETENTION_DAYS_MIN,
+            tenant,
+            &format!("Keep it for {RETENTION_DAYS_MIN}d only: add this to the tenants file."),
+        ),
         setting(LinesKind::Drop, help, tenant, "metric_relabel_configs", &rule),
     ]
 }
 
-/// For labels that tell series apart. Dropping those would mix the values of the series.
-pub(crate) fn for_sum(metric: &str, labels: &[&str], is_counter: bool, tenant: Option<&str>) -> Vec<Lines> {
+/// For labels that tell series apart. Dropping those would mix the values of the series. `days` is how long the
+/// parts are needed, if that is known.
+pub(crate) fn for_sum(
+    metric: &str,
+    labels: &[&str],
+    is_counter: bool,
+    days: Option<i64>,
+    tenant: Option<&str>,
+) -> Vec<Lines> {
     // A rule file refuses a name with braces.
     let record = format!("sum:{}{}", metric.replace(['{', '}'], "_"), if is_counter { ":rate5m" } else { "" });
     // A sum of counters would jump whenever one of them is reset or ends.
@@ -48,20 +68,24 @@ pub(crate) fn for_sum(metric: &str, labels: &[&str], is_counter: bool, tenant: O
     let without = Vec::from_iter(labels.iter().map(|name| label(name))).join(", ");
     let expr = yaml(&format!("sum without ({without}) ({parts})"));
     let name = yaml(&record);
-    let rule = Lines {
+    let mut rule = Lines {
         kind: LinesKind::Rule,
         help: format!("Record the sum: add this to a rule file, and query {} instead of {parts}.", selector(&record)),
         yaml: format!("groups:\n  - name: {name}\n    rules:\n      - record: {name}\n        expr: {expr}\n"),
     };
+    let Some(days) = days else {
+        rule.help += " Keep the parts as long as now: it is not known how far back they are read.";
+        return vec![rule];
+    };
     let help = format!(
-        "Then keep the parts for {SHORT_RETENTION} only: add this to the tenants file. Their older samples are \
-         deleted, and the sum begins with the rule."
+        "Then keep the parts for {days}d only, which covers all recorded uses: add this to the tenants file, unless the \
+         retention is shorter. Their older samples are deleted, and the sum begins with the rule."
     );
-    vec![rule, retention(metric, tenant, &help)]
+    vec![rule, retention(metric, days, tenant, &help)]
 }
 
-fn retention(metric: &str, tenant: Option<&str>, help: &str) -> Lines {
-    let entry = format!("{{match: {}, retention: {SHORT_RETENTION}}}", yaml(&braced(metric)));
+fn retention(metric: &str, days: i64, tenant: Option<&str>, help: &str) -> Lines {
+    let entry = format!("{{match: {}, retention: {days}d}}", yaml(&braced(metric)));
     setting(LinesKind::Retention, help, tenant, "retention_by_series", &entry)
 }
 
@@ -144,7 +168,7 @@ defaults:
   retention_by_series:
     - {match: '{__name__="hits_total"}', retention: 3d}
 "#;
-        assert_eq!(text(for_sum("hits_total", &["user_id", "k8s.pod"], true, None)), expected);
+        assert_eq!(text(for_sum("hits_total", &["user_id", "k8s.pod"], true, Some(3), None)), expected);
     }
 
     #[test]

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::lines::{self, Lines};
 use crate::selector::{Key, Names, Source};
 use crate::table::{self, Entry, Reason, Table};
+use crate::unnamed::{UNNAMED_MAX, UnnamedGroup};
 
 /// Selectors that a report lists for a metric, and without a name.
 const SELECTORS_MAX: usize = 20;
@@ -29,7 +30,7 @@ pub struct Report {
     pub unused_series_count: u64,
     /// The metrics with the most series. Those that could save the most are first.
     pub metrics: Vec<MetricReport>,
-    /// The latest selectors without a condition on the name. They count for no metric.
+    /// The latest selectors without a condition on the name. The metrics that they match are perhaps used.
     pub unnamed: Vec<SelectorReport>,
     pub unnamed_count: usize,
 }
@@ -38,6 +39,8 @@ pub struct Report {
 #[serde(rename_all = "camelCase")]
 pub enum State {
     Used,
+    /// A selector without a name matches it, its labels are looked up, or a template may query it.
+    PerhapsUsed,
     Unused,
     /// No use is known, but `remote_write` sends it to another system.
     SentOn,
@@ -86,6 +89,8 @@ pub struct SelectorReport {
     pub last_used: i64,
     /// At least so often.
     pub count: u64,
+    /// How many days of history it needs, at least three. `None` if that is unknown, or all.
+    pub needed_days: Option<i64>,
     /// The labels that it looks at, and that the printed rule sums over.
     pub loses: Vec<String>,
 }
@@ -120,6 +125,10 @@ pub struct Uses {
     since: (i64, Reason),
     /// Whether `since` is in the past.
     is_known: bool,
+    /// The indexes of the counted entries without a name.
+    unnamed: Vec<usize>,
+    /// The caller looks up the metrics of each group before [`Uses::resolve`].
+    pub unnamed_groups: Vec<UnnamedGroup>,
 }
 
 impl Table {
@@ -131,7 +140,27 @@ impl Table {
         drop(table);
         entries.sort_unstable_by(|(_, a), (_, b)| (b.last, &a.example).cmp(&(a.last, &b.example)));
         let (since, reason) = question.since.map_or(complete, |asked| complete.max((asked.0, Reason::Asked)));
-        Uses { entries, question, since: (since.min(now.0), reason), is_known: since < now.0 }
+        let mut unnamed = Vec::new();
+        let mut selectors = Vec::new();
+        for (index, (key, entry)) in entries.iter().enumerate() {
+            let Names::Any(text) = &key.names else { continue };
+            // A copy of everything says nothing about a metric. Earlier versions have recorded backups in this way.
+            let is_copy = key.source == Source::Export && text == r#"{__name__!=""}"#;
+            if question.counts(entry) && !is_copy {
+                unnamed.push(index);
+                if selectors.len() < UNNAMED_MAX {
+                    selectors.push((index, text.clone()));
+                }
+            }
+        }
+        let unnamed_groups = UnnamedGroup::split(&selectors);
+        Uses { entries, question, since: (since.min(now.0), reason), is_known: since < now.0, unnamed, unnamed_groups }
+    }
+}
+
+impl Question {
+    fn counts(&self, entry: &Entry) -> bool {
+        self.since.is_none_or(|since| entry.last >= since.0)
     }
 }
 
@@ -156,7 +185,7 @@ impl Uses {
             wanted.take(self.question.limit.unwrap_or(usize::MAX)).map(|at| (at, Vec::new())).collect();
         let mut is_used = vec![false; metrics.len()];
         let by_name: HashMap<&str, usize> = metrics.iter().enumerate().map(|(at, (name, _))| (&**name, at)).collect();
-        let mut unnamed = Vec::new();
+        let mut is_perhaps_used = vec![self.has_too_many_unnamed(); metrics.len()];
         for (index, (key, entry)) in self.entries.iter().enumerate() {
             if is_late() {
                 return None;
@@ -170,23 +199,29 @@ impl Uses {
                         .filter(|at| matcher.as_ref().is_none_or(|m| m.matches(&metrics[*at].0)))
                         .collect()
                 }
-                Names::Any(_) => {
-                    if self.counts(entry) {
-                        unnamed.push(index);
-                    }
-                    continue;
-                }
+                Names::Any(_) => continue,
             };
             for at in matched {
-                is_used[at] |= self.counts(entry);
+                is_used[at] |= self.question.counts(entry) && key.source.is_certain();
+                is_perhaps_used[at] |= self.question.counts(entry);
                 if let Some(entries) = listed.get_mut(&at) {
                     entries.push(index);
+                }
+            }
+        }
+        for group in &self.unnamed_groups {
+            for at in (0..metrics.len()).filter(|at| group.matches(&metrics[*at].0)) {
+                is_perhaps_used[at] = true;
+                if let Some(entries) = listed.get_mut(&at) {
+                    entries.extend(group.selectors.iter().map(|(index, _)| index));
+                    entries.sort_unstable();
                 }
             }
         }
         let state = |at: usize| match (is_used[at], self.is_known) {
             (true, _) => State::Used,
             (false, _) if is_sent_on(&metrics[at].0) => State::SentOn,
+            (false, _) if is_perhaps_used[at] => State::PerhapsUsed,
             (false, true) => State::Unused,
             (false, false) => State::Unknown,
         };
@@ -216,14 +251,14 @@ impl Uses {
             unused_metric_count: unused.len(),
             unused_series_count: unused.iter().sum(),
             metrics: listed.into_iter().map(report_of).collect(),
-            unnamed_count: unnamed.len(),
-            unnamed: self.selectors(&unnamed, &[]),
+            unnamed_count: self.unnamed.len(),
+            unnamed: self.selectors(&self.unnamed, &[]),
         })
     }
 
     /// Whether some label of the metric may be worth a sum.
     pub fn needs_series(&self, metric: &MetricReport) -> bool {
-        let is_only_summed = self.counted(metric).all(|key| !key.labels.is_all());
+        let is_only_summed = !self.has_too_many_unnamed() && self.counted(metric).all(|(key, _)| !key.labels.is_all());
         !self.question.labels.is_empty() || self.is_known && metric.state == State::Used && is_only_summed
     }
 
@@ -236,8 +271,11 @@ impl Uses {
             let is_counter = ["_total", "_bucket"].iter().any(|suffix| metric.name.ends_with(suffix))
                 || metric.entries.iter().any(|index| self.entries[*index].0.is_rate);
             let sums = count_without(&stored.series, &summed);
-            metric.saved_series = metric.series.saturating_sub(sums as u64);
-            metric.lines = lines::for_sum(&metric.name, &summed, is_counter, tenant);
+            let days = self.needed_days(metric);
+            if days.is_some() {
+                metric.saved_series = metric.series.saturating_sub(sums as u64);
+            }
+            metric.lines = lines::for_sum(&metric.name, &summed, is_counter, days, tenant);
         } else if metric.state == State::Unused {
             metric.saved_series = metric.series;
             metric.lines = lines::for_unused(&metric.name, tenant);
@@ -249,13 +287,19 @@ impl Uses {
         metric.labels = labels;
     }
 
-    fn counts(&self, entry: &Entry) -> bool {
-        self.question.since.is_none_or(|since| entry.last >= since.0)
+    /// The shortest retention that leaves all uses of the metric their samples, if it is known.
+    fn needed_days(&self, metric: &MetricReport) -> Option<i64> {
+        let reach_ms = self.counted(metric).try_fold(0, |longest, (_, entry)| Some(entry.reach_ms?.max(longest)))?;
+        lines::retention_days(reach_ms).filter(|_| !self.has_too_many_unnamed())
     }
 
-    fn counted(&self, metric: &MetricReport) -> impl Iterator<Item = &Key> {
+    fn has_too_many_unnamed(&self) -> bool {
+        self.unnamed.len() > UNNAMED_MAX
+    }
+
+    fn counted(&self, metric: &MetricReport) -> impl Iterator<Item = &(Key, Entry)> {
         let entries = metric.entries.iter().map(|index| &self.entries[*index]);
-        entries.filter(|(_, entry)| self.counts(entry)).map(|(key, _)| key)
+        entries.filter(|(_, entry)| self.question.counts(entry))
     }
 
     /// The labels of `series`, those with the most values first.
@@ -266,7 +310,7 @@ impl Uses {
         let mut labels = Vec::new();
         for name in names.iter().copied().filter(|name| *name != METRIC_NAME) {
             let values = series.iter().map(|labels| labels.get(name)).collect::<HashSet<_>>().len();
-            let is_used = self.counted(metric).any(|key| key.labels.contains(name));
+            let is_used = self.counted(metric).any(|(key, _)| key.labels.contains(name));
             let is_wanted = match &self.question.labels[..] {
                 [] => !is_used && values > 1,
                 asked => asked.iter().any(|asked| asked == name),
@@ -292,6 +336,7 @@ impl Uses {
             source: key.source,
             last_used: entry.last,
             count: entry.count,
+            needed_days: entry.reach_ms.and_then(lines::retention_days),
             loses: summed.iter().filter(|name| key.labels.contains(name)).map(|name| (*name).to_owned()).collect(),
         };
         entries.into_iter().take(SELECTORS_MAX).map(report_of).collect()

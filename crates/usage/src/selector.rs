@@ -3,8 +3,10 @@
 //! The values of other labels are left out, so a dashboard with a variable for a thousand pods makes one entry.
 
 use model::{METRIC_NAME, MatchOp, Matcher, is_legacy_label_name};
-use promql::ast::{AggregateOp, BinaryOp, Expr, ExprKind};
+use promql::ast::{AggregateOp, BinaryOp, Expr, ExprKind, MatrixSelector, Subquery};
 use serde::{Deserialize, Serialize};
+
+use crate::ReadTimes;
 
 /// Maximum size of a key. A longer condition on the name counts as none, and more labels count as all.
 pub(crate) const KEY_BYTES_MAX: usize = 16 << 10;
@@ -19,12 +21,21 @@ pub enum Source {
     StoreApi,
     Federation,
     Export,
+    /// A request for series, labels or exemplars, as for the variable of a dashboard.
+    Lookup,
+    /// A text in a template of a loaded alert that runs queries.
+    Template,
     /// One of a later version.
     #[serde(other)]
     Other,
 }
 
 impl Source {
+    /// Whether it is known to read samples.
+    pub(crate) fn is_certain(self) -> bool {
+        !matches!(self, Source::Lookup | Source::Template | Source::Other)
+    }
+
     pub fn as_str(self) -> &'static str {
         match self {
             Source::Query => "query",
@@ -33,6 +44,8 @@ impl Source {
             Source::StoreApi => "StoreAPI",
             Source::Federation => "federation",
             Source::Export => "export",
+            Source::Lookup => "lookup",
+            Source::Template => "template",
             Source::Other => "other",
         }
     }
@@ -96,24 +109,40 @@ impl Context<'_> {
 ///
 /// A label is unused only if a sum over it gives the same result. So only `sum` hides labels, and only through
 /// operations that commute with it: `count(x)` and `sum(x > 1)` look at all labels of `x`.
-pub(crate) fn walk<'a>(expr: &'a Expr, context: Context<'a>, found: &mut dyn FnMut(&[Matcher], Context<'_>)) {
+pub(crate) fn walk<'a>(
+    expr: &'a Expr,
+    context: Context<'a>,
+    times: ReadTimes,
+    found: &mut dyn FnMut(&[Matcher], Context<'_>, ReadTimes),
+) {
     match &expr.kind {
-        ExprKind::Vector(selector) => found(&selector.matchers, context),
-        ExprKind::Matrix(matrix) => found(&matrix.selector.matchers, context),
-        ExprKind::Subquery(subquery) => walk(&subquery.expr, context, found),
-        ExprKind::Paren(inner) | ExprKind::Unary(_, inner) => walk(inner, context, found),
+        ExprKind::Vector(selector) => {
+            found(&selector.matchers, context, times.within(None, selector.offset.as_ref(), selector.at))
+        }
+        ExprKind::Matrix(MatrixSelector { selector, range, .. }) => {
+            found(&selector.matchers, context, times.within(Some(range), selector.offset.as_ref(), selector.at))
+        }
+        ExprKind::Subquery(Subquery { expr, range, offset, at, .. }) => {
+            walk(expr, context, times.within(Some(range), offset.as_ref(), *at), found)
+        }
+        ExprKind::Paren(inner) | ExprKind::Unary(_, inner) => walk(inner, context, times, found),
         ExprKind::Aggregate(aggregate) => {
             let grouping = &aggregate.grouping;
             let sum = Context { grouping: &grouping.labels, is_without: grouping.without, is_rate: false };
-            walk(&aggregate.expr, if aggregate.op == AggregateOp::Sum { sum } else { Context::ALL }, found);
+            walk(&aggregate.expr, if aggregate.op == AggregateOp::Sum { sum } else { Context::ALL }, times, found);
             if let Some(param) = &aggregate.param {
-                walk(param, Context::ALL, found);
+                walk(param, Context::ALL, times, found);
             }
         }
         ExprKind::Binary(binary) => {
             let is_scaled = binary.matching.is_none() && matches!(binary.op, BinaryOp::Mul | BinaryOp::Div);
-            walk(&binary.lhs, if is_scaled { context } else { Context::ALL }, found);
-            walk(&binary.rhs, if is_scaled && binary.op == BinaryOp::Mul { context } else { Context::ALL }, found);
+            walk(&binary.lhs, if is_scaled { context } else { Context::ALL }, times, found);
+            walk(
+                &binary.rhs,
+                if is_scaled && binary.op == BinaryOp::Mul { context } else { Context::ALL },
+                times,
+                found,
+            );
         }
         ExprKind::Call(call) => {
             let inner = match call.function {
@@ -123,10 +152,10 @@ pub(crate) fn walk<'a>(expr: &'a Expr, context: Context<'a>, found: &mut dyn FnM
                 _ => Context::ALL,
             };
             for argument in &call.args {
-                walk(argument, inner, found);
+                walk(argument, inner, times, found);
             }
             if call.function == "info" {
-                found(&[Matcher::equal(METRIC_NAME, "target_info")], Context::ALL);
+                found(&[Matcher::equal(METRIC_NAME, "target_info")], Context::ALL, times);
             }
         }
         ExprKind::Number(_) | ExprKind::String(_) => {}
@@ -219,7 +248,8 @@ mod tests {
     fn check(query: &str, expected: &str) {
         let expr = promql::parse_expr(query, &ParseOptions::STABLE).unwrap();
         let mut found = Vec::new();
-        walk(&expr, Context::ALL, &mut |matchers, context| {
+        let times = ReadTimes::from_start(model::TimestampMs(0), model::TimestampMs(0));
+        walk(&expr, Context::ALL, times, &mut |matchers, context, _| {
             let key = Key::new(matchers, context, Source::Query, false);
             let labels = match key.labels {
                 LabelSet::Only(names) => format!("+{}", names.join(",")),

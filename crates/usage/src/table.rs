@@ -6,12 +6,14 @@ use std::slice;
 use std::sync::Arc;
 
 use limits::{Budget, Reservation};
-use model::{DurationMs, Matcher, TenantId, TimestampMs};
+use model::{DurationMs, METRIC_NAME, Matcher, TenantId, TimestampMs};
 use parking_lot::Mutex;
+use promql::ParseOptions;
 use promql::ast::Expr;
 use serde::{Deserialize, Serialize};
 
-use crate::selector::{self, Context, Key, Source};
+use crate::ReadTimes;
+use crate::selector::{self, Context, Key, Names, Source};
 
 /// After a longer time without [`Table::tick`], recording begins anew: an earlier version may have run meanwhile.
 pub(crate) const GAP_MAX: DurationMs = DurationMs::mins(15);
@@ -69,6 +71,8 @@ pub(crate) struct Entry {
     pub(crate) last: i64,
     /// A lower bound: of uses that nodes count between two exchanges, only those of one node remain.
     pub(crate) count: u64,
+    /// The age of the oldest sample that any use has read. `None` if only an earlier version has recorded uses.
+    pub(crate) reach_ms: Option<i64>,
     /// One of the selectors with this key.
     pub(crate) example: String,
     /// The version of the table that has changed it last.
@@ -91,19 +95,36 @@ impl Table {
     }
 
     /// Records the selectors of a query that reads `tenants`.
-    pub fn record_query(&self, tenants: &[TenantId], expr: &Expr, source: Source, now: TimestampMs) {
-        selector::walk(expr, Context::ALL, &mut |matchers, context| {
-            self.record(tenants, matchers, context, source, now)
+    pub fn record_query(&self, tenants: &[TenantId], expr: &Expr, source: Source, times: ReadTimes) {
+        selector::walk(expr, Context::ALL, times, &mut |matchers, context, times| {
+            self.record(tenants, matchers, context, source, times)
         });
     }
 
-    pub fn record_rule(&self, tenant: &TenantId, expr: &Expr, now: TimestampMs) {
-        self.record_query(slice::from_ref(tenant), expr, Source::Rule, now);
+    pub fn record_rule(&self, tenant: &TenantId, expr: &Expr, times: ReadTimes) {
+        self.record_query(slice::from_ref(tenant), expr, Source::Rule, times);
+    }
+
+    /// Records a text from which a template may build a query, with any labels and range.
+    pub fn record_template(&self, tenant: &TenantId, text: &str, now: TimestampMs) {
+        let times = ReadTimes::from_start(TimestampMs::MIN, now);
+        let record =
+            |matchers: &[Matcher]| self.record_selector(slice::from_ref(tenant), matchers, Source::Template, times);
+        if let Ok(expr) = promql::parse_expr(text, &ParseOptions::ALL) {
+            for selector in expr.selectors() {
+                record(&selector.matchers);
+            }
+            return;
+        }
+        // It is a part of a query, or a format. Any word may be the name of a metric.
+        for word in text.split(|c: char| !c.is_alphanumeric() && !"_:.".contains(c)).filter(|word| !word.is_empty()) {
+            record(&[Matcher::equal(METRIC_NAME, word)]);
+        }
     }
 
     /// Records a selector whose series leave the server with all labels.
-    pub fn record_selector(&self, tenants: &[TenantId], matchers: &[Matcher], source: Source, now: TimestampMs) {
-        self.record(tenants, matchers, Context::ALL, source, now);
+    pub fn record_selector(&self, tenants: &[TenantId], matchers: &[Matcher], source: Source, times: ReadTimes) {
+        self.record(tenants, matchers, Context::ALL, source, times);
     }
 
     /// Notes that this node is recording. It must be called every few minutes at least.
@@ -127,13 +148,23 @@ impl Table {
         matchers: &[Matcher],
         context: Context<'_>,
         source: Source,
-        now: TimestampMs,
+        times: ReadTimes,
     ) {
         let key = Key::new(matchers, context, source, tenants.len() > 1);
+        // An editor that lists the metrics of a job depends on none of them.
+        if source == Source::Lookup && matches!(key.names, Names::Any(_)) {
+            return;
+        }
+        let now = times.now;
+        let reach_ms = Some(times.reach_ms());
         for tenant in tenants {
-            if !self.0.lock().touch(tenant, &key, now.0) {
+            if !self.0.lock().touch(tenant, &key, now.0, reach_ms) {
                 let example = if key.is_shared { String::new() } else { selector::text(matchers) };
-                self.0.lock().merge(tenant, key.clone(), Entry { last: now.0, count: 1, example, version: 0 });
+                self.0.lock().merge(
+                    tenant,
+                    key.clone(),
+                    Entry { last: now.0, count: 1, reach_ms, example, version: 0 },
+                );
             }
         }
     }
@@ -149,12 +180,13 @@ impl Entries {
     }
 
     /// Counts a use. Returns false if the key is new.
-    fn touch(&mut self, tenant: &TenantId, key: &Key, now: i64) -> bool {
+    fn touch(&mut self, tenant: &TenantId, key: &Key, now: i64, reach_ms: Option<i64>) -> bool {
         let Some(entry) = self.tenants.get_mut(tenant).and_then(|of_tenant| of_tenant.entries.get_mut(key)) else {
             return false;
         };
         self.version += 1;
         entry.last = entry.last.max(now);
+        entry.reach_ms = entry.reach_ms.max(reach_ms);
         entry.count = entry.count.saturating_add(1);
         entry.version = self.version;
         true
@@ -165,10 +197,12 @@ impl Entries {
         let version = self.version;
         let Some(of_tenant) = self.of_tenant(tenant, entry.last) else { return };
         match of_tenant.entries.get_mut(&key) {
-            Some(known) if known.last >= entry.last && known.count >= entry.count => {}
+            Some(known)
+                if known.last >= entry.last && known.count >= entry.count && known.reach_ms >= entry.reach_ms => {}
             Some(known) => {
                 known.last = known.last.max(entry.last);
                 known.count = known.count.max(entry.count);
+                known.reach_ms = known.reach_ms.max(entry.reach_ms);
                 known.version = version;
             }
             None => of_tenant.insert(key, Entry { version, ..entry }),

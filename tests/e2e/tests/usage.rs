@@ -165,7 +165,7 @@ fn reads_of_samples_count_as_uses_and_the_lines_for_an_odd_name_work() -> Result
     let folder = tempfile::tempdir()?;
     let mut server = setup_with_files(folder.path())?.start()?;
     let push = |server: &mut Server, at_ms: i64| {
-        let names = ["cached", "federated", "exported", "listed", ODD];
+        let names = ["cached", "federated", "exported", "listed", "shown", ODD];
         write::push(&mut server.client, &names.map(|name| Series::new(name, &[]).with_sample(at_ms, 1.0)))
     };
     let now = now_ms();
@@ -181,7 +181,8 @@ fn reads_of_samples_count_as_uses_and_the_lines_for_an_odd_name_work() -> Result
     api::get(&mut server.client, "/api/v1/series?match[]=listed")?;
     api::get(&mut server.client, "/api/v1/labels?match[]=listed")?;
     let background = [("X-Narthex-Background", "true")];
-    server.client.request("GET", "/api/v1/query?query=listed", &background, &[])?.success("query")?;
+    server.client.request("GET", "/api/v1/query?query=shown", &background, &[])?.success("query")?;
+    server.client.request("GET", "/api/v1/series?match[]=shown", &background, &[])?.success("series")?;
 
     let setup = server.setup.clone();
     server.stop()?;
@@ -191,7 +192,8 @@ fn reads_of_samples_count_as_uses_and_the_lines_for_an_odd_name_work() -> Result
         ensure!(metric(&report, name)?["selectors"][0]["source"] == source, "{report}");
     }
     ensure!(metric(&report, "cached")?["selectors"][0]["count"] == 2, "{report}");
-    ensure!(metric(&report, "listed")?["state"] == "unused" && report["since"].as_i64() <= Some(now), "{report}");
+    ensure!(metric(&report, "listed")?["state"] == "perhapsUsed", "{report}");
+    ensure!(metric(&report, "shown")?["state"] == "unused" && report["since"].as_i64() <= Some(now), "{report}");
 
     let (text, pieces) = printed(&server, ODD)?;
     ensure!(pieces.len() == 2, "{text}");
@@ -203,6 +205,42 @@ fn reads_of_samples_count_as_uses_and_the_lines_for_an_odd_name_work() -> Result
     let newest = server.number("count(timestamp({__name__=~'gr.*'}) == time()) or vector(0)", now)?;
     ensure!(newest == 0.0 && server.number("count_over_time(listed[1h])", now)? == 2.0, "{text}");
     server.stop()
+}
+
+#[test]
+fn loaded_rules_and_selectors_without_a_name_count_and_an_import_does_not() -> Result<()> {
+    const RULES: &str = r#"groups:
+- name: rare
+  interval: 1y
+  rules:
+  - {record: slo, expr: "sum(increase(billed[30d]))"}
+  - {alert: A, expr: vector(0) > 1, annotations: {a: '{{ with printf "owner{of=%q}" $labels.of | query }}{{ end }}'}}
+"#;
+    let folder = tempfile::tempdir()?;
+    let setup = setup_with_files(folder.path())?.with_flag("--web.enable-block-upload");
+    std::fs::write(folder.path().join("rules.yml"), RULES)?;
+    let mut server = setup.start()?;
+    let now = now_ms();
+    let series = [("billed", "a"), ("billed", "b"), ("owner", "a"), ("matched", "c"), ("imported", "a")];
+    write::push(&mut server.client, &series.map(|(name, of)| Series::new(name, &[("of", of)]).with_sample(now, 1.0)))?;
+    server.query("{of='c'}", now)?;
+    std::fs::write(folder.path().join("old.om"), format!("imported{{of=\"a\"}} 1 {}\n# EOF\n", (now - DAY_MS) / 1000))?;
+    let url = format!("--url=http://{}", server.setup.address());
+    let output = process::command(&binary()?)
+        .current_dir(folder.path())
+        .args(["tool", "import", &url, "--from=old.om"])
+        .output()?;
+    ensure!(output.status.success(), "{output:?}");
+    wait::until_ok("the rules are recorded", PATIENCE, || {
+        let report = api::get(&mut server.client, USAGE)?;
+        for (name, state) in
+            [("billed", "used"), ("owner", "perhapsUsed"), ("matched", "perhapsUsed"), ("imported", "unused")]
+        {
+            ensure!(metric(&report, name)?["state"] == state, "{name}: {report}");
+        }
+        ensure!(metric(&report, "billed")?["lines"].to_string().contains("retention: 31d"), "{report}");
+        Ok(())
+    })
 }
 
 fn client(cluster: &Cluster, node: &str, tenant: &str) -> Client {

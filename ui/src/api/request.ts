@@ -39,6 +39,9 @@ export const BACKGROUND = { 'X-Narthex-Background': 'true' };
 /** Long expressions do not fit into an address. */
 const SENT_AS_FORM = /^(query|query_range|query_exemplars|series|labels|explain|format_query)$/;
 
+/** The page looks up series and labels only by itself, which is no use of their metrics. */
+const LOOKUPS = /^(series$|labels$|label\/)/;
+
 export async function request<T>(
   path: string,
   params: Params = {},
@@ -51,7 +54,7 @@ export async function request<T>(
     if (value !== undefined && value !== '') form.set(name, String(value));
   }
   const address = `api/v1/${path}`;
-  const headers = { ...headersFor(path), ...moreHeaders };
+  const headers = { ...headersFor(path), ...(LOOKUPS.test(path) && BACKGROUND), ...moreHeaders };
   // The browser's cache knows a response by its address, which is the same for all tenants.
   const response = SENT_AS_FORM.test(path)
     ? await send(address, { method: 'POST', body: form, signal, headers })

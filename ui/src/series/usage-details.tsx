@@ -76,6 +76,7 @@ function verdict(metric: MetricUsage, since: string): string {
   const labels = summedLabels(metric);
   if (labels.length) return `Since ${since}, queries have only summed over ${labels.join(', ')}.`;
   if (metric.state === 'used') return 'It is in use, and no label can be summed away.';
+  if (metric.state === 'perhapsUsed') return 'No query names it, but the selectors below may need it.';
   if (metric.state === 'unknown') return 'No use is known, but not all uses are recorded at present.';
   return `Not queried since ${since}.`;
 }

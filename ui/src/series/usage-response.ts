@@ -19,7 +19,7 @@ export interface LabelUsage {
 
 export interface MetricUsage {
   name: string;
-  state: 'used' | 'unused' | 'sentOn' | 'unknown';
+  state: 'used' | 'perhapsUsed' | 'unused' | 'sentOn' | 'unknown';
   isSentOn: boolean;
   lastUsed: number | null;
   series: number;

@@ -11,7 +11,13 @@ fn series(metric: &str) -> Vec<Labels> {
 }
 
 fn report_of(table: &Table, question: Question, series: impl Fn(&str) -> Vec<Labels>) -> Report {
-    let uses = table.uses(&tenant("a"), question, TimestampMs(100));
+    let mut uses = table.uses(&tenant("a"), question, TimestampMs(100));
+    for group in &mut uses.unnamed_groups {
+        let Some(sets) = group.matcher_sets() else { continue };
+        let matches = |labels: &Labels| sets.iter().any(|set| set.iter().all(|m| m.matches_labels(labels)));
+        group.metrics =
+            Some(METRICS.into_iter().filter(|name| series(name).iter().any(matches)).map(str::to_owned).collect());
+    }
     let counts = METRICS.map(|name| (name.to_owned(), series(name).len() as u64));
     let mut report = uses.resolve(counts.to_vec(), &|name| name == "node_load", &|| false).unwrap();
     for metric in &mut report.metrics {
@@ -64,12 +70,12 @@ fn a_sum_over_several_labels_saves_the_series_of_all_of_them() {
 }
 
 #[test]
-fn a_pattern_counts_for_its_metrics_and_a_selector_without_a_name_for_none() {
+fn a_pattern_counts_for_its_metrics_and_a_selector_without_a_name_perhaps() {
     let table = began_at(1);
     query(&table, "a", "{__name__=~'node_t.*'} or {job='j'}", 10);
     let report = report(&table);
     let expected =
-        [("hits_total", State::Unused, 6), ("node_load", State::SentOn, 0), ("node_temperature", State::Used, 0)];
+        [("hits_total", State::PerhapsUsed, 0), ("node_load", State::SentOn, 0), ("node_temperature", State::Used, 0)];
     assert_eq!(summary(&report), expected);
     assert_eq!((report.unnamed_count, &*report.unnamed[0].selector), (1, r#"{job="j"}"#));
 }
@@ -131,4 +137,48 @@ fn a_sum_keeps_buckets_and_is_not_offered_for_quantiles_or_without_a_gain() {
     query(&table, "a", "sum by (path) (hits_total)", 10);
     let one_user_for_each_path = |name: &str| series(name).into_iter().step_by(4).collect();
     assert!(metric(&report_of(&table, Question::default(), one_user_for_each_path), "hits_total").lines.is_empty());
+}
+
+#[test]
+fn the_advised_retention_covers_the_longest_read_also_on_another_node() {
+    for (text, expected) in [
+        ("sum(rate(hits_total[5m]))", Some("3d")),
+        ("sum(increase(hits_total[30d]))", Some("31d")),
+        ("sum(hits_total offset 1w)", Some("8d")),
+        ("max_over_time(sum(rate(hits_total[1d] offset 2d))[10d:] offset 20d)", Some("34d")),
+        ("sum(hits_total @ -864000)", Some("11d")),
+        ("sum(rate({job='j'}[9d]))", Some("10d")),
+        ("sum(rate({job='other'}[9d]))", Some("3d")),
+        ("sum(rate(hits_total[2 * 9d]))", None),
+    ] {
+        let [table, other] = [began_at(1), began_at(1)];
+        query(&other, "a", text, 10);
+        query(&table, "a", "sum(rate(hits_total[1m])) + sum(hits_total)", 20);
+        table.answer(&crate::Peer::default().request(&other)).unwrap();
+        let report = report(&table);
+        let lines = metric(&report, "hits_total").lines.get(1);
+        let advised = lines.map(|lines| lines.yaml.rsplit(' ').next().unwrap().trim_end_matches(['}', '\n']));
+        assert_eq!(advised, expected, "{text}");
+    }
+}
+
+#[test]
+fn a_use_that_an_earlier_version_has_recorded_gets_no_retention() {
+    let [table, other] = [began_at(1), began_at(1)];
+    query(&other, "a", "sum(hits_total)", 10);
+    let request = String::from_utf8(crate::Peer::default().request(&other)).unwrap();
+    table.answer(request.replace(r#""reach_ms":0,"#, "").as_bytes()).unwrap();
+    let report = report(&table);
+    let hits = metric(&report, "hits_total");
+    assert_eq!((hits.lines.len(), hits.lines[0].kind, hits.saved_series), (1, LinesKind::Rule, 0));
+}
+
+#[test]
+fn a_metric_in_a_text_of_a_template_is_perhaps_used() {
+    for text in ["hits_total", "sum(hits_total{path=%q})", "rate(hits_total{path='", "{__name__=~'hits.*'}"] {
+        let table = began_at(1);
+        table.record_template(&tenant("a"), text, TimestampMs(10));
+        let expected = [("node_temperature", State::Unused, 6), ("hits_total", State::PerhapsUsed, 0)];
+        assert_eq!(summary(&report(&table))[..2], expected, "{text}");
+    }
 }

@@ -2,10 +2,8 @@ use std::path::Path;
 
 use disk::{Disk, SimDisk};
 use limits::Purpose;
-use promql::ParseOptions;
 
 use super::*;
-use crate::selector::Names;
 use crate::{FileError, Peer};
 
 pub(crate) fn tenant(name: &str) -> TenantId {
@@ -20,7 +18,7 @@ pub(crate) fn began_at(ms: i64) -> Table {
 pub(crate) fn query(table: &Table, tenants: &str, text: &str, at: i64) {
     let tenants: Vec<TenantId> = tenants.split('|').map(tenant).collect();
     let expr = promql::parse_expr(text, &ParseOptions::STABLE).unwrap();
-    table.record_query(&tenants, &expr, Source::Query, TimestampMs(at));
+    table.record_query(&tenants, &expr, Source::Query, ReadTimes::from_start(TimestampMs(at), TimestampMs(at)));
 }
 
 /// Tenant, metric and last use of all entries.
@@ -188,7 +186,12 @@ fn time_of_recording() {
         let expr = promql::parse_expr(text, &ParseOptions::STABLE).unwrap();
         let start = std::time::Instant::now();
         for at in 0..RUNS {
-            table.record_query(&tenants, &expr, Source::Query, TimestampMs(at.into()));
+            table.record_query(
+                &tenants,
+                &expr,
+                Source::Query,
+                ReadTimes::from_start(TimestampMs(0), TimestampMs(at.into())),
+            );
         }
         println!("{:?} {text}", start.elapsed() / RUNS);
     }

@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
+use httpclient::{HeaderName, HeaderValue};
 use model::DurationMs;
 use process::clock;
 use promql::ParseOptions;
@@ -235,7 +236,9 @@ impl CreateBlocks {
             human_readable: self.human_readable,
             quiet: self.quiet,
         };
-        source.connection.with(&[], QUERY_TIMEOUT, console, |connection, console| {
+        // Otherwise usage would advise to keep the metrics for as long as the backfill reads back.
+        let background = (HeaderName::from_static("x-narthex-background"), HeaderValue::from_static("true"));
+        source.connection.with(&[background], QUERY_TIMEOUT, console, |connection, console| {
             backfill::run(&backfill, &|call| connection.send(call), &mut block_name, console)
         })
     }

@@ -135,7 +135,7 @@ pub(crate) fn query_params(api: &Api, form: &Form, query: QueryParams) -> Result
 async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usize>, timeout: Duration) -> ApiResult {
     let params = query_params(api, form, query)?;
     let times = (params.start.0, params.step.0);
-    let expr = super::usage::record(api, form, parse_query(api, form).await?).await?;
+    let expr = super::usage::record(api, form, parse_query(api, form).await?, &params).await?;
     let tenant = account(&form.caller);
     let text = params.text.clone();
     let progress = evaluator::Progress::default();
@@ -280,6 +280,7 @@ pub(crate) async fn exemplars(api: &Api, form: &Form) -> ApiResult {
         return Ok(Answer::Nothing);
     }
     let Some(source) = &api.sources.exemplars else { return Err(ApiError::missing("exemplars in this role")) };
+    super::usage::record_lookup(api, form, &matcher_sets, params::range(start, end));
     let found = across::exemplars(api, form, &**source, params::range(start, end), matcher_sets).await?;
     Ok(Answer::data(|out| put_list(out, b"[]", &found, put_exemplars)))
 }

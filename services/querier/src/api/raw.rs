@@ -12,7 +12,7 @@ use promql_engine::{QueryError, Reservation};
 use read_protocol::RawSeries;
 use storage::{Chunk, Missing, SelectError, SelectRequest, Shard, WantedLabels, WantedSamples};
 use tenant_access::Caller;
-use usage::Source;
+use usage::{ReadTimes, Source};
 
 use super::admission::account;
 use super::error::{ApiError, ErrorType};
@@ -37,7 +37,8 @@ pub(crate) enum RawView {
 pub(crate) struct RawReader<'a> {
     api: &'a Api,
     caller: &'a Caller,
-    source: Source,
+    /// `None` if the read is no use of the series.
+    source: Option<Source>,
     pub(crate) view: RawView,
     pub(crate) memory: Reservation,
     pub(crate) missing: Missing,
@@ -45,7 +46,7 @@ pub(crate) struct RawReader<'a> {
 }
 
 impl<'a> RawReader<'a> {
-    pub(crate) fn new(api: &'a Api, caller: &'a Caller, source: Source) -> RawReader<'a> {
+    pub(crate) fn new(api: &'a Api, caller: &'a Caller, source: Option<Source>) -> RawReader<'a> {
         RawReader {
             api,
             caller,
@@ -67,9 +68,11 @@ impl<'a> RawReader<'a> {
         if range.mint >= range.maxt {
             return Ok(Vec::new());
         }
-        if samples != WantedSamples::None {
+        if let Some(source) = self.source {
+            let source = if samples == WantedSamples::None { Source::Lookup } else { source };
+            let times = ReadTimes::from_start(range.mint, process::clock::now());
             let table = self.api.options.usage.table();
-            table.record_selector(self.caller.tenants(), &matchers, self.source, process::clock::now());
+            table.record_selector(self.caller.tenants(), &matchers, source, times);
         }
         let (store, shard) = match self.view {
             RawView::Served => (global::store(self.api, self.caller, Scope::Served), Shard::ALL),

@@ -33,6 +33,7 @@ pub(crate) async fn series(api: &Api, form: &Form) -> ApiResult {
     let view = View::of(api, form)?;
     let mut missing = BTreeSet::new();
     let range = params::range(start, end);
+    super::usage::record_lookup(api, form, &sets, range);
     // One more than the limit, to know whether there are more.
     let most = limit.map_or(usize::MAX, |limit| limit.saturating_add(1));
     let truncation = if sets.len() == 1 { Truncation::Any(most) } else { Truncation::First(most) };
@@ -157,7 +158,9 @@ pub(crate) async fn values(api: &Api, form: &Form) -> ApiResult {
 async fn label_query(api: &Api, form: &Form) -> Result<LabelQuery, ApiError> {
     let (start, end) = params::start_and_end(form)?;
     let matcher_sets = params::matcher_sets(api, form, ApiError::bad_data).await?;
-    Ok(LabelQuery { tenant: account(&form.caller).clone(), range: normalized_range(start, end), matcher_sets })
+    let range = normalized_range(start, end);
+    super::usage::record_lookup(api, form, &matcher_sets, range);
+    Ok(LabelQuery { tenant: account(&form.caller).clone(), range, matcher_sets })
 }
 
 /// Prometheus only checks whether two ranges overlap here. So a range that ends before it starts counts as its reverse.

@@ -195,7 +195,7 @@ impl StoreApi {
         compression: Compression,
     ) -> Result<(Messages, Vec<String>), ApiError> {
         let api = &*self.api;
-        let mut reader = RawReader::new(&self.api, caller, usage::Source::StoreApi);
+        let mut reader = RawReader::new(&self.api, caller, Some(usage::Source::StoreApi));
         if request.names_aggregates {
             reader.view = RawView::ServedRaw;
         }
@@ -258,6 +258,8 @@ impl StoreApi {
         let Some(matchers) = self.stored(&request.matchers).filter(|_| is_wanted) else {
             return Ok(LabelQueryAnswer::default());
         };
+        let times = usage::ReadTimes::from_start(request.range.mint, process::clock::now());
+        self.api.options.usage.table().record_selector(caller.tenants(), &matchers, usage::Source::Lookup, times);
         let matcher_sets = if matchers.is_empty() { Vec::new() } else { vec![with_name(matchers)] };
         let query = LabelQuery { tenant: account(caller).clone(), range: request.range, matcher_sets };
         let store = global::store(&self.api, caller, Scope::Served);

@@ -8,10 +8,10 @@ use futures::StreamExt;
 use model::{DurationMs, METRIC_NAME, Matcher, TenantId, TimeRange, TimestampMs};
 use process::clock;
 use promql::ast::Expr;
-use promql_engine::Reservation;
+use promql_engine::{QueryParams, Reservation};
 use role_api::Cardinality;
-use storage::{SelectRequest, Series, Shard, WantedLabels, WantedSamples};
-use usage::{MetricReport, Question, Source, Stored};
+use storage::{LabelQuery, SelectRequest, Series, Shard, WantedLabels, WantedSamples};
+use usage::{MetricReport, Question, ReadTimes, Source, Stored, Uses};
 
 use super::answer::{Answer, ApiResult};
 use super::error::{ApiError, ErrorType};
@@ -28,22 +28,34 @@ const SAMPLED_SERIES: u64 = 1000;
 const SHORT_QUERY_BYTES_MAX: usize = 4 << 10;
 
 /// Records the selectors of the request's query, and returns it.
-pub(crate) async fn record(api: &Api, form: &Form, expr: Expr) -> Result<Expr, ApiError> {
+pub(crate) async fn record(api: &Api, form: &Form, expr: Expr, params: &QueryParams) -> Result<Expr, ApiError> {
     if form.origin.is_background {
         return Ok(expr);
     }
     let table = api.options.usage.table();
+    let times = ReadTimes { now: clock::now(), start: params.start, lookback: params.lookback };
     if form.get("query").len() <= SHORT_QUERY_BYTES_MAX {
-        table.record_query(form.caller.tenants(), &expr, Source::Query, clock::now());
+        table.record_query(form.caller.tenants(), &expr, Source::Query, times);
         return Ok(expr);
     }
     let table = table.clone();
     let caller = form.caller.clone();
     let record = move || {
-        table.record_query(caller.tenants(), &expr, Source::Query, clock::now());
+        table.record_query(caller.tenants(), &expr, Source::Query, times);
         expr
     };
     api.parse(&form.caller, record).await
+}
+
+/// Records the selectors of a request for series, labels or exemplars, unless the web page has sent it by itself.
+pub(crate) fn record_lookup(api: &Api, form: &Form, sets: &[Vec<Matcher>], range: TimeRange) {
+    if form.origin.is_background {
+        return;
+    }
+    let times = ReadTimes::from_start(range.mint, clock::now());
+    for matchers in sets {
+        api.options.usage.table().record_selector(form.caller.tenants(), matchers, Source::Lookup, times);
+    }
 }
 
 pub(crate) async fn usage(api: &Api, form: &Form) -> ApiResult {
@@ -84,9 +96,11 @@ async fn answer(api: &Api, form: &Form, question: Question, deadline: Instant) -
     let (WithWarnings { value: groups, mut warnings }, permit) = counted;
     warnings.extend(api.options.usage.refresh().await);
     let range = recent(&groups);
-    let uses = Arc::new(api.options.usage.table().uses(tenant, question, clock::now()));
+    let mut uses = api.options.usage.table().uses(tenant, question, clock::now());
     let copy = api.reservation(&form.caller);
     copy.keep(uses.bytes() as u64)?;
+    match_unnamed(api, tenant, range, &mut uses, &copy).await?;
+    let uses = Arc::new(uses);
     let is_sent_on = api.sources.status.sent_on(tenant);
     let resolve = {
         let uses = uses.clone();
@@ -118,6 +132,28 @@ async fn answer(api: &Api, form: &Form, question: Question, deadline: Instant) -
     warnings.dedup();
     let json = serde_json::to_vec(&report).map_err(ApiError::internal)?;
     Ok(Answer::with_warnings(warnings, |out| out.extend_from_slice(&json)))
+}
+
+/// Looks up the metrics that selectors without a name match. Without a complete answer, they count for all metrics.
+async fn match_unnamed(
+    api: &Api,
+    tenant: &TenantId,
+    range: TimeRange,
+    uses: &mut Uses,
+    memory: &Reservation,
+) -> Result<(), ApiError> {
+    for group in &mut uses.unnamed_groups {
+        let copy = group.clone();
+        let Some(matcher_sets) = api.compute(move || copy.matcher_sets()).await? else { continue };
+        let query = LabelQuery { tenant: tenant.clone(), range, matcher_sets };
+        if let Ok(found) = api.evaluator.store().label_values(METRIC_NAME, query).await
+            && found.warnings.is_empty()
+        {
+            memory.keep(found.values.iter().map(|name| held::text_bytes(name)).sum())?;
+            group.metrics = Some(found.values.into_iter().collect());
+        }
+    }
+    Ok(())
 }
 
 fn late() -> ApiError {

@@ -40,7 +40,12 @@ async fn the_uses_of_a_querier_outlive_it_and_the_ruler() {
     let ruler = open();
     let first = querier(ruler.clone());
     let matchers = [Matcher::equal("__name__", "x")];
-    first.table().record_selector(&[TenantId::anonymous()], &matchers, Source::Federation, clock::now());
+    first.table().record_selector(
+        &[TenantId::anonymous()],
+        &matchers,
+        Source::Federation,
+        usage::ReadTimes::from_start(clock::now(), clock::now()),
+    );
     first.hand_over().await;
     ruler.save().await;
 
