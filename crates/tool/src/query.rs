@@ -145,18 +145,18 @@ impl Question {
     }
 
     /// The parameters of the request, or an error for the user.
-    fn fields(&self, now: TimestampMs) -> Result<Fields, String> {
-        let now = seconds(now.0);
+    fn fields(&self, now_ms: TimestampMs) -> Result<Fields, String> {
+        let now = seconds(now_ms.0);
         match self {
             Question::Instant { expr, time } => {
-                let time = time_or(time, now, "evaluation")?;
+                let time = time_or(time, now, now_ms, "evaluation")?;
                 Ok(vec![("query", expr.clone()), ("time", shown(time))])
             }
             Question::Range { expr, start, end, step_seconds } => {
                 const SPAN_SECONDS: i64 = 300;
                 const STEPS: i64 = 250;
-                let end = time_or(end, now, "end")?;
-                let start = time_or(start, ApiTime { seconds: end.seconds - SPAN_SECONDS, ..end }, "start")?;
+                let end = time_or(end, now, now_ms, "end")?;
+                let start = time_or(start, ApiTime { seconds: end.seconds - SPAN_SECONDS, ..end }, now_ms, "start")?;
                 if start.order() >= end.order() {
                     return Err("start time is not before end time".to_owned());
                 }
@@ -172,8 +172,8 @@ impl Question {
             Question::Series { matches, start, end } | Question::Labels { matches, start, end, .. } => {
                 // Promtool uses the same range.
                 const ALL_SECONDS: i64 = 9999 * 3600;
-                let start = time_or(start, ApiTime { seconds: now.seconds - ALL_SECONDS, ..now }, "start")?;
-                let end = time_or(end, ApiTime { seconds: now.seconds + ALL_SECONDS, ..now }, "end")?;
+                let start = time_or(start, ApiTime { seconds: now.seconds - ALL_SECONDS, ..now }, now_ms, "start")?;
+                let end = time_or(end, ApiTime { seconds: now.seconds + ALL_SECONDS, ..now }, now_ms, "end")?;
                 let mut fields = vec![("start", shown(start)), ("end", shown(end))];
                 fields.extend(matches.iter().map(|selector| ("match[]", selector.clone())));
                 Ok(fields)
@@ -187,13 +187,14 @@ pub(crate) fn seconds(ms: i64) -> ApiTime {
     ApiTime { seconds: ms.div_euclid(1000), nanos }
 }
 
-pub(crate) fn time_or(text: &str, default: ApiTime, what: &str) -> Result<ApiTime, String> {
+/// Parses promtool's forms of a time, and those of the other commands, such as `-30d`.
+pub(crate) fn time_or(text: &str, default: ApiTime, now: TimestampMs, what: &str) -> Result<ApiTime, String> {
     if text.is_empty() {
         return Ok(default);
     }
     let refused =
         || format!("error parsing {what} time: cannot parse {} to a valid timestamp", quoted(text.as_bytes()));
-    parse_time(text).ok_or_else(refused)
+    parse_time(text).or_else(|| transfer::parse_time(text, now).ok().map(|time| seconds(time.0))).ok_or_else(refused)
 }
 
 /// Formats a time as seconds since the Unix epoch.

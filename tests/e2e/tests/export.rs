@@ -176,3 +176,28 @@ for table in (
     ensure!(output.stdout == format!("1 m v 1.10 {at} 2.5\n").repeat(3).as_bytes(), "{output:?}");
     Ok(())
 }
+
+#[test]
+fn the_commands_of_promtool_take_relative_times_too() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut server = Setup::narthex(folder.path())?.with_flag("--web.enable-block-upload").start()?;
+    let url = format!("http://{}", server.setup.address());
+    write::push(&mut server.client, &[Series::new("m", &[]).with_sample(now_ms() - 20 * 60_000, 7.0)])?;
+    fs::write(folder.path().join("sum.yml"), "groups: [{name: g, rules: [{record: total, expr: sum(m)}]}]")?;
+    for (line, words) in [
+        (format!("tsdb create-blocks-from rules --url={url} --start -1h --end=now --output-dir=past sum.yml"), "ULID"),
+        ("tsdb dump --min-time -1h --max-time=now past".to_owned(), "total"),
+        (format!("import --url={url} --from=past"), ""),
+        (format!("query instant --time -17m {url} total"), "=> 7"),
+        (format!("query range --start -1h --end -1m {url} total"), "7 @"),
+        (format!("usage --url={url} --since -1h"), "m (unused)"),
+    ] {
+        let output =
+            process::command(&binary()?).current_dir(folder.path()).arg("tool").args(line.split(' ')).output()?;
+        ensure!(
+            output.status.success() && String::from_utf8_lossy(&output.stdout).contains(words),
+            "{line}: {output:?}"
+        );
+    }
+    Ok(())
+}

@@ -41,7 +41,7 @@ struct Spread {
 
 /// Prints a line for each histogram, and then summaries of the native and of the classic ones.
 pub fn run(analysis: &Analysis, now: TimestampMs, send: Client<'_>, console: &mut Console<'_>) -> io::Result<Outcome> {
-    let time = match time_or(&analysis.time, seconds(now.0), "evaluation") {
+    let time = match time_or(&analysis.time, seconds(now.0), now, "evaluation") {
         Ok(time) => shown(time),
         Err(problem) => return console.fail(problem),
     };

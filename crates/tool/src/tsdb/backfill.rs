@@ -28,7 +28,7 @@ pub struct Backfill {
     pub url: String,
     pub files: Vec<String>,
     pub load: LoadOptions,
-    /// Seconds since the Unix epoch, or RFC 3339. `end` may be empty.
+    /// Seconds since the Unix epoch, RFC 3339, or relative to `now`. `end` may be empty.
     pub start: String,
     pub end: String,
     pub now: TimestampMs,
@@ -94,7 +94,7 @@ impl Backfill {
     }
 
     fn range(&self) -> Result<TimeRange, Stop> {
-        let time = |text, what| time_or(text, seconds((self.now - END_AGO).0), what).map_err(Stop::Said);
+        let time = |text, what| time_or(text, seconds((self.now - END_AGO).0), self.now, what).map_err(Stop::Said);
         let start = time(&self.start, "start")?.millis();
         let end = time(&self.end, "end")?.millis();
         if start >= end {

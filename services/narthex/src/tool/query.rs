@@ -60,18 +60,36 @@ struct Expression {
 struct Instant {
     #[command(flatten)]
     expression: Expression,
-    /// When: a date of RFC 3339 or seconds since 1970. Now if absent.
-    #[arg(long = "time", value_name = "TIME", default_value = "", hide_default_value = true)]
+    /// When: -2h, a date of RFC 3339, or seconds since 1970. Now if absent.
+    #[arg(
+        long = "time",
+        value_name = "TIME",
+        allow_hyphen_values = true,
+        default_value = "",
+        hide_default_value = true
+    )]
     time: String,
 }
 
 #[derive(Args, Debug, Clone)]
 struct Span {
-    /// The first time: a date of RFC 3339 or seconds since 1970.
-    #[arg(long = "start", value_name = "TIME", default_value = "", hide_default_value = true)]
+    /// The first time: -2h, a date of RFC 3339, or seconds since 1970.
+    #[arg(
+        long = "start",
+        value_name = "TIME",
+        allow_hyphen_values = true,
+        default_value = "",
+        hide_default_value = true
+    )]
     start: String,
     /// The last time.
-    #[arg(long = "end", value_name = "TIME", default_value = "", hide_default_value = true)]
+    #[arg(
+        long = "end",
+        value_name = "TIME",
+        allow_hyphen_values = true,
+        default_value = "",
+        hide_default_value = true
+    )]
     end: String,
 }
 
@@ -130,8 +148,14 @@ struct Analyze {
     /// How far back samples are read.
     #[arg(long = "duration", value_name = "DURATION", default_value = "1h", value_parser = model_duration)]
     duration: DurationMs,
-    /// The end of that time: a date of RFC 3339 or seconds since 1970. Now if absent.
-    #[arg(long = "time", value_name = "TIME", default_value = "", hide_default_value = true)]
+    /// The end of that time: -2h, a date of RFC 3339, or seconds since 1970. Now if absent.
+    #[arg(
+        long = "time",
+        value_name = "TIME",
+        allow_hyphen_values = true,
+        default_value = "",
+        hide_default_value = true
+    )]
     time: String,
     #[command(flatten)]
     selectors: Selectors,

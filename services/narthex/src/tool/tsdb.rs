@@ -84,11 +84,11 @@ pub(super) struct Selection {
     /// The data directory.
     #[arg(value_name = "DIR", default_value = "data/")]
     path: PathBuf,
-    /// The first time, in milliseconds since 1970.
-    #[arg(long = "min-time", value_name = "MS", allow_hyphen_values = true)]
+    /// The first time, in milliseconds since 1970, as a date, or such as -2h.
+    #[arg(long = "min-time", value_name = "MS", allow_hyphen_values = true, value_parser = time_ms)]
     min_time: Option<i64>,
     /// The last time.
-    #[arg(long = "max-time", value_name = "MS", allow_hyphen_values = true)]
+    #[arg(long = "max-time", value_name = "MS", allow_hyphen_values = true, value_parser = time_ms)]
     max_time: Option<i64>,
     /// A selector of series. May be repeated.
     #[arg(long = "match", value_name = "SELECTOR", default_value = "{__name__=~'(?s:.*)'}")]
@@ -143,11 +143,17 @@ struct Rules {
     /// The server's URL.
     #[arg(long = "url", value_name = "URL", default_value = "http://localhost:9090")]
     url: String,
-    /// The first time: a date of RFC 3339 or seconds since 1970.
-    #[arg(long = "start", value_name = "TIME")]
+    /// The first time: -2h, a date of RFC 3339, or seconds since 1970.
+    #[arg(long = "start", value_name = "TIME", allow_hyphen_values = true)]
     start: Option<String>,
     /// The last time. Three hours ago if absent.
-    #[arg(long = "end", value_name = "TIME", default_value = "", hide_default_value = true)]
+    #[arg(
+        long = "end",
+        value_name = "TIME",
+        allow_hyphen_values = true,
+        default_value = "",
+        hide_default_value = true
+    )]
     end: String,
     /// The data directory.
     #[arg(long = "output-dir", value_name = "DIR", default_value = "data/")]
@@ -169,6 +175,16 @@ struct Openmetrics {
     /// One more label for every series. May be repeated.
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = label)]
     labels: Vec<(String, String)>,
+}
+
+/// A plain number is milliseconds, as in promtool.
+fn time_ms(text: &str) -> Result<i64, String> {
+    let is_number = text.parse::<f64>().is_ok();
+    let other = || transfer::parse_time(text, clock::now()).ok().filter(|_| !is_number).map(|time| time.0);
+    text.parse()
+        .ok()
+        .or_else(other)
+        .ok_or_else(|| "write -2h, now, a date, or whole milliseconds since 1970".to_owned())
 }
 
 /// Parses `name=value` or `name:value`, as promtool does.
