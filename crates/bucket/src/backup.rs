@@ -56,9 +56,6 @@ pub struct TenantContents {
     /// Warnings about blocks of other systems, which are not in `blocks`.
     #[serde(default)]
     pub foreign: Vec<String>,
-    /// Only for an operator: the tenants that have blocks, and that the tenants file does not serve.
-    #[serde(default)]
-    pub unlisted_tenants: BTreeSet<String>,
 }
 
 /// What a server keeps of a tenant's blocks, as in `/api/v1/upload/limits`. `None` is no limit.

@@ -28,6 +28,8 @@ const FILES: &str = "/api/v1/backup/blocks/{block}";
 const FILE: &str = "/api/v1/backup/blocks/{block}/{*path}";
 const EMPTIED: &str = "/api/v1/backup/emptied/{block}";
 const COMPLETE: &str = "/api/v1/backup/complete";
+/// Outside `/api/v1/backup`, because it is for operators only.
+const UNLISTED: &str = "/api/v1/status/tenants/unlisted";
 
 /// Requests at a time. Each holds a piece of a file, or a list of blocks.
 const REQUESTS_MAX: usize = 8;
@@ -76,6 +78,7 @@ impl BackupSource {
             .route(FILE, get(file))
             .route(EMPTIED, get(emptied))
             .route(COMPLETE, post(complete))
+            .route(UNLISTED, get(unlisted_tenants))
             .with_state(api)
     }
 }
@@ -85,9 +88,6 @@ async fn contents(State(api): State<Arc<Api>>, caller: Caller) -> Result<Respons
     let _permit = api.admit(tenant)?;
     let mut contents = api.source.contents(tenant).await?;
     contents.retention = Some((api.retention)(tenant));
-    if caller.is_operator() {
-        contents.unlisted_tenants = api.unlisted_tenants();
-    }
     Ok(as_json(StatusCode::OK, &json!({ "status": "success", "data": contents })))
 }
 
@@ -133,6 +133,17 @@ async fn complete(State(api): State<Arc<Api>>, caller: Caller) -> Result<StatusC
     Ok(StatusCode::NO_CONTENT)
 }
 
+/// The tenants that have blocks, and that no request can name.
+async fn unlisted_tenants(State(api): State<Arc<Api>>, caller: Caller) -> Result<Response, ApiError> {
+    let _permit = api.admit(caller.tenant()?)?;
+    api.source.blocks.refresh().await?;
+    let file = api.tenants.current();
+    let metas = api.source.blocks.all_metas();
+    let mut names: BTreeSet<&str> = metas.iter().map(|meta| bucket::tenant_of(meta)).collect();
+    names.retain(|name| TenantId::new(name).is_none_or(|tenant| !is_served(&file, &tenant)));
+    Ok(as_json(StatusCode::OK, &json!({ "status": "success", "data": names })))
+}
+
 async fn follow_times(api: Weak<Api>) {
     let Some(mut map) = api.upgrade().map(|api| api.source.map.clone()) else { return };
     drop(map.wait_for(|map| map.cluster().is_some()).await);
@@ -161,14 +172,6 @@ impl Api {
             }
         }
         Ok(())
-    }
-
-    fn unlisted_tenants(&self) -> BTreeSet<String> {
-        let file = self.tenants.current();
-        let metas = self.source.blocks.all_metas();
-        let stored: BTreeSet<&str> = metas.iter().map(|meta| bucket::tenant_of(meta)).collect();
-        let is_unlisted = |name: &&str| TenantId::new(name).is_none_or(|tenant| !is_served(&file, &tenant));
-        stored.into_iter().filter(is_unlisted).map(str::to_owned).collect()
     }
 
     fn admit(&self, tenant: &TenantId) -> Result<Permit, ApiError> {

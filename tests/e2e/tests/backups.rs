@@ -133,6 +133,12 @@ fn tenants_are_saved_and_restored_apart_and_bad_input_names_its_cause() -> Resul
     tool(folder, &format!("restore {} all", url(&target)), 0, "a: restored 0 blocks")?;
     check(&mut client(&target, "main"), 1.0)?;
     check(&mut client(&target, "a"), 10.0)?;
+    ensure!(client(&target, "a").get("/api/v1/status/tenants/unlisted")?.status == 403);
+    target.stop()?;
+    let fewer = folder.join("fewer.yml");
+    std::fs::write(&fewer, "enabled: true\ntrust_header: true\n")?;
+    let target = setup(folder, "target")?.with_flag(&format!("--tenants.file={}", fewer.display())).start()?;
+    tool(folder, &format!("backup {} fewer", url(&target)), 0, "the tenant \"a\" are not saved")?;
 
     let mut plain = setup(folder, "plain")?.start()?;
     let to = url(&plain);

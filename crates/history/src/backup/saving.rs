@@ -45,21 +45,22 @@ struct Run<'a> {
 
 /// Brings the backup of each selected tenant of `server` up to date.
 pub fn save(server: &mut Server, backup: &Backup, vanished: Vanished, on_tenant: &mut dyn FnMut(Report)) {
-    let mut unlisted = BTreeSet::new();
+    let advice = "list it in the tenants file, with `enabled: true`";
+    let mut warnings = match server.unlisted_tenants() {
+        Ok(names) => {
+            names.iter().map(|name| format!("the blocks of the tenant {name:?} are not saved; {advice}")).collect()
+        }
+        Err(error) => vec![format!("tenants that the tenants file lacks may have blocks: {}", storage::chain(&error))],
+    };
     for tenant in server.tenants.clone() {
         server.select(&tenant);
         let mut report = Report::new(tenant);
+        report.warnings.append(&mut warnings);
         let mut saved = Saved::default();
         // The server is asked first, so that a refusal leaves no folder.
         let ended = server.contents().and_then(|contents| {
             backup.check_outside(&contents.cluster)?;
             report.warnings.extend(contents.foreign.iter().map(|warning| format!("not saved: {warning}")));
-            for name in &contents.unlisted_tenants {
-                if server.is_whole && unlisted.insert(name.clone()) {
-                    let advice = "list it in the tenants file, with `enabled: true`";
-                    report.warnings.push(format!("the blocks of the tenant {name:?} are not saved; {advice}"));
-                }
-            }
             let store = backup.of(&report.tenant)?;
             let what = format!("backup of {}", report.tenant);
             Run { server, store, what, expected: BTreeMap::new(), saved: &mut saved, report: &mut report }

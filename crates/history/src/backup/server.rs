@@ -101,6 +101,16 @@ impl Server {
         Ok(files)
     }
 
+    /// The tenants with blocks that a backup of the whole server lacks. Only before [`Server::select`], because a
+    /// request that names a tenant is not that of an operator.
+    pub(crate) fn unlisted_tenants(&self) -> Result<Vec<String>, Error> {
+        match self.is_whole.then(|| self.blocks.get("/api/v1/status/tenants/unlisted")) {
+            // An earlier version has no such route.
+            None | Some(Err(transfer::Error::Refused { status: 404, .. })) => Ok(Vec::new()),
+            Some(answered) => parse(answered?),
+        }
+    }
+
     /// Whether the server has recorded that all samples of a block were deleted.
     pub(crate) fn is_emptied(&self, block: Ulid) -> Result<bool, Error> {
         match self.get(&format!("/api/v1/backup/emptied/{block}")) {

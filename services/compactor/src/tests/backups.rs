@@ -87,8 +87,6 @@ async fn a_marked_block_is_not_listed_and_recorded_removals_are() {
     place.bucket().set_expired(&cluster, &expired).await.unwrap();
     place.bucket().note_emptied(&cluster, marked).await.unwrap();
     place.bucket().mark_for_deletion(marked, String::new(), 0).await.unwrap();
-    place.tenant = "unlisted".to_owned();
-    place.put(cut(4, 0)).await;
 
     let data = async |path: &str| {
         serde_json::from_slice::<serde_json::Value>(&place.get(TenantId::ANONYMOUS, path).await.1).unwrap()["data"]
@@ -97,7 +95,6 @@ async fn a_marked_block_is_not_listed_and_recorded_removals_are() {
     let contents: TenantContents = serde_json::from_value(data("").await).unwrap();
     assert_eq!(Vec::from_iter(contents.blocks.iter().map(|block| block.meta.ulid)), [kept]);
     assert_eq!(contents.expired_before, Some(7));
-    assert!(contents.unlisted_tenants.is_empty(), "only an operator learns the names of other tenants");
     assert_eq!(data(&format!("/emptied/{marked}")).await, true);
     assert_eq!(data(&format!("/emptied/{kept}")).await, false);
 }

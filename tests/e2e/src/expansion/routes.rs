@@ -51,7 +51,7 @@ const PLAIN_ROUTES: &str = "
     /api/v1/status/tenants /api/v1/status/tsdb /api/v1/status/tsdb/blocks /api/v1/status/walreplay
     /api/v1/status/usage /api/v1/upload/limits /api/v1/upload/block/{block}/check
     /api/v1/backup /api/v1/backup/blocks/{block} /api/v1/backup/blocks/{block}/{*path}
-    /api/v1/backup/complete /api/v1/backup/emptied/{block}
+    /api/v1/backup/complete /api/v1/backup/emptied/{block} /api/v1/status/tenants/unlisted
 ";
 
 pub struct Route {
