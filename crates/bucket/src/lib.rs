@@ -14,6 +14,7 @@
 //! closed/<cluster>/state.json                              its deletions and stored rule groups
 //! closed/<cluster>/adoption.json                           the cluster that has taken its place
 //! closed/<cluster>/deleted/<tenant>.json                   deletions that are no longer in force, for backups
+//! closed/<cluster>/backups/<tenant>.json                   written anew after each complete backup
 //! closed/<cluster>/emptied/<ULID>.json                     all samples of a block were deleted
 //! merging/<cluster>/<ULID>.json                            a merged block is being uploaded
 //! debug/probe-<name>/object                                exists for a moment when a process that writes starts
@@ -48,6 +49,7 @@ mod marks;
 mod open;
 mod other_deletions;
 mod partitions;
+mod prefix;
 mod probe;
 mod reachability;
 mod read_only;
@@ -64,8 +66,8 @@ mod superseded;
 mod survey;
 mod threads;
 
-pub use backup::{BackupFile, TenantBlock, TenantContents, is_block_file};
 pub use binding::{Announcement, Binding, BucketMark, ManifestId, Move};
+pub use backup::{BackupFile, ServerRetention, TenantBlock, TenantContents, is_block_file};
 pub use blocks::Blocks;
 pub use by_tenant::{BlockState, BlocksByTenant};
 pub use bytes_read::BytesRead;

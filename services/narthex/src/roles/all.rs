@@ -97,7 +97,9 @@ async fn serve(flags: &AllFlags, values: FlagValues, memory: limits::Memory) -> 
         stopped: running.stopped.clone(),
         process,
     })?);
-    let routes = routes.merge(flags.backup.routes(storage.backup_source(), access.tenants().clone()));
+    let backups =
+        flags.backup.routes(storage.backup_source(), access.tenants().clone(), storage.retention.clone(), process);
+    let routes = routes.merge(backups);
     let routes = routes.merge(storage.compaction.routes());
     let routes =
         routes.merge(flags.api.guard(storage.compaction.removal_routes(flags.api.enable_admin_api), &flags.web)?);
