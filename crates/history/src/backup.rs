@@ -11,6 +11,7 @@ mod restoring;
 mod saving;
 mod server;
 mod store;
+mod stored_blocks;
 
 use model::TenantId;
 

@@ -1,22 +1,21 @@
-//! `narthex tool import --url`: brings samples from a folder, a text or a server into a running Narthex.
+//! `narthex tool import --url`: brings samples from folders, files or a server into a running Narthex.
 //!
-//! Each source yields local blocks, one at a time. A block is compared with the destination, what is missing there is
-//! uploaded, and it is compared again once queries can see it. No state outlasts a run: the next one finds what is done
-//! by the first comparison.
+//! `server`, `files` and `folder` turn a source into origins, which yield local blocks. `naming` decides which labels
+//! their series get, and [`crate::intake`] does the rest.
 //!
 //! All functions block, and must not be called inside an async runtime.
 
-mod compare;
-mod destination;
 mod error;
 mod external_labels;
-mod import;
-mod retention;
+mod files;
+mod folder;
+mod naming;
+mod parquet;
+mod run;
 mod server;
 mod text;
-mod victoria;
 
-pub use destination::Summary;
 pub use error::{Error, TextFault};
-pub use import::{Import, Source};
+pub use naming::LabelFlag;
+pub use run::{Import, Source, Summary};
 pub use server::ServerSource;

@@ -138,8 +138,13 @@ impl Response<'_> {
     }
 }
 
-/// The start of a server's text, in one line and without control characters.
+/// A server's text in one line, without control characters. A long one loses its middle, because causes come last.
 pub(crate) fn shown(text: &[u8]) -> String {
     let text = String::from_utf8_lossy(text);
-    text.trim().chars().take(SHOWN_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
+    let chars = text.trim().chars().map(|c| if c.is_control() { ' ' } else { c });
+    let count = chars.clone().count();
+    if count <= SHOWN_MAX {
+        return chars.collect();
+    }
+    chars.clone().take(SHOWN_MAX / 4).chain(['…']).chain(chars.skip(count - SHOWN_MAX * 3 / 4)).collect()
 }

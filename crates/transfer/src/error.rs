@@ -21,6 +21,8 @@ pub enum Error {
         #[source]
         source: httpclient::BodyError,
     },
+    #[error("{url} answers with unexpected text: {text:?}")]
+    Answer { url: String, text: String },
     #[error("{url} is no endpoint of remote read: its response has the type {content_type:?}")]
     NotRemoteRead { url: String, content_type: String },
     #[error("{url} cannot return series as they are stored; it must be a Narthex as new as this program")]

@@ -3,6 +3,7 @@
 //!
 //! All functions block, and must not be called inside an async runtime. Their memory does not depend on the time range.
 
+mod api;
 mod blocks;
 mod connection;
 mod error;
@@ -13,11 +14,12 @@ mod slices;
 mod time;
 mod upload;
 
+pub use api::api_data;
 pub use blocks::BlockBuilder;
 pub use connection::{Connection, Endpoint, Response};
 pub use error::Error;
 pub use progress::Progress;
-pub use read::{Reader, View};
+pub use read::{Reader, View, is_victoria, sample_count};
 pub use read_protocol::RawSeries;
 pub use scratch::Scratch;
 pub use time::{DAY, TimeError, days, parse_time};

@@ -1,15 +1,22 @@
-//! Remote read of any time range, in slices that the server accepts.
+//! Reads any time range from a server: retries, and divides by time and by series until the server accepts the requests.
 
-use std::collections::BTreeSet;
+mod first_day;
+mod halves;
+mod victoria;
+
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use httpclient::{BodyError, HeaderMap, HeaderName, HeaderValue, Method};
-use model::{Matcher, TimeRange, TimestampMs};
-use read_protocol::RawSeries;
+use httpclient::{BodyError, FetchError, HeaderMap, HeaderName, HeaderValue, Method};
+use model::{DurationMs, Matcher, TimeRange, TimestampMs};
+use protowire::{Content, Fields};
 use read_protocol::remote_read::{self, CHUNKS_TYPE, Query, REQUEST_HEADERS, SAMPLES_TYPE};
-use storage::SelectError;
+use read_protocol::{DecodeError, RawSeries};
+use storage::{Chunk, SelectError, Shard};
+use xxhash_rust::xxh3::xxh3_128;
 
+pub use self::victoria::is_victoria;
 use crate::connection::shown;
 use crate::slices::Slices;
 use crate::{Connection, Error, Progress, Response};
@@ -22,6 +29,10 @@ const BODY_BYTES_MAX: usize = 128 << 20;
 /// The pauses before a request is sent again to a server that is busy, or that lacks a node.
 const RETRY_PAUSES: [Duration; 3] = [Duration::from_secs(1), Duration::from_secs(3), Duration::from_secs(9)];
 const GAPS_MAX: usize = 20;
+/// Invalid series that are named.
+const INVALID_MAX: usize = 100;
+/// Limit of the parts into which selectors are divided. Each takes at least a request for a day.
+const PARTS_MAX: usize = 4096;
 
 /// Which series a server returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,15 +41,45 @@ pub enum View {
     Served,
     /// The series of a Narthex as it stores them: no external labels, no foreign buckets.
     Stored,
+    /// What a VictoriaMetrics exports.
+    Victoria,
 }
 
 pub struct Reader<'a> {
     connection: &'a Connection,
     view: View,
     selectors: Vec<Vec<Matcher>>,
+    parts: Vec<Part>,
     slices: Slices,
-    gaps: BTreeSet<String>,
+    unread: Unread,
+    /// Whether the server has answered. Until then, a failed connection means a wrong URL.
+    is_reached: bool,
 }
+
+/// A selector, or some of its series.
+struct Part {
+    /// An index of [`Reader::selectors`].
+    selector: usize,
+    matchers: Vec<Matcher>,
+    /// The current read has passed on the samples before this time.
+    done: TimestampMs,
+}
+
+/// What the caller does not get.
+#[derive(Default)]
+struct Unread {
+    gaps: BTreeSet<String>,
+    series: BTreeSet<String>,
+    duplicates: u64,
+}
+
+/// By the hash of its labels, the time before which the caller has the samples of a series from a failed response.
+type Delivered = HashMap<u128, TimestampMs>;
+type Each<'a, E> = dyn FnMut(RawSeries) -> Result<(), Stop<E>> + 'a;
+
+/// Counts the failures of one request.
+#[derive(Default)]
+struct Retries(usize);
 
 impl<'a> Reader<'a> {
     /// Reads the series that match any of `selectors`, each once. Without selectors it reads all.
@@ -48,10 +89,12 @@ impl<'a> Reader<'a> {
             selectors.push(vec![named]);
         }
         let slices = match view {
-            View::Served => Slices::by_time(),
+            View::Served | View::Victoria => Slices::by_time(),
             View::Stored => Slices::by_time_and_series(),
         };
-        Reader { connection, view, selectors, slices, gaps: BTreeSet::new() }
+        let part = |(selector, matchers)| Part { selector, matchers, done: TimestampMs::MIN };
+        let parts = selectors.iter().cloned().enumerate().map(part).collect();
+        Reader { connection, view, selectors, parts, slices, unread: Unread::default(), is_reached: false }
     }
 
     /// Passes the samples of `range` to `each`, and returns their number. Series come in no order and in several parts,
@@ -66,24 +109,27 @@ impl<'a> Reader<'a> {
     ) -> Result<u64, E> {
         let mut samples = 0;
         let mut counted = |series: RawSeries, progress: &mut Progress| {
-            let count: u64 = series.chunks.iter().map(|chunk| u64::from(chunk.sample_count())).sum();
+            let count = sample_count(&series.chunks);
             samples += count;
             progress.advance(0, count);
             each(series)
         };
         let mut advanced = 0;
-        let mut done = 0;
-        for selector in 0..self.selectors.len() {
+        let mut delivered = Delivered::new();
+        for part in &mut self.parts {
+            part.done = range.mint;
+        }
+        let mut part = 0;
+        while part < self.parts.len() {
             self.slices.forget_refusals();
-            let mut rest = range;
-            while rest.mint < rest.maxt {
-                let slice = self.read_slice(selector, rest, &mut |series| counted(series, progress))?;
-                rest.mint = slice.maxt;
-                done += (slice.maxt - slice.mint).0.unsigned_abs();
-                let due = done / self.selectors.len() as u64;
+            while self.parts[part].done < range.maxt {
+                self.read_slice(part, range.maxt, &mut delivered, &mut |series| counted(series, progress))?;
+                let done: u64 = self.parts.iter().map(|part| (part.done - range.mint).0.unsigned_abs()).sum();
+                let due = (done / self.parts.len() as u64).max(advanced);
                 progress.advance(due - advanced, 0);
                 advanced = due;
             }
+            part += 1;
         }
         Ok(samples)
     }
@@ -91,86 +137,140 @@ impl<'a> Reader<'a> {
     /// Data that a Narthex has lost for good in the ranges read so far, in its words. Data that is missing for a while
     /// makes [`Reader::read`] fail.
     pub fn gaps(&self) -> Vec<String> {
-        self.gaps.iter().cloned().collect()
+        self.unread.gaps.iter().cloned().collect()
     }
 
     /// Like [`Reader::gaps`], since the last call of this.
     pub fn take_gaps(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.gaps).into_iter().collect()
+        std::mem::take(&mut self.unread.gaps).into_iter().collect()
     }
 
-    /// Reads the start of `rest`, and returns how much.
+    /// Series of another system that were skipped, each with the reason.
+    pub fn invalid_series(&self) -> &BTreeSet<String> {
+        &self.unread.series
+    }
+
+    /// The number of samples that were dropped since the last call, because their series has another at the same time.
+    pub fn take_duplicates(&mut self) -> u64 {
+        std::mem::take(&mut self.unread.duplicates)
+    }
+
+    /// Reads the next slice of a part, or divides the part.
     fn read_slice<E: From<Error>>(
         &mut self,
-        selector: usize,
-        rest: TimeRange,
-        each: &mut impl FnMut(RawSeries) -> Result<(), E>,
-    ) -> Result<TimeRange, E> {
+        part: usize,
+        end: TimestampMs,
+        delivered: &mut Delivered,
+        each: &mut dyn FnMut(RawSeries) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let rest = TimeRange::new(self.parts[part].done, end);
         let mut slice = self.slices.first_of(rest);
         let mut shard = 0;
         let mut bytes = 0;
+        let mut retries = Retries::default();
         while shard < self.slices.shards {
-            let earlier = &self.selectors[..selector];
-            let mut is_delivered = false;
-            let mut deliver = |series: RawSeries| {
-                if earlier.iter().any(|matchers| matchers.iter().all(|m| m.matches_labels(&series.labels))) {
-                    return Ok(());
-                }
-                bytes += series.memory_bytes() as u64;
-                let series = within(series, slice)?;
-                if series.chunks.is_empty() {
-                    return Ok(());
-                }
-                is_delivered = true;
-                each(series).map_err(Stop::Caller)
-            };
-            let read = self.request(selector, slice, shard).map_err(Stop::Read).and_then(|response| {
-                let gap = response.header(remote_read::WARNING_HEADER).to_owned();
-                read_response(response, &mut deliver).map(|()| gap)
-            });
-            match read {
-                Ok(gap) => {
-                    if !gap.is_empty() && self.gaps.len() < GAPS_MAX {
-                        self.gaps.insert(gap);
-                    }
+            match self.attempt(part, slice, shard, delivered, each) {
+                Ok(more) => {
+                    bytes += more;
                     shard += 1;
+                    retries = Retries::default();
+                    self.is_reached = true;
                 }
-                Err(Stop::Read(error)) if !is_delivered && is_limit(&error) => {
+                Err(Stop::Read(error)) if is_limit(&error) => {
                     if shard == 0 && self.slices.shorten() {
                         slice = self.slices.first_of(rest);
                     } else if self.slices.split() {
                         shard *= 2;
+                    } else if self.divide(part, rest) {
+                        return Ok(());
                     } else {
-                        return Err(Error::Limit { range: slice, source: Box::new(error) }.into());
+                        retries.pause(error).map_err(|error| Error::Limit { range: slice, source: Box::new(error) })?;
                     }
                 }
-                Err(Stop::Read(error)) => return Err(error.into()),
+                Err(Stop::Read(error @ Error::Send(_))) if !self.is_reached => return Err(error.into()),
+                Err(Stop::Read(error)) => retries.pause(error)?,
                 Err(Stop::Caller(error)) => return Err(error),
             }
         }
         self.slices.on_answer(slice, bytes);
-        Ok(slice)
+        self.parts[part].done = slice.maxt;
+        Ok(())
     }
 
-    fn request(&self, selector: usize, range: TimeRange, shard: u32) -> Result<Response<'a>, Error> {
-        let query = Query { range, matchers: self.selectors[selector].clone(), is_labels_only: false };
-        let body = Bytes::from(query.to_request());
+    /// Sends one request, and passes on what no earlier one has. Returns the bytes of its series.
+    fn attempt<E>(
+        &mut self,
+        part: usize,
+        slice: TimeRange,
+        shard: u32,
+        delivered: &mut Delivered,
+        each: &mut dyn FnMut(RawSeries) -> Result<(), E>,
+    ) -> Result<u64, Stop<E>> {
+        let Part { selector, matchers, .. } = &self.parts[part];
+        let earlier = &self.selectors[..*selector];
+        let mut bytes = 0;
+        let mut passed = Vec::new();
+        let mut unread = Unread::default();
+        let shard = Shard { index: shard, count: self.slices.shards };
+        let read = self.request(matchers, slice, shard, &mut unread, &mut |series| {
+            if earlier.iter().any(|matchers| matchers.iter().all(|m| m.matches_labels(&series.labels))) {
+                return Ok(());
+            }
+            bytes += series.memory_bytes() as u64;
+            let hash = xxh3_128(series.labels.as_packed());
+            let from = delivered.get(&hash).map_or(slice.mint, |until| (*until).clamp(slice.mint, slice.maxt));
+            let series = within(series, TimeRange::new(from, slice.maxt))?;
+            let Some(last) = series.chunks.last() else { return Ok(()) };
+            passed.push((hash, last.maxt + DurationMs(1)));
+            each(series).map_err(Stop::Caller)
+        });
+        if read.is_ok() {
+            self.unread.extend(unread)
+        } else {
+            delivered.extend(passed)
+        }
+        read.map(|()| bytes)
+    }
+
+    /// Returns whether a part could be replaced with its halves.
+    fn divide(&mut self, part: usize, rest: TimeRange) -> bool {
+        if self.view == View::Stored || self.parts.len() >= PARTS_MAX {
+            return false;
+        }
+        let Part { selector, ref matchers, done } = self.parts[part];
+        let Some(halves) = halves::of(self.connection, matchers, rest) else { return false };
+        self.parts.splice(part..=part, halves.map(|matchers| Part { selector, matchers, done }));
+        self.slices = Slices::by_time();
+        true
+    }
+
+    fn request<E>(
+        &self,
+        matchers: &[Matcher],
+        range: TimeRange,
+        shard: Shard,
+        unread: &mut Unread,
+        each: &mut Each<'_, E>,
+    ) -> Result<(), Stop<E>> {
         let path = match self.view {
             View::Served => PATH.to_owned(),
-            View::Stored => format!("{PATH}?stored=true&shard={shard}&shards={}", self.slices.shards),
+            View::Stored => format!("{PATH}?stored=true&shard={}&shards={}", shard.index, shard.count),
+            View::Victoria => return victoria::read(self.connection, matchers, range, unread, each),
         };
+        let response = self.send(&path, &Query { range, matchers: matchers.to_vec(), is_labels_only: false })?;
+        let gap = response.header(remote_read::WARNING_HEADER);
+        if !gap.is_empty() {
+            unread.gaps.insert(gap.to_owned());
+        }
+        // A Narthex stores no invalid series, so one in its response is damage.
+        read_response(response, Some(unread).filter(|_| self.view == View::Served), each)
+    }
+
+    fn send(&self, path: &str, query: &Query) -> Result<Response<'a>, Error> {
+        let body = Bytes::from(query.to_request());
         let headers =
             REQUEST_HEADERS.map(|(name, text)| (HeaderName::from_static(name), HeaderValue::from_static(text)));
-        let send = || self.connection.send(Method::POST, &path, HeaderMap::from_iter(headers.clone()), body.clone());
-        let mut sent = send();
-        for pause in RETRY_PAUSES {
-            if !matches!(&sent, Err(error @ Error::Refused { status: 429 | 502..=504, .. }) if !is_limit(error)) {
-                break;
-            }
-            std::thread::sleep(pause);
-            sent = send();
-        }
-        let response = sent?;
+        let response = self.connection.send(Method::POST, path, HeaderMap::from_iter(headers), body)?;
         let content_type = response.header("content-type");
         if !content_type.starts_with(CHUNKS_TYPE) && !content_type.starts_with(SAMPLES_TYPE) {
             return Err(Error::NotRemoteRead { url: response.url().to_owned(), content_type: content_type.to_owned() });
@@ -179,6 +279,45 @@ impl<'a> Reader<'a> {
             return Err(Error::NotStored { url: self.connection.name() });
         }
         Ok(response)
+    }
+}
+
+pub fn sample_count(chunks: &[Chunk]) -> u64 {
+    chunks.iter().map(|chunk| u64::from(chunk.sample_count())).sum()
+}
+
+impl Unread {
+    fn add_series(&mut self, name: String) {
+        if self.series.len() < INVALID_MAX {
+            self.series.insert(name);
+        }
+    }
+
+    fn extend(&mut self, other: Unread) {
+        if self.gaps.len() < GAPS_MAX {
+            self.gaps.extend(other.gaps);
+        }
+        for name in other.series {
+            self.add_series(name);
+        }
+        self.duplicates += other.duplicates;
+    }
+}
+
+impl Retries {
+    /// Waits for the next attempt, or returns the error if there is none.
+    fn pause(&mut self, error: Error) -> Result<(), Error> {
+        let retries_max = match error {
+            Error::Refused { status: 429 | 502..=504, .. }
+            | Error::Send(FetchError::Send { .. })
+            | Error::Body { source: BodyError::Connection(_), .. } => RETRY_PAUSES.len(),
+            // Most of these failures last.
+            Error::Refused { status: 500, .. } | Error::EndsEarly { .. } | Error::Timeout { .. } => 1,
+            _ => 0,
+        };
+        std::thread::sleep(*RETRY_PAUSES[..retries_max].get(self.0).ok_or(error)?);
+        self.0 += 1;
+        Ok(())
     }
 }
 
@@ -193,8 +332,8 @@ impl<E> From<Error> for Stop<E> {
     }
 }
 
-impl<E> From<read_protocol::DecodeError> for Stop<E> {
-    fn from(error: read_protocol::DecodeError) -> Stop<E> {
+impl<E> From<DecodeError> for Stop<E> {
+    fn from(error: DecodeError) -> Stop<E> {
         Stop::Read(error.into())
     }
 }
@@ -203,15 +342,19 @@ impl<E> From<read_protocol::DecodeError> for Stop<E> {
 fn is_limit(error: &Error) -> bool {
     match error {
         Error::Refused { status: 413 | 422, .. } | Error::Body { source: BodyError::TooLong { .. }, .. } => true,
-        Error::Refused { status: 400 | 500, text, .. } => text.contains("limit") || text.contains("exceed"),
-        Error::Refused { status: 503, text, .. } => text.contains("nearly used up --memory.limit"),
+        Error::Refused { status: 400 | 500, text, .. } | Error::EndsEarly { text, .. } => {
+            ["limit", "exceed", "-search.max"].iter().any(|word| text.contains(word))
+        }
+        Error::Refused { status: 503, text, .. } => text.contains("--memory.limit"),
         _ => false,
     }
 }
 
+/// With `skipped`, an invalid series of a stream is noted there, and is no error.
 fn read_response<E>(
     mut response: Response<'_>,
-    each: &mut impl FnMut(RawSeries) -> Result<(), Stop<E>>,
+    mut skipped: Option<&mut Unread>,
+    each: &mut Each<'_, E>,
 ) -> Result<(), Stop<E>> {
     let url = response.url().to_owned();
     if response.header("content-type").starts_with(SAMPLES_TYPE) {
@@ -229,12 +372,42 @@ fn read_response<E>(
             let frame = Bytes::copy_from_slice(&pending[..length]);
             match remote_read::read_frames(&frame, FRAME_BYTES_MAX, |_, series| each(series)) {
                 Err(Stop::Read(Error::Decode(_))) if is_text(&pending) => return Err(ends_early(url, &pending).into()),
+                Err(Stop::Read(Error::Decode(error))) => match (&mut skipped, invalid_series(&frame, &error)) {
+                    (Some(skipped), Some(name)) => skipped.add_series(name),
+                    _ => return Err(error.into()),
+                },
                 read => read?,
             }
             pending.advance(length);
         }
     }
     if pending.is_empty() { Ok(()) } else { Err(ends_early(url, &pending).into()) }
+}
+
+/// The labels and the fault, if the error concerns only a series, and the frame has no other.
+fn invalid_series(frame: &[u8], error: &DecodeError) -> Option<String> {
+    let reason = match error {
+        DecodeError::Series { reason, .. } => reason.clone(),
+        DecodeError::NotUtf8 | DecodeError::LabelNames | DecodeError::TooMany { .. } => error.to_string(),
+        _ => return None,
+    };
+    let length_bytes = frame.iter().position(|byte| *byte < 0x80)? + 1;
+    let [series] = first_fields(frame.get(length_bytes + size_of::<u32>()..)?)[..] else { return None };
+    let labels = first_fields(series).into_iter().filter_map(|label| protowire::label(label).ok());
+    let labels = labels.map(|(name, value)| format!("{}=\"{}\"", name.escape_ascii(), value.escape_ascii()));
+    Some(format!("{{{}}}: {reason}", shown(Vec::from_iter(labels).join(", ").as_bytes())))
+}
+
+/// The messages of field 1.
+fn first_fields(message: &[u8]) -> Vec<&[u8]> {
+    let mut fields = Fields::new(message);
+    let mut found = Vec::new();
+    while let Ok(Some(field)) = fields.next() {
+        if let (1, Content::Bytes(inner)) = field {
+            found.push(inner);
+        }
+    }
+    found
 }
 
 fn is_text(bytes: &[u8]) -> bool {

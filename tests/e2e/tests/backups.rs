@@ -104,6 +104,39 @@ fn a_backup_restores_samples_deletions_and_rule_groups_from_a_folder_or_a_bucket
 }
 
 #[test]
+fn a_restore_keeps_stored_values_and_fails_for_what_a_shorter_retention_leaves_out() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let folder = folder.path();
+    let now = now_ms();
+    let source = setup(folder, "source")?;
+    backfill(&source.data(), &[now - 10 * DAY_MS, now - 3 * DAY_MS, now - 2 * DAY_MS], 10)?;
+    let mut source = source.start()?;
+    set_group(&mut source, "saved")?;
+    tool(folder, &format!("backup {} backup", url(&source)), 0, "")?;
+    for rights in ["backup,upload,rules", "backup,upload,rules,read"] {
+        let made = tool(folder, &format!("token --name=t --rights={rights}"), 0, "")?;
+        let mut lines = made.lines();
+        std::fs::write(folder.join("token"), lines.next().context("a token")?)?;
+        let entry = lines.next().context("its entry")?;
+        let file = folder.join("tenants.yml");
+        let tenants = format!("tenants:\n  anonymous:\n    tokens:\n      {entry}\n");
+        std::fs::write(&file, format!("enabled: true\ntrust_header: true\n{tenants}"))?;
+        let target = setup(folder, rights)?.with_flag("--storage.tsdb.retention.time=5d");
+        backfill(&target.data(), &[now - 2 * DAY_MS], 1)?;
+        let target = target.with_flag(&format!("--tenants.file={}", file.display())).start()?;
+        let mut client = target.setup.client().with_header("X-Scope-OrgID", "anonymous");
+        let restore = format!("restore {} --token-file=token backup", url(&target));
+        tool(folder, &format!("{restore} --dry-run --accept-retention"), 0, "1 have another value")?;
+        check(&mut client, 1.0)?;
+        let printed = tool(folder, &restore, 1, "--accept-retention")?;
+        ensure!(printed.contains("(1 samples) and 1 rule groups"), "{printed}");
+        tool(folder, &format!("{restore} --accept-retention"), 0, "restored 0 blocks")?;
+        check(&mut client, 11.0)?;
+    }
+    Ok(())
+}
+
+#[test]
 fn tenants_are_saved_and_restored_apart_and_bad_input_names_its_cause() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let folder = folder.path();

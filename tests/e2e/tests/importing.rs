@@ -115,7 +115,7 @@ fn text_is_imported_once_and_only_after_the_retention_was_accepted() -> Result<(
         .client
         .post_form("/api/v1/admin/tsdb/delete_series", &[("match[]", "m{series=\"b\"}")])?
         .success("delete")?;
-    tool.check(&format!("{import} --compare-timeout=0s"), 1, &["FAILED: 1 of 4 samples between", "--again"])?;
+    tool.check(&format!("{import} --compare-timeout=0s"), 1, &["FAILED: 1 samples between", "--again"])?;
     ensure!(server.number(COUNT, now_ms())? == 7.0);
     tool.check(&format!("{import} --again"), 0, &["2 blocks with 2 samples imported, 6 were there before"])?;
     ensure!(server.number(COUNT, now_ms())? == 9.0);
@@ -158,7 +158,7 @@ fn bad_input_ends_an_import_with_its_cause_and_the_next_run_continues() -> Resul
         meta["thanos"]["labels"] = serde_json::json!({ "site": (number % 2).to_string() });
         fs::write(block.join("meta.json"), meta.to_string())?;
     }
-    tool.check(&import.replace("=data", "=mixed"), 1, &[r#"would mix: {site="0"}, {site="1"}"#])?;
+    tool.check(&import.replace("=data", "=mixed --label=site="), 1, &[r#"would mix: {site="0"}, {site="1"}"#])?;
 
     let chunks = blocks(&tool.path("data"))?[0].join("chunks/000001");
     let whole = fs::read(&chunks)?;
@@ -246,22 +246,139 @@ fn two_years_move_from_a_prometheus_into_a_cluster_while_processes_are_killed() 
 fn two_years_move_from_a_victoria_metrics_into_a_cluster_while_processes_are_killed() -> Result<()> {
     let Some(program) = peer::find("VICTORIA_METRICS")? else { return Ok(()) };
     let tool = Tool::new()?;
+    let (_victoria, address) = victoria(&tool, &program, &[], history("m", two_years(), 1000).as_bytes())?;
+    move_into_cluster(&tool, &address)
+}
+
+/// Returns its address when it has the samples of `text`, whose values end with `.5`.
+fn victoria(tool: &Tool, program: &Path, flags: &[&str], text: &[u8]) -> Result<(Process, String)> {
     let address = free_address()?;
-    let mut command = process::command(&program);
-    command.arg(format!("-httpListenAddr={address}")).arg("-retentionPeriod=5y");
+    let mut command = process::command(program);
+    command.arg(format!("-httpListenAddr={address}")).arg("-retentionPeriod=5y").args(flags);
     command.arg("-storageDataPath").arg(tool.path("victoria"));
     let mut victoria = Process::start(command, &tool.path("victoria.log"))?;
     victoria.until_ready(&address, "/health", PATIENCE)?;
     let mut client = Client::new(&address, PATIENCE);
-    let text = history("m", two_years(), 1000);
-    client.request("POST", "/api/v1/import/prometheus", &[], text.as_bytes())?.success("import")?;
+    if text.is_empty() {
+        return Ok((victoria, address));
+    }
+    client.request("POST", "/api/v1/import/prometheus", &[], text)?.success("import")?;
     wait::until_ok("VictoriaMetrics returns all samples", PATIENCE, || {
         client.get("/internal/force_flush")?;
-        let exported = String::from_utf8(client.get("/api/v1/export?match=m")?.body)?;
-        ensure!(exported.matches(".5").count() == text.lines().count());
+        let exported = client.get("/api/v1/export?match=m")?.body;
+        let count = |text| String::from_utf8_lossy(text).matches(".5").count();
+        ensure!(count(&exported) == count(text));
         Ok(())
     })?;
-    move_into_cluster(&tool, &address)
+    Ok((victoria, address))
+}
+
+/// 240 samples of each series in four hours of the day before yesterday, a minute apart.
+fn minutes(series: usize, offset_s: i64, per_second: i64) -> String {
+    let start = (now_ms() / 1000 / DAY_S - 2) * DAY_S + offset_s;
+    let line = move |i, minute| format!("m{{i=\"{i}\"}} {minute}.5 {}\n", (start + minute * 60) * per_second);
+    (0..series).flat_map(|i| (0..240).map(move |minute| line(i, minute))).collect()
+}
+
+#[test]
+fn a_victoria_metrics_is_read_within_each_limit_and_without_its_invalid_series() -> Result<()> {
+    let Some(program) = peer::find("VICTORIA_METRICS")? else { return Ok(()) };
+    let tool = Tool::new()?;
+    let time = format!("{}\n", now_ms() - 2 * DAY_S * 1000);
+    let text = [minutes(12, 0, 1000).as_bytes(), b"m{i=\"caf\xe9\"} 1.5 ", time.as_bytes()].concat();
+    victoria(&tool, &program, &[], &text)?.0.kill()?;
+    for limit in ["maxSamplesPerQuery=1000", "maxSamplesPerSeries=100", "maxExportSeries=4"] {
+        let flags = [&format!("-search.{limit}"), "-search.maxUniqueTimeseries=4", "-search.maxSeries=4"];
+        let (mut source, address) = victoria(&tool, &program, &flags, b"")?;
+        let mut server = tool.server(limit, &[])?;
+        let import = format!("import --url={} --from=http://{address}", server.setup.address());
+        tool.check(&import, 1, &["FAILED: left out the series", "caf", "2880 of the 2880 samples"]).context(limit)?;
+        ensure!(server.number(COUNT, now_ms())? == 2880.0, "{limit}");
+        source.kill()?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_prometheus_with_small_limits_continues_only_the_series_of_its_origin() -> Result<()> {
+    let tool = Tool::new()?;
+    let Some(setup) = Setup::prometheus(&tool.path("prometheus"))? else { return Ok(()) };
+    fs::write(tool.path("all.om"), minutes(3, 0, 1) + "# EOF\n")?;
+    fs::write(tool.path("sent.om"), minutes(1, 0, 1) + "# EOF\n")?;
+    fs::write(tool.path("other.om"), minutes(1, 7, 1) + "# EOF\n")?;
+    tool.check("tsdb create-blocks-from openmetrics all.om data", 0, &[])?;
+    e2e::blocks::copy(&tool.path("data"), &setup.data())?;
+    let limits = ["sample-limit", "concurrent-limit", "max-bytes-in-frame"];
+    let setup = limits.iter().fold(setup, |setup, limit| setup.with_flag(&format!("--storage.remote.read-{limit}=1")));
+    let prometheus = setup.with_config("global: {external_labels: {site: north, replica: a}}\n").start()?;
+    let from = format!("--from=http://{}", prometheus.setup.address());
+
+    let mut server = tool.server("sent", &[])?;
+    let import = format!("import --url={}", server.setup.address());
+    tool.check(&format!("{import} --from=sent.om --label=site=north"), 0, &[])?;
+    tool.check(&format!("{import} --from=all.om"), 1, &["is stored as", "--label=site=\"north\"", "--allow-twins"])?;
+    tool.check(&format!("{import} {from} --keep-external-labels"), 1, &["--label=replica="])?;
+    tool.check(&format!("{import} {from} --dry-run"), 0, &["480 samples are new, 240 are there"])?;
+    ensure!(server.number(COUNT, now_ms())? == 240.0);
+    tool.check(&format!("{import} {from}"), 0, &["480 samples imported, 240 were there before"])?;
+    ensure!(server.number("sum(count_over_time(m{site='north',replica=''}[9d]))", now_ms())? == 720.0);
+
+    let mut server = tool.server("other", &[])?;
+    let import = format!("import --url={}", server.setup.address());
+    tool.check(&format!("{import} --from=other.om"), 0, &[])?;
+    tool.check(&format!("{import} {from}"), 1, &["nothing shows that they come from {site=\"north\"}"])?;
+    tool.check(&format!("{import} {from} --label=site="), 1, &["--fill-gaps"])?;
+    tool.check(&format!("{import} --from=all.om --label=i="), 1, &["would both become"])?;
+    tool.check(&format!("{import} {from} --label=site=north --dry-run"), 0, &["has none of the series"])?;
+    tool.check(&format!("{import} {from} --label=site= --fill-gaps"), 0, &["239 samples left out"])?;
+    ensure!(server.number(COUNT, now_ms())? == 721.0);
+    Ok(())
+}
+
+#[test]
+fn blocks_of_thanos_keep_their_origins_apart_and_join_their_replicas() -> Result<()> {
+    let tool = Tool::new()?;
+    for (offset_s, site, replica) in [(0, "eu", "a"), (7, "eu", "b"), (9, "us", "a"), (11, "marked", "a")] {
+        fs::write(tool.path("in.om"), minutes(1, offset_s, 1) + "# EOF\n")?;
+        let before = blocks(&tool.path("copy")).unwrap_or_default();
+        tool.check("tsdb create-blocks-from openmetrics in.om copy", 0, &[])?;
+        for block in blocks(&tool.path("copy"))?.iter().filter(|block| !before.contains(block)) {
+            let mut meta: serde_json::Value = serde_json::from_slice(&fs::read(block.join("meta.json"))?)?;
+            meta["thanos"]["labels"] = serde_json::json!({ "site": site, "replica": replica });
+            fs::write(block.join("meta.json"), meta.to_string())?;
+            if site == "marked" {
+                fs::write(block.join("deletion-mark.json"), "{}")?;
+            }
+        }
+    }
+    let mut server = tool.server("to", &[])?;
+    let import = format!("import --url={}", server.setup.address());
+    for words in ["481 samples imported", "0 blocks with 0 samples"] {
+        tool.check(&format!("{import} --from=copy"), 0, &[words, "239 samples left out", "marked for deletion"])?;
+    }
+    ensure!(server.number("count_over_time(m{site='us'}[9d])", now_ms())? == 240.0);
+
+    let querier = fake_server::listen(|head, _| {
+        let status = if head.starts_with("GET /api/v1/stores") { "200 OK" } else { "404 Not Found" };
+        Page { status, content_type: "application/json", body: br#"{"status":"success","data":{}}"#.to_vec() }
+    })?;
+    tool.check(&format!("{import} --from=http://{querier}"), 1, &["is a Thanos querier", "bucket"])
+}
+
+#[test]
+fn the_default_export_is_imported_and_duplicates_are_counted() -> Result<()> {
+    let tool = Tool::new()?;
+    let at = now_ms() / 1000 - DAY_S;
+    let odd = format!("bare 1 {at}\nbare 2 {at}\nwide{{a=\"é\",b=\"c\"}} NaN {at}\n");
+    fs::write(tool.path("in.om"), minutes(40, 0, 1) + &odd + "# EOF\n")?;
+    let servers = [tool.server("first", &[])?, tool.server("second", &[])?];
+    let [first, second] = servers.each_ref().map(|server| format!("--url={}", server.setup.address()));
+    tool.check(&format!("import {first} --from=in.om"), 0, &["1 samples left out", "9602 of the 9603 samples"])?;
+    tool.check(&format!("export {first} --start=-4d out"), 0, &[])?;
+    tool.check(&format!("import {second} --from=out"), 0, &["9602 samples imported"])?;
+    tool.check(&format!("import {second} --from=in.om"), 0, &["9602 were there before"])?;
+    fs::write(tool.path("out/cut.parquet"), "PAR1")?;
+    tool.check(&format!("import {second} --from=out"), 1, &["read out/cut.parquet"])
 }
 
 /// Each day takes a block and its flushes, so only `NARTHEX_FULL` has samples on all.

@@ -67,6 +67,19 @@ pub enum Error {
     },
     #[error("the deletion {0} cannot be read, so the blocks that it concerns are not restored")]
     Deletion(String),
+    #[error(transparent)]
+    Intake(#[from] crate::intake::Error),
+    #[error("block {block} of the backup, with the samples {range}, is not restored")]
+    NotRestored {
+        block: Ulid,
+        range: model::TimeRange,
+        #[source]
+        source: Box<Error>,
+    },
+    #[error("{0}; raise the server's retention and restore again, or give --accept-retention")]
+    Retention(String),
+    #[error("the server has accepted the rule group {name:?} of {namespace:?}, but does not list it")]
+    GroupNotListed { namespace: String, name: String },
     #[error("remove deleted samples")]
     Merge(#[from] compaction::MergeError),
     #[error("store the rule group {name:?} of {namespace:?}")]

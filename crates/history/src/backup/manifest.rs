@@ -22,6 +22,15 @@ pub(crate) struct Manifest {
     /// All that any run has seen. Each block names those that concern it.
     pub(crate) deletions: Vec<StoredDeletion>,
     pub(crate) rule_groups: Vec<StoredRuleGroup>,
+    /// That of the server at the last run. `None` if it is unknown, because an earlier version took part.
+    pub(crate) retention: Option<ServerRetention>,
+}
+
+/// As in `/api/v1/upload/limits`. `None` is no limit.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ServerRetention {
+    pub(crate) retention_ms: Option<i64>,
+    pub(crate) retention_min_ms: Option<i64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -72,6 +81,7 @@ impl Manifest {
             blocks: Vec::new(),
             deletions: Vec::new(),
             rule_groups: Vec::new(),
+            retention: None,
         }
     }
 

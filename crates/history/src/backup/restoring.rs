@@ -1,21 +1,26 @@
 //! Uploads what a server lacks of a backup.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::ControlFlow;
 use std::path::Path;
+use std::rc::Rc;
 use std::sync::Arc;
 
-use block::{Block, BlockMeta, LocalBlock};
+use block::{Block, BlockMeta};
 use bucket::{StoredDeletion, StoredRuleGroup, TenantContents};
 use compaction::{Merge, MergeError};
 use deletions::{DeletedRange, DeletedSeries};
 use model::{DurationMs, Labels, TenantId, TimeRange, TimestampMs};
-use transfer::{Progress, Uploaded};
+use transfer::{Progress, UploadLimits};
 
 use crate::backup::manifest::{Manifest, Restorable};
-use crate::backup::saving::samples;
 use crate::backup::store::TenantBackup;
+use crate::backup::stored_blocks::StoredBlocks;
 use crate::backup::{Backup, Error, Report, Server, files};
+use crate::intake::{
+    self, Account, Batch, Destination, Indexed, KnownName, Part, Plan, Queries, Reason, Retention, Stored, span,
+};
 
 #[derive(Clone, Debug)]
 pub struct RestoreOptions {
@@ -24,6 +29,7 @@ pub struct RestoreOptions {
     /// Samples come back whose deletion was requested at this time or later.
     pub undo_deletions_since: Option<TimestampMs>,
     pub existing_groups: ExistingGroups,
+    pub intake: intake::Options,
 }
 
 /// What a restore does with a rule group that the server has too.
@@ -35,10 +41,7 @@ pub enum ExistingGroups {
 
 #[derive(Default)]
 struct Restored {
-    blocks: usize,
-    samples: u64,
-    /// Blocks whose samples the server has, or that are all deleted.
-    blocks_skipped: usize,
+    account: Account,
     groups: usize,
     groups_skipped: usize,
 }
@@ -80,86 +83,161 @@ pub fn restore(
         let error = refusal.or_else(|| run.run(backup).err());
         let Run { restored, mut report, .. } = run;
         report.errors.extend(error);
+        report.warnings.extend(restored.account.reasons());
         report.done = restored.to_string();
         on_tenant(report);
     }
     Ok(())
 }
 
-impl Run<'_> {
-    /// A damaged or refused block is reported, and does not keep the others out.
+impl<'a> Run<'a> {
+    /// Rule groups come first, because alerts should not wait for the history. What fails is reported, and does not keep
+    /// the rest out.
     fn run(&mut self, backup: &Backup) -> Result<(), Error> {
         let (store, manifest) = backup.complete(&self.report.tenant)?;
-        let retention = transfer::upload_limits(&self.server.blocks)?.retention_min;
-        let contents = self.server.contents()?;
-        let blocks = manifest.restorable(&contents, self.options.undo_deletions_since);
-        self.restored.blocks_skipped = manifest.blocks.len() - blocks.iter().filter(|b| b.only_for.is_empty()).count();
-        self.report.warnings.extend(retention.and_then(|retention| expiring(&blocks, &contents, retention)));
-        let what = format!("restore of {}", self.report.tenant);
-        let mut progress = Progress::new(&what, samples(blocks.iter().map(|block| block.meta)), "samples");
-        for block in &blocks {
-            let samples = block.meta.stats.num_samples;
-            match self.restore_block(&store, block, TimestampMs(contents.time), &progress) {
-                Ok(Some(stored)) => {
-                    self.restored.blocks += 1;
-                    self.restored.samples += stored;
-                    progress.advance(samples, stored);
-                    continue;
-                }
-                Ok(None) => self.restored.blocks_skipped += usize::from(block.only_for.is_empty()),
-                Err(
-                    error @ (Error::Damaged { .. }
-                    | Error::Deletion(_)
-                    | Error::Transfer(transfer::Error::BlockRefused { .. })),
-                ) => self.report.errors.push(error),
-                Err(error) => return Err(error),
-            }
-            progress.skip(samples);
+        let limits = transfer::upload_limits(&self.server.blocks)?;
+        // A listed name does not show that the server has the samples, so all blocks are compared.
+        let contents = TenantContents { blocks: Vec::new(), ..self.server.contents()? };
+        if !self.options.intake.is_dry_run {
+            let failed = self.restore_groups(&manifest, &contents).err();
+            self.report.errors.extend(failed);
         }
-        self.restore_groups(&manifest, &contents)
+        let retention = Retention { limits, now: TimestampMs(contents.time) };
+        let mut blocks = manifest.restorable(&contents, self.options.undo_deletions_since);
+        self.admit(&mut blocks, &manifest, retention);
+        self.add_earlier_deletions(&mut blocks, &manifest, &contents)?;
+        self.restore_blocks(&store, blocks, retention)
     }
 
-    /// Returns the number of samples, if a block was stored. The server applies the deletions after `listed_at`.
-    fn restore_block(
+    /// Leaves out the blocks that have expired. That is an error unless the saved server would have lost them too.
+    fn admit(&mut self, blocks: &mut Vec<Restorable<'_>>, manifest: &Manifest, retention: Retention) {
+        let is_accepted = self.options.intake.accepts_retention || keeps_as_long(retention.limits, manifest);
+        let expired = Vec::from_iter(blocks.extract_if(.., |block| retention.expires(block.meta.range())));
+        let mut losses = Vec::new();
+        if let Some((range, time)) =
+            span(expired.iter().map(|block| block.meta.range())).zip(retention.limits.retention)
+        {
+            self.restored.account.skip(Reason::Expired, samples(&expired));
+            losses.push(format!("the blocks {range} are older than the server's retention of {time}, and left out"));
+        }
+        let ranges = blocks.iter().map(|block| block.meta.range());
+        if let Some(range) = span(ranges.filter(|range| retention.removes_series(*range))) {
+            losses.push(format!("retention_by_series may remove series from the blocks {range}"));
+        }
+        if is_accepted {
+            self.report.warnings.extend(losses);
+        } else {
+            self.report.errors.extend(losses.into_iter().map(Error::Retention));
+        }
+    }
+
+    /// If the server has had a block before, all of its deletions concern the block, whichever cluster took them and when.
+    fn add_earlier_deletions<'b>(
         &self,
+        blocks: &mut [Restorable<'b>],
+        manifest: &Manifest,
+        contents: &'b TenantContents,
+    ) -> Result<(), Error> {
+        let saved = BTreeSet::from_iter(manifest.deletions.iter().map(|deletion| &deletion.id));
+        let stays = |deletion: &&StoredDeletion| {
+            self.options.undo_deletions_since.is_none_or(|since| deletion.requested.unwrap_or(0) < since.0)
+        };
+        let unsaved = contents.deletions.values().flatten().filter(|deletion| !saved.contains(&deletion.id));
+        let unsaved = Vec::from_iter(unsaved.filter(stays));
+        for block in blocks.iter_mut().filter(|_| !unsaved.is_empty()) {
+            let mut was_there = false;
+            for name in bucket::sources(block.meta).iter().take(1).chain([&block.name]) {
+                was_there |= transfer::is_uploaded(&self.server.blocks, *name, &Progress::hidden())?;
+            }
+            if was_there {
+                block.applied.extend(&unsaved);
+            }
+        }
+        Ok(())
+    }
+
+    /// The newest come first.
+    fn restore_blocks(
+        &mut self,
         store: &TenantBackup<'_>,
-        block: &Restorable<'_>,
-        listed_at: TimestampMs,
-        progress: &Progress,
-    ) -> Result<Option<u64>, Error> {
-        if transfer::is_uploaded(&self.server.blocks, block.name, progress)? {
-            return Ok(None);
+        blocks: Vec<Restorable<'_>>,
+        retention: Retention,
+    ) -> Result<(), Error> {
+        let scratch = files::scratch_in(&std::env::temp_dir())?;
+        let scratch = scratch.path();
+        let stored = self.stored(scratch, retention.now)?;
+        let Run { server, options, restored, report } = self;
+        let options = options.intake;
+        // The server applies the deletions that come after its listing.
+        let upload = |folder: &Path, meta: &BlockMeta, progress: &Progress| {
+            transfer::upload(&server.blocks, folder, meta, Some(retention.now), progress)
+        };
+        let mut destination =
+            Destination::new(stored, &upload, options, KnownName::Lost, retention, scratch, &mut restored.account);
+        let total = samples(&blocks);
+        let batches = intake::overlapping(blocks, |block| block.meta.range());
+
+        let mut plan = Plan::default();
+        let mut progress = Progress::new(&format!("plan for {}", report.tenant), total, "samples");
+        for (range, blocks) in batches.iter().rev() {
+            if destination.needs_plan(*range)? {
+                // The second pass names the blocks that cannot be read.
+                let blocks = blocks.iter().filter_map(|block| load(store, block, scratch).ok().flatten()).collect();
+                destination.plan(&Batch { range: *range, blocks }, &mut plan)?;
+                plan.check(&options)?;
+            }
+            progress.advance(samples(blocks), samples(blocks));
         }
-        let fetched = store.fetch(block.meta)?;
-        let mut meta = block.uploaded_meta();
-        let mut folder = fetched.folder.clone();
-        let filter = Filter::new(block)?;
-        let opened = Arc::new(open(&folder, block.meta)?);
-        // Outlives the upload.
-        let scratch;
-        if filter.changes(&opened)? {
-            scratch = files::scratch_in(&std::env::temp_dir())?;
-            let merge = Merge {
-                format: opened.meta().format(),
-                blocks: &[opened],
-                ulid: block.name,
-                folder: scratch.path(),
-                extensions: serde_json::Value::Null,
-                deleted: &|_, labels| filter.left_out(labels),
-                progress: &|_| ControlFlow::Continue(()),
-            };
-            let Some(written) = merge.run()? else { return Ok(None) };
-            meta = meta.with_files_of(&written);
-            folder = scratch.path().join(block.name.to_string());
+        if options.is_dry_run {
+            progress.say(&format!("{}: {total} samples to restore; {plan}", report.tenant));
+            return Ok(());
         }
-        let uploaded = transfer::upload(&self.server.blocks, &folder, &meta, Some(listed_at), progress)?;
-        Ok((uploaded == Uploaded::Stored).then_some(meta.stats.num_samples))
+
+        progress = Progress::new(&format!("restore of {}", report.tenant), total, "samples");
+        for (range, blocks) in batches.iter().rev() {
+            let mut batch = Batch { range: *range, blocks: Vec::new() };
+            for block in blocks {
+                match load(store, block, scratch) {
+                    Ok(loaded) => batch.blocks.extend(loaded),
+                    Err(error) => {
+                        destination.account.skip(Reason::Failed, samples(std::slice::from_ref(block)));
+                        let range = block.meta.range();
+                        report.errors.push(Error::NotRestored {
+                            block: block.meta.ulid,
+                            range,
+                            source: Box::new(error),
+                        });
+                    }
+                }
+            }
+            destination.add(batch, &progress)?;
+            progress.advance(samples(blocks), samples(blocks));
+        }
+        drop(progress);
+        destination.confirm_all()?;
+        if destination.account.failures > 0 { Err(intake::Error::Incomplete.into()) } else { Ok(()) }
+    }
+
+    fn stored<'b>(&mut self, scratch: &'b Path, now: TimestampMs) -> Result<Box<dyn Stored + 'b>, Error>
+    where
+        'a: 'b,
+    {
+        match intake::probe(&self.server.queries, now) {
+            Ok(()) => Ok(Box::new(Queries::new(&self.server.queries))),
+            Err(transfer::Error::Refused { status: 403, .. }) => {
+                let warning =
+                    "without the right `read`, the server's samples that are in no block yet are not compared";
+                self.report.warnings.push(warning.to_owned());
+                Ok(Box::new(StoredBlocks { server: self.server, scratch }))
+            }
+            Err(error) => Err(error.into()),
+        }
     }
 
     fn restore_groups(&mut self, manifest: &Manifest, contents: &TenantContents) -> Result<(), Error> {
+        let mut sent = Vec::new();
         for group in &manifest.rule_groups {
-            let is_same = |own: &&StoredRuleGroup| (&own.namespace, &own.name) == (&group.namespace, &group.name);
-            let existing = contents.rule_groups.iter().find(is_same);
+            let existing = find_group(contents, group);
             let is_equal = existing.is_some_and(|own| own.definition == group.definition);
             if is_equal || existing.is_some() && self.options.existing_groups == ExistingGroups::Keep {
                 if !is_equal {
@@ -173,15 +251,66 @@ impl Run<'_> {
                 continue;
             }
             match self.server.set_rule_group(group) {
-                Ok(()) => self.restored.groups += 1,
+                Ok(()) => sent.push(group),
                 Err(error) if is_refused_group(&error) => {
                     self.report.errors.push(error);
                 }
                 Err(error) => return Err(error),
             }
         }
+        let listed = self.server.contents()?;
+        for group in sent {
+            if find_group(&listed, group).is_some() {
+                self.restored.groups += 1;
+            } else {
+                let StoredRuleGroup { namespace, name, .. } = group.clone();
+                self.report.errors.push(Error::GroupNotListed { namespace, name });
+            }
+        }
         Ok(())
     }
+}
+
+/// Whether the retention is known to be no shorter than the one at the backup.
+fn keeps_as_long(limits: UploadLimits, manifest: &Manifest) -> bool {
+    let reaches =
+        |own: Option<DurationMs>, saved_ms: Option<i64>| own.is_none_or(|own| own.0 >= saved_ms.unwrap_or(i64::MAX));
+    manifest.retention.is_some_and(|saved| {
+        reaches(limits.retention, saved.retention_ms) && reaches(limits.retention_min, saved.retention_min_ms)
+    })
+}
+
+/// Fetches a block, and removes its deleted samples. `None` if none is left.
+fn load(store: &TenantBackup<'_>, block: &Restorable<'_>, scratch: &Path) -> Result<Option<Indexed>, Error> {
+    let filter = Filter::new(block)?;
+    let fetched = store.fetch(block.meta)?;
+    let mut part = Part { folder: fetched.folder.clone(), meta: block.uploaded_meta(), _guard: Rc::new(fetched) };
+    let opened = Arc::new(part.open().map_err(intake::Error::Block)?);
+    if filter.changes(&opened)? {
+        let scratch = files::scratch_in(scratch)?;
+        let merge = Merge {
+            format: opened.meta().format(),
+            blocks: &[opened],
+            ulid: block.name,
+            folder: scratch.path(),
+            extensions: serde_json::Value::Null,
+            deleted: &|_, labels| filter.left_out(labels),
+            progress: &|_| ControlFlow::Continue(()),
+        };
+        let Some(written) = merge.run()? else { return Ok(None) };
+        let folder = scratch.path().join(block.name.to_string());
+        part = Part { folder, meta: part.meta.with_files_of(&written), _guard: Rc::new(scratch) };
+    }
+    Ok(Some(Indexed::open(part).map_err(intake::Error::Block)?))
+}
+
+/// A block whose deletions are undone is listed twice, and counts once.
+fn samples(blocks: &[Restorable<'_>]) -> u64 {
+    blocks.iter().filter(|block| block.only_for.is_empty()).map(|block| block.meta.stats.num_samples).sum()
+}
+
+fn find_group<'a>(contents: &'a TenantContents, group: &StoredRuleGroup) -> Option<&'a StoredRuleGroup> {
+    contents.rule_groups.iter().find(|own| (&own.namespace, &own.name) == (&group.namespace, &group.name))
 }
 
 fn is_refused_group(error: &Error) -> bool {
@@ -230,10 +359,6 @@ impl Filter {
     }
 }
 
-fn open(folder: &Path, meta: &BlockMeta) -> Result<Block, MergeError> {
-    Block::open(Arc::new(LocalBlock::new(folder))).map_err(|source| MergeError::Read { block: meta.ulid, source })
-}
-
 /// All time that is in none of `ranges`.
 fn complement(mut ranges: Vec<TimeRange>) -> Vec<TimeRange> {
     ranges.sort_by_key(|range| range.mint);
@@ -249,25 +374,34 @@ fn complement(mut ranges: Vec<TimeRange>) -> Vec<TimeRange> {
     gaps
 }
 
-/// A warning if the server will delete some of the blocks again.
-fn expiring(blocks: &[Restorable<'_>], server: &TenantContents, retention: DurationMs) -> Option<String> {
-    let before = TimestampMs(server.time) - retention;
-    let count = blocks.iter().filter(|block| block.meta.max_time <= before.0).count();
-    let advice = "to keep them, raise it and restore again";
-    (count > 0).then(|| format!("{count} blocks are older than the server's retention of {retention}; {advice}"))
-}
-
 impl fmt::Display for Restored {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Restored { blocks, samples, blocks_skipped, groups, groups_skipped } = self;
-        write!(f, "restored {blocks} blocks ({samples} samples) and {groups} rule groups; ")?;
-        write!(f, "{blocks_skipped} blocks and {groups_skipped} rule groups were not needed")
+        let Restored { account: Account { blocks_stored, stored, held, .. }, groups, groups_skipped } = self;
+        write!(f, "restored {blocks_stored} blocks ({stored} samples) and {groups} rule groups; ")?;
+        write!(f, "{held} samples and {groups_skipped} rule groups were there before")
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_unknown_retention_of_the_backup_counts_as_longer() {
+        let limits =
+            UploadLimits { retention: Some(DurationMs(9)), retention_min: Some(DurationMs(5)), ..Default::default() };
+        for (saved, expected) in [
+            ("null", false),
+            ("{}", false),
+            (r#"{"retention_ms": 9, "retention_min_ms": 5}"#, true),
+            (r#"{"retention_ms": 10, "retention_min_ms": 5}"#, false),
+            (r#"{"retention_ms": 9, "retention_min_ms": 6}"#, false),
+        ] {
+            let retention = serde_json::from_str(saved).unwrap();
+            let manifest = Manifest { retention, ..Manifest::empty(&TenantContents::default()) };
+            assert_eq!(keeps_as_long(limits, &manifest), expected, "{saved}");
+        }
+    }
 
     #[test]
     fn the_complement_has_all_other_time() {

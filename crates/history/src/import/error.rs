@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
-use model::{TimestampMs, date};
+use model::{Labels, TimestampMs, date};
+
+use crate::import::naming::label_flags;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -24,20 +26,43 @@ pub enum Error {
     NoExternalLabels(#[source] Box<Error>),
     #[error("parse the configuration of the source")]
     Configuration(#[from] config::TextError),
-    #[error("{url} answers with unexpected text: {text:?}")]
-    Answer { url: String, text: String },
+    #[error(
+        "the source is a Thanos querier, which has no remote read. Copy the blocks of its bucket into a folder and give \
+         that as --from, or read each Prometheus behind it"
+    )]
+    Thanos,
+    #[error("write NAME=VALUE, or NAME= to remove a label; the name cannot be __name__")]
+    LabelFlag,
+    #[error("read {}", .path.display())]
+    Parquet {
+        path: PathBuf,
+        #[source]
+        source: parquet::errors::ParquetError,
+    },
+    #[error("{} does not have the columns and labels that `narthex tool export` writes", .0.display())]
+    NoExport(PathBuf),
     #[error("{}, line {line}: {fault}", .path.display())]
     Text { path: PathBuf, line: usize, fault: TextFault },
-    #[error("the blocks have different external labels, without which their series would mix: {}", .0.join(", "))]
-    SeveralOrigins(Vec<String>),
+    #[error(
+        "the blocks have different external labels, without which their series would mix: {0}, {1}. Import each with its \
+         own --label=NAME=VALUE. If they are replicas, give --fill-gaps"
+    )]
+    SeveralOrigins(Labels, Labels),
+    #[error(
+        "the server has series such as {example}, and nothing shows that they come from {external} too. If they do,{} \
+         continues them. If not,{} keeps the two apart",
+        label_flags(.external, &Labels::empty()),
+        label_flags(.external, .external)
+    )]
+    UnknownOrigin { example: Labels, external: Labels },
+    #[error("two series of the same time would both become {0}; change --label, or select one with --match")]
+    SameLabels(Labels),
     #[error("two series arrive as {0}, because the source adds its external labels; remove these there for the import")]
     Collision(String),
     #[error("the source has no such samples; check its URL and tenant, --match, --start and --end")]
     NoSamples,
-    #[error("the retention would delete imported samples: raise it, or give --accept-retention")]
-    Retention,
-    #[error("not all samples of the source are in the server")]
-    Incomplete,
+    #[error(transparent)]
+    Intake(#[from] crate::intake::Error),
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -46,7 +71,7 @@ pub enum TextFault {
     Syntax(#[from] exposition::ParseError),
     #[error("{0}")]
     Labels(#[from] exposition::LabelsError),
-    #[error("the file is compressed, or is not UTF-8")]
+    #[error("the file is neither UTF-8 nor gzip")]
     NoText,
     #[error("it is too long")]
     TooLong,
@@ -56,10 +81,4 @@ pub enum TextFault {
     Milliseconds,
     #[error("the time {} is before 1970 or in the future", date::format(*.0))]
     Time(TimestampMs),
-}
-
-impl Error {
-    pub(crate) fn answer(url: &str, body: &[u8]) -> Error {
-        Error::Answer { url: url.to_owned(), text: String::from_utf8_lossy(&body[..body.len().min(300)]).into_owned() }
-    }
 }

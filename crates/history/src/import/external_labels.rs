@@ -4,15 +4,14 @@ use std::collections::HashMap;
 
 use model::{Labels, TimestampMs, is_legacy_label_name};
 use serde_json::Value;
-use transfer::{Connection, RawSeries};
+use transfer::{Connection, RawSeries, api_data};
 
 use crate::import::Error;
-use crate::import::server::api_data;
 
 /// A server without this API, such as Mimir, has none.
 pub(crate) fn of(connection: &Connection) -> Result<Labels, Error> {
     match api_data(connection, "/api/v1/status/config") {
-        Err(Error::Transfer(transfer::Error::Refused { status: 404, .. })) => Ok(Labels::empty()),
+        Err(transfer::Error::Refused { status: 404, .. }) => Ok(Labels::empty()),
         status => in_configuration(status?["yaml"].as_str().unwrap_or_default()),
     }
 }

@@ -14,11 +14,14 @@ type Answer = (u16, &'static str, Vec<u8>);
 /// Reads a day from a server that answers each range with `answer`. Returns the times of the samples.
 fn read(answer: impl Fn(TimeRange) -> Answer + Send + Sync + 'static) -> Result<Vec<i64>, Error> {
     let answer = std::sync::Arc::new(answer);
-    let router = axum::Router::new().fallback(move |body: Bytes| {
-        let query = remote_read::Request::decode(&body).unwrap().queries.unwrap().remove(0);
-        let (status, content_type, body) = answer(query.range);
-        std::future::ready((StatusCode::from_u16(status).unwrap(), [("content-type", content_type)], body))
-    });
+    let router = axum::Router::new().route(
+        "/prefix/api/v1/read",
+        axum::routing::post(move |body: Bytes| {
+            let query = remote_read::Request::decode(&body).unwrap().queries.unwrap().remove(0);
+            let (status, content_type, body) = answer(query.range);
+            std::future::ready((StatusCode::from_u16(status).unwrap(), [("content-type", content_type)], body))
+        }),
+    );
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
     let url = format!("http://user:secret@{}/prefix/", listener.local_addr().unwrap());
@@ -78,6 +81,33 @@ fn a_limit_shortens_the_slices() {
         ..=600_000 => (200, CHUNKS_TYPE, frames()),
         _ => (400, "text/plain", b"exceeded sample limit (1)".to_vec()),
     });
+}
+
+#[test]
+fn a_limit_within_a_stream_shortens_the_slices_and_repeats_no_sample() {
+    check_whole(|range| match (range.maxt - range.mint).0 {
+        ..=1_800_000 => (200, CHUNKS_TYPE, frames()),
+        _ => (200, CHUNKS_TYPE, [&frames()[..], b"too many chunks, limit: 1\n"].concat()),
+    });
+}
+
+#[test]
+fn memory_that_other_queries_hold_shortens_the_slices() {
+    check_whole(|range| match (range.maxt - range.mint).0 {
+        ..=1_800_000 => (200, CHUNKS_TYPE, frames()),
+        _ => (503, "text/plain", b"other queries use the 9 MiB that queries may take of --memory.limit".to_vec()),
+    });
+}
+
+#[test]
+fn an_invalid_series_is_skipped_by_name() {
+    let mut invalid = hourly();
+    invalid.chunks.truncate(1);
+    invalid.chunks[0].data.truncate(5);
+    let mut frame = Vec::new();
+    remote_read::put_frames(&mut frame, 0, &invalid, 1);
+    assert_eq!(invalid_series(&frame, &DecodeError::NotUtf8).unwrap(), r#"{__name__="a"}: a text is not UTF-8"#);
+    check_whole(move |_| (200, CHUNKS_TYPE, [frame.clone(), frames()].concat()));
 }
 
 #[test]

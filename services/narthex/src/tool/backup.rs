@@ -9,6 +9,7 @@ use history::backup::{Backup, ExistingGroups, Report, RestoreOptions, Server, Va
 use model::{TenantId, TimestampMs};
 
 use super::connection::ConnectionFlags;
+use super::import::IntakeFlags;
 use crate::environment;
 
 #[derive(Args, Debug, Clone)]
@@ -42,6 +43,8 @@ pub(super) struct RestoreFlags {
     /// Replace the rule groups that the server has too.
     #[arg(long = "replace-rule-groups")]
     replace_rule_groups: bool,
+    #[command(flatten)]
+    intake: IntakeFlags,
 }
 
 #[derive(Args, Debug, Clone)]
@@ -102,6 +105,7 @@ impl RestoreFlags {
             from_tenant: self.from_tenant.clone(),
             undo_deletions_since: self.undo_deletions_since,
             existing_groups: if self.replace_rule_groups { ExistingGroups::Replace } else { ExistingGroups::Keep },
+            intake: self.intake.options(),
         };
         with_reports("the restore is not complete; once the cause is gone, the same command continues it", |print| {
             Ok(history::backup::restore(&mut server, &backup, &options, print)?)

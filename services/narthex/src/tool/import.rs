@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use clap::Args;
 use cluster::ClusterId;
-use history::import::{Import, ServerSource, Source, Summary};
+use history::import::{Import, LabelFlag, ServerSource, Source, Summary};
 use model::{DurationMs, TenantId, TimestampMs, date};
 use prometheus_import::{BucketTarget, HeldBlocks, Progress};
 
@@ -19,8 +19,8 @@ const PRINT_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Args, Debug, Clone)]
 pub(super) struct ImportFlags {
-    /// Blocks, or the data directory of a Prometheus that does not run. With --url also OpenMetrics text, or the URL of a
-    /// Prometheus, Mimir, Narthex or VictoriaMetrics. It is not changed.
+    /// Blocks, or the data directory of a Prometheus that does not run. With --url also an export, OpenMetrics text (- is
+    /// standard input), or the URL of a Prometheus, Mimir, Narthex or VictoriaMetrics. It is not changed.
     #[arg(long = "from", value_name = "SOURCE")]
     from: PathBuf,
     /// The server that gets the samples: `narthex all`, or a querier.
@@ -31,9 +31,11 @@ pub(super) struct ImportFlags {
     #[command(flatten)]
     upload: UploadFlags,
     #[command(flatten)]
+    intake: IntakeFlags,
+    #[command(flatten)]
     source: SourceConnectionFlags,
     /// Instead of --url: the bucket of the cluster, in Thanos' form.
-    #[arg(long = "objstore.config-file", value_name = "FILE", conflicts_with_all = ["url", "UploadFlags"])]
+    #[arg(long = "objstore.config-file", value_name = "FILE", conflicts_with_all = ["url", "UploadFlags", "IntakeFlags"])]
     objstore_config_file: Option<PathBuf>,
     /// The id of the cluster that merges and expires the blocks. Needed only if several have written to the bucket.
     #[arg(long = "cluster", value_name = "ID", value_parser = cluster_id, conflicts_with = "url")]
@@ -61,7 +63,21 @@ struct UploadFlags {
     /// Import the external labels that a server adds to its series.
     #[arg(long = "keep-external-labels")]
     keep_external_labels: bool,
-    /// Only say what would be imported, and what the retention would delete.
+    /// Add this label to the series that lack it. NAME= removes the label. May be repeated.
+    #[arg(long = "label", value_name = "NAME=VALUE")]
+    labels: Vec<LabelFlag>,
+}
+
+/// Flags of `import --url` and `restore`.
+#[derive(Args, Debug, Clone)]
+pub(super) struct IntakeFlags {
+    /// Where the server has a series with other timestamps, add samples only in its gaps.
+    #[arg(long = "fill-gaps")]
+    fill_gaps: bool,
+    /// Go on although the server has series of the same time with more or fewer labels.
+    #[arg(long = "allow-twins")]
+    allow_twins: bool,
+    /// Only print the plan: how the samples fit to the stored ones, and what the retention would delete.
     #[arg(long = "dry-run")]
     dry_run: bool,
     /// Go on although the retention deletes samples. Those that have expired are left out.
@@ -94,6 +110,18 @@ struct TargetFlags {
 fn cluster_id(text: &str) -> anyhow::Result<ClusterId> {
     let id = u128::from_str_radix(text, 16).ok().filter(|_| text.len() == 32);
     id.map(ClusterId).context("the id of a cluster has 32 hexadecimal digits")
+}
+
+impl IntakeFlags {
+    pub(super) fn options(&self) -> history::intake::Options {
+        history::intake::Options {
+            compare_timeout: self.compare_timeout.to_std(),
+            accepts_retention: self.accept_retention,
+            is_dry_run: self.dry_run,
+            fills_gaps: self.fill_gaps,
+            allows_twins: self.allow_twins,
+        }
+    }
 }
 
 impl TargetFlags {
@@ -153,14 +181,13 @@ impl ImportFlags {
             queries: &self.connection.connect(url)?,
             temporary: &std::env::temp_dir(),
             now,
-            compare_timeout: flags.compare_timeout.to_std(),
-            accepts_retention: flags.accept_retention,
-            is_dry_run: flags.dry_run,
+            options: self.intake.options(),
+            labels: &flags.labels,
             again: self.again,
         };
         let mut summary = Summary::default();
         let imported = import.run(&source, &mut summary);
-        if summary.has_begun() {
+        if summary.account.has_begun() {
             writeln!(io::stderr(), "{summary}").ok();
         }
         Ok(imported?)

@@ -1,4 +1,4 @@
-//! What the retention of the destination would delete of an import.
+//! What the retention of the destination would delete of an import or a restore.
 
 use config::ByteSize;
 use model::{TimeRange, TimestampMs};
@@ -23,6 +23,11 @@ impl Retention {
         self.limits.retention.is_some_and(|retention| block.maxt <= self.now - retention)
     }
 
+    /// Whether `retention_by_series` may remove some series from a block with this range.
+    pub(crate) fn removes_series(&self, block: TimeRange) -> bool {
+        !self.expires(block) && self.limits.retention_min.is_some_and(|shortest| block.maxt <= self.now - shortest)
+    }
+
     pub(crate) fn is_exceeded_by(&self, bytes: u64) -> bool {
         self.limits.retention_bytes.is_some_and(|bytes_max| bytes > bytes_max)
     }
@@ -36,10 +41,7 @@ impl Retention {
             (Some(retention), None) => format!("the retention of {retention} deletes none of them now"),
             (Some(retention), Some(range)) => format!("the retention of {retention} would delete those {range}"),
         };
-        let loses_series = |block: &TimeRange| {
-            !self.expires(*block) && self.limits.retention_min.is_some_and(|shortest| block.maxt <= self.now - shortest)
-        };
-        let thinned = span(blocks.iter().copied().filter(loses_series));
+        let thinned = span(blocks.iter().copied().filter(|block| self.removes_series(*block)));
         if let Some(range) = thinned {
             text += &format!("\nretention_by_series may remove series from those {range}");
         }

@@ -1,0 +1,115 @@
+//! Files with a line or row for each sample as the source.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use block::Block;
+use model::{DurationMs, Labels, TimeRange, TimestampMs};
+use storage::chunks::{Sample, encode};
+use transfer::{DAY, Progress, RawSeries};
+
+use crate::import::naming::Unmatched;
+use crate::import::run::{Loaded, Origin, Samples, length};
+use crate::import::{Error, TextFault, parquet, text};
+use crate::intake::{self, Batch, Part, PartBuilder, Reason, block_bytes};
+
+/// What the server accepts.
+const AHEAD_MAX: DurationMs = DurationMs::mins(10);
+
+/// Sorts samples into one block.
+pub(crate) struct Sorter {
+    now: TimestampMs,
+    pub(super) builder: PartBuilder,
+    /// The numbers of samples, by the day since 1970.
+    pub(super) days: BTreeMap<i64, u64>,
+}
+
+struct Sorted<'a> {
+    block: Block,
+    _part: Part,
+    days: BTreeMap<i64, u64>,
+    scratch: &'a Path,
+}
+
+/// The files of a source: itself, or those that `narthex tool export` has written into it.
+pub(crate) fn of(from: &Path) -> Vec<PathBuf> {
+    let Ok(entries) = from.read_dir() else { return vec![from.to_owned()] };
+    let is_known =
+        |path: &PathBuf| [".om", ".om.gz", ".parquet"].iter().any(|end| path.to_string_lossy().ends_with(end));
+    BTreeSet::from_iter(entries.flatten().map(|entry| entry.path()).filter(is_known)).into_iter().collect()
+}
+
+/// Reads all files first, so a fault in one ends the import before anything is stored.
+pub(crate) fn open<'a>(paths: &[PathBuf], scratch: &'a Path, now: TimestampMs) -> Result<Origin<'a>, Error> {
+    let mut sorter = Sorter::new(scratch, now)?;
+    let size = |path: &PathBuf| path.metadata().map_or(0, |file| file.len());
+    let mut progress = Progress::new("read", paths.iter().map(size).sum(), "lines");
+    for path in paths {
+        if path.extension().is_some_and(|end| end == "parquet") {
+            parquet::read(path, &mut sorter, &mut progress)?;
+            progress.advance(size(path), 0);
+        } else {
+            text::read(path, &mut sorter, &mut progress)?;
+        }
+    }
+    let Sorter { builder, days, .. } = sorter;
+    let part = builder.finish()?.ok_or(Error::NoSamples)?;
+    Ok(Origin {
+        external: Labels::empty(),
+        unmatched: Unmatched::Remove,
+        ranges: days
+            .keys()
+            .map(|day| TimeRange::new(TimestampMs(day * DAY.0), TimestampMs((day + 1) * DAY.0)))
+            .collect(),
+        bytes: block_bytes(&part.folder),
+        samples: Box::new(Sorted { block: part.open()?, _part: part, days, scratch }),
+    })
+}
+
+impl Sorter {
+    pub(crate) fn new(scratch: &Path, now: TimestampMs) -> Result<Sorter, Error> {
+        Ok(Sorter { now, builder: PartBuilder::new(scratch)?, days: BTreeMap::new() })
+    }
+
+    /// Checks and counts a sample that is going to be added.
+    pub(crate) fn admit(&mut self, at: TimestampMs) -> Result<(), TextFault> {
+        if at.0 / 100 > self.now.0 {
+            return Err(TextFault::Milliseconds);
+        }
+        if at.0 < 0 || at > self.now + AHEAD_MAX {
+            return Err(TextFault::Time(at));
+        }
+        *self.days.entry(at.0 / DAY.0).or_default() += 1;
+        Ok(())
+    }
+
+    pub(crate) fn add(&mut self, labels: Labels, samples: Vec<Sample>) -> Result<(), Error> {
+        Ok(self.builder.add(RawSeries { labels, chunks: encode(samples) })?)
+    }
+}
+
+impl Samples for Sorted<'_> {
+    fn load(&mut self, day: TimeRange, progress: &mut Progress) -> Result<Loaded, Error> {
+        let mut builder = PartBuilder::new(self.scratch)?;
+        let outside = [TimeRange::new(TimestampMs::MIN, day.mint), TimeRange::new(day.maxt, TimestampMs::MAX)];
+        for series in self.block.postings(&[])? {
+            let (labels, overlapping) = self.block.read_series_in(series, day)?;
+            let mut chunks = Vec::new();
+            for chunk in overlapping {
+                chunks.extend(compaction::without_deleted(chunk, &outside).map_err(intake::Error::Chunk)?);
+            }
+            builder.add(RawSeries { labels, chunks })?;
+        }
+        progress.advance(length(day), builder.added);
+        let skipped = vec![(Reason::Duplicate, self.count(day) - builder.added)];
+        Ok(Loaded { batch: Batch::of(day, builder.finish()?)?, skipped })
+    }
+
+    fn count(&self, day: TimeRange) -> u64 {
+        self.days[&(day.mint.0 / DAY.0)]
+    }
+
+    fn failures(&self) -> Vec<String> {
+        Vec::new()
+    }
+}

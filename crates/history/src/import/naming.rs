@@ -1,0 +1,217 @@
+//! Which labels the series of an origin get in the server.
+
+use std::collections::{HashMap, HashSet};
+use std::path::Path;
+use std::str::FromStr;
+
+use model::{DurationMs, Labels, LabelsBuilder, METRIC_NAME, TimeRange};
+use transfer::RawSeries;
+
+use crate::import::Error;
+use crate::intake::{Batch, Indexed, PartBuilder, hash, named};
+
+/// The external labels by which Narthex, Mimir, Thanos and the Prometheus Operator usually tell replicas apart.
+const REPLICA_LABELS: [&str; 6] =
+    ["__replica__", "replica", "prometheus_replica", "receive_replica", "rule_replica", "thanos_ruler_replica"];
+
+/// `--label=NAME=VALUE`. An empty value removes the label.
+#[derive(Clone, Debug)]
+pub struct LabelFlag {
+    name: String,
+    value: String,
+}
+
+/// What becomes of external labels if the server has none of the series. Both keep the series as the queries of their
+/// source show them.
+#[derive(Clone, Copy)]
+pub(crate) enum Unmatched {
+    Remove,
+    /// All but the replica labels.
+    Keep,
+}
+
+pub(crate) struct Naming {
+    pub(crate) external: Labels,
+    /// As with external labels, a series' own value wins.
+    added: Labels,
+    /// Labels of the series themselves.
+    removed: Vec<String>,
+    /// The external labels that no flag names.
+    undecided: Labels,
+}
+
+/// Finds the naming under which the server has most series. Remote write adds the external labels, and the server
+/// removes the replica label of a pair. A server that scrapes the targets itself has none of them.
+pub(crate) struct Votes {
+    candidates: [Candidate; 3],
+    unmatched: Unmatched,
+}
+
+struct Candidate {
+    naming: Naming,
+    votes: u64,
+    example: Option<Labels>,
+}
+
+impl FromStr for LabelFlag {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<LabelFlag, Error> {
+        let pair = text.split_once('=').filter(|(name, _)| !name.is_empty() && *name != METRIC_NAME);
+        let (name, value) = pair.ok_or(Error::LabelFlag)?;
+        // Thanos writes this flag with quotes, and so do our messages.
+        let value = value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(value);
+        Ok(LabelFlag { name: name.to_owned(), value: value.to_owned() })
+    }
+}
+
+impl LabelFlag {
+    pub(crate) fn added(flags: &[LabelFlag]) -> Labels {
+        Naming::new(&Labels::empty(), &Labels::empty(), flags).added
+    }
+}
+
+impl Naming {
+    fn new(external: &Labels, kept: &Labels, flags: &[LabelFlag]) -> Naming {
+        let mut added = LabelsBuilder::from_labels(kept);
+        let mut removed = Vec::new();
+        for LabelFlag { name, value } in flags {
+            added.set(name, value);
+            if value.is_empty() && external.get(name).is_none() {
+                removed.push(name.clone());
+            }
+        }
+        let undecided = external.retain(|name| flags.iter().all(|flag| flag.name != name));
+        Naming { external: external.clone(), added: added.build(), removed, undecided }
+    }
+
+    /// The labels that name the origin, and that its series do not get although no flag says so. Empty if the user has
+    /// given the origin another label.
+    pub(crate) fn lost(&self) -> Labels {
+        if self.added.is_empty() { without_replica(&self.undecided) } else { Labels::empty() }
+    }
+
+    /// Whether the series get all labels of their origin but a replica label.
+    pub(crate) fn joins_replicas(&self) -> bool {
+        let dropped = self.external.retain(|name| self.added.get(name).is_none());
+        !dropped.is_empty() && without_replica(&dropped).is_empty()
+    }
+
+    /// Whether the series of two origins become the same, and these are no replicas.
+    pub(crate) fn mixes_with(&self, other: &Naming) -> bool {
+        let are_replicas = without_replica(&self.external) == without_replica(&other.external);
+        self.added == other.added && !are_replicas
+    }
+
+    /// The flags that repeat this choice, each after a space.
+    pub(crate) fn flags(&self) -> String {
+        label_flags(&self.undecided, &self.added)
+    }
+
+    pub(crate) fn describe(&self) -> Option<String> {
+        let dropped = self.external.retain(|name| self.added.get(name).is_none());
+        let added = &self.added;
+        match (added.is_empty(), dropped.is_empty()) {
+            (true, true) => None,
+            (true, false) => Some(format!("the external labels {dropped} are removed; --label=NAME=VALUE keeps one")),
+            (false, true) => Some(format!("the series get the labels {added}")),
+            (false, false) => Some(format!("the series get the labels {added}, and not {dropped}")),
+        }
+    }
+
+    /// Writes the blocks anew, unless no label changes.
+    pub(crate) fn apply(&self, batch: Batch, scratch: &Path) -> Result<Batch, Error> {
+        if self.added.is_empty() && self.removed.is_empty() {
+            return Ok(batch);
+        }
+        let mut blocks = Vec::new();
+        for Indexed { block, part, .. } in batch.blocks {
+            let mut builder = PartBuilder::new(scratch)?;
+            let mut times: HashMap<u128, Vec<TimeRange>> = HashMap::new();
+            for reference in block.postings(&[])? {
+                let (labels, chunks) = block.read_series(reference)?;
+                let Some((first, last)) = chunks.first().zip(chunks.last()) else { continue };
+                let own = TimeRange::new(first.mint, last.maxt + DurationMs(1));
+                let labels = self.rename(&labels);
+                let others = times.entry(hash(&labels)).or_insert_with(|| Vec::with_capacity(1));
+                if others.iter().any(|other| other.overlaps(&own)) {
+                    return Err(Error::SameLabels(labels));
+                }
+                others.push(own);
+                builder.add(RawSeries { labels, chunks })?;
+            }
+            let Some(written) = builder.finish()? else { continue };
+            let mut new = Indexed::open(written)?;
+            new.part.meta = named(part.meta.with_files_of(&new.part.meta), part.meta.ulid.0 ^ new.fingerprint);
+            blocks.push(new);
+        }
+        Ok(Batch { range: batch.range, blocks })
+    }
+
+    fn rename(&self, labels: &Labels) -> Labels {
+        let mut renamed = LabelsBuilder::from_labels(labels);
+        for name in &self.removed {
+            renamed.del(name);
+        }
+        for label in &self.added {
+            if renamed.get(label.name).is_empty() {
+                renamed.set(label.name, label.value);
+            }
+        }
+        renamed.build()
+    }
+}
+
+impl Votes {
+    pub(crate) fn new(external: &Labels, unmatched: Unmatched, flags: &[LabelFlag]) -> Votes {
+        let candidate = |kept| Candidate { naming: Naming::new(external, &kept, flags), votes: 0, example: None };
+        Votes { candidates: [Labels::empty(), without_replica(external), external.clone()].map(candidate), unmatched }
+    }
+
+    /// For each candidate, the hashes of the labels that it gives the series of `batch`.
+    pub(crate) fn keys(&self, batch: &Batch) -> Result<[HashSet<u128>; 3], Error> {
+        let mut keys: [HashSet<u128>; 3] = Default::default();
+        batch.each_series(&mut |labels| {
+            for (keys, candidate) in keys.iter_mut().zip(&self.candidates) {
+                keys.insert(hash(&candidate.naming.rename(&labels)));
+            }
+            Ok(())
+        })?;
+        Ok(keys)
+    }
+
+    pub(crate) fn count(&mut self, keys: &[HashSet<u128>; 3], stored: &Labels) {
+        for (keys, candidate) in keys.iter().zip(&mut self.candidates) {
+            if keys.contains(&hash(stored)) {
+                candidate.votes += 1;
+                candidate.example.get_or_insert_with(|| stored.clone());
+            }
+        }
+    }
+
+    /// With a stored series that it continues. A tie goes to more labels.
+    pub(crate) fn winner(self) -> (Naming, Option<Labels>) {
+        let [bare, pair, whole] = self.candidates;
+        let winner = match (bare.votes.max(pair.votes).max(whole.votes), self.unmatched) {
+            (0, Unmatched::Remove) => bare,
+            (0, Unmatched::Keep) => pair,
+            (most, _) if whole.votes == most => whole,
+            (most, _) if pair.votes == most => pair,
+            _ => bare,
+        };
+        (winner.naming, winner.example)
+    }
+}
+
+/// For each of `names`, a space and the flag that gives it its value in `values`.
+pub(crate) fn label_flags(names: &Labels, values: &Labels) -> String {
+    let flag = |name: &str| match values.get(name) {
+        Some(value) => format!(" --label={name}={value:?}"),
+        None => format!(" --label={name}="),
+    };
+    names.iter().map(|label| flag(label.name)).collect()
+}
+
+fn without_replica(labels: &Labels) -> Labels {
+    labels.retain(|name| !REPLICA_LABELS.contains(&name))
+}

@@ -1,0 +1,280 @@
+//! The course of an import: the checks, the preview of the retention, the plan, then batch after batch.
+
+use std::fmt;
+use std::io::{Write, stderr};
+use std::path::{Path, PathBuf};
+
+use block::BlockMeta;
+use model::{DurationMs, Labels, TimeRange, TimestampMs, date};
+use transfer::{Connection, DAY, Progress, Scratch};
+
+use crate::import::naming::{Naming, Unmatched, Votes};
+use crate::import::server::Server;
+use crate::import::{Error, LabelFlag, ServerSource, external_labels, files, folder};
+use crate::intake::{
+    self, Account, Batch, Destination, KnownName, Options, Plan, Queries, Reason, Retention, probe, span,
+};
+
+/// The series of this last time show which labels the server gets now.
+const RECENT: DurationMs = DurationMs::mins(30);
+
+pub enum Source {
+    /// A block, a folder of blocks, the data directory of a Prometheus, a file of OpenMetrics or Parquet, a folder of such
+    /// files, or `-` for OpenMetrics on standard input.
+    Path(PathBuf),
+    Server(Box<ServerSource>),
+}
+
+pub struct Import<'a> {
+    /// To `narthex all` or a compactor.
+    pub uploads: &'a Connection,
+    /// To `narthex all` or a querier.
+    pub queries: &'a Connection,
+    /// Where a folder for blocks is made.
+    pub temporary: &'a Path,
+    pub now: TimestampMs,
+    pub options: Options,
+    pub labels: &'a [LabelFlag],
+    /// Also imports samples that were imported before, and have been deleted since.
+    pub again: bool,
+}
+
+/// What an import has done so far.
+#[derive(Debug, Default)]
+pub struct Summary {
+    pub account: Account,
+    /// The flags that skip the confirmed days of a server.
+    continuation: Option<String>,
+}
+
+/// The samples that have one set of external labels.
+pub(crate) struct Origin<'a> {
+    /// The series of `samples` lack them.
+    pub(crate) external: Labels,
+    pub(crate) unmatched: Unmatched,
+    /// Those of the batches, oldest first.
+    pub(crate) ranges: Vec<TimeRange>,
+    /// The size of the blocks, or 0 if it is not known yet.
+    pub(crate) bytes: u64,
+    pub(crate) samples: Box<dyn Samples + 'a>,
+}
+
+pub(crate) trait Samples {
+    /// Reads one of [`Origin::ranges`], perhaps not for the first time. `progress` advances by its milliseconds.
+    fn load(&mut self, range: TimeRange, progress: &mut Progress) -> Result<Loaded, Error>;
+
+    /// The number of samples in a range that is not loaded, if the source is on the disk.
+    fn count(&self, range: TimeRange) -> u64;
+
+    /// Names the blocks or series that could not be read.
+    fn failures(&self) -> Vec<String>;
+}
+
+pub(crate) struct Loaded {
+    pub(crate) batch: Batch,
+    /// Samples that are not in the batch.
+    pub(crate) skipped: Vec<(Reason, u64)>,
+}
+
+struct Run<'a> {
+    import: &'a Import<'a>,
+    retention: Retention,
+    scratch: &'a Path,
+    destination: Destination<'a>,
+    continuation: Option<String>,
+}
+
+impl Import<'_> {
+    /// Succeeds only if the server returns every sample that was not left out on purpose. `summary` is also valid after an
+    /// error. Reports to standard error.
+    pub fn run(&self, source: &Source, summary: &mut Summary) -> Result<(), Error> {
+        let limits = transfer::upload_limits(self.uploads).map_err(|error| match error {
+            transfer::Error::Refused { status: 404, .. } => Error::NoUploads(error),
+            error => error.into(),
+        })?;
+        let retention = Retention { limits, now: self.now };
+        probe(self.queries, self.now).map_err(Error::NoComparison)?;
+        let scratch = Scratch::new(self.temporary).map_err(transfer::Error::file("write to", self.temporary))?;
+        let scratch = scratch.path();
+        let origins = match source {
+            Source::Server(source) => vec![Server::open(source, scratch)?],
+            Source::Path(path) => match &files::of(path)[..] {
+                [] => folder::open(path, scratch, retention, &mut summary.account)?,
+                paths => vec![files::open(paths, scratch, self.now)?],
+            },
+        };
+        let upload = |folder: &Path, meta: &BlockMeta, progress: &Progress| {
+            transfer::upload(self.uploads, folder, meta, None, progress)
+        };
+        let known_name = if self.again { KnownName::Lost } else { KnownName::Deleted };
+        let stored = Box::new(Queries::new(self.queries));
+        let mut destination =
+            Destination::new(stored, &upload, self.options, known_name, retention, scratch, &mut summary.account);
+        destination.chosen = LabelFlag::added(self.labels);
+        let mut run = Run { import: self, retention, scratch, destination, continuation: None };
+        let imported = run.import(origins);
+        summary.continuation = run.continuation.filter(|_| imported.is_err() && matches!(source, Source::Server(_)));
+        imported
+    }
+}
+
+impl Run<'_> {
+    fn import(&mut self, mut origins: Vec<Origin<'_>>) -> Result<(), Error> {
+        self.admit(&mut origins)?;
+        let mut namings: Vec<Naming> = Vec::new();
+        for origin in &mut origins {
+            let naming = self.plan(origin)?;
+            if let Some(other) = namings.iter().find(|other| other.mixes_with(&naming))
+                && !self.import.options.fills_gaps
+            {
+                return Err(Error::SeveralOrigins(other.external.clone(), naming.external));
+            }
+            namings.push(naming);
+        }
+        if self.import.options.is_dry_run {
+            return Ok(());
+        }
+        for (origin, naming) in origins.iter_mut().zip(&namings) {
+            self.store(origin, naming)?;
+        }
+        let account = &self.destination.account;
+        if account.failures > 0 {
+            return Err(intake::Error::Incomplete.into());
+        }
+        let has_expired = origins.iter().all(|origin| origin.ranges.is_empty());
+        if has_expired || account.has_begun() { Ok(()) } else { Err(Error::NoSamples) }
+    }
+
+    /// Says what the retention would delete, and leaves out the ranges that have expired.
+    fn admit(&mut self, origins: &mut [Origin<'_>]) -> Result<(), Error> {
+        let ranges = Vec::from_iter(origins.iter().flat_map(|origin| &origin.ranges).copied());
+        let whole = span(ranges.iter().copied()).ok_or(Error::NoSamples)?;
+        let preview = self.retention.preview(&ranges, origins.iter().map(|origin| origin.bytes).sum());
+        say(&format!("to import: the samples {whole}\n{}", preview.text));
+        let Options { is_dry_run, accepts_retention, .. } = self.import.options;
+        if preview.deletes && !accepts_retention && !is_dry_run {
+            return Err(intake::Error::Retention.into());
+        }
+        if !is_dry_run && ranges.iter().any(|range| self.retention.expires(*range)) {
+            say("WARNING: the samples that have expired are left out");
+        }
+        for origin in origins {
+            for range in origin.ranges.extract_if(.., |range| self.retention.expires(*range)) {
+                self.destination
+                    .account
+                    .skip(Reason::Expired, if is_dry_run { 0 } else { origin.samples.count(range) });
+            }
+        }
+        Ok(())
+    }
+
+    /// Chooses the labels, and fails if the origin does not fit to the stored series.
+    fn plan(&mut self, origin: &mut Origin<'_>) -> Result<Naming, Error> {
+        let (naming, continued) = self.choose_naming(origin)?;
+        if let Some(line) = naming.describe() {
+            say(&line);
+        }
+        let options = self.options_for(&naming);
+        let mut plan = Plan::default();
+        let mut progress = progress_of("plan", &origin.ranges);
+        for range in &origin.ranges {
+            if !self.destination.needs_plan(*range)? {
+                progress.skip(length(*range));
+                continue;
+            }
+            let batch = naming.apply(origin.samples.load(*range, &mut progress)?.batch, self.scratch)?;
+            self.destination.plan(&batch, &mut plan)?;
+            if plan.check(&options).is_err() && !options.is_dry_run {
+                break;
+            }
+        }
+        progress.say(&plan.to_string());
+        // A stored series without the external labels does not say where it comes from.
+        let lost = naming.lost();
+        let has_same_samples = plan.counts.held > 0 && plan.counts.other_value == 0;
+        if let Some(example) = plan.continued.clone().or(continued)
+            && !(lost.is_empty() || has_same_samples || self.has_external_labels(&lost))
+        {
+            return Err(Error::UnknownOrigin { example, external: lost });
+        }
+        plan.check(&options)?;
+        Ok(naming)
+    }
+
+    /// Looks for the newest series of the origin in the server: before, at and after the end of the origin's time, and
+    /// now. Also returns one that the server has.
+    fn choose_naming(&mut self, origin: &mut Origin<'_>) -> Result<(Naming, Option<Labels>), Error> {
+        let mut votes = Votes::new(&origin.external, origin.unmatched, self.import.labels);
+        for range in origin.ranges.iter().rev().filter(|_| !origin.external.is_empty()) {
+            let batch = origin.samples.load(*range, &mut Progress::hidden())?.batch;
+            let Some(newest) = span(batch.blocks.iter().map(|block| block.part.meta.range())) else { continue };
+            let start = origin.ranges[0].mint;
+            let now = self.import.now;
+            let keys = votes.keys(&batch)?;
+            for (from, until) in [(start - DAY, start), (newest.maxt - DAY, newest.maxt + DAY), (now - RECENT, now)] {
+                self.destination.read(&batch, TimeRange::new(from, until), &mut |series| {
+                    votes.count(&keys, &series.labels);
+                    Ok(())
+                })?;
+            }
+            break;
+        }
+        Ok(votes.winner())
+    }
+
+    /// Whether the server has taken the place of the source. Only operators may read its configuration.
+    fn has_external_labels(&self, labels: &Labels) -> bool {
+        let own = external_labels::of(self.import.queries).unwrap_or_default();
+        labels.iter().all(|label| own.get(label.name) == Some(label.value))
+    }
+
+    fn options_for(&self, naming: &Naming) -> Options {
+        Options { fills_gaps: self.import.options.fills_gaps || naming.joins_replicas(), ..self.import.options }
+    }
+
+    /// Ends when the server returns the samples, because the next origin may be a replica of this one.
+    fn store(&mut self, origin: &mut Origin<'_>, naming: &Naming) -> Result<(), Error> {
+        self.destination.options = self.options_for(naming);
+        let mut progress = progress_of("import", &origin.ranges);
+        for range in &origin.ranges {
+            let Loaded { batch, skipped } = origin.samples.load(*range, &mut progress)?;
+            for (reason, samples) in skipped {
+                self.destination.account.skip(reason, samples);
+            }
+            self.destination.add(naming.apply(batch, self.scratch)?, &progress)?;
+            let until = self.destination.first_unconfirmed().unwrap_or(range.maxt);
+            let is_sound = self.destination.account.failures == 0 && origin.samples.failures().is_empty();
+            if is_sound && until > origin.ranges[0].mint {
+                self.continuation = Some(format!("--start={}{}", date::format(until), naming.flags()));
+            }
+        }
+        for failure in origin.samples.failures() {
+            self.destination.fail(&failure, &progress);
+        }
+        drop(progress);
+        Ok(self.destination.confirm_all()?)
+    }
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.continuation {
+            Some(flags) => write!(f, "{}\n{flags} skips the days that are done", self.account),
+            None => self.account.fmt(f),
+        }
+    }
+}
+
+/// Prints a line while there is no progress bar.
+pub(crate) fn say(line: &str) {
+    // The import does not depend on who reads this.
+    writeln!(stderr(), "{line}").ok();
+}
+
+pub(crate) fn length(range: TimeRange) -> u64 {
+    (range.maxt - range.mint).0.unsigned_abs()
+}
+
+fn progress_of(what: &str, ranges: &[TimeRange]) -> Progress {
+    Progress::new(what, ranges.iter().copied().map(length).sum(), "samples")
+}

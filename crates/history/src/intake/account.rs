@@ -1,0 +1,74 @@
+//! What has become of the samples that were read.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// In samples: `read` = `stored` + `held` + all that are left out.
+#[derive(Debug, Default)]
+pub struct Account {
+    pub(crate) read: u64,
+    pub(crate) stored: u64,
+    /// The server had them before.
+    pub(crate) held: u64,
+    pub(crate) left_out: BTreeMap<Reason, u64>,
+    /// Those of `stored` and `held` that the server has returned.
+    pub(crate) confirmed: u64,
+    pub(crate) blocks_stored: u64,
+    /// Blocks, days and series that are not complete in the server.
+    pub(crate) failures: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Reason {
+    Duplicate,
+    OtherValue,
+    Interleaved,
+    Expired,
+    Failed,
+}
+
+impl Account {
+    /// Whether the command has got as far as to read a sample.
+    pub fn has_begun(&self) -> bool {
+        self.read > 0
+    }
+
+    /// For samples that are counted as read.
+    pub(crate) fn leave_out(&mut self, reason: Reason, samples: u64) {
+        if samples > 0 {
+            *self.left_out.entry(reason).or_default() += samples;
+        }
+    }
+
+    /// For samples that are never compared with the server.
+    pub(crate) fn skip(&mut self, reason: Reason, samples: u64) {
+        self.read += samples;
+        self.leave_out(reason, samples);
+    }
+
+    /// A line for each reason.
+    pub(crate) fn reasons(&self) -> impl Iterator<Item = String> {
+        self.left_out.iter().map(|(reason, samples)| {
+            let why = match reason {
+                Reason::Duplicate => "the source has several for their time, and the largest value stays",
+                Reason::OtherValue => "the server has another value at their time, which stays",
+                Reason::Interleaved => "they lie between stored samples, in no gap",
+                Reason::Expired => "the retention does not keep them",
+                Reason::Failed => "they are damaged, or the server refuses them or does not return them",
+            };
+            format!("{samples} samples left out: {why}")
+        })
+    }
+}
+
+impl fmt::Display for Account {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Account { read, stored, held, confirmed, blocks_stored, .. } = self;
+        debug_assert_eq!(*read, stored + held + self.left_out.values().sum::<u64>());
+        writeln!(f, "{blocks_stored} blocks with {stored} samples imported, {held} were there before")?;
+        for line in self.reasons() {
+            writeln!(f, "{line}")?;
+        }
+        write!(f, "{confirmed} of the {read} samples that were read are confirmed in the server")
+    }
+}

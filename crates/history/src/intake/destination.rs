@@ -1,0 +1,304 @@
+//! Uploads what the server lacks of each batch, and checks later that the server returns it.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use block::BlockMeta;
+use model::{DurationMs, Labels, TimeRange, TimestampMs};
+use transfer::{Progress, Uploaded};
+use ulid::Ulid;
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::compare::{Counts, compare};
+use super::{
+    Account, Batch, EachSeries, Error, Indexed, Options, Part, PartBuilder, Plan, Reason, Retention, Stored,
+    block_bytes,
+};
+
+/// Between two comparisons of a block that queries do not see yet.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(2);
+/// Stored samples this close to a batch show whether its first and last samples fall into a gap.
+const MARGIN: DurationMs = DurationMs::mins(30);
+/// Each block that waits for its comparison may keep a file open.
+const UNCONFIRMED_MAX: usize = 800;
+
+/// Sends the files of a folder as a block.
+pub(crate) type Upload<'a> = dyn Fn(&Path, &BlockMeta, &Progress) -> Result<Uploaded, transfer::Error> + 'a;
+
+/// What it means that the server lacks samples of a block, but refuses its name as one that it has had.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum KnownName {
+    /// They may have been deleted, and stay out.
+    Deleted,
+    /// They are uploaded under a new name.
+    Lost,
+}
+
+pub(crate) struct Destination<'a> {
+    pub(crate) options: Options,
+    /// The labels that the user has added to keep the source apart from stored series.
+    pub(crate) chosen: Labels,
+    pub(crate) account: &'a mut Account,
+    stored: Box<dyn Stored + 'a>,
+    upload: &'a Upload<'a>,
+    known_name: KnownName,
+    retention: Retention,
+    scratch: &'a Path,
+    /// Oldest first. Their disk is bounded by what is uploaded within the timeout of the comparison.
+    unconfirmed: VecDeque<Sent>,
+    bytes_stored: u64,
+}
+
+/// The blocks that were uploaded for a batch.
+struct Sent {
+    range: TimeRange,
+    parts: Vec<(Part, Uploaded)>,
+    at: Instant,
+}
+
+/// What the server does not return of an uploaded block.
+#[derive(Default)]
+struct Shortfall {
+    samples: u64,
+    /// Those of series of which it returns no uploaded sample.
+    of_whole_series: u64,
+    example: String,
+}
+
+impl<'a> Destination<'a> {
+    pub(crate) fn new(
+        stored: Box<dyn Stored + 'a>,
+        upload: &'a Upload<'a>,
+        options: Options,
+        known_name: KnownName,
+        retention: Retention,
+        scratch: &'a Path,
+        account: &'a mut Account,
+    ) -> Destination<'a> {
+        let unconfirmed = VecDeque::new();
+        let chosen = Labels::empty();
+        Destination {
+            options,
+            chosen,
+            account,
+            stored,
+            upload,
+            known_name,
+            retention,
+            scratch,
+            unconfirmed,
+            bytes_stored: 0,
+        }
+    }
+
+    /// Whether a batch of this range can meet stored samples. Others are read only once, for their upload.
+    pub(crate) fn needs_plan(&mut self, range: TimeRange) -> Result<bool, Error> {
+        self.stored.may_have_samples(with_margin(range))
+    }
+
+    pub(crate) fn plan(&mut self, batch: &Batch, plan: &mut Plan) -> Result<(), Error> {
+        let stored = self.download(batch, with_margin(batch.range))?;
+        plan.add(batch, &stored, &self.chosen).map(drop)
+    }
+
+    /// A block that the server refuses does not hold up the others.
+    pub(crate) fn add(&mut self, batch: Batch, progress: &Progress) -> Result<(), Error> {
+        let stored = self.download(&batch, with_margin(batch.range))?;
+        // The server may have got samples since the first pass.
+        let mut plan = Plan::default();
+        let counts = plan.add(&batch, &stored, &self.chosen)?;
+        plan.check(&self.options)?;
+        let mut parts = Vec::new();
+        for (block, counts) in batch.blocks.iter().zip(counts) {
+            let Some(part) = self.missing_of(block, counts, &batch, &stored)? else {
+                self.count(block, counts, None);
+                continue;
+            };
+            let uploaded = self.upload(&part, progress);
+            self.count(block, counts, uploaded.as_ref().ok().copied());
+            match uploaded {
+                Err(Error::Transfer(e @ transfer::Error::BlockRefused { .. })) => self.fail(&e.to_string(), progress),
+                uploaded => parts.push((part, uploaded?)),
+            }
+        }
+        if !parts.is_empty() {
+            self.unconfirmed.push_back(Sent { range: batch.range, parts, at: Instant::now() });
+        }
+        drop((batch, stored));
+        while self.unconfirmed.front().is_some_and(|sent| sent.at.elapsed() >= self.options.compare_timeout)
+            || self.unconfirmed.iter().map(|sent| sent.parts.len()).sum::<usize>() > UNCONFIRMED_MAX
+        {
+            self.confirm_oldest(progress)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn confirm_all(&mut self) -> Result<(), Error> {
+        let mut progress = Progress::new("compare", self.unconfirmed.len() as u64, "blocks");
+        if !self.unconfirmed.is_empty() {
+            let seconds = self.options.compare_timeout.as_secs();
+            progress.say(&format!("waiting for the server to return the samples, for at most {seconds} s"));
+        }
+        while !self.unconfirmed.is_empty() {
+            self.confirm_oldest(&progress)?;
+            progress.advance(1, 1);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn first_unconfirmed(&self) -> Option<TimestampMs> {
+        self.unconfirmed.front().map(|sent| sent.range.mint)
+    }
+
+    pub(crate) fn fail(&mut self, what: &str, progress: &Progress) {
+        self.account.failures += 1;
+        progress.say(&format!("FAILED: {what}"));
+    }
+
+    /// Passes on what the server has of the metrics of `batch`.
+    pub(crate) fn read(&mut self, batch: &Batch, range: TimeRange, each: &mut EachSeries<'_>) -> Result<(), Error> {
+        let names = BTreeSet::from_iter(batch.blocks.iter().flat_map(|block| &block.names).map(String::as_str));
+        if names.is_empty() {
+            return Ok(());
+        }
+        self.stored.read(&names, range, &mut |series| {
+            if names.contains(series.labels.metric_name().unwrap_or_default()) { each(series) } else { Ok(()) }
+        })
+    }
+
+    fn download(&mut self, batch: &Batch, range: TimeRange) -> Result<Batch, Error> {
+        let mut builder = PartBuilder::new(self.scratch)?;
+        self.read(batch, range, &mut |series| builder.add(series))?;
+        Ok(Batch::of(range, builder.finish()?)?)
+    }
+
+    /// A part of a block has the name of the whole, so that the server knows it again after a deletion.
+    fn missing_of(
+        &self,
+        block: &Indexed,
+        counts: Counts,
+        batch: &Batch,
+        stored: &Batch,
+    ) -> Result<Option<Part>, Error> {
+        if counts.missing == 0 {
+            return Ok(None);
+        }
+        let mut meta = block.part.meta.clone();
+        if meta.ulid.is_nil() {
+            meta = named(meta, block.fingerprint);
+        }
+        if counts.missing == block.samples {
+            return Ok(Some(Part { meta, ..block.part.clone() }));
+        }
+        let mut builder = PartBuilder::new(self.scratch)?;
+        Plan::default().add_block(block, batch, stored, &mut |series| builder.add(series))?;
+        Ok(builder.finish()?.map(|rest| Part { meta: meta.with_files_of(&rest.meta), ..rest }))
+    }
+
+    fn upload(&mut self, part: &Part, progress: &Progress) -> Result<Uploaded, Error> {
+        let bytes = self.bytes_stored + block_bytes(&part.folder);
+        if self.retention.is_exceeded_by(bytes) && !self.options.accepts_retention {
+            return Err(Error::Retention);
+        }
+        let mut uploaded = (self.upload)(&part.folder, &part.meta, progress)?;
+        if uploaded == Uploaded::Held && self.known_name == KnownName::Lost {
+            let salt = xxh3_128(&self.retention.now.0.to_le_bytes());
+            uploaded = (self.upload)(&part.folder, &named(part.meta.clone(), part.meta.ulid.0 ^ salt), progress)?;
+        }
+        if uploaded == Uploaded::Stored {
+            self.bytes_stored = bytes;
+            self.account.blocks_stored += 1;
+        }
+        Ok(uploaded)
+    }
+
+    fn count(&mut self, block: &Indexed, counts: Counts, uploaded: Option<Uploaded>) {
+        self.account.read += block.samples;
+        self.account.held += counts.held;
+        self.account.confirmed += counts.held;
+        self.account.leave_out(Reason::OtherValue, counts.other_value);
+        self.account.leave_out(Reason::Interleaved, counts.interleaved);
+        match uploaded {
+            Some(Uploaded::Stored) => self.account.stored += counts.missing,
+            Some(Uploaded::Held) => self.account.held += counts.missing,
+            None => self.account.leave_out(Reason::Failed, counts.missing),
+        }
+    }
+
+    fn confirm_oldest(&mut self, progress: &Progress) -> Result<(), Error> {
+        let Some(Sent { range, parts, at }) = self.unconfirmed.pop_front() else { return Ok(()) };
+        let blocks = parts.iter().map(|(part, _)| Indexed::open(part.clone())).collect::<Result<_, _>>()?;
+        let batch = Batch { range, blocks };
+        let shortfalls = loop {
+            let is_last = at.elapsed() >= self.options.compare_timeout;
+            let found: Result<Vec<Shortfall>, Error> = self
+                .download(&batch, range)
+                .and_then(|stored| batch.blocks.iter().map(|block| Shortfall::of(block, &stored)).collect());
+            // If the server returns nothing of a block, no store may have listed it yet.
+            let is_final = |(block, short): (&Indexed, &Shortfall)| {
+                short.samples == 0 || short.samples < block.samples && self.has_expired(block, short)
+            };
+            if is_last || found.as_ref().is_ok_and(|all| batch.blocks.iter().zip(all).all(is_final)) {
+                break found?;
+            }
+            std::thread::sleep(COMPARE_INTERVAL);
+        };
+        for ((block, (_, uploaded)), short) in batch.blocks.iter().zip(&parts).zip(&shortfalls) {
+            self.settle(block, *uploaded, short, progress);
+        }
+        Ok(())
+    }
+
+    /// Whether `retention_by_series` explains the shortfall.
+    fn has_expired(&self, block: &Indexed, short: &Shortfall) -> bool {
+        short.samples == short.of_whole_series && self.retention.removes_series(block.part.meta.range())
+    }
+
+    fn settle(&mut self, block: &Indexed, uploaded: Uploaded, short: &Shortfall, progress: &Progress) {
+        let Shortfall { samples, example, .. } = short;
+        self.account.confirmed += block.samples - samples;
+        let (counted, why) = match uploaded {
+            Uploaded::Held => (&mut self.account.held, "They were imported before; --again brings back deleted ones"),
+            Uploaded::Stored => (&mut self.account.stored, "They have expired, or no store has listed them yet"),
+        };
+        *counted -= samples;
+        if self.has_expired(block, short) {
+            self.account.leave_out(Reason::Expired, *samples);
+        } else if *samples > 0 {
+            self.account.leave_out(Reason::Failed, *samples);
+            let range = block.part.meta.range();
+            self.fail(&format!("{samples} samples {range} are missing, such as of {example}. {why}"), progress);
+        }
+    }
+}
+
+impl Shortfall {
+    fn of(sent: &Indexed, stored: &Batch) -> Result<Shortfall, Error> {
+        let mut short = Shortfall::default();
+        for reference in sent.block.postings(&[])? {
+            let (labels, chunks) = sent.block.read_series(reference)?;
+            let counts = compare(chunks, &[], &stored.chunks(&labels)?, stored.range)?.counts;
+            let absent = counts.missing + counts.interleaved;
+            if absent > 0 && short.samples == 0 {
+                short.example = labels.to_string();
+            }
+            short.samples += absent;
+            if counts.held + counts.other_value == 0 {
+                short.of_whole_series += absent;
+            }
+        }
+        Ok(short)
+    }
+}
+
+/// Gives a block a name of its own, and no other sources.
+pub(crate) fn named(mut meta: BlockMeta, hash: u128) -> BlockMeta {
+    meta.ulid = Ulid::from_parts(meta.max_time.unsigned_abs(), hash);
+    meta.compaction.sources = vec![meta.ulid];
+    meta
+}
+
+fn with_margin(range: TimeRange) -> TimeRange {
+    TimeRange::new(range.mint - MARGIN, range.maxt + MARGIN)
+}
