@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use crate::error::Invalid;
 use crate::samples::Row;
-use crate::{Samples, buckets};
+use crate::{RequestError, Room, Samples, buckets};
 
 /// A series without a delta for this long starts again at zero.
 const IDLE_MAX: DurationMs = DurationMs::mins(5);
@@ -19,7 +19,7 @@ const TOTAL_BYTES: usize = 2 * size_of::<(SeriesId, Total)>();
 /// The totals of all series with deltas. They are in memory only: after a restart, counters are reset.
 pub struct Totals {
     budget: Budget,
-    /// Held while the deltas of one request are added.
+    /// Held while deltas of one request are added.
     state: Mutex<State>,
 }
 
@@ -49,12 +49,34 @@ impl Totals {
     }
 
     /// Replaces each delta by its total. Repeating a request does not change the totals, and gives its newest samples
-    /// again.
-    pub fn add(&self, samples: &mut Samples<'_>, tenant: &TenantId, accepted: TimeRange, now: TimestampMs) {
-        let Samples { text, rows, deltas, report, .. } = samples;
-        if deltas.is_empty() {
-            return;
+    /// again. A total can be much larger than its delta, which counts in `room`.
+    pub fn add(
+        &self,
+        samples: &mut Samples<'_>,
+        tenant: &TenantId,
+        accepted: TimeRange,
+        now: TimestampMs,
+        room: &mut Room<'_>,
+    ) -> Result<(), RequestError> {
+        samples.deltas.reverse();
+        while !samples.deltas.is_empty() {
+            // The room may wait for memory, so it grows without the lock.
+            room.take(self.add_within(samples, tenant, accepted, now, room.left_bytes()))?;
         }
+        Ok(())
+    }
+
+    /// Takes deltas from the end of their list, until a total exceeds `room_bytes`. Returns how much the rows have grown.
+    fn add_within(
+        &self,
+        samples: &mut Samples<'_>,
+        tenant: &TenantId,
+        accepted: TimeRange,
+        now: TimestampMs,
+        room_bytes: usize,
+    ) -> usize {
+        let Samples { text, rows, deltas, report, .. } = samples;
+        let mut grown_bytes = 0;
         let mut state = self.state.lock();
         let mut key = Vec::new();
         let mut first_error = None;
@@ -62,7 +84,9 @@ impl Totals {
         let bytes_max = self.budget.bytes_max().unwrap_or(usize::MAX);
         let empty = || OfTenant { totals: HashMap::default(), memory: self.budget.of_tenant(tenant).reservation() };
         let own = state.by_tenant.entry(tenant.clone()).or_insert_with(empty);
-        for (index, layout) in deltas.drain(..) {
+        while grown_bytes <= room_bytes
+            && let Some((index, layout)) = deltas.pop()
+        {
             let row = &mut rows[index];
             // The writer rejects it. A total in the future would make all other deltas late.
             if !accepted.contains(TimestampMs(row.at_ms)) || row.value.as_ref().is_some_and(SampleValue::is_stale) {
@@ -71,6 +95,7 @@ impl Totals {
             key.clear();
             SeriesId::put_tenant(tenant, &mut key);
             row.pack(text, &mut key);
+            let delta_bytes = row.value.as_ref().map_or(0, bytes);
             match own.add(SeriesId::of_packed(&key), row, layout, now, bytes_max) {
                 Ok(()) => report.late_deltas += u64::from(row.value.is_none()),
                 Err(error) => {
@@ -78,10 +103,13 @@ impl Totals {
                     first_error.get_or_insert(error);
                 }
             }
+            // Once for the row, and once for its batch.
+            grown_bytes += 2 * row.value.as_ref().map_or(0, bytes).saturating_sub(delta_bytes);
         }
         if let Some(error) = &first_error {
             report.add_error(error);
         }
+        grown_bytes
     }
 }
 

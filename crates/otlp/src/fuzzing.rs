@@ -47,7 +47,8 @@ fn check(choice: u8, message: &[u8], is_text: bool) -> Result<(), RequestError> 
         &TenantId::anonymous(),
         accepted,
         accepted.mint,
-    );
+        &mut Room::new(&mut grow),
+    )?;
     for row in &samples.rows {
         let mut packed = Vec::new();
         row.pack(&samples.text, &mut packed);

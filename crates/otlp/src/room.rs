@@ -28,6 +28,11 @@ impl<'a> Room<'a> {
         Ok(())
     }
 
+    /// What `take` gives without growing.
+    pub(crate) fn left_bytes(&self) -> usize {
+        self.granted_bytes.saturating_sub(self.used_bytes)
+    }
+
     /// Whether `take` has failed.
     pub(crate) fn is_exceeded(&self) -> bool {
         self.used_bytes > self.granted_bytes

@@ -228,11 +228,14 @@ impl OtlpReceiver {
             Format::Json => otlp::from_json(body, &mut room).map(|bytes| converted.insert(bytes).as_slice()),
             Format::Protobuf => Ok(body),
         };
-        let translated = message.and_then(|message| otlp::translate(message, settings, &mut room));
+        let translated = message.and_then(|message| {
+            let mut samples = otlp::translate(message, settings, &mut room)?;
+            self.totals.add(&mut samples, &tenant.id, accepted, now, &mut room)?;
+            Ok(samples)
+        });
         let malformed = |error: RequestError| AppendError::Malformed(error.to_string()).into();
         let mut samples = translated.map_err(|error| refusal.unwrap_or_else(|| malformed(error)))?;
 
-        self.totals.add(&mut samples, &tenant.id, accepted, now);
         if let Some(zeros) = &zeros {
             samples.add_zeros(zeros);
         }

@@ -235,6 +235,18 @@ async fn deltas_of_histograms_are_added_at_the_coarser_scale_and_start_again_wit
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn copies_of_a_total_count_in_the_memory_of_their_request() {
+    let limits = Limits { request_memory_bytes_max: 4 << 20, ..Limits::default() };
+    let server = Server::new("otlp-deltatocumulative", "", limits);
+    for (repeats, expected) in [(10, 200), (1000, 413)] {
+        let mut points =
+            vec![point(0, 1, json!({"count": 1000, "scale": 8, "positive": {"bucketCounts": vec![1; 1000]}}))];
+        points.resize(repeats, point(0, 1, json!({})));
+        assert_eq!(server.metric("exponentialHistogram", deltas(&points)).await.0, expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn totals_of_deltas_are_limited_and_known_series_go_on() {
     let server = Server::with_totals_of(1000, "otlp-deltatocumulative");
     let of = |n: i32, at| point(0, at, json!({"asInt": 1, "attributes": [attribute("n", &n.to_string())]}));
