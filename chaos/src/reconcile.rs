@@ -132,8 +132,8 @@ fn add_samples(
 /// Runs an instant query and returns the body of the answer.
 fn query_body(client: &mut Client, query: &str, at_ms: i64) -> Result<Vec<u8>> {
     let began = Instant::now();
-    // Only VictoriaMetrics knows `nocache`. Others ignore it.
-    let form = [("query", query), ("time", &seconds(at_ms)), ("nocache", "1")];
+    // Only VictoriaMetrics knows `nocache`. Others ignore it. A window without any series needs its warning, too.
+    let form = [("query", query), ("time", &seconds(at_ms)), ("nocache", "1"), ("partial_response", "true")];
     loop {
         let answer = client.post_form("/api/v1/query", &form);
         let failure = match answer {

@@ -84,6 +84,8 @@ pub struct ApiOptions {
     pub query_limits: engine::Limits,
     /// The cache for results of range queries.
     pub cache: evaluator::result_cache::Options,
+    /// The default of the parameter `partial_response` (`--query.partial-response`).
+    pub partial_response: Option<bool>,
     /// Optional behaviour of the engine.
     pub engine: engine::Options,
     /// Optional parts of the language.
@@ -111,6 +113,7 @@ impl Default for ApiOptions {
             subquery_step: Arc::new(|| DurationMs::mins(1)),
             query_limits: engine::Limits::default(),
             cache: evaluator::result_cache::Options::default(),
+            partial_response: None,
             engine: engine::Options::default(),
             parse: ParseOptions::default(),
             cors_origin: Regexp::matcher(".*").expect("a pattern"),

@@ -85,7 +85,7 @@ fn tenants_read_their_own_series_in_a_cluster_and_several_together() -> Result<(
         std::fs::write(&endpoints, format!("endpoints: [{{addresses: ['{store_api}'], {header}}}]\n"))?;
         reader.client.post_form("/-/reload", &[])?.success("reload")?;
         wait::until_ok("StoreAPI answers for the tenant", PATIENCE, || {
-            let answer = call(&mut reader.client, "GET", "", "query?query=sum(x)")?;
+            let answer = call(&mut reader.client, "GET", "", "query?query=sum(x)&partial_response=true")?;
             let found = answer.get("warnings").unwrap_or(&answer["data"]["result"][0]["value"][1]);
             ensure!(found.to_string().contains(expected), "{tenant}: {answer}");
             Ok(())

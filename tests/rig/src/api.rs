@@ -133,8 +133,9 @@ fn parse(request: &str, response: &Response) -> Result<Value> {
     Ok(body)
 }
 
+/// Callers judge missing data by the warnings, also if no series could be read.
 fn answer(client: &mut Client, path: &str, fields: &[(&str, &str)]) -> Result<Annotated> {
-    annotated(&body(client, path, fields)?)
+    annotated(&body(client, path, &[fields, &[("partial_response", "true")]].concat())?)
 }
 
 fn annotated(body: &Value) -> Result<Annotated> {

@@ -268,6 +268,7 @@ impl Roles {
             cache: flags.api.cache(&process.memory),
             cors_origin: flags.api.cors_origin()?,
             lifecycle_enabled: flags.config.enable_lifecycle,
+            partial_response: flags.api.partial_response,
             remote_read: flags.api.raw_reads.remote_read(),
             ..self.queries.clone()
         };

@@ -101,8 +101,14 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
     let cors_origin = flags.api.cors_origin()?;
     let lifecycle_enabled = flags.config.enable_lifecycle;
     let cache = flags.api.cache(&node.process.memory);
-    let options =
-        ApiOptions { cache, cors_origin, administration, lifecycle_enabled, ..flags.query.api_options(&active_config) };
+    let options = ApiOptions {
+        cache,
+        cors_origin,
+        administration,
+        lifecycle_enabled,
+        partial_response: flags.api.partial_response,
+        ..flags.query.api_options(&active_config)
+    };
     let usage = UsageKeeper::open(None, &node.process.memory);
     usage.join(flags.node.node_id.clone(), Role::Querier, node.connections.clone());
     drop(tokio::spawn(usage.clone().run(node.stopped.clone())));

@@ -7,14 +7,15 @@ use std::cmp::Reverse;
 use futures::StreamExt;
 use json::{put_labels, put_text};
 use model::{DurationMs, Labels, METRIC_NAME, MatchOp, Matcher, TimeRange, TimestampMs, date};
-use storage::{SelectRequest, Series, Shard, WantedLabels, WantedSamples};
+use promql_engine::Reservation;
+use storage::{Missing, SelectRequest, Series, Shard, WantedLabels, WantedSamples};
 
 use super::answer::ApiResult;
 use super::error::ApiError;
 use super::form::Form;
 use super::global::View;
 use super::query::TRUNCATED;
-use super::{Api, held, params};
+use super::{Api, held, params, raw};
 
 const DEFAULT_RANGE: DurationMs = DurationMs::mins(7 * 24 * 60);
 const DEFAULT_LIMIT: usize = 1000;
@@ -26,6 +27,13 @@ struct Episode {
     start: TimestampMs,
     /// `None` if the alert fires at the end of the range.
     end: Option<TimestampMs>,
+}
+
+/// The episodes that were found so far. Each is reserved before it is added.
+struct Episodes {
+    list: Vec<Episode>,
+    bytes: u64,
+    memory: Reservation,
 }
 
 /// Finds the newest episodes in a range.
@@ -68,69 +76,84 @@ pub(crate) async fn episodes(api: &Api, form: &Form) -> ApiResult {
         deadline: None,
         sources: None,
     });
-    let memory = api.reservation(&form.caller);
-    let mut found = Vec::new();
+    let mut found = Episodes { list: Vec::new(), bytes: 0, memory: api.reservation(&form.caller) };
+    let mut has_series = false;
     while let Some(batch) = batches.next().await {
         let batch = batch?;
-        let memory = memory.clone();
-        let add = move || {
-            for series in batch {
-                finder.add(series, &mut found).map_err(|e| ApiError::internal(format!("decode chunk: {e}")))?;
-            }
-            memory.grow_to(found.iter().map(|episode| held::labels_bytes(&episode.labels)).sum())?;
-            Ok::<_, ApiError>(found)
-        };
+        has_series |= !batch.is_empty();
+        let add = move || batch.into_iter().try_for_each(|series| finder.add(series, &mut found)).map(|()| found);
         found = api.compute(add).await??;
     }
-    let mut warnings = batches.missing();
+    let missing = Missing::new();
+    batches.copy_missing(&missing);
+    let mut warnings = missing.to_vec();
     view.check(&warnings)?;
+    if !has_series {
+        view.check_empty(&missing.temporary())?;
+    }
     let write = move || {
-        finder.keep_newest(&mut found);
-        if found.len() > limit {
-            found.truncate(limit);
+        if found.list.len() > limit {
             warnings.push(TRUNCATED.to_owned());
         }
-        held::list(&found, &warnings, memory, put_episode)
+        found.keep_newest(limit);
+        found.memory.keep(found.bytes)?;
+        held::list(&found.list, &warnings, found.memory, put_episode)
     };
     api.compute(write).await?
 }
 
+impl Episode {
+    /// With its place in a list that has just grown.
+    fn memory_bytes(&self) -> u64 {
+        size_of::<Episode>() as u64 + held::labels_bytes(&self.labels)
+    }
+}
+
+impl Episodes {
+    fn push(&mut self, episode: Episode, count_max: usize) -> Result<(), ApiError> {
+        self.bytes += episode.memory_bytes();
+        self.memory.grow_to(self.bytes)?;
+        self.list.push(episode);
+        if self.list.len() / 2 > count_max {
+            self.keep_newest(count_max);
+        }
+        Ok(())
+    }
+
+    fn keep_newest(&mut self, count: usize) {
+        self.list.sort_unstable_by(|a, b| (Reverse(a.start), &a.labels).cmp(&(Reverse(b.start), &b.labels)));
+        self.list.truncate(count);
+        self.bytes = self.list.iter().map(Episode::memory_bytes).sum();
+    }
+}
+
 impl Finder {
-    fn add(self, series: Series, found: &mut Vec<Episode>) -> Result<(), storage::SelectError> {
+    fn add(self, series: Series, found: &mut Episodes) -> Result<(), ApiError> {
         let labels = series.labels.without(&[METRIC_NAME, STATE]);
-        let mut push = |start, end| {
-            found.push(Episode { labels: labels.clone(), start, end });
-            if found.len() / 2 > self.count_max {
-                self.keep_newest(found);
-            }
-        };
+        let chunk_memory = found.memory.sibling();
+        let mut push = |start, end| found.push(Episode { labels: labels.clone(), start, end }, self.count_max);
         // The first and the last sample of the current episode.
         let mut current: Option<(TimestampMs, TimestampMs)> = None;
-        for chunk in storage::chunks::disjoint(series.chunks, &|_| Ok(()))? {
-            for (at, value) in storage::chunks::decode(&chunk)? {
+        for chunk in raw::disjoint(series.chunks, self.range, &chunk_memory)? {
+            for (at, value) in storage::chunks::decode(&chunk).map_err(storage::SelectError::from)? {
                 let at = TimestampMs(at);
                 if !self.range.contains(at) {
                     continue;
                 }
                 if let Some((start, last)) = current.take_if(|(_, last)| at - *last > self.lookback) {
-                    push(start, Some(last));
+                    push(start, Some(last))?;
                 }
                 if !value.is_stale() {
                     current = Some((current.map_or(at, |(start, _)| start), at));
                 } else if let Some((start, _)) = current.take() {
-                    push(start, Some(at));
+                    push(start, Some(at))?;
                 }
             }
         }
         if let Some((start, last)) = current {
-            push(start, (self.range.maxt - last > self.lookback).then_some(last));
+            push(start, (self.range.maxt - last > self.lookback).then_some(last))?;
         }
         Ok(())
-    }
-
-    fn keep_newest(self, found: &mut Vec<Episode>) {
-        found.sort_unstable_by(|a, b| (Reverse(a.start), &a.labels).cmp(&(Reverse(b.start), &b.labels)));
-        found.truncate(self.count_max);
     }
 }
 

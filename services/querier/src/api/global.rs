@@ -20,7 +20,8 @@ pub(crate) struct View {
     store: Arc<dyn Queryable>,
     caller: Caller,
     global: GlobalView,
-    allows_missing: bool,
+    /// `None` if neither the request nor the server chooses.
+    partial_response: Option<bool>,
 }
 
 impl View {
@@ -28,7 +29,11 @@ impl View {
         let global = global_view(api, &form.caller, scope(form)?);
         let store = across::store(api, &form.caller, Arc::new(global.clone()));
         let caller = form.caller.clone();
-        Ok(View { store, caller, global, allows_missing: is_on(form, "partial_response")? })
+        let partial_response = match form.get("partial_response") {
+            b"" => api.options.partial_response,
+            _ => Some(is_on(form, "partial_response")?),
+        };
+        Ok(View { store, caller, global, partial_response })
     }
 
     pub(crate) fn store(&self) -> &Arc<dyn Queryable> {
@@ -46,7 +51,17 @@ impl View {
 
     /// With `partial_response=false`, missing data is an error.
     pub(crate) fn check(&self, missing: &[String]) -> Result<(), ApiError> {
-        if self.allows_missing || missing.is_empty() { Ok(()) } else { Err(incomplete(missing)) }
+        if self.partial_response != Some(false) || missing.is_empty() { Ok(()) } else { Err(incomplete(missing)) }
+    }
+
+    /// For a request that has read no series. They may all be in the `unavailable` sources, and clients that read no
+    /// warnings take an empty answer for zero. So that is an error, except with `partial_response=true`.
+    pub(crate) fn check_empty(&self, unavailable: &[String]) -> Result<(), ApiError> {
+        if self.partial_response == Some(true) || unavailable.is_empty() {
+            return Ok(());
+        }
+        let text = format!("no series could be read (partial_response=true answers anyway): {}", named(unavailable));
+        Err(ApiError::new(ErrorType::Overloaded, text))
     }
 
     pub(crate) fn infos(&self) -> Vec<String> {
@@ -70,9 +85,12 @@ pub(crate) fn scope(form: &Form) -> Result<Scope, ApiError> {
 
 /// The error for a client that cannot take warnings.
 pub(crate) fn incomplete(missing: &[String]) -> ApiError {
+    ApiError::new(ErrorType::Overloaded, format!("the answer would be incomplete: {}", named(missing)))
+}
+
+fn named(missing: &[String]) -> String {
     const NAMED_MAX: usize = 5;
-    let named = missing[..missing.len().min(NAMED_MAX)].join("; ");
-    ApiError::new(ErrorType::Overloaded, format!("the answer would be incomplete: {named}"))
+    missing[..missing.len().min(NAMED_MAX)].join("; ")
 }
 
 /// A switch in the syntax of Go's `ParseBool` that is on by default.

@@ -144,10 +144,14 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
     let execution = Execution { range: params.end - params.start, step: params.step, origin: form.origin.clone() };
     let query = evaluator::result_cache::Query { tenant, expr: &expr, params, timeout };
     let evaluation = super::cached::evaluate(api, form, &evaluator, query);
-    let evaluated = api.queries.run(&form.caller, &text, execution, progress, evaluation).await;
-    let (QueryOutcome { mut result, timings, missing, memory, .. }, _) = evaluated.ok_or(QueryError::Canceled)??;
+    let evaluated = api.queries.run(&form.caller, &text, execution, progress.clone(), evaluation).await;
+    let (QueryOutcome { mut result, timings, missing, missing_for_now, memory, .. }, _) =
+        evaluated.ok_or(QueryError::Canceled)??;
 
     view.check(&missing)?;
+    if progress.series_read() == 0 {
+        view.check_empty(&missing_for_now)?;
+    }
     // Missing data comes first, so that the limit for annotations does not cut it off.
     let mut warnings = missing;
     if limit.is_some_and(|limit| truncate(&mut result.value, limit)) {

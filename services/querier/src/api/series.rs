@@ -1,13 +1,11 @@
 //! The endpoints `series`, `labels` and `label/<name>/values`.
 
-use std::collections::BTreeSet;
-
 use futures::StreamExt;
 use json::{put_labels, put_text};
 use model::{Labels, Matcher, TimeRange};
 use promql::numbers::ApiTime;
 use promql_engine::Reservation;
-use storage::{LabelQuery, SelectRequest, Shard, WantedLabels, WantedSamples};
+use storage::{LabelQuery, Missing, SelectRequest, Shard, WantedLabels, WantedSamples};
 
 use super::Api;
 use super::admission::account;
@@ -31,15 +29,18 @@ pub(crate) async fn series(api: &Api, form: &Form) -> ApiResult {
     let sets = params::matcher_sets(api, form, |problem| ApiError::parameter("match[]", problem)).await?;
     let mut found = SelectedSeries { series: Vec::new(), bytes: 0, memory: api.reservation(&form.caller) };
     let view = View::of(api, form)?;
-    let mut missing = BTreeSet::new();
+    let missing = Missing::new();
     let range = params::range(start, end);
     // One more than the limit, to know whether there are more.
     let most = limit.map_or(usize::MAX, |limit| limit.saturating_add(1));
     let truncation = if sets.len() == 1 { Truncation::Any(most) } else { Truncation::First(most) };
     if range.mint < range.maxt {
         for matchers in sets {
-            missing.extend(select(api, &view, matchers, range, truncation, &mut found).await?);
+            select(api, &view, matchers, range, truncation, &mut found, &missing).await?;
         }
+    }
+    if found.series.is_empty() {
+        view.check_empty(&missing.temporary())?;
     }
     let sort = move || {
         let SelectedSeries { series: mut found, bytes, memory } = found;
@@ -48,7 +49,7 @@ pub(crate) async fn series(api: &Api, form: &Form) -> ApiResult {
         found.dedup();
         let truncated = limit.is_some_and(|limit| found.len() > limit);
         found.truncate(limit.unwrap_or(usize::MAX));
-        let mut warnings: Vec<String> = missing.into_iter().collect();
+        let mut warnings = missing.to_vec();
         if truncated {
             warnings.push(TRUNCATED.to_owned());
         }
@@ -81,7 +82,7 @@ enum Truncation {
     First(usize),
 }
 
-/// Adds the labels of the selected series to `found`. Returns what is missing.
+/// Adds the labels of the selected series to `found`, and what could not be read to `missing`.
 async fn select(
     api: &Api,
     view: &View,
@@ -89,7 +90,8 @@ async fn select(
     range: TimeRange,
     truncation: Truncation,
     found: &mut SelectedSeries,
-) -> Result<Vec<String>, ApiError> {
+    missing: &Missing,
+) -> Result<(), ApiError> {
     let mut batches = view.store().select(SelectRequest {
         tenant: view.tenant().clone(),
         range,
@@ -121,8 +123,8 @@ async fn select(
             Truncation::Any(_) | Truncation::First(_) => {}
         }
     }
-    view.check(&batches.missing())?;
-    Ok(batches.missing())
+    batches.copy_missing(missing);
+    view.check(&batches.missing())
 }
 
 /// The endpoint `labels`.

@@ -204,8 +204,9 @@ impl Querier {
         let endpoints = open_with(options, None, others.replica_labels.clone(), &process);
         configure(&endpoints, "").await.unwrap();
         let external = Arc::new(ExternalSources { endpoints: Some(endpoints.clone()), ..others });
-        let (address, _) =
-            start_with(store(own), ApiOptions { external: external.clone(), ..ApiOptions::default() }).await;
+        // So answers without series have their warnings, too.
+        let options = ApiOptions { external: external.clone(), partial_response: Some(true), ..ApiOptions::default() };
+        let (address, _) = start_with(store(own), options).await;
         let querier = Querier { address, endpoints, external, process };
         querier.until(|health| !health.contains("unknown")).await;
         querier

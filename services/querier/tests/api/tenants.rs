@@ -430,3 +430,31 @@ async fn endpoints_belong_to_the_default_tenant_also_for_rules() {
         assert_eq!(query(&router, "anonymous|b", r#"x{site="far"}"#).await, ["__tenant_id__=main site=far 7"]);
     }
 }
+
+#[tokio::test]
+async fn a_query_that_could_read_no_series_fails_unless_they_are_lost_or_partial_responses_are_chosen() {
+    let stores = Arc::new(Stores::of(&[("a", &[r#"ALERTS{alertstate="firing"} 1"#])]));
+    for (default, parameter, tenants, expected) in [
+        (None, "", "lossy", 503),
+        (None, "", "a|lossy", 200),
+        (None, "", "holed", 200),
+        (None, "", "empty", 200),
+        (None, "true", "lossy", 200),
+        (Some(true), "", "lossy", 200),
+        (Some(true), "false", "a|lossy", 503),
+        (Some(false), "", "a|lossy", 503),
+        (Some(false), "true", "lossy", 200),
+    ] {
+        let options = ApiOptions { partial_response: default, ..ApiOptions::default() };
+        let router = api(&stores, evaluator(&stores, 4), options).router();
+        // What counts is what was read, not whether the result is empty.
+        let asked = "query=absent(ALERTS)&match[]=ALERTS&time=0&start=0&end=9&step=9";
+        for route in ["query", "query_range", "series", "alerts/episodes"] {
+            let request = Request::get(format!("/api/v1/{route}?{asked}&partial_response={parameter}"));
+            let (status, body) = send(&router, tenants, request.body(Body::empty()).unwrap()).await;
+            let body = String::from_utf8(body).unwrap();
+            assert_eq!(status, expected, "{route} of {tenants}, {default:?}, {parameter:?}: {body}");
+            assert_eq!(body.contains("a block of lossy"), tenants.contains("lossy"), "{body}");
+        }
+    }
+}
