@@ -97,9 +97,16 @@ pub enum ReadError {
     UnknownEncoding { file: BlockFile, offset: u64, encoding: u8 },
     #[error("more than {limit} series match")]
     TooManySeries { limit: usize },
+    #[error("the chunks of one series do not fit into memory: {0}")]
+    Memory(limits::Exceeded),
 }
 
 impl ReadError {
+    /// Whether the request has reached a limit. That says nothing about the block.
+    pub fn is_limit(&self) -> bool {
+        matches!(self, ReadError::TooManySeries { .. } | ReadError::Memory(_))
+    }
+
     /// Who must act, and whether a retry may help.
     pub fn class(&self) -> ErrorClass {
         match self {
@@ -109,6 +116,7 @@ impl ReadError {
             | ReadError::UnknownVersion { .. }
             | ReadError::UnknownEncoding { .. } => ErrorClass::Corrupt,
             ReadError::TooManySeries { .. } => ErrorClass::Caller,
+            ReadError::Memory(_) => ErrorClass::Overload,
         }
     }
 
@@ -116,6 +124,10 @@ impl ReadError {
     pub fn into_select_error(self, block: &str) -> SelectError {
         match self {
             ReadError::TooManySeries { limit } => SelectError::TooManySeries { limit },
+            ReadError::Memory(cause) if cause.is_transient() => {
+                SelectError::Unavailable(format!("memory for a series of block {block} ({cause})"))
+            }
+            ReadError::Memory(_) => SelectError::Limit(format!("block {block}: {self}; query a shorter time")),
             ReadError::Io { file, offset, source } => SelectError::Unreadable {
                 what: format!("block {block}"),
                 reason: format!("{file} at {offset}: {source}"),

@@ -33,7 +33,8 @@ pub use format::{Format, UnknownFormat};
 pub use header::{HeaderError, IndexHeader};
 pub use meta::{BlockMeta, BlockParent, BlockStats, Compaction, Downsample, IndexStats, ThanosFile, ThanosMeta};
 pub use read::{
-    Block, ChunkFault, ChunkMeta, DownsampledSeries, MatchCache, MatchedSeries, SeriesRef, Verified, VerifyError,
+    Block, CACHE_PAGE_BYTES, ChunkFault, ChunkMeta, DownsampledSeries, GAP_BYTES_MAX, MatchCache, MatchedSeries,
+    OrderedBatch, ReadMemory, SeriesRef, Verified, VerifyError,
 };
 pub use rows::RowBuilder;
 pub use source::{BlockSource, LocalBlock, MemoryBlock, MemoryFile, RangeRead};

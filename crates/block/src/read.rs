@@ -8,6 +8,7 @@ mod chunks;
 mod downsampled;
 mod labels;
 mod matches;
+mod memory;
 mod ordered;
 mod pages;
 mod postings;
@@ -35,10 +36,13 @@ use crate::{
 
 pub use self::downsampled::DownsampledSeries;
 pub use self::matches::MatchCache;
+pub use self::memory::ReadMemory;
+pub use self::ordered::OrderedBatch;
 pub use self::select::MatchedSeries;
 pub(crate) use self::skeletons::read_skeleton_file;
 use self::table::PostingsTable;
 pub use self::verify::{ChunkFault, Verified, VerifyError};
+pub use self::windows::{CACHE_PAGE_BYTES, GAP_BYTES_MAX};
 
 /// Refers to a series of one block: its offset in the index, divided by 16. References are in the order of labels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -76,22 +80,22 @@ pub(crate) struct Toc {
 /// Sizes of reads and batches. They depend on the cost of a read.
 #[derive(Clone, Copy, Debug)]
 struct ReadSizes {
-    /// Adjacent entries are read together if their offsets differ by at most this.
+    /// Adjacent entries are read together if at most this many bytes are between them.
     gap_bytes: u64,
     /// Maximum size of a read of series or chunks, unless a single one is larger.
     read_bytes: u64,
-    /// Reads are passed to the source together until they have this size.
-    round_bytes: u64,
-    /// Size of the read for the last series of a read, since its size is unknown. Most series are smaller.
+    /// Whether the source fetches whole pages.
+    has_pages: bool,
+    /// Minimum size of the read for a series, since its size is unknown. Most series are smaller.
     last_series_bytes: u64,
-    /// Size of the read for the last chunk of a read. Chunks with 120 floats are smaller.
+    /// Bytes that are read beyond the planned size of a chunk. Chunks with 120 floats are smaller.
     last_chunk_bytes: u64,
     /// Number of series in the first batch of an answer. Each following batch has up to twice as many as the one
     /// before.
     batch_series_first: usize,
     /// Maximum number of series in a batch.
     batch_series: usize,
-    /// Maximum size of the chunks in a batch, estimated from the batch before.
+    /// Usual size of the chunks in a batch, estimated from the batch before.
     batch_bytes: usize,
 }
 
@@ -101,7 +105,7 @@ impl ReadSizes {
     const MAPPED: ReadSizes = ReadSizes {
         gap_bytes: u64::MAX,
         read_bytes: u64::MAX,
-        round_bytes: 0,
+        has_pages: false,
         last_series_bytes: 1 << 10,
         last_chunk_bytes: 1 << 11,
         batch_series_first: 128,
@@ -111,9 +115,9 @@ impl ReadSizes {
 
     /// A read from an object store takes some ten milliseconds, in which a megabyte can be transferred.
     const REMOTE: ReadSizes = ReadSizes {
-        gap_bytes: 1 << 18,
-        read_bytes: 1 << 22,
-        round_bytes: 0,
+        gap_bytes: GAP_BYTES_MAX,
+        read_bytes: 1 << 21,
+        has_pages: false,
         last_series_bytes: 1 << 12,
         last_chunk_bytes: 1 << 14,
         batch_series_first: 1 << 12,
@@ -126,7 +130,7 @@ impl ReadSizes {
     const CACHED: ReadSizes = ReadSizes {
         gap_bytes: 1 << 13,
         read_bytes: 1 << 16,
-        round_bytes: 1 << 23,
+        has_pages: true,
         last_chunk_bytes: 1 << 11,
         ..ReadSizes::REMOTE
     };
@@ -147,6 +151,9 @@ pub struct Block {
     table: PostingsTable,
     tombstones: Tombstones,
     sizes: ReadSizes,
+    memory: ReadMemory,
+    /// The average size of a chunk in its file.
+    usual_chunk_bytes: u32,
     matches: Option<Arc<MatchCache>>,
     /// Open chunk files by number, from 0. They are opened on demand, because nothing says how many exist. The lock is
     /// held while a file is opened, but not while chunks are read.
@@ -206,7 +213,33 @@ impl Block {
         let matches = None;
         let segments = Mutex::default();
         let skeletons = Mutex::default();
-        Block { meta, source, checksums, index, toc, symbols, table, tombstones, sizes, matches, segments, skeletons }
+        let memory = source.memory();
+        let usual_chunk_bytes = chunks::usual_bytes(&meta);
+        Block {
+            meta,
+            source,
+            checksums,
+            index,
+            toc,
+            symbols,
+            table,
+            tombstones,
+            sizes,
+            memory,
+            usual_chunk_bytes,
+            matches,
+            segments,
+            skeletons,
+        }
+    }
+
+    /// Lets reads reserve their bytes in `memory`, instead of that of the source.
+    pub fn with_memory(self, memory: ReadMemory) -> Block {
+        Block { memory, ..self }
+    }
+
+    pub fn read_memory(&self) -> &ReadMemory {
+        &self.memory
     }
 
     /// Lets the block store in `matches` which series satisfy which matchers.

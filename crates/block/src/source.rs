@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use storage::ErrorClass;
 
-use crate::{BlockFile, BlockMeta, Damage, ReadError};
+use crate::{BlockFile, BlockMeta, Damage, ReadError, ReadMemory};
 
 /// A file from which ranges can be read. It must not change while it is open.
 #[expect(clippy::len_without_is_empty, reason = "files of blocks are never empty")]
@@ -49,6 +49,11 @@ pub trait BlockSource: Send + Sync {
 
     /// Removes the block from the cache.
     fn discard_cached(&self) {}
+
+    /// Where reads of the block reserve their bytes.
+    fn memory(&self) -> ReadMemory {
+        ReadMemory::default()
+    }
 }
 
 /// Reads ranges one after the other.

@@ -311,6 +311,7 @@ impl Blocks {
             let opened = Block::open_known(this.0.bucket.cached(ulid, this.0.bucket.source(ulid)), meta.clone());
             match opened.and_then(|block| deletions.hide(block)) {
                 Ok(block) => {
+                    let block = block.with_memory(this.0.bucket.query_memory());
                     let block = Arc::new(block.with_matches(this.0.matches.clone()));
                     let mut open = this.0.open.lock();
                     if this.0.other_deletions.is_current(&deletions) {
@@ -325,11 +326,11 @@ impl Blocks {
         opening.await.unwrap_or_else(|e| Err(format!("open block {ulid}: {e}")))
     }
 
-    /// Converts the error for the query, and marks the block as unreadable. A query that exceeds its limit of series
+    /// Converts the error for the query, and marks the block as unreadable. A query that exceeds one of its limits
     /// says nothing about the block.
     fn failed(&self, meta: &Arc<BlockMeta>, e: ReadError) -> SelectError {
         let ulid = meta.ulid;
-        if matches!(e, ReadError::TooManySeries { .. }) {
+        if e.is_limit() {
             return e.into_select_error(&ulid.to_string());
         }
         let retry = retry(&e);

@@ -26,7 +26,7 @@ use self::slots::Slots;
 pub(crate) use self::source::BucketCache;
 
 /// The unit of fetching and eviction.
-const PAGE_BYTES: usize = 64 << 10;
+const PAGE_BYTES: usize = block::CACHE_PAGE_BYTES as usize;
 /// The unit of reading from the file. Each sector has a checksum, so that a small read need not load its whole page.
 const SECTOR_BYTES: usize = 4 << 10;
 /// The cache leaves as much space free as it takes, but at most this part of the disk.

@@ -1,4 +1,4 @@
-//! HTTP requests to object stores, with features that the client library lacks: a stalled read is sent again, the server's
+//! HTTP requests to object stores, with features that the client library lacks: a slow read is sent again, the server's
 //! answer corrects the region of the bucket, listings are repaired, and a refused condition is not retried.
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use bytes::Bytes;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use http_body_util::BodyExt;
@@ -18,16 +17,19 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse, HttpService,
     ReqwestConnector,
 };
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use reqwest::header::HeaderValue;
 use reqwest::{Method, StatusCode};
 use tokio::time::Instant;
 use tracing::info;
 
+use crate::hedging::Hedging;
 use crate::listing::{self, Listing};
 
 /// Copies of a read that may run at the same time.
 const TRIES_MAX: u32 = 3;
+/// The most that is allocated for a body because its header announces it.
+const ANNOUNCED_BYTES_MAX: usize = 64 << 20;
 
 /// Settings of the requests to a bucket. Clones share the region that they learn.
 #[derive(Clone, Debug)]
@@ -74,12 +76,14 @@ pub(crate) fn is_condition_refused(e: &object_store::Error) -> bool {
 struct Service {
     inner: HttpClient,
     requests: Requests,
+    /// For reads of ranges. Never held across a wait.
+    hedging: Mutex<Hedging>,
 }
 
 impl HttpConnector for Requests {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         let inner = ReqwestConnector::default().connect(options)?;
-        Ok(HttpClient::new(Service { inner, requests: self.clone() }))
+        Ok(HttpClient::new(Service { inner, requests: self.clone(), hedging: Mutex::default() }))
     }
 }
 
@@ -148,9 +152,12 @@ impl Service {
         loop {
             let last = progress.last();
             let wait = if tries < TRIES_MAX { stalled_after * tries } else { timeout_after };
+            let may_hedge = tries == 1 && last == progress.began && is_for_range(&request);
+            let slow_after = self.hedging.lock().delay();
             tokio::select! {
-                // Cancel-safe because the requests stay in `running`, and the other branch only waits for time to
+                // Cancel-safe because the requests stay in `running`, and the other branches only wait for time to
                 // pass.
+                biased;
                 Some(done) = running.next() => {
                     if done.is_ok() || running.is_empty() {
                         return done;
@@ -166,20 +173,33 @@ impl Service {
                     tries += 1;
                     running.push(self.read_once(request.clone(), &progress).boxed());
                 }
+                () = tokio::time::sleep(slow_after), if may_hedge => {
+                    if progress.last() == last && self.hedging.lock().admit_copy() {
+                        tries += 1;
+                        running.push(self.read_once(request.clone(), &progress).boxed());
+                    }
+                }
             }
         }
     }
 
     async fn read_once(&self, request: HttpRequest, progress: &Progress) -> Result<HttpResponse, HttpError> {
+        let is_for_range = is_for_range(&request);
+        let sent = Instant::now();
         let (parts, body) = self.inner.execute(request).await?.into_parts();
         progress.note();
+        let mut whole: Vec<u8> = Vec::new();
+        if is_for_range {
+            self.hedging.lock().record(sent.elapsed());
+            // The reader has reserved this size, and no more.
+            let announced = parts.headers.get("content-length").and_then(|len| len.to_str().ok()?.parse().ok());
+            whole.reserve_exact(ANNOUNCED_BYTES_MAX.min(announced.unwrap_or(0)));
+        }
         let mut body = body.bytes_stream();
-        let mut read: Vec<Bytes> = Vec::new();
         while let Some(bytes) = body.next().await {
-            read.push(bytes?);
+            whole.extend_from_slice(&bytes?);
             progress.note();
         }
-        let whole = if read.len() == 1 { read.remove(0) } else { read.concat().into() };
         Ok(HttpResponse::from_parts(parts, whole.into()))
     }
 
@@ -191,6 +211,10 @@ impl Service {
         let digest = request.headers().get("x-amz-content-sha256").and_then(|hex| digest(hex.as_bytes()));
         AwsAuthorizer::new(&credential, "s3", region).try_authorize(request, digest.as_deref()).map_err(lasting)
     }
+}
+
+fn is_for_range(request: &HttpRequest) -> bool {
+    request.headers().contains_key("range")
 }
 
 /// An error after which the library does not retry.

@@ -36,6 +36,7 @@ mod foreign;
 #[doc(hidden)]
 pub mod fuzzing;
 mod gcs;
+mod hedging;
 mod http;
 mod imports;
 mod known;
@@ -91,6 +92,7 @@ pub use store::{Bucket, Error, Tenancy, Writers};
 pub use stream::{OnFailure, Readers, merged, stream_block};
 pub use superseded::{sources, substitutes, superseded};
 pub use survey::{BlockObjects, ListedBlock};
+pub use threads::side_by_side;
 
 #[cfg(test)]
 mod tests;

@@ -4,12 +4,13 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use block::{BlockFile, BlockMeta, BlockSource, MemoryFile, RangeRead, ReadError};
+use block::{BlockFile, BlockMeta, BlockSource, MemoryFile, RangeRead, ReadError, ReadMemory};
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt};
+use futures::{StreamExt, TryFutureExt, TryStreamExt};
 use object_store::path::Path as Key;
 use object_store::{ObjectStore, ObjectStoreExt};
 use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
 use ulid::Ulid;
 
 use crate::BytesRead;
@@ -18,19 +19,23 @@ use crate::cache::BucketCache;
 /// Limit for `meta.json` and `tombstones`, which are read completely.
 const SMALL_FILE_BYTES_MAX: u64 = 256 << 20;
 /// Requests that one read of several ranges has under way.
-const REQUESTS_MAX: usize = 8;
+pub(crate) const REQUESTS_MAX: usize = 64;
+/// The same for all reads of a bucket. Each request takes a socket and its buffers.
+const BUCKET_REQUESTS_MAX: usize = 256;
 
 /// Reads blocks from a store. Reads block the calling thread.
 #[derive(Clone)]
 pub(crate) struct RemoteReads {
     store: Arc<dyn ObjectStore>,
     runtime: Handle,
+    requests: Arc<Semaphore>,
     pub(crate) cache: Option<BucketCache>,
 }
 
 pub(crate) struct RemoteBlock {
     reads: RemoteReads,
     ulid: Ulid,
+    memory: ReadMemory,
 }
 
 struct RemoteFile {
@@ -42,7 +47,7 @@ struct RemoteFile {
 impl RemoteReads {
     /// Requests run on `runtime`.
     pub(crate) fn new(store: Arc<dyn ObjectStore>, runtime: Handle) -> RemoteReads {
-        RemoteReads { store, runtime, cache: None }
+        RemoteReads { store, runtime, requests: Arc::new(Semaphore::new(BUCKET_REQUESTS_MAX)), cache: None }
     }
 
     /// The `meta.json` of a block, if it exists.
@@ -63,8 +68,8 @@ impl RemoteReads {
         got.bytes().await.map_err(io_error)
     }
 
-    pub(crate) fn block(&self, ulid: Ulid) -> RemoteBlock {
-        RemoteBlock { reads: self.clone(), ulid }
+    pub(crate) fn block(&self, ulid: Ulid, memory: ReadMemory) -> RemoteBlock {
+        RemoteBlock { reads: self.clone(), ulid, memory }
     }
 }
 
@@ -84,6 +89,10 @@ impl BlockSource for RemoteBlock {
         let key = Key::from(format!("{}/{file}", self.ulid));
         Ok(Arc::new(RemoteFile { reads: self.reads.clone(), key, len }))
     }
+
+    fn memory(&self) -> ReadMemory {
+        self.memory.clone()
+    }
 }
 
 impl RangeRead for RemoteFile {
@@ -96,8 +105,12 @@ impl RangeRead for RemoteFile {
     }
 
     fn read_many(&self, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>> {
-        let fetches = futures::stream::iter(ranges).map(|range| self.fetch(range.clone()));
-        self.reads.runtime.block_on(fetches.buffered(REQUESTS_MAX).try_collect())
+        let fetch = |at: usize| self.fetch(ranges[at].clone()).map_ok(move |bytes| (at, bytes));
+        // In any order, so that a slow request does not hold back those after it.
+        let fetches = futures::stream::iter(0..ranges.len()).map(fetch).buffer_unordered(REQUESTS_MAX);
+        let mut read: Vec<(usize, Bytes)> = self.reads.runtime.block_on(fetches.try_collect())?;
+        read.sort_unstable_by_key(|(at, _)| *at);
+        Ok(read.into_iter().map(|(_, bytes)| bytes).collect())
     }
 }
 
@@ -109,6 +122,7 @@ impl RemoteFile {
         if range.end > self.len {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+        let _permit = self.reads.requests.acquire().await.map_err(io::Error::other)?;
         let bytes = self.reads.store.get_range(&self.key, range).await.map_err(io_error)?;
         BytesRead::add_from_bucket(bytes.len() as u64);
         Ok(bytes)

@@ -71,6 +71,7 @@ pub enum Error {
 pub struct Bucket {
     store: Arc<dyn ObjectStore>,
     reads: Reads,
+    memory: limits::Memory,
     part_bytes: usize,
     tenancy: Arc<dyn Fn() -> Tenancy + Send + Sync>,
     pub(crate) writers: Writers,
@@ -143,7 +144,15 @@ impl Bucket {
     }
 
     fn new(store: Arc<dyn ObjectStore>, reads: Reads, part_bytes: usize) -> Bucket {
-        Bucket { store, reads, part_bytes, tenancy: Arc::new(|| Tenancy::Off), writers: Writers::Several, reader: None }
+        Bucket {
+            store,
+            reads,
+            memory: limits::Memory::default(),
+            part_bytes,
+            tenancy: Arc::new(|| Tenancy::Off),
+            writers: Writers::Several,
+            reader: None,
+        }
     }
 
     /// `tenancy` is asked for each query, because tenants are switched on while a process runs.
@@ -200,6 +209,21 @@ impl Bucket {
         self
     }
 
+    /// Lets reads of blocks reserve their bytes in the budgets of a process.
+    pub fn with_memory(self, memory: &limits::Memory) -> Bucket {
+        Bucket { memory: memory.clone(), ..self }
+    }
+
+    /// The memory for the blocks that queries read.
+    pub fn query_memory(&self) -> block::ReadMemory {
+        block::ReadMemory::new(self.memory.budget(limits::Purpose::Queries))
+    }
+
+    /// The memory for all other reads of blocks.
+    pub fn merge_memory(&self) -> block::ReadMemory {
+        block::ReadMemory::new(self.memory.budget(limits::Purpose::Merges))
+    }
+
     /// The `source` of a block behind the page cache, if this bucket has one.
     pub fn cached(&self, ulid: Ulid, source: Arc<dyn BlockSource>) -> Arc<dyn BlockSource> {
         match &self.reads {
@@ -219,7 +243,7 @@ impl Bucket {
     pub fn source(&self, ulid: Ulid) -> Arc<dyn BlockSource> {
         match &self.reads {
             Reads::Folder(folder) => Arc::new(LocalBlock::new(folder.join(ulid.to_string()))),
-            Reads::Store(reads) => Arc::new(reads.block(ulid)),
+            Reads::Store(reads) => Arc::new(reads.block(ulid, self.merge_memory())),
         }
     }
 

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use block::{Block, MatchedSeries, ReadError};
+use block::{Block, MatchedSeries, ReadError, ReadMemory};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use storage::{Merge, SelectError, SelectRequest, SeriesBatch, SourceError};
@@ -22,9 +22,11 @@ pub type OnFailure = Arc<dyn Fn(ReadError) -> SelectError + Send + Sync>;
 /// The result of one read: a batch, and the position to continue from.
 type Step = Result<Option<(SeriesBatch, MatchedSeries)>, SelectError>;
 
-/// Approximate bytes of chunks in the batches of all streams. Each stream has two batches: one that is being merged,
-/// and one read ahead.
-const BATCHES_BYTES: usize = 4 << 30;
+/// A stream holds about this many batches: one that is evaluated, one that is merged, and one that is read ahead, with
+/// its responses and their pages.
+const BATCHES_PER_STREAM: usize = 5;
+/// With smaller batches, thousands of streams would take a request for each series.
+const BATCH_BYTES_MIN: usize = 64 << 10;
 
 /// Limits that all streams of a process share.
 pub struct Readers {
@@ -58,9 +60,10 @@ impl Readers {
         self.streams.clone()
     }
 
-    /// Size limit of a stream's next batch, in bytes of chunks.
-    fn batch_bytes(&self) -> usize {
-        BATCHES_BYTES / 2 / Arc::strong_count(&self.streams)
+    /// The memory for a stream's next batch.
+    fn batch_bytes(&self, memory: &ReadMemory) -> usize {
+        let streams = Arc::strong_count(&self.streams) - 1;
+        (memory.bytes_max() / BATCHES_PER_STREAM / streams.max(1)).max(BATCH_BYTES_MIN)
     }
 }
 
@@ -70,6 +73,8 @@ struct BlockRead {
     /// Counts this stream until its last batch was merged.
     _stream: Arc<()>,
     failed: OnFailure,
+    /// Holds the reservation of the last batches until they were merged.
+    _finished: Option<MatchedSeries>,
 }
 
 impl BlockRead {
@@ -83,7 +88,7 @@ impl BlockRead {
                 Ok(matched) => matched,
                 Err(request) => block.find_matching(&request).map_err(|e| failed(e))?,
             };
-            matched.limit_batch(readers.batch_bytes());
+            matched.limit_batch(readers.batch_bytes(block.read_memory()));
             let batch = block.next_batch(&mut matched).map_err(|e| failed(e))?;
             Ok(batch.map(|batch| (batch, matched)))
         })
@@ -103,14 +108,17 @@ pub fn stream_block(
     if request.samples.windows().is_some() {
         block.retry_skeletons(std::time::Instant::now());
     }
-    let reading = BlockRead { block, _stream: readers.expect_stream(), readers, failed };
+    let reading = BlockRead { block, _stream: readers.expect_stream(), readers, failed, _finished: None };
     let first = reading.begin(Err(request));
-    futures::stream::unfold((reading, Some(first)), |(reading, step)| async {
+    futures::stream::unfold((reading, Some(first)), |(reading, step)| async move {
         match step?.await {
+            // At the end, no thread is started only to find nothing.
+            Ok(Ok(Some((batch, matched)))) if matched.is_at_end() => {
+                Some((Ok(batch), (BlockRead { _finished: Some(matched), ..reading }, None)))
+            }
             Ok(Ok(Some((batch, matched)))) => {
-                // At the end, no thread is started only to find nothing.
-                let next = (!matched.is_at_end()).then(|| reading.begin(Ok(matched)));
-                Some((Ok(batch), (reading, next)))
+                let next = reading.begin(Ok(matched));
+                Some((Ok(batch), (reading, Some(next))))
             }
             Ok(Ok(None)) => None,
             Ok(Err(e)) => Some((Err(e), (reading, None))),
@@ -146,10 +154,11 @@ mod tests {
 
     #[test]
     fn the_more_streams_the_smaller_their_batches() {
-        for (streams, expected) in [(1, 1 << 30), (127, 16 << 20), (4095, 512 << 10)] {
+        let memory = ReadMemory::new(limits::Budget::new(limits::Purpose::Queries, 320 << 20));
+        for (streams, expected) in [(1, 32 << 20), (32, 1 << 20), (4096, 64 << 10)] {
             let readers = Readers::new(1);
             let _streams: Vec<Arc<()>> = (0..streams).map(|_| readers.expect_stream()).collect();
-            assert_eq!(readers.batch_bytes(), expected, "{streams}");
+            assert_eq!(readers.batch_bytes(&memory), expected, "{streams}");
         }
     }
 }

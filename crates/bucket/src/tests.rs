@@ -36,6 +36,7 @@ use crate::{Blocks, Bucket, CreateOutcome, Manifest, ManifestBlock};
 
 mod clouds;
 mod following;
+mod long_blocks;
 mod s3_faults;
 mod tenants;
 

@@ -16,6 +16,23 @@ const LINGER: Duration = Duration::from_millis(20);
 
 type Job = Box<dyn FnOnce() + Send>;
 
+/// Threads of one call of [`side_by_side`].
+const SIDE_BY_SIDE_MAX: usize = 32;
+
+/// Calls `read` with each number below `count`, on several threads, so that their waits for the bucket overlap. Blocks
+/// until all calls have returned.
+pub fn side_by_side(count: usize, read: &(dyn Fn(usize) + Sync)) {
+    let numbers = Mutex::new(0..count);
+    let work = || std::iter::from_fn(|| numbers.lock().next()).for_each(read);
+    std::thread::scope(|scope| {
+        for _ in 1..count.min(SIDE_BY_SIDE_MAX) {
+            // If a thread cannot be started, the others do its share.
+            drop(std::thread::Builder::new().spawn_scoped(scope, work));
+        }
+        work();
+    });
+}
+
 pub(crate) struct Threads {
     max: usize,
     /// Not held while a job runs.

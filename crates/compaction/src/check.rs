@@ -6,7 +6,7 @@ use block::{Block, ChunkFault, Digest, Digester, ReadError};
 use model::{Labels, TimestampMs};
 use storage::ErrorClass;
 
-use crate::merge::batch_series;
+use crate::merge::{PROGRESS_SERIES, batch_bytes, batch_series};
 
 #[derive(Debug, thiserror::Error)]
 pub enum CheckError {
@@ -35,8 +35,13 @@ impl CheckError {
 pub fn check_digest(block: &Block, progress: &dyn Fn(u64) -> ControlFlow<()>) -> Result<(), CheckError> {
     let Some(stored) = block.meta().digest else { return Ok(()) };
     let mut digester = Digester::default();
-    for series in block.postings(&[])?.chunks(batch_series(block.meta(), 1)) {
-        for (labels, chunks) in block.read_many(series)? {
+    let mut rest = &block.postings(&[])?[..];
+    while !rest.is_empty() {
+        let count = rest.len().min(batch_series(block, 1)).min(PROGRESS_SERIES as usize);
+        let mut batch = block.read_first(&rest[..count], batch_bytes(block, 1))?;
+        let series = &rest[..batch.series.len()];
+        rest = &rest[series.len()..];
+        for (labels, chunks) in &mut batch.series {
             digester.add_series(&labels);
             for chunk in &chunks {
                 let faulty = |fault| CheckError::Chunk { labels: labels.clone(), mint: chunk.mint, fault };

@@ -1,14 +1,14 @@
 //! Merging blocks into one, series by series in the order of labels.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap};
+use std::collections::{BTreeSet, BinaryHeap, VecDeque};
 use std::ops::ControlFlow;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use block::{
-    Block, BlockMeta, BlockParent, Digest, Digester, Format, LocalBlock, LocalDirectory, Origin, ReadError, RowBuilder,
-    SeriesRef, Symbols, WriteError, Writer, WriterLimits,
+    Block, BlockMeta, BlockParent, Digest, Digester, Format, LocalBlock, LocalDirectory, OrderedBatch, Origin,
+    ReadError, RowBuilder, SeriesRef, Symbols, WriteError, Writer, WriterLimits,
 };
 use chunkenc::DecodeError;
 use model::{Labels, TimeRange, TimestampMs};
@@ -20,14 +20,17 @@ use crate::chunks::{Part, Undecodable, join_overlapping, join_small, leave_out};
 use crate::skeletons::add_skeletons;
 use crate::symbols::MergedTexts;
 
-/// Bytes of chunks that are read ahead, of all blocks together.
-const READ_AHEAD_BYTES: u64 = 64 << 20;
+/// The memory of the series that are read at once, of all blocks together.
+const READ_AHEAD_BYTES_MAX: usize = 128 << 20;
 /// Series of a block that are read at once at most.
-const READ_AHEAD_SERIES_MAX: u64 = 1024;
+const READ_AHEAD_SERIES_MAX: u64 = 8192;
 /// A guess where `meta.json` does not say how large the chunk files are.
 const SERIES_BYTES: u64 = 4 << 10;
 /// Series after which the caller is asked whether to go on.
-const PROGRESS_SERIES: u64 = 1024;
+pub(crate) const PROGRESS_SERIES: u64 = 1024;
+
+/// Calls a function with each number below a count. The calls may run at the same time.
+pub type SideBySide<'a> = &'a dyn Fn(usize, &(dyn Fn(usize) + Sync));
 
 /// Why blocks were not merged.
 #[derive(Debug, thiserror::Error)]
@@ -114,8 +117,14 @@ impl Merge<'_> {
     ///
     /// If it or an input is a Parquet block, it gets a digest and is read back.
     ///
-    /// Memory: the symbols of all blocks, 4 bytes a series of each block, what [`Writer`] holds, and 64 MiB of chunks.
+    /// Memory: the symbols of all blocks, 4 bytes a series of each block, what [`Writer`] holds, and the chunks that
+    /// the blocks' memory for reads allows.
     pub fn run(&self) -> Result<Option<BlockMeta>, MergeError> {
+        self.run_with(&|count, read| (0..count).for_each(read))
+    }
+
+    /// Like [`Merge::run`]. `side_by_side` runs the reads of different blocks.
+    pub fn run_with(&self, side_by_side: SideBySide<'_>) -> Result<Option<BlockMeta>, MergeError> {
         let texts = MergedTexts::new(self.blocks.iter().map(|block| block.symbols()));
         let symbols = Symbols::from_sorted(texts)?;
         let disk = Arc::new(LocalDirectory);
@@ -128,7 +137,7 @@ impl Merge<'_> {
             digester: has_digest.then(Digester::default),
             rows: is_parquet.then(RowBuilder::default),
         };
-        let written = self.write_series(&mut output);
+        let written = self.write_series(&mut output, side_by_side);
         let Output { writer, digester, .. } = output;
         if written.is_err() || writer.series_count() == 0 {
             writer.abort()?;
@@ -139,13 +148,14 @@ impl Merge<'_> {
         if has_digest {
             self.check(&folder)?;
         }
-        add_skeletons(&folder, &|| (self.progress)(0))?;
+        add_skeletons(&folder, self.blocks[0].read_memory(), &|| (self.progress)(0))?;
         Ok(Some(meta))
     }
 
     /// Removes the block unless it passes.
     fn check(&self, folder: &Path) -> Result<(), MergeError> {
         let block = Block::open(Arc::new(LocalBlock::new(folder))).map_err(CheckError::from);
+        let block = block.map(|block| block.with_memory(self.blocks[0].read_memory().clone()));
         let Err(error) = block.and_then(|block| check_digest(&block, &|_| (self.progress)(0))) else { return Ok(()) };
         std::fs::remove_dir_all(folder).map_err(|source| WriteError::Io { path: folder.to_owned(), source })?;
         Err(if matches!(error, CheckError::Stopped) { MergeError::Stopped } else { MergeError::Check(error) })
@@ -162,19 +172,22 @@ impl Merge<'_> {
         TimeRange::new(TimestampMs(mint), TimestampMs(maxt))
     }
 
-    fn write_series(&self, output: &mut Output) -> Result<(), MergeError> {
-        let mut readers = Vec::with_capacity(self.blocks.len());
+    fn write_series(&self, output: &mut Output, side_by_side: SideBySide<'_>) -> Result<(), MergeError> {
+        let blocks = self.blocks;
+        let mut readers = read_each(side_by_side, blocks, |block| Reader::new(block, blocks.len()))?;
+        read_ahead(&mut readers, side_by_side)?;
         let mut heads = BinaryHeap::with_capacity(self.blocks.len());
-        for (number, block) in self.blocks.iter().enumerate() {
-            let mut reader = Reader::new(block, self.blocks.len())?;
+        for (number, reader) in readers.iter_mut().enumerate() {
             heads.extend(reader.next()?.map(|labels| Reverse((labels, number))));
-            readers.push(reader);
         }
         let mut since_progress = 0;
         while let Some(Reverse((labels, first))) = heads.pop() {
             let mut parts = Vec::new();
             let mut next = Some(first);
             while let Some(number) = next {
+                if readers[number].must_read() {
+                    read_ahead(&mut readers, side_by_side)?;
+                }
                 let reader = &mut readers[number];
                 let all = std::mem::take(&mut reader.chunks).into_iter().map(|chunk| Part { block: number, chunk });
                 parts.extend(
@@ -255,6 +268,27 @@ fn sources_of(meta: &BlockMeta) -> Vec<Ulid> {
     if meta.compaction.sources.is_empty() { vec![meta.ulid] } else { meta.compaction.sources.clone() }
 }
 
+/// The results of `read` for all items, or the first error.
+pub fn read_each<'a, I: Sync, T: Send + Sync>(
+    side_by_side: SideBySide<'_>,
+    items: &'a [I],
+    read: impl Fn(&'a I) -> Result<T, MergeError> + Sync,
+) -> Result<Vec<T>, MergeError> {
+    let results: Vec<_> = items.iter().map(|_| OnceLock::new()).collect();
+    side_by_side(items.len(), &|at| drop(results[at].set(read(&items[at]))));
+    results.into_iter().map(|result| result.into_inner().expect("each number was called")).collect()
+}
+
+/// Reads a batch for each reader that has begun its last one, so that all blocks share one wait for the bucket.
+fn read_ahead(readers: &mut [Reader<'_>], side_by_side: SideBySide<'_>) -> Result<(), MergeError> {
+    let due = Vec::from_iter(readers.iter_mut().filter(|reader| reader.read.len() <= 1 && reader.has_unread()));
+    let batches = read_each(side_by_side, &due, |reader| reader.read_batch())?;
+    for (reader, batch) in due.into_iter().zip(batches) {
+        reader.push(batch);
+    }
+    Ok(())
+}
+
 /// Reads a block from front to back.
 pub(crate) struct Reader<'a> {
     block: &'a Block,
@@ -262,7 +296,9 @@ pub(crate) struct Reader<'a> {
     /// How many of `series` were read.
     at: usize,
     batch_series: usize,
-    read: std::vec::IntoIter<(Labels, Vec<Chunk>)>,
+    batch_bytes: usize,
+    /// At most two, and none is empty.
+    read: VecDeque<OrderedBatch>,
     last: Option<Labels>,
     /// Of the series that [`Reader::next`] returned last.
     pub(crate) chunks: Vec<Chunk>,
@@ -271,22 +307,44 @@ pub(crate) struct Reader<'a> {
 impl Reader<'_> {
     pub(crate) fn new(block: &Block, blocks: usize) -> Result<Reader<'_>, MergeError> {
         let series = block.postings(&[]).map_err(|source| MergeError::Read { block: block.meta().ulid, source })?;
-        let batch_series = batch_series(block.meta(), blocks);
-        let read = Vec::new().into_iter();
+        let batch_series = batch_series(block, blocks);
+        let batch_bytes = batch_bytes(block, blocks);
+        let read = VecDeque::new();
         let chunks = Vec::new();
-        Ok(Reader { block, series, at: 0, batch_series, read, last: None, chunks })
+        Ok(Reader { block, series, at: 0, batch_series, batch_bytes, read, last: None, chunks })
+    }
+
+    fn has_unread(&self) -> bool {
+        self.at < self.series.len()
+    }
+
+    fn must_read(&self) -> bool {
+        self.read.is_empty() && self.has_unread()
+    }
+
+    fn read_batch(&self) -> Result<OrderedBatch, MergeError> {
+        let end = self.series.len().min(self.at + self.batch_series);
+        let read = self.block.read_first(&self.series[self.at..end], self.batch_bytes);
+        read.map_err(|source| MergeError::Read { block: self.block.meta().ulid, source })
+    }
+
+    fn push(&mut self, batch: OrderedBatch) {
+        self.at += batch.series.len();
+        // The index entries of series that do not fit are read in vain.
+        self.batch_series = (2 * batch.series.len()).min(READ_AHEAD_SERIES_MAX as usize);
+        self.read.push_back(batch);
     }
 
     /// The labels of the next series; its chunks are in `chunks` then.
     pub(crate) fn next(&mut self) -> Result<Option<Labels>, MergeError> {
         let block = self.block.meta().ulid;
-        if self.read.len() == 0 && self.at < self.series.len() {
-            let end = self.series.len().min(self.at + self.batch_series);
-            let read = self.block.read_many(&self.series[self.at..end]);
-            self.read = read.map_err(|source| MergeError::Read { block, source })?.into_iter();
-            self.at = end;
+        if self.must_read() {
+            self.push(self.read_batch()?);
         }
-        let Some((labels, chunks)) = self.read.next() else { return Ok(None) };
+        let Some((labels, chunks)) = self.read.front_mut().and_then(|batch| batch.series.next()) else {
+            return Ok(None);
+        };
+        self.read.retain(|batch| batch.series.len() > 0);
         if self.last.as_ref().is_some_and(|last| labels <= *last) {
             return Err(MergeError::Damaged { block, what: format!("series {labels} is not in order") });
         }
@@ -302,9 +360,14 @@ impl Reader<'_> {
     }
 }
 
-/// How many series of a block are read at once, if `blocks` are read side by side.
-pub(crate) fn batch_series(meta: &BlockMeta, blocks: usize) -> usize {
-    let read_ahead = READ_AHEAD_BYTES / blocks as u64 / series_bytes(meta);
+/// The memory of a batch, if `blocks` are read side by side. Each has two batches, and the responses for one.
+pub(crate) fn batch_bytes(block: &Block, blocks: usize) -> usize {
+    (block.read_memory().bytes_max() / 3).min(READ_AHEAD_BYTES_MAX) / blocks
+}
+
+/// How many average series fill such a batch.
+pub(crate) fn batch_series(block: &Block, blocks: usize) -> usize {
+    let read_ahead = batch_bytes(block, blocks) as u64 / series_bytes(block.meta());
     usize::try_from(read_ahead.clamp(1, READ_AHEAD_SERIES_MAX)).unwrap_or(1)
 }
 

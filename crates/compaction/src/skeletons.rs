@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
-use block::{Block, BlockFile, Directory, LocalBlock, LocalDirectory, SkeletonWriter, WriteError};
+use block::{Block, BlockFile, Directory, LocalBlock, LocalDirectory, ReadMemory, SkeletonWriter, WriteError};
 
 use crate::MergeError;
 use crate::merge::Reader;
@@ -32,10 +32,14 @@ pub fn write_skeletons(block: &Block, path: &Path, go_on: &dyn Fn() -> ControlFl
 
 /// Adds skeletons to the local block in `folder`. If that fails, the block does without: the compactor tries again when it
 /// is in the bucket, and reports the error then.
-pub(crate) fn add_skeletons(folder: &Path, go_on: &dyn Fn() -> ControlFlow<()>) -> Result<(), MergeError> {
+pub(crate) fn add_skeletons(
+    folder: &Path,
+    memory: &ReadMemory,
+    go_on: &dyn Fn() -> ControlFlow<()>,
+) -> Result<(), MergeError> {
     let Ok(block) = Block::open(Arc::new(LocalBlock::new(folder))) else { return Ok(()) };
     let path = folder.join(BlockFile::Skeletons.to_string());
-    let finished = match write_skeletons(&block, &path, go_on) {
+    let finished = match write_skeletons(&block.with_memory(memory.clone()), &path, go_on) {
         Ok(()) => LocalDirectory.sync_dir(folder),
         Err(MergeError::Stopped) => return Err(MergeError::Stopped),
         Err(_) => std::fs::remove_file(&path),

@@ -1,6 +1,7 @@
 //! Merging real blocks, beside the union of what was written.
 
 mod parquet;
+mod remote;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

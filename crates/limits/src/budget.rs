@@ -139,8 +139,11 @@ impl Budget {
             ledger.book(purpose, self.tenant.as_ref(), before, after);
             return Ok(());
         };
-        ledger.accounts[purpose as usize].refusals += 1;
         Err(error)
+    }
+
+    fn count_refusal(&self) {
+        self.memory.0.ledger.lock().accounts[self.purpose as usize].refusals += 1;
     }
 }
 
@@ -185,6 +188,11 @@ impl Reservation {
 
     /// Like [`Reservation::resize`], but growth leaves `spare_bytes` of the budget free for what is more urgent.
     pub fn resize_leaving(&mut self, bytes: usize, spare_bytes: usize) -> Result<(), Exceeded> {
+        self.try_resize_leaving(bytes, spare_bytes).inspect_err(|_| self.budget.count_refusal())
+    }
+
+    /// The same for a caller that can do with less, so a failure does not count as a refusal.
+    pub fn try_resize_leaving(&mut self, bytes: usize, spare_bytes: usize) -> Result<(), Exceeded> {
         if bytes <= self.bytes {
             self.force(bytes);
             return Ok(());
@@ -213,7 +221,7 @@ impl Reservation {
 
     /// Grows without a look at the tenant's share, for a caller that has checked it.
     pub(crate) fn grow_in_turn(&mut self, more_bytes: usize) -> Result<(), Exceeded> {
-        self.budget.grow(self.bytes, self.bytes + more_bytes, 0, None)?;
+        self.budget.grow(self.bytes, self.bytes + more_bytes, 0, None).inspect_err(|_| self.budget.count_refusal())?;
         self.bytes += more_bytes;
         Ok(())
     }

@@ -49,6 +49,8 @@ pub enum Purpose {
     CachedResults,
     /// Open blocks of foreign buckets.
     ForeignBlocks,
+    /// What the compactor has read of blocks, and not yet merged or checked.
+    Merges,
     /// Queries of rules.
     Rules,
     /// Alerts, and the labels of the series that rules write.
@@ -139,7 +141,7 @@ impl MemoryPlan {
 
     /// Whether the role uses memory for this purpose.
     pub fn has(&self, purpose: Purpose) -> bool {
-        use Role::{All, Distributor, Ingester, Querier, Ruler, Scraper, Store};
+        use Role::{All, Compactor, Distributor, Ingester, Querier, Ruler, Scraper, Store};
         let roles: &[Role] = match purpose {
             Purpose::Series
             | Purpose::Metadata
@@ -155,6 +157,7 @@ impl MemoryPlan {
             Purpose::Queries => &[Ingester, Querier, Store],
             Purpose::ReadBodies | Purpose::Patterns | Purpose::ForeignBlocks => &[Querier, Ruler],
             Purpose::CachedResults => &[Querier],
+            Purpose::Merges => &[Compactor],
             Purpose::Rules | Purpose::Alerts | Purpose::QueuedAlerts | Purpose::StoredRules => &[Ruler],
             Purpose::Deletions | Purpose::Usage => &[Querier, Ruler],
         };
@@ -199,6 +202,7 @@ impl Part {
             Purpose::Patterns => one_in(8).max(64 * MIB),
             Purpose::CachedResults => one_in(if has_series { 32 } else { 16 }).min(256 * MIB),
             Purpose::ForeignBlocks => one_in(8).min(1024 * MIB),
+            Purpose::Merges => one_in(if has_series { 8 } else { 2 }).min(512 * MIB),
             Purpose::Rules => percent(90),
             Purpose::Alerts => one_in(if has_series { 4 } else { 2 }).max(32 * MIB),
             Purpose::QueuedAlerts => one_in(16).max(32 * MIB),
@@ -236,7 +240,7 @@ impl Part {
 
 impl Purpose {
     /// In the order of their declaration.
-    pub const ALL: [Purpose; 24] = [
+    pub const ALL: [Purpose; 25] = [
         Purpose::Series,
         Purpose::Metadata,
         Purpose::Exemplars,
@@ -255,6 +259,7 @@ impl Purpose {
         Purpose::Patterns,
         Purpose::CachedResults,
         Purpose::ForeignBlocks,
+        Purpose::Merges,
         Purpose::Rules,
         Purpose::Alerts,
         Purpose::QueuedAlerts,
@@ -305,6 +310,7 @@ impl Purpose {
             Purpose::Patterns => "patterns",
             Purpose::CachedResults => "cached_results",
             Purpose::ForeignBlocks => "foreign_blocks",
+            Purpose::Merges => "merges",
             Purpose::Rules => "rules",
             Purpose::Alerts => "alerts",
             Purpose::QueuedAlerts => "queued_alerts",

@@ -185,9 +185,10 @@ impl Compactor {
         let merge = move || {
             let open = |meta: &Arc<BlockMeta>| {
                 let opened = Block::open_known(bucket.source(meta.ulid), meta.clone());
+                let opened = opened.map(|block| block.with_memory(bucket.merge_memory()));
                 opened.map(Arc::new).map_err(|source| MergeError::Read { block: meta.ulid, source })
             };
-            let blocks: Vec<Arc<Block>> = metas.iter().map(open).collect::<Result<_, _>>()?;
+            let blocks = compaction::read_each(&bucket::side_by_side, &metas, open)?;
             let progress = |written: u64| {
                 series.inc_by(written);
                 shown.add_series(written);
@@ -200,7 +201,7 @@ impl Compactor {
             }
             let deleted = |block: usize, labels: &Labels| applied.ranges(block, labels);
             Merge { blocks: &blocks, ulid, folder: &folder, format, extensions, deleted: &deleted, progress: &progress }
-                .run()
+                .run_with(&bucket::side_by_side)
         };
         Ok(tokio::task::spawn_blocking(merge).await??)
     }

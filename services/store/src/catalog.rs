@@ -347,6 +347,7 @@ impl Catalog {
                 None
             }
             Ok(block) => {
+                let block = block.with_memory(self.bucket.query_memory());
                 let block = self.keep_open(ulid, Arc::new(block.with_matches(self.matches.clone())));
                 if !self.other_deletions.is_current(&deletions) {
                     self.known.lock().open.remove(&ulid);
@@ -381,7 +382,7 @@ impl Catalog {
 
     /// Marks a block as unreadable after a read error: it is no longer served, but listed with the error.
     pub(crate) fn on_read_error(&self, ulid: Ulid, e: &ReadError) {
-        if matches!(e, ReadError::TooManySeries { .. }) {
+        if e.is_limit() {
             return;
         }
         if is_absent(e) {

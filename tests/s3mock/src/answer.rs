@@ -16,16 +16,25 @@ const STALL_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) fn serve(shared: &Shared, connection: &TcpStream) -> io::Result<()> {
     connection.set_nodelay(true)?;
     let mut reader = BufReader::new(connection);
-    while let Some((request, body)) = http::read(&mut reader)? {
+    while let Some((mut request, body)) = http::read(&mut reader)? {
         if shared.is_stopped() {
             return Ok(());
         }
-        let (trouble, nature) = {
+        let (trouble, nature, number) = {
             let mut state = shared.state();
+            state.received += 1;
+            request.in_a_row = state.in_a_row + 1;
             state.requests.push(request.clone());
-            (state.trouble(&request), state.nature.clone())
+            (state.trouble(&request), state.nature.clone(), state.received)
         };
         std::thread::sleep(nature.delay);
+        if nature.is_distant {
+            std::thread::sleep(Duration::from_millis(if number.is_multiple_of(100) {
+                2000
+            } else {
+                30 + number * 29 % 71
+            }));
+        }
         let is_head = request.method == "HEAD";
         let response = match trouble {
             Some(Trouble::Stall) => {
@@ -43,6 +52,13 @@ pub(crate) fn serve(shared: &Shared, connection: &TcpStream) -> io::Result<()> {
                 refusal(&request, &nature).unwrap_or_else(|| answer(&mut shared.state(), &request, body))
             }
         };
+        {
+            let mut state = shared.state();
+            // Otherwise the request was taken meanwhile.
+            if state.received - number < state.requests.len() as u64 {
+                state.in_a_row = state.in_a_row.max(request.in_a_row);
+            }
+        }
         match trouble {
             Some(Trouble::LoseAnswer) => return Ok(()),
             Some(Trouble::StallInBody) => {

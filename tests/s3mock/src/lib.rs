@@ -42,6 +42,8 @@ pub enum Trouble {
 pub struct Nature {
     /// Delay before each response.
     pub delay: Duration,
+    /// Adds the latency of a cloud: 30 to 100 ms, and 2 s for one request in a hundred.
+    pub is_distant: bool,
     /// Requests signed for another region are rejected. `None` accepts any region.
     pub region: Option<String>,
     /// Whether listings group keys by folder if the client asks for it. Small servers always list every object.
@@ -70,6 +72,7 @@ impl Default for Nature {
     fn default() -> Nature {
         Nature {
             delay: Duration::ZERO,
+            is_distant: false,
             region: None,
             lists_folders: true,
             deletes_in_bulk: true,
@@ -101,6 +104,9 @@ struct State {
     nature: Nature,
     doomed: Vec<Doomed>,
     requests: Vec<Request>,
+    received: u64,
+    /// The longest chain of answered requests.
+    in_a_row: usize,
 }
 
 #[derive(Default)]
@@ -169,6 +175,20 @@ impl MockS3 {
         self.shared.state().objects.insert(key.to_owned(), bytes.into());
     }
 
+    /// Stores all files below a folder, each under its path from there after `prefix`.
+    pub fn put_folder(&self, prefix: &str, folder: &std::path::Path) -> io::Result<()> {
+        for entry in std::fs::read_dir(folder)? {
+            let entry = entry?;
+            let key = format!("{prefix}{}", entry.file_name().display());
+            if entry.path().is_dir() {
+                self.put_folder(&format!("{key}/"), &entry.path())?;
+            } else {
+                self.put(&key, std::fs::read(entry.path())?);
+            }
+        }
+        Ok(())
+    }
+
     pub fn get(&self, key: &str) -> Option<Arc<[u8]>> {
         self.shared.state().objects.get(key).cloned()
     }
@@ -195,7 +215,9 @@ impl MockS3 {
 
     /// Returns all requests since the last call, in order of arrival.
     pub fn take_requests(&self) -> Vec<Request> {
-        std::mem::take(&mut self.shared.state().requests)
+        let mut state = self.shared.state();
+        state.in_a_row = 0;
+        std::mem::take(&mut state.requests)
     }
 }
 

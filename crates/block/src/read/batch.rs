@@ -1,10 +1,13 @@
-//! Builds a batch of an answer: series with their labels and chunks.
+//! Builds a batch of an answer: series with their labels and chunks. The index tells what each series will take, so
+//! the batch is planned and reserved before any chunk is fetched.
 
 use bytes::Bytes;
+use limits::Reservation;
 use model::LabelsWriter;
 use storage::{Chunk, SelectRequest, Series, SeriesBatch, WantedLabels, WantedSamples};
 
-use super::chunks::WantedChunk;
+use super::chunks::{CHUNK_OVERHEAD_BYTES, SERIES_OVERHEAD_BYTES, WantedChunk};
+use super::memory::Allowance;
 use super::select::MatchingSeries;
 use super::series::SeriesEntry;
 use super::skeletons::SeriesSkeletons;
@@ -26,9 +29,44 @@ pub(super) struct BatchBuilder<'a> {
     skeleton_bytes: usize,
     /// The chunks to read, with the index of their series.
     wanted: Vec<WantedChunk>,
+    allowance: Allowance,
+    /// The memory that each series needs, and their sum. Beyond the allowance, series are only measured.
+    series_bytes: Vec<usize>,
+    planned_bytes: usize,
+    /// Series that the answer will have, whatever their chunks contain.
+    certain_series: usize,
     /// Buffers that are reused for each series.
     labels: LabelsWriter,
     chunks: Vec<ChunkMeta>,
+}
+
+/// The result of an attempt to read some series.
+pub(super) enum BatchRead {
+    Done(Batch),
+    /// They need too much memory. So many of the first ones may fit.
+    TooLarge {
+        fitting: usize,
+    },
+}
+
+pub(super) struct Batch {
+    pub(super) series: SeriesBatch,
+    /// Number of matching series that it covers, also those without samples in the range.
+    pub(super) processed: usize,
+    pub(super) chunk_bytes: usize,
+    /// How many such series the memory would have allowed.
+    pub(super) fitting: usize,
+    pub(super) memory: Reservation,
+}
+
+/// How many of the first items fit together. One always does.
+pub(super) fn fitting_count(item_bytes: &[usize], fits: &mut dyn FnMut(usize) -> bool) -> usize {
+    let mut sum = 0;
+    let beyond = item_bytes.iter().position(|bytes| {
+        sum += bytes;
+        !fits(sum)
+    });
+    beyond.map_or(item_bytes.len(), |count| count.max(1))
 }
 
 /// A chunk whose samples were copied.
@@ -47,6 +85,7 @@ impl<'a> BatchBuilder<'a> {
         request: &'a SelectRequest,
         returned: usize,
         found: &'a [MatchingSeries],
+        mut allowance: Allowance,
     ) -> BatchBuilder<'a> {
         let names = match &request.labels {
             WantedLabels::Named { names, whole } if returned >= *whole => {
@@ -56,8 +95,9 @@ impl<'a> BatchBuilder<'a> {
         };
         let skeletons = request.samples.windows().map_or_else(Vec::new, |windows| {
             let series: Vec<SeriesRef> = found.iter().map(|found| found.series).collect();
-            block.read_skeletons(&series, &windows)
+            block.read_skeletons(&series, &windows, &mut |bytes| allowance.allows(bytes))
         });
+        let found = if skeletons.is_empty() { found } else { &found[..skeletons.len()] };
         BatchBuilder {
             block,
             request,
@@ -67,9 +107,18 @@ impl<'a> BatchBuilder<'a> {
             skeletons,
             skeleton_bytes: 0,
             wanted: Vec::with_capacity(found.len()),
+            allowance,
+            series_bytes: vec![0; found.len()],
+            planned_bytes: 0,
+            certain_series: returned,
             labels: LabelsWriter::default(),
             chunks: Vec::new(),
         }
+    }
+
+    /// The series to add: the first of those that it was given.
+    pub(super) fn found(&self) -> &'a [MatchingSeries] {
+        self.found
     }
 
     /// Adds the series at index `at`, unless it has no samples in the range.
@@ -83,47 +132,97 @@ impl<'a> BatchBuilder<'a> {
         }
         let deleted = block.tombstones.get(found[at].series);
         let is_gone = |chunk: &ChunkMeta| deleted.iter().any(|i| i.contains(chunk.mint.0) && i.contains(chunk.maxt.0));
-        chunks.retain(|chunk| chunk.overlaps(&request.range) && !is_gone(chunk));
-        if let Some(windows) = request.samples.windows() {
-            // The index does not say which chunks have histograms, and those are all needed.
-            let stats = &block.meta.stats;
-            let may_skip = stats.num_samples > 0 && stats.num_float_samples == stats.num_samples;
-            chunks.retain(|chunk| !skeletons.cover(chunk) && (!may_skip || windows.overlap(chunk.mint, chunk.maxt)));
+        let windows = request.samples.windows();
+        let is_in_window = |chunk: &ChunkMeta| windows.is_none_or(|windows| windows.overlap(chunk.mint, chunk.maxt));
+        // The index does not say which chunks have histograms, and those are all needed.
+        let stats = &block.meta.stats;
+        let may_skip = stats.num_samples > 0 && stats.num_float_samples == stats.num_samples;
+        let is_wanted = |chunk: &ChunkMeta| {
+            chunk.overlaps(&request.range)
+                && !is_gone(chunk)
+                && !skeletons.cover(chunk)
+                && (!may_skip || is_in_window(chunk))
+        };
+        let Some(first) = chunks.iter().position(is_wanted).or(skeletons.accepted.first().map(|_| chunks.len())) else {
+            return Ok(());
+        };
+        let is_certain = !skeletons.accepted.is_empty() || deleted.is_empty() && is_in_window(&chunks[first]);
+        self.certain_series += usize::from(is_certain);
+        if self.certain_series > request.series_max {
+            return Err(ReadError::TooManySeries { limit: request.series_max });
         }
-        if chunks.is_empty() && skeletons.accepted.is_empty() {
+        let before = self.wanted.len();
+        if request.samples != WantedSamples::None {
+            // The chunk before the first may tell its size.
+            self.wanted.extend(block.plan_chunks(&chunks[first.saturating_sub(1)..], at, is_wanted));
+        }
+        let wanted = &self.wanted[before..];
+        entry.labels(self.names.as_deref(), &mut self.labels)?;
+        let own_bytes = SERIES_OVERHEAD_BYTES + self.labels.as_packed().len() + skeletons.memory_bytes;
+        self.series_bytes[at] = own_bytes + wanted.len() * CHUNK_OVERHEAD_BYTES + block.data_bytes(wanted);
+        self.planned_bytes += self.series_bytes[at];
+        if !self.allowance.allows(self.planned_bytes) && found.len() > 1 {
+            self.wanted.truncate(before);
             return Ok(());
         }
-        entry.labels(self.names.as_deref(), &mut self.labels)?;
         let mut own = skeletons.accepted;
         self.skeleton_bytes += own.iter().map(|skeleton| skeleton.data.len()).sum::<usize>();
-        if request.samples != WantedSamples::None {
-            own.reserve_exact(chunks.len());
-            self.wanted.extend(chunks.iter().map(|meta| WantedChunk { meta: *meta, tag: at }));
-        }
+        own.reserve_exact(wanted.len());
         self.series[at] = Some(Series { id: found[at].id(), labels: self.labels.to_labels(), chunks: own });
         Ok(())
     }
 
-    /// Reads the chunks, about `bytes` bytes. Returns the batch and the actual size of its chunks.
-    pub(super) fn read_chunks(mut self, bytes: usize) -> Result<(SeriesBatch, usize), ReadError> {
-        if self.request.samples == WantedSamples::None {
-            return Ok((self.series.into_iter().flatten().collect(), 0));
+    /// Reads the chunks of all added series, if they fit.
+    pub(super) fn finish(mut self) -> Result<BatchRead, ReadError> {
+        let processed = self.found.len();
+        let bytes_max = self.allowance.bytes_max();
+        if self.planned_bytes > bytes_max && processed > 1 {
+            let fitting = fitting_count(&self.series_bytes, &mut |bytes| bytes <= bytes_max);
+            return Ok(BatchRead::TooLarge { fitting });
         }
+        let chunk_bytes = match self.read_chunks() {
+            Err(ReadError::Memory(_)) if processed > 1 => return Ok(BatchRead::TooLarge { fitting: processed / 2 }),
+            read => read?,
+        };
+        let mut series: SeriesBatch = self.series.into_iter().flatten().collect();
+        series.retain(|series| self.request.samples == WantedSamples::None || !series.chunks.is_empty());
+        for series in &mut series {
+            if !series.chunks.is_sorted_by_key(|chunk| chunk.mint) {
+                series.chunks.sort_by_key(|chunk| chunk.mint);
+            }
+        }
+        let fitting = bytes_max / self.planned_bytes.div_ceil(processed).max(1);
+        let memory = self.allowance.settle(self.planned_bytes);
+        Ok(BatchRead::Done(Batch { series, processed, chunk_bytes, fitting, memory }))
+    }
+
+    /// Adds the chunks to their series. Returns their size.
+    fn read_chunks(&mut self) -> Result<usize, ReadError> {
         let block = self.block;
         let found = self.found;
         let range = self.request.range;
         let windows = self.request.samples.windows();
         // A remote read may contain more than the requested chunks, so these are copied. Mapped data is not copied.
         let is_mapped = block.index.is_mapped();
-        let mut data = Vec::with_capacity(if is_mapped { 0 } else { bytes.saturating_sub(self.skeleton_bytes) });
-        let mut copied = Vec::new();
+        let copies_chunks = block.copies_chunks();
+        let data_bytes = block.data_bytes(&self.wanted);
+        let mut used_bytes = self.planned_bytes - data_bytes;
+        self.allowance.require(self.planned_bytes, found.len()).map_err(ReadError::Memory)?;
+        let mut data = Vec::with_capacity(if is_mapped { 0 } else { data_bytes });
+        let mut copied = Vec::with_capacity(if is_mapped { 0 } else { self.wanted.len() });
         let mut chunk_bytes = self.skeleton_bytes;
         let series = &mut self.series;
         let mut add =
             |at: usize, chunk| series[at].as_mut().expect("a series with requested chunks").chunks.push(chunk);
-        block.visit_chunks(&mut self.wanted, &mut |WantedChunk { meta, tag: at }, encoding, samples| {
+        block.visit_chunks(&mut self.wanted, &mut |WantedChunk { meta, tag: at, .. }, encoding, samples| {
             if encoding.has_floats() && windows.is_some_and(|windows| !windows.overlap(meta.mint, meta.maxt)) {
                 return Ok(());
+            }
+            used_bytes += if copies_chunks { samples.len() } else { 0 };
+            if used_bytes > self.planned_bytes {
+                // The size of a series' last chunk is a guess.
+                self.planned_bytes = used_bytes;
+                self.allowance.require(used_bytes, found.len()).map_err(ReadError::Memory)?;
             }
             let complete = Chunk { encoding, mint: meta.mint, maxt: meta.maxt, data: samples };
             block.without_deleted(complete, meta.reference, block.tombstones.get(found[at].series), &mut |mut chunk| {
@@ -148,13 +247,6 @@ impl<'a> BatchBuilder<'a> {
             add(at, Chunk { data: data.slice(start..end), ..chunk });
             start = end;
         }
-        let mut batch: SeriesBatch = self.series.into_iter().flatten().collect();
-        batch.retain(|series| !series.chunks.is_empty());
-        for series in &mut batch {
-            if !series.chunks.is_sorted_by_key(|chunk| chunk.mint) {
-                series.chunks.sort_by_key(|chunk| chunk.mint);
-            }
-        }
-        Ok((batch, chunk_bytes))
+        Ok(chunk_bytes)
     }
 }

@@ -12,7 +12,20 @@ use super::{Block, ChunkMeta, SeriesRef};
 use crate::cursor::{Cursor, split_crc};
 use crate::source::OpenFile;
 use crate::tombstones::Interval;
-use crate::{BlockFile, CRC_BYTES, Damage, Format, ReadError, SEGMENT_HEADER_BYTES, SEGMENT_MAGIC, SEGMENT_VERSION};
+use crate::{
+    BlockFile, BlockMeta, CRC_BYTES, Damage, Format, ReadError, SEGMENT_HEADER_BYTES, SEGMENT_MAGIC, SEGMENT_VERSION,
+};
+
+/// The size of a chunk if `meta.json` has no sizes of files.
+const UNKNOWN_CHUNK_BYTES: u32 = 512;
+/// If two chunks of a series are further apart, others are probably between them.
+const CHUNK_DISTANCE_MAX: u64 = 1 << 20;
+/// The timestamps of a row. The index does not have their size.
+const ROW_TIMES_BYTES: usize = 2 << 10;
+/// What describes a chunk while it is read: its place, its copy, and the chunk in its series.
+pub(super) const CHUNK_OVERHEAD_BYTES: usize = size_of::<WantedChunk>() + 2 * size_of::<Chunk>() + 16;
+/// A series with usual labels, without its chunks.
+pub(super) const SERIES_OVERHEAD_BYTES: usize = 256;
 
 /// A chunk to read.
 #[derive(Clone, Copy, Debug)]
@@ -20,6 +33,15 @@ pub(super) struct WantedChunk {
     pub(super) meta: ChunkMeta,
     /// Identifies the chunk for the caller.
     pub(super) tag: usize,
+    /// Its size in the file, as far as the index tells.
+    pub(super) bytes: u32,
+}
+
+pub(super) fn usual_bytes(meta: &BlockMeta) -> u32 {
+    let files = meta.thanos.iter().flat_map(|thanos| &thanos.files).filter(|file| file.rel_path.starts_with("chunks/"));
+    let bytes = files.map(|file| file.size_bytes).fold(0, u64::saturating_add);
+    let average = bytes.checked_div(meta.stats.num_chunks).filter(|bytes| (1..=CHUNK_DISTANCE_MAX).contains(bytes));
+    average.map_or(UNKNOWN_CHUNK_BYTES, |bytes| bytes as u32)
 }
 
 pub(super) fn position(reference: u64) -> (u32, u64) {
@@ -42,9 +64,8 @@ impl Block {
         series: SeriesRef,
         is_wanted: impl Fn(&ChunkMeta) -> bool,
     ) -> Result<(Labels, Vec<Chunk>), ReadError> {
-        let (labels, mut metas) = self.series(series)?;
-        metas.retain(is_wanted);
-        let mut wanted: Vec<WantedChunk> = metas.into_iter().map(|meta| WantedChunk { meta, tag: 0 }).collect();
+        let (labels, metas) = self.series(series)?;
+        let mut wanted: Vec<WantedChunk> = self.plan_chunks(&metas, 0, is_wanted).collect();
         let mut chunks = Vec::with_capacity(wanted.len());
         self.visit_chunks(&mut wanted, &mut |WantedChunk { meta, .. }, encoding, data| {
             let chunk = Chunk { encoding, mint: meta.mint, maxt: meta.maxt, data };
@@ -52,6 +73,38 @@ impl Block {
         })?;
         chunks.sort_by_key(|chunk| chunk.mint);
         Ok((labels, chunks))
+    }
+
+    /// The wanted ones among all chunks of a series. Writers store these in a row, so each ends where the next begins.
+    pub(super) fn plan_chunks(
+        &self,
+        all: &[ChunkMeta],
+        tag: usize,
+        is_wanted: impl Fn(&ChunkMeta) -> bool,
+    ) -> impl Iterator<Item = WantedChunk> {
+        let distance = move |at: usize| {
+            let bytes = all.get(at + 1)?.reference.checked_sub(all[at].reference)?;
+            (bytes <= CHUNK_DISTANCE_MAX).then_some(bytes as u32)
+        };
+        all.iter().enumerate().filter(move |(_, meta)| is_wanted(meta)).map(move |(at, meta)| {
+            let bytes = distance(at).or_else(|| distance(at.checked_sub(1)?)).unwrap_or(self.usual_chunk_bytes);
+            WantedChunk { meta: *meta, tag, bytes }
+        })
+    }
+
+    /// Whether the data of chunks takes memory of the process.
+    pub(super) fn copies_chunks(&self) -> bool {
+        !self.index.is_mapped() || self.meta.format() == Format::Parquet
+    }
+
+    /// The memory for the data of these chunks. The values of a row are copied twice.
+    pub(super) fn data_bytes(&self, chunks: &[WantedChunk]) -> usize {
+        let stored = || chunks.iter().map(|chunk| chunk.bytes as usize).sum::<usize>();
+        match self.meta.format() {
+            Format::Parquet => 2 * stored() + chunks.len() * ROW_TIMES_BYTES,
+            Format::Prometheus if self.copies_chunks() => stored(),
+            Format::Prometheus => 0,
+        }
     }
 
     /// Calls `visit` with the data of each chunk, in the order of their positions, so that adjacent chunks are read
@@ -93,8 +146,11 @@ impl Block {
             if offset_of(&of_file[0]) < SEGMENT_HEADER_BYTES || last >= file.len {
                 return Err(file.corrupt(last, Damage::Truncated));
             }
-            let windows = Windows { file, sizes: &self.sizes, last_bytes: self.sizes.last_chunk_bytes, end: file.len };
-            windows.visit(of_file, offset_of, |together, start, window| {
+            let windows = Windows { file, sizes: &self.sizes, memory: &self.memory, end: file.len };
+            let extent = |chunk: &WantedChunk| {
+                offset_of(chunk)..offset_of(chunk) + u64::from(chunk.bytes) + self.sizes.last_chunk_bytes
+            };
+            windows.visit(of_file, extent, |together, start, window| {
                 // Gives this call a reference count of its own, which threads that evaluate other chunks of the same
                 // mapped file do not share.
                 let window = if file.is_mapped() { Bytes::from_owner(window) } else { window };

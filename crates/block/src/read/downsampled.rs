@@ -41,15 +41,14 @@ impl Block {
         let mut wanted = Vec::new();
         self.visit_series(&refs, &mut |entry| {
             entry.chunks(&mut metas)?;
-            metas.retain(|meta| meta.overlaps(&range));
-            if !metas.is_empty() {
+            if metas.iter().any(|meta| meta.overlaps(&range)) {
                 entry.labels(None, &mut labels)?;
-                wanted.extend(metas.iter().map(|meta| WantedChunk { meta: *meta, tag: read.len() }));
+                wanted.extend(self.plan_chunks(&metas, read.len(), |meta| meta.overlaps(&range)));
                 read.push(DownsampledSeries { labels: labels.to_labels(), chunks: Vec::new() });
             }
             Ok(())
         })?;
-        self.visit_encoded(&mut wanted, |WantedChunk { meta, tag }, encoding, data| {
+        self.visit_encoded(&mut wanted, |WantedChunk { meta, tag, .. }, encoding, data| {
             let file = BlockFile::Segment(((meta.reference >> 32) as u32).saturating_add(1));
             let offset = meta.reference & 0xffff_ffff;
             match encoding {

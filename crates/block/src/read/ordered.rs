@@ -1,12 +1,20 @@
 //! Reading whole blocks in the order of labels, to merge them.
 
+use limits::Reservation;
 use model::{Labels, LabelsWriter};
 use storage::Chunk;
 
-use super::chunks::WantedChunk;
+use super::chunks::{CHUNK_OVERHEAD_BYTES, SERIES_OVERHEAD_BYTES, WantedChunk};
+use super::select::BATCH_BYTES_MIN;
 use super::{Block, SeriesRef};
 use crate::ReadError;
 use crate::source::with_refetch;
+
+/// Series in the order of their labels. They count in the memory of reads until this is dropped.
+pub struct OrderedBatch {
+    pub series: std::vec::IntoIter<(Labels, Vec<Chunk>)>,
+    _memory: Reservation,
+}
 
 impl Block {
     /// All names and values of labels, sorted.
@@ -17,23 +25,53 @@ impl Block {
     /// Reads the labels and chunks of `series`, which must be sorted. Chunks are sorted by time and contain no deleted
     /// samples. Neighbours are read together, so this is the fastest way to read a whole block.
     pub fn read_many(&self, series: &[SeriesRef]) -> Result<Vec<(Labels, Vec<Chunk>)>, ReadError> {
-        with_refetch(&*self.source, || self.read_many_once(series))
+        with_refetch(&*self.source, || self.read_while(series, &mut |_| true))
     }
 
-    fn read_many_once(&self, series: &[SeriesRef]) -> Result<Vec<(Labels, Vec<Chunk>)>, ReadError> {
+    /// Like [`Block::read_many`], for the first series and as many more as fit into `bytes_max` and the budget.
+    pub fn read_first(&self, series: &[SeriesRef], bytes_max: usize) -> Result<OrderedBatch, ReadError> {
+        with_refetch(&*self.source, || {
+            let mut allowance = self.memory.allowance(BATCH_BYTES_MIN, bytes_max);
+            let mut planned_bytes = 0;
+            let read = self.read_while(series, &mut |bytes| {
+                let fits = allowance.allows(planned_bytes + bytes) || planned_bytes == 0;
+                planned_bytes += if fits { bytes } else { 0 };
+                fits
+            })?;
+            Ok(OrderedBatch { series: read.into_iter(), _memory: allowance.settle(planned_bytes) })
+        })
+    }
+
+    /// `admit` gets the memory that each series needs, until it refuses one.
+    fn read_while(
+        &self,
+        series: &[SeriesRef],
+        admit: &mut dyn FnMut(usize) -> bool,
+    ) -> Result<Vec<(Labels, Vec<Chunk>)>, ReadError> {
         let refs: Vec<u32> = series.iter().map(|series| series.0).collect();
         let mut read: Vec<(Labels, Vec<Chunk>)> = Vec::with_capacity(series.len());
         let mut labels = LabelsWriter::default();
         let mut metas = Vec::new();
         let mut wanted = Vec::new();
+        let mut is_full = false;
         self.visit_series(&refs, &mut |entry| {
+            if is_full {
+                return Ok(());
+            }
             entry.labels(None, &mut labels)?;
             entry.chunks(&mut metas)?;
-            wanted.extend(metas.iter().map(|meta| WantedChunk { meta: *meta, tag: read.len() }));
-            read.push((labels.to_labels(), Vec::with_capacity(metas.len())));
+            let before = wanted.len();
+            wanted.extend(self.plan_chunks(&metas, read.len(), |_| true));
+            let own_bytes = SERIES_OVERHEAD_BYTES + labels.as_packed().len() + metas.len() * CHUNK_OVERHEAD_BYTES;
+            is_full = !admit(own_bytes + self.data_bytes(&wanted[before..]));
+            if is_full {
+                wanted.truncate(before);
+            } else {
+                read.push((labels.to_labels(), Vec::with_capacity(metas.len())));
+            }
             Ok(())
         })?;
-        self.visit_chunks(&mut wanted, &mut |WantedChunk { meta, tag }, encoding, data| {
+        self.visit_chunks(&mut wanted, &mut |WantedChunk { meta, tag, .. }, encoding, data| {
             let chunk = Chunk { encoding, mint: meta.mint, maxt: meta.maxt, data };
             let deleted = self.tombstones.get(series[tag]);
             self.without_deleted(chunk, meta.reference, deleted, &mut |left| read[tag].1.push(left))

@@ -37,6 +37,7 @@ impl Block {
         self.visit_pages(
             wanted,
             |one| one.meta.reference,
+            |one| one.bytes,
             |one, page| {
                 let Page::Values { values, times } = page else { return Ok(Err(Damage::Page)) };
                 let start = copies.len();
@@ -51,6 +52,7 @@ impl Block {
         self.visit_pages(
             &sharing,
             |rows| rows[0].times,
+            |rows| u32::from(rows[0].count),
             |rows, page| {
                 let Page::Times { count, encoded } = page else { return Ok(Err(Damage::Page)) };
                 for row in *rows {
@@ -65,11 +67,12 @@ impl Block {
     }
 
     /// Calls `visit` with the checked page of each entry, and gives the damage that it finds a place. `entries` are
-    /// sorted by reference.
+    /// sorted by reference, and `bytes` estimates their sizes.
     fn visit_pages<T>(
         &self,
         entries: &[T],
         reference: impl Fn(&T) -> u64,
+        bytes: impl Fn(&T) -> u32,
         mut visit: impl FnMut(&T, Page<'_>) -> Result<Result<(), Damage>, ReadError>,
     ) -> Result<(), ReadError> {
         let number_of = |entry: &T| position(reference(entry)).0;
@@ -81,8 +84,9 @@ impl Block {
                 return Err(file.corrupt(last, Damage::Truncated));
             }
             let last_bytes = (LAST_PAGE_FACTOR * self.sizes.last_chunk_bytes).max(HEADER_BYTES_MAX as u64);
-            let windows = Windows { file, sizes: &self.sizes, last_bytes, end: file.len };
-            windows.visit(of_file, offset_of, |together, start, window| {
+            let windows = Windows { file, sizes: &self.sizes, memory: &self.memory, end: file.len };
+            let extent = |entry: &T| offset_of(entry)..offset_of(entry) + u64::from(bytes(entry)) + last_bytes;
+            windows.visit(of_file, extent, |together, start, window| {
                 for entry in together {
                     let offset = offset_of(entry);
                     let rest = &window[usize::try_from(offset - start).expect("within a window")..];

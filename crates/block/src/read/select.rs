@@ -1,22 +1,26 @@
 //! Selects series, and returns them in batches, sorted by id.
 
-use std::ops::{ControlFlow, Range};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use limits::Reservation;
 use model::{LabelsWriter, MatchOp, Matcher, SeriesId};
 use storage::{SelectRequest, SeriesBatch};
 
-use super::batch::BatchBuilder;
+use super::batch::{BatchBuilder, BatchRead};
 use super::series::SeriesEntry;
 use super::{Block, SeriesRef};
 use crate::ReadError;
 use crate::source::with_refetch;
 
-/// The entries of this many series stay in memory between the search and the first batch.
+/// Index entries of this size stay in memory between the search and the batches.
+const ENTRIES_BYTES_MAX: usize = 256 << 10;
+/// The entries of more series are read again.
 const ENTRIES_MAX: usize = 1024;
 
-/// Estimated size of a series' chunks before any were read.
-const SERIES_BYTES: usize = 1 << 10;
+/// The memory of a batch while the budget is full.
+pub(super) const BATCH_BYTES_MIN: usize = 256 << 10;
+const BATCH_BYTES_MAX: usize = 32 << 20;
 
 /// A series that satisfies the matchers. It takes 24 bytes, so that millions can be sorted. `id` has the upper and the
 /// lower half of the series id.
@@ -52,8 +56,9 @@ pub struct MatchedSeries {
     returned: usize,
     /// Maximum number of series in the next batch.
     batch_series: usize,
-    /// Average size of a series' chunks in the last batch.
-    series_bytes: usize,
+    batch_bytes_max: usize,
+    /// Of the last two batches, which the caller may still work on.
+    memory: [Option<Reservation>; 2],
 }
 
 impl MatchedSeries {
@@ -62,10 +67,9 @@ impl MatchedSeries {
         self.processed == self.found.len()
     }
 
-    /// Limits the next batch to about `bytes` bytes of chunks, but at least one series.
+    /// Limits the memory of the next batches. Each still has at least one series.
     pub fn limit_batch(&mut self, bytes: usize) {
-        let series_bytes = if self.series_bytes == 0 { SERIES_BYTES } else { self.series_bytes };
-        self.batch_series = self.batch_series.min(bytes / series_bytes).max(1);
+        self.batch_bytes_max = bytes.min(BATCH_BYTES_MAX);
     }
 }
 
@@ -104,7 +108,17 @@ impl Block {
         };
         let request = request.clone();
         let batch_series = self.sizes.batch_series_first;
-        Ok(MatchedSeries { request, found, entries, processed: 0, returned: 0, batch_series, series_bytes: 0 })
+        let batch_bytes_max = (self.memory.bytes_max() / 4).min(BATCH_BYTES_MAX);
+        Ok(MatchedSeries {
+            request,
+            found,
+            entries,
+            processed: 0,
+            returned: 0,
+            batch_series,
+            batch_bytes_max,
+            memory: [None, None],
+        })
     }
 
     /// Checks each candidate. Also returns their index entries if there are few.
@@ -113,6 +127,7 @@ impl Block {
         let candidates = self.candidates(&request.matchers)?;
         let mut found: Vec<(MatchingSeries, usize)> = Vec::new();
         let mut entries: Vec<Box<[u8]>> = Vec::new();
+        let mut entries_bytes = 0;
         let mut labels = LabelsWriter::default();
         let mut text = Vec::new();
         SeriesId::put_tenant(&request.tenant, &mut text);
@@ -126,7 +141,8 @@ impl Block {
             text.extend_from_slice(labels.as_packed());
             let id = SeriesId::of_packed(&text);
             if request.shard.contains(id) {
-                if entries.len() < ENTRIES_MAX {
+                entries_bytes += entry.body().len();
+                if entries.len() < ENTRIES_MAX && entries_bytes <= ENTRIES_BYTES_MAX {
                     entries.push(entry.body().into());
                 }
                 found.push((MatchingSeries::new(id, entry.series()), found.len()));
@@ -149,30 +165,39 @@ impl Block {
             // The last batches are smaller, so that all threads finish at about the same time.
             let left = matched.found.len() - matched.processed;
             let count = left.min(matched.batch_series.min((left / 4).max(self.sizes.batch_series_first)));
-            let end = matched.processed + count;
-            let part = std::mem::replace(&mut matched.processed, end)..end;
-            let (batch, bytes) = with_refetch(&*self.source, || self.read_batch(matched, part.clone()))?;
-            matched.series_bytes = bytes.div_ceil(count).max(1);
-            let bytes_allow = self.sizes.batch_bytes / matched.series_bytes;
-            matched.batch_series = (2 * count).min(self.sizes.batch_series).min(bytes_allow).max(1);
-            matched.returned += batch.len();
+            let batch = match with_refetch(&*self.source, || self.read_batch(matched, count))? {
+                BatchRead::Done(batch) => batch,
+                BatchRead::TooLarge { fitting } => {
+                    matched.batch_series = fitting;
+                    continue;
+                }
+            };
+            matched.processed += batch.processed;
+            let usual = self.sizes.batch_bytes / batch.chunk_bytes.div_ceil(batch.processed).max(1);
+            // With some room for larger series, a batch is seldom planned twice.
+            let fitting = batch.fitting - batch.fitting / 8;
+            matched.batch_series = (2 * count).min(self.sizes.batch_series).min(usual).min(fitting).max(1);
+            matched.returned += batch.series.len();
             if matched.returned > matched.request.series_max {
                 return Err(ReadError::TooManySeries { limit: matched.request.series_max });
             }
-            if !batch.is_empty() {
-                return Ok(Some(batch));
+            if !batch.series.is_empty() {
+                matched.memory = [matched.memory[1].take(), Some(batch.memory)];
+                return Ok(Some(batch.series));
             }
         }
         Ok(None)
     }
 
-    /// Reads a part of the matching series. Also returns the size of their chunks.
-    fn read_batch(&self, matched: &MatchedSeries, part: Range<usize>) -> Result<(SeriesBatch, usize), ReadError> {
-        let found = &matched.found[part.clone()];
-        let mut builder = BatchBuilder::new(self, &matched.request, matched.returned, found);
+    /// Reads up to `count` further series.
+    fn read_batch(&self, matched: &MatchedSeries, count: usize) -> Result<BatchRead, ReadError> {
+        let next = &matched.found[matched.processed..][..count];
+        let allowance = self.memory.allowance(BATCH_BYTES_MIN, matched.batch_bytes_max);
+        let mut builder = BatchBuilder::new(self, &matched.request, matched.returned, next, allowance);
+        let found = builder.found();
         match &matched.entries {
             Some(entries) => {
-                for ((at, found), body) in found.iter().enumerate().zip(&entries[part]) {
+                for ((at, found), body) in found.iter().enumerate().zip(&entries[matched.processed..]) {
                     builder.add(at, &SeriesEntry::new(self, found.series, body))?;
                 }
             }
@@ -185,7 +210,6 @@ impl Block {
                 self.visit_series(&places, &mut |entry| builder.add(order.next().expect("as many as places"), &entry))?;
             }
         }
-        // Reserve a little more, so that larger chunks do not force a reallocation.
-        builder.read_chunks(found.len() * matched.series_bytes * 9 / 8)
+        builder.finish()
     }
 }

@@ -10,6 +10,9 @@ use crate::source::OpenFile;
 use crate::symbols::Texts;
 use crate::{CRC_BYTES, Damage, ReadError, SERIES_ALIGN};
 
+/// A longer entry may take reads of its own.
+const ENTRY_READ_BYTES_MAX: u64 = 64 << 10;
+
 /// The entry of a series, with a verified checksum.
 pub(super) struct SeriesEntry<'a> {
     block: &'a Block,
@@ -29,8 +32,9 @@ impl Block {
             return Err(self.index.corrupt(offset_of(*last), Damage::SeriesRef));
         }
         let file = &self.index;
-        let sizes = &self.sizes;
-        let windows = Windows { file, sizes, last_bytes: sizes.last_series_bytes, end: self.toc.series_end };
+        let windows = Windows { file, sizes: &self.sizes, memory: &self.memory, end: self.toc.series_end };
+        let average = (self.toc.series_end - self.toc.series).checked_div(self.meta.stats.num_series).unwrap_or(0);
+        let entry_bytes = average.saturating_mul(2).clamp(self.sizes.last_series_bytes, ENTRY_READ_BYTES_MAX);
         let visit_window = |together: &[u32], start: u64, window: Bytes| {
             for series in together {
                 let offset = offset_of(*series);
@@ -47,7 +51,7 @@ impl Block {
             }
             Ok(())
         };
-        windows.visit(series, |series| offset_of(*series), visit_window)
+        windows.visit(series, |series| offset_of(*series)..offset_of(*series) + entry_bytes, visit_window)
     }
 
     /// Labels and chunk positions of one series.

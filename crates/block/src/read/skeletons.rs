@@ -8,8 +8,9 @@ use model::TimestampMs;
 use storage::{Chunk, ChunkEncoding, ErrorClass, SKELETON_PERIOD, StepWindows};
 use ulid::Ulid;
 
+use super::batch::fitting_count;
 use super::windows::Windows;
-use super::{Block, ChunkMeta, ReadSizes, SeriesRef};
+use super::{Block, ChunkMeta, ReadMemory, ReadSizes, SeriesRef};
 use crate::cursor::{Cursor, split_crc};
 use crate::skeletons::{ENTRY_BYTES, FOOTER_BYTES, MAGIC, PAGE_ENTRIES};
 use crate::source::OpenFile;
@@ -48,6 +49,8 @@ pub(super) struct SeriesSkeletons {
     pub(super) accepted: Vec<Chunk>,
     /// Whether the request needs no chunk besides these.
     pub(super) are_all: bool,
+    /// The memory that `accepted` holds.
+    pub(super) memory_bytes: usize,
 }
 
 /// Where the record of a series is.
@@ -76,12 +79,18 @@ impl Block {
         }
     }
 
-    /// The skeletons of each of `series`. Empty if the block has none for these windows.
-    pub(super) fn read_skeletons(&self, series: &[SeriesRef], windows: &StepWindows) -> Vec<SeriesSkeletons> {
+    /// The skeletons of the first of `series`, and of as many more as `fits` allows by their bytes. Empty if the block
+    /// has none for these windows.
+    pub(super) fn read_skeletons(
+        &self,
+        series: &[SeriesRef],
+        windows: &StepWindows,
+        fits: &mut dyn FnMut(usize) -> bool,
+    ) -> Vec<SeriesSkeletons> {
         if !self.meta.may_have_skeletons() || !self.may_fit(windows) {
             return Vec::new();
         }
-        let read = |file: Arc<SkeletonFile>| file.read(&self.sizes, series, windows);
+        let read = |file: Arc<SkeletonFile>| file.read(&self.sizes, &self.memory, series, windows, fits);
         let mut all = self.skeleton_file().and_then(|file| file.map_or(Ok(Vec::new()), read)).unwrap_or_else(|error| {
             self.on_unreadable_skeletons(&error);
             Vec::new()
@@ -142,7 +151,9 @@ impl Block {
 
 /// For fuzzing: reads a file without its block. Both results and errors are fine.
 pub(crate) fn read_skeleton_file(file: OpenFile, block: Ulid, series: &[SeriesRef], windows: &StepWindows) {
-    drop(SkeletonFile::open(file, block).and_then(|file| file.read(&ReadSizes::CACHED, series, windows)));
+    let read =
+        |file: SkeletonFile| file.read(&ReadSizes::CACHED, &ReadMemory::default(), series, windows, &mut |_| true);
+    drop(SkeletonFile::open(file, block).and_then(read));
 }
 
 impl SkeletonFile {
@@ -167,13 +178,20 @@ impl SkeletonFile {
     fn read(
         &self,
         sizes: &ReadSizes,
+        memory: &ReadMemory,
         series: &[SeriesRef],
         windows: &StepWindows,
+        fits: &mut dyn FnMut(usize) -> bool,
     ) -> Result<Vec<SeriesSkeletons>, ReadError> {
-        let places = self.places(sizes, series)?;
-        let mut read: Vec<SeriesSkeletons> = series.iter().map(|_| SeriesSkeletons::default()).collect();
-        let last_bytes = places.iter().map(|place| place.len).max().unwrap_or(0);
-        let records = Windows { file: &self.file, sizes, last_bytes, end: self.table_offset };
+        let mut places = self.places(sizes, memory, series)?;
+        let mut lens = vec![0; series.len()];
+        for place in &places {
+            lens[place.tag] = place.len as usize;
+        }
+        let count = fitting_count(&lens, fits);
+        places.retain(|place| place.tag < count);
+        let mut read: Vec<SeriesSkeletons> = (0..count).map(|_| SeriesSkeletons::default()).collect();
+        let records = Windows { file: &self.file, sizes, memory, end: self.table_offset };
         let visit = |together: &[RecordPlace], start: u64, window: Bytes| {
             for RecordPlace { offset, len, tag } in together {
                 let record = &window[(offset - start) as usize..][..*len as usize];
@@ -183,12 +201,17 @@ impl SkeletonFile {
             }
             Ok(())
         };
-        records.visit(&places, |place| place.offset, visit)?;
+        records.visit(&places, |place| place.offset..place.offset + place.len, visit)?;
         Ok(read)
     }
 
     /// Sorted by offset. Each lies before the table.
-    fn places(&self, sizes: &ReadSizes, series: &[SeriesRef]) -> Result<Vec<RecordPlace>, ReadError> {
+    fn places(
+        &self,
+        sizes: &ReadSizes,
+        memory: &ReadMemory,
+        series: &[SeriesRef],
+    ) -> Result<Vec<RecordPlace>, ReadError> {
         // The offset of the page, the series, and its tag.
         let mut wanted: Vec<(u64, u32, usize)> = Vec::with_capacity(series.len());
         for (tag, series) in series.iter().enumerate() {
@@ -198,7 +221,7 @@ impl SkeletonFile {
         }
         wanted.sort_unstable();
         let mut places = Vec::with_capacity(wanted.len());
-        let pages = Windows { file: &self.file, sizes, last_bytes: PAGE_BYTES, end: self.table_end };
+        let pages = Windows { file: &self.file, sizes, memory, end: self.table_end };
         let visit = |together: &[(u64, u32, usize)], start: u64, window: Bytes| {
             for of_page in together.chunk_by(|a, b| a.0 == b.0) {
                 let offset = of_page[0].0;
@@ -208,7 +231,7 @@ impl SkeletonFile {
             }
             Ok(())
         };
-        pages.visit(&wanted, |(offset, ..)| *offset, visit)?;
+        pages.visit(&wanted, |(offset, ..)| *offset..offset + PAGE_BYTES, visit)?;
         places.sort_unstable_by_key(|place| place.offset);
         match places.iter().find(|place| place.len == 0 || place.offset.saturating_add(place.len) > self.table_offset) {
             Some(beyond) => Err(self.file.corrupt(beyond.offset, Damage::Sections)),
@@ -232,7 +255,7 @@ fn find(page: &[u8], series: u32, tag: usize) -> Option<RecordPlace> {
 
 fn parse(record: &Bytes, windows: &StepWindows) -> Option<SeriesSkeletons> {
     let mut cursor = Cursor::new(record);
-    let mut skeletons = SeriesSkeletons { accepted: Vec::new(), are_all: cursor.take(1)? == [1] };
+    let mut skeletons = SeriesSkeletons { accepted: Vec::new(), are_all: cursor.take(1)? == [1], memory_bytes: 0 };
     while !cursor.rest.is_empty() {
         let mint = TimestampMs(cursor.varint()?);
         let maxt = TimestampMs(mint.0.checked_add_unsigned(cursor.uvarint()?)?);
@@ -243,6 +266,7 @@ fn parse(record: &Bytes, windows: &StepWindows) -> Option<SeriesSkeletons> {
         if windows.accept(mint, maxt, data) {
             let data = record.slice_ref(data);
             skeletons.accepted.push(Chunk { encoding: ChunkEncoding::Skeleton, mint, maxt, data });
+            skeletons.memory_bytes = record.len() + skeletons.accepted.len() * size_of::<Chunk>();
         } else {
             skeletons.are_all = false;
         }

@@ -200,14 +200,14 @@ fn an_answer_ends_when_the_caller_breaks_or_too_many_match() {
 #[test]
 fn batches_are_as_small_as_is_wished() {
     let block = open(&in_memory(&random_series(&mut Random::new(51), 700), WriterLimits::default())).unwrap();
-    for (bytes, first) in [(1, 1), (5 << 10, 5), (1 << 30, 128)] {
+    for (bytes, first) in [(1, 1..=1), (5 << 10, 5..=11), (1 << 30, 128..=128)] {
         let mut matched = block.find_matching(&request(vec![])).unwrap();
         let mut lengths = Vec::new();
         while !matched.is_at_end() {
             matched.limit_batch(bytes);
             lengths.extend(block.next_batch(&mut matched).unwrap().map(|batch| batch.len()));
         }
-        assert_eq!((lengths[0], lengths.iter().sum::<usize>()), (first, 700), "{bytes}");
+        assert!(first.contains(&lengths[0]) && lengths.iter().sum::<usize>() == 700, "{bytes}: {lengths:?}");
         assert!(bytes > 1 || lengths.len() == 700, "one series at least, and no more than fit");
     }
 }

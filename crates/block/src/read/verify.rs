@@ -186,7 +186,7 @@ impl Verifier<'_> {
         for meta in chunks {
             self.go_on()?;
             let mut checked = Ok(());
-            block.visit_chunks(&mut [WantedChunk { meta: *meta, tag: 0 }], &mut |_, encoding, data| {
+            block.visit_chunks(&mut [WantedChunk { meta: *meta, tag: 0, bytes: 0 }], &mut |_, encoding, data| {
                 checked = self.check_chunk(meta, previous, encoding, &data);
                 Ok(())
             })?;

@@ -1,59 +1,93 @@
-//! Reads entries at known offsets of a file. Entries that are close to each other share a *window*: one range of bytes.
+//! Plans and reads the ranges of a file. Entries that are close to each other share a *window*: one range of bytes. A
+//! *round* is as many windows as the memory allows, which the source fetches at the same time.
 
 use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::ReadSizes;
+use super::{ReadMemory, ReadSizes};
 use crate::ReadError;
 use crate::source::OpenFile;
 
-/// A cache may fetch about this much beside a window.
-const PAGE_BYTES: u64 = 64 << 10;
+/// The unit in which a cache fetches.
+pub const CACHE_PAGE_BYTES: u64 = 64 << 10;
+/// A gap up to this size is fetched with its neighbours. That takes 3 ms, and another request at least ten times as long.
+pub const GAP_BYTES_MAX: u64 = 256 << 10;
+
+const ROUND_BYTES_MIN: usize = 1 << 20;
+/// Enough for all requests that a read has under way.
+const ROUND_BYTES_MAX: usize = 64 << 20;
 
 pub(super) struct Windows<'a> {
     pub(super) file: &'a OpenFile,
     pub(super) sizes: &'a ReadSizes,
-    /// Bytes that are read for the last entry of a window, whose size is unknown.
-    pub(super) last_bytes: u64,
+    pub(super) memory: &'a ReadMemory,
     /// No window reaches beyond this offset.
     pub(super) end: u64,
 }
 
 impl Windows<'_> {
-    /// Calls `visit` with the entries, the offset and the bytes of each window. `entries` are sorted by their offsets,
-    /// which are less than `end`.
+    /// Calls `visit` with the entries, the offset and the bytes of each window. `extent` gives the bytes to read for an
+    /// entry. `entries` are sorted by their starts, which are less than `end`.
     pub(super) fn visit<T>(
         &self,
         entries: &[T],
-        offset: impl Fn(&T) -> u64,
+        extent: impl Fn(&T) -> Range<u64>,
         mut visit: impl FnMut(&[T], u64, Bytes) -> Result<(), ReadError>,
     ) -> Result<(), ReadError> {
+        if let Some(first) = entries.first().filter(|_| self.file.is_mapped()) {
+            let start = extent(first).start;
+            return visit(entries, start, self.file.read(start, self.end - start)?);
+        }
+        let bytes_max = (self.memory.bytes_max() / 2).clamp(ROUND_BYTES_MIN, ROUND_BYTES_MAX);
         let mut rest = entries;
-        let mut parts = Vec::new();
-        let mut ranges = Vec::<Range<u64>>::new();
-        let mut round_bytes = 0;
-        while let Some(first) = rest.first() {
-            let start = offset(first);
-            let near = rest.windows(2).take_while(|pair| {
-                let next = offset(&pair[1]);
-                next - offset(&pair[0]) <= self.sizes.gap_bytes && next - start <= self.sizes.read_bytes
-            });
-            let (part, after) = rest.split_at(1 + near.count());
-            let end = (offset(&part[part.len() - 1]) + self.last_bytes).min(self.end);
-            let gap = ranges.last().map_or(0, |before| start.saturating_sub(before.end));
-            round_bytes += end - start + gap.min(PAGE_BYTES);
-            parts.push(part);
-            ranges.push(start..end);
-            rest = after;
-            if round_bytes >= self.sizes.round_bytes || rest.is_empty() {
-                let windows = self.file.read_many(&ranges)?;
-                for ((part, range), window) in parts.drain(..).zip(ranges.drain(..)).zip(windows) {
-                    visit(part, range.start, window)?;
+        while !rest.is_empty() {
+            let mut allowance = self.memory.allowance(ROUND_BYTES_MIN, bytes_max);
+            let mut parts = Vec::new();
+            let mut ranges = Vec::new();
+            let mut round_bytes = 0;
+            while let Some((count, range)) = self.first_window(rest, &extent) {
+                let bytes = round_bytes + self.memory_bytes(ranges.last(), &range);
+                if !allowance.allows(bytes) && !ranges.is_empty() {
+                    break;
                 }
-                round_bytes = 0;
+                round_bytes = bytes;
+                parts.push(&rest[..count]);
+                ranges.push(range);
+                rest = &rest[count..];
+            }
+            let _reserved = allowance.settle(round_bytes);
+            let windows = self.file.read_many(&ranges)?;
+            for ((part, range), window) in parts.into_iter().zip(ranges).zip(windows) {
+                visit(part, range.start, window)?;
             }
         }
         Ok(())
+    }
+
+    /// The number of entries in the first window, and its range.
+    fn first_window<T>(&self, entries: &[T], extent: impl Fn(&T) -> Range<u64>) -> Option<(usize, Range<u64>)> {
+        let Range { start, mut end } = extent(entries.first()?);
+        let mut count = 1;
+        for next in entries[1..].iter().map(extent) {
+            if next.start.saturating_sub(end) > self.sizes.gap_bytes || next.start - start > self.sizes.read_bytes {
+                break;
+            }
+            end = end.max(next.end);
+            count += 1;
+        }
+        Some((count, start..end.min(self.end)))
+    }
+
+    /// What a window adds to the memory of its round. A cache copies it from whole pages, and fetches short gaps too.
+    fn memory_bytes(&self, before: Option<&Range<u64>>, window: &Range<u64>) -> usize {
+        let len = window.end - window.start;
+        if !self.sizes.has_pages {
+            return len as usize;
+        }
+        let first_page = window.start - window.start % CACHE_PAGE_BYTES;
+        let fetched = before.map(|before| before.end.next_multiple_of(CACHE_PAGE_BYTES));
+        let start = fetched.filter(|fetched| first_page <= fetched + GAP_BYTES_MAX).unwrap_or(first_page);
+        (len + window.end.next_multiple_of(CACHE_PAGE_BYTES).saturating_sub(start)) as usize
     }
 }

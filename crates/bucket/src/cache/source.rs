@@ -9,13 +9,14 @@ use block::{BlockFile, BlockSource, RangeRead};
 use bytes::Bytes;
 use ulid::Ulid;
 
-use super::{Fetch, PAGE_BYTES, PageCache, PageKey, SECTOR_BYTES, Space};
+use super::{Fetch, PAGE_BYTES, PageCache, PageKey, SECTOR_BYTES, Space, State};
 use crate::BytesRead;
 
 /// Adjacent pages in one request: 1 MiB, whose transfer takes about as long as the wait for its first byte.
 const REQUEST_PAGES_MAX: usize = 16;
 
 const PAGE: u64 = PAGE_BYTES as u64;
+const GAP_PAGES_MAX: u64 = block::GAP_BYTES_MAX / PAGE;
 const SECTOR: u64 = SECTOR_BYTES as u64;
 
 /// The pages of one bucket in a cache.
@@ -178,7 +179,7 @@ impl CachedFile {
                 } else if reads_stored && state.slots.contains(key) {
                     return true;
                 } else {
-                    claimed.fetches.push((*page, state.fetches.entry(key).or_default().clone()));
+                    claimed.claim(*page, &mut state);
                 }
                 false
             });
@@ -206,6 +207,18 @@ impl CachedFile {
 }
 
 impl ClaimedPages<'_> {
+    /// Adds a page after all others. A short gap before it is added too, so that one request covers both sides, unless a
+    /// page of the gap would be fetched a second time.
+    fn claim(&mut self, page: u64, state: &mut State) {
+        let file = self.file;
+        let is_absent = |page| !state.slots.contains(file.key(page)) && !state.fetches.contains_key(&file.key(page));
+        let gap_start = self.fetches.last().map(|(last, _)| last + 1);
+        let first = gap_start.filter(|start| page - start <= GAP_PAGES_MAX && (*start..page).all(is_absent));
+        for page in first.unwrap_or(page)..=page {
+            self.fetches.push((page, state.fetches.entry(file.key(page)).or_default().clone()));
+        }
+    }
+
     /// Fetches the pages, adds them to `pages`, and stores them.
     fn fetch(self, pages: &mut BTreeMap<u64, Bytes>) -> io::Result<()> {
         let CachedFile { cache, remote, .. } = self.file;

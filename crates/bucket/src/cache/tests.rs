@@ -96,6 +96,17 @@ fn adjacent_missing_pages_are_fetched_in_one_request_and_only_once() {
 }
 
 #[test]
+fn a_short_gap_is_fetched_with_its_neighbours_unless_a_part_of_it_is_stored() {
+    let (_folder, cache) = open(100);
+    let remote = Remote::new(0);
+    let file = remote.through(&cache);
+    remote.check(&*file, &[0, 5, 11].map(|page| (page * PAGE, page * PAGE + 1)));
+    assert_eq!(remote.take_requests(), [(0, 6), (11, 12)]);
+    remote.check(&*file, &[3, 9, 13].map(|page| (page * PAGE, page * PAGE + 1)));
+    assert_eq!(remote.take_requests(), [(9, 10), (13, 14)]);
+}
+
+#[test]
 fn buckets_do_not_share_pages() {
     let (_folder, cache) = open(100);
     for remote in [Remote::new(0), Remote::new(1)] {

@@ -82,6 +82,32 @@ async fn a_read_that_stalls_is_sent_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_read_has_64_requests_under_way_and_a_slow_one_gets_a_copy_before_it_stalls() {
+    let mock = MockS3::start().unwrap();
+    let parsed = config::parse_object_store(&mock.config("")).unwrap();
+    let config::object_store::Bucket::S3(s3) = parsed.bucket else { panic!("S3") };
+    rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
+    let bucket = Bucket::of_stores(s3::stores_with(&s3, "", &|_| None, Duration::from_secs(3600)).unwrap());
+    let bytes = Vec::from_iter(0..=255);
+    mock.put(&format!("{}/index", Ulid(1)), bytes.clone());
+    let file = bucket.source(Ulid(1)).open_sized(block::BlockFile::Index, 256).unwrap();
+    let read = |count: u64| {
+        let file = file.clone();
+        tokio::task::spawn_blocking(move || file.read_many(&Vec::from_iter((0..count).map(|at| at..at + 1))))
+    };
+    mock.change(|nature| nature.delay = Duration::from_secs(2));
+    assert_eq!(read(65).await.unwrap().unwrap().concat(), bytes[..65]);
+    let at_once = mock.take_requests().iter().filter(|request| request.in_a_row == 1).count();
+    assert!((16..=64).contains(&at_once), "{at_once}");
+
+    mock.change(|nature| nature.delay = Duration::ZERO);
+    mock.doom(Trouble::Stall, 1, |request| request.header("range") == "bytes=200-200");
+    // The client's own timeout is longer.
+    let hedged = tokio::time::timeout(Duration::from_secs(25), read(256)).await;
+    assert_eq!(hedged.unwrap().unwrap().unwrap().concat(), bytes);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_read_without_a_response_does_not_fail_the_query() {
     let mock = MockS3::start().unwrap();
     let parsed = config::parse_object_store(&mock.config("max_retries: 1")).unwrap();

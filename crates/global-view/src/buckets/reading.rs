@@ -94,6 +94,9 @@ impl Reader {
                 {
                     Ok(()) => Ok(None),
                     Err(Failure::Query(e)) => Err(e),
+                    Err(Failure::Block(e)) if e.is_limit() => {
+                        Err(e.into_select_error(&located.block.meta.ulid.to_string()))
+                    }
                     Err(Failure::Block(e)) => {
                         if may_pass(&e) {
                             unreachable.lock().insert(located.source.name.clone());
@@ -124,7 +127,8 @@ impl Reader {
         if let Some(open) = self.open.lock().get(&key) {
             return Ok(open.clone());
         }
-        let open = Arc::new(Block::open_known(source.bucket.source(key.1), block.meta.clone())?);
+        let memory = block::ReadMemory::new(self.memory.lock().budget().for_purpose(Purpose::Queries));
+        let open = Arc::new(Block::open_known(source.bucket.source(key.1), block.meta.clone())?.with_memory(memory));
         let mut all = self.open.lock();
         all.insert(key, open.clone());
         self.memory.lock().force(all.weight() as usize);

@@ -58,7 +58,7 @@ impl BucketFlags {
         writers: Writers,
         process: &process::Process,
     ) -> Result<Bucket, OpenError> {
-        let bucket = self.open(storage)?.with_writers(writers);
+        let bucket = self.open(storage)?.with_writers(writers).with_memory(&process.memory);
         if bucket.is_remote() {
             tokio::spawn(bucket.clone().report_defects(process.health.clone()));
         }

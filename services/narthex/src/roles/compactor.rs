@@ -22,8 +22,8 @@ use tracing::info;
 
 use super::wiring::tenancy;
 use crate::flags::{
-    BackupApiFlags, BucketFlags, FlagValues, FormatFlags, NodeFlags, RetentionFlags, UploadFlags, UploadInputs,
-    byte_size, model_duration, required_bucket,
+    BackupApiFlags, BucketFlags, FlagValues, FormatFlags, MemoryFlags, NodeFlags, RetentionFlags, UploadFlags,
+    UploadInputs, byte_size, model_duration, required_bucket,
 };
 use crate::node::{self, Kind, Node, RunningRole};
 use crate::status::process_routes;
@@ -37,6 +37,8 @@ pub(crate) struct CompactorFlags {
     pub(crate) node: NodeFlags,
     #[command(flatten)]
     pub(crate) bucket: BucketFlags,
+    #[command(flatten)]
+    pub(crate) memory: MemoryFlags,
     #[command(flatten)]
     pub(crate) retention: RetentionFlags,
     #[command(flatten)]
@@ -72,7 +74,7 @@ impl CompactorFlags {
 
 pub(crate) fn run(flags: &CompactorFlags, values: FlagValues) -> anyhow::Result<()> {
     let kind = Kind { role: Role::Compactor, has_disk: true, stays_member: false };
-    let memory = limits::Memory::new(limits::MemoryPlan::new(limits::system_limit(), limits::Role::Compactor));
+    let memory = flags.memory.open(limits::Role::Compactor);
     node::run(kind, &flags.node, memory, async |node| start_role(node, flags, values).await)
 }
 

@@ -34,7 +34,7 @@ pub(crate) fn run(flags: &StoreFlags, values: FlagValues) -> anyhow::Result<()> 
 }
 
 async fn start_role(node: &Node, flags: &StoreFlags, values: FlagValues) -> anyhow::Result<RunningRole> {
-    let bucket = flags.bucket.open(&flags.node.storage)?;
+    let bucket = flags.bucket.open(&flags.node.storage)?.with_memory(&node.process.memory);
     tokio::spawn(bucket.clone().watch("this store reads no new blocks", node.process.health.clone()));
     let cache = flags.page_cache.open(&flags.node.storage, bucket.is_remote(), &node.process);
     let bucket =
