@@ -15,7 +15,7 @@ mod writes;
 use std::sync::Arc;
 
 pub use request::Request;
-pub use routes::{Route, routes};
+pub use routes::{EXTREME_PARAMETERS, Route, routes};
 pub use site::{ForeignBucket, GREEDY, QUIET, Site};
 
 /// Requests whose size is proportional to a scale. At a scale of 10 they are near the limits of their route.

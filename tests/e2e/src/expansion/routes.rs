@@ -3,6 +3,9 @@
 use super::forms::{self, FORM};
 use super::{Input, Request, reads, retentions, rule_groups, uploads, writes};
 
+/// The name of an input that every route gets.
+pub const EXTREME_PARAMETERS: &str = "extreme parameters";
+
 /// Makes inputs for a path.
 type Inputs = fn(&str) -> Vec<Input>;
 
@@ -74,11 +77,24 @@ pub fn routes() -> Vec<Route> {
 fn for_every_route(path: &str) -> Vec<Input> {
     let is_write = path.ends_with("/write") || path.ends_with("/v1/metrics");
     let content_type = if is_write { writes::PROTOBUF } else { FORM };
-    let [url, upload] = [path, path].map(str::to_owned);
+    let [url, varied, upload] = [path, path, path].map(str::to_owned);
     vec![
         Input::one("many parameters", move |n| Request::get(&format!("{url}?{}", "a&".repeat(3000 * n)))),
+        Input::many(EXTREME_PARAMETERS, move |n| extreme_parameters(&varied, n)),
         Input::one("unfinished uploads", move |n| {
             Request::post(&upload, content_type, vec![b'a'; 3 << 20]).unfinished(2 * n)
         }),
     ]
+}
+
+/// A usual request with each parameter that lifts a limit or chooses another way to answer.
+fn extreme_parameters(path: &str, scale: usize) -> Vec<Request> {
+    const PARAMETERS: [&str; 3] = [
+        "limit=2000000000&limit_per_metric=2000000000&group_limit=2000000000&lookback_delta=1ms",
+        "limit=0&stats=all&lookback_delta=1y",
+        "dedup=false&partial_response=false&pushdown=always",
+    ];
+    let end = harness::now_ms() / 1000 + 1;
+    let usual = format!("query=m&match[]=m&start={}&end={end}&step=1", end - 10 * scale as i64);
+    Vec::from(PARAMETERS.map(|parameters| Request::get(&format!("{path}?{usual}&{parameters}"))))
 }

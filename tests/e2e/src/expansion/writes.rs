@@ -65,7 +65,22 @@ pub(super) fn otlp(path: &str) -> Vec<Input> {
     const SUM: u64 = 7;
     const HISTOGRAM: u64 = 9;
     const DELTA: [u8; 2] = [16, 1];
-    const WRITES: [Write; 6] = [
+    const EXPONENTIAL_HISTOGRAM: u64 = 10;
+    const WRITES: [Write; 7] = [
+        (
+            ("a repeated delta with a large total", |n| {
+                const SCALE_8: [u8; 2] = [48, 16];
+                let at = [time(), attribute(1, "i", &id(n, 0))].concat();
+                let mut first = [&at[..], &SCALE_8, &field(8, field(2, vec![1; 60_000]))].concat();
+                put_double(&mut first, 4, f64::from_bits(60_000));
+                metric(
+                    &[],
+                    EXPONENTIAL_HISTOGRAM,
+                    &[field(1, first), field(1, at).repeat(100 * n), DELTA.into()].concat(),
+                )
+            }),
+            None,
+        ),
         (("empty resources", |n| field(1, "").repeat(100_000 * n)), None),
         (("empty points", |n| metric(&[], GAUGE, &field(1, "").repeat(30_000 * n))), None),
         (("many attributes", |n| metric(&[], GAUGE, &point(&field(7, field(1, "a")).repeat(100_000 * n)))), None),

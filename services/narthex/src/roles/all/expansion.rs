@@ -5,13 +5,14 @@
 //! text. `--nocapture` prints all measurements.
 
 mod counted;
+mod long_blocks;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use e2e::expansion::{ForeignBucket, Input, Site, routes};
+use e2e::expansion::{EXTREME_PARAMETERS, ForeignBucket, Input, Site, routes};
 use tempfile::TempDir;
 
 use counted::{CountedServer, Reading};
@@ -23,6 +24,9 @@ const OTHER_CPU: Duration = Duration::from_millis(100);
 /// CPU time varies on a busy machine. A fault must show in each attempt.
 const ATTEMPTS: usize = 3;
 const SERVERS_AT_ONCE: usize = 4;
+/// The features that change what writes and queries hold, and that the usual site lacks.
+const OTHER_FEATURES: &str = "--enable-feature=otlp-native-delta-ingestion,created-timestamp-zero-ingestion,\
+                              type-and-unit-labels,promql-per-step-stats,promql-delayed-name-removal";
 
 #[test]
 fn every_route_has_inputs() -> Result<()> {
@@ -54,19 +58,33 @@ fn stored_objects_reserve_their_memory_also_after_a_crash() -> Result<()> {
     check_all(&Vec::from_iter(cases().filter(|case| case.input.is_stored).map(|case| vec![case])))
 }
 
+#[test]
+fn requests_reserve_their_memory_with_other_features_too() -> Result<()> {
+    let is_affected = |case: &Case| {
+        let is_write = ["delta", "a symbol in many series"].iter().any(|name| case.name.contains(name));
+        is_write || case.name.starts_with("/api/v1/query") && case.input.name == EXTREME_PARAMETERS
+    };
+    check_all(&[Vec::from_iter(
+        cases().filter(is_affected).map(|case| Case { features: Some(OTHER_FEATURES), ..case }),
+    )])
+}
+
 #[derive(Clone)]
 struct Case {
     name: String,
     input: Input,
     /// The input is in a format of its route, which therefore must look at it.
     is_own: bool,
+    /// A flag that replaces the features of the site. The cases of one server have the same.
+    features: Option<&'static str>,
 }
 
 fn cases() -> impl Iterator<Item = Case> {
     let wanted = harness::variable("NARTHEX_INPUT").unwrap_or_default();
     let all = routes().into_iter().flat_map(|route| {
         let path = route.path;
-        let case = move |input: Input, is_own| Case { name: format!("{path}: {}", input.name), input, is_own };
+        let case =
+            move |input: Input, is_own| Case { name: format!("{path}: {}", input.name), input, is_own, features: None };
         let own = route.own_inputs.into_iter().map(move |input| case(input, true));
         own.chain(route.common_inputs.into_iter().map(move |input| case(input, false)))
     });
@@ -99,7 +117,7 @@ fn faults_of(cases: &[Case], bucket: &ForeignBucket) -> Result<Vec<String>> {
     let mut bench = None;
     for case in cases {
         for attempt in 1..=ATTEMPTS {
-            let mut current = bench.take().map_or_else(|| Bench::new(bucket), Ok)?;
+            let mut current = bench.take().map_or_else(|| Bench::new(bucket, case.features), Ok)?;
             let Err(fault) = current.check(case) else {
                 bench = Some(current);
                 break;
@@ -120,9 +138,13 @@ struct Bench {
 }
 
 impl Bench {
-    fn new(bucket: &ForeignBucket) -> Result<Bench> {
+    fn new(bucket: &ForeignBucket, features: Option<&str>) -> Result<Bench> {
         let folder = tempfile::tempdir()?;
-        let site = Site::new(folder.path(), bucket)?;
+        let mut site = Site::new(folder.path(), bucket)?;
+        if let Some(features) = features {
+            site.setup.flags.retain(|flag| !flag.starts_with("--enable-feature"));
+            site.setup.flags.push(features.to_owned());
+        }
         let server = CountedServer::start(&site, folder.path())?;
         site.write_series()?;
         Ok(Bench { server, site, folder })
