@@ -39,6 +39,7 @@ pub(crate) use churn::MEMORY_GROWTH;
 pub(crate) use cluster::{FAILED_WRITES, FILL_RATE, FILLED, WRITER, WRITER_OF_TWO};
 pub use cluster::{groups, replicas};
 pub(crate) use history::names as history_names;
+pub(crate) use history::object_store::{COLD_HOUR_IN_A_ROW, MONTH_MEMORY};
 pub(crate) use moving::{BACKUP_COPIES, EXPORT_RATE, IMPORT_CPU, MEMORY_OF_MILLION, MEMORY_OF_YEAR};
 pub(crate) use promql::CANCELLED;
 pub(crate) use recent::{CACHE_HIT, SMALL_QUERY};
@@ -87,6 +88,8 @@ pub enum Phase {
     PromqlBlocks,
     /// Queries over a month and a year of merged blocks, and their bytes in both formats.
     History,
+    /// Cold queries over a month of merged blocks in a distant object store.
+    ObjectStore,
     /// A dashboard's refresh, and small queries, beside the baseline.
     Recent,
     /// A cluster with three ingesters and a single process: remote write, latency, memory, queries.
@@ -108,7 +111,7 @@ pub enum Phase {
 }
 
 impl Phase {
-    pub const ALL: [Phase; 26] = [
+    pub const ALL: [Phase; 27] = [
         Phase::Write1,
         Phase::Query,
         Phase::Restart,
@@ -126,6 +129,7 @@ impl Phase {
         Phase::Promql,
         Phase::PromqlBlocks,
         Phase::History,
+        Phase::ObjectStore,
         Phase::Recent,
         Phase::Cluster,
         Phase::Cluster500,
@@ -178,6 +182,7 @@ impl Phase {
             Phase::Growth => "growth",
             Phase::Groups => "groups",
             Phase::History => "history",
+            Phase::ObjectStore => "object-store",
             Phase::Recent => "recent",
             Phase::Replicas => "replicas",
         }
@@ -310,6 +315,10 @@ impl Bench {
         }
         if wants(Phase::History) {
             history::measure(self, run, report);
+        }
+        if wants(Phase::ObjectStore) {
+            let measured = history::object_store::measure(self, run, report);
+            report.attempt(Phase::ObjectStore.id(), measured);
         }
         if wants(Phase::Recent) {
             let measured = recent::measure(self, run, report);

@@ -56,6 +56,8 @@ pub struct Scale {
     pub repeat_time: Duration,
     /// Targets of the month in the phase `history`, each with 100 counters.
     pub month_targets: usize,
+    /// The same in the phase `object-store`.
+    pub object_store_targets: usize,
     /// Counters of its year.
     pub year_series: usize,
     /// The length of its days. Shorter ones shorten all histories and ranges.
@@ -93,6 +95,7 @@ impl std::str::FromStr for Scale {
                 groups_repeats: 2,
                 repeat_time: Duration::from_millis(100),
                 month_targets: 1,
+                object_store_targets: 1,
                 year_series: 10,
                 day_hours: 3,
                 replicas_size: (5, 10),
@@ -121,6 +124,7 @@ impl std::str::FromStr for Scale {
                 groups_repeats: 3,
                 repeat_time: Duration::from_millis(700),
                 month_targets: 12,
+                object_store_targets: 50,
                 year_series: 40,
                 day_hours: 24,
                 replicas_size: (50, 30),
@@ -149,6 +153,7 @@ impl std::str::FromStr for Scale {
                 groups_repeats: 5,
                 repeat_time: Duration::from_millis(700),
                 month_targets: 12,
+                object_store_targets: 50,
                 year_series: 40,
                 day_hours: 24,
                 replicas_size: (50, 30),

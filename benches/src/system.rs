@@ -34,6 +34,8 @@ pub enum Kind {
     VictoriaCluster,
     /// Thanos Receive with three replicas, and Thanos Query.
     Thanos,
+    /// Thanos' store gateway, and Thanos Query.
+    Gateway,
 }
 
 impl Kind {
@@ -54,6 +56,7 @@ impl Kind {
             Kind::Baseline => "baseline",
             Kind::VictoriaCluster => "victoriametrics-cluster",
             Kind::Thanos => "thanos",
+            Kind::Gateway => "thanos-store",
         }
     }
 
@@ -69,7 +72,7 @@ impl Kind {
             | Kind::Baseline => "Narthex",
             Kind::Prometheus => "Prometheus",
             Kind::VictoriaMetrics | Kind::VictoriaCluster => "VictoriaMetrics",
-            Kind::Thanos => "Thanos",
+            Kind::Thanos | Kind::Gateway => "Thanos",
         }
     }
 
@@ -149,7 +152,7 @@ impl System {
                 let folder = folder.context("NARTHEX_VICTORIA_CLUSTER names no folder with vmstorage")?;
                 (Path::new(&folder).join("vmstorage"), String::new())
             }
-            Kind::Thanos => {
+            Kind::Thanos | Kind::Gateway => {
                 (harness::variable("NARTHEX_THANOS").context("NARTHEX_THANOS names no program")?.into(), String::new())
             }
         };
@@ -179,6 +182,7 @@ impl System {
             Kind::Baseline => ", baseline",
             Kind::VictoriaCluster => ", cluster",
             Kind::Thanos => ", Receive and Query",
+            Kind::Gateway => ", store gateway and Query",
         };
         let year = if self.year.is_empty() { String::new() } else { format!(" ({})", self.year) };
         format!("{} {}{year}{mode}", self.kind.name(), self.version)
@@ -256,7 +260,7 @@ impl System {
                     command.arg(format!("-promscrape.config={config}"));
                 }
             }
-            Kind::Cluster3 | Kind::Cluster12 | Kind::Groups | Kind::VictoriaCluster | Kind::Thanos => {
+            Kind::Cluster3 | Kind::Cluster12 | Kind::Groups | Kind::VictoriaCluster | Kind::Thanos | Kind::Gateway => {
                 bail!("a cluster is no single process")
             }
         }

@@ -21,8 +21,8 @@ struct Arguments {
     #[arg(long, default_value = "full")]
     scale: Scale,
     /// Only these phases: write1, query, restart, write10, scrape, blocks, rules, forward, otlp, window, sizes,
-    /// churn, tenants, moving, promql, promql-blocks, history, recent, cluster, cluster500, cluster12, fill, away,
-    /// growth, groups, replicas.
+    /// churn, tenants, moving, promql, promql-blocks, history, object-store, recent, cluster, cluster500, cluster12,
+    /// fill, away, growth, groups, replicas.
     #[arg(long, value_delimiter = ',')]
     phases: Vec<Phase>,
     /// Only these systems: narthex, narthex-interval, prometheus, victoriametrics. Default: all that are installed.
@@ -132,6 +132,9 @@ fn main() -> Result<ExitCode> {
     shown
         .extend([Kind::Parquet, Kind::Cluster3, Kind::Cluster12, Kind::Groups].map(|kind| bench.narthex.of_kind(kind)));
     shown.extend(bench.baseline.clone());
+    if phases.contains(&Phase::ObjectStore) {
+        shown.extend(System::find(Kind::Gateway, &bench.narthex.binary));
+    }
     // The table of clusters has its own ratios.
     let replicas = Phase::Replicas.id();
     println!("\n{}", report.table(&shown, |phase| phase != replicas));

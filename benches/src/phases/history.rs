@@ -17,6 +17,7 @@ use crate::system::{Kind, System};
 
 mod loading;
 pub(crate) mod names;
+pub(super) mod object_store;
 mod samples;
 
 const HOUR_MS: i64 = 3_600_000;

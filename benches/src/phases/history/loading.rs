@@ -20,6 +20,8 @@ const LOOK_PAUSE: Duration = Duration::from_millis(250);
 /// A system that has all samples, and is idle.
 pub(super) struct Loaded<'a> {
     pub(super) running: Running<'a>,
+    /// Where the samples are: for Narthex, the merged blocks.
+    pub(super) folders: Vec<PathBuf>,
     /// With the index and skeletons.
     pub(super) bytes: u64,
     pub(super) skeleton_bytes: u64,
@@ -67,7 +69,7 @@ pub(super) fn load<'a>(bench: &Bench, system: &'a System, samples: &Samples<'a>,
     let skeletons = folders.iter().filter_map(|folder| folder.join("skeletons").metadata().ok());
     let skeleton_bytes = skeletons.map(|file| file.len()).sum();
     let cpu_seconds = running.process.cpu_seconds()?;
-    Ok(Loaded { running, bytes, skeleton_bytes, cpu_seconds })
+    Ok(Loaded { running, folders, bytes, skeleton_bytes, cpu_seconds })
 }
 
 /// The newest merged block of each time with this version of `meta.json`, and its number of samples. The inputs stay in the
