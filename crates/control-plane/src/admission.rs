@@ -14,6 +14,9 @@ use tokio::sync::watch;
 /// Pause between attempts.
 const PAUSE: Duration = Duration::from_millis(500);
 
+/// A ruler without a leader for this long looks for voters at new addresses, and again at this interval.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(2);
+
 /// Whether a ruler is a voter. `/-/ready` shows the text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum VoterStatus {
@@ -31,8 +34,23 @@ pub(crate) struct VoterAdmission {
 }
 
 impl VoterAdmission {
-    /// Tries until this ruler is a voter, and then until the group knows its current address.
+    /// Runs until it is aborted.
     pub(crate) async fn run(self, publish: watch::Sender<VoterStatus>) {
+        tokio::join!(self.join(publish), self.follow_moved_voters());
+    }
+
+    async fn follow_moved_voters(&self) {
+        let mut have_moved = false;
+        loop {
+            tokio::time::sleep(SEARCH_INTERVAL).await;
+            if have_moved || self.node.map_age().is_none_or(|age| age > SEARCH_INTERVAL) {
+                have_moved = self.node.find_moved_voters(&self.cluster, &self.dialer, &self.listed).await;
+            }
+        }
+    }
+
+    /// Tries until this ruler is a voter, and then until the group knows its current address.
+    async fn join(&self, publish: watch::Sender<VoterStatus>) {
         loop {
             match self.attempt().await {
                 Ok(()) => break,

@@ -138,7 +138,9 @@ fn voters_status(error: &ChangeVotersError) -> Status {
             Status::unavailable(message)
         }
         ChangeVotersError::InUse { .. } => Status::already_exists(message),
-        ChangeVotersError::TooMany | ChangeVotersError::Last => Status::failed_precondition(message),
+        ChangeVotersError::TooMany | ChangeVotersError::Last | ChangeVotersError::Unreachable { .. } => {
+            Status::failed_precondition(message)
+        }
         ChangeVotersError::Unknown(_) => Status::not_found(message),
     }
 }

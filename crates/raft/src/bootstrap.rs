@@ -39,8 +39,8 @@ pub enum Bootstrap {
 }
 
 #[derive(Debug)]
-struct PeerDescription {
-    peer: Peer,
+pub(crate) struct PeerDescription {
+    pub(crate) peer: Peer,
     initialized: bool,
 }
 
@@ -107,7 +107,12 @@ fn decide(peers: &[Peer], own: VoterId) -> Bootstrap {
     }
 }
 
-async fn describe(dialer: &Dialer, address: &str, cluster: &str, own: Peer) -> Result<PeerDescription, Status> {
+pub(crate) async fn describe(
+    dialer: &Dialer,
+    address: &str,
+    cluster: &str,
+    own: Peer,
+) -> Result<PeerDescription, Status> {
     let channel = dialer.dial(address, DESCRIBE_TIMEOUT).map_err(|e| Status::unavailable(e.to_string()))?;
     let mut client = RaftClient::new(channel).max_decoding_message_size(DESCRIBE_BYTES_MAX);
     let request = Request::new(DescribeRequest { cluster: cluster.to_owned(), sender: Some(own.into()) });

@@ -17,6 +17,7 @@ pub mod fuzzing;
 mod grpc;
 mod log;
 mod machine;
+mod moved;
 mod network;
 mod node;
 mod service;

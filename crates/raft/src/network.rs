@@ -13,6 +13,7 @@ use openraft::errors::{
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 
 use crate::codec;
+use crate::moved::MovedVoters;
 use crate::node::HandleError;
 use crate::store::DiskStatus;
 use crate::transport::{Call, Peer, Transport, TransportError, VoterId};
@@ -28,6 +29,7 @@ pub(crate) struct Network {
     own: VoterId,
     transport: Arc<dyn Transport>,
     disk: DiskStatus,
+    moved: MovedVoters,
 }
 
 /// A connection to one peer. `append` is the kind of call that carries entries on it.
@@ -37,16 +39,24 @@ pub(crate) struct Link {
     append: Call,
     transport: Arc<dyn Transport>,
     disk: DiskStatus,
+    moved: MovedVoters,
 }
 
 impl Network {
-    pub(crate) fn new(own: VoterId, transport: Arc<dyn Transport>, disk: DiskStatus) -> Network {
-        Network { own, transport, disk }
+    pub(crate) fn new(own: VoterId, transport: Arc<dyn Transport>, disk: DiskStatus, moved: MovedVoters) -> Network {
+        Network { own, transport, disk, moved }
     }
 
     fn link(&self, target: u64, record: &VoterRecord, append: Call) -> Link {
         let peer = Peer { id: VoterId(target), name: record.name.clone(), address: record.address.clone() };
-        Link { own: self.own, peer, append, transport: Arc::clone(&self.transport), disk: self.disk.clone() }
+        Link {
+            own: self.own,
+            peer,
+            append,
+            transport: Arc::clone(&self.transport),
+            disk: self.disk.clone(),
+            moved: self.moved.clone(),
+        }
     }
 }
 
@@ -77,7 +87,7 @@ impl Link {
         let request = codec::encode_request(self.peer.id.0, put);
         let timeout = option.soft_ttl();
         // The transport has to respect the timeout. This second timeout protects elections if it does not.
-        let sent = self.transport.send(&self.peer, call, request, timeout);
+        let sent = self.transport.send(&self.moved.locate(&self.peer), call, request, timeout);
         let reply = match tokio::time::timeout(option.hard_ttl(), sent).await {
             Ok(reply) => reply.map_err(|e| self.rpc_error(call, e))?,
             Err(_) => return Err(self.rpc_error(call, TransportError::TimedOut { timeout: option.hard_ttl() })),

@@ -24,6 +24,7 @@ use crate::disk::{Db, OpenError};
 use crate::flusher::Flusher;
 use crate::log::Log;
 use crate::machine::{self, Machine, StateWatches};
+use crate::moved::MovedVoters;
 use crate::network::{self, Network};
 use crate::store::{DiskError, DiskStatus, Store};
 use crate::transport::{Call, Peer, Transport, VoterId};
@@ -76,6 +77,7 @@ pub struct Node {
     state: Arc<Mutex<State>>,
     threads: Handle,
     disk: DiskStatus,
+    pub(crate) moved: MovedVoters,
     /// When a leader last sent this node a heartbeat or entries. The lock guards a value that is copied, and is never
     /// held over an await.
     last_leader_contact: Mutex<Option<Instant>>,
@@ -232,7 +234,8 @@ impl Node {
             let machine = Machine::new(Arc::clone(&store), flusher.clone(), published);
             let log = Log::new(Arc::clone(&store), flusher);
             let config = Arc::new(config().validate().map_err(|e| start(e.into()))?);
-            let network = Network::new(id, transport, disk.clone());
+            let moved = MovedVoters::default();
+            let network = Network::new(id, transport, disk.clone(), moved.clone());
             let raft = threads.spawn(async move {
                 let raft = Raft::new(id.0, config, network, log, machine).await?;
                 // The metrics are empty until openraft's own task has started. It answers only then.
@@ -266,6 +269,7 @@ impl Node {
                 state,
                 threads,
                 disk,
+                moved,
                 last_leader_contact,
                 running,
             })

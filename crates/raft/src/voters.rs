@@ -39,6 +39,9 @@ pub enum ChangeVotersError {
         /// The time that it had.
         timeout: Duration,
     },
+    /// The leader has had no answer from the new voter.
+    #[error("{peer} gets no vote: the leader does not reach it at {address}; check its --grpc.advertise-address")]
+    Unreachable { peer: String, address: String },
     /// A voter with this name answered the leader recently.
     #[error("node id {name} is in use by voter {id}, which answered {silence:?} ago")]
     InUse {
@@ -125,7 +128,7 @@ impl Node {
             if voters.len() - replaced.len() >= VOTERS_MAX {
                 return Err(ChangeVotersError::TooMany);
             }
-            self.add_learner(peer, record).await?;
+            self.add_learner(peer, CATCH_UP_TIMEOUT).await?;
             tracing::info!(voter = %peer.id, name = peer.name, ?replaced, "admitting a voter");
             let added = Changes::AddVoterIds(BTreeSet::from([peer.id.0]));
             self.change_voters(Changes::Batch(vec![added, Changes::RemoveVoters(replaced.clone())])).await?;
@@ -202,16 +205,30 @@ impl Node {
         }
     }
 
-    /// Sends the log to a peer that does not vote yet, and waits until the peer holds it.
-    async fn add_learner(&self, peer: &Peer, record: VoterRecord) -> Result<(), ChangeVotersError> {
-        let raft = self.raft.clone();
+    /// Sends the log to a peer that does not vote yet, and waits until the peer holds the entry that added it. openraft's
+    /// own wait ends thousands of entries earlier, so in a young group even for a peer that has received nothing.
+    async fn add_learner(&self, peer: &Peer, timeout: Duration) -> Result<(), ChangeVotersError> {
         let id = peer.id.0;
-        let learned = async move { raft.add_learner(id, record, true).await };
-        let learned = self.on_own_threads(async move { tokio::time::timeout(CATCH_UP_TIMEOUT, learned).await });
-        match learned.await.map_err(ProposeError::interrupted)? {
-            Ok(written) => outcome(written),
-            Err(_) => Err(ChangeVotersError::Lagging { peer: peer.name.clone(), timeout: CATCH_UP_TIMEOUT }),
+        let record = VoterRecord { name: peer.name.clone(), address: peer.address.clone() };
+        self.change_voters(Changes::AddNodes(BTreeMap::from([(id, record)]))).await?;
+        let holds_entry = move |m: &openraft::RaftMetrics<TypeConfig>| {
+            let matched = m.replication.as_ref().and_then(|all| all.get(&id).copied().flatten());
+            let added = m.membership_config.log_id().as_ref();
+            matched.zip(added).is_some_and(|(matched, added)| matched.index >= added.index)
+        };
+        let raft = self.raft.clone();
+        let held =
+            async move { raft.wait(Some(timeout)).metrics(holds_entry, "the learner has the log").await.is_ok() };
+        if self.on_own_threads(held).await.map_err(ProposeError::interrupted)? {
+            return Ok(());
         }
+        let metrics = self.raft.metrics().borrow_watched().clone();
+        if metrics.heartbeat.is_none_or(|answers| answers.get(&id).is_some_and(Option::is_some)) {
+            return Err(ChangeVotersError::Lagging { peer: peer.name.clone(), timeout });
+        }
+        // A learner that stayed would keep its wrong address, and features would wait for it.
+        self.change_voters(Changes::RemoveNodes(BTreeSet::from([id]))).await?;
+        Err(ChangeVotersError::Unreachable { peer: peer.name.clone(), address: peer.address.clone() })
     }
 
     async fn change_voters(&self, changes: Changes) -> Result<(), ChangeVotersError> {

@@ -518,3 +518,42 @@ async fn spoiled_messages_end_the_call_and_change_nothing() {
     group.wait_for_node(victim, "x").await;
     group.stop_all().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_peer_that_the_leader_does_not_reach_gets_no_vote() {
+    let group = Group::initialized(&["a", "b"], &["a"]).await;
+    group.commit(&["a"], create_cluster()).await;
+    group.set_connected("b", false);
+    let leader = group.node("a");
+    let peer = group.node("b").peer();
+    let added = leader.add_learner(&peer, Duration::from_millis(300)).await;
+    assert!(matches!(added, Err(ChangeVotersError::Unreachable { .. })), "{added:?}");
+    group.commit(&["a"], join("x")).await;
+    assert_eq!((leader.metrics().voters, leader.metrics().learners), (vec![leader.peer()], vec![]));
+    group.set_connected("b", true);
+    group.admit(&["a"], &peer).await;
+    group.wait_for_node("b", "x").await;
+    group.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn voters_that_have_all_moved_elect_a_leader() {
+    let mut group = Group::initialized(&THREE, &THREE).await;
+    group.commit(&THREE, create_cluster()).await;
+    group.commit(&THREE, join("x")).await;
+    for name in THREE {
+        group.wait_for_node(name, "x").await;
+    }
+    group.routes = Arc::default();
+    for name in THREE {
+        group.stop(name).await;
+        group.addresses.insert(name, free_address().unwrap());
+        group.open(name).await;
+    }
+    let listed: Vec<String> = group.addresses.values().cloned().collect();
+    for name in THREE {
+        assert!(group.node(name).find_moved_voters("c", &Dialer::default(), &listed).await);
+    }
+    group.commit(&THREE, join("y")).await;
+    group.stop_all().await;
+}
