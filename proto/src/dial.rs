@@ -1,10 +1,11 @@
 //! Connects to other nodes. All settings of these connections are here.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
+use tonic::transport::Endpoint;
 
-use crate::Channel;
+use crate::{Channel, ClientTls};
 
 /// For TCP and TLS together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -22,21 +23,10 @@ const FRAME_BYTES_MAX: u32 = 256 << 10;
 /// Calls that may queue for a connection.
 const WAITING_MAX: usize = 128;
 
-/// Certificates with which a node connects to others, in PEM.
-#[derive(Clone)]
-pub struct ClientTls {
-    /// Certificate authorities that sign the certificates of the other nodes.
-    pub authorities: String,
-    /// The node's own certificate and key, for servers that require one.
-    pub identity: Option<(String, String)>,
-    /// The name that certificates of other nodes must have, in the place of their host.
-    pub server_name: Option<String>,
-}
-
 /// Opens connections to other nodes.
 #[derive(Clone, Default)]
 pub struct Dialer {
-    tls: Option<ClientTlsConfig>,
+    tls: Option<Arc<dyn Fn() -> ClientTls + Send + Sync>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -50,23 +40,20 @@ pub struct DialError {
 impl Dialer {
     /// With `None`, connections are not encrypted.
     pub fn new(tls: Option<ClientTls>) -> Dialer {
-        let tls = tls.map(|tls| {
-            let config = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(tls.authorities));
-            let config = tls.server_name.into_iter().fold(config, ClientTlsConfig::domain_name);
-            match tls.identity {
-                Some((certificate, key)) => config.identity(Identity::from_pem(certificate, key)),
-                None => config,
-            }
-        });
-        Dialer { tls }
+        tls.map_or_else(Dialer::default, |tls| Dialer::renewing(move || tls.clone()))
+    }
+
+    /// Asks `current` for the certificates whenever a connection is opened. Open connections stay.
+    pub fn renewing(current: impl Fn() -> ClientTls + Send + Sync + 'static) -> Dialer {
+        Dialer { tls: Some(Arc::new(current)) }
     }
 
     /// Returns a connection to `host:port`, which is opened by the first call and again after a loss. A call fails at
     /// once if the node is unreachable, and after `call_timeout` at the latest.
     pub fn dial(&self, address: &str, call_timeout: Duration) -> Result<Channel, DialError> {
         let fail = |source| DialError { address: address.to_owned(), source };
-        let scheme = if self.tls.is_some() { "https" } else { "http" };
-        let endpoint = Endpoint::from_shared(format!("{scheme}://{address}")).map_err(fail)?;
+        // With `https`, tonic would add its own TLS to that of the connector.
+        let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(fail)?;
         let endpoint = endpoint
             .connect_timeout(CONNECT_TIMEOUT)
             .timeout(call_timeout)
@@ -78,10 +65,9 @@ impl Dialer {
             .initial_connection_window_size(CONNECTION_WINDOW)
             .max_frame_size(FRAME_BYTES_MAX)
             .buffer_size(WAITING_MAX);
-        let endpoint = match &self.tls {
-            Some(tls) => endpoint.tls_config(tls.clone()).map_err(fail)?,
-            None => endpoint,
-        };
-        Ok(Channel(endpoint.connect_lazy()))
+        let Some(current) = self.tls.clone() else { return Ok(Channel(endpoint.connect_lazy())) };
+        let origin = Endpoint::from_shared(format!("https://{address}")).map_err(fail)?.uri().clone();
+        let connector = tower::service_fn(move |to| current().connect(to));
+        Ok(Channel(endpoint.origin(origin).connect_with_connector_lazy(connector)))
     }
 }

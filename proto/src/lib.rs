@@ -10,10 +10,12 @@ mod dial;
 mod frame;
 #[doc(hidden)]
 pub mod fuzzing;
+mod tls;
 
 pub use channel::Channel;
-pub use dial::{ClientTls, DialError, Dialer};
+pub use dial::{DialError, Dialer};
 pub use frame::{FrameError, LEADER_HEADER, SMALL_BYTES_MAX, open, seal};
+pub use tls::ClientTls;
 
 pub mod v1 {
     #![allow(

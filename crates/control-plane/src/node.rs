@@ -12,7 +12,7 @@ use membership::{
 };
 use model::DurationMs;
 use process::Process;
-use proto::{ClientTls, Dialer};
+use proto::Dialer;
 use raft::{GrpcTransport, Node, OpenError, Options, RaftService};
 use server::{Limits, ListenError, Server};
 use tokio::sync::watch;
@@ -68,7 +68,7 @@ pub struct Config {
     /// For the gRPC listener. `None` means without encryption.
     pub server_tls: Option<Arc<rustls::ServerConfig>>,
     /// For calls to other nodes.
-    pub client_tls: Option<ClientTls>,
+    pub dialer: Dialer,
 }
 
 /// Why a ruler does not start.
@@ -119,7 +119,7 @@ impl ControlPlaneNode {
         services: RoutesBuilder,
         process: &Process,
     ) -> Result<ControlPlaneNode, StartError> {
-        let dialer = Dialer::new(config.client_tls.clone());
+        let dialer = config.dialer.clone();
         let transport = GrpcTransport::new(&config.cluster, dialer.clone());
         let dir = config.storage.join("raft");
         let name = config.node.clone();

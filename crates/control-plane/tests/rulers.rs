@@ -61,7 +61,7 @@ impl Rulers {
             move_lead: DurationMs::secs(2),
             evaluates_rules: false,
             server_tls: None,
-            client_tls: None,
+            dialer: Default::default(),
         };
         std::fs::create_dir_all(&config.storage).unwrap();
         self.processes[i] = Process::default();

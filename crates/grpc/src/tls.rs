@@ -2,10 +2,13 @@
 //!
 //! A node uses its certificate as a server and as a client. It trusts a peer if an authority in `client_ca_file` has
 //! signed the peer's certificate or, without `client_ca_file`, if the peer has the same certificate. No
-//! `client_auth_type` can turn this check off. The files are read once, at the start. Settings that have no meaning
-//! between nodes (passwords, headers) are errors.
+//! `client_auth_type` can turn this check off. The files are read again when they change. Settings that have no
+//! meaning between nodes (passwords, headers) are errors.
 //!
 //! A peer's certificate must name the host under which it is called, unless the nodes use [`SHARED_NAME`].
+
+mod expiry;
+mod renewal;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,11 +16,15 @@ use std::sync::Arc;
 use config::Secret;
 use config::http_client::{Source, TlsVersion};
 use config::web::{ClientAuth, ServerTls};
+use model::TimestampMs;
 use proto::ClientTls;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{RootCertStore, ServerConfig, SupportedProtocolVersion};
+
+pub use renewal::NodeTls;
 
 /// A node whose certificate has this name expects it of all others, whatever their addresses. Pods need that: their
 /// addresses are not known when a certificate is made.
@@ -59,8 +66,17 @@ pub enum SettingsError {
     Rustls(#[from] rustls::Error),
 }
 
-/// TLS for the listener, and for calls to other nodes.
-pub fn load(file: &Path) -> Result<(Arc<ServerConfig>, ClientTls), Error> {
+/// The content of the files at one time.
+struct Credentials {
+    server: ServerConfig,
+    verifier: Arc<dyn ClientCertVerifier>,
+    versions: Vec<&'static SupportedProtocolVersion>,
+    client: ClientTls,
+    /// When the first certificate of the node's chain expires.
+    expires_at: Option<TimestampMs>,
+}
+
+fn load(file: &Path) -> Result<Credentials, Error> {
     let text = std::fs::read(file).and_then(config::text_of).map_err(|e| Error::Read(file.into(), e))?;
     let folder = file.parent().unwrap_or(Path::new("")).to_string_lossy().into_owned();
     let web = config::parse_web(&text, &folder).map_err(|e| Error::Parse(file.into(), e))?;
@@ -71,7 +87,7 @@ pub fn load(file: &Path) -> Result<(Arc<ServerConfig>, ClientTls), Error> {
     build(&tls).map_err(|e| Error::Settings(file.into(), e))
 }
 
-fn build(tls: &ServerTls) -> Result<(Arc<ServerConfig>, ClientTls), SettingsError> {
+fn build(tls: &ServerTls) -> Result<Credentials, SettingsError> {
     if tls.client_allowed_sans.is_some() || !tls.cipher_suites.is_empty() || !tls.curve_preferences.is_empty() {
         return Err(SettingsError::Unsupported);
     }
@@ -95,13 +111,14 @@ fn build(tls: &ServerTls) -> Result<(Arc<ServerConfig>, ClientTls), SettingsErro
     }
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build()?;
     let builder = ServerConfig::builder_with_provider(provider).with_protocol_versions(&versions(tls))?;
-    let builder = builder.with_client_cert_verifier(verifier);
+    let builder = builder.with_client_cert_verifier(verifier.clone());
     let private = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(SettingsError::Key)?;
     let chain = certificates(&certificate)?;
     let server_name = has_shared_name(&chain[0]).then(|| SHARED_NAME.to_owned());
-    let mut server = builder.with_single_cert(chain, private)?;
-    server.alpn_protocols = vec![b"h2".to_vec()];
-    Ok((Arc::new(server), ClientTls { authorities, identity: Some((certificate, key)), server_name }))
+    let expires_at = chain.iter().filter_map(|certificate| expiry::expires_at(certificate)).min();
+    let server = builder.with_single_cert(chain, private)?;
+    let client = ClientTls { authorities, identity: Some((certificate, key)), server_name };
+    Ok(Credentials { server, verifier, versions: versions(tls), client, expires_at })
 }
 
 fn has_shared_name(certificate: &CertificateDer<'_>) -> bool {
@@ -206,9 +223,10 @@ mod tests {
         ] {
             let text = format!("tls_server_config: {{{client_auth}cert_file: node.crt, key_file: node.key}}\n");
             std::fs::write(&file, text).unwrap();
-            let loaded = load(&file);
+            let loaded = NodeTls::load(&file);
             assert_eq!(loaded.is_ok(), is_valid, "{client_auth}");
-            let Ok((server, _)) = loaded else { continue };
+            let Ok(tls) = loaded else { continue };
+            let server = tls.server();
             assert!(accepts(&server, client_with(&node)), "{client_auth}");
             assert!(!accepts(&server, client_with(&stranger)), "{client_auth}");
             assert!(!accepts(&server, client().with_no_client_auth()), "{client_auth}");

@@ -160,8 +160,8 @@ pub(crate) fn run(admin: Admin) -> anyhow::Result<()> {
 
 impl ControlPlaneFlags {
     async fn connect(&self) -> anyhow::Result<ControlPlane> {
-        let tls = self.grpc_config_file.as_deref().map(grpc::tls::load).transpose()?;
-        let dialer = Dialer::new(tls.map(|(_, client)| client));
+        let tls = self.grpc_config_file.as_deref().map(grpc::tls::NodeTls::load).transpose()?;
+        let dialer = tls.map_or_else(Dialer::default, |tls| tls.dialer());
         let control_plane =
             ControlPlane::new(&self.cluster_name, &self.control_plane, dialer, self.timeout.unwrap_or(TIMEOUT));
         control_plane.check_addresses(self.timeout.unwrap_or(CONNECT_TIMEOUT)).await?;

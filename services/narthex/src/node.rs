@@ -24,7 +24,6 @@ use membership::{
     RoleStatus, ShortcomingTimes, StatusSource, log_changes,
 };
 use process::{Process, clock};
-use proto::Dialer;
 use server::Server;
 use tenant_access::Access;
 use tokio::sync::watch;
@@ -148,10 +147,10 @@ async fn run_until(
 ) -> anyhow::Result<()> {
     // Mistakes of the user are reported before anything starts.
     let (grpc_listen, address) = flags.grpc_addresses()?;
-    let (server_tls, client_tls) = flags.grpc_tls()?;
+    let process = crate::environment::process(memory);
+    let (server_tls, dialer) = flags.grpc_tls(&process)?;
     let data = if kind.has_disk { Some(DataDir::open(&flags.storage.path)?) } else { None };
     let incarnation = data.as_ref().map_or_else(|| Incarnation(rand::random()), |data| data.incarnation);
-    let process = crate::environment::process(memory);
     let access = flags.tenants.open(&process)?;
     let http = listen_http(&flags.web, &access, &process).await?;
     let grpc = listen_grpc(&grpc_listen, server_tls).await?;
@@ -160,7 +159,6 @@ async fn run_until(
     let mut running = RunningProcess::new(data, CloseListeners::AfterWindDown);
     running.serve_http(http, startup_router.router());
 
-    let dialer = Dialer::new(client_tls);
     let file = kind.has_disk.then(|| MapFile::of(&flags.storage.path));
     let had_map = file.as_ref().is_some_and(MapFile::exists);
     let name = &flags.cluster_name;

@@ -115,3 +115,41 @@ async fn nodes_speak_tls_with_certificates_of_both_sides() {
     }
     assert_eq!(fake.pushed.lock().len(), 1);
 }
+
+#[tokio::test]
+async fn new_connections_use_renewed_certificates_and_open_ones_stay() {
+    let folder = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: &str| std::fs::write(folder.path().join(name), text).unwrap();
+    let issue = |year| {
+        let mut params = rcgen::CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
+        params.not_after = rcgen::date_time_ymd(year, 1, 15);
+        let key = rcgen::KeyPair::generate().unwrap();
+        write("tls.crt", &params.self_signed(&key).unwrap().pem());
+        write("tls.key", &key.serialize_pem());
+    };
+    write("grpc.yml", "tls_server_config: {cert_file: tls.crt, key_file: tls.key}");
+    issue(2100);
+    let [server, client] = [(); 2].map(|()| crate::tls::NodeTls::load(&folder.path().join("grpc.yml")).unwrap());
+    let severity =
+        |day| Some(server.expiry(model::date::parse(&format!("{day}T12:00:00Z")).unwrap())?.severity.as_str());
+    assert_eq!(["2099-12-31", "2100-01-01", "2100-01-15"].map(severity), [None, Some("warning"), Some("critical")]);
+
+    let node = TestNode::start(&replica("a", 1), &Arc::new(Fake::default()), None, Some(server.server()), None);
+    let (map, entry) = group_of_a(&node.address);
+    let (_say, map) = watch::channel(map);
+    let dial =
+        || Connections::new("c", client.dialer(), map.clone(), Limits::default()).member(&replica("a", 1)).unwrap();
+    let works = async |member: &Arc<dyn Member>| member.push(entry.clone(), batch(1, 1000)).await.is_ok();
+    let [open, later] = [dial(), dial()];
+    assert!(works(&open).await);
+    issue(2101);
+    server.reload();
+    assert!(works(&open).await && !works(&later).await);
+    client.reload();
+    assert!(works(&later).await);
+    assert_eq!(severity("2100-01-15"), None);
+
+    write("tls.key", &rcgen::KeyPair::generate().unwrap().serialize_pem());
+    server.reload();
+    assert!(server.rejection().is_some() && works(&dial()).await, "a key that does not fit is not used");
+}

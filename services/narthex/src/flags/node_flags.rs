@@ -8,7 +8,8 @@ use anyhow::{Context, bail};
 use clap::Args;
 use cluster::{Address, NodeId, Zone};
 use discovery::zone_of_node;
-use proto::ClientTls;
+use process::Process;
+use proto::Dialer;
 use rustls::ServerConfig;
 
 use super::{LogFlags, StorageFlags, TenantFlags, WebFlags};
@@ -70,8 +71,11 @@ impl NodeFlags {
     }
 
     /// TLS for the gRPC listener and for calls to other nodes.
-    pub(crate) fn grpc_tls(&self) -> anyhow::Result<(Option<Arc<ServerConfig>>, Option<ClientTls>)> {
-        Ok(self.grpc_config_file.as_deref().map(grpc::tls::load).transpose()?.unzip())
+    pub(crate) fn grpc_tls(&self, process: &Process) -> anyhow::Result<(Option<Arc<ServerConfig>>, Dialer)> {
+        let Some(file) = &self.grpc_config_file else { return Ok((None, Dialer::default())) };
+        let tls = grpc::tls::NodeTls::load(file)?;
+        tls.keep_current(process);
+        Ok((Some(tls.server()), tls.dialer()))
     }
 
     /// The address to listen on for gRPC, and the address that other nodes connect to.

@@ -50,7 +50,7 @@ impl Cluster {
                 move_lead: model::DurationMs::mins(2),
                 evaluates_rules: false,
                 server_tls: None,
-                client_tls: None,
+                dialer: Default::default(),
             };
             rulers.push(
                 control_plane::ControlPlaneNode::start(config, Routes::builder(), &Process::default()).await.unwrap(),
@@ -187,7 +187,7 @@ async fn a_node_joins_serves_its_pages_passes_the_map_on_and_leaves() {
         // Other nodes can follow the cluster map through this one.
         let own = NodeId::new("f").unwrap();
         let peers = [grpc];
-        let follower = Follower::start("c", own, &peers, Dialer::default(), None, clock::now).await;
+        let follower = Follower::start("c", own, &peers, proto::Dialer::default(), None, clock::now).await;
         let mut map = follower.held().map();
         let name = NodeId::new("n").unwrap();
         let has_node = map.wait_for(|map| map.node(&name).is_some());

@@ -12,7 +12,6 @@ use data_dir::DataDir;
 use grpc::{Connections, Own, UsageService};
 use model::DurationMs;
 use process::Process;
-use proto::Dialer;
 use querier::UsageKeeper;
 use rule_runner::{Components, Manager};
 use ruler::Ruler;
@@ -94,10 +93,10 @@ async fn serve(flags: &RulerFlags, values: FlagValues) -> anyhow::Result<()> {
     let active_config = flags.config.config_file.as_ref().map(load).transpose()?;
     let access = flags.node.tenants.open(&process)?;
     let data = DataDir::open(&flags.node.storage.path)?;
-    let config = control_plane_config(flags, data.incarnation).await?;
+    let config = control_plane_config(flags, data.incarnation, &process).await?;
     register_process(&process.metrics, Some(&flags.node.storage.path));
     let http = startup::listen_http(&flags.node.web, &access, &process).await?;
-    let dialer = Dialer::new(config.client_tls.clone());
+    let dialer = config.dialer.clone();
     let usage = UsageKeeper::open(Some(&flags.node.storage.path), &process.memory);
     let replica = Replica { node: config.node.clone(), incarnation: config.incarnation };
     let mut services = Routes::builder();
@@ -139,7 +138,11 @@ async fn serve(flags: &RulerFlags, values: FlagValues) -> anyhow::Result<()> {
     running.stop(ruler.stop(), save).await
 }
 
-async fn control_plane_config(flags: &RulerFlags, incarnation: Incarnation) -> anyhow::Result<Config> {
+async fn control_plane_config(
+    flags: &RulerFlags,
+    incarnation: Incarnation,
+    process: &Process,
+) -> anyhow::Result<Config> {
     if flags.bootstrap_ingesters < u32::from(flags.replication_factor) {
         bail!("--cluster.bootstrap-ingesters must be at least --cluster.replication-factor");
     }
@@ -154,7 +157,7 @@ async fn control_plane_config(flags: &RulerFlags, incarnation: Incarnation) -> a
         bail!("--cluster.move-after must be at least {}: nodes need time to learn it", duration_text(MOVE_AFTER_MIN));
     }
     let (grpc_listen, address) = flags.node.grpc_addresses()?;
-    let (server_tls, client_tls) = flags.node.grpc_tls()?;
+    let (server_tls, dialer) = flags.node.grpc_tls(process)?;
     Ok(Config {
         program: crate::environment::program(),
         cluster: flags.node.cluster_name.clone(),
@@ -173,7 +176,7 @@ async fn control_plane_config(flags: &RulerFlags, incarnation: Incarnation) -> a
         move_lead: DurationMs(i64::try_from(flags.move_after.as_millis()).unwrap_or(i64::MAX)),
         evaluates_rules: flags.config.config_file.is_some(),
         server_tls,
-        client_tls,
+        dialer,
     })
 }
 
