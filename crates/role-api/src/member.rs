@@ -155,6 +155,11 @@ pub trait Member: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(None)))
     }
 
+    /// The last time that writes were accepted before an outage, while the member keeps ranges open for its backlog.
+    fn outage(&self) -> Answer<Option<TimestampMs>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
+
     /// Returns label names or label values.
     fn labels(&self, entry: Entry, question: LabelRequest) -> Answer<LabelReply>;
 

@@ -10,6 +10,7 @@
 //! The writer stores nothing durably. If a write is not acknowledged, the caller sends it again, which does no harm.
 //! The crate knows neither a network protocol nor the time of day: callers pass `now`.
 
+mod backlog;
 mod delivery;
 mod encode;
 mod known;
@@ -23,6 +24,7 @@ mod split;
 pub mod testing;
 mod write;
 
+pub use backlog::outage_of;
 pub use batch::histogram_bytes_max;
 pub use encode::AcceptedRange;
 pub use outgoing::Stats;

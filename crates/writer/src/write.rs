@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::MissedTickBehavior;
 
+use crate::backlog::Backlog;
 use crate::delivery::{Delivery, NotDelivered, parse};
 use crate::encode::{AcceptedRange, Buffers, EncodedBatch, EncodedRequest, Pass, SampleSink};
 use crate::known::KNOWN_SERIES_BYTES;
@@ -123,6 +124,7 @@ pub struct Writer {
     /// A reload of the configuration can change it.
     window_ms: AtomicI64,
     settled: Option<SettledClock>,
+    backlog: Backlog,
     rejections: RejectionReports,
     buffers: Mutex<Vec<Buffers>>,
     clock: AbortHandle,
@@ -141,6 +143,7 @@ impl Writer {
     pub fn new(id: u64, map: watch::Receiver<Arc<ClusterMap>>, members: Arc<dyn Members>, limits: Limits) -> Writer {
         limits.validate();
         let runtime = Handle::current();
+        let backlog = Backlog::new(map.clone(), members.clone());
         let outgoing = Arc::new(Outgoing::new(id, members, limits.clone(), runtime.clone()));
         let mut map = map;
         let first = map.borrow_and_update().clone();
@@ -152,6 +155,7 @@ impl Writer {
             outgoing,
             window_ms,
             settled: None,
+            backlog,
             rejections: RejectionReports::default(),
             limits,
             buffers: Mutex::default(),
@@ -188,7 +192,8 @@ impl Writer {
     pub fn admission(&self, now: TimestampMs) -> AcceptedRange {
         let window = DurationMs(self.window_ms.load(Ordering::Relaxed));
         let settled = self.settled.as_ref().map_or(now, |settled| settled().min(now));
-        AcceptedRange { oldest: settled - window, newest: now + self.limits.ahead }
+        let counted_from = self.backlog.outage(now).map_or(settled, |start| start.min(settled));
+        AcceptedRange { oldest: counted_from - window, newest: now + self.limits.ahead }
     }
 
     pub fn stats(&self) -> Stats {
@@ -215,6 +220,7 @@ impl Writer {
         source: &(impl SampleSource + Sync + ?Sized),
         now: TimestampMs,
     ) -> Result<AppendOutcome, AppendError> {
+        self.backlog.confirm(now).await;
         let outcome = self.write_admitted(tenant, source, self.admission(now)).await?;
         self.rejections.report(&outcome.rejections, &Origin { tenant, source, sender }, now);
         Ok(outcome)
@@ -234,6 +240,10 @@ impl Writer {
             let routing = self.outgoing.routing().map_err(|e| AppendError::Unavailable(e.to_string()))?;
             let mut encoding = Some(self.outgoing.encoding_started(tenant));
             let encoded = self.encode(&routing, tenant, source, admission, when_full)?;
+            if encoded.rejections.iter().any(|rejection| rejection.reason == RejectReason::TooOld) {
+                drop(encoding.take());
+                self.check_for_outage(admission).await?;
+            }
             let mut outcome = AppendOutcome {
                 stored_samples: 0,
                 stored_histograms: 0,
@@ -276,6 +286,18 @@ impl Writer {
             }
         }
         Err(AppendError::Unavailable(failure.to_owned()))
+    }
+
+    /// Fails if samples that `admission` rejects may be the backlog of an outage. The sender then repeats them.
+    async fn check_for_outage(&self, admission: AcceptedRange) -> Result<(), AppendError> {
+        let window = DurationMs(self.window_ms.load(Ordering::Relaxed));
+        match self.backlog.ask(admission.newest - self.limits.ahead).await {
+            Ok(Some(start)) if start - window < admission.oldest => Err(AppendError::Unavailable(
+                "the backlog of an outage is accepted from now on; send the request again".to_owned(),
+            )),
+            Ok(_) => Ok(()),
+            Err(unanswered) => Err(AppendError::Unavailable(unanswered.0)),
+        }
     }
 
     fn next_step(&self, left: &mut VecDeque<EncodedBatch>) -> Vec<EncodedBatch> {

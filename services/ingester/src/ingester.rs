@@ -21,6 +21,7 @@ use crate::bodies::Bodies;
 use crate::config::{Clock, Config, Window};
 use crate::copy::CopyStatus;
 use crate::group::{Core, Group, InFlight, Waiter};
+use crate::outages::Outages;
 use crate::owners::Owners;
 use crate::pipeline::{Failures, Pipeline, Shared};
 use crate::pull::{PeerStatus, Pulls};
@@ -99,7 +100,10 @@ pub struct Ingester {
     pub(crate) group: GroupId,
     pub(crate) partition_count: u32,
     pub(crate) clock: Clock,
+    /// The configured window, widened by `outages`.
     pub(crate) window: Window,
+    /// Only the clock is read while the lock is held.
+    pub(crate) outages: Arc<Mutex<Outages>>,
     pub(crate) pulls: Arc<Pulls>,
     recovery: Recovery,
     snapshot_after_bytes: usize,
@@ -183,6 +187,15 @@ impl Ingester {
             kept_for_peers_bytes: AtomicU64::new(u64::MAX),
         });
         let pipeline = Pipeline::start(opened.log, shared.clone(), config.sync)?;
+        let outages = Arc::<Mutex<Outages>>::default();
+        let window: Window = {
+            let outages = outages.clone();
+            let clock = config.clock.clone();
+            Arc::new(move || {
+                let configured = (config.window)();
+                outages.lock().widen(configured, clock())
+            })
+        };
         Ok(Arc::new(Ingester {
             shared,
             pipeline: RwLock::new(pipeline),
@@ -190,7 +203,8 @@ impl Ingester {
             group: config.entry.id(),
             partition_count: config.partition_count,
             clock: config.clock,
-            window: config.window,
+            window,
+            outages,
             pulls: Arc::default(),
             recovery: opened.recovery,
             snapshot_after_bytes: config.snapshot_after_bytes,

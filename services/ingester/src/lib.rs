@@ -6,6 +6,7 @@
 //! replies. The writer has already checked the samples, so a batch is accepted as a whole or not at all.
 
 mod alone;
+mod backlog;
 mod bodies;
 mod changes;
 mod close;
@@ -22,6 +23,7 @@ mod member;
 mod member_slot;
 mod metrics;
 mod node;
+mod outages;
 mod owners;
 mod pipeline;
 mod problems;

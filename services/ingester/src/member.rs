@@ -225,6 +225,10 @@ impl Member for Ingester {
         blocking(move || head.metadata(&tenant)).boxed()
     }
 
+    fn outage(&self) -> Answer<Option<TimestampMs>> {
+        futures::future::ready(Ok(self.outage_start())).boxed()
+    }
+
     fn limits(&self) -> Answer<role_api::LimitStatus> {
         futures::future::ready(Ok(self.limit_status())).boxed()
     }

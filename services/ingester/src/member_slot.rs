@@ -156,6 +156,10 @@ impl Member for MemberSlot {
         self.ingester().map_or_else(not_a_member, |ingester| ingester.metadata(tenant))
     }
 
+    fn outage(&self) -> Answer<Option<TimestampMs>> {
+        self.ingester().map_or_else(not_a_member, |ingester| ingester.outage())
+    }
+
     fn limits(&self) -> Answer<role_api::LimitStatus> {
         self.ingester().map_or_else(not_a_member, |ingester| ingester.limits())
     }

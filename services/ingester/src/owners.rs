@@ -14,7 +14,7 @@ use replication::replica::{NotNow, PushReply};
 /// The owners of all partitions.
 pub(crate) struct Owners {
     group: GroupId,
-    map: Arc<ClusterMap>,
+    pub(crate) map: Arc<ClusterMap>,
 }
 
 /// What to do with a sample.

@@ -55,6 +55,8 @@ pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError
         head::inherit_directory(&*defaults.disk, options.storage)?;
     }
     let time = options.time;
+    // After a long stop, the settled clock continues from its time before.
+    let stopped_at = time.now();
     let config = Config {
         exemplars_max,
         memory: options.process.memory.clone(),
@@ -78,6 +80,7 @@ pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError
     let ingester = ingester.unwrap_or_else(|e| std::panic::resume_unwind(e.into_panic()))?;
     metrics::register(options.process, &ingester);
     ingester.report_to(&options.process.health, options.log_bytes_max);
+    ingester.watch_outages(options.storage, stopped_at, options.process);
     let r = ingester.recovery();
     let elapsed_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
     info!(records = r.records, snapshot = r.snapshot, last = r.last, elapsed_ms, "log replayed");

@@ -1,4 +1,5 @@
 mod alone;
+mod backlog;
 mod closing;
 mod filling;
 mod groups;

@@ -17,6 +17,7 @@ mod active;
 mod agent;
 mod agree;
 mod alerts;
+mod backlog;
 mod backups;
 mod bad;
 mod clock;

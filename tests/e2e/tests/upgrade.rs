@@ -126,8 +126,9 @@ fn check_data(released: &Released) -> Result<()> {
     // With the smallest window, all ranges of the data are due. Samples from the released log are closed into a block now, if
     // that has not happened before.
     let setup = setup.with_config("storage: {tsdb: {out_of_order_time_window: 1h}}\n");
-    // After a long downtime, a node closes ranges only half an hour after its start. So pretend that it ran until now.
+    // After a long downtime, a node closes ranges only two hours after its start. So pretend that it ran until now.
     std::fs::write(setup.data().join("clock"), format!("{}\n", now_ms())).context("write the time of the last run")?;
+    std::fs::write(setup.data().join("outages"), "").context("forget the downtime")?;
     let mut server = setup.start()?;
     wait::until("the last range is closed", CLOSE_TIMEOUT, || {
         server.process.ensure_running()?;

@@ -258,6 +258,19 @@ impl Member for RemoteMember {
         })
     }
 
+    fn outage(&self) -> Answer<Option<TimestampMs>> {
+        let link = self.link();
+        Box::pin(async move {
+            let timeout = link.limits.short_timeout;
+            let request = link.framed(&true, timeout);
+            let mut client = client(&link);
+            match link.stream_if_known::<Option<TimestampMs>>(timeout, client.outage(request)).await? {
+                Some((since, reading)) => reading.collect::<bool>().await.map(|_| since),
+                None => Ok(None),
+            }
+        })
+    }
+
     fn limits(&self) -> Answer<LimitStatus> {
         let link = self.link();
         Box::pin(async move {

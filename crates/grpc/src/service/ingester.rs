@@ -116,6 +116,7 @@ impl Ingester for IngesterService {
     type ExemplarsStream = ReplyStream;
     type MetadataStream = ReplyStream;
     type CardinalityStream = ReplyStream;
+    type OutageStream = ReplyStream;
     type LimitsStream = ReplyStream;
     type TenantLimitsStream = ReplyStream;
 
@@ -138,6 +139,12 @@ impl Ingester for IngesterService {
     async fn snapshot(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
         let (call, entry) = self.gate.admit::<Entry>(request)?;
         call.unary(self.member.snapshot(entry)).await
+    }
+
+    async fn outage(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
+        let (call, _) = self.gate.admit::<bool>(request)?;
+        let since = call.wait(self.member.outage()).await?;
+        Ok(call.stream(messages(&since, Vec::<bool>::new())))
     }
 
     async fn fetch(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {

@@ -443,6 +443,9 @@ impl Member for Link {
     fn exemplars(&self, tenant: TenantId, range: TimeRange, sets: Vec<Vec<Matcher>>) -> Answer<Vec<ExemplarSeries>> {
         self.call(move |node| node.exemplars(tenant, range, sets))
     }
+    fn outage(&self) -> Answer<Option<TimestampMs>> {
+        self.call(|node| node.outage())
+    }
     fn metadata(&self, tenant: TenantId) -> Answer<BTreeMap<String, Metadata>> {
         self.call(move |node| node.metadata(tenant))
     }

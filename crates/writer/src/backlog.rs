@@ -1,0 +1,106 @@
+//! After an outage of the cluster, the window counts from the last time that writes were accepted. Only ingesters know
+//! that time, so the writer asks them before it rejects a sample as too old.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::{ClusterMap, Group};
+use futures::stream::FuturesUnordered;
+use futures::{StreamExt, TryStreamExt};
+use model::{DurationMs, TimeRange, TimestampMs};
+use parking_lot::Mutex;
+use role_api::{Members, Unanswered};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+
+/// The ingesters are asked at most this often, however many samples are too old.
+const ASK_INTERVAL: Duration = Duration::from_secs(2);
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+/// An outage that the ingesters have not confirmed for this long no longer counts.
+const CONFIRMED_FOR: DurationMs = DurationMs::mins(1);
+
+type OutageStart = Result<Option<TimestampMs>, Unanswered>;
+
+/// The start of the outage that most members of a group report. A member that was away alone reports one, too, but
+/// is outvoted. Members that do not answer contradict no outage.
+pub async fn outage_of(group: &Group, members: &dyn Members) -> Result<Option<TimestampMs>, Unanswered> {
+    let all = &group.newest().members;
+    let majority = all.len() / 2 + 1;
+    let mut calls: FuturesUnordered<_> =
+        all.iter().filter_map(|one| Some(members.member(&one.replica)?.outage())).collect();
+    let deadline = Instant::now() + ASK_TIMEOUT;
+    let mut starts = Vec::new();
+    // Cancel-safe because the calls change nothing.
+    while let Ok(Some(answer)) = timeout_at(deadline, calls.next()).await {
+        let Ok(start) = answer else { continue };
+        starts.push(start);
+        if starts.iter().filter(|other| other.is_some() == start.is_some()).count() >= majority {
+            break;
+        }
+    }
+    starts.sort_by_key(|start| std::cmp::Reverse(start.unwrap_or(TimestampMs::MAX)));
+    let unanswered =
+        || Unanswered(format!("not enough replicas of group {} say whether old samples are accepted", group.id()));
+    starts.get(all.len().saturating_sub(majority)).copied().ok_or_else(unanswered)
+}
+
+/// What a writer knows about the last outage.
+pub(crate) struct Backlog {
+    map: watch::Receiver<Arc<ClusterMap>>,
+    members: Arc<dyn Members>,
+    /// The last answer and its time. Held while the ingesters are asked, and taken before `known`.
+    answer: tokio::sync::Mutex<Option<(Instant, OutageStart)>>,
+    known: Mutex<Option<KnownOutage>>,
+}
+
+#[derive(Clone, Copy)]
+struct KnownOutage {
+    start: TimestampMs,
+    /// The arrival times of the requests for which it counts. A request that is under way keeps its window: the filter
+    /// of HA pairs has passed on its old samples of both replicas, to have them rejected.
+    requests: TimeRange,
+}
+
+impl Backlog {
+    pub(crate) fn new(map: watch::Receiver<Arc<ClusterMap>>, members: Arc<dyn Members>) -> Backlog {
+        Backlog { map, members, answer: tokio::sync::Mutex::default(), known: Mutex::default() }
+    }
+
+    /// The start of the outage that counts for a request that has arrived at `now`.
+    pub(crate) fn outage(&self, now: TimestampMs) -> Option<TimestampMs> {
+        self.known.lock().filter(|known| known.requests.contains(now)).map(|known| known.start)
+    }
+
+    /// Has a known outage confirmed in time. One request waits for that.
+    pub(crate) async fn confirm(&self, now: TimestampMs) {
+        let is_due = self.outage(now).is_some() && self.outage(now + DurationMs(CONFIRMED_FOR.0 / 2)).is_none();
+        if is_due && self.answer.try_lock().is_ok() {
+            // After an error, the outage expires.
+            drop(self.ask(now).await);
+        }
+    }
+
+    /// The start of the earliest outage of any group: a sender cannot go on while one group refuses its request.
+    pub(crate) async fn ask(&self, now: TimestampMs) -> OutageStart {
+        let began = Instant::now();
+        let mut answer = self.answer.lock().await;
+        if let Some((_, start)) = answer.as_ref().filter(|(at, _)| at.elapsed() < ASK_INTERVAL) {
+            return start.clone();
+        }
+        let map = self.map.borrow().clone();
+        // Bounded by the number of groups.
+        let calls: FuturesUnordered<_> =
+            map.groups_with_samples().map(|group| outage_of(group, &*self.members)).collect();
+        let start = calls.try_collect::<Vec<_>>().await.map(|starts| starts.into_iter().flatten().min());
+        if let Ok(start) = start {
+            let answered = now + DurationMs(i64::try_from(began.elapsed().as_millis()).unwrap_or(0) + 1);
+            let mut known = self.known.lock();
+            let first =
+                known.filter(|known| known.requests.contains(now)).map_or(answered, |known| known.requests.mint);
+            *known =
+                start.map(|start| KnownOutage { start, requests: TimeRange::new(first, answered + CONFIRMED_FOR) });
+        }
+        *answer = Some((Instant::now(), start.clone()));
+        start
+    }
+}

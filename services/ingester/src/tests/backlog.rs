@@ -1,0 +1,78 @@
+//! A group and a writer after an outage of five hours.
+
+use limits::{Memory, MemoryPlan};
+use replication::range::range_of;
+use role_api::Member;
+
+use super::test_group::{Fault, MembersFrom, TestGroup, until};
+use super::*;
+use crate::outages::Outages;
+
+const START: TimestampMs = TimestampMs(NOW.0 - DurationMs::hours(5).0);
+
+fn after_stop_of(stopped: &[usize]) -> TestGroup {
+    let group = TestGroup::new();
+    for n in stopped {
+        *group.node(*n).outages.lock() = Outages::at_start("", START, NOW);
+    }
+    group
+}
+
+/// How many samples a new writer stores at each of two attempts; `None` if the sender has to try again.
+async fn send_backlog(group: &TestGroup) -> Vec<Option<u64>> {
+    let mut plane = writer::testing::ControlPlaneModel::new(1, 3, 16);
+    plane.place();
+    let members = Arc::new(MembersFrom { network: group.network.clone(), from: 3 });
+    let writer = Writer::new(7, tokio::sync::watch::channel(plane.map()).1, members, Limits::default());
+    let oldest = START - Limits::default().window;
+    let samples = Samples(vec![(1, oldest.0 - 1, 1.0), (1, oldest.0, 1.0), (1, START.0, 1.0)]);
+    let mut stored = Vec::new();
+    for now in [NOW, NOW + DurationMs::secs(20)] {
+        stored.push(match writer.write(&TenantId::anonymous(), &samples, now).await {
+            Err(AppendError::Unavailable(_)) => None,
+            outcome => Some(outcome.unwrap().stored_samples),
+        });
+    }
+    stored
+}
+
+async fn seals(group: &TestGroup, n: usize) -> bool {
+    matches!(group.node(n).seal(group.entry.clone(), range_of(START)).await.unwrap(), SealReply::Sealed { .. })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_window_counts_from_an_outage_only_if_most_members_had_it() {
+    assert_eq!(send_backlog(&after_stop_of(&[0, 1, 2])).await, [None, Some(2)]);
+    assert_eq!(send_backlog(&after_stop_of(&[0, 2])).await, [None, Some(2)]);
+    assert_eq!(send_backlog(&after_stop_of(&[0])).await, [Some(0), Some(0)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_sample_is_rejected_as_too_old_while_the_outage_lasts() {
+    let group = after_stop_of(&[]);
+    group.fault(3, 0, Fault::Cut);
+    group.fault(3, 1, Fault::Cut);
+    assert_eq!(send_backlog(&group).await, [None, None]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_without_a_quorum_keeps_ranges_open_within_its_memory() {
+    let group = after_stop_of(&[]);
+    for now in [START, NOW] {
+        group.node(0).observe_outage(now, &Memory::default()).await;
+    }
+    assert!(!seals(&group, 0).await);
+    let full = Memory::measured_by(MemoryPlan::new(Some(1 << 30), limits::Role::Ingester), || 1 << 30);
+    group.node(0).observe_outage(NOW, &full).await;
+    assert!(seals(&group, 0).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_was_away_alone_keeps_no_range_open() {
+    let mut group = after_stop_of(&[0]);
+    assert!(!seals(&group, 0).await);
+    group.pull(0);
+    until("it knows its peers", || group.node(0).pulls.members().is_some()).await;
+    group.node(0).observe_outage(NOW, &Memory::default()).await;
+    assert!(seals(&group, 0).await);
+}
