@@ -30,6 +30,8 @@ const TICK: Duration = Duration::from_millis(500);
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time to commit a command. A command that times out may still be committed.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A slow leader hands over at most this often, because the disks of the others may be as slow.
+const SLOW_HANDOVER_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// Limit of commands in one check. The next check proposes the rest.
 const COMMANDS_MAX: usize = 64;
 
@@ -205,7 +207,11 @@ impl Leader {
     /// Checks the cluster until `stop` is true.
     pub(crate) async fn run(&self, mut stop: watch::Receiver<bool>) {
         let mut map = self.node.map();
+        let mut handed_over: Option<Instant> = None;
         loop {
+            if handed_over.is_none_or(|at| at.elapsed() >= SLOW_HANDOVER_INTERVAL) && self.hand_over_if_slow().await {
+                handed_over = Some(Instant::now());
+            }
             if let Err(why) = self.check_cluster().await {
                 tracing::debug!(%why, "the control plane cannot decide now");
             }
@@ -489,6 +495,18 @@ impl Leader {
         tracing::warn!(%ruler, "most nodes do not reach this leader; handing over to a ruler that hears them");
         self.node.transfer_leadership_among(|voter| voter.name == ruler.as_str()).await;
         self.confirm().await
+    }
+
+    /// Every commit waits for the disk of the leader, but not for that of one follower. Returns whether it has tried.
+    async fn hand_over_if_slow(&self) -> bool {
+        let Some(wait) = self.node.slow_disk() else { return false };
+        let raft = self.node.metrics();
+        if !raft.is_leader || raft.voters.len() < 3 {
+            return false;
+        }
+        tracing::warn!(?wait, "the disk of this leader is slow; handing over to another ruler");
+        self.node.transfer_leadership().await;
+        true
     }
 
     /// Changes of node states that are due, because of missing or new heartbeats.

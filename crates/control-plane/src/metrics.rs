@@ -47,6 +47,8 @@ impl Collector for ControlPlaneNode {
         gauge("narthex_ruler_raft_is_leader", "1 where this ruler leads the control plane", u64::from(raft.is_leader))?;
         let has_leader = u64::from(has_leader(&self.node, self.lease));
         gauge("narthex_ruler_raft_has_leader", "1 while this ruler reaches a leader with a majority", has_leader)?;
+        let wait = self.node.disk_wait().as_secs();
+        gauge("narthex_ruler_raft_log_wait_seconds", "Age of the write to the Raft log that is under way", wait)?;
         gauge("narthex_ruler_raft_voters", "Voters of the Raft group", raft.voters.len() as u64)?;
         gauge("narthex_ruler_raft_log_index", "Index of the last log entry", raft.last_log.unwrap_or(0))?;
         gauge("narthex_ruler_raft_applied_index", "Index of the last entry applied", raft.last_applied.unwrap_or(0))?;

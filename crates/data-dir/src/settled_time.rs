@@ -87,7 +87,9 @@ impl SettledTime {
                 _ => {}
             }
             was_pending = message.is_some();
-            let written = self.write();
+            // A disk that hangs must not take a thread that sends the alert about it.
+            let time = self.clone();
+            let written = tokio::task::spawn_blocking(move || time.write()).await.unwrap_or_else(|e| Err(e.into()));
             if let Err(error) = written.as_ref()
                 && was_written
             {

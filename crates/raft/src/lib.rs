@@ -11,6 +11,7 @@
 mod bootstrap;
 mod codec;
 mod disk;
+mod disk_delay;
 mod flusher;
 #[doc(hidden)]
 pub mod fuzzing;

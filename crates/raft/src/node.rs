@@ -21,6 +21,7 @@ use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{oneshot, watch};
 
 use crate::disk::{Db, OpenError};
+use crate::disk_delay::DiskDelay;
 use crate::flusher::Flusher;
 use crate::log::Log;
 use crate::machine::{self, Machine, StateWatches};
@@ -77,6 +78,7 @@ pub struct Node {
     state: Arc<Mutex<State>>,
     threads: Handle,
     disk: DiskStatus,
+    disk_delay: Arc<parking_lot::Mutex<DiskDelay>>,
     pub(crate) moved: MovedVoters,
     /// When a leader last sent this node a heartbeat or entries. The lock guards a value that is copied, and is never
     /// held over an await.
@@ -220,6 +222,7 @@ impl Node {
             let id = db.id();
             let store = Arc::new(Store::new(db));
             let disk = store.status();
+            let disk_delay = Arc::clone(&store.delay);
             let (flusher, flush_thread) = Flusher::start(Arc::clone(&store)).map_err(|e| start(e.into()))?;
             let (publish_map, map) = watch::channel(Arc::new(ClusterMap::default()));
             let (publish_stored_rules, stored_rules) = watch::channel(Arc::new(StoredRules::default()));
@@ -269,6 +272,7 @@ impl Node {
                 state,
                 threads,
                 disk,
+                disk_delay,
                 moved,
                 last_leader_contact,
                 running,
@@ -398,6 +402,16 @@ impl Node {
     /// Why the node cannot write its log. Meanwhile it takes no part in its group.
     pub fn disk_error(&self) -> Option<DiskError> {
         self.disk.error()
+    }
+
+    /// The age of the write or sync of the log that is under way.
+    pub fn disk_wait(&self) -> Duration {
+        self.disk_delay.lock().wait(Instant::now())
+    }
+
+    /// How long writes to the log take, if its disk is slow or hangs.
+    pub fn slow_disk(&self) -> Option<Duration> {
+        self.disk_delay.lock().excessive(Instant::now())
     }
 
     pub fn metrics(&self) -> Metrics {

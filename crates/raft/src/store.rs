@@ -7,11 +7,12 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::{Mutex, watch};
 
 use crate::disk::{Batch, Db, Directory, OpenError};
+use crate::disk_delay::DiskDelay;
 
 /// Time between two attempts to open the database again.
 const REOPEN_INTERVAL: Duration = Duration::from_millis(500);
@@ -51,6 +52,8 @@ pub(crate) struct Store {
     /// RocksDB with assertions, as Debian builds it, aborts the process in a sync after a failed write.
     unsynced: Mutex<Batch>,
     is_stopping: AtomicBool,
+    /// The lock is never held over I/O.
+    pub(crate) delay: Arc<parking_lot::Mutex<DiskDelay>>,
 }
 
 /// What became of a write.
@@ -63,9 +66,9 @@ pub(crate) enum WriteOutcome {
 
 impl Store {
     pub(crate) fn new(db: Db) -> Store {
-        let (error, unsynced, is_stopping) = Default::default();
+        let (error, unsynced, is_stopping, delay) = Default::default();
         let directory = db.directory();
-        Store { state: watch::Sender::new(State::Open(Arc::new(db))), directory, error, unsynced, is_stopping }
+        Store { state: watch::Sender::new(State::Open(Arc::new(db))), directory, error, unsynced, is_stopping, delay }
     }
 
     pub(crate) fn status(&self) -> DiskStatus {
@@ -92,7 +95,9 @@ impl Store {
     /// Makes all earlier writes durable. Blocks until the disk takes them, or the node stops or `is_dropped`.
     pub(crate) fn sync(&self, is_dropped: impl Fn() -> bool) -> io::Result<()> {
         let mut unsynced = self.unsynced.blocking_lock();
+        let began = Instant::now();
         let mut is_durable = self.attempt(Db::sync);
+        self.delay.lock().record_sync(began, Instant::now());
         while !is_durable {
             if self.is_stopping.load(Ordering::Relaxed) || is_dropped() {
                 self.state.send_replace(State::Abandoned);
@@ -116,7 +121,10 @@ impl Store {
             State::Open(db) => Arc::clone(db),
             State::Failed | State::Abandoned => return false,
         };
-        let Err(error) = operation(&db) else { return true };
+        self.delay.lock().busy_since = Some(Instant::now());
+        let outcome = operation(&db);
+        self.delay.lock().busy_since = None;
+        let Err(error) = outcome else { return true };
         self.state.send_replace(State::Failed);
         self.report(error);
         false

@@ -28,6 +28,7 @@ use crate::pull::{PeerStatus, Pulls};
 use crate::records::{self, RecordError};
 use crate::recover::{self, Damage, Recovery};
 use crate::series_limits::{SeriesLimiter, Shares};
+use crate::waiting::WaitTimer;
 
 /// Maximum distance of a timestamp from 1970, in ms. Chunk references store timestamps in 48 bits.
 pub(crate) const TIME_MAX: i64 = 1 << 46;
@@ -105,6 +106,8 @@ pub struct Ingester {
     /// Only the clock is read while the lock is held.
     pub(crate) outages: Arc<Mutex<Outages>>,
     pub(crate) pulls: Arc<Pulls>,
+    /// Runs while a range is cut and uploaded.
+    pub(crate) uploading: WaitTimer,
     recovery: Recovery,
     snapshot_after_bytes: usize,
     conflicts: AtomicU64,
@@ -178,6 +181,8 @@ impl Ingester {
             held: Mutex::default(),
             holes: Mutex::default(),
             failures: Mutex::new(Failures::default()),
+            logging: WaitTimer::default(),
+            applying: WaitTimer::default(),
             lost_end: watch::Sender::default(),
             refuses: AtomicBool::new(false),
             may_truncate: AtomicBool::new(false),
@@ -206,6 +211,7 @@ impl Ingester {
             window,
             outages,
             pulls: Arc::default(),
+            uploading: WaitTimer::default(),
             recovery: opened.recovery,
             snapshot_after_bytes: config.snapshot_after_bytes,
             conflicts: AtomicU64::new(0),

@@ -39,6 +39,7 @@ mod series_limits;
 mod single;
 mod start;
 mod upkeep;
+mod waiting;
 
 pub use close::{CloseError, Closer, NoMembers, RecordLoss};
 pub use config::{Clock, Config, Sync, Window};

@@ -51,6 +51,10 @@ impl Collector for IngesterMetrics {
         gauge("narthex_ingester_in_flight_bytes", "Bytes of batches that are not acknowledged yet", in_flight)?;
         let failing = u64::from(status.log_failure.is_some());
         gauge("narthex_ingester_log_failing", "1 while the log takes no samples", failing)?;
+        let log_wait = self.ingester.shared.log_wait().as_secs();
+        gauge("narthex_ingester_log_wait_seconds", "Age of the write to the log that is under way", log_wait)?;
+        let upload_wait = self.ingester.uploading.age().as_secs();
+        gauge("narthex_ingester_upload_wait_seconds", "Age of the upload of a range that is under way", upload_wait)?;
         gauge("narthex_ingester_log_bytes", "Bytes of the log's files", status.log_bytes)?;
         gauge("prometheus_tsdb_wal_storage_size_bytes", "Bytes of the log's files", status.log_bytes)?;
         let limits = self.ingester.limit_status();

@@ -24,6 +24,7 @@ use crate::config::Sync;
 use crate::group::{Completions, Core, Group, LogEntry, Waiter};
 use crate::records;
 use crate::recover::Damage;
+use crate::waiting::WaitTimer;
 
 /// Maximum size of a commit. It bounds how long the first record waits for its sync.
 const COMMIT_BYTES_MAX: usize = 16 << 20;
@@ -36,6 +37,9 @@ const INLINE_SAMPLES_MAX: usize = 2000;
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Pause that no request ends early.
 const RETRY_INTERVAL_MIN: Duration = Duration::from_millis(5);
+
+/// A log whose work takes this long counts as failing. Writers have given up on their batches by then.
+const LOG_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Why the ingester acknowledges nothing; empty while all is well.
 #[derive(Default)]
@@ -69,6 +73,8 @@ pub(crate) struct Shared {
     /// Time ranges in which acknowledged samples were lost for good.
     pub(crate) holes: Mutex<Vec<TimeRange>>,
     pub(crate) failures: Mutex<Failures>,
+    pub(crate) logging: WaitTimer,
+    pub(crate) applying: WaitTimer,
     /// Set when a peer turns out to hold more of this replica's log than there is.
     pub(crate) lost_end: watch::Sender<Option<Damage>>,
     /// The ingester rejects all batches: the log accepts no records until a restart, or the head cannot apply logged
@@ -119,10 +125,18 @@ impl Shared {
         self.wake.notify_one();
     }
 
+    /// The age of the oldest work of the two threads.
+    pub(crate) fn log_wait(&self) -> Duration {
+        self.logging.age().max(self.applying.age())
+    }
+
     pub(crate) fn failure(&self) -> Option<String> {
         let failures = self.failures.lock();
         let lost_end = self.lost_end.borrow().as_ref().map(Damage::to_string);
-        lost_end.or_else(|| failures.log.clone()).or_else(|| failures.apply.clone())
+        let wait = self.log_wait();
+        let hangs =
+            || (wait >= LOG_WAIT_MAX).then(|| format!("a write has waited for the disk for {}s", wait.as_secs()));
+        lost_end.or_else(|| failures.log.clone()).or_else(|| failures.apply.clone()).or_else(hangs)
     }
 
     /// Fails if the log has lost its end, which shows when a peer holds it up to a later position. From then on the
@@ -263,8 +277,11 @@ impl LogThread {
     }
 
     fn run(mut self) {
+        let shared = self.shared.clone();
         loop {
-            match self.wait() {
+            let work = self.wait();
+            let _waiting = shared.logging.start();
+            match work {
                 Work::Commit => self.commit(),
                 Work::Sync => self.sync_log(),
                 Work::Stop => break,
@@ -482,6 +499,7 @@ fn fail_commit(shared: &Shared, commit: &mut Commit, e: &head::Error) {
 fn apply(shared: &Shared, commits: &Receiver<Commit>) {
     let mut queue: VecDeque<Commit> = VecDeque::new();
     while let Some(mut commit) = queue.pop_front().or_else(|| commits.recv().ok()) {
+        let _waiting = shared.applying.start();
         while let Err(e) = commit.apply(shared) {
             fail_commit(shared, &mut commit, &e);
             // The callers of later commits would wait as long.

@@ -1,20 +1,36 @@
 //! What does not work of an ingester's log, peers and bucket.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cluster::{ClusterMap, NodeState};
 use health::{Problem, Registry};
 
 use crate::{BucketStatus, Ingester};
 
+/// A range that takes longer is a problem. Five minutes later it is the turn of the next member.
+const UPLOAD_WAIT_MAX: Duration = Duration::from_secs(10 * 60);
+
 impl Ingester {
-    /// Lists a log that takes no samples. `log_bytes_max` is the limit of the log, if it has one.
+    /// Lists a log that takes no samples, and slow uploads. `log_bytes_max` is the limit of the log, if it has one.
     pub(crate) fn report_to(self: &Arc<Ingester>, health: &Registry, log_bytes_max: Option<u64>) {
+        let ingester = Arc::downgrade(self);
+        health.add_source(move || {
+            let wait = Some(ingester.upgrade()?.uploading.age()).filter(|wait| *wait >= UPLOAD_WAIT_MAX)?;
+            let description =
+                format!("Samples stay in memory: a range has waited for its upload for {}m.", wait.as_secs() / 60);
+            Some(Problem::warning(
+                "NarthexUploadSlow",
+                "",
+                description,
+                "Check the object store, the network and the disk.",
+            ))
+        });
         let ingester = Arc::downgrade(self);
         health.add_source(move || {
             let status = ingester.upgrade()?.status();
             let (reason, advice) = if let Some(error) = status.log_failure {
-                (error, "If the disk is full, free some space. After a failed sync, restart the process.")
+                (error, "If the disk is full, free some space. If it hangs, check its volume. After a failed sync, restart the process.")
             } else {
                 let max = log_bytes_max.filter(|max| status.log_bytes > *max)?;
                 let advice =

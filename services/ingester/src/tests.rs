@@ -10,6 +10,7 @@ mod owners;
 mod series_limits;
 mod tenant_limits;
 mod test_group;
+mod waiting;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -49,6 +49,7 @@ impl Closer {
         let earlier = marked_blocks(&folder).map_err(failed)?;
         let attempt =
             Attempt { closer: self, range, skip_damaged, folder: &folder, cuts: Semaphore::new(CUTS_AT_ONCE) };
+        let _waiting = self.ingester.uploading.start();
         let cut = attempt.run().await;
         if cut.is_err() {
             // The files could keep a disk full that had no room for them, and the next attempt uses other names. No

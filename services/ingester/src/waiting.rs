@@ -1,0 +1,37 @@
+//! How long work has been under way. A disk or bucket that hangs returns no error, so only this age shows it.
+
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+/// The start of the current work of one thread or task. The lock is not held during the work.
+#[derive(Default)]
+pub(crate) struct WaitTimer(Mutex<Option<Instant>>);
+
+/// Dropping it ends the work.
+pub(crate) struct Waiting<'a>(&'a WaitTimer);
+
+impl WaitTimer {
+    pub(crate) fn start(&self) -> Waiting<'_> {
+        *self.0.lock() = Some(Instant::now());
+        Waiting(self)
+    }
+
+    /// Zero without work.
+    pub(crate) fn age(&self) -> Duration {
+        self.0.lock().map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    /// Makes the current work older.
+    #[cfg(test)]
+    pub(crate) fn advance(&self, time: Duration) {
+        let mut since = self.0.lock();
+        *since = since.map(|since| since - time);
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        *self.0.0.lock() = None;
+    }
+}
