@@ -10,6 +10,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use model::{DurationMs, TimestampMs};
 use parking_lot::Mutex;
+use replication::latency::Latencies;
 use replication::live_members;
 use role_api::{LabelRequest, Members, Stores};
 use storage::{LabelQuery, LabelQueryAnswer, Queryable, SelectError, SelectRequest, Selection};
@@ -30,7 +31,8 @@ pub type Clock = Arc<dyn Fn() -> TimestampMs + Send + Sync>;
 /// Timeouts of reads.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
-    /// If a replica or store has not started to answer after this time, others are queried, too.
+    /// If a replica or store has not started to answer after this time, others are queried, too. One that usually
+    /// takes long gets more time.
     pub hedge_after: Duration,
     /// If a source has not started to answer after this time, its data is reported as missing.
     pub give_up_after: Duration,
@@ -61,6 +63,10 @@ impl Default for Timing {
 /// How long a replica that did not answer is queried last.
 const UNRESPONSIVE_TIME: Duration = Duration::from_secs(10);
 
+/// From this degree of [`Latencies::slow`] on, a node is avoided even if that costs a cache: it takes over eight times as
+/// long as the quickest.
+const VERY_SLOW: u32 = 3;
+
 /// How many unresponsive replicas are remembered.
 const UNRESPONSIVE_MAX: usize = 1024;
 
@@ -88,6 +94,8 @@ pub(crate) struct Shared {
     turn: AtomicUsize,
     /// When each unresponsive replica last failed to answer.
     unresponsive: Mutex<BTreeMap<ReplicaId, Instant>>,
+    /// No other lock is taken while it is held.
+    pub(crate) latencies: Arc<Mutex<Latencies>>,
     /// The ring of the stores that were live at the last query.
     ring: Mutex<Arc<Ring<NodeId>>>,
     pub(crate) outlines: KnownOutlines,
@@ -124,6 +132,7 @@ impl Cluster {
             missed_map,
             turn,
             unresponsive,
+            latencies: Arc::default(),
             ring,
             outlines: KnownOutlines::default(),
             task_turn: AtomicUsize::new(0),
@@ -209,25 +218,49 @@ impl Shared {
         self.map()
     }
 
-    /// The members of a group in the order in which to query them: rotated for each query, then members that are still
-    /// being filled, then unresponsive ones, then those that are down, then those in `avoid`.
+    /// The members of a group in the order in which to query them: rotated for each query, then slow ones, then those
+    /// that are being filled, then unresponsive ones, then those that are down, then those in `avoid`.
     pub(crate) fn preferred(&self, group: &Group, avoid: &[ReplicaId]) -> Vec<ReplicaId> {
-        self.preferred_in_turn(group, avoid, self.turn.fetch_add(1, Ordering::Relaxed))
+        self.preferring(group, avoid, |_| false)
+    }
+
+    /// Like [`Shared::preferred`], with the members that are `wanted` first, unless they are very slow.
+    pub(crate) fn preferring(
+        &self,
+        group: &Group,
+        avoid: &[ReplicaId],
+        wanted: impl Fn(&ReplicaId) -> bool,
+    ) -> Vec<ReplicaId> {
+        self.order(group, avoid, self.turn.fetch_add(1, Ordering::Relaxed), wanted)
     }
 
     pub(crate) fn preferred_in_turn(&self, group: &Group, avoid: &[ReplicaId], turn: usize) -> Vec<ReplicaId> {
+        self.order(group, avoid, turn, |_| false)
+    }
+
+    fn order(
+        &self,
+        group: &Group,
+        avoid: &[ReplicaId],
+        turn: usize,
+        wanted: impl Fn(&ReplicaId) -> bool,
+    ) -> Vec<ReplicaId> {
         let mut members = live_members(group);
         let turn = turn % members.len().max(1);
         members.rotate_left(turn);
         let map = self.map();
         let now = Instant::now();
+        let slow = self.slow(members.iter().map(|id| &id.node).filter(|node| !is_down(&map, node)));
         let unresponsive = self.unresponsive.lock();
         let is_unresponsive =
             |id: &ReplicaId| unresponsive.get(id).is_some_and(|since| now.duration_since(*since) < UNRESPONSIVE_TIME);
         // A quorum of filled members of the newest generation is also a quorum of all earlier ones.
         let is_full = |id: &ReplicaId| group.newest().members.iter().any(|m| m.replica == *id && m.filled);
-        members
-            .sort_by_cached_key(|id| (avoid.contains(id), is_down(&map, &id.node), is_unresponsive(id), !is_full(id)));
+        members.sort_by_cached_key(|id| {
+            let slowness = slow.get(&id.node).copied().unwrap_or(0);
+            let is_first = wanted(id) && slowness < VERY_SLOW;
+            (!is_first, avoid.contains(id), is_down(&map, &id.node), is_unresponsive(id), !is_full(id), slowness)
+        });
         members
     }
 

@@ -22,6 +22,7 @@ mod extras;
 mod few;
 mod gather;
 mod imports;
+mod latency;
 mod members;
 mod metrics;
 mod missing;

@@ -52,7 +52,8 @@ impl<Q: Request> Requests<'_, Q> {
             }
             let call = match self.shared.members.member(&to) {
                 Some(member) => {
-                    self.request.send_to_member(&*member, entry, alone).map(move |answer| (to, answer)).boxed()
+                    let call = self.request.send_to_member(&*member, entry, alone);
+                    self.shared.measured(&to.node, call).map(move |answer| (to, answer)).boxed()
                 }
                 None => {
                     let unknown = Unanswered(format!("the address of {to} is unknown"));
@@ -90,12 +91,11 @@ pub(crate) async fn query_group<Q: Request>(
     let mut parts: Vec<(ReplicaId, Q::Part)> = Vec::new();
     let mut requests =
         Requests { shared, request, calls: FuturesUnordered::new(), asked: Vec::new(), asked_alone: None };
-    let mut preferred = shared.preferred(&entry, avoid);
-    preferred.sort_by_key(|replica| !request.prefers(replica));
+    let preferred = shared.preferring(&entry, avoid, |replica| request.prefers(replica));
     let is_alone = request.asks_one_replica(shared);
     requests.send(if is_alone { reader.begin_alone(&preferred) } else { reader.begin(&preferred) });
-    let mut hedge_timer: Pin<Box<tokio::time::Sleep>> =
-        Box::pin(tokio::time::sleep_until(began + shared.timing.hedge_after));
+    let hedge_after = requests.asked.iter().map(|to| shared.hedge_after(&to.node)).max().unwrap_or_default();
+    let mut hedge_timer: Pin<Box<tokio::time::Sleep>> = Box::pin(tokio::time::sleep_until(began + hedge_after));
     let mut end_timer = Box::pin(tokio::time::sleep_until(began + shared.timing.give_up_after));
     let mut hedge_due = false;
     while !reader.replicas_done() {

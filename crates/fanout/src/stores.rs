@@ -1,7 +1,8 @@
 //! Requests to the stores: manifests, the listing of the bucket, and blocks.
 //!
 //! A block is requested from the store on which it is placed (`placement.rs`). Any store can load any block, so those
-//! after its hash on the ring replace a store that fails or is slow. Stores that count as down come last.
+//! after its hash on the ring replace a store that fails or is slow. Stores that are known to be very slow follow
+//! the others, and those that count as down come last.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -33,6 +34,10 @@ pub(crate) struct StoreClients {
     /// The stores that are up.
     ring: Arc<Ring<NodeId>>,
     down: Vec<NodeId>,
+    /// By their listings, which need no bucket. The time for other answers depends on what is cached.
+    slow: BTreeMap<NodeId, u32>,
+    /// Those of them that are so slow that the cold cache of another store is better.
+    very_slow: Vec<NodeId>,
     pub(crate) placement: Placement,
 }
 
@@ -42,7 +47,10 @@ impl StoreClients {
         let map = shared.map();
         let ring = shared.ring(stores.keys().filter(|store| !is_down(&map, store)));
         let down = stores.keys().filter(|store| is_down(&map, store)).cloned().collect();
-        StoreClients { stores, ring, down, placement: Placement::new() }
+        let slow = shared.slow(ring.owners().iter());
+        let is_very_slow = |node: &&NodeId| shared.latencies.lock().estimate(node) >= Some(shared.timing.hedge_after);
+        let very_slow = slow.keys().filter(is_very_slow).cloned().collect();
+        StoreClients { stores, ring, down, slow, very_slow, placement: Placement::new() }
     }
 
     /// For requests that can do without an answer, and so must not wait for a store that is down.
@@ -60,7 +68,9 @@ impl StoreClients {
     }
 
     fn order(&self, bytes: &[u8]) -> impl Iterator<Item = &NodeId> {
-        self.ring.walk(xxh3_64(bytes)).chain(&self.down).take(TRIES_MAX)
+        let mut up: Vec<&NodeId> = self.ring.walk(xxh3_64(bytes)).collect();
+        up.sort_by_key(|node| self.slow.get(*node));
+        up.into_iter().chain(&self.down).take(TRIES_MAX)
     }
 
     /// The stores to try for a block; those that failed to serve it come last.
@@ -71,6 +81,7 @@ impl StoreClients {
             order.retain(|node| node != first);
             order.insert(0, first.clone());
         }
+        order.sort_by_key(|node| (self.down.contains(node), self.very_slow.contains(node)));
         if let Some(failed) = failures.get(&block) {
             order.sort_by_key(|node| failed.get(node).copied().unwrap_or(0));
         }
@@ -84,10 +95,11 @@ impl StoreClients {
         &self,
         shared: &Shared,
         bytes: &[u8],
-        call: impl Fn(&dyn Store) -> Answer<T>,
+        call: impl Fn(&NodeId, &dyn Store) -> Answer<T>,
         is_good: impl Fn(&T) -> bool,
     ) -> Result<T, Option<T>> {
-        let mut order = self.order(bytes).filter_map(|node| self.stores.get(node));
+        let mut order = self.order(bytes).filter_map(|node| self.stores.get_key_value(node));
+        let mut hedge_after = shared.timing.hedge_after;
         let mut calls = FuturesUnordered::new();
         let end = tokio::time::sleep(shared.timing.give_up_after);
         tokio::pin!(end);
@@ -95,7 +107,10 @@ impl StoreClients {
         loop {
             // Each further iteration means that a store failed or is slow.
             match order.next() {
-                Some(store) => calls.push(call(&**store)),
+                Some((node, store)) => {
+                    hedge_after = shared.hedge_after(node);
+                    calls.push(call(node, &**store));
+                }
                 None if calls.is_empty() => return Err(found),
                 None => {}
             }
@@ -105,7 +120,7 @@ impl StoreClients {
                     Ok(answer) => found = Some(answer),
                     Err(Unanswered(reason)) => debug!(error = reason, "store did not answer"),
                 },
-                () = tokio::time::sleep(shared.timing.hedge_after) => {
+                () = tokio::time::sleep(hedge_after) => {
                     shared.metrics.hedged.inc();
                 }
                 () = &mut end => return Err(found),
@@ -115,19 +130,19 @@ impl StoreClients {
 
     /// Reads a manifest.
     pub(crate) async fn manifest(&self, shared: &Shared, tenant: &TenantId, name: &str) -> Option<ManifestReply> {
-        let call = |store: &dyn Store| store.manifest(tenant.clone(), name.to_owned());
+        let call = |_: &NodeId, store: &dyn Store| store.manifest(tenant.clone(), name.to_owned());
         self.first(shared, name.as_bytes(), call, |_| true).await.ok()
     }
 
     /// Describes those of the blocks that a store has listed.
     pub(crate) async fn describe(&self, shared: &Shared, blocks: Vec<BlockName>) -> Vec<(BlockName, BlockOutline)> {
         let key = blocks.first().copied().unwrap_or(0).to_le_bytes();
-        self.first(shared, &key, |store| store.describe(blocks.clone()), |_| true).await.unwrap_or_default()
+        self.first(shared, &key, |_, store| store.describe(blocks.clone()), |_| true).await.unwrap_or_default()
     }
 
     /// Lists the blocks in a range. Prefers a recent listing.
     pub(crate) async fn index(&self, shared: &Shared, tenant: &TenantId, range: TimeRange) -> Option<Index> {
-        let call = |store: &dyn Store| store.index(tenant.clone(), range);
+        let call = |node: &NodeId, store: &dyn Store| shared.measured(node, store.index(tenant.clone(), range));
         let is_recent = |index: &Index| index.age <= shared.timing.index_age_max;
         let index =
             self.first(shared, tenant.as_str().as_bytes(), call, is_recent).await.map_or_else(|old| old, Some)?;
@@ -185,7 +200,7 @@ impl<Q: Request> BlockRequests<'_, Q> {
             self.next_call += 1;
             let reply = self.request.send_to_store(&**store, blocks.clone());
             self.replies.push(reply.map(move |reply| (number, reply)).boxed());
-            let hedge_at = Instant::now() + self.shared.timing.hedge_after;
+            let hedge_at = Instant::now() + self.shared.hedge_after(&to);
             self.calls.insert(number, Call { to, blocks, hedge_at, hedged: false });
         }
         requests

@@ -40,6 +40,8 @@ pub(crate) async fn first_result(
     request: &TaskRequest,
     has_room: HasRoom<'_>,
 ) -> Result<TaskResult, String> {
+    let hedge_after = nodes.first().map_or(shared.timing.hedge_after, |(node, _)| shared.hedge_after(node));
+    let timing = Timing { hedge_after, ..shared.timing };
     let stalled = Notify::new();
     let mut reasons = Vec::new();
     let mut untried = nodes.into_iter();
@@ -47,7 +49,7 @@ pub(crate) async fn first_result(
     loop {
         // Each further iteration means that a node has refused or stalled.
         match untried.next() {
-            Some((id, node)) => calls.push(call(id, node.run(request.clone()), &shared.timing, has_room, &stalled)),
+            Some((id, node)) => calls.push(call(id, node.run(request.clone()), &timing, has_room, &stalled)),
             None if !calls.is_empty() => {}
             None if reasons.is_empty() => return Err("no node that could run it is up".to_owned()),
             None => return Err(reasons.join("; ")),

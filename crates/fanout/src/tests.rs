@@ -3,6 +3,7 @@
 
 mod down;
 mod fake_cluster;
+mod latency;
 mod outdated_map;
 mod revision;
 mod small;

@@ -12,6 +12,7 @@ pub mod alone;
 pub mod closer;
 mod entry;
 pub mod fill;
+pub mod latency;
 pub mod manifest;
 mod payload;
 pub mod puller;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use cluster::Replica as ReplicaId;
 use model::TimeRange;
 use replication::alone::{QuorumRead, Voucher};
+use replication::latency::patience;
 use replication::replica::ReadReply;
 use replication::{Entry, Position, Rules};
 use tokio::time::timeout;
@@ -16,8 +17,9 @@ use crate::pipeline::Shared;
 use crate::pull::Pulls;
 
 /// Timeout for a peer to vouch, and for the batches that it names to arrive here. After it, the next peer is asked. If
-/// too few peers vouch, the reader queries other replicas itself and receives their samples, too.
-const VOUCH_TIMEOUT: Duration = Duration::from_millis(100);
+/// too few peers vouch, the reader queries other replicas itself and receives their samples, too. A distant peer
+/// gets more time.
+const VOUCH_TIMEOUT_MIN: Duration = Duration::from_millis(100);
 
 /// Asks members to vouch for this replica until they form a quorum with it. Returns the position up to which the log
 /// must be applied before the replica answers, and the replies of the members.
@@ -34,6 +36,7 @@ pub(crate) async fn vouched(
     // Batches behind a cover are logged, but may not be applied yet. No voucher names them.
     let mut covered = 0;
     while let Some(peer) = alone.next_peer() {
+        let wait = patience(pulls.latencies.lock().estimate(&peer.node), VOUCH_TIMEOUT_MIN);
         let asked = async {
             let member = pulls.members()?.member(&peer)?;
             let after = {
@@ -41,12 +44,12 @@ pub(crate) async fn vouched(
                 covered = group.core.synced_position();
                 group.core.cover_of(&peer)
             };
-            let voucher = member.vouch(entry.clone(), range, after).await.ok()?;
+            let voucher = pulls.measured(&peer, member.vouch(entry.clone(), range, after)).await.ok()?;
             held(&shared, &mut alone, &peer, &voucher).await;
             Some(())
         };
         // Cancel-safe because a voucher is accepted as a whole or not at all.
-        let in_time = timeout(VOUCH_TIMEOUT, asked).await.ok().flatten().is_some();
+        let in_time = timeout(wait, asked).await.ok().flatten().is_some();
         pulls.vouched(&peer, in_time);
     }
     let (until, replies) = alone.finish();

@@ -11,6 +11,7 @@ use cluster::Replica as ReplicaId;
 use model::{DurationMs, TimestampMs};
 use parking_lot::Mutex;
 use replication::fill::Filler;
+use replication::latency::Latencies;
 use replication::puller::{Bodies, PullRequest, Puller, Step};
 use replication::range::range_of;
 use replication::{Position, State};
@@ -115,6 +116,8 @@ pub(crate) struct Pulls {
     members: OnceLock<Arc<dyn Members>>,
     /// Peers that did not vouch in time at the last request, and from which no pull has succeeded since.
     slow: Mutex<BTreeSet<ReplicaId>>,
+    /// Of lists and vouchers. Lists keep it current without queries. No other lock is taken while it is held.
+    pub(crate) latencies: Mutex<Latencies>,
     /// Starts the next pulls early.
     soon: Notify,
     /// Ends the pause that pulls make after a list.
@@ -171,7 +174,8 @@ impl Pulls {
     pub(crate) fn peers_to_vouch(&self, core: &crate::group::Core) -> Vec<ReplicaId> {
         let slow = self.slow.lock();
         let mut peers = Puller::peers(core);
-        peers.sort_by_key(|peer| slow.contains(peer));
+        let slowness = self.latencies.lock().slow(peers.iter().map(|peer| &peer.node), Instant::now().into_std());
+        peers.sort_by_key(|peer| (slow.contains(peer), slowness.get(&peer.node)));
         peers
     }
 
@@ -180,6 +184,18 @@ impl Pulls {
         let mut undefined = self.undefined.lock();
         undefined.retain(|start| !state.is_dropped(*start));
         undefined.clone()
+    }
+
+    /// Records how long a peer takes to answer.
+    pub(crate) async fn measured<T, E>(
+        &self,
+        peer: &ReplicaId,
+        call: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        let began = Instant::now().into_std();
+        let answer = call.await?;
+        self.latencies.lock().record(&peer.node, began, Instant::now().into_std());
+        Ok(answer)
     }
 
     /// Records whether a peer vouched in time.
@@ -374,7 +390,8 @@ impl Ingester {
             (id, request, group.core.durable().entry.clone())
         };
         let PullRequest::List { from } = request else { return Err(PullError::Incomplete) };
-        let listed = within(limits.timeout, member.list(self.replica.clone(), entry, from)).await;
+        let listed = within(limits.timeout, member.list(self.replica.clone(), entry, from));
+        let listed = self.pulls.measured(peer, listed).await;
         let reply = listed.inspect_err(|_| self.failed(peer, id))?;
         // Cancel-safe because it only waits.
         tokio::time::timeout(limits.delay, self.pulls.hurry.notified()).await.ok();

@@ -76,3 +76,15 @@ async fn changes_that_are_vouched_for_include_a_late_sample_that_only_others_ack
     let last = changes(&group, vec![later.mark]).await;
     assert_eq!(changes(&group, vec![last.mark]).await.appended_from, None);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_distant_peer_has_time_to_vouch() {
+    let mut group = TestGroup::new();
+    for peer in [1, 2] {
+        group.fault(0, peer, Fault::Delayed(std::time::Duration::from_millis(150)));
+    }
+    group.pull(0);
+    let is_measured = |peer| group.node(0).pulls.latencies.lock().estimate(&id(peer).node).is_some();
+    until("pulls have measured the peers", || is_measured(1) && is_measured(2)).await;
+    assert_eq!(read_alone(&group, 0).await.0.len(), 1);
+}

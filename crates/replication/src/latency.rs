@@ -1,0 +1,90 @@
+//! How long peers take to answer. It decides whom to ask first and how long to wait, and never which answers count.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use cluster::{ClusterMap, NodeId};
+
+/// The estimate is the second longest of this many answers. So one stall does not count, but a disk that delays every
+/// fifth answer does.
+const SAMPLES: usize = 16;
+/// A peer is slow if it takes twice as long as the quickest one, and this much more.
+const MARGIN: Duration = Duration::from_millis(20);
+/// A slow peer gets no requests, so it is measured anew after both of these. That delays about one request in a hundred.
+const RETRY_AFTER: Duration = Duration::from_secs(10);
+const RETRY_AFTER_REQUESTS: u32 = 200;
+/// A peer gets three times its estimate, but not more than this.
+const PATIENCE_MAX: Duration = Duration::from_secs(2);
+
+/// One estimate for each peer.
+#[derive(Debug, Default)]
+pub struct Latencies(BTreeMap<NodeId, Peer>);
+
+#[derive(Debug)]
+struct Peer {
+    samples: VecDeque<Duration>,
+    estimate: Option<Duration>,
+    measured_at: Instant,
+    /// Requests since then for which it counted as slow.
+    passed_over: u32,
+}
+
+impl Latencies {
+    /// Records a call that has been answered `now`.
+    pub fn record(&mut self, node: &NodeId, began: Instant, now: Instant) {
+        let mut samples = self.0.remove(node).map(|peer| peer.samples).unwrap_or_default();
+        samples.truncate(SAMPLES - 1);
+        samples.push_front(now - began);
+        let mut longest = [None; 2];
+        for sample in samples.iter().copied().map(Some) {
+            longest = [longest[0].max(sample), longest[1].max(longest[0].min(sample))];
+        }
+        if self.0.len() >= ClusterMap::NODES_MAX {
+            self.0.clear();
+        }
+        self.0.insert(node.clone(), Peer { samples, estimate: longest[1], measured_at: now, passed_over: 0 });
+    }
+
+    /// Records a call that has failed or was given up. An answer would have taken longer.
+    pub fn record_unanswered(&mut self, node: &NodeId, began: Instant, now: Instant) {
+        if Some(now - began) > self.estimate(node) {
+            self.record(node, began, now);
+        }
+    }
+
+    /// `None` before the second call.
+    pub fn estimate(&self, node: &NodeId) -> Option<Duration> {
+        self.0.get(node)?.estimate
+    }
+
+    /// The slow ones of the candidates for a request: 1 for the least slow, and one more for each doubling. The others
+    /// share the load. A peer without an estimate counts as quick, so that it gets one.
+    pub fn slow<'a>(
+        &mut self,
+        candidates: impl Iterator<Item = &'a NodeId> + Clone,
+        now: Instant,
+    ) -> BTreeMap<NodeId, u32> {
+        let quickest = candidates.clone().map(|node| self.estimate(node)).min().flatten().unwrap_or_default();
+        let limit = 2 * quickest + MARGIN;
+        let mut slow = BTreeMap::new();
+        for node in candidates {
+            let Some(peer) = self.0.get_mut(node) else { continue };
+            let Some(doublings) = (peer.estimate.unwrap_or_default().as_micros() / limit.as_micros()).checked_ilog2()
+            else {
+                continue;
+            };
+            peer.passed_over += 1;
+            if peer.passed_over > RETRY_AFTER_REQUESTS && now - peer.measured_at > RETRY_AFTER {
+                self.0.remove(node);
+            } else {
+                slow.insert(node.clone(), doublings + 1);
+            }
+        }
+        slow
+    }
+}
+
+/// How long to wait for a peer with this estimate before another is asked.
+pub fn patience(estimate: Option<Duration>, at_least: Duration) -> Duration {
+    (3 * estimate.unwrap_or_default()).min(PATIENCE_MAX).max(at_least)
+}
