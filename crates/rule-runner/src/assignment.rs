@@ -18,6 +18,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::commits::{Commits, Propose};
 use crate::gaps::Recorders;
+use crate::grid::{GRID_KEY, Grid};
 use crate::group_loop::Term;
 use crate::outages::Outages;
 use crate::runner::{AssignedGroup, GroupKey, Runner, key_of};
@@ -206,8 +207,10 @@ impl ClusterGroups {
             let evaluated_at = group.evaluated_at;
             let commits = self.commits.clone();
             let states = states_of(group);
-            let deletions = states.deletions(definition);
-            let term = Term { group: id, number, commits, evaluated_at, takes_over: true, deletions };
+            let mut deletions = states.deletions(definition);
+            deletions.retain(|change| change.rule != GRID_KEY);
+            let grid = Grid::of(group);
+            let term = Term { group: id, number, commits, evaluated_at, takes_over: true, deletions, grid };
             AssignedGroup { definition: definition.clone(), term, states }
         });
         assigned.collect()

@@ -27,6 +27,7 @@ use tracing::{debug, info, warn};
 use crate::blind::BlindGroup;
 use crate::commits::{CommitOutcome, Commits, Evaluation};
 use crate::gaps::GroupGaps;
+use crate::grid::Grid;
 use crate::keep_firing::KeepFiring;
 use crate::metrics::GroupMetrics;
 use crate::pace::Pace;
@@ -66,6 +67,7 @@ pub(crate) struct Term {
     pub(crate) takes_over: bool,
     /// To be committed with the first evaluation: the alerts of rules that the group no longer has are deleted.
     pub(crate) deletions: Vec<AlertChange>,
+    pub(crate) grid: Grid,
 }
 
 /// Which rules are evaluated, and whether their alerts are sent.
@@ -120,6 +122,7 @@ pub(crate) struct StoppedGroup {
     pub(crate) group: Group,
     /// Time of the last evaluation, in nanoseconds.
     pub(crate) evaluated_at: i64,
+    pub(crate) grid: Grid,
 }
 
 /// The result of a rule's query.
@@ -190,8 +193,9 @@ impl GroupLoop {
             // Cancel-safe because it only waits between notifications. It never ends.
             () = keep_firing => {}
         }
+        let grid = self.grid();
         let evaluated_at = self.term.map_or(RuleGroup::NEVER, |term| term.evaluated_at);
-        StoppedGroup { group: self.group, evaluated_at }
+        StoppedGroup { group: self.group, evaluated_at, grid }
     }
 
     async fn follow_schedule(&mut self) {
@@ -201,7 +205,7 @@ impl GroupLoop {
         if let Some(last) = self.term.as_ref().and_then(last_of_previous_owner) {
             self.suspect_outage_since(last);
             let Some(last) = self.catch_up(&schedule, last).await else { return };
-            slot = schedule.next(last, self.on_time());
+            slot = self.next_slot(last, self.on_time(last));
         }
         if !self.confirm(slot.at - self.group.definition().interval).await {
             return;
@@ -219,7 +223,7 @@ impl GroupLoop {
             if evaluations == EVALUATIONS_BEFORE_RESTORING && self.group.is_restoring() {
                 self.restore(slot.at).await;
             }
-            slot = schedule.next(slot.at, self.on_time());
+            slot = self.next_slot(slot.at, self.on_time(slot.at));
             if slot.at > self.shared.now() || self.pace.is_slow() {
                 self.delay = 0;
             }
@@ -236,14 +240,39 @@ impl GroupLoop {
         }
     }
 
-    /// The time up to which evaluations are not skipped.
-    fn on_time(&self) -> TimeNs {
+    /// A single process skips as Prometheus does, so its grid has all times.
+    fn grid(&self) -> Grid {
+        self.term.as_ref().map_or_else(Grid::default, |term| term.grid)
+    }
+
+    /// The evaluation after the one at `last`. Of those that were due at `on_time`, all but the newest are skipped.
+    fn next_slot(&self, last: TimeNs, on_time: TimeNs) -> Slot {
+        let definition = self.group.definition();
+        let schedule = definition.schedule();
+        let newest = self.grid().floor(schedule.next(last, on_time).at, definition.interval);
+        schedule.next(last, newest.max(self.grid().after(last, definition.interval)))
+    }
+
+    /// Whether evaluations that are made up after the one at `last` would keep the group in the past.
+    fn cannot_catch_up(&self, last: TimeNs) -> bool {
+        let next = self.grid().after(last, self.group.definition().interval);
+        (self.pace.is_slow() || self.grid().skips())
+            && (self.term.is_none() || self.shared.now().is_past(next, DELAY_MAX))
+    }
+
+    /// The time up to which the evaluations after the one at `last` are not skipped.
+    fn on_time(&self, last: TimeNs) -> TimeNs {
         let now = self.shared.now();
-        // Evaluations that are made up would fail, too, or keep the group in the past.
-        if self.retries.has_given_up() || self.pace.is_slow() {
+        // While the storage fails, evaluations that are made up would fail, too.
+        if self.retries.has_given_up() || self.cannot_catch_up(last) {
             return now;
         }
-        let late_max = if self.term.is_some() { LATE_MAX } else { DurationMs::ZERO };
+        let late_max = match &self.term {
+            None => DurationMs::ZERO,
+            // Rulers are late by different times, so only the grid skips.
+            Some(term) if term.grid != Grid::default() => DELAY_MAX,
+            Some(_) => LATE_MAX,
+        };
         TimeNs(now.0 - self.delay).min(now - late_max)
     }
 
@@ -277,7 +306,6 @@ impl GroupLoop {
     async fn catch_up(&mut self, schedule: &Schedule, last: TimeNs) -> Option<TimeNs> {
         let interval = self.group.definition().interval;
         let started = self.shared.now();
-        let newest = schedule.last(started);
         let oldest = started - self.shared.catch_up_max() + interval;
         // Recording rules first repeat the last evaluation. That writes the same samples again, and shows which series
         // have to end when they vanish. The clock of the previous owner may be ahead.
@@ -285,6 +313,7 @@ impl GroupLoop {
         let mut evaluated = 0_u64;
         let mut missed = 0;
         loop {
+            let newest = self.grid().floor(schedule.last(started), interval);
             let scope = Scope { alerts: at > last && !started.is_past(at, MISSED_ALERTS_MAX), notifies: at >= newest };
             let began = self.shared.now();
             // The first time is before the last evaluation if the group had another interval.
@@ -292,8 +321,8 @@ impl GroupLoop {
                 return None;
             }
             self.record_pace(at, began);
-            if at >= newest {
-                self.delay = if missed > 0 { 0 } else { self.shared.now().since(started) };
+            if self.grid().after(at, interval) > started || at >= newest {
+                self.delay = if at > newest { 0 } else { self.shared.now().since(started) };
                 let GroupStatus { file, name, .. } = &**self.status.lock();
                 info!(
                     tenant = named(&self.tenant),
@@ -307,10 +336,9 @@ impl GroupLoop {
             if self.retries.has_given_up() {
                 // While the storage fails, each evaluation would only wait for its timeouts.
                 at = newest;
-            } else if self.pace.is_slow() {
-                Slot { at, missed } = schedule.next(at, self.shared.now());
             } else {
-                at = at + interval;
+                let on_time = if self.cannot_catch_up(at) { self.shared.now() } else { at };
+                Slot { at, missed } = self.next_slot(at, on_time);
             }
             evaluated += 1;
         }
@@ -368,10 +396,12 @@ impl GroupLoop {
         }
         self.batches = batches;
         self.shared_reads.clear();
+        let queries_took = started.elapsed();
         // Queries that hang while this ruler is cut off end when another one evaluates the group.
         if started.elapsed() > CONFIRM_AFTER.to_std() && !self.confirm(slot.at).await {
             return false;
         }
+        let confirmed = Instant::now();
         self.write(slot.at).await;
         self.end_removed(slot.at).await;
         self.close_gaps(slot.at).await;
@@ -379,6 +409,9 @@ impl GroupLoop {
             self.delay = 0;
         } else if self.retries.has_failed() {
             self.add_delay(started_at);
+        } else if let Some(term) = self.term.as_mut().filter(|_| scope.alerts) {
+            // Without the wait for the leader, which only a ruler that is cut off has.
+            self.uncommitted.extend(term.grid.record(queries_took + confirmed.elapsed(), definition.interval));
         }
         let is_owner = self.commit_to_cluster(slot.at, scope).await;
         if scope.notifies {

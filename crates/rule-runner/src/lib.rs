@@ -15,6 +15,7 @@ mod commits;
 #[doc(hidden)]
 pub mod fuzzing;
 mod gaps;
+mod grid;
 mod group_loop;
 mod keep_firing;
 mod manager;

@@ -358,6 +358,7 @@ impl Runner {
                 if let Ok(old) = before.task.await {
                     if let Some(term) = &mut term {
                         (term.evaluated_at, term.takes_over) = (old.evaluated_at, false);
+                        term.grid = old.grid;
                         term.deletions = old.group.states().deletions(&of_group);
                     }
                     group = old.group.reloaded(of_group);

@@ -49,3 +49,26 @@ async fn a_group_that_gains_on_the_present_skips_nothing_and_shows_its_lag() {
     assert!(evaluated.len() > 420 && evaluated.windows(2).all(|pair| pair[1] - pair[0] == 2), "{evaluated:?}");
     assert_eq!(problems(&ruler), "");
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_next_owner_of_a_slow_group_evaluates_the_times_that_the_first_would_have() {
+    let times = async |failure_after: Option<u64>| {
+        let text = "groups: [{name: g, interval: 2s, rules: [{record: r, expr: 'vector(1)'}]}]";
+        let simulated = SimulatedCluster::with(1, SERIES, load("r.yml", text, &LoadOptions::default()).unwrap().groups);
+        *simulated.query_time.lock().unwrap() = Duration::from_secs(5);
+        let mut _ruler = start(&simulated, "a");
+        if let Some(seconds) = failure_after {
+            sleep(Duration::from_secs(seconds)).await;
+            drop(_ruler);
+            silence(&simulated, "a", LEASE + Duration::from_secs(1)).await;
+            _ruler = start(&simulated, "b");
+        }
+        sleep(Duration::from_secs(200)).await;
+        evaluated(&simulated)[..20].to_vec()
+    };
+    let undisturbed = times(None).await;
+    // Before and after the group begins to skip.
+    for seconds in [14, 45] {
+        assert_eq!(times(Some(seconds)).await, undisturbed, "after {seconds} s");
+    }
+}
