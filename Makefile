@@ -130,7 +130,7 @@ chaos: setup ## make it fail under load, and check its promises: SEEDS=1-4 ROUND
 	tools/peers.sh prometheus victoria-metrics alertmanager libfaketime >/dev/null
 	$(BUILD) --bins
 	$(if $(RELEASED),NARTHEX_RELEASED=$(RELEASED)) $(TARGET)/debug/chaos-run chaos/scenarios
-	$(TARGET)/debug/chaos-random --links --seeds $(SEEDS) --rounds $(ROUNDS) --jobs $(JOBS)
+	$(TARGET)/debug/chaos-random --links --slow --seeds $(SEEDS) --rounds $(ROUNDS) --jobs $(JOBS)
 
 fmt: ## format the code
 	cargo fmt --all

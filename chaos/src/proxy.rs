@@ -16,12 +16,16 @@ use crate::serve::Connections;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a stalled connection looks for a change of the mode.
 const POLL: Duration = Duration::from_millis(20);
+/// In each direction, so that a round trip takes 150 ms more.
+const DELAY: Duration = Duration::from_millis(75);
 /// Further connections are closed at once.
 const CONNECTIONS_MAX: usize = 512;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
     Pass,
+    /// Bytes arrive late.
+    Delay,
     /// Bytes wait, as if packets were dropped. They arrive when the mode changes.
     Stall,
     /// Open connections are closed, and new ones are refused.
@@ -174,6 +178,9 @@ fn copy(mut from: &TcpStream, mut to: &TcpStream, connection: &Connection, conne
             Err(error) if error.kind() == ErrorKind::Interrupted => continue,
             Err(_) => break,
         };
+        if connection.state.is(Mode::Delay) {
+            std::thread::sleep(DELAY);
+        }
         // The mode may have changed during the read.
         while connection.is_stalled() && !connections.is_ended() {
             std::thread::sleep(POLL);
@@ -202,6 +209,10 @@ mod tests {
         let mut kept = Client::new(&proxy.address(), Duration::from_secs(10));
         let fresh = || Client::new(&proxy.address(), Duration::from_millis(200));
         assert_eq!(kept.get("/").unwrap().body, b"here");
+
+        proxy.set(Mode::Delay);
+        let began = std::time::Instant::now();
+        assert!(kept.get("/").is_ok() && began.elapsed() >= 2 * DELAY);
 
         proxy.set(Mode::Stall);
         assert!(fresh().get("/").is_err(), "a new connection gets an answer");

@@ -30,7 +30,7 @@ use harness::now_ms;
 use history::{History, Recorder};
 use nemesis::Nemesis;
 use nodes::Nodes;
-use schedule::Step;
+use schedule::{Kind, Step};
 use surroundings::Surroundings;
 use workload::Workload;
 
@@ -88,6 +88,10 @@ impl Run {
 
     fn cuts_links(&self) -> bool {
         self.rounds.iter().flatten().any(|step| schedule::OF_LINKS.contains(&step.kind))
+    }
+
+    fn slows_disks(&self) -> bool {
+        self.rounds.iter().flatten().any(|step| matches!(step.kind, Kind::HangDisk | Kind::SlowDisk))
     }
 
     fn record(&self, recorder: &Arc<Recorder>) -> Result<()> {

@@ -40,6 +40,9 @@ struct Arguments {
     /// Also cuts single links between nodes, and to the bucket.
     #[arg(long)]
     links: bool,
+    /// Also makes disks hang, and slows disks, links and the bucket: four more main faults. Needs `cc`.
+    #[arg(long)]
+    slow: bool,
     /// The program under test; otherwise `narthex` beside this program.
     #[arg(long)]
     program: Option<PathBuf>,
@@ -98,8 +101,9 @@ fn run_seed(arguments: &Arguments, programs: &Programs, work: &Path, seed: u64) 
         std::fs::remove_dir_all(&folder).with_context(|| format!("empty {}", folder.display()))?;
     }
     std::fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
-    let more: &[Kind] = if arguments.links { &schedule::OF_LINKS } else { &[] };
-    let rounds = schedule::rounds(seed, arguments.rounds, &arguments.faults, more);
+    let of_slowness: &[Kind] = if arguments.slow { &schedule::OF_SLOWNESS } else { &[] };
+    let of_links: &[Kind] = if arguments.links { &schedule::OF_LINKS } else { &[] };
+    let rounds = schedule::rounds(seed, arguments.rounds, &arguments.faults, &[of_links, of_slowness].concat());
     let began = Instant::now();
     let patience = Duration::from_secs(arguments.patience_s);
     let (history, result) =

@@ -110,7 +110,9 @@ impl<'a, 'run> Nemesis<'a, 'run> {
             return self.choose_ends(step, link);
         }
         let count = match step.kind {
-            Kind::Resize | Kind::BucketAway | Kind::BucketFlaky | Kind::ReceiverAway => return Default::default(),
+            Kind::Resize | Kind::BucketAway | Kind::BucketSlow | Kind::BucketFlaky | Kind::ReceiverAway => {
+                return Default::default();
+            }
             Kind::RulersApart | Kind::RulersDown => return (self.nodes.names(Role::Ruler), Vec::new()),
             Kind::Outage | Kind::LongOutage => 2,
             _ => 1,
@@ -176,6 +178,11 @@ impl<'a, 'run> Nemesis<'a, 'run> {
                     fault.peers.iter().for_each(|peer| self.nodes.cut(peer, &fault.nodes));
                 }
             }
+            Kind::HangDisk => self.nodes.delay_syncs(name, i32::MAX)?,
+            // A leader hands over at one second.
+            Kind::SlowDisk => self.nodes.delay_syncs(name, if step.role == Role::Ruler { 1200 } else { 250 })?,
+            Kind::DelayLinks => self.nodes.delay_links(name),
+            Kind::BucketSlow => bucket_proxy.set(Mode::Delay),
             Kind::CutBucket => bucket_proxy.cut_off(name),
             Kind::BucketAway => bucket_proxy.set(Mode::Refuse),
             Kind::BucketFlaky => {
@@ -235,7 +242,9 @@ impl<'a, 'run> Nemesis<'a, 'run> {
                 fault.nodes.iter().chain(&fault.peers).for_each(|name| self.nodes.mend(name));
             }
             Kind::CutBucket => self.surroundings.bucket_proxy.mend(name),
-            Kind::BucketAway => self.surroundings.bucket_proxy.set(Mode::Pass),
+            Kind::HangDisk | Kind::SlowDisk => self.nodes.delay_syncs(name, 0)?,
+            Kind::DelayLinks => self.nodes.mend(name),
+            Kind::BucketSlow | Kind::BucketAway => self.surroundings.bucket_proxy.set(Mode::Pass),
             Kind::ReceiverAway => self.surroundings.bring_receiver_back(),
             // Not earlier: the group could be repaired before the run has looked at its status.
             Kind::Lose => self.add_spare(name)?,

@@ -74,6 +74,11 @@ impl<'a> Nodes<'a> {
         owners: Arc<Owners>,
         recorder: Arc<Recorder>,
     ) -> Result<Nodes<'a>> {
+        if run.slows_disks() {
+            std::fs::write(run.folder.join("slow_sync.c"), include_str!("slow_sync.c"))?;
+            let arguments = ["-shared", "-fPIC", "-o", "slow_sync.so", "slow_sync.c", "-ldl"];
+            super::bucket::output(Command::new("cc").args(arguments).current_dir(&run.folder))?;
+        }
         let format = run.programs.is_recent.then_some(Format::Parquet);
         let mut nodes = Nodes { run, host, recorder, owners, nodes: BTreeMap::new(), format };
         for (role, count) in Role::COUNTS {
@@ -165,12 +170,18 @@ impl<'a> Nodes<'a> {
         let node = &self.nodes[name];
         let mut command = process::command(Path::new("bash"));
         command.current_dir(&self.run.folder).args(["-c", WRAPPER, "-", "AWS_EC2_METADATA_DISABLED=true"]);
+        let mut preloaded = Vec::new();
         let mut steps = self.run.rounds.iter().flatten();
         if steps.any(|step| step.kind == Kind::ShiftClock && step.role == node.role) {
-            command.arg(format!("LD_PRELOAD={}", self.run.programs.libfaketime.display()));
+            preloaded.push(self.run.programs.libfaketime.display().to_string());
             command.arg(format!("FAKETIME_TIMESTAMP_FILE={name}.clock"));
             command.args(["FAKETIME_CACHE_DURATION=1", "DONT_FAKE_MONOTONIC=1"]);
         }
+        if self.run.slows_disks() {
+            preloaded.push("./slow_sync.so".to_owned());
+            command.arg(format!("CHAOS_SYNC_DELAY={name}.sync"));
+        }
+        command.arg(format!("LD_PRELOAD={}", preloaded.join(":")));
         // Other roles may get the cluster map from ingesters.
         let seeds: &[Role] = if node.role == Role::Ruler { &[Role::Ruler] } else { &[Role::Ruler, Role::Ingester] };
         command.arg(&self.run.programs.narthex).args(node.description.arguments(&self.control_plane(seeds)));
@@ -258,6 +269,14 @@ impl Nodes<'_> {
     pub(super) fn mend(&self, name: &str) {
         self.nodes.values().for_each(|node| node.proxy.mend(name));
         self.nodes[name].proxy.set(Mode::Pass);
+    }
+
+    pub(super) fn delay_links(&self, name: &str) {
+        self.nodes[name].proxy.set(Mode::Delay);
+    }
+
+    pub(super) fn delay_syncs(&self, name: &str, delay_ms: i32) -> Result<()> {
+        config::replace(&self.run.folder.join(format!("{name}.sync")), &delay_ms.to_string())
     }
 
     /// `bytes` is a number or `unlimited`.

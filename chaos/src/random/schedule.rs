@@ -52,6 +52,14 @@ pub enum Kind {
     CutLeader,
     /// No bytes pass between a node and the bucket.
     CutBucket,
+    /// No sync of the node returns.
+    HangDisk,
+    /// Each sync of the node takes long.
+    SlowDisk,
+    /// Calls to the node and their answers are delayed.
+    DelayLinks,
+    /// Requests to the bucket and their answers are delayed.
+    BucketSlow,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,6 +139,8 @@ const OF_SERVICES: [Kind; 3] = [Kind::BucketAway, Kind::BucketFlaky, Kind::Recei
 const ALONE: [Kind; 3] = [Kind::LongOutage, Kind::RulersApart, Kind::RulersDown];
 /// They are drawn on request only, and come alone, too.
 pub const OF_LINKS: [Kind; 4] = [Kind::CutLink, Kind::CutRole, Kind::CutLeader, Kind::CutBucket];
+/// They are drawn on request only, and come alone. They hit an ingester or a ruler.
+pub const OF_SLOWNESS: [Kind; 4] = [Kind::HangDisk, Kind::SlowDisk, Kind::DelayLinks, Kind::BucketSlow];
 /// The roles that call others besides the rulers, which all roles call.
 const CALLS: [(Role, Role); 7] = [
     (Role::Scraper, Role::Ingester),
@@ -165,6 +175,11 @@ pub fn rounds(seed: u64, count: usize, only: &[Kind], more: &[Kind]) -> Vec<Vec<
             rounds.push(vec![cut(&mut random, kind)]);
             continue;
         }
+        if let Some(kind) = main.filter(|kind| OF_SLOWNESS.contains(kind)) {
+            let role = random.pick(&[Role::Ingester, Role::Ruler]);
+            rounds.push(vec![step(&mut random, kind, role)]);
+            continue;
+        }
         let mut steps = Vec::from_iter(main.map(|kind| step(&mut random, kind, Role::Ingester)));
         if main.is_none_or(|kind| !ALONE.contains(&kind)) {
             let other = random.pick(&Role::COUNTS[2..]).0;
@@ -185,6 +200,8 @@ pub fn rounds(seed: u64, count: usize, only: &[Kind], more: &[Kind]) -> Vec<Vec<
 fn step(random: &mut Random, kind: Kind, role: Role) -> Step {
     let length_ms = match kind {
         Kind::LongOutage => 4 * RESEND_DELAY_MS + 15_000,
+        // Longer than it takes a node to count waiting as a failure.
+        _ if OF_SLOWNESS.contains(&kind) => random.between(15_000, 25_000),
         // Longer than it takes the control plane to give a node up.
         _ if random.one_in(5) => random.between(11_000, 14_000),
         _ => random.between(300, 6000),
@@ -230,6 +247,7 @@ mod tests {
             seen.extend(rounds.iter().flatten().map(|step| step.kind));
         }
         assert!(OF_LINKS.iter().all(|kind| seen.insert(*kind)), "links are cut on request only");
+        assert!(OF_SLOWNESS.iter().all(|kind| seen.insert(*kind)), "parts are slowed on request only");
         assert_eq!(Vec::from_iter(seen), Kind::value_variants());
     }
 

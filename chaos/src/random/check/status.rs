@@ -19,7 +19,8 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
 /// Whether the run keeps the fault up until the status shows it.
 pub fn is_watched(fault: &Fault) -> bool {
     OF_LINKS.contains(&fault.kind)
-        || matches!(fault.kind, Kind::FillDisk | Kind::Lose | Kind::LongOutage) && !fault.peers.is_empty()
+        || matches!(fault.kind, Kind::FillDisk | Kind::HangDisk | Kind::Lose | Kind::LongOutage)
+            && !fault.peers.is_empty()
 }
 
 /// What the status has not shown of a watched fault.
