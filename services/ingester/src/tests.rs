@@ -1,4 +1,5 @@
 mod alone;
+mod backlog;
 mod closing;
 mod filling;
 mod groups;
@@ -9,6 +10,7 @@ mod owners;
 mod series_limits;
 mod tenant_limits;
 mod test_group;
+mod waiting;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
