@@ -41,7 +41,7 @@ pub fn check_whole(block: &Block, progress: &dyn Fn(u64) -> ControlFlow<()>) -> 
     if block.meta().digest.is_some() {
         return check_digest(block, progress);
     }
-    for series in block.postings(&[])?.chunks(batch_series(block.meta(), 1)) {
+    for series in block.postings(&[])?.chunks(batch_series(block, 1)) {
         go_on(block.read_many(series)?.len())?;
     }
     Ok(())
