@@ -103,6 +103,8 @@ fn past_deletions_key(cluster: &str, tenant: &TenantId) -> Key {
     Key::from(format!("closed/{cluster}/deleted/{tenant}.json"))
 }
 
+type FileContent = BoxStream<'static, Result<Bytes, Error>>;
+
 impl Bucket {
     /// The files of a block, with their sizes in bytes.
     pub async fn block_files(&self, ulid: Ulid) -> Result<BTreeMap<String, u64>, Error> {
@@ -133,7 +135,7 @@ impl Bucket {
         &'a self,
         ulid: Ulid,
         path: &'a str,
-    ) -> BoxFuture<'a, Result<Option<(u64, BoxStream<'static, Result<Bytes, Error>>)>, Error>> {
+    ) -> BoxFuture<'a, Result<Option<(u64, FileContent)>, Error>> {
         Box::pin(async move {
             if !is_block_file(path) {
                 return Ok(None);
