@@ -30,7 +30,7 @@ use harness::now_ms;
 use history::{History, Recorder};
 use nemesis::Nemesis;
 use nodes::Nodes;
-use schedule::Step;
+use schedule::{Kind, Step};
 use surroundings::Surroundings;
 use workload::Workload;
 
@@ -40,6 +40,7 @@ pub struct Programs {
     pub narthex: PathBuf,
     /// Whether it has skeletons, Parquet blocks and `retention_by_series`, which came in one version.
     pub is_recent: bool,
+    pub has_removal_delay: bool,
     pub prometheus: PathBuf,
     pub promtool: PathBuf,
     pub alertmanager: PathBuf,
@@ -55,6 +56,7 @@ impl Programs {
         Ok(Programs {
             narthex,
             is_recent: help.contains("--compactor.format"),
+            has_removal_delay: help.contains("--storage.removal-delay"),
             prometheus: peer("PROMETHEUS")?,
             promtool: peer("PROMTOOL")?,
             alertmanager: peer("ALERTMANAGER")?,
@@ -88,6 +90,10 @@ impl Run {
 
     fn cuts_links(&self) -> bool {
         self.rounds.iter().flatten().any(|step| schedule::OF_LINKS.contains(&step.kind))
+    }
+
+    fn slows_disks(&self) -> bool {
+        self.rounds.iter().flatten().any(|step| matches!(step.kind, Kind::HangDisk | Kind::SlowDisk))
     }
 
     fn record(&self, recorder: &Arc<Recorder>) -> Result<()> {

@@ -115,6 +115,7 @@ impl Blocks {
             let Inner { bucket, known, open, refreshing, .. } = &*self.0;
             let mut searched = refreshing.lock().await;
             bucket.release_cache_space().await;
+            bucket.check_binding().await?;
             let top = bucket.top_folders().await?;
             let listed = top.iter().filter_map(|name| name.parse().ok()).collect();
             let unread = known.write().list(&listed);
@@ -181,7 +182,17 @@ impl Blocks {
     /// checks that the bucket can be listed.
     pub async fn refresh_if_small(&self) -> Result<(), Error> {
         let is_large = self.0.bucket.is_remote() && self.0.known.read().metas().nth(SMALL_BLOCKS_MAX).is_some();
-        if is_large { self.0.bucket.probe().await } else { self.refresh().await }
+        if !is_large {
+            return self.refresh().await;
+        }
+        self.0.bucket.check_binding().await?;
+        self.0.bucket.probe().await
+    }
+
+    /// New queries read no block any more.
+    pub(crate) fn forget_all(&self) {
+        *self.0.known.write() = BlockList::default();
+        self.0.open.lock().clear();
     }
 
     /// Waits until a refresh has completed.
@@ -262,16 +273,19 @@ impl Blocks {
     }
 
     fn unread_samples(&self, tenant: &TenantId, range: TimeRange) -> Missing {
+        if let Some(warnings) = self.0.bucket.binding_warnings(range) {
+            return warnings.iter().copied().collect();
+        }
         let tenancy = self.0.bucket.tenancy();
         let known = self.0.known.read();
-        if !known.is_listed() && self.0.bucket.is_remote() {
+        if !known.is_listed() && (self.0.bucket.is_remote() || self.0.bucket.binding.is_some()) {
             return Missing::from_iter(["the bucket could not be listed yet, the samples of its blocks are missing"]);
         }
         known.missing(tenant, range, tenancy)
     }
 
     /// Warnings about blocks of other systems in the range.
-    fn foreign(&self, tenant: &TenantId, range: TimeRange) -> Vec<String> {
+    pub fn foreign(&self, tenant: &TenantId, range: TimeRange) -> Vec<String> {
         let tenancy = self.0.bucket.tenancy();
         self.0.known.read().foreign.of(tenant, range, tenancy).iter().map(ToString::to_string).collect()
     }
@@ -311,6 +325,7 @@ impl Blocks {
             let opened = Block::open_known(this.0.bucket.cached(ulid, this.0.bucket.source(ulid)), meta.clone());
             match opened.and_then(|block| deletions.hide(block)) {
                 Ok(block) => {
+                    let block = block.with_memory(this.0.bucket.query_memory());
                     let block = Arc::new(block.with_matches(this.0.matches.clone()));
                     let mut open = this.0.open.lock();
                     if this.0.other_deletions.is_current(&deletions) {
@@ -325,11 +340,11 @@ impl Blocks {
         opening.await.unwrap_or_else(|e| Err(format!("open block {ulid}: {e}")))
     }
 
-    /// Converts the error for the query, and marks the block as unreadable. A query that exceeds its limit of series
+    /// Converts the error for the query, and marks the block as unreadable. A query that exceeds one of its limits
     /// says nothing about the block.
     fn failed(&self, meta: &Arc<BlockMeta>, e: ReadError) -> SelectError {
         let ulid = meta.ulid;
-        if matches!(e, ReadError::TooManySeries { .. }) {
+        if e.is_limit() {
             return e.into_select_error(&ulid.to_string());
         }
         let retry = retry(&e);

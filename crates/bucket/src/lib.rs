@@ -5,13 +5,16 @@
 //! <ULID>/{deletion-mark.json, no-compact-mark.json}       marks, as Thanos has them
 //! <ULID>/adoption-mark.json                                who owns a block that was imported without an owner
 //! closed/<cluster>/<group>/<start of the range in ms>.json  the manifest of a closed range, created once
+//! closed/<cluster>/mark.json                               binds the data directories of the cluster to this bucket
 //! closed/changed.json                                      written anew after a change of old blocks
 //! closed/<cluster>/expired.json                            how far history was deleted by its age
+//! closed/<cluster>/removals.json                           announced removals, and how long they have waited
 //! closed/<cluster>/retention.json                          the retention of each tenant
 //! closed/<cluster>/retention-by-series.json                the lists of `retention_by_series` that hold
 //! closed/<cluster>/state.json                              its deletions and stored rule groups
 //! closed/<cluster>/adoption.json                           the cluster that has taken its place
 //! closed/<cluster>/deleted/<tenant>.json                   deletions that are no longer in force, for backups
+//! closed/<cluster>/backups/<tenant>.json                   written anew after each complete backup
 //! closed/<cluster>/emptied/<ULID>.json                     all samples of a block were deleted
 //! merging/<cluster>/<ULID>.json                            a merged block is being uploaded
 //! debug/probe-<name>/object                                exists for a moment when a process that writes starts
@@ -22,6 +25,7 @@
 
 mod azure;
 mod backup;
+mod binding;
 mod blocks;
 mod by_tenant;
 mod bytes_read;
@@ -36,6 +40,7 @@ mod foreign;
 #[doc(hidden)]
 pub mod fuzzing;
 mod gcs;
+mod hedging;
 mod http;
 mod imports;
 mod known;
@@ -45,6 +50,7 @@ mod marks;
 mod open;
 mod other_deletions;
 mod partitions;
+mod prefix;
 mod probe;
 mod reachability;
 mod read_only;
@@ -61,7 +67,8 @@ mod superseded;
 mod survey;
 mod threads;
 
-pub use backup::{BackupFile, TenantBlock, TenantContents, is_block_file};
+pub use binding::{Announcement, Binding, BucketMark, ManifestId, Move};
+pub use backup::{BackupFile, ServerRetention, TenantBlock, TenantContents, is_block_file};
 pub use blocks::Blocks;
 pub use by_tenant::{BlockState, BlocksByTenant};
 pub use bytes_read::BytesRead;
@@ -86,11 +93,12 @@ pub use series_retention::{
 };
 pub use sizes::{note_prometheus_bytes, prometheus_bytes};
 pub use sql_view::{SqlView, SqlViewError};
-pub use state::{ClusterState, StoredDeletion, StoredRuleGroup};
+pub use state::{ClusterState, StateVersions, StoredDeletion, StoredRuleGroup};
 pub use store::{Bucket, Error, Tenancy, Writers};
 pub use stream::{OnFailure, Readers, merged, stream_block};
 pub use superseded::{sources, substitutes, superseded};
 pub use survey::{BlockObjects, ListedBlock};
+pub use threads::side_by_side;
 
 #[cfg(test)]
 mod tests;

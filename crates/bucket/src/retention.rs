@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use model::TenantId;
 use object_store::path::Path as Key;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 
@@ -29,8 +30,12 @@ impl Default for ExpiryTimes {
 impl ExpiryTimes {
     /// Whether a block of the tenant that ends at `maxt` may have been deleted.
     pub fn covers(&self, tenant: &str, maxt: i64) -> bool {
-        let before = if tenant == TenantId::ANONYMOUS { Some(&self.before) } else { self.tenants.get(tenant) };
-        before.is_some_and(|before| maxt <= *before)
+        self.before(tenant).is_some_and(|before| maxt <= before)
+    }
+
+    /// The latest end of a block of the tenant that may have been deleted.
+    pub fn before(&self, tenant: &str) -> Option<i64> {
+        if tenant == TenantId::ANONYMOUS { Some(self.before) } else { self.tenants.get(tenant).copied() }
     }
 
     /// Notes that a block of the tenant that ends at `maxt` has expired.
@@ -81,7 +86,20 @@ fn retentions_key(cluster: &str) -> Key {
     Key::from(format!("closed/{cluster}/retention.json"))
 }
 
+fn removals_key(cluster: &str) -> Key {
+    Key::from(format!("closed/{cluster}/removals.json"))
+}
+
 impl Bucket {
+    /// The compactor's note of announced removals. Nothing else reads it, so the compactor defines its contents.
+    pub async fn removals<T: DeserializeOwned>(&self, cluster: &str) -> Result<Option<T>, Error> {
+        self.read_json(&removals_key(cluster)).await
+    }
+
+    pub async fn set_removals(&self, cluster: &str, note: &impl Serialize) -> Result<(), Error> {
+        self.write_json(&removals_key(cluster), note).await
+    }
+
     /// Whether a block that ends at `maxt` is gone because it has expired, or all of its samples were deleted.
     pub async fn is_deleted_on_purpose(
         &self,

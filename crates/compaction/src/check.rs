@@ -3,10 +3,10 @@
 use std::ops::ControlFlow;
 
 use block::{Block, ChunkFault, Digest, Digester, ReadError};
-use model::{Labels, TimestampMs};
+use model::{Labels, MatchOp, Matcher, TimestampMs};
 use storage::ErrorClass;
 
-use crate::merge::batch_series;
+use crate::merge::{PROGRESS_SERIES, batch_bytes, batch_series};
 
 #[derive(Debug, thiserror::Error)]
 pub enum CheckError {
@@ -31,12 +31,33 @@ impl CheckError {
     }
 }
 
+/// Reads all postings, series and chunks, which checks their checksums, and compares the digest if there is one.
+pub fn check_whole(block: &Block, progress: &dyn Fn(u64) -> ControlFlow<()>) -> Result<(), CheckError> {
+    let go_on = |series: usize| if progress(series as u64).is_break() { Err(CheckError::Stopped) } else { Ok(()) };
+    for name in block.label_names(&[])? {
+        block.postings(&[Matcher::new(&name, MatchOp::NotEqual, "").expect("it has no regular expression")])?;
+        go_on(0)?;
+    }
+    if block.meta().digest.is_some() {
+        return check_digest(block, progress);
+    }
+    for series in block.postings(&[])?.chunks(batch_series(block, 1)) {
+        go_on(block.read_many(series)?.len())?;
+    }
+    Ok(())
+}
+
 /// Reads all samples, unless `meta.json` has no digest. `progress` gets the number of series since the last call.
 pub fn check_digest(block: &Block, progress: &dyn Fn(u64) -> ControlFlow<()>) -> Result<(), CheckError> {
     let Some(stored) = block.meta().digest else { return Ok(()) };
     let mut digester = Digester::default();
-    for series in block.postings(&[])?.chunks(batch_series(block.meta(), 1)) {
-        for (labels, chunks) in block.read_many(series)? {
+    let mut rest = &block.postings(&[])?[..];
+    while !rest.is_empty() {
+        let count = rest.len().min(batch_series(block, 1)).min(PROGRESS_SERIES as usize);
+        let mut batch = block.read_first(&rest[..count], batch_bytes(block, 1))?;
+        let series = &rest[..batch.series.len()];
+        rest = &rest[series.len()..];
+        for (labels, chunks) in &mut batch.series {
             digester.add_series(&labels);
             for chunk in &chunks {
                 let faulty = |fault| CheckError::Chunk { labels: labels.clone(), mint: chunk.mint, fault };

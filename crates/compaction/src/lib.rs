@@ -11,10 +11,10 @@ mod plan;
 mod skeletons;
 mod symbols;
 
-pub use check::{CheckError, check_digest};
+pub use check::{CheckError, check_digest, check_whole};
 pub use chunks::without_deleted;
 pub use importing::write_as_prometheus;
-pub use merge::{Merge, MergeError};
+pub use merge::{Merge, MergeError, SideBySide, read_each};
 pub use plan::{Candidate, Job, LENGTH_MAX, LENGTHS, Limits, length_max, plan};
 pub use skeletons::write_skeletons;
 

@@ -11,12 +11,14 @@
 mod bootstrap;
 mod codec;
 mod disk;
+mod disk_delay;
 mod flusher;
 #[doc(hidden)]
 pub mod fuzzing;
 mod grpc;
 mod log;
 mod machine;
+mod moved;
 mod network;
 mod node;
 mod service;

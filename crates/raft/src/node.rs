@@ -21,9 +21,11 @@ use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{oneshot, watch};
 
 use crate::disk::{Db, OpenError};
+use crate::disk_delay::DiskDelay;
 use crate::flusher::Flusher;
 use crate::log::Log;
 use crate::machine::{self, Machine, StateWatches};
+use crate::moved::MovedVoters;
 use crate::network::{self, Network};
 use crate::store::{DiskError, DiskStatus, Store};
 use crate::transport::{Call, Peer, Transport, VoterId};
@@ -76,6 +78,8 @@ pub struct Node {
     state: Arc<Mutex<State>>,
     threads: Handle,
     disk: DiskStatus,
+    disk_delay: Arc<parking_lot::Mutex<DiskDelay>>,
+    pub(crate) moved: MovedVoters,
     /// When a leader last sent this node a heartbeat or entries. The lock guards a value that is copied, and is never
     /// held over an await.
     last_leader_contact: Mutex<Option<Instant>>,
@@ -218,6 +222,7 @@ impl Node {
             let id = db.id();
             let store = Arc::new(Store::new(db));
             let disk = store.status();
+            let disk_delay = Arc::clone(&store.delay);
             let (flusher, flush_thread) = Flusher::start(Arc::clone(&store)).map_err(|e| start(e.into()))?;
             let (publish_map, map) = watch::channel(Arc::new(ClusterMap::default()));
             let (publish_stored_rules, stored_rules) = watch::channel(Arc::new(StoredRules::default()));
@@ -232,7 +237,8 @@ impl Node {
             let machine = Machine::new(Arc::clone(&store), flusher.clone(), published);
             let log = Log::new(Arc::clone(&store), flusher);
             let config = Arc::new(config().validate().map_err(|e| start(e.into()))?);
-            let network = Network::new(id, transport, disk.clone());
+            let moved = MovedVoters::default();
+            let network = Network::new(id, transport, disk.clone(), moved.clone());
             let raft = threads.spawn(async move {
                 let raft = Raft::new(id.0, config, network, log, machine).await?;
                 // The metrics are empty until openraft's own task has started. It answers only then.
@@ -266,6 +272,8 @@ impl Node {
                 state,
                 threads,
                 disk,
+                disk_delay,
+                moved,
                 last_leader_contact,
                 running,
             })
@@ -394,6 +402,16 @@ impl Node {
     /// Why the node cannot write its log. Meanwhile it takes no part in its group.
     pub fn disk_error(&self) -> Option<DiskError> {
         self.disk.error()
+    }
+
+    /// The age of the write or sync of the log that is under way.
+    pub fn disk_wait(&self) -> Duration {
+        self.disk_delay.lock().wait(Instant::now())
+    }
+
+    /// How long writes to the log take, if its disk is slow or hangs.
+    pub fn slow_disk(&self) -> Option<Duration> {
+        self.disk_delay.lock().excessive(Instant::now())
     }
 
     pub fn metrics(&self) -> Metrics {

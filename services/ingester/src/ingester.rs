@@ -21,12 +21,14 @@ use crate::bodies::Bodies;
 use crate::config::{Clock, Config, Window};
 use crate::copy::CopyStatus;
 use crate::group::{Core, Group, InFlight, Waiter};
+use crate::outages::Outages;
 use crate::owners::Owners;
 use crate::pipeline::{Failures, Pipeline, Shared};
 use crate::pull::{PeerStatus, Pulls};
 use crate::records::{self, RecordError};
 use crate::recover::{self, Damage, Recovery};
 use crate::series_limits::{SeriesLimiter, Shares};
+use crate::waiting::WaitTimer;
 
 /// Maximum distance of a timestamp from 1970, in ms. Chunk references store timestamps in 48 bits.
 pub(crate) const TIME_MAX: i64 = 1 << 46;
@@ -99,8 +101,13 @@ pub struct Ingester {
     pub(crate) group: GroupId,
     pub(crate) partition_count: u32,
     pub(crate) clock: Clock,
+    /// The configured window, widened by `outages`.
     pub(crate) window: Window,
+    /// Only the clock is read while the lock is held.
+    pub(crate) outages: Arc<Mutex<Outages>>,
     pub(crate) pulls: Arc<Pulls>,
+    /// Runs while a range is cut and uploaded.
+    pub(crate) uploading: WaitTimer,
     recovery: Recovery,
     snapshot_after_bytes: usize,
     conflicts: AtomicU64,
@@ -174,6 +181,8 @@ impl Ingester {
             held: Mutex::default(),
             holes: Mutex::default(),
             failures: Mutex::new(Failures::default()),
+            logging: WaitTimer::default(),
+            applying: WaitTimer::default(),
             lost_end: watch::Sender::default(),
             refuses: AtomicBool::new(false),
             may_truncate: AtomicBool::new(false),
@@ -183,6 +192,15 @@ impl Ingester {
             kept_for_peers_bytes: AtomicU64::new(u64::MAX),
         });
         let pipeline = Pipeline::start(opened.log, shared.clone(), config.sync)?;
+        let outages = Arc::<Mutex<Outages>>::default();
+        let window: Window = {
+            let outages = outages.clone();
+            let clock = config.clock.clone();
+            Arc::new(move || {
+                let configured = (config.window)();
+                outages.lock().widen(configured, clock())
+            })
+        };
         Ok(Arc::new(Ingester {
             shared,
             pipeline: RwLock::new(pipeline),
@@ -190,8 +208,10 @@ impl Ingester {
             group: config.entry.id(),
             partition_count: config.partition_count,
             clock: config.clock,
-            window: config.window,
+            window,
+            outages,
             pulls: Arc::default(),
+            uploading: WaitTimer::default(),
             recovery: opened.recovery,
             snapshot_after_bytes: config.snapshot_after_bytes,
             conflicts: AtomicU64::new(0),
@@ -462,6 +482,34 @@ impl Ingester {
             gone
         };
         tokio::task::spawn_blocking(collect).await
+    }
+
+    /// Accepts samples from `from` on again. See [`replication::Record::Reopened`].
+    pub(crate) async fn reopen(self: &Arc<Ingester>, from: TimestampMs) -> Result<(), crate::CloseError> {
+        let this = self.clone();
+        // First, so that no snapshot deletes the chunk files of new samples.
+        let lower = move || {
+            let mut snapshot = this.snapshot.lock();
+            *snapshot = SnapshotState::default();
+            let mut freed_before = this.freed_before.lock();
+            *freed_before = from.min(*freed_before);
+        };
+        tokio::task::spawn_blocking(lower).await?;
+        self.change(|replica| replica.reopen(from)).await?;
+        // Earlier versions ignore the record, and would discard the batches after it.
+        let this = self.clone();
+        if let Err(e) = tokio::task::spawn_blocking(move || this.write_snapshot()).await? {
+            tracing::warn!(error = %chain(&e), "write head snapshot failed");
+        }
+        Ok(())
+    }
+
+    /// The manifest of the newest range that this replica has dropped.
+    pub fn newest_manifest(&self) -> Option<bucket::ManifestId> {
+        let state = self.state();
+        let unnamed = (state.watermark > TimestampMs::MIN).then(|| state.watermark - RANGE);
+        let start = state.dropped.keys().next_back().copied().or(unnamed)?;
+        Some(bucket::ManifestId { start: start.0, group: self.group.0 })
     }
 
     /// Starts of the ranges that have samples here and are not freed. Includes ranges that would have samples if peers

@@ -74,7 +74,7 @@ fn ten_thousand_blocks_of_another_cluster_delay_nothing_and_are_kept() -> Result
         Ok(server.process.plain_log().contains("this cluster did not write them").then_some(()))
     })?;
     server.stop()?;
-    let left = mock.keys().iter().filter(|key| !key.ends_with("/state.json")).count();
+    let left = mock.keys().iter().filter(|key| key.split('/').count() == 4).count();
     ensure!(left == BLOCKS as usize, "{left} objects are left");
     Ok(())
 }
@@ -93,7 +93,7 @@ fn until_the_bucket_can_be_reached_answers_have_a_warning() -> Result<()> {
     let server = writer.start()?;
     let mut blocks = 0;
     wait::until("ranges are closed", CLOSE_TIMEOUT, || {
-        let is_manifest = |key: &&String| key.starts_with("closed/") && !key.ends_with("/state.json");
+        let is_manifest = |key: &&String| key.starts_with("closed/") && key.contains("/0/");
         let before = std::mem::replace(&mut blocks, source.keys().iter().filter(is_manifest).count());
         Ok((blocks > 1 && before == blocks && server.process.plain_log().contains("range closed")).then_some(()))
     })?;

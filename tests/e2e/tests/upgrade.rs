@@ -126,8 +126,9 @@ fn check_data(released: &Released) -> Result<()> {
     // With the smallest window, all ranges of the data are due. Samples from the released log are closed into a block now, if
     // that has not happened before.
     let setup = setup.with_config("storage: {tsdb: {out_of_order_time_window: 1h}}\n");
-    // After a long downtime, a node closes ranges only half an hour after its start. So pretend that it ran until now.
+    // After a long downtime, a node closes ranges only two hours after its start. So pretend that it ran until now.
     std::fs::write(setup.data().join("clock"), format!("{}\n", now_ms())).context("write the time of the last run")?;
+    std::fs::write(setup.data().join("outages"), "").context("forget the downtime")?;
     let mut server = setup.start()?;
     wait::until("the last range is closed", CLOSE_TIMEOUT, || {
         server.process.ensure_running()?;
@@ -318,6 +319,7 @@ fn example(kind: &str) -> Result<&'static str> {
         "N" | "BYTES" => "3",
         "DURATION" => "1m",
         "YAML" => "type: FILESYSTEM",
+        "FORMAT" => "parquet",
         "PATH" => "/a",
         _ => return Err(anyhow::anyhow!("no example of a {kind}")),
     })
@@ -365,6 +367,7 @@ fn check_accepted(arguments: &[&str]) -> Result<()> {
 #[test]
 fn every_flag_of_a_released_version_is_accepted() -> Result<()> {
     ensure!(check_accepted(&["all", "--no-such-flag"]).is_err() && check_accepted(&["all", "--wal.sync=x"]).is_err());
+    let mut seen = BTreeSet::new();
     for released in released::all()? {
         let roles = read_help(&released.help()?).with_context(|| released.version.clone())?;
         ensure!(
@@ -374,7 +377,9 @@ fn every_flag_of_a_released_version_is_accepted() -> Result<()> {
         );
         for Role { name, flags, commands } in &roles {
             for word in flags.iter().chain(commands.iter().filter(|command| *command != "help")) {
-                check_accepted(&[name, word]).with_context(|| released.version.clone())?;
+                if seen.insert([name.clone(), word.clone()]) {
+                    check_accepted(&[name, word]).with_context(|| released.version.clone())?;
+                }
             }
         }
     }

@@ -58,6 +58,7 @@ async fn serve(flags: &AllFlags, values: FlagValues, memory: limits::Memory) -> 
         if flags.is_agent() { "none: agent mode".to_owned() } else { retention_text(&active_config.config()) };
     info!(retention = if retention.is_empty() { "for ever" } else { &retention }, "configuration loaded");
     let data = DataDir::open(&flags.storage.path)?;
+    data_dir::claim_for_role(&flags.storage.path, "all")?;
     let incarnation = data.incarnation;
     let bucket = flags.bucket.open_to_write(&flags.storage, bucket::Writers::One, process)?;
     let cache = flags.page_cache.open(&flags.storage, bucket.is_remote() || flags.foreign.is_given(), process);
@@ -96,8 +97,12 @@ async fn serve(flags: &AllFlags, values: FlagValues, memory: limits::Memory) -> 
         stopped: running.stopped.clone(),
         process,
     })?);
-    let routes = routes.merge(flags.backup.routes(storage.backup_source(), access.tenants().clone()));
+    let backups =
+        flags.backup.routes(storage.backup_source(), access.tenants().clone(), storage.retention.clone(), process);
+    let routes = routes.merge(backups);
     let routes = routes.merge(storage.compaction.routes());
+    let routes =
+        routes.merge(flags.api.guard(storage.compaction.removal_routes(flags.api.enable_admin_api), &flags.web)?);
     let routes = if flags.is_agent() { querier::refuse_queries(routes) } else { routes };
     let otlp = listen_otlp(&flags.receiver, &flags.web, access, &roles.distributor).await?;
 
@@ -111,7 +116,7 @@ async fn serve(flags: &AllFlags, values: FlagValues, memory: limits::Memory) -> 
         running.serve(listener, router);
     }
     // Clients send queries when `/-/ready` succeeds. Most buckets are listed by then, so that the results are complete.
-    drop(tokio::time::timeout(BLOCKS_TIMEOUT, storage.blocks.until_refreshed()).await);
+    drop(tokio::time::timeout(BLOCKS_TIMEOUT, storage.until_bucket_read()).await);
     status.set_ready();
     info!("ready");
 
@@ -268,6 +273,7 @@ impl Roles {
             cache: flags.api.cache(&process.memory),
             cors_origin: flags.api.cors_origin()?,
             lifecycle_enabled: flags.config.enable_lifecycle,
+            partial_response: flags.api.partial_response,
             remote_read: flags.api.raw_reads.remote_read(),
             ..self.queries.clone()
         };

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bucket::{Blocks, Writers};
+use bucket::{Blocks, StateVersions, Writers};
 use clap::{Arg, Args};
 use cluster::{Command, NewRuleGroup, Role};
 use compactor::{
@@ -22,8 +22,8 @@ use tracing::info;
 
 use super::wiring::tenancy;
 use crate::flags::{
-    BackupApiFlags, BucketFlags, FlagValues, FormatFlags, NodeFlags, RetentionFlags, UploadFlags, UploadInputs,
-    byte_size, model_duration, required_bucket,
+    BackupApiFlags, BucketFlags, FlagValues, FormatFlags, MemoryFlags, NodeFlags, RetentionFlags, UploadFlags,
+    UploadInputs, byte_size, model_duration, required_bucket,
 };
 use crate::node::{self, Kind, Node, RunningRole};
 use crate::status::process_routes;
@@ -37,6 +37,8 @@ pub(crate) struct CompactorFlags {
     pub(crate) node: NodeFlags,
     #[command(flatten)]
     pub(crate) bucket: BucketFlags,
+    #[command(flatten)]
+    pub(crate) memory: MemoryFlags,
     #[command(flatten)]
     pub(crate) retention: RetentionFlags,
     #[command(flatten)]
@@ -55,6 +57,9 @@ pub(crate) struct CompactorFlags {
     /// foreign buckets.
     #[arg(long = "compactor.keep-deletions")]
     pub(crate) keep_deletions: bool,
+    /// Let `narthex tool removals --now` end the wait of announced removals.
+    #[arg(long = "web.enable-admin-api")]
+    pub(crate) enable_admin_api: bool,
 }
 
 /// Without Prometheus' old name of the flag, which has no effect in a cluster.
@@ -66,13 +71,14 @@ impl CompactorFlags {
     fn policy(&self) -> anyhow::Result<Policy> {
         let policy =
             Policy::of_cluster(self.retention.time(), self.retention.size, self.delete_delay, self.small_window)?;
-        Ok(Policy { keeps_deletions: self.keep_deletions, format: self.formats.format, ..policy })
+        let removal_delay = self.retention.removal_delay;
+        Ok(Policy { removal_delay, keeps_deletions: self.keep_deletions, format: self.formats.format, ..policy })
     }
 }
 
 pub(crate) fn run(flags: &CompactorFlags, values: FlagValues) -> anyhow::Result<()> {
     let kind = Kind { role: Role::Compactor, has_disk: true, stays_member: false };
-    let memory = limits::Memory::new(limits::MemoryPlan::new(limits::system_limit(), limits::Role::Compactor));
+    let memory = flags.memory.open(limits::Role::Compactor);
     node::run(kind, &flags.node, memory, async |node| start_role(node, flags, values).await)
 }
 
@@ -81,24 +87,26 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
     let storage = &flags.node.storage.path;
     let tenants = node.access.tenants().clone();
     let bucket = flags.bucket.open_to_write(&flags.node.storage, Writers::Several, &node.process)?;
+    let bucket = bucket.with_binding(&super::binding::open(node, &flags.node.storage)?);
     let bucket = bucket.with_tenancy(tenancy(tenants.clone(), node.map.clone()));
     tokio::spawn(bucket.clone().watch("blocks are neither merged nor deleted", node.process.health.clone()));
     let blocks = Arc::new(Blocks::new(bucket));
     let file = tenants.clone();
+    let retention = Arc::new(move |tenant: &str| Retention {
+        time: policy.longest_retention(&file.current(), tenant),
+        time_min: policy.shortest_retention(&file.current(), tenant),
+        bytes: policy.retention_bytes,
+    });
     let uploads = flags.upload.routes(UploadInputs {
         storage: &flags.node.storage,
         blocks: blocks.clone(),
         map: node.map.clone(),
         tenants: tenants.clone(),
-        retention: Arc::new(move |tenant| Retention {
-            time: policy.longest_retention(&file.current(), tenant),
-            time_min: policy.shortest_retention(&file.current(), tenant),
-            bytes: policy.retention_bytes,
-        }),
+        retention: retention.clone(),
         stopped: node.stopped.clone(),
         process: &node.process,
     })?;
-    let backups = flags.backup.routes(backup_source(node, blocks.clone()), tenants.clone());
+    let backups = flags.backup.routes(backup_source(node, blocks.clone()), tenants.clone(), retention, &node.process);
     let time = SettledTime::open(storage)?;
     time.report_to(&node.process.health);
     let metrics = Metrics::default();
@@ -156,8 +164,9 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
     };
     let compacting = tokio::spawn(compact);
     let keeping_time = tokio::spawn(time.keep(node.stopped.clone()));
+    let removals = server::refuse_foreign_pages(shown.removal_routes(flags.enable_admin_api), |_| false);
     Ok(RunningRole {
-        router: process_routes(values, None).merge(uploads).merge(backups).merge(shown.routes()),
+        router: process_routes(values, None).merge(uploads).merge(backups).merge(shown.routes()).merge(removals),
         status: Arc::new(move || RoleStatus {
             compactor: Some(shown.status()),
             wanted: shown.wanted_features(),
@@ -190,6 +199,14 @@ struct Rulers(Reporter);
 impl ControlPlane for Rulers {
     fn rule_groups(&self) -> BoxFuture<'_, Result<Option<Vec<NewRuleGroup>>, ControlPlaneError>> {
         self.0.stored_rule_groups().err_into().boxed()
+    }
+
+    fn versions(&self) -> BoxFuture<'_, Result<StateVersions, ControlPlaneError>> {
+        self.0
+            .committed_versions()
+            .map_ok(|of| StateVersions { map: of.map_version, rules: of.version })
+            .err_into()
+            .boxed()
     }
 
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), ControlPlaneError>> {

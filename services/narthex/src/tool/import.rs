@@ -107,7 +107,7 @@ struct TargetFlags {
     cluster: Option<ClusterId>,
 }
 
-fn cluster_id(text: &str) -> anyhow::Result<ClusterId> {
+pub(super) fn cluster_id(text: &str) -> anyhow::Result<ClusterId> {
     let id = u128::from_str_radix(text, 16).ok().filter(|_| text.len() == 32);
     id.map(ClusterId).context("the id of a cluster has 32 hexadecimal digits")
 }
@@ -176,8 +176,12 @@ impl ImportFlags {
         let flags = &self.upload;
         let now = process::clock::now();
         let source = self.source(now)?;
+        let mut uploads = self.connection.connect(flags.compactor_url.as_deref().unwrap_or(url))?;
+        if flags.accept_retention {
+            uploads.accept_loss(transfer::AcceptedLoss::Any);
+        }
         let import = Import {
-            uploads: &self.connection.connect(flags.compactor_url.as_deref().unwrap_or(url))?,
+            uploads: &uploads,
             queries: &self.connection.connect(url)?,
             temporary: &std::env::temp_dir(),
             now,

@@ -135,7 +135,7 @@ pub(crate) fn query_params(api: &Api, form: &Form, query: QueryParams) -> Result
 async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usize>, timeout: Duration) -> ApiResult {
     let params = query_params(api, form, query)?;
     let times = (params.start.0, params.step.0);
-    let expr = super::usage::record(api, form, parse_query(api, form).await?).await?;
+    let expr = super::usage::record(api, form, parse_query(api, form).await?, &params).await?;
     let tenant = account(&form.caller);
     let text = params.text.clone();
     let progress = evaluator::Progress::default();
@@ -144,10 +144,14 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
     let execution = Execution { range: params.end - params.start, step: params.step, origin: form.origin.clone() };
     let query = evaluator::result_cache::Query { tenant, expr: &expr, params, timeout };
     let evaluation = super::cached::evaluate(api, form, &evaluator, query);
-    let evaluated = api.queries.run(&form.caller, &text, execution, progress, evaluation).await;
-    let (QueryOutcome { mut result, timings, missing, memory, .. }, _) = evaluated.ok_or(QueryError::Canceled)??;
+    let evaluated = api.queries.run(&form.caller, &text, execution, progress.clone(), evaluation).await;
+    let (QueryOutcome { mut result, timings, missing, missing_for_now, memory, .. }, _) =
+        evaluated.ok_or(QueryError::Canceled)??;
 
     view.check(&missing)?;
+    if progress.series_read() == 0 {
+        view.check_empty(&missing_for_now)?;
+    }
     // Missing data comes first, so that the limit for annotations does not cut it off.
     let mut warnings = missing;
     if limit.is_some_and(|limit| truncate(&mut result.value, limit)) {
@@ -280,6 +284,7 @@ pub(crate) async fn exemplars(api: &Api, form: &Form) -> ApiResult {
         return Ok(Answer::Nothing);
     }
     let Some(source) = &api.sources.exemplars else { return Err(ApiError::missing("exemplars in this role")) };
+    super::usage::record_lookup(api, form, &matcher_sets, params::range(start, end));
     let found = across::exemplars(api, form, &**source, params::range(start, end), matcher_sets).await?;
     Ok(Answer::data(|out| put_list(out, b"[]", &found, put_exemplars)))
 }
