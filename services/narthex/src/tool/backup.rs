@@ -41,9 +41,6 @@ pub(super) struct RestoreFlags {
     /// Bring back the samples whose deletion was requested at this time or later, such as -2h.
     #[arg(long = "undo-deletions-since", value_name = "TIME", allow_hyphen_values = true, value_parser = time)]
     undo_deletions_since: Option<TimestampMs>,
-    /// Go on although the retention's size then removes blocks.
-    #[arg(long = "accept-retention")]
-    accept_retention: bool,
     /// Replace the rule groups that the server has too.
     #[arg(long = "replace-rule-groups")]
     replace_rule_groups: bool,
@@ -105,7 +102,7 @@ impl RestoreFlags {
         install_tls();
         let backup = Backup::open(&self.common.destination, &environment::variable)?;
         // A backup keeps expired blocks. The restore warns about them, and they cost no other block.
-        let loss = if self.accept_retention { AcceptedLoss::Any } else { AcceptedLoss::Age };
+        let loss = if self.intake.options().accepts_retention { AcceptedLoss::Any } else { AcceptedLoss::Age };
         let mut server = self.common.connect(&self.url, Some(loss))?;
         let options = RestoreOptions {
             from_tenant: self.from_tenant.clone(),

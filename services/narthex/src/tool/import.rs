@@ -177,7 +177,7 @@ impl ImportFlags {
         let now = process::clock::now();
         let source = self.source(now)?;
         let mut uploads = self.connection.connect(flags.compactor_url.as_deref().unwrap_or(url))?;
-        if flags.accept_retention {
+        if self.intake.options().accepts_retention {
             uploads.accept_loss(transfer::AcceptedLoss::Any);
         }
         let import = Import {
