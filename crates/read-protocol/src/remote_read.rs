@@ -273,12 +273,23 @@ fn read_chunk(message: &[u8]) -> Result<(ChunkEncoding, &[u8]), String> {
 /// Like [`read_frames`], for a compressed `ReadResponse`. The caller limits [`decompressed_len`].
 pub fn read_samples<E: From<DecodeError>>(
     body: &[u8],
+    each: impl FnMut(u64, RawSeries) -> Result<(), E>,
+) -> Result<(), E> {
+    read_samples_or(body, each, |_, error| Err(error))
+}
+
+/// Like [`read_samples`]. `on_error` gets the message of a series that fails, and returns `Ok` to go on with the next.
+pub fn read_samples_or<E: From<DecodeError>>(
+    body: &[u8],
     mut each: impl FnMut(u64, RawSeries) -> Result<(), E>,
+    mut on_error: impl FnMut(&[u8], E) -> Result<(), E>,
 ) -> Result<(), E> {
     let mut results = 0;
     for_each_message(&decompress(body)?, |result| {
         results += 1;
-        for_each_message(result, |series| read_time_series(series, |series| each(results - 1, series)))
+        for_each_message(result, |message| {
+            read_time_series(message, |series| each(results - 1, series)).or_else(|error| on_error(message, error))
+        })
     })
 }
 

@@ -350,19 +350,29 @@ fn is_limit(error: &Error) -> bool {
     }
 }
 
-/// With `skipped`, an invalid series of a stream is noted there, and is no error.
+/// With `skipped`, an invalid series is noted there, and is no error.
 fn read_response<E>(
     mut response: Response<'_>,
     mut skipped: Option<&mut Unread>,
     each: &mut Each<'_, E>,
 ) -> Result<(), Stop<E>> {
     let url = response.url().to_owned();
+    let mut skip = |series: Option<&[u8]>, error: DecodeError| -> Result<(), Stop<E>> {
+        let name = series.and_then(|series| invalid_series(series, &error));
+        let (skipped, name) = skipped.as_mut().zip(name).ok_or(error)?;
+        skipped.add_series(name);
+        Ok(())
+    };
     if response.header("content-type").starts_with(SAMPLES_TYPE) {
         let body = response.read(BODY_BYTES_MAX)?;
         if remote_read::decompressed_len(&body)? > BODY_BYTES_MAX {
             return Err(Error::Body { url, source: BodyError::TooLong { limit_bytes: BODY_BYTES_MAX } }.into());
         }
-        return remote_read::read_samples(&body, |_, series| each(series));
+        let on_error = |series: &[u8], stop: Stop<E>| match stop {
+            Stop::Read(Error::Decode(error)) => skip(Some(series), error),
+            stop => Err(stop),
+        };
+        return remote_read::read_samples_or(&body, |_, series| each(series), on_error);
     }
     let mut pending = BytesMut::new();
     while let Some(piece) = response.chunk()? {
@@ -372,10 +382,7 @@ fn read_response<E>(
             let frame = Bytes::copy_from_slice(&pending[..length]);
             match remote_read::read_frames(&frame, FRAME_BYTES_MAX, |_, series| each(series)) {
                 Err(Stop::Read(Error::Decode(_))) if is_text(&pending) => return Err(ends_early(url, &pending).into()),
-                Err(Stop::Read(Error::Decode(error))) => match (&mut skipped, invalid_series(&frame, &error)) {
-                    (Some(skipped), Some(name)) => skipped.add_series(name),
-                    _ => return Err(error.into()),
-                },
+                Err(Stop::Read(Error::Decode(error))) => skip(only_series(&frame), error)?,
                 read => read?,
             }
             pending.advance(length);
@@ -384,15 +391,20 @@ fn read_response<E>(
     if pending.is_empty() { Ok(()) } else { Err(ends_early(url, &pending).into()) }
 }
 
-/// The labels and the fault, if the error concerns only a series, and the frame has no other.
-fn invalid_series(frame: &[u8], error: &DecodeError) -> Option<String> {
+/// The message of a frame's series, unless it has several.
+fn only_series(frame: &[u8]) -> Option<&[u8]> {
+    let length_bytes = frame.iter().position(|byte| *byte < 0x80)? + 1;
+    let [series] = first_fields(frame.get(length_bytes + size_of::<u32>()..)?)[..] else { return None };
+    Some(series)
+}
+
+/// The labels and the fault, if the error concerns only this series.
+fn invalid_series(series: &[u8], error: &DecodeError) -> Option<String> {
     let reason = match error {
         DecodeError::Series { reason, .. } => reason.clone(),
         DecodeError::NotUtf8 | DecodeError::LabelNames | DecodeError::TooMany { .. } => error.to_string(),
         _ => return None,
     };
-    let length_bytes = frame.iter().position(|byte| *byte < 0x80)? + 1;
-    let [series] = first_fields(frame.get(length_bytes + size_of::<u32>()..)?)[..] else { return None };
     let labels = first_fields(series).into_iter().filter_map(|label| protowire::label(label).ok());
     let labels = labels.map(|(name, value)| format!("{}=\"{}\"", name.escape_ascii(), value.escape_ascii()));
     Some(format!("{{{}}}: {reason}", shown(Vec::from_iter(labels).join(", ").as_bytes())))

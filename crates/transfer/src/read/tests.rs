@@ -61,10 +61,14 @@ fn each_sample_comes_once_from_a_server_that_sends_too_much() {
 }
 
 #[test]
-fn a_server_may_answer_without_a_stream() {
+fn a_server_may_answer_without_a_stream_and_with_an_invalid_series() {
     check_whole(|_| {
         let mut out = Vec::new();
         remote_read::put_result(&mut out, |out| {
+            remote_read::put_time_series(out, &hourly().labels, |out| {
+                *out.last_mut().unwrap() = 0xe9;
+                remote_read::put_sample(out, 1, &SampleValue::Float(1.0));
+            });
             remote_read::put_time_series(out, &hourly().labels, |out| {
                 for hour in 0..=24 {
                     remote_read::put_sample(out, hour * HOUR_MS, &SampleValue::Float(1.0));
@@ -106,7 +110,10 @@ fn an_invalid_series_is_skipped_by_name() {
     invalid.chunks[0].data.truncate(5);
     let mut frame = Vec::new();
     remote_read::put_frames(&mut frame, 0, &invalid, 1);
-    assert_eq!(invalid_series(&frame, &DecodeError::NotUtf8).unwrap(), r#"{__name__="a"}: a text is not UTF-8"#);
+    assert_eq!(
+        invalid_series(only_series(&frame).unwrap(), &DecodeError::NotUtf8).unwrap(),
+        r#"{__name__="a"}: a text is not UTF-8"#
+    );
     check_whole(move |_| (200, CHUNKS_TYPE, [frame.clone(), frames()].concat()));
 }
 
