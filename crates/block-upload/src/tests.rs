@@ -58,6 +58,7 @@ impl Rig {
                 retention: Arc::new(move |_| Retention {
                     time: Some(DurationMs(100 * HOUR)),
                     time_min: Some(DurationMs(1)),
+                    time_unmatched: Some(DurationMs(1)),
                     bytes,
                 }),
                 bytes_max: BYTES_MAX,

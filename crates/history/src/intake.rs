@@ -22,7 +22,7 @@ pub(crate) use account::Reason;
 pub(crate) use batch::{Batch, Indexed, Part, PartBuilder, block_bytes, hash, overlapping};
 pub(crate) use destination::{Destination, KnownName, named};
 pub(crate) use plan::Plan;
-pub(crate) use retention::{Retention, span};
+pub(crate) use retention::{Retention, SeriesRetentions, span};
 pub(crate) use stored::{EachSeries, Queries, Stored, nothing, probe};
 
 /// The flags that imports and restores share.
@@ -48,6 +48,8 @@ pub enum Error {
     Block(#[from] block::ReadError),
     #[error("decode a chunk")]
     Chunk(#[from] chunkenc::DecodeError),
+    #[error("parse the retention_by_series of the server")]
+    Selector(#[source] promql::ParseErrors),
     #[error("read the blocks of the server")]
     ServerBlocks(#[source] Box<dyn std::error::Error + Send + Sync>),
     #[error(

@@ -21,6 +21,8 @@ pub struct Retention {
     pub time: Option<DurationMs>,
     /// After it, some series are. Without `retention_by_series`, it is `time`.
     pub time_min: Option<DurationMs>,
+    /// Of the series that no entry of `retention_by_series` matches.
+    pub time_unmatched: Option<DurationMs>,
     /// Of the blocks of all tenants.
     pub bytes: Option<u64>,
 }

@@ -23,4 +23,6 @@ pub use read::{Reader, View, is_victoria, sample_count};
 pub use read_protocol::RawSeries;
 pub use scratch::Scratch;
 pub use time::{DAY, TimeError, days, parse_time};
-pub use upload::{AcceptedLoss, UploadLimits, Uploaded, is_uploaded, upload, upload_limits, with_retries};
+pub use upload::{
+    AcceptedLoss, UploadLimits, Uploaded, is_uploaded, series_retentions, upload, upload_limits, with_retries,
+};

@@ -71,6 +71,15 @@ pub fn upload_limits(connection: &Connection) -> Result<UploadLimits, Error> {
     })
 }
 
+/// The selectors of `retention_by_series` with their retention, and last an empty one for all other series. An earlier
+/// version lists none.
+pub fn series_retentions(connection: &Connection) -> Result<Vec<(String, Option<DurationMs>)>, Error> {
+    let limits = get(connection, "/api/v1/upload/limits", "block_bytes_max")?;
+    let read =
+        |entry: &Value| Some((entry["match"].as_str()?.to_owned(), entry["retention_ms"].as_i64().map(DurationMs)));
+    Ok(limits["retention_by_series"].as_array().into_iter().flatten().filter_map(read).collect())
+}
+
 /// Whether the tenant has a block with this name, or one that was merged from it.
 pub fn is_uploaded(connection: &Connection, name: Ulid, progress: &Progress) -> Result<bool, Error> {
     with_retries(progress, || match check(connection, name) {

@@ -67,7 +67,7 @@ impl Policy {
     }
 
     /// How long a series is kept that no entry matches, once `file` is in force; `None` is for ever.
-    pub(crate) fn retention_of_tenant(&self, file: &TenantsFile, tenant: &str) -> Option<DurationMs> {
+    pub fn retention_of_tenant(&self, file: &TenantsFile, tenant: &str) -> Option<DurationMs> {
         let own = TenantId::new(tenant).and_then(|tenant| file.limits(&tenant).retention);
         self.retention_of(stored_value(own))
     }

@@ -19,7 +19,8 @@ use crate::backup::store::TenantBackup;
 use crate::backup::stored_blocks::StoredBlocks;
 use crate::backup::{Backup, Error, Report, Server, files};
 use crate::intake::{
-    self, Account, Batch, Destination, Indexed, KnownName, Part, Plan, Queries, Reason, Retention, Stored, span,
+    self, Account, Batch, Destination, Indexed, KnownName, Part, Plan, Queries, Reason, Retention, SeriesRetentions,
+    Stored, span,
 };
 
 #[derive(Clone, Debug)]
@@ -174,6 +175,7 @@ impl<'a> Run<'a> {
         };
         let mut destination =
             Destination::new(stored, &upload, options, KnownName::Lost, retention, scratch, &mut restored.account);
+        destination.by_series = SeriesRetentions::of(&server.blocks)?;
         let total = samples(&blocks);
         let batches = intake::overlapping(blocks, |block| block.meta.range());
 

@@ -12,7 +12,8 @@ use crate::import::naming::{Naming, Unmatched, Votes};
 use crate::import::server::Server;
 use crate::import::{Error, LabelFlag, ServerSource, external_labels, files, folder};
 use crate::intake::{
-    self, Account, Batch, Destination, KnownName, Options, Plan, Queries, Reason, Retention, probe, span,
+    self, Account, Batch, Destination, KnownName, Options, Plan, Queries, Reason, Retention, SeriesRetentions, probe,
+    span,
 };
 
 /// The series of this last time show which labels the server gets now.
@@ -111,6 +112,7 @@ impl Import<'_> {
         let mut destination =
             Destination::new(stored, &upload, self.options, known_name, retention, scratch, &mut summary.account);
         destination.chosen = LabelFlag::added(self.labels);
+        destination.by_series = SeriesRetentions::of(self.uploads)?;
         let mut run = Run { import: self, retention, scratch, destination, continuation: None };
         let imported = run.import(origins);
         summary.continuation = run.continuation.filter(|_| imported.is_err() && matches!(source, Source::Server(_)));

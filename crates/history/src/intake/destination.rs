@@ -12,8 +12,8 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::compare::{Counts, compare};
 use super::{
-    Account, Batch, EachSeries, Error, Indexed, Options, Part, PartBuilder, Plan, Reason, Retention, Stored,
-    block_bytes,
+    Account, Batch, EachSeries, Error, Indexed, Options, Part, PartBuilder, Plan, Reason, Retention, SeriesRetentions,
+    Stored, block_bytes,
 };
 
 /// Between two comparisons of a block that queries do not see yet.
@@ -39,6 +39,7 @@ pub(crate) struct Destination<'a> {
     pub(crate) options: Options,
     /// The labels that the user has added to keep the source apart from stored series.
     pub(crate) chosen: Labels,
+    pub(crate) by_series: SeriesRetentions,
     pub(crate) account: &'a mut Account,
     stored: Box<dyn Stored + 'a>,
     upload: &'a Upload<'a>,
@@ -61,8 +62,8 @@ struct Sent {
 #[derive(Default)]
 struct Shortfall {
     samples: u64,
-    /// Those of series of which it returns no uploaded sample.
-    of_whole_series: u64,
+    /// Those of series that `retention_by_series` has removed.
+    expired: u64,
     example: String,
 }
 
@@ -81,6 +82,7 @@ impl<'a> Destination<'a> {
         Destination {
             options,
             chosen,
+            by_series: SeriesRetentions::default(),
             account,
             stored,
             upload,
@@ -234,10 +236,10 @@ impl<'a> Destination<'a> {
             let is_last = at.elapsed() >= self.options.compare_timeout;
             let found: Result<Vec<Shortfall>, Error> = self
                 .download(&batch, range)
-                .and_then(|stored| batch.blocks.iter().map(|block| Shortfall::of(block, &stored)).collect());
+                .and_then(|stored| batch.blocks.iter().map(|block| self.shortfall(block, &stored)).collect());
             // If the server returns nothing of a block, no store may have listed it yet.
             let is_final = |(block, short): (&Indexed, &Shortfall)| {
-                short.samples == 0 || short.samples < block.samples && self.has_expired(block, short)
+                short.samples == 0 || short.samples < block.samples && short.samples == short.expired
             };
             if is_last || found.as_ref().is_ok_and(|all| batch.blocks.iter().zip(all).all(is_final)) {
                 break found?;
@@ -250,45 +252,41 @@ impl<'a> Destination<'a> {
         Ok(())
     }
 
-    /// Whether `retention_by_series` explains the shortfall.
-    fn has_expired(&self, block: &Indexed, short: &Shortfall) -> bool {
-        short.samples == short.of_whole_series && self.retention.removes_series(block.part.meta.range())
+    fn shortfall(&self, sent: &Indexed, stored: &Batch) -> Result<Shortfall, Error> {
+        let range = sent.part.meta.range();
+        let mut short = Shortfall::default();
+        for reference in sent.block.postings(&[])? {
+            let (labels, chunks) = sent.block.read_series(reference)?;
+            let counts = compare(chunks, &[], &stored.chunks(&labels)?, stored.range)?.counts;
+            let absent = counts.missing + counts.interleaved;
+            short.samples += absent;
+            if counts.held + counts.other_value == 0
+                && self.retention.removes_series(range)
+                && !self.by_series.keeps(&labels, self.retention.now - range.maxt)
+            {
+                short.expired += absent;
+            } else if absent > 0 && short.example.is_empty() {
+                short.example = labels.to_string();
+            }
+        }
+        Ok(short)
     }
 
     fn settle(&mut self, block: &Indexed, uploaded: Uploaded, short: &Shortfall, progress: &Progress) {
-        let Shortfall { samples, example, .. } = short;
+        let Shortfall { samples, expired, example } = short;
         self.account.confirmed += block.samples - samples;
         let (counted, why) = match uploaded {
             Uploaded::Held => (&mut self.account.held, "They were imported before; --again brings back deleted ones"),
             Uploaded::Stored => (&mut self.account.stored, "They have expired, or no store has listed them yet"),
         };
         *counted -= samples;
-        if self.has_expired(block, short) {
-            self.account.leave_out(Reason::Expired, *samples);
-        } else if *samples > 0 {
-            self.account.leave_out(Reason::Failed, *samples);
+        self.account.leave_out(Reason::Expired, *expired);
+        let missing = samples - expired;
+        if missing > 0 {
+            self.account.leave_out(Reason::Failed, missing);
             let range = block.part.meta.range();
-            self.fail(&format!("{samples} samples {range} are missing, such as of {example}. {why}"), progress);
+            self.fail(&format!("{missing} samples {range} are missing, such as of {example}. {why}"), progress);
         }
-    }
-}
-
-impl Shortfall {
-    fn of(sent: &Indexed, stored: &Batch) -> Result<Shortfall, Error> {
-        let mut short = Shortfall::default();
-        for reference in sent.block.postings(&[])? {
-            let (labels, chunks) = sent.block.read_series(reference)?;
-            let counts = compare(chunks, &[], &stored.chunks(&labels)?, stored.range)?.counts;
-            let absent = counts.missing + counts.interleaved;
-            if absent > 0 && short.samples == 0 {
-                short.example = labels.to_string();
-            }
-            short.samples += absent;
-            if counts.held + counts.other_value == 0 {
-                short.of_whole_series += absent;
-            }
-        }
-        Ok(short)
     }
 }
 

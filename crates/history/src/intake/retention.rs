@@ -1,8 +1,10 @@
 //! What the retention of the destination would delete of an import or a restore.
 
 use config::ByteSize;
-use model::{TimeRange, TimestampMs};
-use transfer::UploadLimits;
+use model::{DurationMs, Labels, Matcher, TimeRange, TimestampMs};
+use transfer::{Connection, UploadLimits};
+
+use super::Error;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Retention {
@@ -10,11 +12,32 @@ pub(crate) struct Retention {
     pub(crate) now: TimestampMs,
 }
 
+/// The first entry that matches a series decides. Empty if the server is too old to list them.
+#[derive(Clone, Default)]
+pub(crate) struct SeriesRetentions(pub(super) Vec<(Vec<Matcher>, Option<DurationMs>)>);
+
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Preview {
     /// For the user.
     pub(crate) text: String,
     pub(crate) deletes: bool,
+}
+
+impl SeriesRetentions {
+    pub(crate) fn of(uploads: &Connection) -> Result<SeriesRetentions, Error> {
+        let mut entries = Vec::new();
+        for (selector, retention) in transfer::series_retentions(uploads)? {
+            let parsed = promql::parse_selectors(Some(selector).filter(|text| !text.is_empty()));
+            entries.push((parsed.map_err(Error::Selector)?.concat(), retention));
+        }
+        Ok(SeriesRetentions(entries))
+    }
+
+    /// Whether a series is known to stay in a block of this age.
+    pub(super) fn keeps(&self, labels: &Labels, age: DurationMs) -> bool {
+        let entry = self.0.iter().find(|(matchers, _)| matchers.iter().all(|matcher| matcher.matches_labels(labels)));
+        entry.is_some_and(|(_, retention)| retention.is_none_or(|retention| age < retention))
+    }
 }
 
 impl Retention {
@@ -63,7 +86,6 @@ pub(crate) fn span(ranges: impl Iterator<Item = TimeRange>) -> Option<TimeRange>
 
 #[cfg(test)]
 mod tests {
-    use model::DurationMs;
     use transfer::DAY;
 
     use super::*;

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use block::BlockMeta;
 use harness::Random;
-use model::{DurationMs, Labels, SampleValue, TimeRange, TimestampMs};
+use model::{DurationMs, Labels, Matcher, SampleValue, TimeRange, TimestampMs};
 use storage::chunks::{decode, encode};
 use transfer::{Progress, RawSeries, UploadLimits, Uploaded};
 use ulid::Ulid;
@@ -26,6 +26,7 @@ struct Server {
     values: RefCell<Values>,
     names: RefCell<BTreeSet<Ulid>>,
     limits: UploadLimits,
+    by_series: SeriesRetentions,
     /// A metric that vanishes from each uploaded block.
     removed: Option<&'static str>,
 }
@@ -76,6 +77,7 @@ impl Server {
         let retention = Retention { limits: self.limits, now: TimestampMs(1 << 40) };
         let mut to =
             Destination::new(Box::new(self), &upload, options, known_name, retention, scratch.path(), &mut account);
+        to.by_series = self.by_series.clone();
         let mut plan = Plan::default();
         for batch in &batches {
             if to.needs_plan(batch.range)? {
@@ -177,9 +179,16 @@ fn what_the_server_has_had_comes_back_only_if_it_counts_as_lost() {
 
 #[test]
 fn a_series_that_vanishes_is_a_failure_unless_the_retention_explains_it() {
-    for (retention_min, reason, failures) in [(None, Reason::Failed, 1), (Some(DurationMs(1)), Reason::Expired, 0)] {
+    let short = Some(DurationMs(1));
+    let only = |name: &str| SeriesRetentions(vec![(vec![Matcher::equal("__name__", name)], short), (Vec::new(), None)]);
+    for (retention_min, by_series, reason, failures) in [
+        (None, SeriesRetentions::default(), Reason::Failed, 1),
+        (short, SeriesRetentions::default(), Reason::Expired, 0),
+        (short, only("a"), Reason::Failed, 1),
+        (short, only("b"), Reason::Expired, 0),
+    ] {
         let limits = UploadLimits { retention_min, ..UploadLimits::default() };
-        let server = Server { limits, removed: Some("b"), ..Server::default() };
+        let server = Server { limits, by_series, removed: Some("b"), ..Server::default() };
         let account = server.take(&two_series(), Options::default(), KnownName::Deleted).unwrap();
         assert_eq!((account.left_out, account.failures), ([(reason, 1)].into(), failures));
     }

@@ -95,6 +95,7 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
     let retention = Arc::new(move |tenant: &str| Retention {
         time: policy.longest_retention(&file.current(), tenant),
         time_min: policy.shortest_retention(&file.current(), tenant),
+        time_unmatched: policy.retention_of_tenant(&file.current(), tenant),
         bytes: policy.retention_bytes,
     });
     let uploads = flags.upload.routes(UploadInputs {

@@ -328,6 +328,7 @@ fn retention(inputs: &StorageInputs<'_>) -> RetentionOfTenant {
         Retention {
             time: policy.longest_retention(&file, tenant),
             time_min: policy.shortest_retention(&file, tenant),
+            time_unmatched: policy.retention_of_tenant(&file, tenant),
             bytes,
         }
     })
