@@ -104,6 +104,29 @@ fn a_backup_restores_samples_deletions_and_rule_groups_from_a_folder_or_a_bucket
 }
 
 #[test]
+fn a_restore_replaces_a_marked_block_that_queries_still_read_but_not_its_deleted_samples() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let folder = folder.path();
+    let mut server = setup(folder, "server")?.start()?;
+    let url = url(&server);
+    let at = (now_ms() - 3 * DAY_MS) / 1000;
+    std::fs::write(folder.join("in.om"), format!("sales 1 {at}\nearly 10 {at}\n# EOF\n"))?;
+    tool(folder, &format!("import {url} --from=in.om"), 0, "")?;
+    tool(folder, &format!("backup {url} backup"), 0, "")?;
+    let mut listed = std::fs::read_dir(server.setup.data().join("bucket"))?.flatten();
+    let block = listed.find(|block| block.path().join("index").exists()).context("a block")?;
+    let mark = serde_json::json!({ "id": block.file_name().to_str(), "deletion_time": now_ms() / 1000, "version": 1 });
+    std::fs::write(block.path().join("deletion-mark.json"), mark.to_string())?;
+    tool(folder, &format!("restore {url} backup"), 0, "restored 1 blocks (2 samples)")?;
+    check(&mut server.client, 11.0)?;
+
+    post(&mut server, "/api/v1/admin/tsdb/delete_series?match[]=early", "")?;
+    post(&mut server, "/api/v1/admin/tsdb/clean_tombstones", "")?;
+    tool(folder, &format!("restore {url} backup"), 0, "restored 0 blocks")?;
+    check(&mut server.client, 1.0)
+}
+
+#[test]
 fn a_restore_keeps_stored_values_and_fails_for_what_a_shorter_retention_leaves_out() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let folder = folder.path();

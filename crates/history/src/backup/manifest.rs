@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use block::{BlockMeta, Compaction};
-use bucket::{ServerRetention, StoredDeletion, StoredRuleGroup, TenantBlock, TenantContents, sources, superseded};
+use bucket::{ServerRetention, StoredDeletion, StoredRuleGroup, TenantBlock, TenantContents, superseded};
 use model::TimestampMs;
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
@@ -146,14 +146,13 @@ impl Manifest {
         }
     }
 
-    /// The blocks that `server` lacks, the newest first. Deletions from `undo_since` on are not applied.
+    /// The blocks to compare with `server`, the newest first. Deletions from `undo_since` on are not applied.
     pub(crate) fn restorable<'a>(
         &'a self,
         server: &'a TenantContents,
         undo_since: Option<TimestampMs>,
     ) -> Vec<Restorable<'a>> {
         let later = self.later_deletions(server);
-        let held: BTreeSet<Ulid> = server.blocks.iter().flat_map(|block| sources(&block.meta)).copied().collect();
         let metas = self.blocks.iter().map(|block| &block.meta);
         let merged = superseded(metas.clone(), metas.clone());
         let is_undone = |deletion: &&StoredDeletion| undo_since.is_some_and(|t| t.0 <= deletion.requested.unwrap_or(0));
@@ -162,13 +161,8 @@ impl Manifest {
             let known = self.deletions.iter().filter(|deletion| deletions.contains(&deletion.id));
             let later = later.iter().copied().filter(|deletion| overlaps(meta, deletion.mint, deletion.maxt));
             let (undone, applied): (Vec<_>, Vec<_>) = known.chain(later).partition(is_undone);
-            // The server knows the blocks of earlier restores, which have other names there.
-            let is_held = sources(meta).iter().all(|source| held.contains(source));
-            let is_replaced = is_held || merged.contains_key(&meta.ulid);
-            let holders = server.blocks.iter().map(|block| &block.meta).filter(|_| is_held);
-            let holders = holders.chain(metas.clone().filter(|other| merged.get(&meta.ulid) == Some(&other.ulid)));
-            let holders =
-                holders.filter(|holder| sources(meta).first().is_some_and(|first| sources(holder).contains(first)));
+            let is_replaced = merged.contains_key(&meta.ulid);
+            let holders = metas.clone().filter(|other| merged.get(&meta.ulid) == Some(&other.ulid));
             if !is_replaced || may_lack_series_of(holders, meta) {
                 // Under its own name, the block without the expired series would supersede it.
                 let name = if is_replaced { undone_name(meta.ulid, &[]) } else { meta.ulid };

@@ -97,8 +97,7 @@ impl<'a> Run<'a> {
     fn run(&mut self, backup: &Backup) -> Result<(), Error> {
         let (store, manifest) = backup.complete(&self.report.tenant)?;
         let limits = transfer::upload_limits(&self.server.blocks)?;
-        // A listed name does not show that the server has the samples, so all blocks are compared.
-        let contents = TenantContents { blocks: Vec::new(), ..self.server.contents()? };
+        let contents = self.server.contents()?;
         if !self.options.intake.is_dry_run {
             let failed = self.restore_groups(&manifest, &contents).err();
             self.report.errors.extend(failed);
@@ -107,7 +106,7 @@ impl<'a> Run<'a> {
         let mut blocks = manifest.restorable(&contents, self.options.undo_deletions_since);
         self.admit(&mut blocks, &manifest, retention);
         self.add_earlier_deletions(&mut blocks, &manifest, &contents)?;
-        self.restore_blocks(&store, blocks, retention)
+        self.restore_blocks(&store, blocks, &contents, retention)
     }
 
     /// Leaves out the blocks that have expired. That is an error unless the saved server would have lost them too.
@@ -162,6 +161,7 @@ impl<'a> Run<'a> {
         &mut self,
         store: &TenantBackup<'_>,
         blocks: Vec<Restorable<'_>>,
+        contents: &TenantContents,
         retention: Retention,
     ) -> Result<(), Error> {
         let scratch = files::scratch_in(&std::env::temp_dir())?;
@@ -182,7 +182,7 @@ impl<'a> Run<'a> {
         let mut plan = Plan::default();
         let mut progress = Progress::new(&format!("plan for {}", report.tenant), total, "samples");
         for (range, blocks) in batches.iter().rev() {
-            if destination.needs_plan(*range)? {
+            if !lacks(contents, *range) && destination.needs_plan(*range)? {
                 // The second pass names the blocks that cannot be read.
                 let blocks = blocks.iter().filter_map(|block| load(store, block, scratch).ok().flatten()).collect();
                 destination.plan(&Batch { range: *range, blocks }, &mut plan)?;
@@ -212,7 +212,11 @@ impl<'a> Run<'a> {
                     }
                 }
             }
-            destination.add(batch, &progress)?;
+            if lacks(contents, *range) {
+                destination.add_beside(batch, Batch { range: *range, blocks: Vec::new() }, &progress)?;
+            } else {
+                destination.add(batch, &progress)?;
+            }
             progress.advance(samples(blocks), samples(blocks));
         }
         drop(progress);
@@ -271,6 +275,12 @@ impl<'a> Run<'a> {
         }
         Ok(())
     }
+}
+
+/// Whether the server keeps no sample of this time. Its queries do not show that: they read a block for a while after it
+/// was marked or lost.
+fn lacks(server: &TenantContents, range: TimeRange) -> bool {
+    range.maxt.0 <= server.complete_before && !server.blocks.iter().any(|block| block.meta.range().overlaps(&range))
 }
 
 /// Whether the retention is known to be no shorter than the one at the backup.

@@ -107,6 +107,11 @@ impl<'a> Destination<'a> {
     /// A block that the server refuses does not hold up the others.
     pub(crate) fn add(&mut self, batch: Batch, progress: &Progress) -> Result<(), Error> {
         let stored = self.download(&batch, with_margin(batch.range))?;
+        self.add_beside(batch, stored, progress)
+    }
+
+    /// Like [`Destination::add`], for a caller that knows what the server has.
+    pub(crate) fn add_beside(&mut self, batch: Batch, stored: Batch, progress: &Progress) -> Result<(), Error> {
         // The server may have got samples since the first pass.
         let mut plan = Plan::default();
         let counts = plan.add(&batch, &stored, &self.chosen)?;

@@ -1,4 +1,5 @@
 use block::BlockStats;
+use bucket::sources;
 
 use super::Kind::{Copy, Kept, Recent};
 use super::*;
@@ -89,12 +90,9 @@ fn a_run_keeps_the_blocks_whose_series_have_expired_unless_it_prunes() {
     check_next(now.clone(), &[(1, Kept), (2, Copy), (3, Kept), (10, Copy)], &[1]);
 
     let backup = first().next(now.clone(), Vec::new(), Vanished::Keep);
-    let restored = |server: &TenantContents| {
-        let blocks = backup.restorable(server, None);
-        Vec::from_iter(blocks.iter().map(|block| (block.meta.ulid.0, block.name == block.meta.ulid)))
-    };
-    assert_eq!(restored(&now), [(3, true), (1, false)], "the series come back in a block with another name");
-    assert_eq!(restored(&server("b", 0, &[])), [(3, true), (2, true), (10, true), (1, false)]);
+    let blocks = backup.restorable(&now, None);
+    let keeps_name = Vec::from_iter(blocks.iter().map(|block| (block.meta.ulid.0, block.name == block.meta.ulid)));
+    assert_eq!(keeps_name, [(3, true), (2, true), (10, true), (1, false)]);
 }
 
 #[test]
@@ -108,10 +106,10 @@ fn a_run_prunes_what_has_expired_or_was_rewritten_and_never_what_is_only_absent(
 }
 
 #[test]
-fn a_restore_takes_what_the_server_lacks() {
+fn a_restore_trusts_no_name_that_the_server_lists() {
     let backup = first();
     check_restore(&backup, &server("b", 0, &[]), None, &[(1, 0), (2, 0), (3, 0)]);
-    check_restore(&backup, &server("a", 4, &[meta(10, 2, 6, &[2, 9])]), None, &[(1, 0), (3, 0)]);
+    check_restore(&backup, &server("a", 4, &[meta(10, 2, 6, &[2, 9])]), None, &[(1, 0), (2, 0), (3, 0)]);
 }
 
 #[test]
@@ -122,8 +120,8 @@ fn samples_that_were_deleted_after_the_backup_come_back_only_if_the_user_asks() 
     check_restore(&backup, &with_deletion(server("b", 4, &[]), 3, 5, 101), None, &[(1, 0), (2, 1), (3, 1)]);
     check_restore(&backup, &with_deletion(server("b", 4, &[]), 3, 5, 99), None, &[(1, 0), (2, 0), (3, 0)]);
     let rewritten = with_deletion(server("a", 4, &[meta(10, 0, 4, &[1, 2])]), 3, 5, 200);
-    check_restore(&backup, &rewritten, Some(201), &[(3, 1)]);
-    check_restore(&backup, &rewritten, Some(200), &[(2, UNDONE), (3, 1), (3, UNDONE)]);
+    check_restore(&backup, &rewritten, Some(201), &[(1, 0), (2, 1), (3, 1)]);
+    check_restore(&backup, &rewritten, Some(200), &[(1, 0), (2, 1), (2, UNDONE), (3, 1), (3, UNDONE)]);
 
     let backup = backup.next(rewritten, Vec::new(), Vanished::Keep);
     check_restore(&backup, &server("b", 0, &[]), None, &[(3, 1), (10, 0)]);
