@@ -124,7 +124,7 @@ fn text_is_imported_once_and_only_after_the_retention_was_accepted() -> Result<(
     tool.check(&format!("{import} --dry-run"), 0, &[preview])?;
     ensure!(server.query(COUNT, now_ms())?.is_empty());
 
-    tool.check(&import, 0, &["left out", "2 blocks with 8 samples imported", "8 of the 8 samples"])?;
+    tool.check(&import, 0, &["left out", "2 blocks with 8 samples imported", "8 of the 12 samples"])?;
     tool.check(&import, 0, &["0 blocks with 0 samples imported, 8 were there before"])?;
     ensure!(server.number(COUNT, now_ms())? == 8.0);
 
@@ -354,6 +354,32 @@ fn a_prometheus_with_small_limits_continues_only_the_series_of_its_origin() -> R
     tool.check(&format!("{import} {from} --label=site=north --dry-run"), 0, &["has none of the series"])?;
     tool.check(&format!("{import} {from} --label=site= --fill-gaps"), 0, &["239 samples left out"])?;
     ensure!(server.number(COUNT, now_ms())? == 721.0);
+    Ok(())
+}
+
+#[test]
+fn a_prometheus_continues_what_it_has_relabelled_and_joins_no_stranger_of_another_week() -> Result<()> {
+    let tool = Tool::new()?;
+    let Some(setup) = Setup::prometheus(&tool.path("prometheus"))? else { return Ok(()) };
+    tool.write_history("data", 2..4, "2h")?;
+    e2e::blocks::copy(&tool.path("data"), &setup.data())?;
+    let mut server = tool.server("to", &[])?;
+    let address = server.setup.address();
+    let rules = "{source_labels: [__name__, site], regex: '(.*);(.*)', replacement: '${2}_$1', target_label: __name__}, \
+                 {action: labeldrop, regex: site}, {action: drop, source_labels: [series], regex: b}";
+    let sending = format!("remote_write: [{{url: 'http://{address}/api/v1/write', write_relabel_configs: [{rules}]}}]");
+    let prometheus =
+        setup.with_config(&format!("global: {{external_labels: {{site: north}}}}\n{sending}\n")).start()?;
+    let import = format!("import --url={address} --from=http://{}", prometheus.setup.address());
+    for (name, days_ago, code, words) in [
+        ("m", 12..13, 1, "nothing shows that they come from"),
+        ("north_m", 2..3, 0, "4 samples imported, 4 were there before"),
+    ] {
+        fs::write(tool.path("in.om"), history(name, days_ago, 1) + "# EOF\n")?;
+        tool.check(&format!("import --url={address} --from=in.om"), 0, &[])?;
+        tool.check(&import, code, &[words])?;
+    }
+    ensure!(server.number(COUNT, now_ms())? == 4.0);
     Ok(())
 }
 

@@ -1,12 +1,18 @@
-//! The labels that a Prometheus adds to the series of remote read.
+//! The labels that a Prometheus adds to the series of remote read, and how its remote write relabels them.
 
 use std::collections::HashMap;
 
+use config::relabel_config::RelabelAction;
 use model::{Labels, TimestampMs, is_legacy_label_name};
+use relabel::Rule;
 use serde_json::Value;
 use transfer::{Connection, RawSeries, api_data};
 
 use crate::import::Error;
+use crate::import::run::say;
+
+/// Lists of `write_relabel_configs` that are tried. Each takes memory for every series of a day.
+const RULE_LISTS_MAX: usize = 8;
 
 /// A server without this API, such as Mimir, has none.
 pub(crate) fn of(connection: &Connection) -> Result<Labels, Error> {
@@ -16,8 +22,22 @@ pub(crate) fn of(connection: &Connection) -> Result<Labels, Error> {
     }
 }
 
-/// The names of those that some series also have by themselves, with the same value. Remote read does not tell the two
-/// apart.
+/// The `write_relabel_configs` of each destination, if the server shows them.
+pub(crate) fn write_rules(connection: &Connection) -> Vec<Vec<Rule>> {
+    let status = api_data(connection, "/api/v1/status/config").unwrap_or_default();
+    let mut lists = Vec::new();
+    for rest in status["yaml"].as_str().unwrap_or_default().split("\n  write_relabel_configs:\n").skip(1) {
+        match leading_rules(rest) {
+            Ok(rules) if rules.is_empty() || lists.len() == RULE_LISTS_MAX => {}
+            Ok(rules) => lists.push(rules),
+            Err(error) => say(&format!("WARNING: write_relabel_configs of the source are not applied: {error}")),
+        }
+    }
+    lists
+}
+
+/// The names of the external labels that some series also have by themselves, with the same value. Remote read does not
+/// tell the two apart.
 pub(crate) fn also_stored<'a>(connection: &Connection, external: &'a Labels) -> Vec<&'a str> {
     let is_stored = |name: &str, value: &str| {
         let values = api_data(connection, &format!("/api/v1/label/{name}/values"));
@@ -56,6 +76,18 @@ fn in_configuration(yaml: &str) -> Result<Labels, Error> {
     // The server has expanded the variables.
     let text = format!("global:\n{key}\n{}\n", pairs.join("\n")).replace('$', "$$");
     Ok(config::parse(&text, "", &config::Defaults::default(), &|_| None)?.global.external_labels)
+}
+
+/// Parses the list with which `yaml` begins. Rules that drop series are left out, because `--match` selects those.
+fn leading_rules(yaml: &str) -> Result<Vec<Rule>, String> {
+    let lines = yaml.lines().take_while(|line| line.is_empty() || line.starts_with("  - ") || line.starts_with("   "));
+    let list = Vec::from_iter(lines).join("\n");
+    let text = format!("remote_write:\n- url: http://unused.invalid\n  write_relabel_configs:\n{list}\n");
+    let parsed = config::parse(&text, "", &config::Defaults::default(), &|_| None).map_err(|e| e.to_string())?;
+    let mut rules = relabel::compile(&parsed.remote_write[0].write_relabel_configs)?;
+    let dropping = [RelabelAction::Keep, RelabelAction::Drop, RelabelAction::KeepEqual, RelabelAction::DropEqual];
+    rules.retain(|rule| !dropping.contains(&rule.action()));
+    Ok(rules)
 }
 
 #[cfg(test)]

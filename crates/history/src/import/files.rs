@@ -56,6 +56,7 @@ pub(crate) fn open<'a>(paths: &[PathBuf], scratch: &'a Path, now: TimestampMs) -
     let part = builder.finish()?.ok_or(Error::NoSamples)?;
     Ok(Origin {
         external: Labels::empty(),
+        write_rules: Vec::new(),
         unmatched: Unmatched::Remove,
         ranges: days
             .keys()

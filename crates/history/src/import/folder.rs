@@ -74,7 +74,7 @@ fn origin(external: Labels, parts: Vec<Part>, retention: Retention) -> Origin<'s
     let batches = [expired, kept].map(|parts| overlapping(parts, |part| part.meta.range())).concat();
     let ranges = batches.iter().map(|(range, _)| *range).collect();
     let samples = Box::new(Blocks { batches: batches.into_iter().collect(), failures: BTreeSet::new() });
-    Origin { external, unmatched: Unmatched::Keep, ranges, bytes, samples }
+    Origin { external, write_rules: Vec::new(), unmatched: Unmatched::Keep, ranges, bytes, samples }
 }
 
 impl Samples for Blocks {

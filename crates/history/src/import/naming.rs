@@ -1,18 +1,22 @@
 //! Which labels the series of an origin get in the server.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::Path;
 use std::str::FromStr;
 
-use model::{DurationMs, Labels, LabelsBuilder, METRIC_NAME, TimeRange};
+use model::{DurationMs, Labels, LabelsBuilder, METRIC_NAME, Matcher, TimeRange};
+use relabel::Rule;
 use transfer::RawSeries;
 
 use crate::import::Error;
+use crate::import::run::Origin;
 use crate::intake::{Batch, Indexed, PartBuilder, hash, named};
 
 /// The external labels by which Narthex, Mimir, Thanos and the Prometheus Operator usually tell replicas apart.
 const REPLICA_LABELS: [&str; 6] =
     ["__replica__", "replica", "prometheus_replica", "receive_replica", "rule_replica", "thanos_ruler_replica"];
+/// Series that are looked for in the whole history of the server, with a request for each.
+const PROBES_MAX: usize = 16;
 
 /// `--label=NAME=VALUE`. An empty value removes the label.
 #[derive(Clone, Debug)]
@@ -38,17 +42,26 @@ pub(crate) struct Naming {
     removed: Vec<String>,
     /// The external labels that no flag names.
     undecided: Labels,
+    /// Applied last.
+    rules: Vec<Rule>,
 }
 
-/// Finds the naming under which the server has most series. Remote write adds the external labels, and the server
-/// removes the replica label of a pair. A server that scrapes the targets itself has none of them.
+/// Finds the naming under which the server has most series. Remote write adds the external labels and relabels, and the
+/// server removes the replica label of a pair. A server that scrapes the targets itself has none of them.
 pub(crate) struct Votes {
-    candidates: [Candidate; 3],
+    /// A tie goes to the later one. The last three have no rules, and none, most and all of the external labels.
+    candidates: Vec<Candidate>,
+    /// The metric names that any candidate gives.
+    pub(crate) names: BTreeSet<String>,
+    /// The series with the lowest hashes, which are spread over metrics and targets.
+    probes: BTreeMap<u128, Labels>,
     unmatched: Unmatched,
 }
 
 struct Candidate {
     naming: Naming,
+    /// The hashes of the labels that it gives the series.
+    keys: HashSet<u128>,
     votes: u64,
     example: Option<Labels>,
 }
@@ -82,7 +95,7 @@ impl Naming {
             }
         }
         let undecided = external.retain(|name| flags.iter().all(|flag| flag.name != name));
-        Naming { external: external.clone(), added: added.build(), removed, undecided }
+        Naming { external: external.clone(), added: added.build(), removed, undecided, rules: Vec::new() }
     }
 
     /// The labels that name the origin, and that its series do not get although no flag says so. Empty if the user has
@@ -112,6 +125,9 @@ impl Naming {
         let dropped = self.external.retain(|name| self.added.get(name).is_none());
         let added = &self.added;
         match (added.is_empty(), dropped.is_empty()) {
+            _ if !self.rules.is_empty() => {
+                Some(format!("the series get the labels {added}, then the source's write_relabel_configs"))
+            }
             (true, true) => None,
             (true, false) => Some(format!("the external labels {dropped} are removed; --label=NAME=VALUE keeps one")),
             (false, true) => Some(format!("the series get the labels {added}")),
@@ -121,7 +137,7 @@ impl Naming {
 
     /// Writes the blocks anew, unless no label changes.
     pub(crate) fn apply(&self, batch: Batch, scratch: &Path) -> Result<Batch, Error> {
-        if self.added.is_empty() && self.removed.is_empty() {
+        if self.added.is_empty() && self.removed.is_empty() && self.rules.is_empty() {
             return Ok(batch);
         }
         let mut blocks = Vec::new();
@@ -158,47 +174,74 @@ impl Naming {
                 renamed.set(label.name, label.value);
             }
         }
-        renamed.build()
+        let renamed = renamed.build();
+        relabel::relabel(&self.rules, &renamed).unwrap_or(renamed)
     }
 }
 
 impl Votes {
-    pub(crate) fn new(external: &Labels, unmatched: Unmatched, flags: &[LabelFlag]) -> Votes {
-        let candidate = |kept| Candidate { naming: Naming::new(external, &kept, flags), votes: 0, example: None };
-        Votes { candidates: [Labels::empty(), without_replica(external), external.clone()].map(candidate), unmatched }
+    pub(crate) fn new(origin: &Origin<'_>, flags: &[LabelFlag]) -> Votes {
+        let external = &origin.external;
+        let forms = [Labels::empty(), without_replica(external), external.clone()];
+        let candidate = |kept: &Labels, rules: &[Rule]| Candidate {
+            naming: Naming { rules: rules.to_vec(), ..Naming::new(external, kept, flags) },
+            keys: HashSet::new(),
+            votes: 0,
+            example: None,
+        };
+        let mut candidates = Vec::new();
+        for rules in &origin.write_rules {
+            candidates.extend(forms[1..].iter().map(|kept| candidate(kept, rules)));
+        }
+        candidates.extend(forms.iter().map(|kept| candidate(kept, &[])));
+        Votes { candidates, names: BTreeSet::new(), probes: BTreeMap::new(), unmatched: origin.unmatched }
     }
 
-    /// For each candidate, the hashes of the labels that it gives the series of `batch`.
-    pub(crate) fn keys(&self, batch: &Batch) -> Result<[HashSet<u128>; 3], Error> {
-        let mut keys: [HashSet<u128>; 3] = Default::default();
-        batch.each_series(&mut |labels| {
-            for (keys, candidate) in keys.iter_mut().zip(&self.candidates) {
-                keys.insert(hash(&candidate.naming.rename(&labels)));
+    /// Makes the series of `batch` those that [`Votes::count`] looks for.
+    pub(crate) fn offer(&mut self, batch: &Batch) -> Result<(), Error> {
+        Ok(batch.each_series(&mut |labels| {
+            for candidate in &mut self.candidates {
+                let renamed = candidate.naming.rename(&labels);
+                candidate.keys.insert(hash(&renamed));
+                self.names.insert(renamed.metric_name().unwrap_or_default().to_owned());
+            }
+            self.probes.insert(hash(&labels), labels);
+            if self.probes.len() > PROBES_MAX {
+                self.probes.pop_last();
             }
             Ok(())
-        })?;
-        Ok(keys)
+        })?)
     }
 
-    pub(crate) fn count(&mut self, keys: &[HashSet<u128>; 3], stored: &Labels) {
-        for (keys, candidate) in keys.iter().zip(&mut self.candidates) {
-            if keys.contains(&hash(stored)) {
-                candidate.votes += 1;
-                candidate.example.get_or_insert_with(|| stored.clone());
-            }
+    pub(crate) fn count(&mut self, stored: &Labels) {
+        let key = hash(stored);
+        for candidate in self.candidates.iter_mut().filter(|candidate| candidate.keys.contains(&key)) {
+            candidate.votes += 1;
+            candidate.example.get_or_insert_with(|| stored.clone());
         }
     }
 
-    /// With a stored series that it continues. A tie goes to more labels.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.candidates.iter().all(|candidate| candidate.votes == 0)
+    }
+
+    /// Selectors for some of the offered series, with any external labels.
+    pub(crate) fn probes(&self) -> Vec<Vec<Matcher>> {
+        let selector =
+            |labels: &Labels| Vec::from_iter(labels.iter().map(|label| Matcher::equal(label.name, label.value)));
+        self.probes.values().map(selector).collect()
+    }
+
+    /// With a stored series that it continues.
     pub(crate) fn winner(self) -> (Naming, Option<Labels>) {
-        let [bare, pair, whole] = self.candidates;
-        let winner = match (bare.votes.max(pair.votes).max(whole.votes), self.unmatched) {
-            (0, Unmatched::Remove) => bare,
-            (0, Unmatched::Keep) => pair,
-            (most, _) if whole.votes == most => whole,
-            (most, _) if pair.votes == most => pair,
-            _ => bare,
+        let is_empty = self.is_empty();
+        let mut candidates = self.candidates.into_iter();
+        let winner = match (is_empty, self.unmatched) {
+            (true, Unmatched::Remove) => candidates.nth_back(2),
+            (true, Unmatched::Keep) => candidates.nth_back(1),
+            (false, _) => candidates.max_by_key(|candidate| candidate.votes),
         };
+        let winner = winner.expect("there are at least three");
         (winner.naming, winner.example)
     }
 }

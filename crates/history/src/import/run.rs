@@ -1,12 +1,13 @@
 //! The course of an import: the checks, the preview of the retention, the plan, then batch after batch.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{Write, stderr};
 use std::path::{Path, PathBuf};
 
 use block::BlockMeta;
 use model::{DurationMs, Labels, TimeRange, TimestampMs, date};
-use transfer::{Connection, DAY, Progress, Scratch};
+use transfer::{Connection, DAY, Progress, Reader, Scratch, View};
 
 use crate::import::naming::{Naming, Unmatched, Votes};
 use crate::import::server::Server;
@@ -52,6 +53,8 @@ pub struct Summary {
 pub(crate) struct Origin<'a> {
     /// The series of `samples` lack them.
     pub(crate) external: Labels,
+    /// The `write_relabel_configs` of each of its destinations.
+    pub(crate) write_rules: Vec<Vec<relabel::Rule>>,
     pub(crate) unmatched: Unmatched,
     /// Those of the batches, oldest first.
     pub(crate) ranges: Vec<TimeRange>,
@@ -204,20 +207,27 @@ impl Run<'_> {
     }
 
     /// Looks for the newest series of the origin in the server: before, at and after the end of the origin's time, and
-    /// now. Also returns one that the server has.
+    /// now. If that finds none, it looks for a few at all times. Also returns one that the server has.
     fn choose_naming(&mut self, origin: &mut Origin<'_>) -> Result<(Naming, Option<Labels>), Error> {
-        let mut votes = Votes::new(&origin.external, origin.unmatched, self.import.labels);
-        for range in origin.ranges.iter().rev().filter(|_| !origin.external.is_empty()) {
+        let mut votes = Votes::new(origin, self.import.labels);
+        let has_choice = !origin.external.is_empty() || !origin.write_rules.is_empty();
+        for range in origin.ranges.iter().rev().filter(|_| has_choice) {
             let batch = origin.samples.load(*range, &mut Progress::hidden())?.batch;
             let Some(newest) = span(batch.blocks.iter().map(|block| block.part.meta.range())) else { continue };
             let start = origin.ranges[0].mint;
             let now = self.import.now;
-            let keys = votes.keys(&batch)?;
+            votes.offer(&batch)?;
+            let names = std::mem::take(&mut votes.names);
+            let names = BTreeSet::from_iter(names.iter().map(String::as_str));
             for (from, until) in [(start - DAY, start), (newest.maxt - DAY, newest.maxt + DAY), (now - RECENT, now)] {
-                self.destination.read(&batch, TimeRange::new(from, until), &mut |series| {
-                    votes.count(&keys, &series.labels);
+                self.destination.read(&names, TimeRange::new(from, until), &mut |series| {
+                    votes.count(&series.labels);
                     Ok(())
                 })?;
+            }
+            if votes.is_empty() {
+                let reader = Reader::new(self.import.queries, View::Stored, votes.probes());
+                reader.find_series(TimeRange::new(TimestampMs(0), now), &mut |labels| votes.count(labels))?;
             }
             break;
         }

@@ -59,7 +59,9 @@ impl<'a> Server<'a> {
         };
         let ranges = transfer::days(TimeRange::new(start.min(end), end)).collect();
         let samples = Box::new(Server { reader, removed, may_collide, scratch });
-        Ok(Origin { external, unmatched: Unmatched::Remove, ranges, bytes: 0, samples })
+        let write_rules =
+            if source.keeps_external_labels { Vec::new() } else { external_labels::write_rules(connection) };
+        Ok(Origin { external, write_rules, unmatched: Unmatched::Remove, ranges, bytes: 0, samples })
     }
 }
 

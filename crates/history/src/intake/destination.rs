@@ -163,20 +163,25 @@ impl<'a> Destination<'a> {
         progress.say(&format!("FAILED: {what}"));
     }
 
-    /// Passes on what the server has of the metrics of `batch`.
-    pub(crate) fn read(&mut self, batch: &Batch, range: TimeRange, each: &mut EachSeries<'_>) -> Result<(), Error> {
-        let names = BTreeSet::from_iter(batch.blocks.iter().flat_map(|block| &block.names).map(String::as_str));
+    /// Passes on what the server has of these metrics.
+    pub(crate) fn read(
+        &mut self,
+        names: &BTreeSet<&str>,
+        range: TimeRange,
+        each: &mut EachSeries<'_>,
+    ) -> Result<(), Error> {
         if names.is_empty() {
             return Ok(());
         }
-        self.stored.read(&names, range, &mut |series| {
+        self.stored.read(names, range, &mut |series| {
             if names.contains(series.labels.metric_name().unwrap_or_default()) { each(series) } else { Ok(()) }
         })
     }
 
     fn download(&mut self, batch: &Batch, range: TimeRange) -> Result<Batch, Error> {
         let mut builder = PartBuilder::new(self.scratch)?;
-        self.read(batch, range, &mut |series| builder.add(series))?;
+        let names = BTreeSet::from_iter(batch.blocks.iter().flat_map(|block| &block.names).map(String::as_str));
+        self.read(&names, range, &mut |series| builder.add(series))?;
         Ok(Batch::of(range, builder.finish()?)?)
     }
 

@@ -1,11 +1,11 @@
 //! Finds the times at which a server has samples.
 
-use model::{TimeRange, TimestampMs};
+use model::{Labels, TimeRange, TimestampMs};
 use storage::Shard;
 
 use super::{Reader, Retries, Stop, Unread, View, is_limit, victoria, within};
 use crate::api::{hints, range_query};
-use crate::{DAY, Error};
+use crate::{DAY, Error, RawSeries};
 
 /// The longest range of a request, in days.
 const STEP_MAX: i64 = 256;
@@ -29,6 +29,25 @@ impl Reader<'_> {
     /// `false` is certain.
     pub fn may_have_samples(&self, range: TimeRange) -> Result<bool, Error> {
         Ok(self.probe(range)? != Found::Nothing)
+    }
+
+    /// Passes on the labels of the series in `range`, with one request for each selector. A selector that exceeds a limit
+    /// of the server finds nothing.
+    pub fn find_series(&self, range: TimeRange, each: &mut dyn FnMut(&Labels)) -> Result<(), Error> {
+        let mut pass_on = |series: RawSeries| -> Result<(), Stop<()>> {
+            each(&series.labels);
+            Ok(())
+        };
+        for matchers in &self.selectors {
+            let mut retries = Retries::default();
+            while let Err(Stop::Read(error)) =
+                self.request(matchers, range, Shard { index: 0, count: 1 }, &mut Unread::default(), &mut pass_on)
+                && !is_limit(&error)
+            {
+                retries.pause(error)?;
+            }
+        }
+        Ok(())
     }
 
     /// A list of labels is cheap, but only a read shows that a range is empty: Mimir may list only the end of the range,
