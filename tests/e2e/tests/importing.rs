@@ -414,6 +414,21 @@ fn blocks_of_thanos_keep_their_origins_apart_and_join_their_replicas() -> Result
 }
 
 #[test]
+fn text_comes_from_standard_input_and_a_stray_file_hides_no_blocks() -> Result<()> {
+    let tool = Tool::new()?;
+    let mut server = tool.server("to", &[])?;
+    let url = format!("--url={}", server.setup.address());
+    tool.write_history("data", 2..3, "2h")?;
+    let stray = tool.path("data/stray.om");
+    fs::write(&stray, history("m", 3..5, 1) + "# EOF\n")?;
+    tool.check(&format!("import {url} --from=data"), 0, &["stray.om lies among blocks", "4 of the 4 samples"])?;
+    let mut command = process::command(&binary()?);
+    let output = command.args(["tool", "import", &url, "--from=-"]).stdin(fs::File::open(stray)?).output()?;
+    ensure!(output.status.success() && server.number(COUNT, now_ms())? == 12.0, "{output:?}");
+    Ok(())
+}
+
+#[test]
 fn the_default_export_is_imported_and_duplicates_are_counted() -> Result<()> {
     let tool = Tool::new()?;
     let at = now_ms() / 1000 - DAY_S;

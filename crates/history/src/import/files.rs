@@ -9,7 +9,7 @@ use storage::chunks::{Sample, encode};
 use transfer::{DAY, Progress, RawSeries};
 
 use crate::import::naming::Unmatched;
-use crate::import::run::{Loaded, Origin, Samples, length};
+use crate::import::run::{Loaded, Origin, Samples, length, say};
 use crate::import::{Error, TextFault, parquet, text};
 use crate::intake::{self, Batch, Part, PartBuilder, Reason, block_bytes};
 
@@ -31,12 +31,20 @@ struct Sorted<'a> {
     scratch: &'a Path,
 }
 
-/// The files of a source: itself, or those that `narthex tool export` has written into it.
+/// The files of a source: itself, or those that `narthex tool export` has written into it. None if it has blocks.
 pub(crate) fn of(from: &Path) -> Vec<PathBuf> {
     let Ok(entries) = from.read_dir() else { return vec![from.to_owned()] };
     let is_known =
         |path: &PathBuf| [".om", ".om.gz", ".parquet"].iter().any(|end| path.to_string_lossy().ends_with(end));
-    BTreeSet::from_iter(entries.flatten().map(|entry| entry.path()).filter(is_known)).into_iter().collect()
+    let paths = BTreeSet::from_iter(entries.flatten().map(|entry| entry.path()));
+    let has_blocks = paths.iter().any(|path| path.ends_with("wal") || path.join("meta.json").exists());
+    let mut files = Vec::from_iter(paths.into_iter().filter(is_known));
+    if has_blocks {
+        for file in files.drain(..) {
+            say(&format!("WARNING: {} lies among blocks, and is left out; import it by itself", file.display()));
+        }
+    }
+    files
 }
 
 /// Reads all files first, so a fault in one ends the import before anything is stored.
