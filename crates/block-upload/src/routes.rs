@@ -67,7 +67,7 @@ async fn limits(State(uploads): Shared, caller: Caller) -> Response {
     let limits = caller.tenant().map_err(Error::from).map(|tenant| {
         let retention = (uploads.options.retention)(tenant.as_str());
         let file = uploads.options.tenants.current();
-        let entries = file.retention_by_series(&tenant).unwrap_or_default().iter();
+        let entries = file.retention_by_series(tenant).unwrap_or_default().iter();
         let entries = entries.map(|entry| (entry.selector.as_str(), Some(entry.retention.0).filter(|ms| *ms > 0)));
         let entries = entries.chain([("", retention.time_unmatched.map(|time| time.0))]);
         let by_series = Vec::from_iter(entries.map(|(selector, ms)| json!({ "match": selector, "retention_ms": ms })));

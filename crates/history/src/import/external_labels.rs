@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use config::relabel_config::RelabelAction;
+use config::RelabelAction;
 use model::{Labels, TimestampMs, is_legacy_label_name};
 use relabel::Rule;
 use serde_json::Value;
