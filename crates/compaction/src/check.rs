@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use block::{Block, ChunkFault, Digest, Digester, ReadError};
 use model::{Labels, MatchOp, Matcher, TimestampMs};
-use storage::ErrorClass;
+use storage::{Chunk, ErrorClass};
 
 use crate::merge::{PROGRESS_SERIES, batch_bytes, batch_series};
 
@@ -33,24 +33,40 @@ impl CheckError {
 
 /// Reads all postings, series and chunks, which checks their checksums, and compares the digest if there is one.
 pub fn check_whole(block: &Block, progress: &dyn Fn(u64) -> ControlFlow<()>) -> Result<(), CheckError> {
-    let go_on = |series: usize| if progress(series as u64).is_break() { Err(CheckError::Stopped) } else { Ok(()) };
     for name in block.label_names(&[])? {
         block.postings(&[Matcher::new(&name, MatchOp::NotEqual, "").expect("it has no regular expression")])?;
-        go_on(0)?;
+        if progress(0).is_break() {
+            return Err(CheckError::Stopped);
+        }
     }
     if block.meta().digest.is_some() {
         return check_digest(block, progress);
     }
-    for series in block.postings(&[])?.chunks(batch_series(block, 1)) {
-        go_on(block.read_many(series)?.len())?;
-    }
-    Ok(())
+    visit_series(block, progress, &mut |_, _| Ok(()))
 }
 
 /// Reads all samples, unless `meta.json` has no digest. `progress` gets the number of series since the last call.
 pub fn check_digest(block: &Block, progress: &dyn Fn(u64) -> ControlFlow<()>) -> Result<(), CheckError> {
     let Some(stored) = block.meta().digest else { return Ok(()) };
     let mut digester = Digester::default();
+    visit_series(block, progress, &mut |labels, chunks| {
+        digester.add_series(labels);
+        for chunk in chunks {
+            let faulty = |fault| CheckError::Chunk { labels: labels.clone(), mint: chunk.mint, fault };
+            digester.add_chunk(chunk).map_err(faulty)?;
+        }
+        Ok(())
+    })?;
+    let computed = digester.finish();
+    if computed == stored { Ok(()) } else { Err(CheckError::Differs { stored, computed }) }
+}
+
+/// Reads all series, in batches that fit the block's memory for reads.
+fn visit_series(
+    block: &Block,
+    progress: &dyn Fn(u64) -> ControlFlow<()>,
+    visit: &mut impl FnMut(&Labels, &[Chunk]) -> Result<(), CheckError>,
+) -> Result<(), CheckError> {
     let mut rest = &block.postings(&[])?[..];
     while !rest.is_empty() {
         let count = rest.len().min(batch_series(block, 1)).min(PROGRESS_SERIES as usize);
@@ -58,16 +74,11 @@ pub fn check_digest(block: &Block, progress: &dyn Fn(u64) -> ControlFlow<()>) ->
         let series = &rest[..batch.series.len()];
         rest = &rest[series.len()..];
         for (labels, chunks) in &mut batch.series {
-            digester.add_series(&labels);
-            for chunk in &chunks {
-                let faulty = |fault| CheckError::Chunk { labels: labels.clone(), mint: chunk.mint, fault };
-                digester.add_chunk(chunk).map_err(faulty)?;
-            }
+            visit(&labels, &chunks)?;
         }
         if progress(series.len() as u64).is_break() {
             return Err(CheckError::Stopped);
         }
     }
-    let computed = digester.finish();
-    if computed == stored { Ok(()) } else { Err(CheckError::Differs { stored, computed }) }
+    Ok(())
 }

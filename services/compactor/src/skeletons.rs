@@ -57,13 +57,14 @@ impl Compactor {
         let is_stopped = Arc::new(AtomicBool::new(false));
         let _stop_on_drop = StopOnDrop(is_stopped.clone());
         let source = self.bucket().source(ulid);
+        let memory = self.bucket().merge_memory();
         let meta = meta.clone();
         let written = path.clone();
         let write = move || {
             let block = Block::open_known(source, meta).map_err(|source| MergeError::Read { block: ulid, source })?;
             let go_on =
                 || if is_stopped.load(Ordering::Relaxed) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };
-            write_skeletons(&block, &written, &go_on)
+            write_skeletons(&block.with_memory(memory), &written, &go_on)
         };
         tokio::task::spawn_blocking(write).await??;
         self.bucket().add_skeletons(&path, ulid).await?;

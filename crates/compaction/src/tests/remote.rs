@@ -70,3 +70,21 @@ fn a_merge_of_16_blocks_reads_them_side_by_side_within_its_memory() {
     assert!(clock.load(Relaxed) <= 30, "{clock:?} requests in a row");
     assert!((1 << 20..=4 << 20).contains(&budget.memory().take_peak_bytes()));
 }
+
+#[test]
+fn the_check_of_a_whole_block_reserves_what_it_reads() {
+    let folder = tempfile::tempdir().unwrap();
+    let names = Vec::from_iter((0..1000).map(|n| format!("{n:04}")));
+    let series = Vec::from_iter(names.iter().map(|name| (name.as_str(), vec![(0, float(1.0))])));
+    let ulid = write(folder.path(), 0, &series).meta().ulid;
+    let budget = Budget::new(Purpose::Merges, 256 << 10);
+    let block = Block::open(Arc::new(LocalBlock::new(folder.path().join(ulid.to_string())))).unwrap();
+    let checked = AtomicUsize::new(0);
+    let progress = |series: u64| {
+        checked.fetch_add(series as usize, Relaxed);
+        ControlFlow::Continue(())
+    };
+    crate::check_whole(&block.with_memory(ReadMemory::new(budget.clone())), &progress).unwrap();
+    assert_eq!(checked.load(Relaxed), 1000);
+    assert!((1..=256 << 10).contains(&budget.memory().take_peak_bytes()));
+}

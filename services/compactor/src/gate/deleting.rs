@@ -122,11 +122,12 @@ impl Compactor {
         let expected_bytes: u64 = files.map(|file| file.size_bytes).sum();
         let listed_bytes = view.listed.get(&ulid).map_or(0, |listed| listed.bytes - listed.skeleton_bytes);
         let source = self.bucket().source(ulid);
+        let memory = self.bucket().merge_memory();
         let opened = meta.clone();
         let is_stopped = Arc::new(AtomicBool::new(false));
         let _stop_on_drop = StopOnDrop(is_stopped.clone());
         let count = move || {
-            let block = Block::open_known(source, opened).map_err(CheckError::Read)?;
+            let block = Block::open_known(source, opened).map_err(CheckError::Read)?.with_memory(memory);
             check(&block, &|_| {
                 if is_stopped.load(Ordering::Relaxed) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             })?;
