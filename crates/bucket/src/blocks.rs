@@ -2,14 +2,15 @@
 //! room in the cache.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use block::{Block, BlockMeta, MatchCache, ReadError};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
-use model::{TenantId, TimeRange, TimestampMs};
+use model::{DurationMs, TenantId, TimeRange, TimestampMs};
 use parking_lot::{Mutex, RwLock};
 use storage::{
     ImportedBlock, ImportedBlocks, LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest,
@@ -42,7 +43,10 @@ const OPEN_BLOCK_BYTES: u64 = 1 << 20;
 const OPENING_LOCKS: usize = 1024;
 /// How long a query without a deadline waits for a block to be opened.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
+/// Samples up to this age are taken to be in the head.
+const RECENT: DurationMs = DurationMs::hours(1);
 
+type Clock = Arc<dyn Fn() -> TimestampMs + Send + Sync>;
 type Item = Result<SeriesBatch, SelectError>;
 
 /// All blocks of a bucket. Clones share their state.
@@ -65,6 +69,7 @@ struct Inner {
     refreshing: tokio::sync::Mutex<FolderSearch>,
     /// Whether a refresh has completed.
     is_refreshed: watch::Sender<bool>,
+    head_clock: OnceLock<Clock>,
 }
 
 /// The folders of other systems that were last searched for blocks, and the refreshes since.
@@ -101,7 +106,13 @@ impl Blocks {
             readers: Arc::new(Readers::new(THREADS_MAX)),
             refreshing: tokio::sync::Mutex::default(),
             is_refreshed: watch::Sender::new(false),
+            head_clock: OnceLock::new(),
         }))
+    }
+
+    /// Says that queries read a head, too. One of recent samples then has no outage while blocks are unavailable.
+    pub fn serve_beside_head(&self, clock: Clock) {
+        self.0.head_clock.get_or_init(|| clock);
     }
 
     pub fn bucket(&self) -> &Bucket {
@@ -365,6 +376,12 @@ impl Blocks {
         }
     }
 
+    /// Whether neither the head nor one of the `wanted` blocks has answered for the range.
+    fn is_unanswered(&self, range: TimeRange, wanted: &[Arc<BlockMeta>]) -> bool {
+        self.0.head_clock.get().is_none_or(|clock| range.maxt <= clock() - RECENT)
+            && wanted.iter().all(|meta| self.opened(meta.ulid).is_none())
+    }
+
     /// The series of one block. If it cannot be opened, the stream is empty and `missing` names it.
     fn stream(&self, meta: Arc<BlockMeta>, request: SelectRequest, missing: &Missing) -> BoxStream<'static, Item> {
         let this = self.clone();
@@ -461,8 +478,17 @@ impl Queryable for Blocks {
         let missing = self.unread_samples(&request.tenant, request.range);
         self.foreign(&request.tenant, request.range).into_iter().for_each(|warning| missing.add_permanent(warning));
         let wanted = self.to_read(&request.tenant, request.range);
-        let streams = wanted.into_iter().map(|meta| self.stream(meta, request.clone(), &missing)).collect();
-        Selection::new(merged(streams), missing)
+        let streams = wanted.iter().map(|meta| self.stream(meta.clone(), request.clone(), &missing)).collect();
+        let this = self.clone();
+        let reported = missing.clone();
+        let range = request.range;
+        let end = futures::stream::poll_fn(move |_| {
+            if !reported.temporary().is_empty() && this.is_unanswered(range, &wanted) {
+                reported.mark_outage();
+            }
+            Poll::<Option<Item>>::Ready(None)
+        });
+        Selection::new(merged(streams).chain(end).boxed(), missing)
     }
 
     fn revision(&self, request: &RevisionRequest) -> BoxFuture<'static, Option<Revision>> {

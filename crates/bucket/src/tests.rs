@@ -373,6 +373,27 @@ async fn a_damaged_block_stays_unreadable_while_others_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_outage_is_when_neither_a_block_nor_the_head_answers() {
+    let folder = tempfile::tempdir().unwrap();
+    let bucket = Bucket::local(folder.path()).unwrap();
+    let index = folder.path().join(put(&bucket, 0, "a").await.to_string()).join("index");
+    put(&bucket, HOURS_2, "b").await;
+    std::fs::remove_file(&index).unwrap();
+    std::fs::create_dir(&index).unwrap();
+    for (maxt, now, expected) in [(1, 9, true), (2, 9, false), (1, 1, false)] {
+        let blocks = Blocks::new(bucket.clone());
+        blocks.serve_beside_head(Arc::new(move || TimestampMs(now * HOURS_2)));
+        blocks.refresh().await.unwrap();
+        let range = TimeRange::new(TimestampMs(0), TimestampMs(maxt * HOURS_2));
+        let mut selection = blocks.select(SelectRequest { range, ..everything(9) });
+        while selection.next().await.is_some() {}
+        let missing = storage::Missing::new();
+        selection.copy_missing(&missing);
+        assert_eq!((missing.temporary().len(), missing.is_outage()), (1, expected), "{maxt}, {now}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_block_that_could_not_be_opened_for_a_moment_comes_back() {
     let folder = tempfile::tempdir().unwrap();
     let bucket = Bucket::local(folder.path()).unwrap();

@@ -115,6 +115,8 @@ pub struct QueryOutcome {
     pub missing: Vec<String>,
     /// Those of `missing` that a later query may be able to read.
     pub missing_for_now: Vec<String>,
+    /// See [`storage::Missing::mark_outage`].
+    pub is_outage: bool,
     /// The query as it was written ([`QueryParams::text`]).
     pub text: Arc<str>,
     /// The query counts in the budget of all queries until this is dropped.
@@ -369,6 +371,7 @@ impl Evaluator {
                     timings,
                     missing: missing.to_vec(),
                     missing_for_now: missing.temporary(),
+                    is_outage: missing.is_outage(),
                     text,
                     memory,
                 })

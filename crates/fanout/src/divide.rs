@@ -22,6 +22,7 @@ use tokio::sync::Notify;
 use crate::cluster::Shared;
 use crate::few::select_if_few;
 use crate::gather::{AnswerSources, gather};
+use crate::missing::is_outage;
 use crate::placement::{Placement, day_of};
 use crate::request::{Replies, Request};
 use crate::stream::{self, ChosenSources};
@@ -117,6 +118,9 @@ fn join(all: &mut Vec<SourceSet>, mut source: SourceSet) {
 fn tasks_of(shared: &Arc<Shared>, request: &SelectRequest, gathered: AnswerSources<HeadReply>) -> Tasks {
     let missing = Missing::new();
     gathered.missing.iter().for_each(|data| data.add_to(&missing));
+    if is_outage(&gathered.missing, &shared.map(), request.range) {
+        missing.mark_outage();
+    }
     gathered.foreign.iter().for_each(|blocks| missing.add_permanent(blocks.to_string()));
     shared.metrics.answered(!missing.to_vec().is_empty());
     let mut heads: BTreeMap<GroupId, (PartitionSet, DroppedRanges)> = BTreeMap::new();

@@ -56,7 +56,7 @@ impl<P> AnswerSources<P> {
 }
 
 /// What is missing if no store can serve a block.
-pub(crate) fn without_block(contents: &BlockContents, block: BlockName) -> impl Iterator<Item = MissingData> {
+pub(crate) fn without_block(contents: &BlockContents, block: BlockName) -> impl Iterator<Item = MissingData> + use<> {
     let spans = contents.get(&block).cloned().unwrap_or_default();
     spans.into_iter().map(move |(group, range)| MissingData { group, range, reason: Reason::Block(block) })
 }

@@ -1,9 +1,10 @@
 //! What is missing from an answer, for its warnings.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
-use cluster::GroupId;
-use model::TimeRange;
+use cluster::{ClusterMap, GroupId};
+use model::{PartitionId, TimeRange};
 use replication::manifest::BlockName;
 use replication::reader::{Cause, MissingRange};
 use role_api::IndexEntry;
@@ -64,6 +65,32 @@ impl MissingData {
             _ => all.add(self.to_string()),
         }
     }
+}
+
+/// Whether every group is unavailable for all of `range` in which it owns partitions.
+pub(crate) fn is_outage(missing: &[MissingData], map: &ClusterMap, range: TimeRange) -> bool {
+    let mut unavailable = Vec::from_iter(missing.iter().filter(|data| data.reason != Reason::Hole));
+    if unavailable.is_empty() {
+        return false;
+    }
+    unavailable.sort_unstable_by_key(|data| data.range.mint);
+    let mut owned = BTreeSet::new();
+    for partition in 0..map.partition_count() {
+        let mut until = range.maxt;
+        for owner in map.ownership(PartitionId(partition)).iter().rev() {
+            owned.insert((owner.group, owner.since.max(range.mint), until));
+            until = until.min(owner.since);
+        }
+    }
+    owned.into_iter().all(|(group, since, until)| {
+        let mut covered = since;
+        for data in &unavailable {
+            if data.group.is_none_or(|of| of == group) && data.range.mint <= covered {
+                covered = covered.max(data.range.maxt);
+            }
+        }
+        covered >= until
+    })
 }
 
 impl fmt::Display for MissingData {

@@ -13,7 +13,7 @@ use tracing::warn;
 
 use crate::cluster::Shared;
 use crate::gather::{AnswerSources, BlockContents, BlockList, gather, gather_group, without_block};
-use crate::missing::{MissingData, Reason};
+use crate::missing::{MissingData, Reason, is_outage};
 use crate::placement::Placement;
 use crate::request::{Request, Select};
 use crate::small;
@@ -36,6 +36,8 @@ struct AnswerStream {
     shared: Arc<Shared>,
     request: Select,
     missing: Missing,
+    /// What this stream has added to `missing`.
+    reported: Vec<MissingData>,
     merge: Merge<Origin>,
     series_returned: usize,
     /// The weight of these series. `None` if only some of the sources are read.
@@ -125,6 +127,9 @@ fn series(start: State) -> SeriesStream {
         };
         match streaming.next().await {
             Ok(batch) if batch.is_empty() => {
+                if streaming.is_outage() {
+                    streaming.missing.mark_outage();
+                }
                 streaming.shared.metrics.answered(!streaming.missing.to_vec().is_empty());
                 None
             }
@@ -160,6 +165,7 @@ impl AnswerStream {
             shared,
             request,
             missing,
+            reported: Vec::new(),
             merge: Merge::new(),
             series_returned: 0,
             weight_returned: None,
@@ -234,8 +240,19 @@ impl AnswerStream {
         series.inspect(count).boxed()
     }
 
-    fn report(&self, missing: impl IntoIterator<Item = MissingData>) {
-        missing.into_iter().for_each(|missing| missing.add_to(&self.missing));
+    fn report(&mut self, missing: impl IntoIterator<Item = MissingData>) {
+        for data in missing {
+            data.add_to(&self.missing);
+            self.reported.push(data);
+        }
+    }
+
+    fn is_outage(&self) -> bool {
+        match self.weight_returned {
+            Some(_) => is_outage(&self.reported, &self.shared.map(), self.request.range()),
+            // The other sources of the selection may have failed, too.
+            None => self.reported.iter().any(|data| data.reason != Reason::Hole),
+        }
     }
 
     /// The next batch; an empty one is the end.

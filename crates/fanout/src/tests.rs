@@ -456,6 +456,35 @@ async fn without_a_quorum_the_answer_has_one_replicas_samples_and_a_warning() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_outage_is_when_no_group_can_be_read_at_any_time_of_the_query() {
+    let closed = span(BASE, BASE + HOUR);
+    for (groups_down, stores_down, range, expected) in [
+        (0, false, RECENT, false),
+        (1, false, RECENT, false),
+        (2, false, RECENT, true),
+        (0, true, span(BASE, NOW), false),
+        (0, true, closed, true),
+    ] {
+        let mut fake_cluster = FakeCluster::new(1, 2, 2);
+        fake_cluster.write(10, 10);
+        (0..2).for_each(|group| fake_cluster.close(GroupId(group)));
+        for group in fake_cluster.groups.values_mut().take(groups_down) {
+            group.members.values_mut().for_each(|member| member.fault = Fault::Fails);
+        }
+        if stores_down {
+            fake_cluster.stores.clear();
+        }
+        let map = fake_cluster.map();
+        let (cluster, _, _sender) = cluster(&fake(fake_cluster), map);
+        let mut selection = cluster.select(request(range));
+        while selection.next().await.is_some() {}
+        let missing = storage::Missing::new();
+        selection.copy_missing(&missing);
+        assert_eq!(missing.is_outage(), expected, "{groups_down}, {stores_down}: {missing:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_unknown_cluster_map_is_reported() {
     let fake = plain(|_| {});
     let (cluster, _, _sender) = cluster(&fake, Arc::default());

@@ -340,6 +340,7 @@ pub struct Missing(Arc<Mutex<Descriptions>>);
 struct Descriptions {
     temporary: BTreeSet<String>,
     permanent: BTreeSet<String>,
+    is_outage: bool,
 }
 
 impl Missing {
@@ -358,15 +359,25 @@ impl Missing {
         self.names().permanent.insert(what);
     }
 
+    /// Records that a store could read none of its sources for the request, so an empty response proves nothing.
+    pub fn mark_outage(&self) {
+        self.names().is_outage = true;
+    }
+
+    pub fn is_outage(&self) -> bool {
+        self.names().is_outage
+    }
+
     /// Adds all that `other` has now.
     pub fn add_all(&self, other: &Missing) {
-        let (temporary, permanent) = {
+        let (temporary, permanent, is_outage) = {
             let other = other.names();
-            (other.temporary.clone(), other.permanent.clone())
+            (other.temporary.clone(), other.permanent.clone(), other.is_outage)
         };
         let mut names = self.names();
         names.temporary.extend(temporary);
         names.permanent.extend(permanent);
+        names.is_outage |= is_outage;
     }
 
     /// The descriptions of data that a later response may have, sorted.

@@ -305,6 +305,7 @@ impl Run<'_> {
             timings: Timings::default(),
             missing: Vec::new(),
             missing_for_now: Vec::new(),
+            is_outage: false,
             text: self.params.text.clone(),
             memory: Reservation::new(&self.evaluator.memory_of(&self.key.tenant)),
         }

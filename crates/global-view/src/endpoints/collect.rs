@@ -142,6 +142,10 @@ impl Call<'_> {
                 }
             }
         }
+        let has_failure = !failed.is_empty() || !targets.unlisted.is_empty();
+        if has_failure && !answers.iter().any(|(endpoint, _)| endpoint.could_match(self.needed, matchers)) {
+            missing.mark_outage();
+        }
         for members in failed {
             let replica = members.iter().find_map(|(member, _)| coverage.substitute(member));
             for (endpoint, error) in members {

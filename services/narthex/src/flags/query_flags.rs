@@ -46,7 +46,7 @@ pub(crate) struct ApiFlags {
     #[arg(long = "query.cache-min-samples", value_name = "N", default_value_t = evaluator::result_cache::Options::default().samples_min)]
     pub(crate) cache_min_samples: u64,
     /// Whether a query that lacks data is answered with a warning (true) or fails (false). By default it fails only if
-    /// no series could be read.
+    /// nothing could be read.
     #[arg(long = "query.partial-response", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub(crate) partial_response: Option<bool>,
 

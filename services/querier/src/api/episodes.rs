@@ -88,8 +88,8 @@ pub(crate) async fn episodes(api: &Api, form: &Form) -> ApiResult {
     batches.copy_missing(&missing);
     let mut warnings = missing.to_vec();
     view.check(&warnings)?;
-    if !has_series {
-        view.check_empty(&missing.temporary())?;
+    if missing.is_outage() && !has_series {
+        view.check_outage(&missing.temporary())?;
     }
     let write = move || {
         if found.list.len() > limit {

@@ -54,10 +54,10 @@ impl View {
         if self.partial_response != Some(false) || missing.is_empty() { Ok(()) } else { Err(incomplete(missing)) }
     }
 
-    /// For a request that has read no series. They may all be in the `unavailable` sources, and clients that read no
+    /// For a request that has read no series during an outage of the `unavailable` sources. Clients that read no
     /// warnings take an empty answer for zero. So that is an error, except with `partial_response=true`.
-    pub(crate) fn check_empty(&self, unavailable: &[String]) -> Result<(), ApiError> {
-        if self.partial_response == Some(true) || unavailable.is_empty() {
+    pub(crate) fn check_outage(&self, unavailable: &[String]) -> Result<(), ApiError> {
+        if self.partial_response == Some(true) {
             return Ok(());
         }
         let text = format!("no series could be read (partial_response=true answers anyway): {}", named(unavailable));

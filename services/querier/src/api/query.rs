@@ -145,12 +145,12 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
     let query = evaluator::result_cache::Query { tenant, expr: &expr, params, timeout };
     let evaluation = super::cached::evaluate(api, form, &evaluator, query);
     let evaluated = api.queries.run(&form.caller, &text, execution, progress.clone(), evaluation).await;
-    let (QueryOutcome { mut result, timings, missing, missing_for_now, memory, .. }, _) =
+    let (QueryOutcome { mut result, timings, missing, missing_for_now, is_outage, memory, .. }, _) =
         evaluated.ok_or(QueryError::Canceled)??;
 
     view.check(&missing)?;
-    if progress.series_read() == 0 {
-        view.check_empty(&missing_for_now)?;
+    if is_outage && progress.series_read() == 0 {
+        view.check_outage(&missing_for_now)?;
     }
     // Missing data comes first, so that the limit for annotations does not cut it off.
     let mut warnings = missing;

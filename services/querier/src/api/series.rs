@@ -40,8 +40,8 @@ pub(crate) async fn series(api: &Api, form: &Form) -> ApiResult {
             select(api, &view, matchers, range, truncation, &mut found, &missing).await?;
         }
     }
-    if found.series.is_empty() {
-        view.check_empty(&missing.temporary())?;
+    if missing.is_outage() && found.series.is_empty() {
+        view.check_outage(&missing.temporary())?;
     }
     let sort = move || {
         let SelectedSeries { series: mut found, bytes, memory } = found;

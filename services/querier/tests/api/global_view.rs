@@ -349,6 +349,20 @@ async fn an_endpoint_that_fails_is_named_with_its_address_labels_and_time() {
 }
 
 #[tokio::test]
+async fn an_outage_is_when_all_endpoints_that_could_match_have_failed() {
+    let failing = Fake::start("region=eu", &EU).await;
+    let other = Fake::start("region=us", &[]).await;
+    let querier = Querier::start(&[], options(&[&failing.address, &other.address])).await;
+    let by_default = ApiOptions { external: querier.external.clone(), ..ApiOptions::default() };
+    let querier = Querier { address: start_with(store(&[]), by_default).await.0, ..querier };
+    failing.set(Mood::Fails);
+    for (selector, expected) in [("none", "warning: "), (r#"x{region="eu"}"#, "503: no series could be read")] {
+        let found = querier.samples(selector, &[]).await;
+        assert!(found[0].starts_with(expected) && found[0].contains(&failing.address), "{found:?}");
+    }
+}
+
+#[tokio::test]
 async fn the_empty_answer_of_a_receiver_that_starts_is_a_failure() {
     let range = Some(TimeRange::new(TimestampMs(0), TimestampMs::MAX));
     let announcement = Announcement { component: "receive".to_owned(), label_sets: vec![labels("region=eu")], range };

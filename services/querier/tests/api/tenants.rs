@@ -67,6 +67,10 @@ impl Queryable for Stores {
         let gate = self.gate.clone();
         let is_busy = self.is_busy;
         let missing = Missing::from_iter((tenant.as_str() == "lossy").then_some("a block of lossy"));
+        if tenant.as_str() == "down" {
+            missing.add("all groups of down".to_owned());
+            missing.mark_outage();
+        }
         if tenant.as_str() == "holed" {
             missing.add_permanent("blocks of équipe\n".to_owned());
         }
@@ -432,15 +436,16 @@ async fn endpoints_belong_to_the_default_tenant_also_for_rules() {
 }
 
 #[tokio::test]
-async fn a_query_that_could_read_no_series_fails_unless_they_are_lost_or_partial_responses_are_chosen() {
+async fn a_query_that_reads_no_series_in_an_outage_fails_unless_partial_responses_are_chosen() {
     let stores = Arc::new(Stores::of(&[("a", &[r#"ALERTS{alertstate="firing"} 1"#])]));
     for (default, parameter, tenants, expected) in [
-        (None, "", "lossy", 503),
-        (None, "", "a|lossy", 200),
+        (None, "", "down", 503),
+        (None, "", "lossy", 200),
+        (None, "", "a|down", 200),
         (None, "", "holed", 200),
         (None, "", "empty", 200),
-        (None, "true", "lossy", 200),
-        (Some(true), "", "lossy", 200),
+        (None, "true", "down", 200),
+        (Some(true), "", "down", 200),
         (Some(true), "false", "a|lossy", 503),
         (Some(false), "", "a|lossy", 503),
         (Some(false), "true", "lossy", 200),
@@ -455,6 +460,7 @@ async fn a_query_that_could_read_no_series_fails_unless_they_are_lost_or_partial
             let body = String::from_utf8(body).unwrap();
             assert_eq!(status, expected, "{route} of {tenants}, {default:?}, {parameter:?}: {body}");
             assert_eq!(body.contains("a block of lossy"), tenants.contains("lossy"), "{body}");
+            assert_eq!(body.contains("all groups of down"), tenants.contains("down"), "{body}");
         }
     }
 }
