@@ -34,15 +34,28 @@ pub(crate) fn below(inner: Arc<dyn ObjectStore>, prefix: &str, chosen: &ChosenPr
     if prefix.is_empty() {
         return inner;
     }
-    let escaped = Key::from(prefix);
-    match Key::parse(prefix) {
-        Ok(written) if written != escaped => Arc::new(EitherPrefix { inner, written, escaped, chosen: chosen.clone() }),
-        // The library cannot send `a//b`, `..` or control characters as they are.
-        Ok(_) | Err(_) => Arc::new(PrefixStore::new(inner, escaped)),
+    match EitherPrefix::new(&inner, prefix, chosen) {
+        Some(either) => Arc::new(either),
+        None => Arc::new(PrefixStore::new(inner, prefix)),
+    }
+}
+
+/// The spelling of `prefix` that [`below`] uses.
+pub(crate) async fn spelling(inner: &Arc<dyn ObjectStore>, prefix: &str) -> Result<Key> {
+    match EitherPrefix::new(inner, prefix, &ChosenPrefix::default()) {
+        Some(either) => either.choose().await,
+        None => Ok(Key::from(prefix)),
     }
 }
 
 impl EitherPrefix {
+    /// `None` if only the escaped spelling exists. The library cannot send `a//b`, `..` or control characters as they are.
+    fn new(inner: &Arc<dyn ObjectStore>, prefix: &str, chosen: &ChosenPrefix) -> Option<EitherPrefix> {
+        let escaped = Key::from(prefix);
+        let written = Key::parse(prefix).ok().filter(|written| *written != escaped)?;
+        Some(EitherPrefix { inner: inner.clone(), written, escaped, chosen: chosen.clone() })
+    }
+
     async fn store(&self) -> Result<Prefixed> {
         let prefix = self.chosen.get_or_try_init(|| self.choose()).await?;
         Ok(PrefixStore::new(self.inner.clone(), prefix.clone()))

@@ -5,15 +5,18 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use block::{BlockFile, BlockMeta, Format, PageKind, ReadError};
 use config::object_store::{Bucket as Kind, S3Config};
 use deletions::DeletedRange;
 use futures::{StreamExt, TryStreamExt};
 use model::{TenantId, TimestampMs, date};
+use object_store::prefix::PrefixStore;
 use ulid::Ulid;
 
 use crate::open::read_config;
+use crate::prefix::spelling;
 use crate::{
     Bucket, Error, OpenError, applied_deletions, belongs, imported_block, is_downsampled, s3, superseded, written_by,
 };
@@ -62,7 +65,7 @@ impl SqlView {
         now: TimestampMs,
         variable: &dyn Fn(&str) -> Option<String>,
     ) -> Result<SqlView, SqlViewError> {
-        let (bucket, location) = open(place, variable)?;
+        let (bucket, location) = open(place, variable).await?;
         let metas = blocks_to_read(&bucket, tenant).await?;
         let (parquet, others): (Vec<_>, Vec<_>) = metas.iter().partition(|meta| meta.format() == Format::Parquet);
         let no_files = || SqlViewError::NoFiles { tenant: tenant.clone(), blocks: metas.len() };
@@ -89,24 +92,28 @@ impl SqlView {
     }
 }
 
-fn open(place: &Path, variable: &dyn Fn(&str) -> Option<String>) -> Result<(Bucket, Location), SqlViewError> {
+async fn open(place: &Path, variable: &dyn Fn(&str) -> Option<String>) -> Result<(Bucket, Location), SqlViewError> {
     if place.is_dir() {
         return open_folder(place);
     }
-    let config = read_config(place)?;
+    let mut config = read_config(place)?;
     let (root, secret) = match &config.bucket {
         Kind::Filesystem { directory } => return open_folder(&Path::new(directory).join(&config.prefix)),
         Kind::S3(store) => (format!("s3://{}", store.bucket), s3_secret(store)),
         Kind::Gcs(store) => (format!("gs://{}", store.bucket), "type gcs, key_id '...', secret '...'".to_owned()),
         Kind::Azure(store) => (format!("az://{}", store.container), "type azure, connection_string '...'".to_owned()),
     };
-    let root = format!("{root}/{}", config.prefix).trim_end_matches('/').to_owned();
+    let written = std::mem::take(&mut config.prefix);
+    let objects = Bucket::of_config(place, &config, variable)?.objects().clone();
+    let chosen = spelling(&objects, &written).await;
+    let prefix = chosen.map_err(|source| Error::Store { action: "list", key: written, source })?;
+    let root = format!("{root}/{prefix}").trim_end_matches('/').to_owned();
     // In a URL, DuckDB has no escape for them.
     if root.contains(WILDCARDS) || root.contains('\\') {
         return Err(SqlViewError::Path(root.into()));
     }
     let secret = Some(format!("create secret ({secret});"));
-    Ok((Bucket::of_config(place, &config, variable)?, Location { root, secret }))
+    Ok((Bucket::of_store(Arc::new(PrefixStore::new(objects, prefix))), Location { root, secret }))
 }
 
 fn open_folder(folder: &Path) -> Result<(Bucket, Location), SqlViewError> {
@@ -300,16 +307,34 @@ mod tests {
     async fn a_bucket_of_s3_is_named_by_its_url_and_without_its_credentials() {
         rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
         let file = tempfile::NamedTempFile::new().unwrap();
-        let locate = |prefix: &str| {
+        let locate = async |prefix: &str| {
             let config = "{bucket: b, endpoint: '127.0.0.1:1', insecure: true, access_key: fake, secret_key: hidden}";
             std::fs::write(&file, format!("{{type: S3, config: {config}, prefix: '{prefix}'}}")).unwrap();
-            open(file.path(), &|_| None).map(|(_, location)| location)
+            open(file.path(), &|_| None).await.map(|(_, location)| location)
         };
-        assert_eq!(locate("").unwrap().root, "s3://b");
-        let location = locate("x/y").unwrap();
+        assert_eq!(locate("").await.unwrap().root, "s3://b");
+        let location = locate("x/y").await.unwrap();
         let secret = "create secret (type s3, key_id '...', secret '...', endpoint '127.0.0.1:1', region 'us-east-1', \
                       url_style 'path', use_ssl false);";
         assert_eq!((location.root.as_str(), location.secret.as_deref()), ("s3://b/x/y", Some(secret)));
-        assert!(matches!(locate("x?y"), Err(SqlViewError::Path(_))));
+    }
+
+    #[tokio::test]
+    async fn the_view_names_the_prefix_under_which_the_blocks_are_stored() {
+        rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
+        let folder = tempfile::tempdir().unwrap();
+        put(folder.path(), 1, "a", &[], &INTEGERS);
+        let meta = std::fs::read(folder.path().join(format!("{}/meta.json", Ulid(1)))).unwrap();
+        let file = folder.path().join("bucket.yml");
+        for (written, stored) in [("", ""), ("ü", "ü/"), ("ü", "%C3%BC/")] {
+            let s3 = s3mock::MockS3::start().unwrap();
+            s3.put(&format!("{stored}{}/meta.json", Ulid(1)), meta.clone());
+            std::fs::write(&file, format!("{}\nprefix: '{written}'\n", s3.config(""))).unwrap();
+            let sql = view(&file, "a").await.unwrap().sql;
+            assert!(sql.contains(&format!("/{stored}{}/chunks/", Ulid(1))), "{sql}");
+
+            std::fs::write(&file, format!("{}\nprefix: 'x?y'\n", s3.config(""))).unwrap();
+            assert!(matches!(view(&file, "a").await, Err(SqlViewError::Path(_))));
+        }
     }
 }
