@@ -235,3 +235,21 @@ fn a_backup_needs_no_deletions_stays_out_of_the_servers_bucket_and_has_its_time_
     let mut source = setup.start()?;
     e2e::wait::until("the metric is back", patience, || Ok(has_metric(&mut source)?.then_some(())))
 }
+
+#[test]
+fn a_rule_group_that_has_left_the_server_comes_back_with_the_printed_flag() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let folder = folder.path();
+    let mut server = setup(folder, "source")?.start()?;
+    let url = url(&server);
+    set_group(&mut server, "saved")?;
+    tool(folder, &format!("backup {url} backup"), 0, "1 rule groups")?;
+    server.client.request("DELETE", GROUPS, &[], &[])?.success(GROUPS)?;
+    tool(folder, &format!("backup {url} --prune backup"), 0, "has left the server")?;
+    let text = tool(folder, &format!("restore {url} backup"), 0, "has left the server")?;
+    ensure!(!has_group(&mut server, "saved")?);
+    let flag = text.split(' ').find(|word| word.starts_with("--undo")).context("no flag")?;
+    tool(folder, &format!("restore {url} {flag} backup"), 0, "1 rule groups")?;
+    ensure!(has_group(&mut server, "saved")?);
+    Ok(())
+}

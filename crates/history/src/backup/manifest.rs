@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use block::{BlockMeta, Compaction};
 use bucket::{ServerRetention, StoredDeletion, StoredRuleGroup, TenantBlock, TenantContents, sources, superseded};
-use model::TimestampMs;
+use model::{TimestampMs, date};
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 
@@ -12,6 +12,8 @@ use crate::backup::coverage::Coverage;
 use crate::backup::files::{self, Files};
 
 pub(crate) const VERSION: u32 = 1;
+/// Bounds the manifest where groups are renamed all the time. It is twice what a cluster can store.
+const ABSENT_GROUPS_MAX: usize = 4000;
 
 /// The file `backup.json`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -25,6 +27,9 @@ pub(crate) struct Manifest {
     /// All that any run has seen. Each block names those that concern it.
     pub(crate) deletions: Vec<StoredDeletion>,
     pub(crate) rule_groups: Vec<StoredRuleGroup>,
+    /// The latest first.
+    #[serde(default)]
+    pub(crate) absent_rule_groups: Vec<AbsentGroup>,
     /// That of the server at the last run. `None` if it is unknown, because an earlier version took part.
     pub(crate) retention: Option<ServerRetention>,
     /// The names of the blocks that the last run has dropped, and may have failed to delete. `None` after a run of an
@@ -47,6 +52,14 @@ pub(crate) struct SavedBlock {
     /// Of a kept block: whether the server's listing shows that it has expired or was rewritten.
     #[serde(skip)]
     pub(crate) is_removal_recorded: bool,
+}
+
+/// A saved rule group that the server has deleted or lost. No record tells which.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct AbsentGroup {
+    pub(crate) group: StoredRuleGroup,
+    /// The time of the first run that did not find it.
+    pub(crate) since: i64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,6 +98,18 @@ impl SavedBlock {
     }
 }
 
+impl AbsentGroup {
+    /// Says how to get it back.
+    pub(crate) fn warning(&self) -> String {
+        let StoredRuleGroup { namespace, name, .. } = &self.group;
+        let since = date::format(TimestampMs(self.since));
+        format!(
+            "the rule group {name:?} of {namespace:?} has left the server; the backup keeps it, and a restore with \
+             --undo-deletions-since={since} brings it back"
+        )
+    }
+}
+
 impl Manifest {
     pub(crate) fn empty(contents: &TenantContents) -> Manifest {
         Manifest {
@@ -95,6 +120,7 @@ impl Manifest {
             blocks: Vec::new(),
             deletions: Vec::new(),
             rule_groups: Vec::new(),
+            absent_rule_groups: Vec::new(),
             retention: None,
             dropped: Some(BTreeSet::new()),
         }
@@ -110,6 +136,7 @@ impl Manifest {
     /// The manifest after a run that has copied `contents`, and then the samples from its `complete_before` on as
     /// `recent`. It keeps each block about which the listing proves nothing; `keeping` looks at those more closely.
     pub(crate) fn next(self, contents: TenantContents, recent: Vec<BlockMeta>, vanished: Vanished) -> Manifest {
+        let absent_rule_groups = self.absent_groups(&contents);
         let later: Vec<StoredDeletion> = self.later_deletions(&contents).into_iter().cloned().collect();
         let listed: BTreeSet<Ulid> = contents.blocks.iter().map(|block| block.meta.ulid).collect();
         let merged = superseded(contents.blocks.iter().map(|new| &new.meta), self.blocks.iter().map(|old| &old.meta));
@@ -141,6 +168,7 @@ impl Manifest {
             blocks,
             deletions: deletions.into_values().collect(),
             rule_groups: contents.rule_groups,
+            absent_rule_groups,
             retention: contents.retention,
             ..self
         }
@@ -180,6 +208,23 @@ impl Manifest {
             }
         }
         restorable
+    }
+
+    /// The groups of the last run, and those that have left the server from `undo_since` on.
+    pub(crate) fn restorable_groups(&self, undo_since: Option<TimestampMs>) -> Vec<&StoredRuleGroup> {
+        let undone = self.absent_rule_groups.iter().filter(|absent| undo_since.is_some_and(|t| t.0 <= absent.since));
+        self.rule_groups.iter().chain(undone.map(|absent| &absent.group)).collect()
+    }
+
+    fn absent_groups(&self, server: &TenantContents) -> Vec<AbsentGroup> {
+        let listed: BTreeSet<(&str, &str)> =
+            server.rule_groups.iter().map(|group| (group.namespace.as_str(), group.name.as_str())).collect();
+        let saved = self.rule_groups.iter().map(|group| AbsentGroup { group: group.clone(), since: server.time });
+        saved
+            .chain(self.absent_rule_groups.iter().cloned())
+            .filter(|absent| !listed.contains(&(absent.group.namespace.as_str(), absent.group.name.as_str())))
+            .take(ABSENT_GROUPS_MAX)
+            .collect()
     }
 
     /// The deletions of a server that came after the last run. Clocks decide only if it is another cluster.

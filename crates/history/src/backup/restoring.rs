@@ -235,8 +235,14 @@ impl<'a> Run<'a> {
     }
 
     fn restore_groups(&mut self, manifest: &Manifest, contents: &TenantContents) -> Result<(), Error> {
+        let groups = manifest.restorable_groups(self.options.undo_deletions_since);
+        for absent in &manifest.absent_rule_groups {
+            if !groups.contains(&&absent.group) && find_group(contents, &absent.group).is_none() {
+                self.report.warnings.push(absent.warning());
+            }
+        }
         let mut sent = Vec::new();
-        for group in &manifest.rule_groups {
+        for group in groups {
             let existing = find_group(contents, group);
             let is_equal = existing.is_some_and(|own| own.definition == group.definition);
             if is_equal || existing.is_some() && self.options.existing_groups == ExistingGroups::Keep {

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use block::BlockMeta;
-use bucket::{StoredRuleGroup, TenantContents};
+use bucket::TenantContents;
 use model::{DurationMs, TenantId, TimeRange, TimestampMs, date};
 use transfer::{BlockBuilder, Progress, Reader, View};
 use ulid::Ulid;
 
 use crate::backup::error::Damage;
 use crate::backup::files::Files;
-use crate::backup::manifest::{Kind, Manifest};
+use crate::backup::manifest::{AbsentGroup, Kind, Manifest};
 use crate::backup::store::TenantBackup;
 use crate::backup::{Backup, Error, Report, Server, Vanished, files, keeping};
 
@@ -132,7 +132,8 @@ impl Run<'_> {
         self.store.check_run(&run)?;
         self.store.set_manifest(&next)?;
         self.saved.complete = Some(describe(&next));
-        self.name_dropped_groups(&last, &next);
+        let newly_absent = next.absent_rule_groups.iter().filter(|absent| Some(absent.since) == next.time);
+        self.report.warnings.extend(newly_absent.map(AbsentGroup::warning));
         self.remove(&unneeded);
         if self.report.errors.is_empty()
             && let Err(error) = self.server.report_complete()
@@ -193,17 +194,6 @@ impl Run<'_> {
             next.blocks.push(saved);
         }
         Ok(())
-    }
-
-    fn name_dropped_groups(&mut self, last: &Manifest, next: &Manifest) {
-        let kept: BTreeSet<_> = next.rule_groups.iter().map(|group| (&group.namespace, &group.name)).collect();
-        for StoredRuleGroup { namespace, name, .. } in &last.rule_groups {
-            if !kept.contains(&(namespace, name)) {
-                self.report
-                    .warnings
-                    .push(format!("the rule group {name:?} of {namespace:?} has left the server, and now the backup"));
-            }
-        }
     }
 
     /// A failure is only a warning: the backup is complete, and its credentials may not allow deletions.

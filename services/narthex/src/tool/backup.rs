@@ -38,7 +38,7 @@ pub(super) struct RestoreFlags {
     /// Restore this tenant of the backup into the one of --tenant, or into the only one of the server.
     #[arg(long = "from-tenant", value_name = "NAME", value_parser = tenant)]
     from_tenant: Option<TenantId>,
-    /// Bring back the samples whose deletion was requested at this time or later, such as -2h.
+    /// Bring back the samples and rule groups that were deleted at this time or later, such as -2h.
     #[arg(long = "undo-deletions-since", value_name = "TIME", allow_hyphen_values = true, value_parser = time)]
     undo_deletions_since: Option<TimestampMs>,
     /// Replace the rule groups that the server has too.

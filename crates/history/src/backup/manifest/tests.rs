@@ -138,3 +138,25 @@ fn a_past_deletion_leaves_history_alone_that_was_loaded_again() {
     let backup = backup.next(expired.clone(), Vec::new(), Vanished::Keep);
     check_restore(&backup, &expired, None, &[(10, 0)]);
 }
+
+#[test]
+fn a_rule_group_that_the_server_lacks_stays_and_is_restored_on_request() {
+    let run = |last: Manifest, time: i64, names: &str| {
+        let group = |name: char| StoredRuleGroup {
+            tenant: String::new(),
+            namespace: String::new(),
+            name: name.to_string(),
+            definition: String::new(),
+        };
+        let contents = TenantContents { time, rule_groups: names.chars().map(group).collect(), ..server("a", 0, &[]) };
+        last.next(contents, Vec::new(), Vanished::Remove)
+    };
+    let mut manifest = first();
+    for (time, names) in [(1, "abc"), (2, "a"), (3, ""), (4, "c")] {
+        manifest = run(manifest, time, names);
+    }
+    for (since, expected) in [(None, "c"), (Some(4), "c"), (Some(3), "ca"), (Some(0), "cab")] {
+        let groups = manifest.restorable_groups(since.map(TimestampMs));
+        assert_eq!(String::from_iter(groups.iter().map(|group| group.name.as_str())), expected, "{since:?}");
+    }
+}
