@@ -99,9 +99,9 @@ fn finding(metric: &MetricReport) -> String {
     let unused = metric.labels.iter().filter(|label| label.is_summed && !label.is_used);
     let unused = Vec::from_iter(unused.map(|label| printable(&label.name))).join(", ");
     match metric.state {
+        State::Used if metric.is_perhaps_used => " (perhaps used)".to_owned(),
         State::Used if unused.is_empty() => String::new(),
         State::Used => format!(" (unused labels: {unused})"),
-        State::PerhapsUsed => " (perhaps used)".to_owned(),
         State::Unused => " (unused)".to_owned(),
         State::SentOn => " (sent on by remote_write)".to_owned(),
         State::Unknown => " (use unknown)".to_owned(),

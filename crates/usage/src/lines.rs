@@ -74,7 +74,8 @@ pub(crate) fn for_sum(
         yaml: format!("groups:\n  - name: {name}\n    rules:\n      - record: {name}\n        expr: {expr}\n"),
     };
     let Some(days) = days else {
-        rule.help += " Keep the parts as long as now: it is not known how far back they are read.";
+        rule.help += " Keep the parts as long as now: it is not known how far back they are read. If version 0.4 has \
+                      recorded the uses, ask for those since the upgrade.";
         return vec![rule];
     };
     let help = format!(

@@ -39,8 +39,6 @@ pub struct Report {
 #[serde(rename_all = "camelCase")]
 pub enum State {
     Used,
-    /// A selector without a name matches it, its labels are looked up, or a template may query it.
-    PerhapsUsed,
     Unused,
     /// No use is known, but `remote_write` sends it to another system.
     SentOn,
@@ -53,6 +51,10 @@ pub enum State {
 pub struct MetricReport {
     pub name: String,
     pub state: State,
+    /// It is [`State::Used`] only by selectors without a name, lookups or templates. This is no state of its own, because
+    /// released clients refuse a state that they do not know.
+    #[serde(default)]
+    pub is_perhaps_used: bool,
     pub is_sent_on: bool,
     pub last_used: Option<i64>,
     pub series: u64,
@@ -138,15 +140,14 @@ impl Table {
         let mut entries: Vec<(Key, Entry)> = own.map(|(key, entry)| (key.clone(), entry.clone())).collect();
         let complete = table.complete_since(tenant);
         drop(table);
+        entries.retain(|(key, _)| key.source != Source::Export);
         entries.sort_unstable_by(|(_, a), (_, b)| (b.last, &a.example).cmp(&(a.last, &b.example)));
         let (since, reason) = question.since.map_or(complete, |asked| complete.max((asked.0, Reason::Asked)));
         let mut unnamed = Vec::new();
         let mut selectors = Vec::new();
         for (index, (key, entry)) in entries.iter().enumerate() {
             let Names::Any(text) = &key.names else { continue };
-            // A copy of everything says nothing about a metric. Earlier versions have recorded backups in this way.
-            let is_copy = key.source == Source::Export && text == r#"{__name__!=""}"#;
-            if question.counts(entry) && !is_copy {
+            if question.counts(entry) {
                 unnamed.push(index);
                 if selectors.len() < UNNAMED_MAX {
                     selectors.push((index, text.clone()));
@@ -161,6 +162,12 @@ impl Table {
 impl Question {
     fn counts(&self, entry: &Entry) -> bool {
         self.since.is_none_or(|since| entry.last >= since.0)
+    }
+
+    /// `None` if a use counts whose reach is unknown.
+    fn reach_ms(&self, entry: &Entry) -> Option<i64> {
+        let is_unknown = entry.last_without_reach().is_some_and(|last| self.since.is_none_or(|since| last >= since.0));
+        entry.reach_ms.filter(|_| !is_unknown)
     }
 }
 
@@ -221,7 +228,7 @@ impl Uses {
         let state = |at: usize| match (is_used[at], self.is_known) {
             (true, _) => State::Used,
             (false, _) if is_sent_on(&metrics[at].0) => State::SentOn,
-            (false, _) if is_perhaps_used[at] => State::PerhapsUsed,
+            (false, _) if is_perhaps_used[at] => State::Used,
             (false, true) => State::Unused,
             (false, false) => State::Unknown,
         };
@@ -230,6 +237,7 @@ impl Uses {
         let report_of = |(at, entries): (usize, Vec<usize>)| MetricReport {
             name: metrics[at].0.clone(),
             state: state(at),
+            is_perhaps_used: state(at) == State::Used && !is_used[at],
             is_sent_on: is_sent_on(&metrics[at].0),
             last_used: entries.first().map(|index| self.entries[*index].1.last),
             series: metrics[at].1,
@@ -259,7 +267,8 @@ impl Uses {
     /// Whether some label of the metric may be worth a sum.
     pub fn needs_series(&self, metric: &MetricReport) -> bool {
         let is_only_summed = !self.has_too_many_unnamed() && self.counted(metric).all(|(key, _)| !key.labels.is_all());
-        !self.question.labels.is_empty() || self.is_known && metric.state == State::Used && is_only_summed
+        let is_used = metric.state == State::Used && !metric.is_perhaps_used;
+        !self.question.labels.is_empty() || self.is_known && is_used && is_only_summed
     }
 
     /// Adds what could be saved, and how.
@@ -289,7 +298,9 @@ impl Uses {
 
     /// The shortest retention that leaves all uses of the metric their samples, if it is known.
     fn needed_days(&self, metric: &MetricReport) -> Option<i64> {
-        let reach_ms = self.counted(metric).try_fold(0, |longest, (_, entry)| Some(entry.reach_ms?.max(longest)))?;
+        let reach_ms = self
+            .counted(metric)
+            .try_fold(0, |longest, (_, entry)| Some(self.question.reach_ms(entry)?.max(longest)))?;
         lines::retention_days(reach_ms).filter(|_| !self.has_too_many_unnamed())
     }
 
@@ -336,7 +347,7 @@ impl Uses {
             source: key.source,
             last_used: entry.last,
             count: entry.count,
-            needed_days: entry.reach_ms.and_then(lines::retention_days),
+            needed_days: self.question.reach_ms(entry).and_then(lines::retention_days),
             loses: summed.iter().filter(|name| key.labels.contains(name)).map(|name| (*name).to_owned()).collect(),
         };
         entries.into_iter().take(SELECTORS_MAX).map(report_of).collect()

@@ -20,6 +20,7 @@ pub enum Source {
     RemoteRead,
     StoreApi,
     Federation,
+    /// Version 0.4 has recorded exports, imports and backups as this. Reports leave it out.
     Export,
     /// A request for series, labels or exemplars, as for the variable of a dashboard.
     Lookup,

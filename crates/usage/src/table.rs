@@ -73,6 +73,9 @@ pub(crate) struct Entry {
     pub(crate) count: u64,
     /// The age of the oldest sample that any use has read. `None` if only an earlier version has recorded uses.
     pub(crate) reach_ms: Option<i64>,
+    /// The last use that an earlier version has recorded, which `reach_ms` may not cover.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    earlier_version_last: Option<i64>,
     /// One of the selectors with this key.
     pub(crate) example: String,
     /// The version of the table that has changed it last.
@@ -163,10 +166,25 @@ impl Table {
                 self.0.lock().merge(
                     tenant,
                     key.clone(),
-                    Entry { last: now.0, count: 1, reach_ms, example, version: 0 },
+                    Entry { last: now.0, count: 1, reach_ms, earlier_version_last: None, example, version: 0 },
                 );
             }
         }
+    }
+}
+
+impl Entry {
+    /// The time of the last use whose reach is unknown.
+    pub(crate) fn last_without_reach(&self) -> Option<i64> {
+        if self.reach_ms.is_some() { self.earlier_version_last } else { Some(self.last) }
+    }
+
+    /// Whether `other` adds nothing to it.
+    fn covers(&self, other: &Entry) -> bool {
+        self.last >= other.last
+            && self.count >= other.count
+            && self.reach_ms >= other.reach_ms
+            && self.last_without_reach() >= other.last_without_reach()
     }
 }
 
@@ -185,6 +203,7 @@ impl Entries {
             return false;
         };
         self.version += 1;
+        entry.earlier_version_last = entry.last_without_reach();
         entry.last = entry.last.max(now);
         entry.reach_ms = entry.reach_ms.max(reach_ms);
         entry.count = entry.count.saturating_add(1);
@@ -197,9 +216,9 @@ impl Entries {
         let version = self.version;
         let Some(of_tenant) = self.of_tenant(tenant, entry.last) else { return };
         match of_tenant.entries.get_mut(&key) {
-            Some(known)
-                if known.last >= entry.last && known.count >= entry.count && known.reach_ms >= entry.reach_ms => {}
+            Some(known) if known.covers(&entry) => {}
             Some(known) => {
+                known.earlier_version_last = known.last_without_reach().max(entry.last_without_reach());
                 known.last = known.last.max(entry.last);
                 known.count = known.count.max(entry.count);
                 known.reach_ms = known.reach_ms.max(entry.reach_ms);

@@ -188,11 +188,12 @@ fn reads_of_samples_count_as_uses_and_the_lines_for_an_odd_name_work() -> Result
     server.stop()?;
     let mut server = setup.start()?;
     let report = api::get(&mut server.client, USAGE)?;
-    for (name, source) in [("cached", "query"), ("federated", "federation"), ("exported", "export")] {
+    for (name, source) in [("cached", "query"), ("federated", "federation")] {
         ensure!(metric(&report, name)?["selectors"][0]["source"] == source, "{report}");
     }
     ensure!(metric(&report, "cached")?["selectors"][0]["count"] == 2, "{report}");
-    ensure!(metric(&report, "listed")?["state"] == "perhapsUsed", "{report}");
+    ensure!(metric(&report, "listed")?["isPerhapsUsed"] == true, "{report}");
+    ensure!(metric(&report, "exported")?["state"] == "unused", "{report}");
     ensure!(metric(&report, "shown")?["state"] == "unused" && report["since"].as_i64() <= Some(now), "{report}");
 
     let (text, pieces) = printed(&server, ODD)?;
@@ -233,10 +234,14 @@ fn loaded_rules_and_selectors_without_a_name_count_and_an_import_does_not() -> R
     ensure!(output.status.success(), "{output:?}");
     wait::until_ok("the rules are recorded", PATIENCE, || {
         let report = api::get(&mut server.client, USAGE)?;
-        for (name, state) in
-            [("billed", "used"), ("owner", "perhapsUsed"), ("matched", "perhapsUsed"), ("imported", "unused")]
-        {
-            ensure!(metric(&report, name)?["state"] == state, "{name}: {report}");
+        for (name, state, is_perhaps) in [
+            ("billed", "used", false),
+            ("owner", "used", true),
+            ("matched", "used", true),
+            ("imported", "unused", false),
+        ] {
+            let found = metric(&report, name)?;
+            ensure!(found["state"] == state && found["isPerhapsUsed"] == is_perhaps, "{name}: {report}");
         }
         ensure!(metric(&report, "billed")?["lines"].to_string().contains("retention: 31d"), "{report}");
         Ok(())

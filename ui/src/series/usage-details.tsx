@@ -14,7 +14,7 @@ export function UsageDetails({ metric, sinceMs }: { metric: MetricUsage; sinceMs
       <p>
         {verdict(metric, formatDateTime(sinceMs))}{' '}
         {metric.isSentOn && 'It is sent on by remote_write, and its use there is unknown. '}
-        {lines.length > 0 && (
+        {savedSeries > 0 && (
           <b>
             In old blocks, these lines save {formatInteger(savedSeries)} of {formatCount(series, 'series', 'series')},
             and about {formatBytes(savedBytes)} for each period as long as the time in memory.
@@ -75,8 +75,8 @@ export function SelectorList({ selectors }: { selectors: UsedSelector[] }) {
 function verdict(metric: MetricUsage, since: string): string {
   const labels = summedLabels(metric);
   if (labels.length) return `Since ${since}, queries have only summed over ${labels.join(', ')}.`;
+  if (metric.isPerhapsUsed) return 'No query names it, but the selectors below may need it.';
   if (metric.state === 'used') return 'It is in use, and no label can be summed away.';
-  if (metric.state === 'perhapsUsed') return 'No query names it, but the selectors below may need it.';
   if (metric.state === 'unknown') return 'No use is known, but not all uses are recorded at present.';
   return `Not queried since ${since}.`;
 }

@@ -19,7 +19,8 @@ export interface LabelUsage {
 
 export interface MetricUsage {
   name: string;
-  state: 'used' | 'perhapsUsed' | 'unused' | 'sentOn' | 'unknown';
+  state: 'used' | 'unused' | 'sentOn' | 'unknown';
+  isPerhapsUsed?: boolean;
   isSentOn: boolean;
   lastUsed: number | null;
   series: number;

@@ -63,7 +63,7 @@ export function UsageRows({ lengthMs, filter }: { lengthMs?: number; filter: str
 function finding(metric: MetricUsage): string {
   const labels = summedLabels(metric);
   if (labels.length) return `unused: ${labels.join(', ')}`;
-  if (metric.state === 'perhapsUsed') return 'perhaps used';
+  if (metric.isPerhapsUsed) return 'perhaps used';
   return { used: '', unused: 'unused', sentOn: 'sent on', unknown: 'use unknown' }[metric.state];
 }
 

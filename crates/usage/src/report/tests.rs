@@ -75,8 +75,9 @@ fn a_pattern_counts_for_its_metrics_and_a_selector_without_a_name_perhaps() {
     query(&table, "a", "{__name__=~'node_t.*'} or {job='j'}", 10);
     let report = report(&table);
     let expected =
-        [("hits_total", State::PerhapsUsed, 0), ("node_load", State::SentOn, 0), ("node_temperature", State::Used, 0)];
+        [("hits_total", State::Used, 0), ("node_load", State::SentOn, 0), ("node_temperature", State::Used, 0)];
     assert_eq!(summary(&report), expected);
+    assert_eq!(Vec::from_iter(report.metrics.iter().map(|metric| metric.is_perhaps_used)), [true, false, false]);
     assert_eq!((report.unnamed_count, &*report.unnamed[0].selector), (1, r#"{job="j"}"#));
 }
 
@@ -171,6 +172,16 @@ fn a_use_that_an_earlier_version_has_recorded_gets_no_retention() {
     let report = report(&table);
     let hits = metric(&report, "hits_total");
     assert_eq!((hits.lines.len(), hits.lines[0].kind, hits.saved_series), (1, LinesKind::Rule, 0));
+
+    // A later use with the same key says nothing about the earlier one.
+    query(&table, "a", "sum(hits_total)", 20);
+    other.answer(&crate::Peer::default().request(&table)).unwrap();
+    for (since, lines) in [(None, 1), (Some(10), 1), (Some(11), 2)] {
+        for table in [&table, &other] {
+            let report = report_of(table, Question { since: since.map(TimestampMs), ..Question::default() }, series);
+            assert_eq!(metric(&report, "hits_total").lines.len(), lines, "{since:?}");
+        }
+    }
 }
 
 #[test]
@@ -178,7 +189,8 @@ fn a_metric_in_a_text_of_a_template_is_perhaps_used() {
     for text in ["hits_total", "sum(hits_total{path=%q})", "rate(hits_total{path='", "{__name__=~'hits.*'}"] {
         let table = began_at(1);
         table.record_template(&tenant("a"), text, TimestampMs(10));
-        let expected = [("node_temperature", State::Unused, 6), ("hits_total", State::PerhapsUsed, 0)];
+        let expected = [("node_temperature", State::Unused, 6), ("hits_total", State::Used, 0)];
         assert_eq!(summary(&report(&table))[..2], expected, "{text}");
+        assert!(metric(&report(&table), "hits_total").is_perhaps_used, "{text}");
     }
 }

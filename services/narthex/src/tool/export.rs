@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use anyhow::Context;
 use clap::{ArgGroup, Args, ValueEnum};
 use history::export::{Export, Format};
-use httpclient::{HeaderName, HeaderValue};
 use model::TimeRange;
 use process::clock;
 
@@ -72,10 +71,7 @@ impl ExportFlags {
             allows_gaps: self.allow_gaps,
             now,
         };
-        let mut connection = self.connection.connect(&self.url)?;
-        // Unlike the reads of other commands, an export counts as a use of its metrics.
-        connection.set_header(HeaderName::from_static("x-narthex-export"), HeaderValue::from_static("true"));
-        let summary = export.run(&connection, &mut block_name)?;
+        let summary = export.run(&self.connection.connect(&self.url)?, &mut block_name)?;
         Ok(writeln!(io::stderr(), "{summary}")?)
     }
 }

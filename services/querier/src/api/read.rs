@@ -26,8 +26,6 @@ use super::global::{incomplete, is_on};
 use super::raw::{RawReader, RawView, disjoint, pieces, undecodable};
 use super::{Api, across, answer, held, method_not_allowed};
 
-/// Marks the reads of `narthex tool export`, which count as uses.
-const EXPORT_HEADER: &str = "x-narthex-export";
 const PATH: &str = "/api/v1/read";
 const WARNINGS_MAX: usize = 5;
 
@@ -79,19 +77,13 @@ async fn respond(api: &Api, request: Request) -> Response {
         Ok(view) => view,
         Err(error) => return failed(error),
     };
-    let source = match view {
-        RawView::Served | RawView::ServedRaw => Some(usage::Source::RemoteRead),
-        // Backups, imports and restores read this view too.
-        RawView::Stored(_) => request.headers().contains_key(EXPORT_HEADER).then_some(usage::Source::Export),
-    };
     let (remote_read::Request { queries, response_type }, _parsed) = match decode(api, caller, request).await {
         Ok(request) => request,
         Err(error) => return failed(error),
     };
     let answered = match queries {
         Ok(queries) => {
-            api.in_turn(&api.remote_reads, caller, answer_queries(api, caller, view, source, queries, response_type))
-                .await
+            api.in_turn(&api.remote_reads, caller, answer_queries(api, caller, view, queries, response_type)).await
         }
         Err(error) => Err(ApiError::internal(error)),
     };
@@ -140,7 +132,6 @@ async fn answer_queries(
     api: &Api,
     caller: &Caller,
     view: RawView,
-    source: Option<usage::Source>,
     queries: Vec<Query>,
     response_type: ResponseType,
 ) -> Result<Response, ApiError> {
@@ -152,6 +143,11 @@ async fn answer_queries(
         RawView::Stored(_) => (Labels::empty(), &ChunkEncoding::ALL),
     };
     let limits = api.options.remote_read;
+    let source = match view {
+        RawView::Served | RawView::ServedRaw => Some(usage::Source::RemoteRead),
+        // Exports, backups, imports and restores are no uses.
+        RawView::Stored(_) => None,
+    };
     let mut reader = RawReader::new(api, caller, source);
     reader.view = view;
     let mut results = Vec::new();
