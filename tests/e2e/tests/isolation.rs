@@ -40,6 +40,7 @@ fn one_process_keeps_tenants_apart_on_every_route() -> Result<()> {
     let mut setup = Setup::narthex(folder.path())?.with_config(&surroundings.config(LONG_WINDOW));
     setup.flags.extend(OF_QUERIERS.map(str::to_owned));
     setup.flags.extend(["--log.level=debug", "--web.enable-rules-api", "--web.public-probes"].map(str::to_owned));
+    setup.flags.push("--web.enable-backup-api".to_owned());
     setup.flags.push(surroundings.tenants_flag());
     setup.flags.push(format!("--web.config.file={}", web_file.display()));
     setup.flags.push(format!("--thanos.listen-address={store_api}"));
@@ -82,6 +83,7 @@ fn a_cluster_keeps_tenants_apart_on_every_route_of_every_role() -> Result<()> {
     cluster.flags.extend(["--log.level=debug".to_owned(), surroundings.tenants_flag()]);
     OF_QUERIERS.iter().for_each(|flag| cluster.flag("querier-1", (*flag).to_owned()));
     cluster.flag("querier-1", format!("--thanos.listen-address={store_api}"));
+    cluster.flag("compactor-1", "--web.enable-backup-api".to_owned());
     cluster.flag("distributor-1", "--web.enable-otlp-receiver".to_owned());
     cluster.flag("ruler-1", "--web.enable-rules-api".to_owned());
     cluster.flag("ruler-1", format!("--config.file={}", cluster.config_file("ruler-1").display()));

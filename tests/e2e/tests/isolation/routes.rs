@@ -18,6 +18,10 @@ pub(super) enum Check {
     /// Needs the right `admin`, and shows nothing.
     Admin,
     CancelsQuery,
+    /// Needs the right `backup`. The method, and what a tenant must find.
+    Backup(&'static str, &'static [&'static str]),
+    /// Needs the right `backup`, and names a block.
+    BackupOfBlock,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -88,6 +92,10 @@ fn check_of_api(route: &str) -> Option<Check> {
         "admin/tsdb/snapshot" | "status/retention" | "admin/removals/now" => Check::Operator("POST"),
         "status/config" | "status/flags" | "status/flags/given" | "status/runtimeinfo" | "status/cluster"
         | "status/problems" | "status/removals" | "notifications" | "stores" => Check::Operator("GET"),
+        "status/tenants/unlisted" => Check::Operator("GET"),
+        "backup" => Check::Backup("GET", &["stored for WORD"]),
+        "backup/complete" => Check::Backup("POST", &[]),
+        "backup/blocks/{block}" | "backup/blocks/{block}/{*path}" | "backup/emptied/{block}" => Check::BackupOfBlock,
         "format_query" | "parse_query" | "features" | "status/buildinfo" | "status/walreplay" => Check::NoData,
         // These answer that they are not implemented.
         "search/metric_names"

@@ -4,7 +4,7 @@ use sha2::{Digest, Sha256};
 
 pub(super) type Headers = Vec<(&'static str, String)>;
 
-pub(super) const RIGHTS: [&str; 4] = ["read", "write", "rules", "admin"];
+pub(super) const RIGHTS: [&str; 5] = ["read", "write", "rules", "admin", "backup"];
 
 /// How a tenant identifies itself.
 #[derive(Clone, Copy, Debug)]

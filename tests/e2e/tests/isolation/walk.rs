@@ -23,6 +23,7 @@ const OLD_SAMPLES: &str = "/api/v1/query?query=max_over_time(old_equal[7d])";
 
 /// The word of a tenant that does not exist.
 const NOBODY: &str = "dunes";
+const NO_BLOCK: &str = "00000000000000000000000001";
 
 pub(super) struct Node {
     name: String,
@@ -84,6 +85,10 @@ struct Request {
 impl Request {
     fn new(method: &'static str, target: &str) -> Request {
         Request { method, target: target.to_owned(), body: Body::default() }
+    }
+
+    fn for_block(route: &str, block: &str) -> Request {
+        Request::new("GET", &route.replace("{block}", block).replace("{*path}", "index"))
     }
 
     fn post(target: &str, body: Body) -> Request {
@@ -191,7 +196,7 @@ impl Walk {
             self.each_route(|node, route, check| {
                 let requests = match check {
                     Check::Reads(reads) => reads.iter().map(|read| self.request_of(route, read, tenant.word)).collect(),
-                    Check::NoData => vec![Request::new("GET", route)],
+                    Check::NoData | Check::Backup("GET", _) => vec![Request::new("GET", route)],
                     _ => Vec::new(),
                 };
                 requests.iter().try_for_each(|request| self.send(node, tenant, request).map(drop))
@@ -271,6 +276,10 @@ impl Walk {
                 let target = format!("{}?query=equal", path_of(route, "x"));
                 self.send(node, tenant, &Request::new("GET", &target)).map(drop)
             }
+            Check::Backup(method, shows) => {
+                self.until_shown(node, tenant, &Request::new(method, route), shows).map(drop)
+            }
+            Check::BackupOfBlock => self.check_block_reads(node, route, tenant),
             Check::Writes(_) | Check::DeletesSeries | Check::Admin | Check::CancelsQuery => Ok(()),
         })?;
         for call in store_api::calls() {
@@ -287,6 +296,20 @@ impl Walk {
         self.until_shown(node, tenant, &self.request_of(route, read, tenant.word), read.shows)?;
         if read.parameters.contains("WORD") || read.query.contains("WORD") {
             self.check_as_if_missing(node, tenant, |word| self.request_of(route, read, word))?;
+        }
+        Ok(())
+    }
+
+    /// The tenant reads its own blocks. Those of others get the response for a block that does not exist.
+    fn check_block_reads(&self, node: &Node, route: &str, tenant: &Tenant) -> Result<()> {
+        for block in &tenant.blocks {
+            self.until_shown(node, tenant, &Request::for_block(route, block), &[])?;
+        }
+        let missing = self.send(node, tenant, &Request::for_block(route, NO_BLOCK))?;
+        for block in self.tenants.iter().filter(|other| other.name != tenant.name).flat_map(|other| &other.blocks) {
+            let response = self.send(node, tenant, &Request::for_block(route, block))?;
+            let is_same = response.status == missing.status && response.body == missing.body;
+            ensure!(is_same, "{} gets {} for {block}: {}", tenant.name, response.status, response.excerpt());
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 
 use super::changes::stored_group;
-use super::{Node, Request, Walk, path_of};
+use super::{NO_BLOCK, Node, Request, Walk, path_of};
 use crate::isolation::routes::{Changes, Check};
 use crate::isolation::store_api;
 use crate::isolation::tenant::{Headers, bearer, contains};
@@ -41,6 +41,8 @@ impl Walk {
                 }
                 Ok(())
             }
+            Check::Backup(method, _) => refuses(Some("backup"), Request::new(method, route)),
+            Check::BackupOfBlock => refuses(Some("backup"), Request::for_block(route, NO_BLOCK)),
             Check::DeletesSeries | Check::Admin | Check::CancelsQuery => {
                 refuses(Some("admin"), Request::new("POST", &format!("{}?match[]=equal", path_of(route, "1"))))
             }
