@@ -7,7 +7,7 @@ use std::time::Duration;
 use cluster::{ClusterMap, Group};
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt};
-use model::{DurationMs, TimeRange, TimestampMs};
+use model::{DurationMs, TimestampMs};
 use parking_lot::Mutex;
 use role_api::{Members, Unanswered};
 use tokio::sync::watch;
@@ -16,8 +16,9 @@ use tokio::time::{Instant, timeout_at};
 /// The ingesters are asked at most this often, however many samples are too old.
 const ASK_INTERVAL: Duration = Duration::from_secs(2);
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
-/// An outage that the ingesters have not confirmed for this long no longer counts.
-const CONFIRMED_FOR: DurationMs = DurationMs::mins(1);
+/// The first request after this time asks whether a known outage still counts. The outage does not expire by itself:
+/// a sender with a longer backoff would be told to repeat its request for ever.
+const CONFIRM_INTERVAL: DurationMs = DurationMs::secs(30);
 
 type OutageStart = Result<Option<TimestampMs>, Unanswered>;
 
@@ -56,9 +57,10 @@ pub(crate) struct Backlog {
 #[derive(Clone, Copy)]
 struct KnownOutage {
     start: TimestampMs,
-    /// The arrival times of the requests for which it counts. A request that is under way keeps its window: the filter
+    /// It counts for requests that arrive from this time on. A request that is under way keeps its window: the filter
     /// of HA pairs has passed on its old samples of both replicas, to have them rejected.
-    requests: TimeRange,
+    counts_from: TimestampMs,
+    confirm_at: TimestampMs,
 }
 
 impl Backlog {
@@ -68,14 +70,14 @@ impl Backlog {
 
     /// The start of the outage that counts for a request that has arrived at `now`.
     pub(crate) fn outage(&self, now: TimestampMs) -> Option<TimestampMs> {
-        self.known.lock().filter(|known| known.requests.contains(now)).map(|known| known.start)
+        self.known.lock().filter(|known| known.counts_from <= now).map(|known| known.start)
     }
 
-    /// Has a known outage confirmed in time. One request waits for that.
+    /// Asks whether a known outage still counts, if that is due. One request waits for that.
     pub(crate) async fn confirm(&self, now: TimestampMs) {
-        let is_due = self.outage(now).is_some() && self.outage(now + DurationMs(CONFIRMED_FOR.0 / 2)).is_none();
+        let is_due = self.known.lock().is_some_and(|known| known.confirm_at <= now);
         if is_due && self.answer.try_lock().is_ok() {
-            // After an error, the outage expires.
+            // After an error, the outage still counts. Ingesters reject samples of closed ranges in any case.
             drop(self.ask(now).await);
         }
     }
@@ -95,10 +97,8 @@ impl Backlog {
         if let Ok(start) = start {
             let answered = now + DurationMs(i64::try_from(began.elapsed().as_millis()).unwrap_or(0) + 1);
             let mut known = self.known.lock();
-            let first =
-                known.filter(|known| known.requests.contains(now)).map_or(answered, |known| known.requests.mint);
-            *known =
-                start.map(|start| KnownOutage { start, requests: TimeRange::new(first, answered + CONFIRMED_FOR) });
+            let counts_from = known.map_or(answered, |known| known.counts_from.min(answered));
+            *known = start.map(|start| KnownOutage { start, counts_from, confirm_at: answered + CONFIRM_INTERVAL });
         }
         *answer = Some((Instant::now(), start.clone()));
         start

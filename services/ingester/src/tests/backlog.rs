@@ -18,22 +18,27 @@ fn after_stop_of(stopped: &[usize]) -> TestGroup {
     group
 }
 
-/// How many samples a new writer stores at each of two attempts; `None` if the sender has to try again.
-async fn send_backlog(group: &TestGroup) -> Vec<Option<u64>> {
+fn new_writer(group: &TestGroup) -> Writer {
     let mut plane = writer::testing::ControlPlaneModel::new(1, 3, 16);
     plane.place();
     let members = Arc::new(MembersFrom { network: group.network.clone(), from: 3 });
-    let writer = Writer::new(7, tokio::sync::watch::channel(plane.map()).1, members, Limits::default());
+    Writer::new(7, tokio::sync::watch::channel(plane.map()).1, members, Limits::default())
+}
+
+/// How many samples are stored; `None` if the sender has to try again.
+async fn attempt(writer: &Writer, now: TimestampMs) -> Option<u64> {
     let oldest = START - Limits::default().window;
     let samples = Samples(vec![(1, oldest.0 - 1, 1.0), (1, oldest.0, 1.0), (1, START.0, 1.0)]);
-    let mut stored = Vec::new();
-    for now in [NOW, NOW + DurationMs::secs(20)] {
-        stored.push(match writer.write(&TenantId::anonymous(), &samples, now).await {
-            Err(AppendError::Unavailable(_)) => None,
-            outcome => Some(outcome.unwrap().stored_samples),
-        });
+    match writer.write(&TenantId::anonymous(), &samples, now).await {
+        Err(AppendError::Unavailable(_)) => None,
+        outcome => Some(outcome.unwrap().stored_samples),
     }
-    stored
+}
+
+/// Two attempts of a sender with a long backoff.
+async fn send_backlog(group: &TestGroup) -> [Option<u64>; 2] {
+    let writer = new_writer(group);
+    [attempt(&writer, NOW).await, attempt(&writer, NOW + DurationMs::mins(5)).await]
 }
 
 async fn seals(group: &TestGroup, n: usize) -> bool {
@@ -75,4 +80,18 @@ async fn a_member_that_was_away_alone_keeps_no_range_open() {
     until("it knows its peers", || group.node(0).pulls.members().is_some()).await;
     group.node(0).observe_outage(NOW, &Memory::default()).await;
     assert!(seals(&group, 0).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_writer_learns_that_the_time_for_the_backlog_is_over() {
+    let group = after_stop_of(&[0, 1, 2]);
+    let writer = new_writer(&group);
+    assert_eq!(attempt(&writer, NOW).await, None);
+    (0..3).for_each(|n| group.node(n).outages.lock().clear());
+    let rejected = async {
+        while attempt(&writer, NOW + DurationMs::mins(5)).await != Some(0) {
+            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(60), rejected).await.unwrap();
 }
