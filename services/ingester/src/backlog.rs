@@ -65,7 +65,7 @@ impl Ingester {
         self.outages.lock().lacks_memory = !memory.has_room(Mark::High, 0)
             || is_near(used.bytes, used.bytes_max)
             || is_near(used.series, used.series_max);
-        // A member that was away alone has to drop the ranges that the others have closed. It pulls nothing until then.
+        // A member that was away alone has had no outage: senders have no backlog.
         if let Some(members) = self.pulls.members()
             && self.outages.lock().is_noticed_by_all(now)
             && writer::outage_of(&self.entry(), &**members).await == Ok(None)
@@ -102,10 +102,12 @@ impl Ingester {
 }
 
 /// Whether some node receives samples, and all groups store them. One group that does not holds up all senders.
+/// A cluster that never had a node to receive samples has no senders.
 fn takes_writes(map: &ClusterMap) -> bool {
-    let mut up = map.nodes().map(|(_, node)| node).filter(|node| node.state == NodeState::Up);
-    up.any(|node| node.roles.contains(Role::Distributor) || node.roles.contains(Role::Querier))
-        && !membership::lacks_quorum(map)
+    let nodes = map.nodes().map(|(_, node)| node);
+    let receivers = nodes.filter(|node| node.roles.contains(Role::Distributor) || node.roles.contains(Role::Querier));
+    let states: Vec<NodeState> = receivers.map(|node| node.state).collect();
+    (states.is_empty() || states.contains(&NodeState::Up)) && !membership::lacks_quorum(map)
 }
 
 fn save(file: PathBuf, text: String) -> JoinHandle<()> {
@@ -115,4 +117,12 @@ fn save(file: PathBuf, text: String) -> JoinHandle<()> {
             warn!(%error, file = %file.display(), "write outages failed: after a restart, their backlog may be refused");
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_cluster_that_only_scrapes_has_no_outage() {
+        assert!(super::takes_writes(&writer::testing::ControlPlaneModel::new(1, 3, 16).map()));
+    }
 }

@@ -2,6 +2,7 @@
 //! can neither start nor prolong one.
 
 use model::{DurationMs, TimestampMs};
+use replication::range::{SLACK, end_of};
 
 /// The backlog of a shorter outage fits into the smallest window.
 const OUTAGE_MIN: DurationMs = DurationMs::mins(15);
@@ -21,6 +22,8 @@ pub(crate) struct Outages {
     /// The last time that writes worked. `None` stands for the next observation.
     worked_at: Option<TimestampMs>,
     is_down: bool,
+    /// The newest range that other members are known to have closed.
+    closed_by_others: Option<TimestampMs>,
     /// Ranges are closed as usual meanwhile.
     pub(crate) lacks_memory: bool,
 }
@@ -91,6 +94,11 @@ impl Outages {
         self.worked_at = None;
     }
 
+    /// This member was away for longer than its group. It pulls nothing until it has dropped this range, too.
+    pub(crate) fn record_closed_by_others(&mut self, range: TimestampMs) {
+        self.closed_by_others = self.closed_by_others.max(Some(range));
+    }
+
     /// The time from which the window counts.
     pub(crate) fn start(&self, now: TimestampMs) -> Option<TimestampMs> {
         self.all.first().map(|outage| outage.start.max(now - OUTAGE_MAX))
@@ -103,7 +111,9 @@ impl Outages {
 
     /// The window by which ranges are closed at `now`.
     pub(crate) fn widen(&self, window: DurationMs, now: TimestampMs) -> DurationMs {
-        self.start(now).filter(|_| !self.lacks_memory).map_or(window, |start| window.max(now - (start - window)))
+        let Some(start) = self.start(now).filter(|_| !self.lacks_memory) else { return window };
+        let closed_until = self.closed_by_others.map_or(TimestampMs::MIN, |range| end_of(range) + SLACK);
+        window.max(now - closed_until.max(start - window))
     }
 }
 
@@ -139,6 +149,16 @@ mod tests {
         check("u5 s6 u40", Some(5));
         check("u5 d6 d300 s301 u302", Some(5));
         check("u0 d10100", Some(20));
+    }
+
+    #[test]
+    fn ranges_that_other_members_have_closed_do_not_stay_open() {
+        let now = at(1200);
+        let mut outages = Outages::at_start("", at(0), now);
+        outages.record_closed_by_others(at(120));
+        let window = outages.widen(DurationMs::hours(1), now);
+        let is_due = |minute| replication::range::due_at(at(minute), window, 0) <= now;
+        assert_eq!([0, 120, 240].map(is_due), [true, true, false]);
     }
 
     #[test]

@@ -438,7 +438,10 @@ impl Ingester {
         if is_second && !unknown.is_empty() && bodies.definitions.is_empty() {
             // Ranges are closed in order. So the range of the oldest sample is closed, whichever series lacks its
             // definition.
-            self.pulls.undefined.lock().extend(oldest.map(range_of));
+            if let Some(range) = oldest.map(range_of) {
+                self.pulls.undefined.lock().insert(range);
+                self.outages.lock().record_closed_by_others(range);
+            }
             return Err(PullError::Incomplete);
         }
         Ok(self.step(|puller, core| puller.fetched(core, peer, id, Some(bodies), unknown)))
