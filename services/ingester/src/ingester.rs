@@ -281,9 +281,18 @@ impl Ingester {
         let due = range_of(now - window - SLACK);
         let before = held.first().map_or(due, |oldest| due.min(*oldest));
         // Batches that were accepted just before have arrived meanwhile.
-        let takes_nothing =
-            self.owners.read().as_ref().is_some_and(|owners| owners.are_over(now - ARRIVAL_TIME, window));
+        let takes_nothing = self
+            .owners
+            .read()
+            .as_ref()
+            .is_some_and(|owners| owners.are_over(now - ARRIVAL_TIME, self.window_after_move()));
         *self.closed.lock() = Some(ClosedRanges { before, is_empty: held.is_empty() && takes_nothing });
+    }
+
+    /// The window for partitions that have moved away. Queries stop asking a group that has reported itself empty, so
+    /// a window that grows afterwards, as in an outage, must let no samples in.
+    fn window_after_move(&self) -> DurationMs {
+        if self.closed_ranges().is_some_and(|closed| closed.is_empty) { DurationMs::ZERO } else { (self.window)() }
     }
 
     /// What was found when the data directory was opened.
@@ -537,7 +546,7 @@ impl Ingester {
         }
         // Held until the core has accepted the batch.
         let owners = self.owners.read();
-        let time = || ((self.clock)(), (self.window)());
+        let time = || ((self.clock)(), self.window_after_move());
         if let Some(refusal) = owners.as_ref().and_then(|owners| owners.refusal(&batch, time)) {
             return PushResponse::Ready(refusal);
         }

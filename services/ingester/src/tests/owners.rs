@@ -93,3 +93,16 @@ async fn samples_of_another_group_are_refused_and_late_ones_are_taken_until_thei
     assert_eq!(reply(&mut group, &[(1, SINCE - 3, 1.0)]).await, PushReply::Sealed(TimestampMs(SINCE)));
     assert!(matches!(reply(&mut group, &[(stays, SINCE - 3, 1.0)]).await, PushReply::Ok(_)));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_that_has_reported_itself_empty_takes_no_backlog() {
+    let mut group = TestGroup::new();
+    let now = TimestampMs(SINCE) + DurationMs::hours(9);
+    group.set_clock(now);
+    group.node(0).follow_owners(moved(16));
+    group.node(0).set_held_ranges(&BTreeSet::new(), now);
+    *group.node(0).outages.lock() = crate::outages::Outages::at_start("", TimestampMs(SINCE), now);
+    group.node(0).set_held_ranges(&BTreeSet::new(), now);
+    let batch = group.batch(true, &[(1, SINCE - 1, 1.0)]);
+    assert_eq!(group.push(&[0], &batch).await, [PushReply::Sealed(TimestampMs(SINCE))]);
+}
