@@ -3,3 +3,4 @@
 mod faults;
 mod rules;
 mod scenarios;
+mod slow_leader;

@@ -734,3 +734,24 @@ async fn a_range_without_blocks_is_read_from_the_head() {
     let recent = Recent { ingester: closers.group.node(0), blocks, closed: closers.closers[0].closed() };
     assert_eq!(head_begins(&recent).await, Some(TimestampMs(NOW)));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upload_that_hangs_is_a_problem_until_it_ends() {
+    let closers = Closers::new().await;
+    closers.group.settled().await;
+    let node = closers.group.node(0);
+    let health = health::Registry::default();
+    node.report_to(&health, None);
+    let is_listed = || health.own(node.now()).iter().any(|listed| listed.problem.name == "NarthexUploadSlow");
+    closers.stores[0].put_delay_ms.store(3_600_000, Ordering::SeqCst);
+    closers.group.set_clock(closers.due(0));
+    let listed = until("the upload counts as slow", || {
+        node.uploading.advance(std::time::Duration::from_secs(60));
+        is_listed()
+    });
+    tokio::select! {
+        () = closers.close_all(&[0]) => panic!("the upload has ended"),
+        () = listed => {}
+    }
+    assert!(!is_listed());
+}
