@@ -3,13 +3,11 @@
 //! The view lists its files. A pattern would mix tenants, and count samples twice while merged blocks wait for their
 //! deletion.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use block::{BlockFile, BlockMeta, Format, PageKind, ReadError};
 use config::object_store::{Bucket as Kind, S3Config};
-use deletions::DeletedRange;
 use futures::{StreamExt, TryStreamExt};
 use model::{TenantId, TimestampMs, date};
 use object_store::prefix::PrefixStore;
@@ -17,9 +15,7 @@ use ulid::Ulid;
 
 use crate::open::read_config;
 use crate::prefix::spelling;
-use crate::{
-    Bucket, Error, OpenError, applied_deletions, belongs, imported_block, is_downsampled, s3, superseded, written_by,
-};
+use crate::{Bucket, Error, ListedDeletions, OpenError, belongs, is_downsampled, s3, superseded};
 
 /// Characters that make a path a pattern for DuckDB.
 const WILDCARDS: [char; 3] = ['*', '?', '['];
@@ -79,11 +75,10 @@ impl SqlView {
             "the view lacks native histograms and samples with start timestamps",
             parquet.iter().copied().filter(has_chunks).collect(),
         );
-        let (deletions, current) = listed_deletions(&bucket, now).await?;
-        let has_deleted =
-            |meta: &&BlockMeta| meta.stats.num_tombstones > 0 || deletions.iter().any(|deleted| is_open(deleted, meta));
+        let deletions = ListedDeletions::read(&bucket).await?;
+        let has_deleted = |meta: &&BlockMeta| meta.stats.num_tombstones > 0 || !deletions.of_block(meta).is_empty();
         warn("the view may show deleted samples", parquet.iter().copied().filter(has_deleted).collect());
-        let is_unknown = |meta: &&BlockMeta| written_by(meta).is_none_or(|cluster| !current.contains(cluster));
+        let is_unknown = |meta: &&BlockMeta| !deletions.is_current(meta, now);
         warn(
             "the bucket does not list the deletions in force, so the view may show samples that were just deleted",
             parquet.iter().copied().filter(is_unknown).collect(),
@@ -184,31 +179,6 @@ fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }
 
-/// The deletions of the clusters that keep their state in the bucket, and the clusters whose list is current. A cluster
-/// without a running compactor takes deletions, but does not list them.
-async fn listed_deletions(bucket: &Bucket, now: TimestampMs) -> Result<(Vec<DeletedRange>, BTreeSet<String>), Error> {
-    let clusters: BTreeSet<String> = bucket.folders_in("closed").await?;
-    let mut deletions = Vec::new();
-    let mut current = BTreeSet::new();
-    for cluster in clusters {
-        if let Some(state) = bucket.state(&cluster).await? {
-            let parsed = state.deletions.iter().filter_map(|stored| DeletedRange::parse(&stored.deletion()?));
-            deletions.extend(parsed);
-            if state.is_fresh(now) {
-                current.insert(cluster);
-            }
-        }
-    }
-    Ok((deletions, current))
-}
-
-/// Whether a block may still have samples of a deletion.
-fn is_open(deleted: &DeletedRange, meta: &BlockMeta) -> bool {
-    let is_concerned = belongs(meta, &deleted.tenant) && deleted.range.overlaps(&meta.range());
-    let is_spared = || imported_block(meta).is_some_and(|imported| deleted.spares(&imported));
-    is_concerned && !is_spared() && !applied_deletions(meta).contains(&deleted.id)
-}
-
 fn warning(what: &str, blocks: &[&BlockMeta]) -> Option<String> {
     let from = date::format(TimestampMs(blocks.iter().map(|meta| meta.min_time).min()?));
     let to = date::format(TimestampMs(blocks.iter().map(|meta| meta.max_time).max()?));
@@ -283,6 +253,13 @@ mod tests {
             .unwrap();
         check("a", &["Prometheus' format", "native histograms", "may show deleted samples"]).await;
         check("b", &[]).await;
+        // Another cluster that began after the last write of the owner, and one that runs beside it.
+        for (since, expected) in [(1, &["may show deleted samples"][..]), (-1, &[][..])] {
+            let deletions = vec![deletion(3, "b")];
+            let other = ClusterState { cluster: "d".to_owned(), since, deletions, ..ClusterState::default() };
+            bucket.set_state(&other).await.unwrap();
+            check("b", expected).await;
+        }
         let later = TimestampMs(0) + ClusterState::FRESH_FOR;
         let stale = SqlView::of(folder, &TenantId::new("b").unwrap(), later, &|_| None).await.unwrap().warnings;
         assert!(stale.len() == 1 && stale[0].contains("does not list the deletions"), "{stale:?}");

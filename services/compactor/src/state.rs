@@ -45,6 +45,8 @@ pub struct StateKeeper {
     pub(crate) clock: Clock,
     /// Lost clusters whose lost hours are in the cluster map.
     pub(crate) recorded: BTreeSet<String>,
+    /// Whether the blocks of a lost cluster expire only after its adoption.
+    pub(crate) needs_adoption: bool,
     /// Whether new rulers still lack some of the rule groups in the bucket.
     is_restoring: bool,
     /// The versions of the last complete write of this process.
@@ -97,12 +99,20 @@ impl StateKeeper {
             control_plane,
             clock,
             recorded: BTreeSet::new(),
+            needs_adoption: true,
             is_restoring: false,
             written: None,
             behind: None,
             first_write: Arc::default(),
             status,
         }
+    }
+
+    /// In the default bucket of `narthex all`, the blocks of earlier data directories expire without an adoption. So the
+    /// keeper asks for none.
+    #[must_use]
+    pub fn in_default_bucket(self) -> StateKeeper {
+        StateKeeper { needs_adoption: false, ..self }
     }
 
     /// Notified after the first attempt to write the state. If it succeeded, the bucket's deletions are in force.

@@ -34,6 +34,7 @@ impl StateKeeper {
                     has_adopted |= adoption.has_deletions != before.has_deletions;
                     true
                 }
+                (None, _) if !self.needs_adoption => false,
                 (None, Some(state)) if state.is_fresh(now) => false,
                 (None, state) => {
                     problems.push(not_adopted(other, &own, state.as_ref()));

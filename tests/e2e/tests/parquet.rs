@@ -225,6 +225,7 @@ fn backups_and_imports_carry_parquet_blocks_and_convert_them_for_a_server_withou
     let [sql, warnings] = tool(folder, "sql-view converted/data/bucket")?;
     ensure!(sql.contains(&format!("/{name}/chunks/integers-000001.parquet'")), "{sql}");
     ensure!(warnings.contains("native histograms") && !warnings.contains("Prometheus' format"), "{warnings}");
+    ensure!(!warnings.contains("does not list the deletions"), "{warnings}");
     Ok(())
 }
 

@@ -9,21 +9,24 @@ use std::sync::Arc;
 
 pub use block::Format;
 use block::{Block, BlockMeta, CREATION_SUFFIX, Directory, LocalBlock, LocalDirectory};
+use bucket::{Bucket, ListedDeletions};
 use compaction::Merge;
+use model::TimestampMs;
 use ulid::Ulid;
 
 use super::{Stop, bytes_of, bytes_text, end, folder_of, names, open, reason};
 use crate::console::{Console, Outcome};
 
-const DELETIONS_WARNING: &str = "WARNING: this is the bucket of a server. Samples that were deleted with delete_series \
-    return in the converted blocks, unless the server had rewritten their blocks. If you have deleted series, convert \
-    a snapshot instead, or delete them again.";
+const DELETIONS_WARNING: &str = "WARNING: this is the bucket of a server, and its list of deletions is missing or may \
+    be out of date. Samples that were deleted with delete_series can return in the converted blocks. To be sure, \
+    convert while the server and its compactor run, or convert a snapshot.";
 
 #[derive(Clone, Debug)]
 pub struct Conversion {
     pub from: PathBuf,
     pub to: PathBuf,
     pub format: Format,
+    pub now: TimestampMs,
 }
 
 /// Converts each block into one with a new name from `name`, and changes nothing in `from`. A second run continues
@@ -44,8 +47,10 @@ fn convert_all(conversion: &Conversion, name: &mut dyn FnMut() -> Ulid, console:
     if fs::canonicalize(&from).ok() == fs::canonicalize(&to).ok() {
         return Err(Stop::Said("the converted blocks need a folder of their own".to_owned()));
     }
-    // Only the bucket of a server has this folder. It does not list all deletions, so they cannot be applied here.
-    if from.join("closed").is_dir() {
+    // Only the bucket of a server has this folder.
+    let is_bucket = from.join("closed").is_dir();
+    let deletions = if is_bucket { read_deletions(&from)? } else { ListedDeletions::default() };
+    if is_bucket && !found.iter().all(|meta| deletions.is_current(meta, conversion.now)) {
         writeln!(console.err, "{DELETIONS_WARNING}")?;
     }
     let merged = parents(found.iter());
@@ -59,7 +64,9 @@ fn convert_all(conversion: &Conversion, name: &mut dyn FnMut() -> Ulid, console:
             writeln!(console.out, "{ulid} is left out: it is downsampled")?;
         } else if done.contains(&ulid) {
             writeln!(console.out, "{ulid} was converted before")?;
-        } else if let Some(new) = convert(&folder, &to, conversion.format, name()).map_err(|e| failed(ulid, &*e))? {
+        } else if let Some(new) =
+            convert(&folder, &to, conversion.format, name(), &deletions).map_err(|e| failed(ulid, &*e))?
+        {
             let [before, after] = [folder, to.join(new.ulid.to_string())].map(|folder| bytes_text(bytes_of(&folder)));
             writeln!(console.out, "{ulid} ({before}) is now {} ({after})", new.ulid)?;
         } else {
@@ -84,6 +91,12 @@ fn metas(path: &Path, console: &mut Console<'_>) -> Result<Vec<BlockMeta>, Stop>
     Ok(metas)
 }
 
+fn read_deletions(folder: &Path) -> Result<ListedDeletions, Stop> {
+    let failed = |e: bucket::Error| Stop::Said(format!("read the deletions of the bucket: {}", storage::chain(&e)));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(async { ListedDeletions::read(&Bucket::local(folder)?).await }).map_err(failed)
+}
+
 fn parents<'a>(metas: impl Iterator<Item = &'a BlockMeta>) -> BTreeSet<Ulid> {
     metas.flat_map(|meta| &meta.compaction.parents).map(|parent| parent.ulid).collect()
 }
@@ -93,6 +106,7 @@ fn convert(
     to: &Path,
     format: Format,
     ulid: Ulid,
+    deletions: &ListedDeletions,
 ) -> Result<Option<BlockMeta>, Box<dyn std::error::Error>> {
     let block = Arc::new(open(folder)?);
     // Nothing takes the new block for complete before it is checked. An interrupted run may have left the folder.
@@ -101,13 +115,14 @@ fn convert(
     LocalDirectory.create_dir(&scratch)?;
     // Thanos' compactor copies extensions that no longer hold. In a block that Narthex wrote they would count.
     let own = block.meta().thanos.as_ref().filter(|thanos| thanos.source == "narthex");
+    let deleted = deletions.series(block.meta());
     let merge = Merge {
         extensions: own.and_then(|thanos| thanos.extensions.clone()).unwrap_or_default(),
         blocks: &[block],
         ulid,
         folder: &scratch,
         format,
-        deleted: &|_, _| Vec::new(),
+        deleted: &|_, labels| deleted.ranges(labels),
         progress: &|_| ControlFlow::Continue(()),
     };
     let merged = merge.run();

@@ -194,7 +194,8 @@ fn dump_says_that_it_leaves_out_the_log_of_either_program() {
 }
 
 fn convert(from: &Path, to: &Path, format: block::Format) -> (Outcome, String) {
-    let conversion = convert::Conversion { from: from.to_owned(), to: to.to_owned(), format };
+    let conversion =
+        convert::Conversion { from: from.to_owned(), to: to.to_owned(), format, now: model::TimestampMs(0) };
     said(|console| convert::run(&conversion, &mut Ulid::new, console))
 }
 
@@ -217,7 +218,21 @@ fn blocks_become_parquet_and_return_with_the_same_samples() {
 }
 
 #[test]
-fn the_conversion_of_a_bucket_warns_that_deleted_samples_return() {
+fn the_conversion_of_a_bucket_applies_its_deletions() {
+    let folder = tempfile::tempdir().unwrap();
+    let [data, parquet] = ["data", "parquet"].map(|name| folder.path().join(name));
+    create(PAGE, folder.path());
+    let deletion = r#"{"id": "1", "tenant": "anonymous", "selector": "up", "mint": 0, "maxt": 1609960000000}"#;
+    fs::create_dir_all(data.join("closed/c")).unwrap();
+    fs::write(data.join("closed/c/state.json"), format!(r#"{{"cluster": "c", "deletions": [{deletion}]}}"#)).unwrap();
+    let (outcome, printed) = convert(&data, &parquet, block::Format::Parquet);
+    assert_eq!((outcome, printed.contains("WARNING")), (Outcome::Good, false), "{printed}");
+    let (_, left) = dump(parquet, &["up"], Form::Prom);
+    assert_eq!(left, "{__name__=\"up\", job=\"x\"} NaN 1609994636000\n");
+}
+
+#[test]
+fn the_conversion_of_a_bucket_without_a_state_warns_that_deleted_samples_return() {
     let folder = tempfile::tempdir().unwrap();
     let [data, parquet] = ["data", "parquet"].map(|name| folder.path().join(name));
     create(PAGE, folder.path());

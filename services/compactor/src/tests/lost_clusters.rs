@@ -166,6 +166,19 @@ async fn a_lost_cluster_is_named_and_nothing_of_it_changes_until_it_is_adopted()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn in_the_default_bucket_an_earlier_cluster_is_no_problem_and_can_be_adopted() {
+    let place = Place::new();
+    let state = place.put_lost_state().await;
+    place.now.fetch_add(HOUR, Ordering::SeqCst);
+    let (keeper, rulers) = place.keeper(vec![group("a"), group("b")]);
+    let mut keeper = keeper.in_default_bucket();
+    assert_eq!((keeper.run_round().await, place.problems(&keeper)), (false, vec![]));
+    place.adopt(&state).await;
+    assert!(keeper.run_round().await);
+    assert_eq!(*rulers.commands.lock(), [Command::DeleteSeries(deletion())]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_hours_that_a_lost_cluster_had_not_closed_become_a_hole() {
     let place = Place::new();
     let mut state = State::default();

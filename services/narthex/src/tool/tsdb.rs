@@ -210,7 +210,7 @@ impl Tsdb {
             Tsdb::DumpOpenmetrics(selection) => selection.dump(Form::OpenMetrics, console),
             Tsdb::CreateBlocksFrom(create) => create.run(promql, console),
             Tsdb::Convert(Convert { format, from, to }) => convert::run(
-                &Conversion { from: from.clone(), to: to.clone(), format: *format },
+                &Conversion { from: from.clone(), to: to.clone(), format: *format, now: clock::now() },
                 &mut block_name,
                 console,
             ),

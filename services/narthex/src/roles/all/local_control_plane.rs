@@ -1,4 +1,4 @@
-//! The control plane of `narthex all`, for the part that keeps its state in an object store.
+//! The control plane of `narthex all`, for the part that keeps its state in the bucket.
 
 use std::sync::Arc;
 

@@ -66,7 +66,7 @@ pub(super) struct LocalStorage {
     uploads: Option<Arc<Blocks>>,
     /// Taken by [`LocalStorage::start`].
     loops: Option<(Upkeep, Compactor, MovedIn)>,
-    /// Likewise. Only with an object store.
+    /// Likewise. An agent has none.
     state_keeper: Option<StateKeeper>,
     /// Likewise.
     moving: Option<Move>,
@@ -115,12 +115,12 @@ impl LocalStorage {
 
         prometheus_import::point_out_data_below(storage, &process.health);
 
-        let state_keeper = (flags.block_location() != BlockLocation::Disk && !flags.is_agent()).then(|| {
+        let state_keeper = (!flags.is_agent()).then(|| {
             let local = Box::new(LocalControlPlane { voter: control_plane.clone(), record_loss: record_loss.clone() });
             let clock = inputs.process.clock.clone();
             let keeper = StateKeeper::new(blocks.clone(), cluster.to_string(), control_plane.map(), local, clock);
             keeper.report_to(&process.health);
-            keeper
+            if flags.block_location() == BlockLocation::Disk { keeper.in_default_bucket() } else { keeper }
         });
         let cut = storage.join("cut");
         let closer = Closer::new(ingester.clone(), member, blocks.clone(), cut, cluster, record_loss.clone());
