@@ -16,7 +16,7 @@ use std::time::Duration;
 use block::BlockMeta;
 use bucket::tenant_of;
 use deletions::DeletedRange;
-use model::{DurationMs, Labels, TenantId};
+use model::{DurationMs, Labels, TenantId, TimestampMs};
 use storage::chain;
 use tokio::time::Instant;
 use tracing::{info, warn};
@@ -70,6 +70,8 @@ pub(crate) struct Gate {
     announced: Vec<Announced>,
     /// For each block, the longest retention whose series may go.
     series_ages: BTreeMap<Ulid, DurationMs>,
+    /// Replaced blocks whose deletion failed, and when to try it again.
+    postponed: BTreeMap<Ulid, TimestampMs>,
 }
 
 impl Default for Gate {
@@ -84,6 +86,7 @@ impl Default for Gate {
             is_write_failing: false,
             announced: Vec::new(),
             series_ages: BTreeMap::new(),
+            postponed: BTreeMap::new(),
         }
     }
 }

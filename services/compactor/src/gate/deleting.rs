@@ -27,6 +27,9 @@ use crate::{Compactor, Error};
 /// Time after which an upload of another compactor counts as given up.
 const UPLOAD_TIMEOUT: DurationMs = DurationMs::hours(24);
 
+/// Longest time between two attempts to delete a replaced block.
+const RETRY_AFTER_MAX: DurationMs = DurationMs::hours(7 * 24);
+
 /// Blocks that one line of the log names.
 const KEPT_NAMED_MAX: usize = 20;
 
@@ -283,6 +286,7 @@ impl Compactor {
             }
         }
         let has_expired = |ulid: &Ulid| due.contains(ulid) && marks.get(ulid).is_some_and(is_of_expiry);
+        self.gate.postponed.retain(|ulid, until| view.now < *until && marks.contains_key(ulid));
         let mut successors = BTreeMap::new();
         // Sources come first, because their merged block is read for them, and may be marked too.
         let mut marked = Vec::from_iter(&marks);
@@ -316,7 +320,7 @@ impl Compactor {
             }
             let delay = if is_merged { view.policy.merged_delay } else { view.policy.expired_delay };
             let marked_at = TimestampMs(mark.deletion_time.saturating_mul(1000));
-            if marked_at + delay > view.now {
+            if marked_at + delay > view.now || is_merged && self.gate.postponed.contains_key(ulid) {
                 continue;
             }
             if is_merged
@@ -331,7 +335,11 @@ impl Compactor {
             // Signed, so that the deletion can be finished if it is interrupted.
             if is_signed || self.mark(&permit, marked_at).await {
                 info!(block_ulid = %ulid, max_time = meta.max_time, details = mark.details, "delete block");
-                self.delete(&permit).await;
+                if !self.delete(&permit).await && is_merged {
+                    // Each attempt reads the merged block, and some buckets refuse all deletions. So the pause doubles.
+                    let pause = DurationMs(view.now.0.saturating_sub(marked_at.0)).min(RETRY_AFTER_MAX);
+                    self.gate.postponed.insert(*ulid, view.now + pause);
+                }
             }
         }
     }

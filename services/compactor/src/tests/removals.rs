@@ -334,6 +334,18 @@ async fn sources_stay_if_their_merged_block_is_damaged_while_they_wait() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_bucket_that_refuses_deletions_does_not_have_its_merged_blocks_read_in_each_round() {
+    let mut server = Server::new(Shape::Cluster, &[60, 60]).await;
+    let store = Store::new(server.place.objects.clone());
+    server.bucket = Bucket::of_store(Arc::new(store.clone()));
+    server.restart().await;
+    store.lock_blocks(true);
+    assert_eq!([server.blocks_after(2).await, server.blocks_after(2).await], [4, 4]);
+    store.lock_blocks(false);
+    assert_eq!([server.blocks_after(3).await, server.blocks_after(1).await], [4, 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_deletion_erases_its_labels_says_so_and_is_forgotten_after_the_delay() {
     let mut server = Server::new(Shape::OneProcess, &[]).await;
     server.place.put(cut(0, 7)).await;

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -29,6 +29,7 @@ struct Shared {
     /// Twice the number of the write at which the process is killed. If it is odd, the write is done.
     stop_at: AtomicU64,
     stopped: Notify,
+    locks_blocks: AtomicBool,
 }
 
 impl Store {
@@ -36,11 +37,16 @@ impl Store {
         let writes = AtomicU64::new(0);
         let stop_at = AtomicU64::new(NEVER);
         let stopped = Notify::new();
-        Store(Arc::new(Shared { inner, writes, stop_at, stopped }))
+        Store(Arc::new(Shared { inner, writes, stop_at, stopped, locks_blocks: AtomicBool::new(false) }))
     }
 
     pub(crate) fn stop_at(&self, step: u64) {
         self.0.stop_at.store(step, Ordering::SeqCst);
+    }
+
+    /// A locked block cannot be deleted.
+    pub(crate) fn lock_blocks(&self, are_locked: bool) {
+        self.0.locks_blocks.store(are_locked, Ordering::SeqCst);
     }
 
     pub(crate) async fn stopped(&self) {
@@ -98,6 +104,9 @@ impl ObjectStore for Store {
             let shared = shared.clone();
             async move {
                 let key = key?;
+                if shared.locks_blocks.load(Ordering::SeqCst) && !key.as_ref().starts_with("closed/") {
+                    return Err(object_store::Error::Generic { store: "test", source: "locked".into() });
+                }
                 shared.write(ObjectStoreExt::delete(&*shared.inner, &key)).await?;
                 Ok(key)
             }
