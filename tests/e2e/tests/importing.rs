@@ -298,7 +298,7 @@ fn victoria(tool: &Tool, program: &Path, flags: &[&str], text: &[u8]) -> Result<
 /// 240 samples of each series in four hours of the day before yesterday, a minute apart.
 fn minutes(series: usize, offset_s: i64, per_second: i64) -> String {
     let start = (now_ms() / 1000 / DAY_S - 2) * DAY_S + offset_s;
-    let line = move |i, minute| format!("m{{i=\"{i}\"}} {minute}.5 {}\n", (start + minute * 60) * per_second);
+    let line = move |i, minute: i64| format!("m{{i=\"{i}\"}} {minute}.5 {}\n", (start + minute * 60) * per_second);
     (0..series).flat_map(|i| (0..240).map(move |minute| line(i, minute))).collect()
 }
 
