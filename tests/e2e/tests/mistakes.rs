@@ -100,7 +100,13 @@ impl History {
         self.start_correctly()?;
         self.check().context("days later")?;
         self.site.backup()?;
-        self.site.restore_into_new_process(RETENTION)?;
+        match self.site.restore_into_new_process(RETENTION) {
+            // A server refuses the block of the wrong time, and takes the others.
+            Err(e) if self.mistake == ClockAhead && e.to_string().contains("reaches into the future") => {}
+            restored => restored?,
+        }
+        // A backup may keep what has expired.
+        self.site.delete(&format!("match[]={}", harness::percent("m{n='expiring'}")))?;
         self.check().context("in the backup")
     }
 

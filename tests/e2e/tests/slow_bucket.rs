@@ -74,7 +74,7 @@ fn ten_thousand_blocks_of_another_cluster_delay_nothing_and_are_kept() -> Result
         Ok(server.process.plain_log().contains("this cluster did not write them").then_some(()))
     })?;
     server.stop()?;
-    let left = mock.keys().iter().filter(|key| key.split('/').count() == 4).count();
+    let left = mock.keys().iter().filter(|key| !key.starts_with("closed/")).count();
     ensure!(left == BLOCKS as usize, "{left} objects are left");
     Ok(())
 }
