@@ -31,6 +31,13 @@ impl StateKeeper {
                 self.propose(Command::SetRuleGroup(newer.group().ok_or(StateError::Invalid("rule group"))?)).await?;
             }
         }
+        self.report_put_back(stored).await?;
+        self.behind = None;
+        Ok(current)
+    }
+
+    /// Records the gap, and lists the problem.
+    pub(crate) async fn report_put_back(&mut self, stored: &ClusterState) -> Result<(), StateError> {
         // If this process has run through it, only rulers were put back, and they hold no samples.
         if self.written.is_none() {
             let objects = ClusterObjects { state: Some(stored.clone()), ..ClusterObjects::default() };
@@ -46,8 +53,7 @@ impl StateKeeper {
             "If you still have the newer directory, start with that. Rule groups that were deleted since are back.";
         let problem = Problem::warning("NarthexDirectoryPutBack", "", description, advice);
         self.status.lock().put_back = Some(((self.clock)(), problem));
-        self.behind = None;
-        Ok(current)
+        Ok(())
     }
 
     /// Proposes the deletions of `stored` that are neither `in_force` nor recorded as forgotten, and returns them. That

@@ -199,6 +199,10 @@ impl StateKeeper {
         let groups = self.current_rule_groups(&state.rule_groups).await?;
         let map = self.map.borrow().clone();
         let restored = self.restore_deletions(state, &deletion_ids(&map).into_iter().collect()).await?;
+        // Nodes that join raise the version of an old map. A state without versions may have forgotten deletions.
+        if !restored.is_empty() && state.versions != StateVersions::default() {
+            self.report_put_back(state).await?;
+        }
         state.deletions = map.deletions().chain(&restored).map(StoredDeletion::new).collect();
         state.rule_groups = groups.into_iter().map(StoredRuleGroup::new).collect();
         state.versions = versions;

@@ -207,8 +207,8 @@ async fn rulers_that_have_lost_their_disks_get_the_rule_groups_of_the_bucket() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_control_plane_that_was_put_back_takes_the_newer_deletions_and_rule_groups() {
     // The bucket has the versions 5 and 7. The last rulers have restored the map, and count rule groups anew.
-    for (map, rules, takes_group, problems) in
-        [(4, 3, true, 1), (5, 6, true, 1), (4, 7, false, 1), (9, 8, false, 0), (5 + (1 << 32), 2, false, 0)]
+    for (map, rules, takes_group) in
+        [(4, 3, true), (5, 6, true), (4, 7, false), (9, 8, false), (5 + (1 << 32), 2, false)]
     {
         let place = Place::new();
         let versions = StateVersions { map: 5, rules: 7 };
@@ -220,7 +220,7 @@ async fn a_control_plane_that_was_put_back_takes_the_newer_deletions_and_rule_gr
         let commands = rulers.commands.lock().clone();
         assert!(commands.contains(&Command::DeleteSeries(deletion())), "{map} {rules}");
         assert_eq!(commands.contains(&Command::SetRuleGroup(group("b"))), takes_group, "{map} {rules}");
-        assert_eq!(place.problems(&keeper).len(), problems, "{map} {rules}");
+        assert_eq!(place.problems(&keeper).len(), 1, "{map} {rules}");
         assert_eq!(place.bucket().state(CLUSTER).await.unwrap().unwrap().deletions, state.deletions);
     }
 }
