@@ -3,11 +3,13 @@
 //! The object store gets its mark last, so a move that is interrupted starts again. The local bucket then gets all new
 //! blocks for a while, so that removing the flag undoes the move.
 
+use std::collections::BTreeSet;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use block::BlockMeta;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 use health::Problem;
@@ -21,7 +23,7 @@ use ulid::Ulid;
 
 use super::{Announcement, Binding, BucketMark, ManifestId, Record, accepted, mark_key};
 use crate::store::fail;
-use crate::{Blocks, Bucket, Error};
+use crate::{Blocks, Bucket, Error, sources};
 
 const FOLDER: &str = "bucket";
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -229,6 +231,7 @@ impl Move {
         names.try_for_each_concurrent(COPIES_AT_ONCE, |ulid| copy_block(local, to, ulid)).await?;
         let notes = futures::stream::iter(list(local, "closed").await?).map(Ok);
         notes.try_for_each_concurrent(COPIES_AT_ONCE, |note| copy_note(local, to, cluster, note.location)).await?;
+        delete_emptied_copies(local, to, cluster).await?;
 
         let accepted = accepted(record.mark.as_ref());
         let own = record.local.unwrap_or_else(|| BucketMark::new(accepted));
@@ -276,6 +279,28 @@ async fn copy_note(local: &Bucket, to: &Bucket, cluster: &str, key: Key) -> Resu
         return Ok(());
     }
     copy_file(local, to, &key).await
+}
+
+/// Deletes what an earlier move has copied of blocks that the compactor has removed since, because all of their samples were
+/// deleted. No newer block hides these copies, and the deletion may be forgotten.
+async fn delete_emptied_copies(local: &Bucket, to: &Bucket, cluster: &str) -> Result<(), Error> {
+    let notes = list(local, &format!("closed/{cluster}/emptied")).await?;
+    let emptied: BTreeSet<Ulid> =
+        notes.iter().filter_map(|note| note.location.filename()?.strip_suffix(".json")?.parse().ok()).collect();
+    if emptied.is_empty() {
+        return Ok(());
+    }
+    let kept = local.names().await?;
+    for ulid in &to.names().await? - &kept {
+        let meta = match to.read_json::<BlockMeta>(&Key::from(format!("{ulid}/meta.json"))).await {
+            Err(Error::Json { .. }) => None,
+            read => read?,
+        };
+        if meta.is_some_and(|meta| sources(&meta).iter().all(|source| emptied.contains(source))) {
+            to.delete(ulid).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Uploads a file, reads it back and compares.

@@ -41,10 +41,11 @@ impl Site {
     /// Closes a range with one block, which is named by `start`.
     async fn close(&self, bucket: &Bucket, start: i64) {
         let block = tempfile::tempdir().unwrap();
-        for file in ["index", "meta.json"] {
-            std::fs::write(block.path().join(file), file).unwrap();
-        }
-        bucket.upload(block.path(), Ulid(start as u128)).await.unwrap();
+        let ulid = Ulid(start as u128);
+        let meta = serde_json::json!({"ulid": ulid.to_string(), "minTime": start, "maxTime": start + 1, "version": 1});
+        std::fs::write(block.path().join("meta.json"), meta.to_string()).unwrap();
+        std::fs::write(block.path().join("index"), "index").unwrap();
+        bucket.upload(block.path(), ulid).await.unwrap();
         let cluster = CLUSTER.to_owned();
         let manifest = Manifest {
             cluster,
@@ -138,4 +139,22 @@ async fn a_move_can_be_undone_or_redirected_until_its_delay_ends() {
             assert_eq!(site.passes(name, Some(4)).await, passes, "{name}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_second_move_brings_no_block_back_whose_samples_were_deleted_after_the_first() {
+    let site = Site::new();
+    let (local, _) = site.start("data/bucket", None).await;
+    for start in [1, 2, 3] {
+        site.close(&local, start).await;
+    }
+    site.move_to("store", 3).await;
+    let (local, _) = site.start("data/bucket", Some(3)).await;
+    local.note_emptied(CLUSTER, Ulid(1)).await.unwrap();
+    local.delete(Ulid(1)).await.unwrap();
+    // A block that is gone for an unknown reason keeps its copy.
+    local.delete(Ulid(2)).await.unwrap();
+    local.check_binding().await.unwrap();
+    let (store, _) = site.move_to("store", 3).await;
+    assert_eq!(store.names().await.unwrap(), [2, 3].map(Ulid).into());
 }
