@@ -145,7 +145,10 @@ impl Compactor {
         let mut reloaded = self.config.tenants.changes();
         self.finish_noted_deletions().await;
         loop {
-            let round = self.run_round().await;
+            let round = match self.run_round().await {
+                Err(Error::Bucket(bucket::Error::Moving)) => Ok(false),
+                round => round,
+            };
             match &round {
                 Err(e) if !was_failing => warn!(error = storage::chain(e), "compaction failed, and is tried again"),
                 Ok(_) if was_failing => info!("the compactor can use the bucket again"),

@@ -154,7 +154,14 @@ impl StateKeeper {
     /// Returns whether the cluster has got the blocks of another one.
     pub(crate) async fn run_round(&mut self) -> bool {
         let now = (self.clock)();
-        let error = self.write_state(now).await.err().map(|e| chain(&e));
+        let error = match self.write_state(now).await {
+            // The move has a problem of its own, and the default bucket needs no state.
+            Err(StateError::Bucket(bucket::Error::Moving)) => {
+                self.status.lock().current_at = now;
+                return false;
+            }
+            written => written.err().map(|e| chain(&e)),
+        };
         self.first_write.notify_one();
         let was_failing = {
             let mut status = self.status.lock();

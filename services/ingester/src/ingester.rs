@@ -513,9 +513,15 @@ impl Ingester {
         Ok(())
     }
 
-    /// The manifest of the newest range that this replica has dropped.
-    pub fn newest_manifest(&self) -> Option<bucket::ManifestId> {
+    /// The manifest of the newest range that this replica has dropped as a part of `cluster`.
+    pub fn newest_manifest(&self, cluster: cluster::ClusterId) -> Option<bucket::ManifestId> {
         let state = self.state();
+        // A process that has lost its control plane continues its log in a new cluster.
+        if let Some((start, dropped)) = state.dropped.last_key_value()
+            && *dropped.manifest != *replication::closer::manifest_key(cluster, self.group, *start)
+        {
+            return None;
+        }
         let unnamed = (state.watermark > TimestampMs::MIN).then(|| state.watermark - RANGE);
         let start = state.dropped.keys().next_back().copied().or(unnamed)?;
         Some(bucket::ManifestId { start: start.0, group: self.group.0 })

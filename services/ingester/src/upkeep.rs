@@ -81,9 +81,9 @@ impl Upkeep {
             // In a cluster, stores and compactors follow the blocks.
             let listed = if compact.is_some() { blocks.refresh().await } else { blocks.refresh_if_small().await };
             let is_reachable = listed.is_ok();
-            // A move has a problem of its own.
             let is_moving = matches!(listed, Err(bucket::Error::Moving));
-            bucket_status.record(if is_moving { Ok(()) } else { listed });
+            let has_own_problem = is_moving || matches!(listed, Err(bucket::Error::WrongBucket { .. }));
+            bucket_status.record(if has_own_problem { Ok(()) } else { listed });
             metrics.listings.inc();
             metrics.failed_listings.inc_by(u64::from(!is_reachable && !is_moving));
             let closed = closer.run().await;
@@ -99,7 +99,7 @@ impl Upkeep {
                         compact.notify_one();
                     }
                 }
-                // `bucket_status` has logged it.
+                // A problem reports it.
                 Err(CloseError::Bucket(_)) if !is_reachable => {}
                 Err(e) => error!(error = chain(&e), "close range failed"),
             }

@@ -128,6 +128,7 @@ impl History {
                 self.site.start(Some("empty"), RETENTION)?;
                 self.check()?;
                 self.site.until_logged("range closed")?;
+                ensure!(!self.site.logs().contains("still being copied"), "the move is logged as a failure");
                 self.site.until_problem("NarthexLocalBucket")
             }
             OldDirectory => {
@@ -174,6 +175,7 @@ impl History {
         self.site.until_problem("NarthexWrongBucket")?;
         let found = self.site.query("m[3y]")?;
         ensure!(!found.annotations.is_empty(), "an answer without history has no warning");
+        ensure!(!self.site.problems("ingester")?.contains("the bucket cannot be used"), "it counts as unreachable");
         ensure!(!self.site.offers_backup()?, "a backup of the wrong bucket is offered");
         Ok(())
     }

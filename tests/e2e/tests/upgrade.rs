@@ -11,7 +11,7 @@ use e2e::compare::equal;
 use e2e::narthex::{Server, Setup, binary};
 use e2e::released::{self, Answered, Released};
 use e2e::write::{self, Series};
-use e2e::{features, wait};
+use e2e::{api, features, wait};
 use harness::now_ms;
 use serde_json::Value;
 
@@ -120,6 +120,10 @@ fn check_data(released: &Released) -> Result<()> {
     let marked: Vec<Block> = blocks(&bucket)?.into_iter().filter(Block::is_marked).collect();
     let mut server = setup.start()?;
     check_answers(&mut server, &answers).context("right after the start")?;
+    let problems = api::get(&mut server.client, "/api/v1/status/problems")?.to_string();
+    for name in ["NarthexWrongBucket", "NarthexDirectoryPutBack", "NarthexRemovalWaiting", "NarthexPresentClosed"] {
+        ensure!(!problems.contains(name), "{problems}");
+    }
     check_stored_rules(&mut server, released)?;
     server.stop()?;
 

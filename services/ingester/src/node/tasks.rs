@@ -104,7 +104,7 @@ impl MemberTasks {
             bucket = bucket_status.record((node.open_bucket)());
         };
         if let Some(binding) = bucket.binding() {
-            binding.set_ingester(&cluster.to_string(), ingester.newest_manifest());
+            binding.set_ingester(&cluster.to_string(), ingester.newest_manifest(cluster));
         }
         let blocks = Arc::new(Blocks::new(bucket));
         let scratch = node.storage.join("cut");

@@ -191,9 +191,13 @@ impl Site {
         self.tool(&["restore", "../backup"])
     }
 
+    pub(super) fn problems(&self, role: &str) -> Result<String> {
+        Ok(self.nodes.data_of(&self.node(role), "/api/v1/status/problems")?.to_string())
+    }
+
     pub(super) fn until_problem(&self, words: &str) -> Result<()> {
         until(&format!("a problem with {words:?}"), || {
-            let problems = self.nodes.data_of(&self.node("compactor"), "/api/v1/status/problems")?.to_string();
+            let problems = self.problems("compactor")?;
             ensure!(problems.contains(words), "{problems}");
             Ok(())
         })

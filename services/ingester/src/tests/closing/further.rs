@@ -56,3 +56,11 @@ async fn a_range_that_was_freed_by_a_clock_ahead_takes_samples_again_and_keeps_t
         assert_eq!(further_samples(&closers).await, [1]);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_range_that_was_closed_in_an_earlier_cluster_binds_no_bucket() {
+    let closers = Closers::with_closed_ranges().await;
+    let newest = |id| closers.group.node(0).newest_manifest(cluster::ClusterId(id)).map(|manifest| manifest.start);
+    assert_eq!(newest(7), closers.written.keys().next_back().map(|start| start.0));
+    assert_eq!(newest(8), None);
+}
