@@ -45,6 +45,8 @@ pub struct StateKeeper {
     pub(crate) clock: Clock,
     /// Lost clusters whose lost hours are in the cluster map.
     pub(crate) recorded: BTreeSet<String>,
+    /// Whether the blocks of a lost cluster expire only after its adoption.
+    pub(crate) needs_adoption: bool,
     /// Whether new rulers still lack some of the rule groups in the bucket.
     is_restoring: bool,
     /// The versions of the last complete write of this process.
@@ -97,12 +99,20 @@ impl StateKeeper {
             control_plane,
             clock,
             recorded: BTreeSet::new(),
+            needs_adoption: true,
             is_restoring: false,
             written: None,
             behind: None,
             first_write: Arc::default(),
             status,
         }
+    }
+
+    /// In the default bucket of `narthex all`, the blocks of earlier data directories expire without an adoption. So the
+    /// keeper asks for none.
+    #[must_use]
+    pub fn in_default_bucket(self) -> StateKeeper {
+        StateKeeper { needs_adoption: false, ..self }
     }
 
     /// Notified after the first attempt to write the state. If it succeeded, the bucket's deletions are in force.
@@ -144,7 +154,14 @@ impl StateKeeper {
     /// Returns whether the cluster has got the blocks of another one.
     pub(crate) async fn run_round(&mut self) -> bool {
         let now = (self.clock)();
-        let error = self.write_state(now).await.err().map(|e| chain(&e));
+        let error = match self.write_state(now).await {
+            // The move has a problem of its own, and the default bucket needs no state.
+            Err(StateError::Bucket(bucket::Error::Moving)) => {
+                self.status.lock().current_at = now;
+                return false;
+            }
+            written => written.err().map(|e| chain(&e)),
+        };
         self.first_write.notify_one();
         let was_failing = {
             let mut status = self.status.lock();
@@ -199,6 +216,10 @@ impl StateKeeper {
         let groups = self.current_rule_groups(&state.rule_groups).await?;
         let map = self.map.borrow().clone();
         let restored = self.restore_deletions(state, &deletion_ids(&map).into_iter().collect()).await?;
+        // Nodes that join raise the version of an old map. A state without versions may have forgotten deletions.
+        if !restored.is_empty() && state.versions != StateVersions::default() {
+            self.report_put_back(state).await?;
+        }
         state.deletions = map.deletions().chain(&restored).map(StoredDeletion::new).collect();
         state.rule_groups = groups.into_iter().map(StoredRuleGroup::new).collect();
         state.versions = versions;

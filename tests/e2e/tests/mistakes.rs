@@ -100,7 +100,13 @@ impl History {
         self.start_correctly()?;
         self.check().context("days later")?;
         self.site.backup()?;
-        self.site.restore_into_new_process(RETENTION)?;
+        match self.site.restore_into_new_process(RETENTION) {
+            // A server refuses the block of the wrong time, and takes the others.
+            Err(e) if self.mistake == ClockAhead && e.to_string().contains("reaches into the future") => {}
+            restored => restored?,
+        }
+        // A backup may keep what has expired.
+        self.site.delete(&format!("match[]={}", harness::percent("m{n='expiring'}")))?;
         self.check().context("in the backup")
     }
 
@@ -122,6 +128,7 @@ impl History {
                 self.site.start(Some("empty"), RETENTION)?;
                 self.check()?;
                 self.site.until_logged("range closed")?;
+                ensure!(!self.site.logs().contains("still being copied"), "the move is logged as a failure");
                 self.site.until_problem("NarthexLocalBucket")
             }
             OldDirectory => {
@@ -168,6 +175,7 @@ impl History {
         self.site.until_problem("NarthexWrongBucket")?;
         let found = self.site.query("m[3y]")?;
         ensure!(!found.annotations.is_empty(), "an answer without history has no warning");
+        ensure!(!self.site.problems("ingester")?.contains("the bucket cannot be used"), "it counts as unreachable");
         ensure!(!self.site.offers_backup()?, "a backup of the wrong bucket is offered");
         Ok(())
     }
