@@ -51,7 +51,7 @@ pub(crate) fn drop_unneeded(
     }
     if let Some(range) = lost.iter().copied().reduce(|a, b| TimeRange::new(a.mint.min(b.mint), a.maxt.max(b.maxt))) {
         review.warnings.push(format!(
-            "the server lacks samples of {} saved blocks, {range}, and reports no deletion or expiry of them; the backup \
+            "the server lacks samples of {} saved blocks, {range}, and no deletion or retention explains it; the backup \
              keeps them, and `narthex tool restore` brings them back",
             lost.len()
         ));

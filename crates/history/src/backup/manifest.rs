@@ -147,8 +147,7 @@ impl Manifest {
             let is_replaced = merged.contains_key(&block.meta.ulid);
             let new = contents.blocks.iter().map(|new| &new.meta);
             let is_whole = block.deletions.is_empty() && !may_lack_series_of(new, &block.meta);
-            let is_removal_recorded =
-                is_replaced || contents.expired_before.is_some_and(|before| block.meta.max_time <= before);
+            let is_removal_recorded = is_replaced || has_expired(&contents, &block.meta);
             let is_dropped = is_replaced && is_whole || is_removal_recorded && vanished == Vanished::Remove;
             if !is_dropped {
                 blocks.push(SavedBlock { kind: Kind::Kept, is_removal_recorded, ..block });
@@ -244,6 +243,15 @@ impl Restorable<'_> {
         }
         meta
     }
+}
+
+/// The recorded time alone is no proof: after the retention was raised, older blocks may have been imported or restored.
+fn has_expired(server: &TenantContents, meta: &BlockMeta) -> bool {
+    let is_due = server.retention.is_none_or(|retention| {
+        let is_old = retention.retention_ms.is_some_and(|ms| meta.max_time <= server.time.saturating_sub(ms));
+        is_old || retention.retention_bytes.is_some()
+    });
+    is_due && server.expired_before.is_some_and(|before| meta.max_time <= before)
 }
 
 fn overlaps(meta: &BlockMeta, mint: i64, maxt: i64) -> bool {

@@ -158,3 +158,14 @@ fn a_rule_group_that_the_server_lacks_stays_and_is_restored_on_request() {
         assert_eq!(String::from_iter(groups.iter().map(|group| group.name.as_str())), expected, "{since:?}");
     }
 }
+
+#[test]
+fn an_expiry_from_before_a_longer_retention_prunes_nothing_that_the_server_would_keep() {
+    let cases: [(Option<i64>, Option<u64>, &[u128]); 4] =
+        [(Some(1), None, &[1, 2]), (Some(97), None, &[1]), (None, None, &[]), (None, Some(1), &[1, 2])];
+    for (retention_ms, retention_bytes, pruned) in cases {
+        let retention = Some(ServerRetention { retention_ms, retention_bytes, ..ServerRetention::default() });
+        let contents = TenantContents { expired_before: Some(4), retention, ..server("a", 6, &[]) };
+        check_next(contents, &[(1, Kept), (2, Kept), (3, Kept)], pruned);
+    }
+}
