@@ -25,7 +25,10 @@ use crate::foreign::FOLDERS_MAX;
 use crate::known::{BlockList, MetaRead, Retry, Unreadable, foreign_labels, not_open_warning, unreadable_warning};
 use crate::remote::{is_absent, may_pass};
 use crate::stream::merged;
-use crate::{Bucket, Error, ForeignFolders, OnFailure, OtherDeletions, Owner, Readers, imported_block, stream_block};
+use crate::{
+    Bucket, DeletionsByCluster, Error, ForeignFolders, OnFailure, OtherDeletions, Owner, Readers, imported_block,
+    stream_block,
+};
 
 /// Blocks that are read at the same time: enough to keep a disk or an object store busy.
 const THREADS_MAX: usize = 64;
@@ -170,6 +173,11 @@ impl Blocks {
             self.0.is_refreshed.send_replace(true);
             Ok(())
         })
+    }
+
+    /// What queries hide in the blocks of other clusters.
+    pub fn other_deletions(&self) -> Arc<DeletionsByCluster> {
+        self.0.other_deletions.current()
     }
 
     /// Reads the deletions of the clusters that own these blocks, unless they are in `followed`.

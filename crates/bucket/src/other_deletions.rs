@@ -1,6 +1,6 @@
 //! Hides what other clusters have deleted from their blocks, so that the loss of a cluster brings no samples back.
 //!
-//! These deletions apply when a block is opened. They change no block, and never concern the reader's own ones.
+//! These deletions apply when a block is opened. They start no rewrite, and never concern the reader's own blocks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

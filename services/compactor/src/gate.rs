@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use block::BlockMeta;
-use bucket::tenant_of;
+use bucket::{DeletionsByCluster, tenant_of};
 use deletions::DeletedRange;
 use model::{DurationMs, Labels, TenantId, TimestampMs};
 use storage::chain;
@@ -30,7 +30,7 @@ use crate::compactor::View;
 use crate::removals::{self, Reason, StoredBlock};
 use crate::retention::Ages;
 use crate::schedule::age;
-use crate::{Compactor, Error};
+use crate::{Compactor, Error, ExpiryScope};
 
 /// Allows marking and deleting one block.
 struct Permit {
@@ -43,6 +43,7 @@ struct Permit {
 #[derive(Clone)]
 pub(crate) struct RewritePermit {
     deletions: Vec<DeletedRange>,
+    other_deletions: Arc<DeletionsByCluster>,
     expired: Option<ExpiredSeries>,
 }
 
@@ -94,6 +95,10 @@ impl Default for Gate {
 impl RewritePermit {
     pub(crate) fn deletions(&self) -> &[DeletedRange] {
         &self.deletions
+    }
+
+    pub(crate) fn other_deletions(&self) -> Arc<DeletionsByCluster> {
+        self.other_deletions.clone()
     }
 
     pub(crate) fn expired(&self) -> Option<&ExpiredSeries> {
@@ -153,7 +158,16 @@ impl Compactor {
 
     /// What a merge of these blocks of one tenant may leave out. Deleted samples do not wait.
     pub(crate) fn rewrite_permit(&self, view: &View, metas: &[Arc<BlockMeta>]) -> RewritePermit {
-        RewritePermit { deletions: self.config.deletions.current().to_vec(), expired: self.expired_series(view, metas) }
+        let other_deletions = match view.policy.expiring {
+            // The blocks of an earlier cluster are rewritten without an adoption, and its deletions miss the new block.
+            ExpiryScope::All => self.config.blocks.other_deletions(),
+            ExpiryScope::OwnCluster => Arc::default(),
+        };
+        RewritePermit {
+            deletions: self.config.deletions.current().to_vec(),
+            other_deletions,
+            expired: self.expired_series(view, metas),
+        }
     }
 
     /// Whether a rewrite of this block would leave out expired series.

@@ -177,6 +177,7 @@ impl Compactor {
         let folder = self.config.scratch.clone();
         let applied = AppliedDeletions::new(&self.config.cluster, permit.deletions(), &metas);
         let applied = applied.without(permit.expired().cloned());
+        let other_deletions = permit.other_deletions();
         let series = self.config.metrics.merged_series.clone();
         let shown = self.config.progress.clone();
         let is_stopped = Arc::new(AtomicBool::new(false));
@@ -184,6 +185,7 @@ impl Compactor {
         let merge = move || {
             let open = |meta: &Arc<BlockMeta>| {
                 let opened = Block::open_known(bucket.source(meta.ulid), meta.clone());
+                let opened = opened.and_then(|block| other_deletions.hide(block));
                 let opened = opened.map(|block| block.with_memory(bucket.merge_memory()));
                 opened.map(Arc::new).map_err(|source| MergeError::Read { block: meta.ulid, source })
             };

@@ -179,6 +179,20 @@ async fn in_the_default_bucket_an_earlier_cluster_is_no_problem_and_can_be_adopt
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_rewrite_in_the_default_bucket_brings_back_nothing_that_an_earlier_cluster_has_deleted() {
+    let mut place = Place::new();
+    place.put(Cut { cluster: LOST, ..cut(0, 1) }).await;
+    place.put_lost_state().await;
+    place.now.fetch_add(HOUR, Ordering::SeqCst);
+    place.map.send_replace(map_with(r#"{n="both"}"#, 0, 7));
+    let of_all = Policy { expiring: ExpiryScope::All, ..policy() };
+    let (mut compactor, _) = place.compactor(place.bucket().read_by(CLUSTER), "a", of_all);
+    place.finish(&mut compactor).await;
+    let left = read(&place.blocks().await).await.0;
+    assert!(!left.contains_key("both") && !left.contains_key("of group 1"), "{:?}", left.keys());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_hours_that_a_lost_cluster_had_not_closed_become_a_hole() {
     let place = Place::new();
     let mut state = State::default();
