@@ -226,7 +226,7 @@ impl Bucket {
 
     /// The memory for the blocks that queries read.
     pub fn query_memory(&self) -> block::ReadMemory {
-        block::ReadMemory::new(self.memory.budget(limits::Purpose::Queries))
+        block::ReadMemory::new(self.memory.budget(limits::Purpose::BlockReads))
     }
 
     /// The memory for all other reads of blocks.

@@ -49,6 +49,9 @@ pub enum Purpose {
     CachedResults,
     /// Open blocks of foreign buckets.
     ForeignBlocks,
+    /// What queries and rules have read of blocks, and not yet evaluated. As a part of `Queries`, the reads of a query
+    /// would look like other queries to it.
+    BlockReads,
     /// What the compactor has read of blocks, and not yet merged or checked.
     Merges,
     /// Queries of rules.
@@ -157,6 +160,7 @@ impl MemoryPlan {
             Purpose::Queries => &[Ingester, Querier, Store],
             Purpose::ReadBodies | Purpose::Patterns | Purpose::ForeignBlocks => &[Querier, Ruler],
             Purpose::CachedResults => &[Querier],
+            Purpose::BlockReads => &[Querier, Ruler, Store],
             Purpose::Merges => &[Compactor],
             Purpose::Rules | Purpose::Alerts | Purpose::QueuedAlerts | Purpose::StoredRules => &[Ruler],
             Purpose::Deletions | Purpose::Usage => &[Querier, Ruler],
@@ -197,7 +201,7 @@ impl Part {
             Purpose::KnownSeries => one_in(10),
             Purpose::Definitions => 64 * MIB,
             Purpose::Scrapes => one_in(if has_series { 32 } else { 16 }).min(512 * MIB),
-            Purpose::Queries => queries,
+            Purpose::Queries | Purpose::BlockReads => queries,
             Purpose::ReadBodies => one_in(8).clamp(32 * MIB, 512 * MIB),
             Purpose::Patterns => one_in(8).max(64 * MIB),
             Purpose::CachedResults => one_in(if has_series { 32 } else { 16 }).min(256 * MIB),
@@ -222,8 +226,10 @@ impl Part {
         );
         // Queries are refused before rules and writes are.
         let mark = match purpose {
-            Purpose::Queries | Purpose::ReadBodies | Purpose::Patterns if has_series => Some(Mark::High),
-            Purpose::Queries | Purpose::ReadBodies | Purpose::Patterns => Some(Mark::Full),
+            Purpose::Queries | Purpose::ReadBodies | Purpose::Patterns | Purpose::BlockReads if has_series => {
+                Some(Mark::High)
+            }
+            Purpose::Queries | Purpose::ReadBodies | Purpose::Patterns | Purpose::BlockReads => Some(Mark::Full),
             Purpose::Rules | Purpose::Alerts | Purpose::StoredRules => Some(Mark::Full),
             _ => None,
         };
@@ -240,7 +246,7 @@ impl Part {
 
 impl Purpose {
     /// In the order of their declaration.
-    pub const ALL: [Purpose; 25] = [
+    pub const ALL: [Purpose; 26] = [
         Purpose::Series,
         Purpose::Metadata,
         Purpose::Exemplars,
@@ -259,6 +265,7 @@ impl Purpose {
         Purpose::Patterns,
         Purpose::CachedResults,
         Purpose::ForeignBlocks,
+        Purpose::BlockReads,
         Purpose::Merges,
         Purpose::Rules,
         Purpose::Alerts,
@@ -310,6 +317,7 @@ impl Purpose {
             Purpose::Patterns => "patterns",
             Purpose::CachedResults => "cached_results",
             Purpose::ForeignBlocks => "foreign_blocks",
+            Purpose::BlockReads => "block_reads",
             Purpose::Merges => "merges",
             Purpose::Rules => "rules",
             Purpose::Alerts => "alerts",

@@ -364,6 +364,7 @@ impl Missing {
         self.names().is_outage = true;
     }
 
+    /// Whether any store of the response has marked an outage.
     pub fn is_outage(&self) -> bool {
         self.names().is_outage
     }

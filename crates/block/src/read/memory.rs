@@ -31,9 +31,9 @@ impl ReadMemory {
         self.0.bytes_max().map_or(UNLIMITED_BYTES, |bytes| bytes - self.spare_bytes())
     }
 
-    /// Queries need the other half of their budget to evaluate what they read.
+    /// Queries leave half of the budget to single large series, for which no smaller batch exists.
     fn spare_bytes(&self) -> usize {
-        self.0.bytes_max().filter(|_| self.0.purpose() == Purpose::Queries).map_or(0, |bytes| bytes / 2)
+        self.0.bytes_max().filter(|_| self.0.purpose() == Purpose::BlockReads).map_or(0, |bytes| bytes / 2)
     }
 
     pub(super) fn allowance(&self, bytes_min: usize, bytes_max: usize) -> Allowance {

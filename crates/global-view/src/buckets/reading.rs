@@ -127,7 +127,7 @@ impl Reader {
         if let Some(open) = self.open.lock().get(&key) {
             return Ok(open.clone());
         }
-        let memory = block::ReadMemory::new(self.memory.lock().budget().for_purpose(Purpose::Queries));
+        let memory = block::ReadMemory::new(self.memory.lock().budget().for_purpose(Purpose::BlockReads));
         let open = Arc::new(Block::open_known(source.bucket.source(key.1), block.meta.clone())?.with_memory(memory));
         let mut all = self.open.lock();
         all.insert(key, open.clone());
