@@ -82,6 +82,12 @@ impl Gaps {
         outages.insert(tenant.clone(), gap.join(outages.get(tenant).copied()));
     }
 
+    /// A clock that jumps ahead looks like an outage, which must not last until that time comes.
+    pub(crate) fn set_back(&self, now: TimeNs) {
+        let outage = &mut self.state.lock().outage;
+        *outage = outage.map(|outage| outage.not_after(now));
+    }
+
     /// Ends an open outage.
     pub(crate) fn end_outage(&self, now: TimeNs) {
         if let Some(outage) = &mut self.state.lock().outage {

@@ -54,6 +54,9 @@ const LATE_MAX: DurationMs = DurationMs::secs(10);
 /// A group that has waited longer for nodes skips evaluations, so that it does not fall further behind.
 const DELAY_MAX: DurationMs = DurationMs::mins(1);
 
+/// A single process whose schedule is further ahead of its clock returns to the present. Its queries would find no samples.
+const AHEAD_MAX: DurationMs = DurationMs::mins(5);
+
 /// Evaluations of alerts that were missed for longer are not made up.
 pub(crate) const MISSED_ALERTS_MAX: DurationMs = DurationMs::mins(10);
 
@@ -186,6 +189,9 @@ impl GroupLoop {
 
     /// Runs until it is stopped or another ruler evaluates the group. Completes the current evaluation.
     pub(crate) async fn run(mut self) -> StoppedGroup {
+        if self.term.is_none() {
+            self.set_back(self.shared.now());
+        }
         (0..self.reads.len()).filter(|rule| self.group.gap(*rule).is_some()).for_each(|rule| self.show_gap(rule));
         let keep_firing = self.keep_firing.clone().run(self.tenant.clone(), self.stop.clone());
         let usage = keep_usage_recorded(Arc::clone(&self.storage), Arc::clone(self.group.definition()));
@@ -216,8 +222,14 @@ impl GroupLoop {
         }
         let mut evaluations = 0;
         while self.wait_until(slot.at, interval).await {
-            // While this process stood still, another ruler may have taken over. Outdated alerts must not be written.
             let began = self.shared.now();
+            if self.term.is_none() && slot.at.is_past(began, AHEAD_MAX) {
+                self.shared.gaps.set_back(began);
+                self.set_back(began);
+                slot = schedule.first(began);
+                continue;
+            }
+            // While this process stood still, another ruler may have taken over. Outdated alerts must not be written.
             let is_late = began.is_past(slot.at, CONFIRM_AFTER);
             if is_late && !self.confirm(slot.at).await || !self.evaluate(slot, EVERYTHING).await {
                 return;

@@ -43,6 +43,10 @@ impl KeepFiring {
         self.sent_at.fetch_max(at.0, Ordering::Relaxed);
     }
 
+    pub(crate) fn set_back(&self, now: TimeNs) {
+        self.sent_at.fetch_min(now.0, Ordering::Relaxed);
+    }
+
     /// Never returns. Sends nothing once `stop` is true, because another ruler may have the group.
     pub(crate) async fn run(self, tenant: TenantId, stop: watch::Receiver<bool>) {
         let period = self.shared.period(self.status.lock().interval);

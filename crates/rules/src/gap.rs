@@ -54,6 +54,11 @@ impl Gap {
         Gap { since: earlier.since, until: earlier.until.zip(later.until).map(|(a, b)| a.max(b)) }
     }
 
+    /// The gap without any time after `latest`.
+    pub fn not_after(self, latest: TimeNs) -> Gap {
+        Gap { since: self.since.min(latest), until: self.until.map(|until| until.min(latest)) }
+    }
+
     /// Whether the alert stays as it is, although the evaluation at `at` has no element for it.
     pub(crate) fn keeps(self, alert: &Alert, at: TimeNs) -> bool {
         !self.is_settled(at) && self.until.is_none_or(|until| alert.active_at <= until)

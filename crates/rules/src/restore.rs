@@ -67,6 +67,26 @@ impl Group {
         group
     }
 
+    /// Moves the times that a clock has left in the future back to `now`. Otherwise alerts would neither fire, end nor be
+    /// sent before then. Firing alerts go on firing.
+    pub fn set_back(&mut self, now: TimeNs, query_offset: DurationMs) {
+        let definition = Arc::clone(self.definition());
+        for (rule, state) in definition.rules.iter().zip(&mut self.rules) {
+            state.gap.current = state.gap.current.map(|gap| gap.not_after(now + query_offset));
+            let Some(alerting) = rule.alerting() else { continue };
+            for alert in state.alerts.values_mut() {
+                if alert.state == AlertState::Firing && alert.fired_at > Some(now) {
+                    alert.active_at = alert.active_at.min(now - alerting.hold);
+                }
+                alert.active_at = alert.active_at.min(now);
+                for time in [&mut alert.fired_at, &mut alert.keep_firing_since, &mut alert.resolved_at] {
+                    *time = time.map(|time| time.min(now));
+                }
+                alert.last_sent_at = alert.last_sent_at.filter(|sent| *sent <= now);
+            }
+        }
+    }
+
     /// The alerting rules whose state must be restored from [`ForState`]: those with a `for` of at least
     /// `grace_period`. Call it after the second evaluation, because recording rules must be evaluated first.
     pub fn rules_to_restore(&self, grace_period: DurationMs) -> Vec<usize> {

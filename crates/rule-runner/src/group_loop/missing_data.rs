@@ -30,6 +30,14 @@ impl GroupLoop {
         }
     }
 
+    /// Lets alerts and gaps continue at `now`, if the clock was ahead.
+    pub(super) fn set_back(&mut self, now: TimeNs) {
+        let query_offset = self.query_offset(now);
+        self.group.set_back(now, query_offset);
+        self.keep_firing.set_back(now);
+        (0..self.reads.len()).filter(|rule| self.group.gap(*rule).is_some()).for_each(|rule| self.show_gap(rule));
+    }
+
     /// Opens a gap if the query or write of a rule has failed for missing data.
     pub(super) fn failed(&mut self, rule: usize, at: TimeNs, error: &StorageError) {
         if error.is_missing_data() {

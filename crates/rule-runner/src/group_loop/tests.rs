@@ -142,3 +142,30 @@ async fn the_rules_of_a_failing_group_have_its_reason_and_run_no_query() {
     assert_eq!(runner.groups(&TenantId::anonymous())[0].rules[0].last_error.as_deref(), Some("why"));
     assert!(storage.seen.lock().is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn rules_and_their_alerts_return_to_the_present_when_a_clock_that_was_ahead_is_corrected() {
+    let began = tokio::time::Instant::now();
+    let ahead = DurationMs::hours(240);
+    let now = move || {
+        let right = TimeNs::from(TimestampMs(i64::try_from(began.elapsed().as_millis()).unwrap()));
+        if began.elapsed() < Duration::from_secs(600) { right + ahead } else { right }
+    };
+    let sent = Arc::new(Mutex::new(Vec::<TimeNs>::new()));
+    let ends = Arc::clone(&sent);
+    let storage = Arc::new(SlowStorage::default());
+    let dependencies = Dependencies {
+        storage: Box::new(move |_| storage.clone()),
+        send: Box::new(move |_, alerts| ends.lock().extend(alerts.iter().map(|alert| alert.ends_at))),
+        log: None,
+        now: Box::new(now),
+        window: Box::new(|| DurationMs::ZERO),
+        tenants: Tenants::default(),
+    };
+    let runner = Runner::new(Settings::default(), dependencies, SavedStates::default(), &Process::default());
+    let group = group_of(&TenantId::anonymous(), "{name: g, interval: 10s, rules: [{alert: A, expr: x, for: 5m}]}");
+    runner.apply(vec![group], DurationMs::ZERO).await;
+    tokio::time::sleep(Duration::from_secs(640)).await;
+    let ends_at = *sent.lock().last().unwrap();
+    assert!(now() < ends_at && ends_at < now() + DurationMs::mins(5), "{ends_at:?}");
+}
