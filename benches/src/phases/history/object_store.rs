@@ -85,8 +85,7 @@ impl Run<'_> {
         let reply = ask(&mut Client::new(&address, TIMEOUT), &query.text, query.start_ms, query.end_ms, query.step_ms);
         let seconds = began.elapsed().as_secs_f64();
         let answer = reply?.with_series()?;
-        let mut requests = s3.take_requests();
-        requests.retain(|request| !request.header("range").is_empty());
+        let requests = s3.take_requests();
         let in_a_row = requests.iter().map(|request| request.in_a_row).max().unwrap_or(0);
         let peak_bytes = processes.iter().map(|process| Ok(process.memory()?.rss_peak)).sum::<Result<u64>>()?;
         for (figure, value, unit) in [
@@ -133,8 +132,10 @@ impl Run<'_> {
             start(querier, address)?;
         } else {
             let flags = &["--memory.limit=512MiB", "--storage.tsdb.retention.time=2y"];
+            // It only reads, so it gets no flag for the format.
+            let reader = system.of_kind(Kind::Narthex);
             let mut all =
-                system.command(folder, address, self.samples.fleet, &Purpose { flags, ..Purpose::default() })?;
+                reader.command(folder, address, self.samples.fleet, &Purpose { flags, ..Purpose::default() })?;
             all.arg(&bucket);
             start(all, address)?;
         }
