@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 use e2e::cluster::{Cluster, PATIENCE};
 use e2e::fake_server::{self, Page};
 use e2e::narthex::{Server, Setup, binary};
-use e2e::process::{self, Process};
+use e2e::process::{self, Process, Signal};
 use e2e::write::{self, Series};
 use e2e::{api, peer, wait};
 use harness::{Client, free_address, now_ms, variable};
@@ -308,7 +308,10 @@ fn a_victoria_metrics_is_read_within_each_limit_and_without_its_invalid_series()
     let tool = Tool::new()?;
     let time = format!("{}\n", now_ms() - 2 * DAY_S * 1000);
     let text = [minutes(12, 0, 1000).as_bytes(), b"m{i=\"caf\xe9\"} 1.5 ", time.as_bytes()].concat();
-    victoria(&tool, &program, &[], &text)?.0.kill()?;
+    let (mut unlimited, _) = victoria(&tool, &program, &[], &text)?;
+    // It has the samples only in memory.
+    unlimited.signal(Signal::Term)?;
+    unlimited.exit(PATIENCE)?;
     for limit in ["maxSamplesPerQuery=1000", "maxSamplesPerSeries=100", "maxExportSeries=4"] {
         let flags = [&format!("-search.{limit}"), "-search.maxUniqueTimeseries=4", "-search.maxSeries=4"];
         let (mut source, address) = victoria(&tool, &program, &flags, b"")?;
@@ -407,7 +410,7 @@ fn blocks_of_thanos_keep_their_origins_apart_and_join_their_replicas() -> Result
     ensure!(server.number("count_over_time(m{site='us'}[9d])", now_ms())? == 240.0);
 
     let querier = fake_server::listen(|head, _| {
-        let status = if head.starts_with("GET /api/v1/stores") { "200 OK" } else { "404 Not Found" };
+        let status = if head.starts_with("get /api/v1/stores") { "200 OK" } else { "404 Not Found" };
         Page { status, content_type: "application/json", body: br#"{"status":"success","data":{}}"#.to_vec() }
     })?;
     tool.check(&format!("{import} --from=http://{querier}"), 1, &["is a Thanos querier", "bucket"])
