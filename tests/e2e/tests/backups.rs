@@ -122,8 +122,21 @@ fn a_restore_replaces_a_marked_block_that_queries_still_read_but_not_its_deleted
 
     post(&mut server, "/api/v1/admin/tsdb/delete_series?match[]=early", "")?;
     post(&mut server, "/api/v1/admin/tsdb/clean_tombstones", "")?;
-    tool(folder, &format!("restore {url} backup"), 0, "restored 0 blocks")?;
+    tool(folder, &format!("restore {url} backup"), 0, "1 samples left out: they were deleted")?;
     check(&mut server.client, 1.0)
+}
+
+#[test]
+fn a_restore_names_a_deletion_of_another_server_that_is_older_than_the_backup() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let folder = folder.path();
+    let mut source = setup(folder, "source")?.start()?;
+    let mut target = setup(folder, "target")?.start()?;
+    push(&mut source.client, "early", 1.0)?;
+    post(&mut target, "/api/v1/admin/tsdb/delete_series?match[]=early", "")?;
+    tool(folder, &format!("backup {} backup", url(&source)), 0, "")?;
+    tool(folder, &format!("restore {} backup", url(&target)), 0, "deletions from before this backup")?;
+    check(&mut target.client, 1.0)
 }
 
 #[test]

@@ -254,7 +254,7 @@ fn has_expired(server: &TenantContents, meta: &BlockMeta) -> bool {
     is_due && server.expired_before.is_some_and(|before| meta.max_time <= before)
 }
 
-fn overlaps(meta: &BlockMeta, mint: i64, maxt: i64) -> bool {
+pub(crate) fn overlaps(meta: &BlockMeta, mint: i64, maxt: i64) -> bool {
     meta.min_time < maxt && mint < meta.max_time
 }
 

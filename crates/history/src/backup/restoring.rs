@@ -14,7 +14,7 @@ use deletions::{DeletedRange, DeletedSeries};
 use model::{DurationMs, Labels, TenantId, TimeRange, TimestampMs};
 use transfer::{Progress, UploadLimits};
 
-use crate::backup::manifest::{Manifest, Restorable};
+use crate::backup::manifest::{Manifest, Restorable, overlaps};
 use crate::backup::store::TenantBackup;
 use crate::backup::stored_blocks::StoredBlocks;
 use crate::backup::{Backup, Error, Report, Server, files};
@@ -133,7 +133,7 @@ impl<'a> Run<'a> {
 
     /// If the server has had a block before, all of its deletions concern the block, whichever cluster took them and when.
     fn add_earlier_deletions<'b>(
-        &self,
+        &mut self,
         blocks: &mut [Restorable<'b>],
         manifest: &Manifest,
         contents: &'b TenantContents,
@@ -144,6 +144,7 @@ impl<'a> Run<'a> {
         };
         let unsaved = contents.deletions.values().flatten().filter(|deletion| !saved.contains(&deletion.id));
         let unsaved = Vec::from_iter(unsaved.filter(stays));
+        let mut unapplied = None;
         for block in blocks.iter_mut().filter(|_| !unsaved.is_empty()) {
             let mut was_there = false;
             for name in bucket::sources(block.meta).iter().take(1).chain([&block.name]) {
@@ -152,6 +153,18 @@ impl<'a> Run<'a> {
             if was_there {
                 block.applied.extend(&unsaved);
             }
+            for deletion in &unsaved {
+                let is_applied = was_there || block.applied.iter().any(|applied| applied.id == deletion.id);
+                if !is_applied && overlaps(block.meta, deletion.mint, deletion.maxt) {
+                    unapplied = Some(&deletion.selector);
+                }
+            }
+        }
+        if let Some(selector) = unapplied {
+            self.report.warnings.push(format!(
+                "the server's deletions from before this backup, such as that of {selector}, do not apply to restored \
+                 blocks; repeat them if their samples should go"
+            ));
         }
         Ok(())
     }
@@ -197,21 +210,7 @@ impl<'a> Run<'a> {
 
         progress = Progress::new(&format!("restore of {}", report.tenant), total, "samples");
         for (range, blocks) in batches.iter().rev() {
-            let mut batch = Batch { range: *range, blocks: Vec::new() };
-            for block in blocks {
-                match load(store, block, scratch) {
-                    Ok(loaded) => batch.blocks.extend(loaded),
-                    Err(error) => {
-                        destination.account.skip(Reason::Failed, samples(std::slice::from_ref(block)));
-                        let range = block.meta.range();
-                        report.errors.push(Error::NotRestored {
-                            block: block.meta.ulid,
-                            range,
-                            source: Box::new(error),
-                        });
-                    }
-                }
-            }
+            let batch = Batch { range: *range, blocks: load_all(store, blocks, scratch, destination.account, report) };
             if lacks(contents, *range) {
                 destination.add_beside(batch, Batch { range: *range, blocks: Vec::new() }, &progress)?;
             } else {
@@ -296,6 +295,35 @@ fn keeps_as_long(limits: UploadLimits, manifest: &Manifest) -> bool {
     manifest.retention.is_some_and(|saved| {
         reaches(limits.retention, saved.retention_ms) && reaches(limits.retention_min, saved.retention_min_ms)
     })
+}
+
+/// Counts the samples that are deleted or cannot be read.
+fn load_all(
+    store: &TenantBackup<'_>,
+    blocks: &[Restorable<'_>],
+    scratch: &Path,
+    account: &mut Account,
+    report: &mut Report,
+) -> Vec<Indexed> {
+    let mut loaded: Vec<Indexed> = Vec::new();
+    let mut readable = 0_u64;
+    for block in blocks {
+        let count = samples(std::slice::from_ref(block));
+        match load(store, block, scratch) {
+            Ok(rest) => {
+                readable += count;
+                loaded.extend(rest);
+            }
+            Err(error) => {
+                account.skip(Reason::Failed, count);
+                let range = block.meta.range();
+                report.errors.push(Error::NotRestored { block: block.meta.ulid, range, source: Box::new(error) });
+            }
+        }
+    }
+    // An undone deletion may add samples of a block that does not count, because another one has replaced it.
+    account.skip(Reason::Deleted, readable.saturating_sub(loaded.iter().map(|block| block.samples).sum()));
+    loaded
 }
 
 /// Fetches a block, and removes its deleted samples. `None` if none is left.

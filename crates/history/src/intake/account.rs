@@ -24,6 +24,7 @@ pub(crate) enum Reason {
     OtherValue,
     Interleaved,
     Expired,
+    Deleted,
     Failed,
 }
 
@@ -54,6 +55,7 @@ impl Account {
                 Reason::OtherValue => "the server has another value at their time, which stays",
                 Reason::Interleaved => "they lie between stored samples, in no gap",
                 Reason::Expired => "the retention does not keep them",
+                Reason::Deleted => "they were deleted; --undo-deletions-since brings them back",
                 Reason::Failed => "they are damaged, or the server refuses them or does not return them",
             };
             format!("{samples} samples left out: {why}")
