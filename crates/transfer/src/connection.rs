@@ -1,6 +1,7 @@
 //! Blocking requests to one server.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -27,6 +28,7 @@ pub struct Connection {
     client: Client,
     headers: HeaderMap,
     runtime: Runtime,
+    has_answered: AtomicBool,
 }
 
 /// A response whose body has not been read.
@@ -59,7 +61,7 @@ impl Connection {
     /// `headers` are added to each request. Nothing is sent yet.
     pub fn new(url: &str, client: Client, headers: HeaderMap) -> io::Result<Connection> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        Ok(Connection { url: url.to_owned(), client, headers, runtime })
+        Ok(Connection { url: url.to_owned(), client, headers, runtime, has_answered: AtomicBool::new(false) })
     }
 
     /// The server's URL without its password.
@@ -96,6 +98,7 @@ impl Connection {
         let mut all = self.headers.clone();
         all.extend(headers);
         let inner = self.wait(&url, self.client.send(method, &endpoint.with_query(query), &all, body))??;
+        self.has_answered.store(true, Ordering::Relaxed);
         let status = inner.status();
         let mut response = Response { connection: self, url, inner };
         if status.is_success() {
@@ -103,6 +106,11 @@ impl Connection {
         }
         let text = shown(&response.chunk().ok().flatten().unwrap_or_default());
         Err(Error::Refused { url: response.url, status: status.as_u16(), text })
+    }
+
+    /// Until the server has answered, a failed connection means a wrong URL.
+    pub(crate) fn has_answered(&self) -> bool {
+        self.has_answered.load(Ordering::Relaxed)
     }
 
     fn wait<T>(&self, url: &str, work: impl Future<Output = T>) -> Result<T, Error> {

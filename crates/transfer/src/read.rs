@@ -52,8 +52,6 @@ pub struct Reader<'a> {
     parts: Vec<Part>,
     slices: Slices,
     unread: Unread,
-    /// Whether the server has answered. Until then, a failed connection means a wrong URL.
-    is_reached: bool,
 }
 
 /// A selector, or some of its series.
@@ -94,7 +92,7 @@ impl<'a> Reader<'a> {
         };
         let part = |(selector, matchers)| Part { selector, matchers, done: TimestampMs::MIN };
         let parts = selectors.iter().cloned().enumerate().map(part).collect();
-        Reader { connection, view, selectors, parts, slices, unread: Unread::default(), is_reached: false }
+        Reader { connection, view, selectors, parts, slices, unread: Unread::default() }
     }
 
     /// Passes the samples of `range` to `each`, and returns their number. Series come in no order and in several parts,
@@ -174,7 +172,6 @@ impl<'a> Reader<'a> {
                     bytes += more;
                     shard += 1;
                     retries = Retries::default();
-                    self.is_reached = true;
                 }
                 Err(Stop::Read(error)) if is_limit(&error) => {
                     if shard == 0 && self.slices.shorten() {
@@ -187,7 +184,7 @@ impl<'a> Reader<'a> {
                         retries.pause(error).map_err(|error| Error::Limit { range: slice, source: Box::new(error) })?;
                     }
                 }
-                Err(Stop::Read(error @ Error::Send(_))) if !self.is_reached => return Err(error.into()),
+                Err(Stop::Read(error @ Error::Send(_))) if !self.connection.has_answered() => return Err(error.into()),
                 Err(Stop::Read(error)) => retries.pause(error)?,
                 Err(Stop::Caller(error)) => return Err(error),
             }

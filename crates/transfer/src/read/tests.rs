@@ -1,3 +1,4 @@
+use std::io::{Read, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::http::StatusCode;
@@ -26,9 +27,7 @@ fn read(answer: impl Fn(TimeRange) -> Answer + Send + Sync + 'static) -> Result<
     let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
     let url = format!("http://user:secret@{}/prefix/", listener.local_addr().unwrap());
     runtime.spawn(async { axum::serve(listener, router).await });
-    let config = config::HttpClientConfig::parse("{}", "").unwrap();
-    let client = httpclient::Client::new(&config, &Default::default(), "test").unwrap();
-    let connection = Connection::new(&url, client, HeaderMap::new()).unwrap();
+    let connection = connect(&url);
     let mut times = Vec::new();
     let day = TimeRange::new(TimestampMs(0), TimestampMs(DAY.0));
     let count = Reader::new(&connection, View::Served, Vec::new()).read(day, &mut Progress::hidden(), |series| {
@@ -37,6 +36,12 @@ fn read(answer: impl Fn(TimeRange) -> Answer + Send + Sync + 'static) -> Result<
     })?;
     assert_eq!(count, times.len() as u64);
     Ok(times)
+}
+
+fn connect(url: &str) -> Connection {
+    let config = config::HttpClientConfig::parse("{}", "").unwrap();
+    let client = httpclient::Client::new(&config, &Default::default(), "test").unwrap();
+    Connection::new(url, client, HeaderMap::new()).unwrap()
 }
 
 /// A sample each hour, also before and after the day.
@@ -121,6 +126,29 @@ fn an_invalid_series_is_skipped_by_name() {
 fn a_busy_server_is_asked_again() {
     let is_busy = AtomicBool::new(true);
     check_whole(move |_| (if is_busy.swap(false, Ordering::Relaxed) { 429 } else { 200 }, CHUNKS_TYPE, frames()));
+}
+
+#[test]
+fn a_new_reader_retries_a_lost_connection_if_the_server_has_answered_before() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let connection = connect(&listener.local_addr().unwrap().to_string());
+    std::thread::spawn(move || {
+        for answers in [false, true, false, true] {
+            let mut stream = listener.accept().unwrap().0;
+            stream.read_exact(&mut [0]).unwrap();
+            if answers {
+                let head = "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 0";
+                write!(stream, "{head}\r\ncontent-type: {CHUNKS_TYPE}\r\n\r\n").unwrap();
+                std::thread::spawn(move || stream.read_to_end(&mut Vec::new()));
+            }
+        }
+    });
+    let range = TimeRange::new(TimestampMs(0), TimestampMs(1));
+    for expected in [false, true, true] {
+        let mut reader = Reader::new(&connection, View::Served, Vec::new());
+        let result = reader.read(range, &mut Progress::hidden(), |_| Ok::<(), Error>(()));
+        assert_eq!(result.is_ok(), expected, "{result:?}");
+    }
 }
 
 #[test]
