@@ -62,6 +62,7 @@ async function start() {
     rules: () => alerts(),
     targets: manyTargets,
     'status/removals': () => removals,
+    'status/runtimeinfo': () => ({ startTime: new Date(0).toISOString(), serverTime: new Date().toISOString() }),
     'status/cluster': () => cluster(),
   };
   const server = await startStubServer(routes, { isStarting: () => isStarting });
