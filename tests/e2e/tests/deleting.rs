@@ -37,7 +37,7 @@ fn a_thousand_deletions_hold_through_a_restart_and_a_snapshot_and_spare_a_backfi
     let folder = tempfile::tempdir()?;
     let now = now_ms();
     let setup = Setup::narthex(folder.path())?.with_flag("--web.enable-admin-api");
-    let setup = setup.with_flag("--storage.tsdb.retention.size=1GB");
+    let setup = setup.with_flag("--storage.tsdb.retention.size=1GB").with_flag("--storage.removal-delay=0s");
     let history = [now - 100 * DAY_MS, now - DAY_MS];
     backfill(&setup.data(), &history, 10_000)?;
     let mut server = setup.start()?;
