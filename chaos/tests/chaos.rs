@@ -3,4 +3,5 @@
 mod faults;
 mod rules;
 mod scenarios;
+#[cfg(target_os = "linux")]
 mod slow_leader;

@@ -1,4 +1,4 @@
-//! The disk of the leading ruler hangs, while its heartbeats go on.
+//! The disk of the leading ruler hangs, or is slow.
 
 use std::process::Command;
 
@@ -7,8 +7,17 @@ use rig::cluster::{Cluster, PATIENCE};
 use rig::{process, wait};
 
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
-fn a_leader_whose_disk_hangs_says_so_and_hands_over() -> Result<()> {
+fn a_leader_whose_disk_hangs_says_so_and_stops_leading() -> Result<()> {
+    check(i32::MAX)
+}
+
+/// Its heartbeats go on, so the others start no election.
+#[test]
+fn a_leader_whose_disk_is_slow_says_so_and_hands_over() -> Result<()> {
+    check(1100)
+}
+
+fn check(sync_ms: i32) -> Result<()> {
     let folder = tempfile::tempdir()?;
     std::fs::write(folder.path().join("slow_sync.c"), include_str!("../src/random/slow_sync.c"))?;
     let arguments = ["-shared", "-fPIC", "-o", "slow_sync.so", "slow_sync.c", "-ldl"];
@@ -29,15 +38,20 @@ fn a_leader_whose_disk_hangs_says_so_and_hands_over() -> Result<()> {
         status["raft"]["leader"]["name"].as_str().map(str::to_owned).context("no leader")
     })?;
 
-    std::fs::write(delay_file(&slow), i32::MAX.to_string())?;
-    // A join is a write to the Raft log.
+    std::fs::write(delay_file(&slow), sync_ms.to_string())?;
     let store = cluster.add("store", "z1")?;
-    cluster.launch(&store)?;
-    cluster.until_says(&slow, "NarthexRaftLogSlow")?;
+    wait::until("the leader reports its disk", PATIENCE, || {
+        // Joining and leaving are writes to the Raft log.
+        cluster.launch(&store)?;
+        cluster.until_metric(&store, "narthex_cluster_joined", 1.0)?;
+        cluster.stop(&store)?;
+        Ok(cluster.text(&slow, "/-/ready")?.contains("NarthexRaftLogSlow").then_some(()))
+    })?;
     let leads = |name: &String| cluster.metric(name, "narthex_ruler_raft_is_leader").is_ok_and(|found| found == [1.0]);
     wait::until("another ruler leads", PATIENCE, || Ok(rulers.iter().find(|name| **name != slow && leads(name))))?;
-    cluster.until_metric(&store, "narthex_cluster_joined", 1.0)?;
+    cluster.until_metric(&slow, "narthex_ruler_raft_is_leader", 0.0)?;
 
     std::fs::remove_file(delay_file(&slow))?;
+    cluster.start(&store)?;
     cluster.until_not_said(&slow, "NarthexRaftLogSlow")
 }

@@ -348,6 +348,9 @@ impl Node {
             if bytes > max {
                 return Err(ProposeError::TooLarge { bytes, max });
             }
+            if self.is_stalled() {
+                return Err(ProposeError::NotLeader { leader: None });
+            }
             let raft = self.raft.clone();
             let written = self.on_own_threads(async move { raft.client_write(command).await });
             match written.await.map_err(ProposeError::interrupted)? {
@@ -414,6 +417,13 @@ impl Node {
         self.disk_delay.lock().excessive(Instant::now())
     }
 
+    /// Whether a disk that hangs has kept this voter from its group for the time of an election. openraft waits for the
+    /// disk, so it does not learn that another voter leads.
+    fn is_stalled(&self) -> bool {
+        let election = Duration::from_millis(ELECTION_MS.end);
+        self.disk_wait() > election && self.map_age().is_some_and(|age| age > election)
+    }
+
     pub fn metrics(&self) -> Metrics {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let peer = |id: u64, record: &VoterRecord| Peer {
@@ -423,7 +433,7 @@ impl Node {
         };
         let membership = metrics.membership_config.membership();
         let is_first_membership = metrics.membership_config.log_id().as_ref().is_some_and(|id| id.index == 0);
-        let is_paused = self.disk.error().is_some();
+        let is_paused = self.disk.error().is_some() || self.is_stalled();
         let leader =
             metrics.current_leader.filter(|_| !is_paused).and_then(|id| Some(peer(id, membership.get_node(&id)?)));
         Metrics {
