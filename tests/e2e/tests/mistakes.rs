@@ -83,7 +83,15 @@ impl History {
         self.delete()?;
         self.site.backup()?;
 
-        self.make_mistake().context("during the mistake")?;
+        // A mistake that nothing has reported is corrected too, so that the failure shows what it costs.
+        let reported = self.make_mistake().with_context(|| format!("during the mistake\n{}", self.site.logs()));
+        match (reported, self.correct()) {
+            (Err(unreported), Err(lost)) => Err(lost.context(format!("{unreported:#}"))),
+            (reported, corrected) => reported.and(corrected),
+        }
+    }
+
+    fn correct(&mut self) -> Result<()> {
         self.start_correctly()?;
         self.write()?;
         self.check().context("after the correction")?;
