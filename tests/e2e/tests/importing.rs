@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 use e2e::cluster::{Cluster, PATIENCE};
 use e2e::fake_server::{self, Page};
 use e2e::narthex::{Server, Setup, binary};
-use e2e::process::{self, Process};
+use e2e::process::{self, Process, Signal};
 use e2e::write::{self, Series};
 use e2e::{api, peer, wait};
 use harness::{Client, free_address, now_ms, variable};
@@ -124,7 +124,7 @@ fn text_is_imported_once_and_only_after_the_retention_was_accepted() -> Result<(
     tool.check(&format!("{import} --dry-run"), 0, &[preview])?;
     ensure!(server.query(COUNT, now_ms())?.is_empty());
 
-    tool.check(&import, 0, &["left out", "2 blocks with 8 samples imported", "8 of the 8 samples"])?;
+    tool.check(&import, 0, &["left out", "2 blocks with 8 samples imported", "8 of the 12 samples"])?;
     tool.check(&import, 0, &["0 blocks with 0 samples imported, 8 were there before"])?;
     ensure!(server.number(COUNT, now_ms())? == 8.0);
 
@@ -298,7 +298,7 @@ fn victoria(tool: &Tool, program: &Path, flags: &[&str], text: &[u8]) -> Result<
 /// 240 samples of each series in four hours of the day before yesterday, a minute apart.
 fn minutes(series: usize, offset_s: i64, per_second: i64) -> String {
     let start = (now_ms() / 1000 / DAY_S - 2) * DAY_S + offset_s;
-    let line = move |i, minute| format!("m{{i=\"{i}\"}} {minute}.5 {}\n", (start + minute * 60) * per_second);
+    let line = move |i, minute: i64| format!("m{{i=\"{i}\"}} {minute}.5 {}\n", (start + minute * 60) * per_second);
     (0..series).flat_map(|i| (0..240).map(move |minute| line(i, minute))).collect()
 }
 
@@ -308,7 +308,10 @@ fn a_victoria_metrics_is_read_within_each_limit_and_without_its_invalid_series()
     let tool = Tool::new()?;
     let time = format!("{}\n", now_ms() - 2 * DAY_S * 1000);
     let text = [minutes(12, 0, 1000).as_bytes(), b"m{i=\"caf\xe9\"} 1.5 ", time.as_bytes()].concat();
-    victoria(&tool, &program, &[], &text)?.0.kill()?;
+    let (mut unlimited, _) = victoria(&tool, &program, &[], &text)?;
+    // It has the samples only in memory.
+    unlimited.signal(Signal::Term)?;
+    unlimited.exit(PATIENCE)?;
     for limit in ["maxSamplesPerQuery=1000", "maxSamplesPerSeries=100", "maxExportSeries=4"] {
         let flags = [&format!("-search.{limit}"), "-search.maxUniqueTimeseries=4", "-search.maxSeries=4"];
         let (mut source, address) = victoria(&tool, &program, &flags, b"")?;
@@ -358,6 +361,32 @@ fn a_prometheus_with_small_limits_continues_only_the_series_of_its_origin() -> R
 }
 
 #[test]
+fn a_prometheus_continues_what_it_has_relabelled_and_joins_no_stranger_of_another_week() -> Result<()> {
+    let tool = Tool::new()?;
+    let Some(setup) = Setup::prometheus(&tool.path("prometheus"))? else { return Ok(()) };
+    tool.write_history("data", 2..4, "2h")?;
+    e2e::blocks::copy(&tool.path("data"), &setup.data())?;
+    let mut server = tool.server("to", &[])?;
+    let address = server.setup.address();
+    let rules = "{source_labels: [__name__, site], regex: '(.*);(.*)', replacement: '${2}_$1', target_label: __name__}, \
+                 {action: labeldrop, regex: site}, {action: drop, source_labels: [series], regex: b}";
+    let sending = format!("remote_write: [{{url: 'http://{address}/api/v1/write', write_relabel_configs: [{rules}]}}]");
+    let prometheus =
+        setup.with_config(&format!("global: {{external_labels: {{site: north}}}}\n{sending}\n")).start()?;
+    let import = format!("import --url={address} --from=http://{}", prometheus.setup.address());
+    for (name, days_ago, code, words) in [
+        ("m", 12..13, 1, "nothing shows that they come from"),
+        ("north_m", 2..3, 0, "4 samples imported, 4 were there before"),
+    ] {
+        fs::write(tool.path("in.om"), history(name, days_ago, 1) + "# EOF\n")?;
+        tool.check(&format!("import --url={address} --from=in.om"), 0, &[])?;
+        tool.check(&import, code, &[words])?;
+    }
+    ensure!(server.number(COUNT, now_ms())? == 4.0);
+    Ok(())
+}
+
+#[test]
 fn blocks_of_thanos_keep_their_origins_apart_and_join_their_replicas() -> Result<()> {
     let tool = Tool::new()?;
     for (offset_s, site, replica) in [(0, "eu", "a"), (7, "eu", "b"), (9, "us", "a"), (11, "marked", "a")] {
@@ -381,10 +410,25 @@ fn blocks_of_thanos_keep_their_origins_apart_and_join_their_replicas() -> Result
     ensure!(server.number("count_over_time(m{site='us'}[9d])", now_ms())? == 240.0);
 
     let querier = fake_server::listen(|head, _| {
-        let status = if head.starts_with("GET /api/v1/stores") { "200 OK" } else { "404 Not Found" };
+        let status = if head.starts_with("get /api/v1/stores") { "200 OK" } else { "404 Not Found" };
         Page { status, content_type: "application/json", body: br#"{"status":"success","data":{}}"#.to_vec() }
     })?;
     tool.check(&format!("{import} --from=http://{querier}"), 1, &["is a Thanos querier", "bucket"])
+}
+
+#[test]
+fn text_comes_from_standard_input_and_a_stray_file_hides_no_blocks() -> Result<()> {
+    let tool = Tool::new()?;
+    let mut server = tool.server("to", &[])?;
+    let url = format!("--url={}", server.setup.address());
+    tool.write_history("data", 2..3, "2h")?;
+    let stray = tool.path("data/stray.om");
+    fs::write(&stray, history("m", 3..5, 1) + "# EOF\n")?;
+    tool.check(&format!("import {url} --from=data"), 0, &["stray.om lies among blocks", "4 of the 4 samples"])?;
+    let mut command = process::command(&binary()?);
+    let output = command.args(["tool", "import", &url, "--from=-"]).stdin(fs::File::open(stray)?).output()?;
+    ensure!(output.status.success() && server.number(COUNT, now_ms())? == 12.0, "{output:?}");
+    Ok(())
 }
 
 #[test]

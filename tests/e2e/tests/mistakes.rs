@@ -83,7 +83,15 @@ impl History {
         self.delete()?;
         self.site.backup()?;
 
-        self.make_mistake().context("during the mistake")?;
+        // A mistake that nothing has reported is corrected too, so that the failure shows what it costs.
+        let reported = self.make_mistake().with_context(|| format!("during the mistake\n{}", self.site.logs()));
+        match (reported, self.correct()) {
+            (Err(unreported), Err(lost)) => Err(lost.context(format!("{unreported:#}"))),
+            (reported, corrected) => reported.and(corrected),
+        }
+    }
+
+    fn correct(&mut self) -> Result<()> {
         self.start_correctly()?;
         self.write()?;
         self.check().context("after the correction")?;
@@ -100,7 +108,13 @@ impl History {
         self.start_correctly()?;
         self.check().context("days later")?;
         self.site.backup()?;
-        self.site.restore_into_new_process(RETENTION)?;
+        match self.site.restore_into_new_process(RETENTION) {
+            // A server refuses the block of the wrong time, and takes the others.
+            Err(e) if self.mistake == ClockAhead && e.to_string().contains("reaches into the future") => {}
+            restored => restored?,
+        }
+        // A backup may keep what has expired.
+        self.site.delete(&format!("match[]={}", harness::percent("m{n='expiring'}")))?;
         self.check().context("in the backup")
     }
 
@@ -122,6 +136,7 @@ impl History {
                 self.site.start(Some("empty"), RETENTION)?;
                 self.check()?;
                 self.site.until_logged("range closed")?;
+                ensure!(!self.site.logs().contains("still being copied"), "the move is logged as a failure");
                 self.site.until_problem("NarthexLocalBucket")
             }
             OldDirectory => {
@@ -168,6 +183,7 @@ impl History {
         self.site.until_problem("NarthexWrongBucket")?;
         let found = self.site.query("m[3y]")?;
         ensure!(!found.annotations.is_empty(), "an answer without history has no warning");
+        ensure!(!self.site.problems("ingester")?.contains("the bucket cannot be used"), "it counts as unreachable");
         ensure!(!self.site.offers_backup()?, "a backup of the wrong bucket is offered");
         Ok(())
     }

@@ -14,12 +14,13 @@ use deletions::{DeletedRange, DeletedSeries};
 use model::{DurationMs, Labels, TenantId, TimeRange, TimestampMs};
 use transfer::{Progress, UploadLimits};
 
-use crate::backup::manifest::{Manifest, Restorable};
+use crate::backup::manifest::{Manifest, Restorable, overlaps};
 use crate::backup::store::TenantBackup;
 use crate::backup::stored_blocks::StoredBlocks;
 use crate::backup::{Backup, Error, Report, Server, files};
 use crate::intake::{
-    self, Account, Batch, Destination, Indexed, KnownName, Part, Plan, Queries, Reason, Retention, Stored, span,
+    self, Account, Batch, Destination, Indexed, KnownName, Part, Plan, Queries, Reason, Retention, SeriesRetentions,
+    Stored, span,
 };
 
 #[derive(Clone, Debug)]
@@ -96,8 +97,7 @@ impl<'a> Run<'a> {
     fn run(&mut self, backup: &Backup) -> Result<(), Error> {
         let (store, manifest) = backup.complete(&self.report.tenant)?;
         let limits = transfer::upload_limits(&self.server.blocks)?;
-        // A listed name does not show that the server has the samples, so all blocks are compared.
-        let contents = TenantContents { blocks: Vec::new(), ..self.server.contents()? };
+        let contents = self.server.contents()?;
         if !self.options.intake.is_dry_run {
             let failed = self.restore_groups(&manifest, &contents).err();
             self.report.errors.extend(failed);
@@ -106,7 +106,7 @@ impl<'a> Run<'a> {
         let mut blocks = manifest.restorable(&contents, self.options.undo_deletions_since);
         self.admit(&mut blocks, &manifest, retention);
         self.add_earlier_deletions(&mut blocks, &manifest, &contents)?;
-        self.restore_blocks(&store, blocks, retention)
+        self.restore_blocks(&store, blocks, &contents, retention)
     }
 
     /// Leaves out the blocks that have expired. That is an error unless the saved server would have lost them too.
@@ -133,7 +133,7 @@ impl<'a> Run<'a> {
 
     /// If the server has had a block before, all of its deletions concern the block, whichever cluster took them and when.
     fn add_earlier_deletions<'b>(
-        &self,
+        &mut self,
         blocks: &mut [Restorable<'b>],
         manifest: &Manifest,
         contents: &'b TenantContents,
@@ -144,6 +144,7 @@ impl<'a> Run<'a> {
         };
         let unsaved = contents.deletions.values().flatten().filter(|deletion| !saved.contains(&deletion.id));
         let unsaved = Vec::from_iter(unsaved.filter(stays));
+        let mut unapplied = None;
         for block in blocks.iter_mut().filter(|_| !unsaved.is_empty()) {
             let mut was_there = false;
             for name in bucket::sources(block.meta).iter().take(1).chain([&block.name]) {
@@ -152,6 +153,18 @@ impl<'a> Run<'a> {
             if was_there {
                 block.applied.extend(&unsaved);
             }
+            for deletion in &unsaved {
+                let is_applied = was_there || block.applied.iter().any(|applied| applied.id == deletion.id);
+                if !is_applied && overlaps(block.meta, deletion.mint, deletion.maxt) {
+                    unapplied = Some(&deletion.selector);
+                }
+            }
+        }
+        if let Some(selector) = unapplied {
+            self.report.warnings.push(format!(
+                "the server's deletions from before this backup, such as that of {selector}, do not apply to restored \
+                 blocks; repeat them if their samples should go"
+            ));
         }
         Ok(())
     }
@@ -161,6 +174,7 @@ impl<'a> Run<'a> {
         &mut self,
         store: &TenantBackup<'_>,
         blocks: Vec<Restorable<'_>>,
+        contents: &TenantContents,
         retention: Retention,
     ) -> Result<(), Error> {
         let scratch = files::scratch_in(&std::env::temp_dir())?;
@@ -174,13 +188,14 @@ impl<'a> Run<'a> {
         };
         let mut destination =
             Destination::new(stored, &upload, options, KnownName::Lost, retention, scratch, &mut restored.account);
+        destination.by_series = SeriesRetentions::of(&server.blocks)?;
         let total = samples(&blocks);
         let batches = intake::overlapping(blocks, |block| block.meta.range());
 
         let mut plan = Plan::default();
         let mut progress = Progress::new(&format!("plan for {}", report.tenant), total, "samples");
         for (range, blocks) in batches.iter().rev() {
-            if destination.needs_plan(*range)? {
+            if !lacks(contents, *range) && destination.needs_plan(*range)? {
                 // The second pass names the blocks that cannot be read.
                 let blocks = blocks.iter().filter_map(|block| load(store, block, scratch).ok().flatten()).collect();
                 destination.plan(&Batch { range: *range, blocks }, &mut plan)?;
@@ -195,22 +210,12 @@ impl<'a> Run<'a> {
 
         progress = Progress::new(&format!("restore of {}", report.tenant), total, "samples");
         for (range, blocks) in batches.iter().rev() {
-            let mut batch = Batch { range: *range, blocks: Vec::new() };
-            for block in blocks {
-                match load(store, block, scratch) {
-                    Ok(loaded) => batch.blocks.extend(loaded),
-                    Err(error) => {
-                        destination.account.skip(Reason::Failed, samples(std::slice::from_ref(block)));
-                        let range = block.meta.range();
-                        report.errors.push(Error::NotRestored {
-                            block: block.meta.ulid,
-                            range,
-                            source: Box::new(error),
-                        });
-                    }
-                }
+            let batch = Batch { range: *range, blocks: load_all(store, blocks, scratch, destination.account, report) };
+            if lacks(contents, *range) {
+                destination.add_beside(batch, Batch { range: *range, blocks: Vec::new() }, &progress)?;
+            } else {
+                destination.add(batch, &progress)?;
             }
-            destination.add(batch, &progress)?;
             progress.advance(samples(blocks), samples(blocks));
         }
         drop(progress);
@@ -277,6 +282,12 @@ impl<'a> Run<'a> {
     }
 }
 
+/// Whether the server keeps no sample of this time. Its queries do not show that: they read a block for a while after it
+/// was marked or lost.
+fn lacks(server: &TenantContents, range: TimeRange) -> bool {
+    range.maxt.0 <= server.complete_before && !server.blocks.iter().any(|block| block.meta.range().overlaps(&range))
+}
+
 /// Whether the retention is known to be no shorter than the one at the backup.
 fn keeps_as_long(limits: UploadLimits, manifest: &Manifest) -> bool {
     let reaches =
@@ -284,6 +295,35 @@ fn keeps_as_long(limits: UploadLimits, manifest: &Manifest) -> bool {
     manifest.retention.is_some_and(|saved| {
         reaches(limits.retention, saved.retention_ms) && reaches(limits.retention_min, saved.retention_min_ms)
     })
+}
+
+/// Counts the samples that are deleted or cannot be read.
+fn load_all(
+    store: &TenantBackup<'_>,
+    blocks: &[Restorable<'_>],
+    scratch: &Path,
+    account: &mut Account,
+    report: &mut Report,
+) -> Vec<Indexed> {
+    let mut loaded: Vec<Indexed> = Vec::new();
+    let mut readable = 0_u64;
+    for block in blocks {
+        let count = samples(std::slice::from_ref(block));
+        match load(store, block, scratch) {
+            Ok(rest) => {
+                readable += count;
+                loaded.extend(rest);
+            }
+            Err(error) => {
+                account.skip(Reason::Failed, count);
+                let range = block.meta.range();
+                report.errors.push(Error::NotRestored { block: block.meta.ulid, range, source: Box::new(error) });
+            }
+        }
+    }
+    // An undone deletion may add samples of a block that does not count, because another one has replaced it.
+    account.skip(Reason::Deleted, readable.saturating_sub(loaded.iter().map(|block| block.samples).sum()));
+    loaded
 }
 
 /// Fetches a block, and removes its deleted samples. `None` if none is left.

@@ -166,6 +166,33 @@ async fn a_lost_cluster_is_named_and_nothing_of_it_changes_until_it_is_adopted()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn in_the_default_bucket_an_earlier_cluster_is_no_problem_and_can_be_adopted() {
+    let place = Place::new();
+    let state = place.put_lost_state().await;
+    place.now.fetch_add(HOUR, Ordering::SeqCst);
+    let (keeper, rulers) = place.keeper(vec![group("a"), group("b")]);
+    let mut keeper = keeper.in_default_bucket();
+    assert_eq!((keeper.run_round().await, place.problems(&keeper)), (false, vec![]));
+    place.adopt(&state).await;
+    assert!(keeper.run_round().await);
+    assert_eq!(*rulers.commands.lock(), [Command::DeleteSeries(deletion())]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rewrite_in_the_default_bucket_brings_back_nothing_that_an_earlier_cluster_has_deleted() {
+    let mut place = Place::new();
+    place.put(Cut { cluster: LOST, ..cut(0, 1) }).await;
+    place.put_lost_state().await;
+    place.now.fetch_add(HOUR, Ordering::SeqCst);
+    place.map.send_replace(map_with(r#"{n="both"}"#, 0, 7));
+    let of_all = Policy { expiring: ExpiryScope::All, ..policy() };
+    let (mut compactor, _) = place.compactor(place.bucket().read_by(CLUSTER), "a", of_all);
+    place.finish(&mut compactor).await;
+    let left = read(&place.blocks().await).await.0;
+    assert!(!left.contains_key("both") && !left.contains_key("of group 1"), "{:?}", left.keys());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_hours_that_a_lost_cluster_had_not_closed_become_a_hole() {
     let place = Place::new();
     let mut state = State::default();
@@ -207,8 +234,8 @@ async fn rulers_that_have_lost_their_disks_get_the_rule_groups_of_the_bucket() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_control_plane_that_was_put_back_takes_the_newer_deletions_and_rule_groups() {
     // The bucket has the versions 5 and 7. The last rulers have restored the map, and count rule groups anew.
-    for (map, rules, takes_group, problems) in
-        [(4, 3, true, 1), (5, 6, true, 1), (4, 7, false, 1), (9, 8, false, 0), (5 + (1 << 32), 2, false, 0)]
+    for (map, rules, takes_group) in
+        [(4, 3, true), (5, 6, true), (4, 7, false), (9, 8, false), (5 + (1 << 32), 2, false)]
     {
         let place = Place::new();
         let versions = StateVersions { map: 5, rules: 7 };
@@ -220,7 +247,7 @@ async fn a_control_plane_that_was_put_back_takes_the_newer_deletions_and_rule_gr
         let commands = rulers.commands.lock().clone();
         assert!(commands.contains(&Command::DeleteSeries(deletion())), "{map} {rules}");
         assert_eq!(commands.contains(&Command::SetRuleGroup(group("b"))), takes_group, "{map} {rules}");
-        assert_eq!(place.problems(&keeper).len(), problems, "{map} {rules}");
+        assert_eq!(place.problems(&keeper).len(), 1, "{map} {rules}");
         assert_eq!(place.bucket().state(CLUSTER).await.unwrap().unwrap().deletions, state.deletions);
     }
 }
