@@ -118,7 +118,7 @@ fn join(all: &mut Vec<SourceSet>, mut source: SourceSet) {
 fn tasks_of(shared: &Arc<Shared>, request: &SelectRequest, gathered: AnswerSources<HeadReply>) -> Tasks {
     let missing = Missing::new();
     gathered.missing.iter().for_each(|data| data.add_to(&missing));
-    if is_outage(&gathered.missing, &shared.map(), request.range) {
+    if is_outage(shared, &gathered.missing, &gathered.contents, request.range) {
         missing.mark_outage();
     }
     gathered.foreign.iter().for_each(|blocks| missing.add_permanent(blocks.to_string()));

@@ -10,6 +10,9 @@ use replication::reader::{Cause, MissingRange};
 use role_api::IndexEntry;
 use ulid::Ulid;
 
+use crate::cluster::Shared;
+use crate::gather::BlockContents;
+
 /// A group and time range whose samples may be missing from an answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MissingData {
@@ -67,8 +70,16 @@ impl MissingData {
     }
 }
 
+/// Whether nothing of `range` could be read. `blocks` are all that the request needs.
+pub(crate) fn is_outage(shared: &Shared, missing: &[MissingData], blocks: &BlockContents, range: TimeRange) -> bool {
+    let has_failed = |block: &BlockName| missing.iter().any(|data| data.reason == Reason::Block(*block));
+    // The time before and between old blocks is not missing, but nothing was read of it either.
+    let is_in_blocks = !blocks.is_empty() && range.maxt <= (shared.clock)() - shared.timing.recent;
+    is_in_blocks && blocks.keys().all(has_failed) || covers_all_groups(missing, &shared.map(), range)
+}
+
 /// Whether every group is unavailable for all of `range` in which it owns partitions.
-pub(crate) fn is_outage(missing: &[MissingData], map: &ClusterMap, range: TimeRange) -> bool {
+fn covers_all_groups(missing: &[MissingData], map: &ClusterMap, range: TimeRange) -> bool {
     let mut unavailable = Vec::from_iter(missing.iter().filter(|data| data.reason != Reason::Hole));
     if unavailable.is_empty() {
         return false;

@@ -249,7 +249,7 @@ impl AnswerStream {
 
     fn is_outage(&self) -> bool {
         match self.weight_returned {
-            Some(_) => is_outage(&self.reported, &self.shared.map(), self.request.range()),
+            Some(_) => is_outage(&self.shared, &self.reported, &self.contents, self.request.range()),
             // The other sources of the selection may have failed, too.
             None => self.reported.iter().any(|data| data.reason != Reason::Hole),
         }

@@ -485,6 +485,25 @@ async fn an_outage_is_when_no_group_can_be_read_at_any_time_of_the_query() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn time_without_blocks_does_not_hide_that_no_block_could_be_read() {
+    let fake = plain(|fake_cluster| {
+        fake_cluster.close(GroupId(0));
+        let members = fake_cluster.groups.get_mut(&GroupId(0)).unwrap().members.values_mut();
+        members.for_each(|member| member.dropped = 1);
+        for store in fake_cluster.stores.values_mut() {
+            store.unreadable.extend(fake_cluster.blocks.keys().copied());
+        }
+    });
+    let map = fake.fake_cluster.lock().map();
+    let (cluster, _, _sender) = cluster(&fake, map);
+    let mut selection = cluster.select(request(span(BASE - HOUR, BASE + HOUR)));
+    while selection.next().await.is_some() {}
+    let missing = storage::Missing::new();
+    selection.copy_missing(&missing);
+    assert!(missing.is_outage(), "{missing:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_unknown_cluster_map_is_reported() {
     let fake = plain(|_| {});
     let (cluster, _, _sender) = cluster(&fake, Arc::default());
