@@ -70,12 +70,13 @@ impl MissingData {
     }
 }
 
-/// Whether nothing of `range` could be read. `blocks` are all that the request needs.
+/// Whether nothing of `range` could be read. `blocks` are those that stores were asked for.
 pub(crate) fn is_outage(shared: &Shared, missing: &[MissingData], blocks: &BlockContents, range: TimeRange) -> bool {
+    let lacks_block = missing.iter().any(|data| matches!(data.reason, Reason::Block(_)));
     let has_failed = |block: &BlockName| missing.iter().any(|data| data.reason == Reason::Block(*block));
     // The time before and between old blocks is not missing, but nothing was read of it either.
-    let is_in_blocks = !blocks.is_empty() && range.maxt <= (shared.clock)() - shared.timing.recent;
-    is_in_blocks && blocks.keys().all(has_failed) || covers_all_groups(missing, &shared.map(), range)
+    let is_old = range.maxt <= (shared.clock)() - shared.timing.recent;
+    is_old && lacks_block && blocks.keys().all(has_failed) || covers_all_groups(missing, &shared.map(), range)
 }
 
 /// Whether every group is unavailable for all of `range` in which it owns partitions.
