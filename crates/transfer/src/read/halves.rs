@@ -2,6 +2,7 @@
 
 use model::{METRIC_NAME, MatchOp, Matcher, TimeRange, is_legacy_label_name};
 
+use super::victoria::MARGIN;
 use crate::Connection;
 use crate::api::{hints, match_query, range_query};
 
@@ -15,6 +16,8 @@ pub(super) fn of(connection: &Connection, matchers: &[Matcher], range: TimeRange
     if matchers.len() >= MATCHERS_MAX {
         return None;
     }
+    // The series that exceed the limit may all lie in the margin of a request.
+    let range = TimeRange::new(range.mint - MARGIN, range.maxt + MARGIN);
     let list = |path: &str| {
         let all = format!("/api/v1/{path}?{}", range_query(range));
         let matching = hints(connection, &format!("{all}&{}", match_query(matchers)));

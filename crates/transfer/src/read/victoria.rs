@@ -14,7 +14,7 @@ const SAMPLES_PER_LINE_MAX: usize = 10_000;
 /// Room for that many samples, and for their labels.
 const LINE_BYTES_MAX: usize = 16 << 20;
 /// The server rounds times.
-const MARGIN: DurationMs = DurationMs::secs(1);
+pub(super) const MARGIN: DurationMs = DurationMs::secs(1);
 
 /// Whether the server has this API. `nothing` selects no series.
 pub fn is_victoria(connection: &Connection, nothing: &[Matcher], range: TimeRange) -> Result<bool, Error> {
