@@ -2,7 +2,7 @@
 //! have moved, they must first find each other to elect one.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -12,15 +12,28 @@ use crate::bootstrap::describe;
 use crate::node::Node;
 use crate::transport::{Peer, VoterId};
 
-/// New addresses of voters, by their id and their address in the log. Clones share them.
+type AddressInLog = Box<dyn Fn(VoterId) -> Option<String> + Send + Sync>;
+
+/// The current addresses of voters. Clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct MovedVoters(Arc<Mutex<BTreeMap<(VoterId, String), String>>>);
+pub(crate) struct MovedVoters {
+    /// New addresses, by the id of the voter and its address in the log.
+    found: Arc<Mutex<BTreeMap<(VoterId, String), String>>>,
+    /// openraft keeps the links of a leader for its whole term, also when the log changes an address.
+    in_log: Arc<OnceLock<AddressInLog>>,
+}
 
 impl MovedVoters {
-    /// The peer with the address at which it was found.
-    pub(crate) fn locate(&self, stored: &Peer) -> Peer {
-        let found = self.0.lock().get(&(stored.id, stored.address.clone())).cloned();
-        Peer { address: found.unwrap_or_else(|| stored.address.clone()), ..stored.clone() }
+    pub(crate) fn follow_log(&self, address_of: impl Fn(VoterId) -> Option<String> + Send + Sync + 'static) {
+        self.in_log.get_or_init(|| Box::new(address_of));
+    }
+
+    /// The peer of a link with its current address.
+    pub(crate) fn locate(&self, linked: &Peer) -> Peer {
+        let in_log = self.in_log.get().and_then(|address_of| address_of(linked.id));
+        let stored = in_log.unwrap_or_else(|| linked.address.clone());
+        let found = self.found.lock().get(&(linked.id, stored.clone())).cloned();
+        Peer { address: found.unwrap_or(stored), ..linked.clone() }
     }
 }
 
@@ -39,10 +52,10 @@ impl Node {
             for address in addresses {
                 let Ok(found) = describe(dialer, address, cluster, self.peer()).await else { continue };
                 if let Some(stored) = voters.iter().find(|voter| voter.id == found.peer.id) {
-                    self.moved.0.lock().insert((stored.id, stored.address.clone()), found.peer.address);
+                    self.moved.found.lock().insert((stored.id, stored.address.clone()), found.peer.address);
                 }
             }
-            let mut moved = self.moved.0.lock();
+            let mut moved = self.moved.found.lock();
             moved.retain(|(id, old), new| old != new && voters.iter().any(|v| v.id == *id && v.address == *old));
             !moved.is_empty()
         })

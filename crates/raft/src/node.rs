@@ -262,6 +262,11 @@ impl Node {
             tracing::debug!(dir = %options.dir.display(), voter = %id, "raft node opened");
             let running = Mutex::new(Some(NodeResources { runtime, store, flush_thread }));
             let last_leader_contact = Mutex::default();
+            let metrics = raft.metrics();
+            moved.follow_log(move |voter| {
+                let current = metrics.borrow_watched();
+                current.membership_config.membership().get_node(&voter.0).map(|record| record.address.clone())
+            });
             Ok(Node {
                 raft,
                 id,

@@ -557,3 +557,26 @@ async fn voters_that_have_all_moved_elect_a_leader() {
     group.commit(&THREE, join("y")).await;
     group.stop_all().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_reaches_a_follower_at_the_address_that_it_has_logged() {
+    let mut group = Group::initialized(&THREE, &THREE).await;
+    group.commit(&THREE, create_cluster()).await;
+    group.commit(&THREE, join("w")).await;
+    // Proxies would hide the addresses.
+    group.routes = Arc::default();
+    for name in THREE {
+        group.wait_for_node(name, "w").await;
+        group.stop(name).await;
+        group.open(name).await;
+    }
+    let moved = group.others(&group.leader(&THREE).await)[0];
+    group.stop(moved).await;
+    group.addresses.insert(moved, free_address().unwrap());
+    group.open(moved).await;
+    let others = group.others(moved);
+    group.admit(&others, &group.node(moved).peer()).await;
+    group.commit(&others, join("x")).await;
+    group.wait_for_node(moved, "x").await;
+    group.stop_all().await;
+}
