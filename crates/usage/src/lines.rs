@@ -75,11 +75,11 @@ pub(crate) fn for_sum(
     };
     let Some(days) = days else {
         rule.help += " Keep the parts as long as now: it is not known how far back they are read. If version 0.4 has \
-                      recorded the uses, ask for those since the upgrade.";
+                      recorded the uses, ask for those since the upgrade, once your rarest query has run again.";
         return vec![rule];
     };
     let help = format!(
-        "Then keep the parts for {days}d only, which covers all recorded uses: add this to the tenants file, unless the \
+        "Then keep the parts for {days}d only, which covers the uses since the date shown: add this to the tenants file, unless the \
          retention is shorter. Their older samples are deleted, and the sum begins with the rule."
     );
     vec![rule, retention(metric, days, tenant, &help)]
