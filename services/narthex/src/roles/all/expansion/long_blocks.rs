@@ -29,7 +29,6 @@ fn reads_of_long_blocks_and_their_episodes_reserve_their_memory() -> Result<()> 
     let config = folder.path().join("s3.yml");
     std::fs::write(&config, s3.config("region: test"))?;
     site.setup.flags.push(format!("--objstore.config-file={}", config.display()));
-    site.setup.flags.push("--storage.tsdb.retention.time=1y".to_owned());
     let server = CountedServer::start(&site, folder.path())?;
     let mut client = site.client(GREEDY);
     wait::until("the blocks are listed", PATIENCE, || {
