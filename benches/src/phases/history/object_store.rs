@@ -1,6 +1,7 @@
 //! Cold queries over a month of merged blocks in an S3 with the latency of a cloud. Each query gets new processes with
 //! empty caches.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -85,8 +86,10 @@ impl Run<'_> {
         let reply = ask(&mut Client::new(&address, TIMEOUT), &query.text, query.start_ms, query.end_ms, query.step_ms);
         let seconds = began.elapsed().as_secs_f64();
         let answer = reply?.with_series()?;
-        let requests = s3.take_requests();
-        let in_a_row = requests.iter().map(|request| request.in_a_row).max().unwrap_or(0);
+        let mut requests = s3.take_requests();
+        // A process that has just started sends other requests, too. Steps of the chain with only those do not count.
+        requests.retain(|request| !request.header("range").is_empty());
+        let in_a_row = BTreeSet::from_iter(requests.iter().map(|request| request.in_a_row)).len();
         let peak_bytes = processes.iter().map(|process| Ok(process.memory()?.rss_peak)).sum::<Result<u64>>()?;
         for (figure, value, unit) in [
             ("time", seconds, Unit::Seconds),
