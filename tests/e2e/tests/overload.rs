@@ -77,7 +77,7 @@ impl Explosion {
     fn check(&self, writes: &str, reads: &str) -> Result<()> {
         ensure!(self.send(&mut Client::new(writes, PATIENCE), self.requests + 1)? == 400);
         let found = wait::until_ok("a complete answer", PATIENCE, || {
-            let found = api::query(&mut Client::new(reads, PATIENCE), "sum(count_over_time(old[3h]))", now_ms())?;
+            let found = api::query(&mut Client::new(reads, PATIENCE), "sum(count_over_time(old[2h]))", now_ms())?;
             ensure!(found.annotations.is_empty(), "{found:?}");
             Ok(found.answer.number())
         })?;
