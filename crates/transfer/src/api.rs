@@ -14,7 +14,9 @@ pub fn api_data(connection: &Connection, path: &str) -> Result<Value, Error> {
     let response = connection.get(path)?;
     let url = response.url().to_owned();
     let body = response.read(ANSWER_BYTES_MAX)?;
-    let answer = serde_json::from_slice::<Value>(&body).ok().filter(|answer| answer["status"] == "success");
+    // VictoriaMetrics lists label values that are not UTF-8.
+    let text = String::from_utf8_lossy(&body);
+    let answer = serde_json::from_str::<Value>(&text).ok().filter(|answer| answer["status"] == "success");
     Ok(answer.ok_or_else(|| Error::Answer { url, text: shown(&body) })?["data"].take())
 }
 
