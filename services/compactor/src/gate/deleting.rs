@@ -27,9 +27,6 @@ use crate::{Compactor, Error};
 /// Time after which an upload of another compactor counts as given up.
 const UPLOAD_TIMEOUT: DurationMs = DurationMs::hours(24);
 
-/// A mark further in the future comes from a wrong clock, and gets the present time. Its block would stay until then.
-const MARK_AHEAD_MAX: DurationMs = DurationMs::hours(1);
-
 /// Longest time between two attempts to delete a replaced block.
 const RETRY_AFTER_MAX: DurationMs = DurationMs::hours(7 * 24);
 
@@ -323,12 +320,6 @@ impl Compactor {
             }
             let delay = if is_merged { view.policy.merged_delay } else { view.policy.expired_delay };
             let marked_at = TimestampMs(mark.deletion_time.saturating_mul(1000));
-            if marked_at > view.now + MARK_AHEAD_MAX
-                && let Some(reason) = self.signed_reason(mark).map(str::to_owned)
-            {
-                self.mark(&Permit { block: *ulid, reason }, view.now).await;
-                continue;
-            }
             if marked_at + delay > view.now || is_merged && self.gate.postponed.contains_key(ulid) {
                 continue;
             }
