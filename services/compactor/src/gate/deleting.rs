@@ -30,6 +30,9 @@ const UPLOAD_TIMEOUT: DurationMs = DurationMs::hours(24);
 /// Longest time between two attempts to delete a replaced block.
 const RETRY_AFTER_MAX: DurationMs = DurationMs::hours(7 * 24);
 
+/// A mark that is further in the future was written by a clock that was ahead.
+const MARK_AHEAD_MAX: DurationMs = DurationMs::hours(1);
+
 /// Blocks that one line of the log names.
 const KEPT_NAMED_MAX: usize = 20;
 
@@ -320,6 +323,13 @@ impl Compactor {
             }
             let delay = if is_merged { view.policy.merged_delay } else { view.policy.expired_delay };
             let marked_at = TimestampMs(mark.deletion_time.saturating_mul(1000));
+            let latest = self.times(view).latest;
+            if marked_at > latest + MARK_AHEAD_MAX
+                && let Some(reason) = self.signed_reason(mark)
+            {
+                self.mark(&Permit { block: *ulid, reason: reason.to_owned() }, latest).await;
+                continue;
+            }
             if marked_at + delay > view.now || is_merged && self.gate.postponed.contains_key(ulid) {
                 continue;
             }

@@ -346,6 +346,16 @@ async fn a_bucket_that_refuses_deletions_does_not_have_its_merged_blocks_read_in
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_block_that_was_marked_by_a_clock_that_was_ahead_is_deleted_after_the_usual_delay() {
+    let mut server = Server::new(Shape::Cluster, &[60, 60]).await;
+    server.place.now.store(START + 1500 * DAY, Ordering::SeqCst);
+    server.restart().await;
+    server.place.now.store(START, Ordering::SeqCst);
+    server.restart().await;
+    assert_eq!([server.blocks_after(1).await, server.blocks_after(1).await], [4, 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_deletion_erases_its_labels_says_so_and_is_forgotten_after_the_delay() {
     let mut server = Server::new(Shape::OneProcess, &[]).await;
     server.place.put(cut(0, 7)).await;
