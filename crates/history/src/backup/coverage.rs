@@ -27,11 +27,17 @@ pub(crate) enum Coverage {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CompareError {
     #[error(transparent)]
-    Fetch(#[from] Error),
+    Fetch(Box<Error>),
     #[error(transparent)]
     Read(#[from] block::ReadError),
     #[error(transparent)]
     Decode(#[from] chunkenc::DecodeError),
+}
+
+impl From<Error> for CompareError {
+    fn from(error: Error) -> CompareError {
+        CompareError::Fetch(Box::new(error))
+    }
 }
 
 struct Comparison<'a> {
