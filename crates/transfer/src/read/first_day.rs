@@ -9,6 +9,9 @@ use crate::{DAY, Error, RawSeries};
 
 /// The longest range of a request, in days.
 const STEP_MAX: i64 = 256;
+/// For a request that touches the first day of 1970, VictoriaMetrics counts the series of all times against its limit. The
+/// margin of a request adds the second day.
+const VICTORIA_UNINDEXED_DAYS: i64 = 2;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Found {
@@ -22,7 +25,10 @@ impl Reader<'_> {
     /// The start of the first day with samples before `end`. It may be early, but never late.
     pub fn first_day(&self, end: TimestampMs) -> Result<Option<TimestampMs>, Error> {
         let start_of = |day: i64| end.min(TimestampMs(day * DAY.0));
-        let mut probe = |from, until| self.probe(TimeRange::new(start_of(from), start_of(until)));
+        let mut probe = |from, until| match self.probe(TimeRange::new(start_of(from), start_of(until))) {
+            Ok(Found::Limit) if self.view == View::Victoria && until <= VICTORIA_UNINDEXED_DAYS => Ok(Found::Nothing),
+            found => found,
+        };
         Ok(walk_back((end.0 + DAY.0 - 1) / DAY.0, &mut probe)?.map(start_of))
     }
 
