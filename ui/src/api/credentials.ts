@@ -9,7 +9,7 @@ export interface Credentials {
 
 /** Routes that tell an operator about the whole server. With a tenant in the header, they might refuse. */
 const OF_OPERATORS =
-  /^(stores|status\/(buildinfo|cluster|config|flags|limits|pairs|problems|queries|runtimeinfo|walreplay))\b/;
+  /^(stores|status\/(buildinfo|cluster|config|flags|removals|limits|pairs|problems|queries|runtimeinfo|walreplay))\b/;
 
 let current: Credentials = { isOperator: true };
 
