@@ -1,7 +1,7 @@
 //! "The same answers".
 
 use super::Violation;
-use crate::random::history::{Comparison, Difference, History, Refresh, Write, time_of_day};
+use crate::random::history::{Comparison, Deletion, Difference, History, Refresh, Write, time_of_day};
 
 pub const CACHE_HITS: &str = "narthex_querier_cache_hits_total";
 pub const REMOTE_TASKS: &str = "narthex_querier_fanout_remote_tasks_total";
@@ -45,8 +45,14 @@ fn stale(history: &History, refresh: &Refresh) -> Option<String> {
     };
     let Difference { labels, at_ms, plain, found } = refresh.differences.iter().find(is_settled)?;
     let Refresh { querier, expression, sent_ms, .. } = refresh;
+    let overlaps = |deletion: &&Deletion| {
+        deletion.stream == refresh.stream && deletion.mint <= *at_ms && at_ms - refresh.window_ms < deletion.maxt
+    };
+    let describe =
+        |deletion: &Deletion| format!("; series {} deleted at {}", deletion.series, time_of_day(deletion.sent_ms));
+    let deletions: String = history.deletions.iter().filter(overlaps).map(describe).collect();
     Some(format!(
-        "{querier}, asked for {expression} at {}: {labels} @{at_ms} is {found:?}, without tasks and cache {plain:?}",
+        "{querier}, asked for {expression} at {}: {labels} @{at_ms} is {found:?}, without tasks and cache {plain:?}{deletions}",
         time_of_day(*sent_ms)
     ))
 }
