@@ -59,6 +59,8 @@ pub struct Policy {
     pub expired_delay: DurationMs,
     /// How long a removal is announced before it happens.
     pub removal_delay: DurationMs,
+    /// How long stores may go on serving a deleted block from their caches, because their listing is old.
+    pub listing_age_max: DurationMs,
     /// Whether deletions stay in force after their samples have left the blocks.
     pub keeps_deletions: bool,
 }

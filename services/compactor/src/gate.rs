@@ -124,7 +124,7 @@ impl Compactor {
         let step = self.read_note(view).await?;
         if view.ends_wait {
             info!("the wait of the announced removals ends on request");
-            self.gate.note.end_wait(step.delay_ms);
+            self.gate.note.end_wait(step, view.policy.listing_age_max.0);
             self.config.progress.removals.clear_request();
         }
         let round = Round {
@@ -194,14 +194,14 @@ impl Compactor {
     /// `unneeded` are the deletions of which no block has samples. The wait of all others starts again.
     pub(crate) async fn announce_forgetting(&mut self, view: &View, unneeded: &[u64]) {
         let before = std::mem::take(&mut self.gate.note.deletions);
-        if view.policy.removal_delay > DurationMs::ZERO {
+        if view.policy.forgetting_delay() > DurationMs::ZERO {
             self.gate.note.deletions = unneeded.iter().map(|id| (*id, before.get(id).copied().unwrap_or(0))).collect();
         }
         self.write_note(view).await;
     }
 
     pub(crate) fn may_forget(&self, view: &View, deletion: u64) -> bool {
-        self.gate.note.deletions.get(&deletion).copied().unwrap_or(0) >= view.policy.removal_delay.0
+        self.gate.note.deletions.get(&deletion).copied().unwrap_or(0) >= view.policy.forgetting_delay().0
     }
 
     /// `None` if there can be none.
@@ -231,7 +231,11 @@ impl Compactor {
             gate.stored = stored;
         }
         let elapsed = last_round.map_or(Duration::ZERO, |last| uptime.saturating_sub(last));
-        Ok(Step { elapsed_ms: i64::try_from(elapsed.as_millis()).unwrap_or(0), delay_ms: view.policy.removal_delay.0 })
+        Ok(Step {
+            elapsed_ms: i64::try_from(elapsed.as_millis()).unwrap_or(0),
+            delay_ms: view.policy.removal_delay.0,
+            forgetting_delay_ms: view.policy.forgetting_delay().0,
+        })
     }
 
     /// After a failure the note lives on in memory. A full disk must not stop the removals that make room.

@@ -15,7 +15,9 @@ use crate::{ExpiryScope, Policy};
 const CLUSTER_RETENTION_MIN: DurationMs = DurationMs::hours(48);
 /// Queries of this process may still read a block that was merged. They end earlier.
 const LOCAL_DELETE_DELAY: DurationMs = DurationMs::mins(10);
-/// Other processes list an object store, and their lists count for five minutes.
+/// Queriers warn if the listing of a store is older.
+const LISTING_AGE_MAX: DurationMs = DurationMs::mins(5);
+/// Other processes list an object store, and may use a listing for [`LISTING_AGE_MAX`].
 const DELETE_DELAY: DurationMs = DurationMs::hours(2);
 /// Time for an operator to see an announced removal, and to correct its setting.
 const REMOVAL_DELAY: DurationMs = DurationMs::hours(24);
@@ -59,6 +61,11 @@ impl Policy {
         self.format.filter(|format| *format == Format::Prometheus || self.allows_parquet)
     }
 
+    /// How long a deletion stays in force after the last block with its samples is gone.
+    pub(crate) fn forgetting_delay(&self) -> DurationMs {
+        self.removal_delay.max(self.listing_age_max)
+    }
+
     /// For a compactor of a cluster. A `time` or `size` of zero is no limit.
     pub fn of_cluster(
         time: DurationMs,
@@ -84,6 +91,7 @@ impl Policy {
             merged_delay: delete_delay,
             expired_delay: delete_delay,
             removal_delay: REMOVAL_DELAY,
+            listing_age_max: LISTING_AGE_MAX,
             keeps_deletions: false,
         })
     }
@@ -111,6 +119,7 @@ impl Policy {
             merged_delay: if is_shared { DELETE_DELAY } else { LOCAL_DELETE_DELAY },
             expired_delay: DurationMs::ZERO,
             removal_delay: REMOVAL_DELAY,
+            listing_age_max: DurationMs::ZERO,
             keeps_deletions: false,
         }
     }

@@ -57,6 +57,7 @@ fn policy() -> Policy {
         merged_delay: DELAY,
         expired_delay: DELAY,
         removal_delay: DurationMs::ZERO,
+        listing_age_max: DurationMs::ZERO,
         keeps_deletions: false,
     }
 }

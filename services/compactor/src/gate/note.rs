@@ -64,6 +64,7 @@ struct EarlierValue {
 pub(super) struct Step {
     pub(super) elapsed_ms: i64,
     pub(super) delay_ms: i64,
+    pub(super) forgetting_delay_ms: i64,
 }
 
 /// What a round has found.
@@ -104,7 +105,7 @@ impl Note {
         let step = round.step;
         self.follow_settings(&round);
         for waited_ms in self.deletions.values_mut() {
-            *waited_ms = step.after(*waited_ms);
+            *waited_ms = Step { delay_ms: step.forgetting_delay_ms, ..step }.after(*waited_ms);
         }
         let before: BTreeMap<_, _> =
             self.announced.iter().map(|one| ((one.block.clone(), one.series_ms), step.after(one.waited_ms))).collect();
@@ -139,13 +140,17 @@ impl Note {
         all
     }
 
-    /// Counts all that is noted as having waited. What a later round adds waits as usual.
-    pub(super) fn end_wait(&mut self, delay_ms: i64) {
-        for waited_ms in self.announced.iter_mut().map(|one| &mut one.waited_ms).chain(self.deletions.values_mut()) {
-            *waited_ms = delay_ms;
+    /// Counts all that is noted as having waited. What a later round adds waits as usual. Deletions still wait for the
+    /// listings of stores.
+    pub(super) fn end_wait(&mut self, step: Step, listing_age_ms_max: i64) {
+        for announcement in &mut self.announced {
+            announcement.waited_ms = step.delay_ms;
+        }
+        for waited_ms in self.deletions.values_mut() {
+            *waited_ms = (*waited_ms).max(step.forgetting_delay_ms - listing_age_ms_max);
         }
         for setting in self.retentions.values_mut().chain(&mut self.size) {
-            setting.known_ms = delay_ms;
+            setting.known_ms = step.delay_ms;
             setting.earlier.clear();
         }
     }

@@ -381,3 +381,18 @@ async fn a_deletion_erases_its_labels_says_so_and_is_forgotten_after_the_delay()
         assert_eq!((server.place.forgotten.lock().contains(&5), server.problems()), (is_forgotten, vec![]));
     }
 }
+
+#[tokio::test]
+async fn without_a_delay_a_cluster_keeps_a_deletion_until_stores_have_listed_the_bucket() {
+    let mut server = Server::new(Shape::Cluster, &[]).await;
+    server.place.put(cut(0, 7)).await;
+    server.place.map.send_replace(map_with(r#"{n="of group 7"}"#, 0, 8));
+    server.policy.removal_delay = DurationMs::ZERO;
+    server.policy.merged_delay = DurationMs::ZERO;
+    server.restart().await;
+    server.work().await;
+    assert_eq!(server.list().await["deletions"][0]["state"], "erased");
+    assert!(server.place.forgotten.lock().is_empty());
+    server.blocks_after(1).await;
+    assert!(server.place.forgotten.lock().contains(&5));
+}
