@@ -10,6 +10,7 @@ use bytes::Bytes;
 use model::{MatchOp, Matcher, TenantId, TimeRange, TimestampMs};
 use storage::{SelectRequest, Shard, WantedLabels, WantedSamples};
 
+pub use crate::parquet_pages::fuzzing::fuzz_page;
 use crate::read::Block;
 use crate::source::{Checksums, MemoryBlock, MemoryFile};
 use crate::{BlockFile, IndexHeader, ReadError};

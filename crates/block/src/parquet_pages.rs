@@ -7,8 +7,7 @@ mod columns;
 mod file;
 mod page;
 
-#[doc(hidden)]
-pub mod fuzzing;
+pub(crate) mod fuzzing;
 
 pub use file::{FileWriter, Row};
 pub use page::{HEADER_BYTES_MAX, Page, PageError};

@@ -63,7 +63,7 @@ pub const TARGETS: &[(&str, Run)] = &[
     ("model_labels", model::fuzzing::fuzz_labels),
     ("otlp_json", otlp::fuzzing::fuzz_json),
     ("otlp_message", otlp::fuzzing::fuzz_message),
-    ("parquet_page", block::parquet_pages::fuzzing::fuzz_page),
+    ("parquet_page", block::fuzzing::fuzz_page),
     ("promql_duration", promql::fuzzing::fuzz_durations),
     ("promql_expr", promql::fuzzing::fuzz_expr),
     ("promql_number", promql::fuzzing::fuzz_numbers),
