@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use block::BlockMeta;
 use bucket::{Blocks, sources};
-use model::TenantId;
+use model::{TenantId, TimestampMs};
 use sha2::{Digest, Sha256};
 use ulid::Ulid;
 
@@ -55,6 +55,14 @@ impl Held {
         let mut sources = self.new_sources(meta);
         sources.insert(self.stored_name(meta.ulid));
         sources.into_iter().collect()
+    }
+
+    /// For a block whose name has belonged to deleted samples, which caches and backups may still have under that name.
+    /// The name stays among the sources, so the block is known by it.
+    pub(crate) fn rename(&self, stored: &mut BlockMeta, now: TimestampMs) {
+        stored.ulid = self.derive(&now.0.to_string(), stored.ulid);
+        stored.compaction.sources.push(stored.ulid);
+        stored.compaction.sources.sort_unstable();
     }
 
     fn new_sources(&self, meta: &BlockMeta) -> BTreeSet<Ulid> {

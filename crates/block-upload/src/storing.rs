@@ -48,7 +48,12 @@ impl Uploads {
         if !held.has(&upload.meta) && !bucket.has(name).await? {
             // Other uploads may have taken the room since this one began.
             self.check_retention(tenant, upload).await?;
-            write_meta(&upload.folder(), &stored_meta(upload, &verified, &held, tenant, &cluster, now))?;
+            let mut meta = stored_meta(upload, &verified, &held, tenant, &cluster, now);
+            if bucket.is_emptied(&cluster, name).await? {
+                held.rename(&mut meta, now);
+            }
+            let name = meta.ulid;
+            write_meta(&upload.folder(), &meta)?;
             // The rest of an interrupted deletion would have the block deleted again.
             if bucket.deletion_mark(name).await?.is_some() {
                 bucket.delete(name).await?;

@@ -201,6 +201,24 @@ fn an_upload_that_overlaps_a_stored_block_or_lists_its_sources_does_not_replace_
 }
 
 #[test]
+fn a_block_gets_a_new_name_if_a_deletion_has_emptied_the_earlier_one() {
+    let rig = Rig::new();
+    let meta = rig.block(1, 3, NOW - HOUR);
+    rig.upload("a", &meta).unwrap();
+    let first = rig.stored()[0].clone();
+    let blocks = &rig.uploads.options.blocks;
+    rig.runtime.block_on(blocks.bucket().note_emptied("ours", first.ulid)).unwrap();
+    rig.runtime.block_on(blocks.delete(first.ulid)).unwrap();
+    assert_eq!([(); 2].map(|()| rig.upload("a", &meta).unwrap()), [Uploaded::Stored, Uploaded::Held]);
+    let [second] = &rig.stored()[..] else { panic!("not one block") };
+    assert_ne!(second.ulid, first.ulid);
+    // A backup may keep a block that was merged from the first.
+    let mut merged = BlockMeta { ulid: Ulid(9), ..BlockMeta::clone(&first) };
+    merged.compaction.sources.push(Ulid(8));
+    assert!(bucket::superseded([&merged], [&**second]).is_empty());
+}
+
+#[test]
 fn the_shards_of_a_block_of_mimir_are_all_stored() {
     let rig = Rig::new();
     for (name, shard) in [(1, "1_of_2"), (2, "2_of_2")] {
