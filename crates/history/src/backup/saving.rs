@@ -248,10 +248,15 @@ impl Run<'_> {
 
     fn copy_missing(&mut self, contents: &mut TenantContents, last: &Manifest) -> Result<(), Error> {
         let listing = self.store.files()?;
-        let saved: BTreeSet<Ulid> = last.blocks.iter().map(|block| block.meta.ulid).collect();
+        let saved: BTreeMap<Ulid, &BlockMeta> = last.blocks.iter().map(|old| (old.meta.ulid, &old.meta)).collect();
         let mut missing = Vec::new();
         for meta in contents.blocks.iter().map(|block| &block.meta) {
             let block = meta.ulid;
+            // An import that is repeated after a deletion or a loss gives its old name to other samples.
+            if saved.get(&block).is_some_and(|old| *old != meta) {
+                missing.push(meta);
+                continue;
+            }
             let listed = listing.get(&block);
             let expected = match self.expected.remove(&block) {
                 Some(files) => files,
@@ -260,7 +265,7 @@ impl Run<'_> {
                 None => Files::new(),
             };
             if let Some(name) = files::first_missing(&expected, listed) {
-                if saved.contains(&block) {
+                if saved.contains_key(&block) {
                     self.report
                         .warnings
                         .push(format!("{name} of block {block} is missing, or has the wrong size; it is copied again"));
@@ -299,6 +304,10 @@ impl Run<'_> {
             // A block that was being deleted has lacked files. Now it is not found.
             self.server.files(block)?;
             return Err(Error::DamagedOnServer { block, source: Box::new(source) });
+        }
+        // The tombstones of an earlier block with this name would hide samples.
+        if self.expected.get(&block).is_some_and(|old| old.keys().any(|name| !files.contains_key(name))) {
+            self.store.remove(block)?;
         }
         self.store.add(&folder, block)?;
         self.expected.insert(block, files);

@@ -334,3 +334,18 @@ fn a_run_copies_a_lost_or_cut_file_again_and_fails_if_the_server_lacks_it_too() 
         check(place.save(Vanished::Remove), 0, "chunks/000001 is missing");
     }
 }
+
+#[test]
+fn a_block_that_has_taken_the_name_of_a_saved_one_is_copied() {
+    let place = Place::new();
+    let [served, saved] = [place.folder.path().join("server"), place.saved()].map(|of| of.join(Ulid(1).to_string()));
+    fs::write(saved.join("chunks/000002"), "of the first block").unwrap();
+    check(place.save(Vanished::Keep), 0, "");
+    fs::remove_dir_all(&served).unwrap();
+    place.block_with(1, &[("m", &[1, 2])]);
+    place.serve(&[1], None);
+    check(place.save(Vanished::Keep), 1, "");
+    check(place.verify(), 1, "");
+    assert!(!saved.join("chunks/000002").exists());
+    check(place.save(Vanished::Keep), 0, "");
+}
