@@ -95,7 +95,9 @@ struct Record {
     local: Option<BucketMark>,
     /// The mark that the last move gave its object store.
     moved_to: Option<BucketMark>,
-    /// How long the process has run since that move.
+    /// The marks of the moves before it, the latest first.
+    moved_earlier: Vec<BucketMark>,
+    /// How long the process has run since the last move.
     mirrored_ms: i64,
 }
 
@@ -157,7 +159,7 @@ impl Binding {
         health.add_source(move || {
             let state = binding.0.state.lock().clone();
             let Some(Verdict::Wrong { lacks, .. }) = state.verdict else {
-                return state.local.problem(&binding.0.storage);
+                return state.local.problem(&state.record, &binding.0.storage);
             };
             let description = format!(
                 "The bucket is not the one with this cluster's history: it lacks {lacks}. This node neither reads nor \

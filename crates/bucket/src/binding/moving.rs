@@ -31,6 +31,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 const COUNT_INTERVAL: DurationMs = DurationMs::mins(1);
 /// Blocks or manifests that are copied at the same time. Each holds up to two parts of a file in memory.
 const COPIES_AT_ONCE: usize = 4;
+/// Object stores of earlier moves to which the history can move again.
+const EARLIER_MOVES_MAX: usize = 16;
 /// Size of a part that is read back.
 const COMPARED_BYTES: usize = 4 << 20;
 
@@ -46,7 +48,7 @@ pub(super) enum LocalBucket {
     /// It gets a copy of each new block.
     Mirror(Bucket),
     /// It has blocks that nothing reads.
-    LeftBehind { is_copied: bool },
+    LeftBehind,
 }
 
 impl LocalBucket {
@@ -58,7 +60,8 @@ impl LocalBucket {
     pub(super) fn moves_to(&self, record: &Record, found: Option<&BucketMark>, has_newest: bool) -> bool {
         let is_moved = has_newest && found == record.mark.as_ref() && (found.is_none() || record.mark != record.local);
         // Any other mark shows a later history, as after this directory was put back. Old blocks must not return to it.
-        let is_known = found.is_none() || found == record.local.as_ref() || found == record.moved_to.as_ref();
+        let mut own = record.local.iter().chain(&record.moved_to).chain(&record.moved_earlier);
+        let is_known = found.is_none_or(|found| own.any(|mark| mark == found));
         self.answers() && is_known && !is_moved
     }
 
@@ -70,7 +73,7 @@ impl LocalBucket {
         }
     }
 
-    pub(super) fn problem(&self, storage: &Path) -> Option<Problem> {
+    pub(super) fn problem(&self, record: &Record, storage: &Path) -> Option<Problem> {
         const NAME: &str = "NarthexLocalBucket";
         let folder = storage.join(FOLDER);
         let folder = folder.display();
@@ -85,8 +88,11 @@ impl LocalBucket {
                 "are in the object store, and the folder still gets new ones",
                 "Keep it. Within --storage.removal-delay, a start without --objstore.config-file undoes the move.",
             ),
-            LocalBucket::LeftBehind { is_copied: true } => ("were moved to the object store", "Delete the folder."),
-            LocalBucket::LeftBehind { is_copied: false } => (
+            // A bucket that was accepted since has another mark, and may lack the blocks.
+            LocalBucket::LeftBehind if record.moved_to.is_some() && record.moved_to == record.mark => {
+                ("were moved to the object store", "Delete the folder.")
+            }
+            LocalBucket::LeftBehind => (
                 "are not read, because the process has an object store",
                 "If answers lack them, copy them there, which can bring deleted samples back. Then delete the folder.",
             ),
@@ -139,7 +145,7 @@ impl Binding {
                 return Ok((binding.clone(), Some(Move { binding, blocks: Blocks::load(local).await? })));
             }
             if !local.names().await?.is_empty() {
-                binding.set_local(record.left_behind());
+                binding.set_local(LocalBucket::LeftBehind);
             }
             Ok((binding, None))
         })
@@ -154,15 +160,9 @@ impl Binding {
         {
             let mut state = self.0.state.lock();
             state.record.local = None;
-            state.local = state.record.left_behind();
+            state.local = LocalBucket::LeftBehind;
         }
         self.save().await
-    }
-}
-
-impl Record {
-    fn left_behind(&self) -> LocalBucket {
-        LocalBucket::LeftBehind { is_copied: self.moved_to.is_some() && self.moved_to == self.mark }
     }
 }
 
@@ -243,7 +243,10 @@ impl Move {
             let record = &mut self.binding.0.state.lock().record;
             record.local = Some(own);
             record.mark = Some(new.clone());
-            record.moved_to = Some(new.clone());
+            if let Some(before) = record.moved_to.replace(new.clone()).filter(|before| *before != new) {
+                record.moved_earlier.insert(0, before);
+                record.moved_earlier.truncate(EARLIER_MOVES_MAX);
+            }
             record.mirrored_ms = 0;
         }
         self.binding.save().await?;
@@ -331,7 +334,7 @@ impl Bucket {
         let binding = self.binding.as_ref()?;
         match &binding.0.state.lock().local {
             LocalBucket::Source { bucket, .. } | LocalBucket::Mirror(bucket) => Some((binding, bucket.clone())),
-            LocalBucket::Absent | LocalBucket::InUse | LocalBucket::LeftBehind { .. } => None,
+            LocalBucket::Absent | LocalBucket::InUse | LocalBucket::LeftBehind => None,
         }
     }
 

@@ -142,6 +142,33 @@ async fn a_move_can_be_undone_or_redirected_until_its_delay_ends() {
 }
 
 #[tokio::test]
+async fn a_start_with_a_mistyped_bucket_after_a_move_can_be_corrected() {
+    let site = Site::new();
+    site.close(&site.start("data/bucket", None).await.0, 1).await;
+    site.close(&site.move_to("store", 1).await.0, 2).await;
+    site.close(&site.move_to("mistyped", 2).await.0, 3).await;
+    let (store, moving) = site.move_to("store", 3).await;
+    assert_eq!(store.names().await.unwrap(), [1, 2, 3].map(Ulid).into());
+    moving.mirror(DurationMs(1)).await;
+    assert!(site.passes("store", Some(3)).await && !site.passes("mistyped", Some(3)).await);
+}
+
+#[tokio::test]
+async fn the_local_bucket_does_not_count_as_moved_to_a_bucket_that_was_accepted() {
+    let site = Site::new();
+    site.close(&site.start("data/bucket", None).await.0, 1).await;
+    site.move_to("store", 1).await.1.mirror(DurationMs(1)).await;
+    for (name, is_moved) in [("store", true), ("accepted", false)] {
+        let (bucket, _) = site.start(name, Some(1)).await;
+        site.bucket("accepted").accept_for(CLUSTER, TimestampMs(5)).await.unwrap();
+        bucket.check_binding().await.unwrap();
+        let state = bucket.binding().unwrap().0.state.lock().clone();
+        let problem = state.local.problem(&state.record, &site.path("data")).unwrap();
+        assert_eq!(problem.description.contains("were moved"), is_moved, "{name}");
+    }
+}
+
+#[tokio::test]
 async fn a_second_move_brings_no_block_back_whose_samples_were_deleted_after_the_first() {
     let site = Site::new();
     let (local, _) = site.start("data/bucket", None).await;
