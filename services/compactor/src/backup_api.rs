@@ -20,7 +20,7 @@ use tenants::{FairSemaphore, Permit, Tenants, TenantsFile};
 use tracing::warn;
 use ulid::Ulid;
 
-use crate::contents::ContentsError;
+use crate::contents::{ContentsError, bucket_message};
 use crate::{BackupMetrics, BackupSource};
 
 const CONTENTS: &str = "/api/v1/backup";
@@ -55,7 +55,7 @@ enum ApiError {
     NotFound,
     #[error(transparent)]
     Contents(#[from] ContentsError),
-    #[error("the server cannot read its bucket; its log has the cause")]
+    #[error("{}", bucket_message(.0))]
     Bucket(#[from] bucket::Error),
     #[error("the server cannot read the meta.json of the block; its log has the cause")]
     Meta(#[from] block::ReadError),

@@ -30,7 +30,7 @@ pub struct BackupSource {
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ContentsError {
-    #[error("the server cannot read its bucket; its log has the cause")]
+    #[error("{}", bucket_message(.0))]
     Bucket(#[from] bucket::Error),
     #[error("the server cannot get the current deletions and rule groups from the rulers")]
     ControlPlane(#[source] ControlPlaneError),
@@ -146,6 +146,14 @@ impl BackupSource {
         let superseded = bucket::superseded(all.clone().filter(|meta| !damaged.contains(&meta.ulid)), all);
         metas.retain(|meta| !superseded.contains_key(&meta.ulid));
         Ok(metas)
+    }
+}
+
+/// Other errors than those of the binding may name hosts and keys, which a tenant must not see.
+pub(crate) fn bucket_message(error: &bucket::Error) -> String {
+    match error {
+        bucket::Error::WrongBucket { .. } | bucket::Error::Moving => error.to_string(),
+        _ => "the server cannot read its bucket; its log has the cause".to_owned(),
     }
 }
 

@@ -289,3 +289,41 @@ fn a_rule_group_that_has_left_the_server_comes_back_with_the_printed_flag() -> R
     ensure!(has_group(&mut server, "saved")?);
     Ok(())
 }
+
+#[test]
+fn corrected_values_replace_deleted_ones_in_the_server_and_its_backup_and_outlast_a_lost_bucket() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let folder = folder.path();
+    let patience = std::time::Duration::from_secs(60);
+    let s3 = MockS3::start()?;
+    let [used, new] = ["used", "new"].map(|name| folder.join(format!("{name}.yml")));
+    std::fs::write(&used, format!("{}\nprefix: used\n", s3.config("")))?;
+    std::fs::write(&new, format!("{}\nprefix: new\n", s3.config("")))?;
+    let start = |bucket: &Path| {
+        let flag = format!("--objstore.config-file={}", bucket.display());
+        setup(folder, "server")?.with_flag(&flag).with_flag("--objstore.compact").start()
+    };
+    let mut server = start(&used)?;
+    let at = (now_ms() - 3 * DAY_MS) / 1000;
+    for value in [1.0, 2.0] {
+        post(&mut server, "/api/v1/admin/tsdb/delete_series?match[]=sales", "")?;
+        let is_empty = || s3.keys().iter().all(|key| !key.ends_with("/index") && !key.ends_with("deletion-mark.json"));
+        e2e::wait::until("no block is left", patience, || Ok(is_empty().then_some(())))?;
+        std::fs::write(folder.join("in.om"), format!("sales {value} {at}\n# EOF\n"))?;
+        tool(folder, &format!("import {} --from=in.om", url(&server)), 0, "")?;
+        check(&mut server.client, value)?;
+        tool(folder, &format!("backup {} backup", url(&server)), 0, "copied 1 blocks")?;
+    }
+    server.stop()?;
+
+    let mut server = start(&new)?;
+    let refusal = String::from_utf8(server.client.get("/api/v1/backup")?.body)?;
+    ensure!(refusal.contains("not the bucket with the cluster's history"), "{refusal}");
+    let ready = String::from_utf8(server.client.get("/-/ready")?.body)?;
+    let command =
+        ready.split_once("`narthex tool ").and_then(|(_, rest)| rest.split('`').next()).context("a command")?;
+    tool(folder, &format!("{command} --objstore.config-file=new.yml"), 0, "use this bucket")?;
+    e2e::wait::until_ok("the bucket is accepted", patience, || server.client.get("/api/v1/backup")?.success("backup"))?;
+    tool(folder, &format!("restore {} backup", url(&server)), 0, "restored 1 blocks")?;
+    check(&mut server.client, 2.0)
+}
