@@ -7,6 +7,7 @@
 //! and does not decide which samples are admitted.
 
 mod chunk_files;
+mod condition;
 mod definitions;
 mod exemplars;
 #[doc(hidden)]
@@ -26,6 +27,7 @@ mod stats;
 mod symbols;
 mod tenant;
 mod usage;
+mod work;
 
 use std::path::{Path, PathBuf};
 

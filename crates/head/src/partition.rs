@@ -6,6 +6,7 @@ use model::{Matcher, PackedLabels, SampleValue, SeriesId, TimeRange};
 
 use crate::Error;
 use crate::chunk_files::ChunkFiles;
+use crate::condition::Condition;
 use crate::open_chunks::OpenChunks;
 use crate::postings::{Postings, SeriesRef};
 use crate::series::{MemSeries, Visible};
@@ -214,12 +215,11 @@ impl Partition {
     }
 
     /// Returns matching series that existed at `bounds`. `None` if series got new numbers since.
-    pub(crate) fn select(&self, matchers: &[Matcher], bounds: Bounds) -> Option<Vec<SeriesRef>> {
+    pub(crate) fn select(&self, conditions: &mut [Condition<'_>], bounds: Bounds) -> Option<Vec<SeriesRef>> {
         if self.epoch != bounds.epoch {
             return None;
         }
-        let all = 0..bounds.series_count;
-        let mut refs = self.postings.select(matchers, all);
+        let mut refs = self.postings.select(conditions);
         refs.truncate(refs.partition_point(|r| *r < bounds.series_count));
         Some(refs)
     }
@@ -293,7 +293,7 @@ impl Partition {
     /// does. Returns their number.
     pub(crate) fn empty_within(&mut self, matchers: &[Matcher], range: TimeRange) -> usize {
         let mut emptied = 0;
-        for r in self.select(matchers, self.bounds()).unwrap_or_default() {
+        for r in self.postings.select(&mut Condition::all(matchers)) {
             if self.time_bounds(r).is_some_and(|(mint, maxt)| range.mint.0 <= mint && maxt < range.maxt.0) {
                 let series = &mut self.series[r as usize];
                 series.drop_before(i64::MAX, r, &mut self.open_chunks);

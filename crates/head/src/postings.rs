@@ -1,10 +1,14 @@
 //! The index of one partition: the series of each label, and the labels of each series.
 
+mod search;
+
 use std::collections::BTreeMap;
 
-use model::{Label, Labels, MatchOp, Matcher, PackedLabels};
+use model::{Label, Labels, LabelsWriter, PackedLabels};
 
 use crate::symbols::{Symbol, Symbols, part, reserve_eighth};
+use crate::work;
+pub(crate) use search::ValueSet;
 
 /// Number of a series within its partition. Numbers increase until the partition is compacted.
 pub(crate) type SeriesRef = u32;
@@ -45,6 +49,8 @@ pub(crate) struct Postings {
     lists: Vec<List>,
     /// The symbols of each label name.
     names: BTreeMap<Box<str>, Vec<Symbol>>,
+    /// For each symbol, the first symbol with the same name. It stands for the name.
+    name_of: Vec<Symbol>,
     /// The labels of all series, one series after the other.
     series_symbols: Vec<Symbol>,
     /// The end of each series in `series_symbols`.
@@ -77,9 +83,16 @@ impl Postings {
         reserve_eighth(&mut self.lists, 1);
         self.lists.push(List::One([first]));
         let name = self.symbols.label(symbol).name;
+        reserve_eighth(&mut self.name_of, 1);
         match self.names.get_mut(name) {
-            Some(symbols) => symbols.push(symbol),
-            None => drop(self.names.insert(name.into(), vec![symbol])),
+            Some(symbols) => {
+                self.name_of.push(symbols[0]);
+                symbols.push(symbol);
+            }
+            None => {
+                self.name_of.push(symbol);
+                self.names.insert(name.into(), vec![symbol]);
+            }
         }
     }
 
@@ -96,9 +109,16 @@ impl Postings {
         self.symbols_of(r).iter().map(|symbol| self.symbols.label(*symbol))
     }
 
-    /// The value of a label of a series.
-    pub(crate) fn value_of(&self, r: SeriesRef, name: &str) -> Option<&str> {
-        self.labels_of(r).find(|label| label.name == name).map(|label| label.value)
+    /// The symbol that stands for a label name. `None` if no series has the label.
+    fn find_name(&self, name: &str) -> Option<Symbol> {
+        self.names.get(name).map(|symbols| symbols[0])
+    }
+
+    /// The value of a label of a series. `name` comes from [`Postings::find_name`].
+    fn value_of(&self, r: SeriesRef, name: Symbol) -> Option<&str> {
+        work::note(|work| work.visits += 1);
+        let symbol = self.symbols_of(r).iter().find(|symbol| self.name_of[**symbol as usize] == name)?;
+        Some(self.symbols.label(*symbol).value)
     }
 
     /// Replaces `buffer` by the labels of a series.
@@ -130,144 +150,30 @@ impl Postings {
     }
 
     /// Values of a label with their series, unordered.
-    fn lists_of(&self, name: &str) -> impl Iterator<Item = (&str, &[SeriesRef])> {
-        let symbols = self.names.get(name).into_iter().flatten();
-        symbols.map(|symbol| (self.symbols.label(*symbol).value, self.lists[*symbol as usize].as_slice()))
+    fn lists_of(&self, name: &str) -> impl ExactSizeIterator<Item = (&str, &[SeriesRef])> {
+        let symbols = self.names.get(name).map_or(&[][..], Vec::as_slice);
+        symbols.iter().map(|symbol| {
+            work::note(|work| work.visits += 1);
+            (self.symbols.label(*symbol).value, self.lists[*symbol as usize].as_slice())
+        })
     }
 
-    /// Returns the series that satisfy all matchers, ascending. `all` iterates over all series.
-    pub(crate) fn select(&self, matchers: &[Matcher], all: impl Iterator<Item = SeriesRef>) -> Vec<SeriesRef> {
-        let (mut result, rest) = match self.smallest(matchers) {
-            Smallest::Nothing => return Vec::new(),
-            Smallest::List(i, list) => (list.to_vec(), without(matchers, i)),
-            Smallest::NoEquality => self.first_of_regex(matchers, all),
-        };
-        for m in rest {
-            if result.is_empty() {
-                return result;
-            }
-            self.narrow(&mut result, m);
-        }
-        result
+    /// The series with a label. `buffer` saves an allocation.
+    fn list(&self, name: &str, value: &str, buffer: &mut LabelsWriter) -> &[SeriesRef] {
+        work::note(|work| work.visits += 1);
+        self.symbols.find(name, value, buffer).map_or(&[], |symbol| self.lists[symbol as usize].as_slice())
     }
-
-    /// An upper bound for the number of matching series; `None` if no matcher requires a single value.
-    pub(crate) fn at_most(&self, matchers: &[Matcher]) -> Option<usize> {
-        match self.smallest(matchers) {
-            Smallest::Nothing => Some(0),
-            Smallest::List(_, list) => Some(list.len()),
-            Smallest::NoEquality => None,
-        }
-    }
-
-    /// The shortest list among matchers that require a single value.
-    fn smallest(&self, matchers: &[Matcher]) -> Smallest<'_> {
-        let mut best: Option<(usize, &[SeriesRef])> = None;
-        for (i, m) in matchers.iter().enumerate() {
-            if m.op() != MatchOp::Equal || m.value().is_empty() {
-                continue;
-            }
-            match self.list(m.name(), m.value()) {
-                None => return Smallest::Nothing,
-                Some(list) if best.is_none_or(|(_, b)| list.len() < b.len()) => best = Some((i, list)),
-                Some(_) => {}
-            }
-        }
-        best.map_or(Smallest::NoEquality, |(i, list)| Smallest::List(i, list))
-    }
-
-    fn list(&self, name: &str, value: &str) -> Option<&[SeriesRef]> {
-        Some(self.lists[self.symbols.find(name, value)? as usize].as_slice())
-    }
-
-    /// For selections without an equality matcher: the series whose value a regular expression accepts, if it does
-    /// not accept the empty value.
-    fn first_of_regex<'m>(
-        &self,
-        matchers: &'m [Matcher],
-        all: impl Iterator<Item = SeriesRef>,
-    ) -> (Vec<SeriesRef>, Vec<&'m Matcher>) {
-        match matchers.iter().position(|m| !m.matches_empty()) {
-            Some(i) => (self.union(&matchers[i], |m, v| m.matches(v)), without(matchers, i)),
-            None => (all.collect(), matchers.iter().collect()),
-        }
-    }
-
-    /// Series whose value of the matcher's label is accepted by `wanted`, ascending.
-    fn union(&self, m: &Matcher, wanted: impl Fn(&Matcher, &str) -> bool) -> Vec<SeriesRef> {
-        let literals = m.regexp().and_then(|re| re.literals()).filter(|_| m.op() == MatchOp::Regex);
-        let mut out = Vec::new();
-        match literals {
-            Some(literals) => {
-                for list in literals.iter().filter_map(|value| self.list(m.name(), value)) {
-                    out.extend_from_slice(list);
-                }
-            }
-            None => {
-                for (_, list) in self.lists_of(m.name()).filter(|(v, _)| wanted(m, v)) {
-                    out.extend_from_slice(list);
-                }
-            }
-        }
-        // A series has one value per label, so the lists are disjoint.
-        out.sort_unstable();
-        out
-    }
-
-    /// Removes series that do not satisfy `m`. Checks their labels if that is less work than reading lists.
-    fn narrow(&self, result: &mut Vec<SeriesRef>, m: &Matcher) {
-        if m.op() == MatchOp::Equal && !m.value().is_empty() {
-            match self.list(m.name(), m.value()) {
-                None => result.clear(),
-                Some(list) if list.len() < 16 * result.len() => intersect(result, list),
-                Some(list) => result.retain(|r| list.binary_search(r).is_ok()),
-            }
-            return;
-        }
-        let value_count = self.names.get(m.name()).map_or(0, Vec::len);
-        if result.len() <= value_count {
-            result.retain(|r| m.matches(self.value_of(*r, m.name()).unwrap_or_default()));
-        } else if m.matches_empty() {
-            let bad = self.union_excluded(m);
-            result.retain(|r| bad.binary_search(r).is_err());
-        } else {
-            intersect(result, &self.union(m, |m, v| m.matches(v)));
-        }
-    }
-
-    fn union_excluded(&self, m: &Matcher) -> Vec<SeriesRef> {
-        let mut out = Vec::new();
-        for (_, list) in self.lists_of(m.name()).filter(|(v, _)| !m.matches(v)) {
-            out.extend_from_slice(list);
-        }
-        out.sort_unstable();
-        out
-    }
-}
-
-enum Smallest<'a> {
-    Nothing,
-    List(usize, &'a [SeriesRef]),
-    NoEquality,
-}
-
-fn without(matchers: &[Matcher], i: usize) -> Vec<&Matcher> {
-    matchers.iter().enumerate().filter(|(j, _)| *j != i).map(|(_, m)| m).collect()
-}
-
-/// Keeps elements that are in both lists. Both must be ascending.
-fn intersect(result: &mut Vec<SeriesRef>, list: &[SeriesRef]) {
-    let mut list = list.iter().copied().peekable();
-    result.retain(|r| {
-        while list.next_if(|l| l < r).is_some() {}
-        list.peek() == Some(r)
-    });
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use std::collections::BTreeSet;
+
+    use model::{MatchOp, Matcher};
     use proptest::prelude::*;
+
+    use super::*;
+    use crate::condition::Condition;
 
     fn matcher() -> impl Strategy<Value = Matcher> {
         let op =
@@ -275,6 +181,7 @@ mod tests {
         let value = prop_oneof![
             "[ab]{0,2}",
             Just("a|b".to_owned()),
+            Just("a|".to_owned()),
             Just("a.*".to_owned()),
             Just(".*".to_owned()),
             Just(".+".to_owned())
@@ -282,12 +189,23 @@ mod tests {
         ("[xyz]", op, value).prop_map(|(n, op, v)| Matcher::new(&n, op, &v).unwrap())
     }
 
+    impl ValueSet for BTreeSet<String> {
+        fn has(&self, value: &str) -> bool {
+            self.contains(value)
+        }
+
+        fn add(&mut self, value: &str) -> Result<(), storage::SelectError> {
+            self.insert(value.to_owned());
+            Ok(())
+        }
+    }
+
     proptest! {
         /// Compares the index with a scan over all series.
         #[test]
         fn the_index_selects_the_same_series_as_a_scan(
             series in proptest::collection::vec(proptest::collection::btree_map("[xyz]", "[ab]{1,2}", 1..3), 0..40),
-            matchers in proptest::collection::vec(matcher(), 1..4),
+            matchers in proptest::collection::vec(matcher(), 0..4),
         ) {
             let series: Vec<Labels> = series
                 .iter()
@@ -301,10 +219,17 @@ mod tests {
                 prop_assert_eq!(&index.labels(r), labels);
                 prop_assert_eq!(index.has_labels(r, series[0].packed()), *labels == series[0]);
             }
-            let all = 0..series.len() as u32;
-            let expected: Vec<u32> =
-                all.clone().filter(|i| matchers.iter().all(|m| m.matches_labels(&series[*i as usize]))).collect();
-            prop_assert_eq!(index.select(&matchers, all), expected);
+            let matches = |r: &u32| matchers.iter().all(|m| m.matches_labels(&series[*r as usize]));
+            let expected: Vec<u32> = (0..series.len() as u32).filter(matches).collect();
+            let mut conditions = Condition::all(&matchers);
+            prop_assert_eq!(&index.select(&mut conditions), &expected);
+            prop_assert!(index.at_most(&conditions).is_none_or(|most| most >= expected.len()));
+
+            let counts = |r: SeriesRef| !r.is_multiple_of(3);
+            let mut found = BTreeSet::new();
+            index.find_values("x", &mut conditions, counts, &mut found).unwrap();
+            let values = expected.iter().filter(|r| counts(**r)).filter_map(|r| series[*r as usize].get("x"));
+            prop_assert_eq!(found, values.map(str::to_owned).collect());
         }
     }
 }

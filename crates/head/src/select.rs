@@ -13,10 +13,11 @@ use storage::{
 
 use crate::Error;
 use crate::chunk_files::{ChunkData, ChunkFiles, SealedChunk};
+use crate::condition::Condition;
 use crate::head::Head;
 use crate::label_order::sorted_by_labels;
 use crate::partition::{Bounds, Partition, SelectedSeries};
-use crate::postings::SeriesRef;
+use crate::postings::{SeriesRef, ValueSet};
 use crate::series::{CHUNK_ALIGN_MS, MemSeries, Visible, encode_sorted};
 use crate::tenant::Tenant;
 
@@ -102,8 +103,9 @@ impl Head {
     pub fn selects_few(&self, request: &SelectRequest, few: usize) -> bool {
         let Some(tenant) = self.tenant(&request.tenant) else { return true };
         let mut left = Some(few);
+        let conditions = Condition::all(&request.matchers);
         tenant.indexes().all(|index| {
-            let at_most = index.postings().at_most(&request.matchers);
+            let at_most = index.postings().at_most(&conditions);
             left = left.zip(at_most).and_then(|(left, count)| left.checked_sub(count));
             left.is_some()
         })
@@ -172,9 +174,10 @@ impl Head {
         drop(gate);
         let mut refs = Vec::with_capacity(partitions.len());
         let mut count = 0;
+        let mut conditions = Condition::all(&request.matchers);
         for (p, bounds) in partitions.iter().zip(&bounds) {
             let index = partition(p);
-            let Some(mut matched) = index.select(&request.matchers, *bounds) else { return Ok(None) };
+            let Some(mut matched) = index.select(&mut conditions, *bounds) else { return Ok(None) };
             if is_shared {
                 matched.retain(|r| request.shard.contains(index.ids()[*r as usize]));
             }
@@ -209,44 +212,42 @@ impl Head {
         mint <= maxt && range.mint.0 <= maxt && range.maxt.0 > mint
     }
 
-    /// Returns label names, sorted.
+    /// Returns label names, sorted. As Prometheus: the time range only decides whether the head is queried at all.
     pub fn label_names(&self, query: &LabelQuery) -> Result<Vec<String>, SelectError> {
-        self.collect_texts(query, |partition, refs, names| match refs {
-            None => partition.postings().names().try_for_each(|name| names.add(name)),
-            Some(refs) => {
-                refs.into_iter().flat_map(|r| partition.postings().labels_of(r)).try_for_each(|l| names.add(l.name))
+        self.collect_texts(query, |partition, conditions, names| {
+            let postings = partition.postings();
+            if conditions.is_empty() {
+                return postings.names().try_for_each(|name| names.add(name));
             }
+            let refs = postings.select(conditions);
+            refs.into_iter().flat_map(|r| postings.labels_of(r)).try_for_each(|label| names.add(label.name))
         })
     }
 
-    /// Returns the values of the label `name`, sorted.
+    /// Returns the values of the label `name`, sorted. Series that ended before the range do not count.
     pub fn label_values(&self, name: &str, query: &LabelQuery) -> Result<Vec<String>, SelectError> {
-        self.collect_texts(query, |partition, refs, values| match refs {
-            None => partition.postings().values(name).try_for_each(|(value, _)| values.add(value)),
-            Some(refs) => {
-                refs.into_iter().filter_map(|r| partition.postings().value_of(r, name)).try_for_each(|v| values.add(v))
-            }
+        self.collect_texts(query, |partition, conditions, values| {
+            let counts = |r| partition.get(r).has_samples_from(query.range.mint.0);
+            partition.postings().find_values(name, conditions, counts, values)
         })
     }
 
-    /// Calls `f` for each partition with the matching series, or with `None` if all match. As Prometheus: the time
-    /// range only decides whether the head is queried at all.
+    /// Calls `f` for each partition and set of matchers.
     fn collect_texts(
         &self,
         query: &LabelQuery,
-        f: impl Fn(&Partition, Option<Vec<u32>>, &mut Texts<'_>) -> Result<(), SelectError>,
+        f: impl Fn(&Partition, &mut [Condition<'_>], &mut Texts<'_>) -> Result<(), SelectError>,
     ) -> Result<Vec<String>, SelectError> {
         let Some(tenant) = self.tenant(&query.tenant).filter(|_| self.overlaps(query.range)) else {
             return Ok(Vec::new());
         };
         let mut texts = Texts { found: BTreeSet::new(), unchecked_bytes: 0, has_room: self.has_room.get() };
-        for partition in tenant.indexes() {
-            if query.matcher_sets.is_empty() {
-                f(&partition, None, &mut texts)?;
-            }
-            for set in &query.matcher_sets {
-                let refs = partition.select(set, partition.bounds()).expect("the lock is held");
-                f(&partition, Some(refs), &mut texts)?;
+        let all_series = [Vec::new()];
+        let sets = if query.matcher_sets.is_empty() { &all_series[..] } else { &query.matcher_sets };
+        for set in sets {
+            let mut conditions = Condition::all(set);
+            for partition in tenant.indexes() {
+                f(&partition, &mut conditions, &mut texts)?;
             }
         }
         Ok(texts.found.into_iter().collect())
@@ -284,7 +285,11 @@ struct Texts<'a> {
     has_room: Option<&'a HasRoom>,
 }
 
-impl Texts<'_> {
+impl ValueSet for Texts<'_> {
+    fn has(&self, text: &str) -> bool {
+        self.found.contains(text)
+    }
+
     fn add(&mut self, text: &str) -> Result<(), SelectError> {
         if self.found.contains(text) {
             return Ok(());

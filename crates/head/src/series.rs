@@ -136,6 +136,12 @@ impl MemSeries {
         all.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))
     }
 
+    /// Whether a sample has the time `t` or a later one.
+    pub(crate) fn has_samples_from(&self, t: i64) -> bool {
+        let is_late = |rare: &Rare| rare.chunks.iter().any(|c| c.maxt() >= t) || rare.samples.iter().any(|s| s.0 >= t);
+        self.newest().is_some_and(|(newest, _)| newest >= t) || self.rare.as_deref().is_some_and(is_late)
+    }
+
     /// The newest sample. Its value is unknown if it is in a sealed chunk. A repeat then becomes a late sample and is
     /// merged by readers.
     fn newest(&self) -> Option<(i64, Option<f64>)> {

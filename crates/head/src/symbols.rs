@@ -41,8 +41,9 @@ impl Symbols {
         symbol
     }
 
-    pub(crate) fn find(&self, name: &str, value: &str) -> Option<Symbol> {
-        let mut label = LabelsWriter::default();
+    /// `label` is a buffer.
+    pub(crate) fn find(&self, name: &str, value: &str, label: &mut LabelsWriter) -> Option<Symbol> {
+        label.clear();
         label.push(name, value);
         self.find_packed(label.as_packed())
     }

@@ -1,6 +1,7 @@
 mod histograms;
 mod snapshots;
 mod tenants;
+mod work;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -249,10 +250,22 @@ fn names_and_values_of_labels_are_those_of_matching_series() {
     };
     assert_eq!(head.label_names(&query(vec![], 100)).unwrap(), ["__name__", "instance", "zone"]);
     assert_eq!(head.label_names(&query(vec![up()], 100)).unwrap(), ["__name__", "instance"]);
-    // The range decides whether the head is queried, not which series match.
     assert_eq!(head.label_values("instance", &query(vec![up()], 100)).unwrap(), ["1", "2"]);
     assert_eq!(head.label_values("instance", &query(vec![up()], 10)).unwrap(), [""; 0]);
     assert_eq!(head.label_values("nothing", &query(vec![], 100_000)).unwrap(), [""; 0]);
+}
+
+#[test]
+fn label_values_leave_out_series_that_ended_before_the_range() {
+    let (head, _) = open(&SimDisk::new());
+    apply(&head, 1, &batch_of(&[(&labels("up", 1), 10, 1.0), (&labels("up", 2), 99, 1.0)]));
+    for matcher_sets in [vec![], vec![up()]] {
+        for (mint, expected) in [(10, &["1", "2"][..]), (11, &["2"]), (99, &["2"])] {
+            let range = TimeRange::new(TimestampMs(mint), TimestampMs(100));
+            let query = LabelQuery { tenant: tenant(), range, matcher_sets: matcher_sets.clone() };
+            assert_eq!(head.label_values("instance", &query).unwrap(), expected, "{query:?}");
+        }
+    }
 }
 
 #[derive(Clone, Debug)]

@@ -14,6 +14,7 @@ use hashbrown::HashMap;
 use model::{Labels, METRIC_NAME, Matcher, PackedLabels, PartitionId, SeriesId, TenantId};
 
 use crate::Head;
+use crate::condition::Condition;
 use crate::partition::Partition;
 
 /// A series without its labels: its entries in the partition, a full open chunk, references to six hours of sealed
@@ -213,7 +214,7 @@ impl Head {
             if found.len() == count {
                 break;
             }
-            let refs = partition.select(matchers, partition.bounds()).unwrap_or_default();
+            let refs = partition.postings().select(&mut Condition::all(matchers));
             found.extend(refs.into_iter().take(count - found.len()).map(|r| partition.postings().labels(r)));
         }
         found

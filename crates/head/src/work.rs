@@ -1,0 +1,33 @@
+//! Counts work for tests, which check that it does not grow with unrelated series. Other builds count nothing.
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Work {
+    /// Number of series, label values and entries of lists that were looked at.
+    pub(crate) visits: usize,
+    /// Number of values that a pattern was run on.
+    pub(crate) pattern_runs: usize,
+}
+
+#[cfg(test)]
+thread_local! {
+    static DONE: std::cell::Cell<Work> = std::cell::Cell::default();
+}
+
+/// Records work of this thread.
+#[cfg(test)]
+pub(crate) fn note(change: impl FnOnce(&mut Work)) {
+    let mut work = DONE.get();
+    change(&mut work);
+    DONE.set(work);
+}
+
+#[cfg(not(test))]
+#[inline(always)]
+pub(crate) fn note(_: impl FnOnce(&mut Work)) {}
+
+/// Runs `f`, and returns its result and its work.
+#[cfg(test)]
+pub(crate) fn of<T>(f: impl FnOnce() -> T) -> (T, Work) {
+    DONE.take();
+    (f(), DONE.take())
+}
