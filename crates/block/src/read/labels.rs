@@ -68,18 +68,24 @@ impl Block {
     }
 
     fn values_of(&self, name: &str, matchers: &[Matcher], values: &mut BTreeSet<String>) -> Result<(), ReadError> {
-        let own = |value: &str| matchers.iter().filter(|m| m.name() == name).all(|m| m.matches(value));
-        let mut lists: Vec<(String, ListRange)> = Vec::new();
-        let wanted = Values { prefix: "", wanted: &own };
-        self.table.scan(&self.index, name, &wanted, &mut |value, list| lists.push((value.to_owned(), list)))?;
-        if matchers.iter().all(|m| m.name() == name) || lists.is_empty() {
-            values.extend(lists.into_iter().map(|(value, _)| value));
+        let (value_count, list_bytes) = self.table.extent(name);
+        if value_count == 0 {
             return Ok(());
         }
+        let own = |value: &str| matchers.iter().filter(|m| m.name() == name).all(|m| m.matches(value));
+        let wanted = Values { prefix: "", wanted: &own };
+        if matchers.iter().all(|m| m.name() == name) {
+            return self.table.scan(&self.index, name, &wanted, &mut |value, _| {
+                values.insert(value.to_owned());
+            });
+        }
         let candidates = self.candidates(matchers)?;
-        if candidates.series.len() <= lists.len().saturating_mul(SERIES_PER_VALUE) {
+        let lists_cost = (value_count * SERIES_PER_VALUE) as u64 + self.list_cost_in_series(list_bytes);
+        if candidates.series.len() as u64 <= lists_cost {
             return self.values_of_series(name, &candidates, values);
         }
+        let mut lists: Vec<(String, ListRange)> = Vec::new();
+        self.table.scan(&self.index, name, &wanted, &mut |value, list| lists.push((value.to_owned(), list)))?;
         let series: Vec<u32> = if candidates.unchecked.is_empty() {
             candidates.series
         } else {

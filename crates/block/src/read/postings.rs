@@ -45,6 +45,23 @@ const SERIES_COST: u64 = 200;
 const VALUE_COST: u64 = 100;
 const LIST_BYTE_COST: u64 = 1;
 
+/// A remote index is read in windows, so scattered series cost this many times as much against a postings list.
+const REMOTE_SERIES_FACTOR: u64 = 10;
+
+/// Size of a series in a postings list.
+const REF_BYTES: u64 = 4;
+
+impl WantedValues<'_> {
+    /// The number of lookups in the table. A scan counts as more than any.
+    fn count(&self) -> usize {
+        match self {
+            WantedValues::One(_) => 1,
+            WantedValues::Few(values) => values.len(),
+            WantedValues::Scan(_) => usize::MAX,
+        }
+    }
+}
+
 impl<'a> Condition<'a> {
     fn new(matcher: &'a Matcher) -> Condition<'a> {
         let excludes = matcher.matches_empty();
@@ -77,16 +94,20 @@ impl Block {
                 _ => conditions.push(Condition::new(matcher)),
             }
         }
-        // Start with the matchers that need few lists. The others can then be compared with the cost of checking the
+        // The matchers that need few lists come first. The others can then be compared with the cost of checking the
         // remaining series.
-        conditions.sort_by_key(|c| (c.excludes, matches!(c.wanted, WantedValues::Scan(_))));
+        conditions.sort_by_key(|c| (c.excludes, c.wanted.count()));
         let mut series: Option<Vec<u32>> = None;
+        if let Some((at, lists)) = self.most_selective(&conditions)? {
+            conditions.remove(at);
+            series = Some(self.union(lists)?);
+        }
         let mut unchecked = Vec::new();
         for condition in conditions {
             if series.as_ref().is_some_and(Vec::is_empty) {
                 return Ok(Candidates::none());
             }
-            let lists = match self.lists(&condition, series.as_deref())? {
+            let lists = match self.lists(&condition, series.as_ref().map(|series| series.len() as u64))? {
                 Some(lists) => lists,
                 None => {
                     unchecked.push(condition.matcher);
@@ -117,15 +138,36 @@ impl Block {
         Ok(Candidates { series, unchecked })
     }
 
-    /// The postings lists of the condition; `None` if checking each of `series` is cheaper.
-    fn lists(&self, condition: &Condition<'_>, series: Option<&[u32]>) -> Result<Option<Vec<ListRange>>, ReadError> {
-        let cheaper_alone = |lists_cost: u64| series.is_some_and(|s| s.len() as u64 * SERIES_COST < lists_cost);
+    /// The number of the condition with the shortest postings lists, and these. Reads only the table.
+    fn most_selective(&self, conditions: &[Condition<'_>]) -> Result<Option<(usize, Vec<ListRange>)>, ReadError> {
+        let mut best: Option<(usize, Vec<ListRange>)> = None;
+        let mut best_bytes = None;
+        for (at, condition) in conditions.iter().enumerate().filter(|(_, condition)| !condition.excludes) {
+            let Some(lists) = self.lists(condition, best_bytes.map(|bytes| bytes / REF_BYTES))? else { continue };
+            if lists.is_empty() {
+                return Ok(Some((at, lists)));
+            }
+            let bytes = bytes_of(&lists);
+            if best_bytes.is_none_or(|best| bytes < best) {
+                best = Some((at, lists));
+                best_bytes = Some(bytes);
+            }
+        }
+        Ok(best)
+    }
+
+    /// The postings lists of the condition; `None` if checking each of `series_count` series is cheaper.
+    fn lists(&self, condition: &Condition<'_>, series_count: Option<u64>) -> Result<Option<Vec<ListRange>>, ReadError> {
+        let cheaper_alone = |value_count: usize, list_bytes: u64| {
+            let cost = value_count as u64 * VALUE_COST / SERIES_COST + self.list_cost_in_series(list_bytes);
+            series_count.is_some_and(|count| count < cost)
+        };
         let name = condition.matcher.name();
         let mut lists = Vec::new();
         match condition.wanted {
             WantedValues::One(value) => lists.extend(self.table.find(&self.index, name, value)?),
             WantedValues::Few(values) => {
-                if cheaper_alone(values.len() as u64 * VALUE_COST) {
+                if cheaper_alone(values.len(), 0) {
                     return Ok(None);
                 }
                 for value in values {
@@ -135,7 +177,9 @@ impl Block {
             WantedValues::Scan(prefix) => {
                 let (values, bytes) = self.table.extent(name);
                 let share = if prefix.is_empty() { 1 } else { 8 };
-                if cheaper_alone((values as u64 * VALUE_COST + bytes * LIST_BYTE_COST) / share) {
+                // Otherwise only the scan shows how long the lists are.
+                let wants_all = matches!(condition.matcher.value(), "" | ".+");
+                if cheaper_alone(values / share, if wants_all { bytes } else { 0 }) {
                     return Ok(None);
                 }
                 let wanted = |value: &str| condition.matcher.matches(value) != condition.excludes;
@@ -143,8 +187,13 @@ impl Block {
                     .scan(&self.index, name, &Values { prefix, wanted: &wanted }, &mut |_, list| lists.push(list))?;
             }
         }
-        let bytes: u64 = lists.iter().map(|list| list.end.saturating_sub(list.start)).sum();
-        Ok((!cheaper_alone(bytes * LIST_BYTE_COST)).then_some(lists))
+        Ok((!cheaper_alone(0, bytes_of(&lists))).then_some(lists))
+    }
+
+    /// The number of series that can be checked at the cost of reading this many bytes of postings lists.
+    pub(super) fn list_cost_in_series(&self, bytes: u64) -> u64 {
+        let factor = if self.index.is_mapped() { 1 } else { REMOTE_SERIES_FACTOR };
+        bytes / (factor * SERIES_COST / LIST_BYTE_COST)
     }
 
     pub(super) fn all_series(&self) -> Result<Vec<u32>, ReadError> {
@@ -210,6 +259,11 @@ impl Candidates<'_> {
     fn none() -> Self {
         Candidates { series: Vec::new(), unchecked: Vec::new() }
     }
+}
+
+/// The size of the lists, as far as the table shows it.
+fn bytes_of(lists: &[ListRange]) -> u64 {
+    lists.iter().map(|list| list.end.saturating_sub(list.start)).fold(0, u64::saturating_add)
 }
 
 /// Appends the series of a list, which consists of a count, the references and a checksum.

@@ -275,6 +275,49 @@ fn reads_are_proportional_to_what_is_asked() {
     assert!(opening < 60_000 && asking < 30_000 && whole > 450_000, "{opening} and {asking} of {whole}");
 }
 
+/// Unrelated series have the labels and values of the eight selected ones, but another name and other pods. Both
+/// blocks have so many that their lists are not worth reading.
+#[test]
+fn ten_times_as_many_unrelated_series_add_no_reads() {
+    let blocks = [10_000, 100_000].map(|unrelated| {
+        let one = |n: u32| {
+            let (name, pod) = if n < 8 { ("a", format!("web-{n}")) } else { ("other", format!("xdb-{n:06}")) };
+            let pairs = [("__name__", name), ("job", "kubelet"), ("namespace", ["n0", "n1"][n as usize % 2])];
+            let labels = Labels::from_pairs(pairs.into_iter().chain([("pod", pod.as_str())])).unwrap();
+            Written { labels, chunks: vec![vec![(0, 0)]] }
+        };
+        let mut series: Vec<Written> = (0..8 + unrelated).map(one).collect();
+        series.sort_by(|a, b| a.labels.cmp(&b.labels));
+        let source = Counting { block: in_memory(&series, WriterLimits::default()), read_bytes: Arc::default() };
+        let read_bytes = source.read_bytes.clone();
+        (Block::open(Arc::new(source)).unwrap(), read_bytes)
+    });
+    let mut random = Random::new(harness::seed("unrelated series"));
+    for _ in 0..200 {
+        let mut matchers = Vec::new();
+        for _ in 0..1 + random.below(3) {
+            let name = random.pick(&["job", "namespace", "absent"]);
+            matchers.push(matcher(name, random.pick(&OPS), random.pick(&["", "kubelet", "n1", "n0|n1", ".+", "n.*"])));
+        }
+        let (name, op, value) = random.pick(&[
+            ("__name__", MatchOp::Equal, "a"),
+            ("__name__", MatchOp::Regex, "a.*"),
+            ("pod", MatchOp::Regex, "web-1|web-2"),
+        ]);
+        matchers.insert(random.index(matchers.len() + 1), matcher(name, op, value));
+        let [few, many] = blocks.each_ref().map(|(block, read_bytes)| {
+            read_bytes.store(0, Ordering::Relaxed);
+            let count = block.postings(&matchers).unwrap().len();
+            let values =
+                ["namespace", "pod"].map(|name| block.label_values(name, std::slice::from_ref(&matchers)).unwrap());
+            ((count, values), read_bytes.load(Ordering::Relaxed))
+        });
+        assert_eq!(few.0, many.0, "{matchers:?}");
+        // The offsets in the table of a larger index take more bytes.
+        assert!(many.1 <= few.1 + few.1 / 10, "{matchers:?}: {} bytes against {}", many.1, few.1);
+    }
+}
+
 /// The label has 4,000 values.
 #[test]
 fn a_pattern_only_reads_values_with_its_literal_prefix() {
