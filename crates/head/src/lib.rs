@@ -13,6 +13,7 @@ mod exemplars;
 #[doc(hidden)]
 pub mod fuzzing;
 mod head;
+mod held_ranges;
 mod label_order;
 mod metadata;
 mod open_chunks;

@@ -1,12 +1,15 @@
 //! A partition of a tenant: its series, indexed by id and by labels.
 
+use std::collections::BTreeSet;
+
 use batch::FloatColumn;
 use hashbrown::HashTable;
-use model::{Matcher, PackedLabels, SampleValue, SeriesId, TimeRange};
+use model::{DurationMs, Matcher, PackedLabels, SampleValue, SeriesId, TimeRange, TimestampMs};
 
 use crate::Error;
 use crate::chunk_files::ChunkFiles;
 use crate::condition::Condition;
+use crate::held_ranges::HeldRanges;
 use crate::open_chunks::OpenChunks;
 use crate::postings::{Postings, SeriesRef};
 use crate::series::{MemSeries, Visible};
@@ -28,6 +31,8 @@ pub(crate) struct Partition {
     /// adjacent to the previous one.
     next: Vec<SeriesRef>,
     postings: Postings,
+    /// Whatever changes samples must note them here, or reset this.
+    held: HeldRanges,
     /// Incremented when series get new numbers.
     epoch: u64,
     removed: RemovedCounts,
@@ -127,6 +132,11 @@ impl Partition {
         self.get(r).time_bounds(self.open_chunk(r))
     }
 
+    /// See [`crate::Head::range_starts`].
+    pub(crate) fn range_starts(&mut self, from: TimestampMs, length: DurationMs) -> &BTreeSet<TimestampMs> {
+        self.held.starts(&self.series, from, length)
+    }
+
     pub(crate) fn postings(&self) -> &Postings {
         &self.postings
     }
@@ -158,6 +168,9 @@ impl Partition {
     }
 
     pub(crate) fn insert(&mut self, id: SeriesId, labels: PackedLabels<'_>, series: MemSeries, open_chunk: &[u8]) {
+        if !series.is_empty() {
+            self.held = HeldRanges::default();
+        }
         let r = self.postings.add(labels);
         reserve_eighth(&mut self.ids, 1);
         reserve_eighth(&mut self.next, 1);
@@ -185,6 +198,7 @@ impl Partition {
         let series = &mut self.series[r as usize];
         let mut chunk = self.open_chunks.appender(r);
         for (t, v) in samples {
+            self.held.note_sample(t);
             series.append(t, v, &mut chunk, files)?;
         }
         Ok(true)
@@ -201,12 +215,14 @@ impl Partition {
         let at_hint = self.ids.get(hint as usize) == Some(&id);
         let r = if at_hint { Some(hint) } else { self.find(id) };
         let Some(r) = r else { return Ok(false) };
+        self.held.note_sample(t);
         self.series[r as usize].append_value(t, value, &mut self.open_chunks.appender(r), files)?;
         Ok(true)
     }
 
     /// Returns the series at a position, while a snapshot is loaded.
     pub(crate) fn series_at(&mut self, r: u32) -> Option<&mut MemSeries> {
+        self.held = HeldRanges::default();
         self.series.get_mut(r as usize)
     }
 
@@ -267,6 +283,7 @@ impl Partition {
     /// Drops chunks that end before `t`. An empty series is only marked and removed by the next call, if no sample
     /// has come by then. A batch without its definition may still be on its way to the log.
     pub(crate) fn collect_garbage(&mut self, t: i64, mut on_removed: impl FnMut(SeriesId, PackedLabels<'_>)) -> usize {
+        self.held = HeldRanges::default();
         let mut gone = 0;
         let mut buffer = Vec::new();
         for (r, s) in (0..).zip(&mut self.series) {
@@ -295,6 +312,7 @@ impl Partition {
         let mut emptied = 0;
         for r in self.postings.select(&mut Condition::all(matchers)) {
             if self.time_bounds(r).is_some_and(|(mint, maxt)| range.mint.0 <= mint && maxt < range.maxt.0) {
+                self.held = HeldRanges::default();
                 let series = &mut self.series[r as usize];
                 series.drop_before(i64::MAX, r, &mut self.open_chunks);
                 self.retiring_count += usize::from(!std::mem::replace(&mut series.retiring, true));

@@ -33,10 +33,6 @@ const BATCH_SERIES_FIRST: usize = 64;
 /// at once.
 const BATCH_CHUNKS: usize = 1536;
 
-/// Maximum number of time ranges checked per chunk. A chunk does not cover many, and the oldest are the important
-/// ones.
-const RANGES_MAX: i64 = 1024;
-
 /// A list of series, or of label names or values, up to this size is never refused.
 const LIST_BYTES_FREE: usize = 1 << 20;
 
@@ -259,20 +255,8 @@ impl Head {
         assert!(length.0 % CHUNK_ALIGN_MS == 0, "an open chunk must be within one range");
         let tenants: Vec<_> = self.tenants.read().values().cloned().collect();
         let mut starts = BTreeSet::new();
-        let mut last = 0..0;
-        let align = |t: i64| t.div_euclid(length.0).saturating_mul(length.0);
-        for partition in tenants.iter().flat_map(|t| t.indexes()) {
-            for s in partition.series() {
-                for (mint, maxt) in spans(s).filter(|(_, maxt)| *maxt >= from.0) {
-                    if last.contains(&mint) && last.contains(&maxt) {
-                        continue;
-                    }
-                    let first = align(mint.max(from.0));
-                    last = first..first.saturating_add(length.0);
-                    let within = (0..RANGES_MAX).map(|n| first.saturating_add(n * length.0)).take_while(|t| *t <= maxt);
-                    starts.extend(within.map(TimestampMs));
-                }
-            }
+        for mut partition in tenants.iter().flat_map(|t| t.indexes()) {
+            starts.extend(partition.range_starts(from, length));
         }
         starts
     }
@@ -310,19 +294,6 @@ impl ValueSet for Texts<'_> {
 
 fn overlaps(mint: i64, maxt: i64, range: TimeRange) -> bool {
     mint < range.maxt.0 && maxt >= range.mint.0
-}
-
-/// The first and last timestamp of each chunk and late sample. The open chunk of floats counts by its last timestamp,
-/// because reading its first one would cost a cache miss.
-fn spans(s: &MemSeries) -> impl Iterator<Item = (i64, i64)> {
-    let open = s.open.last().map(|(t, _)| (t, t));
-    let histograms = s.open_histograms().map(|open| open.bounds());
-    let late = s
-        .rare
-        .as_deref()
-        .into_iter()
-        .flat_map(|l| l.chunks.iter().map(|c| (c.mint(), c.maxt())).chain(l.samples.iter().map(|x| (x.0, x.0))));
-    s.sealed.iter().map(|c| (c.mint(), c.maxt())).chain(open).chain(histograms).chain(late)
 }
 
 /// The data of a batch. All copied bytes are in one allocation. So the threads that evaluate series do not write to a

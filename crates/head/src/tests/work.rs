@@ -1,8 +1,9 @@
 //! Counts the work of reads. It must follow the answer, and not the size of the head.
 
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-use model::MatchOp;
+use model::{DurationMs, MatchOp};
 
 use super::*;
 use crate::work;
@@ -89,4 +90,50 @@ fn partitions_share_what_a_pattern_matches() {
     let matchers = vec![Matcher::equal("__name__", "up"), matcher("container", MatchOp::Regex, "a[a-z]+")];
     let (found, work) = work::of(|| read(&HEADS[0], matchers, ALL_TIME));
     assert_eq!((found.len(), work.pattern_runs), (21, 2));
+}
+
+const HOUR: DurationMs = DurationMs::hours(1);
+
+#[test]
+fn held_ranges_are_searched_again_only_when_a_range_begins() {
+    let head = head_with(100);
+    let visits = |position, t| {
+        apply(&head, position, &batch_of(&[(&series(0), t, 1.0), (&series(1000 + position as u32), t, 1.0)]));
+        work::of(|| head.range_starts(TimestampMs::MIN, HOUR)).1.visits
+    };
+    assert_eq!([visits(2, 20), visits(3, 30), visits(4, 5)], [165, 0, 0]);
+    assert!(visits(5, HOUR.0) > 0);
+}
+
+proptest! {
+    /// Each step appends a sample, or collects garbage, or empties a series, and may then ask.
+    #[test]
+    fn held_ranges_are_those_of_the_samples(
+        steps in proptest::collection::vec((0u8..8, 0u32..3, -4i64..12, proptest::option::of(0usize..4)), 1..40),
+    ) {
+        let (head, _) = open(&SimDisk::new());
+        let mut samples: Vec<(u32, i64)> = Vec::new();
+        for (position, (kind, instance, half_hours, asked)) in (1..).zip(steps) {
+            let t = half_hours * HOUR.0 / 2;
+            match kind {
+                0 => {
+                    head.collect_garbage(TimestampMs(t));
+                    samples.retain(|sample| sample.1 >= t);
+                }
+                1 => {
+                    head.empty_series(&tenant(), &[Matcher::equal("instance", &instance.to_string())], ALL_TIME);
+                    samples.retain(|sample| sample.0 != instance);
+                }
+                _ => {
+                    apply(&head, position, &batch_of(&[(&labels("up", instance), t, 1.0)]));
+                    samples.push((instance, t));
+                }
+            }
+            if let Some(from) = asked.map(|asked| [i64::MIN, i64::MIN, i64::MIN, HOUR.0][asked]) {
+                let times = samples.iter().map(|sample| sample.1).filter(|t| *t >= from);
+                let expected: BTreeSet<_> = times.map(|t| TimestampMs(t - t.rem_euclid(HOUR.0))).collect();
+                prop_assert_eq!(head.range_starts(TimestampMs(from), HOUR), expected);
+            }
+        }
+    }
 }
