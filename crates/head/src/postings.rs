@@ -128,6 +128,20 @@ impl Postings {
         PackedLabels::trusted(buffer)
     }
 
+    /// The symbols that stand for those of `names` that any series has.
+    pub(crate) fn find_names(&self, names: &[String]) -> Vec<Symbol> {
+        names.iter().filter_map(|name| self.find_name(name)).collect()
+    }
+
+    /// Like [`Postings::pack`], for the labels with the names from [`Postings::find_names`].
+    pub(crate) fn pack_only<'a>(&self, r: SeriesRef, names: &[Symbol], buffer: &'a mut Vec<u8>) -> PackedLabels<'a> {
+        buffer.clear();
+        for symbol in self.symbols_of(r).iter().filter(|symbol| names.contains(&self.name_of[**symbol as usize])) {
+            buffer.extend_from_slice(self.symbols.bytes(*symbol));
+        }
+        PackedLabels::trusted(buffer)
+    }
+
     /// A copy of the labels of a series.
     pub(crate) fn labels(&self, r: SeriesRef) -> Labels {
         self.pack(r, &mut Vec::with_capacity(256)).to_labels()

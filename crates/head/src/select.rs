@@ -8,7 +8,8 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use model::{DurationMs, TimeRange, TimestampMs};
 use storage::{
-    Chunk, ChunkEncoding, LabelQuery, SelectError, SelectRequest, Series, SeriesBatch, WantedSamples, chain,
+    Chunk, ChunkEncoding, LabelQuery, SelectError, SelectRequest, Series, SeriesBatch, WantedLabels, WantedSamples,
+    chain,
 };
 
 use crate::Error;
@@ -56,6 +57,9 @@ pub struct Selection {
     tenant: Option<Arc<Tenant>>,
     range: TimeRange,
     samples: WantedSamples,
+    labels: WantedLabels,
+    /// Number of series in the batches so far.
+    returned: usize,
     /// (partition, series), in the order of the selection.
     series: VecDeque<(u32, SelectedSeries)>,
     /// Maximum number of series in the next batch.
@@ -82,6 +86,8 @@ impl Head {
             tenant,
             range,
             samples,
+            labels: request.labels.clone(),
+            returned: 0,
             series,
             batch_series: BATCH_SERIES_FIRST,
             batch_bytes: 0,
@@ -368,13 +374,26 @@ impl Selection {
                 let partition = tenant.lock(p);
                 let run = self.series.range(at..n).take_while(|s| s.0 == p).map(|(_, selected)| selected);
                 partition.fetch(run, matches!(self.samples, WantedSamples::All | WantedSamples::Windows(_)));
+                let postings = partition.postings();
+                let mut name_symbols = None;
                 while at < n && self.series[at].0 == p && gathered.sealed.len() < BATCH_CHUNKS {
                     let selected = self.series[at].1;
                     if let Some(r) = partition.position(&selected)
                         && self.gather(&partition, r, selected.visible, &mut gathered)
                     {
-                        let labels = partition.postings().pack(r, &mut packed).to_labels();
-                        gathered.series.push(Series { id: selected.id, labels, chunks: Vec::new() });
+                        let labels = match self.labels.of(self.returned) {
+                            None => postings.pack(r, &mut packed),
+                            Some(names) => {
+                                let names = name_symbols.get_or_insert_with(|| postings.find_names(names));
+                                postings.pack_only(r, names, &mut packed)
+                            }
+                        };
+                        gathered.series.push(Series {
+                            id: selected.id,
+                            labels: labels.to_labels(),
+                            chunks: Vec::new(),
+                        });
+                        self.returned += 1;
                     }
                     at += 1;
                 }

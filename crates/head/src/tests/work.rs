@@ -137,3 +137,27 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn only_the_first_series_have_labels_that_nobody_wants() {
+    let names = vec!["absent".to_owned(), "container".to_owned(), "pod".to_owned()];
+    let select = |labels| {
+        let request = SelectRequest {
+            tenant: tenant(),
+            range: ALL_TIME,
+            matchers: vec![Matcher::equal("namespace", "n1")],
+            shard: Shard::ALL,
+            samples: WantedSamples::All,
+            labels,
+            series_max: usize::MAX,
+            deadline: None,
+            sources: None,
+        };
+        let mut selection = HEADS[0].select(&request, Order::Id).unwrap();
+        let series = std::iter::from_fn(|| selection.next_batch().unwrap()).flatten();
+        series.map(|series| series.labels).collect::<Vec<_>>()
+    };
+    let mut expected = select(WantedLabels::All);
+    expected[100..].iter_mut().for_each(|labels| *labels = labels.only(&names));
+    assert_eq!(select(WantedLabels::Named { names, whole: 100 }), expected);
+}
