@@ -26,7 +26,7 @@ pub use slot::{Job, Jobs, run_in_slot};
 /// How much of a query may run on the nodes that hold its series.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Pushdown {
-    /// Tasks, and slices with tasks of their own.
+    /// Tasks, and slices with tasks of their own. Matchers cross joins.
     #[default]
     Sliced,
     /// The same, even if few series match.
@@ -315,8 +315,9 @@ impl Evaluator {
         let memory = Reservation::new(&self.memory_of(tenant));
         let shortcuts = if self.pushdown == Pushdown::Off { engine::Shortcuts::None } else { params.shortcuts };
         let names_functions = self.store.depends_on_function(tenant);
-        let params = self
-            .within_tenant_limits(tenant, QueryParams { is_divisible, names_functions, shortcuts, memory, ..params });
+        let narrows_joins = matches!(self.pushdown, Pushdown::Sliced | Pushdown::Always);
+        let params = QueryParams { is_divisible, names_functions, shortcuts, narrows_joins, memory, ..params };
+        let params = self.within_tenant_limits(tenant, params);
         let of_query = Evaluator { jobs: Jobs::default(), ..self.clone() };
         let outcome = of_query.evaluate_in_turn(tenant, expr, params.clone(), timeout).await;
         let outcome = outcome.map_err(|error| self.naming_tenant_limit(tenant, &params, error));

@@ -27,6 +27,8 @@ pub(crate) struct Feeder {
     pub(crate) progress: Option<Progress>,
     pub(crate) cpu: Option<CpuTime>,
     pub(crate) jobs: Jobs,
+    /// Drops series that find no match in their join. Only for a selection with all series of the leaf.
+    pub(crate) narrows: bool,
 }
 
 /// Workers that have received all series of a selection.
@@ -82,7 +84,7 @@ impl Feeder {
         let mut chunk_bytes = 0;
         let mut busy = FuturesUnordered::new();
         loop {
-            let worker = match idle.pop_front() {
+            let mut worker = match idle.pop_front() {
                 Some(worker) => worker,
                 None if started < self.pool.threads() => {
                     started += 1;
@@ -104,12 +106,15 @@ impl Feeder {
             };
             match batch {
                 Some(batch) => {
-                    let batch: SeriesBatch = batch?;
+                    let mut batch: SeriesBatch = batch?;
                     self.progress.iter().for_each(|progress| progress.add_series(batch.len()));
                     chunk_bytes += bytes_of(&batch) as u64;
+                    if self.narrows {
+                        worker.narrow(&mut batch)?;
+                    }
                     let bytes = batch.iter().flat_map(|series| &series.chunks).map(storage::Chunk::effort_bytes).sum();
                     let effort_ns = plan.effort_ns(batch.len(), bytes);
-                    if plan.buffers_series(leaf) || effort_ns <= INLINE_EFFORT_MAX_NS {
+                    if batch.is_empty() || plan.buffers_series(leaf) || effort_ns <= INLINE_EFFORT_MAX_NS {
                         idle.push_back(returned(self.pool.run_here(self.timed(|| push(worker, batch))))?);
                     } else {
                         busy.push(self.push_in_jobs(worker, batch, effort_ns.div_ceil(JOB_EFFORT_MAX_NS)));

@@ -50,7 +50,8 @@ impl PlannedTask {
         progress: Progress,
         cpu: CpuTime,
     ) -> Result<PlannedTask, TaskRefusal> {
-        let feeder = Feeder { pool, progress: Some(progress), cpu: Some(cpu), jobs: Default::default() };
+        let feeder =
+            Feeder { pool, progress: Some(progress), cpu: Some(cpu), jobs: Default::default(), narrows: false };
         let interrupt = Interrupt::default();
         let cancel = CancelOnDrop(interrupt.clone());
         let planned = feeder.pool.run(feeder.timed(move || plan_task(&query, memory, interrupt))).await;

@@ -19,6 +19,7 @@ use super::hists::Hists;
 use super::limits::{Budget, Ticker, column_cost};
 use super::math::{self, Keep, binary_columns};
 use super::merge_sort::sort_by;
+use super::narrow::check_assumed;
 use super::node::{BinaryNode, Groups};
 use super::row::{Key, METADATA_LABELS, Row, any_at_step, merge_rows, sort_in_storage_order};
 
@@ -41,6 +42,8 @@ pub(crate) fn evaluate(
     rhs: Vec<Row>,
     join: &mut Join<'_>,
 ) -> Result<Vec<Row>, QueryError> {
+    check_assumed(&node.assumed[0], &lhs, join.ticker)?;
+    check_assumed(&node.assumed[1], &rhs, join.ticker)?;
     let n = node.grid.count;
     let mut lhs = lhs;
     let mut rhs = rhs;

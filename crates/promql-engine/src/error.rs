@@ -104,6 +104,10 @@ pub enum QueryError {
     /// skeletons to get Prometheus' result.
     #[error("a skeleton cannot stand for the samples of its series")]
     Skeleton,
+    /// A series that a join would drop has histograms, or a row does not satisfy the matchers of its selector. Plan
+    /// again without `narrows_joins` to get Prometheus' result.
+    #[error("the join needs all series of both sides")]
+    Narrowed,
     /// The annotations of a partitioned part depend on all partitions. Plan again without partitions to get
     /// Prometheus' result.
     #[error("the query has to be evaluated whole")]

@@ -42,6 +42,7 @@ mod math;
 mod merge_sort;
 #[cfg(test)]
 mod naive;
+mod narrow;
 mod node;
 mod numbers;
 mod partition;
@@ -120,6 +121,9 @@ pub struct QueryParams {
     pub partition_series: Option<usize>,
     /// Which samples storage may leave out. [`QueryError::Skeleton`] asks for fewer shortcuts.
     pub shortcuts: Shortcuts,
+    /// Lets matchers cross joins, see [`LeafWorker::narrow`]. The statistics then lack the samples of dropped series.
+    /// Callers that set it must check [`Plan::replan_params`] after an error.
+    pub narrows_joins: bool,
     /// Counts samples per step, too.
     pub counts_steps: bool,
     /// Ends the query with [`QueryError::Sparse`] if it needs less memory in [`Slices`]. See [`can_slice`].
@@ -160,6 +164,7 @@ impl QueryParams {
             types_vary: false,
             partition_series: None,
             shortcuts: Shortcuts::Skeletons,
+            narrows_joins: false,
             counts_steps: false,
             is_divisible: false,
             names_functions: false,
@@ -298,6 +303,7 @@ impl Plan {
             QueryError::Skeleton if params.shortcuts == Shortcuts::Skeletons => {
                 Some(QueryParams { shortcuts: Shortcuts::SkipChunks, ..params.clone() })
             }
+            QueryError::Narrowed => Some(QueryParams { narrows_joins: false, ..params.clone() }),
             QueryError::TypesVary if params.is_part => None,
             QueryError::TypesVary if !params.types_vary => Some(QueryParams { types_vary: true, ..params.clone() }),
             QueryError::Canceled

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use model::TimeRange;
+use model::{Matcher, TimeRange};
 use promql::ast::{AggregateOp, BinaryOp, Pos, VectorMatching};
 use regexp::Regexp;
 
@@ -340,6 +340,8 @@ pub(crate) struct BinaryNode {
     pub(crate) rhs: Box<Node>,
     pub(crate) matching: VectorMatching,
     pub(crate) return_bool: bool,
+    /// Matchers that all left and all right rows must satisfy, because the other side was narrowed by them.
+    pub(crate) assumed: [Vec<Matcher>; 2],
     pub(crate) grid: Grid,
     pub(crate) pos: Pos,
 }
@@ -382,6 +384,8 @@ pub(crate) struct LeafPlan {
     pub(crate) buffered_for: Option<usize>,
     /// The windows of all its pipelines, if they have the same and storage can return less for them.
     pub(crate) windows: Option<storage::StepWindows>,
+    /// Series that do not satisfy these find no match in their join.
+    pub(crate) narrowed_by: Vec<Matcher>,
 }
 
 /// The outermost expression.

@@ -21,6 +21,7 @@ use super::error::QueryError;
 use super::extended::Extension;
 use super::invariant::{Invariants, unparen};
 use super::limits::Ticker;
+use super::narrow::narrow_joins;
 use super::node::{LeafPlan, MapOp, Node, Pipeline, Root, SinkSpec, Source, Step};
 use super::partition::{self, PartitionedNode};
 use super::row::{METADATA_LABELS, Uniqueness};
@@ -214,6 +215,9 @@ pub(crate) fn plan(expr: &Expr, params: &QueryParams) -> Result<PlanTree, QueryE
         checks_whole_series,
         is_split,
     };
+    if params.narrows_joins {
+        narrow_joins(&mut planned, params);
+    }
     if params.partition_series.is_some() {
         partition::extract(&mut planned);
     }

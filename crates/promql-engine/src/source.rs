@@ -398,6 +398,10 @@ fn metric_name(key: &Key, delayed: bool) -> &str {
     key.labels.metric_name().filter(|_| !is_dropped).unwrap_or("")
 }
 
+pub(crate) fn has_counter_suffix(metric_name: &str) -> bool {
+    ["_total", "_sum", "_count", "_bucket"].iter().any(|suffix| metric_name.ends_with(suffix))
+}
+
 /// Adds annotations about the arguments of a function, if it returned any value.
 fn annotate(call: &WindowCall, key: &Key, number: Number<'_>, column: &[f64], env: &mut Env<'_>) {
     if call.function == window::WindowFn::Quantile {
@@ -420,7 +424,7 @@ fn annotate(call: &WindowCall, key: &Key, number: Number<'_>, column: &[f64], en
         if found != "counter" && found != "histogram" {
             env.annotations.possible_non_counter_type(call.pos, name, found);
         }
-    } else if !["_total", "_sum", "_count", "_bucket"].iter().any(|suffix| name.ends_with(suffix)) {
+    } else if !has_counter_suffix(name) {
         env.annotations.possible_non_counter(call.pos, name);
     }
 }

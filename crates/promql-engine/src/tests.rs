@@ -77,6 +77,8 @@ fn push_all(planned: &Plan, storage: &FakeStorage) -> Result<Vec<LeafWorker>, Qu
         let (a, b) = series.split_at(series.len() / 2);
         for part in [a, b] {
             let mut worker = planned.worker(at);
+            let mut part = part.to_vec();
+            worker.narrow(&mut part)?;
             worker.push(part)?;
             workers.push(worker);
         }
@@ -91,6 +93,7 @@ mod finish;
 mod interrupt;
 mod limit;
 mod monotonicity;
+mod narrow;
 mod order;
 mod partition;
 mod property;

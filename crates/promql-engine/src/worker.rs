@@ -228,6 +228,25 @@ impl LeafWorker {
         self.buffered.take().map_or_else(Vec::new, |buffered| buffered.batches)
     }
 
+    /// Drops the series that can find no match in their join. They still count in the limits of the query. Call it
+    /// before [`LeafWorker::push`], for all batches of a leaf or for none: what is reported of a histogram can depend on
+    /// the floats of its group.
+    pub fn narrow(&mut self, batch: &mut Vec<Series>) -> Result<(), QueryError> {
+        let matchers = &self.plan.planned.leaf_plans[self.leaf].narrowed_by;
+        if matchers.is_empty() {
+            return Ok(());
+        }
+        let has_no_match = |series: &mut Series| !matchers.iter().all(|m| m.matches_labels(&series.labels));
+        let dropped: Vec<Series> = batch.extract_if(.., has_no_match).collect();
+        for series in &dropped {
+            check_type(&self.plan, &series.labels)?;
+            if !series.chunks.iter().all(|chunk| chunk.encoding.has_floats()) {
+                return Err(QueryError::Narrowed);
+            }
+        }
+        self.plan.budget.count_series(&dropped)
+    }
+
     /// Evaluates the series as far as this is possible series by series. Series that take part in a join may be
     /// buffered until [`Plan::gather`].
     pub fn push<'a>(&mut self, batch: impl Into<Cow<'a, [Series]>>) -> Result<(), QueryError> {

@@ -49,6 +49,8 @@ const FEATURES: &str = "promql-experimental-functions,promql-extended-range-sele
     promql-per-step-stats";
 /// Expressions that had a wrong answer once, one per line. Lines that begin with `-- ` are comments.
 const FIXED: &str = include_str!("differential/fixed.txt");
+/// Joins whose matchers may cross, in the same format. Every Prometheus knows them.
+const JOINS: &str = include_str!("differential/joins.txt");
 /// Expressions with the differences that docs/reference/compatibility.md lists. Some lines end with the time of the query in milliseconds.
 const DIFFERING: &str = include_str!("differential/differing.txt");
 
@@ -151,6 +153,12 @@ fn run(
     let mut servers = Servers { ours, theirs, language, features };
     if language.is_newer() {
         servers.compare_fixed(tally)?;
+    }
+    for line in JOINS.lines().filter(|line| !line.starts_with("-- ")) {
+        for in_range in [false, true] {
+            let when = servers.when(random, in_range);
+            servers.compare(&Expression { text: line.to_owned(), ..Expression::default() }, when, tally)?;
+        }
     }
     for left in (0..ROUND).rev() {
         let wanted = if left < PICKED { tally.missing(language) } else { Vec::new() };

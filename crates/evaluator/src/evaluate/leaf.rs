@@ -93,7 +93,13 @@ impl Evaluator {
 
     fn feeder(&self) -> Feeder {
         let cpu = self.trace.as_ref().map(|_| CpuTime::default());
-        Feeder { pool: self.pool.clone(), progress: self.progress.clone(), cpu, jobs: self.jobs.clone() }
+        Feeder {
+            pool: self.pool.clone(),
+            progress: self.progress.clone(),
+            cpu,
+            jobs: self.jobs.clone(),
+            narrows: false,
+        }
     }
 
     async fn run_whole(
@@ -104,7 +110,7 @@ impl Evaluator {
         reason: &str,
         began: Instant,
     ) -> Result<EvaluatedLeaf, EvaluateError> {
-        let feeder = self.feeder();
+        let feeder = Feeder { narrows: true, ..self.feeder() };
         let fed = feeder.feed(plan, leaf, series).await?;
         let network_bytes = if self.store.has_tasks() { fed.chunk_bytes } else { 0 };
         let trace = |cpu: CpuTime| TaskTrace {

@@ -1,6 +1,7 @@
 //! Tests that several threads share the work of one selector, and that they start before the store has returned
 //! everything.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex};
 
 use bytes::Bytes;
@@ -204,4 +205,22 @@ async fn a_query_holds_its_slot_while_it_computes_and_not_while_a_store_is_silen
     assert!(!evaluate("1", Duration::from_millis(500)).await.unwrap(), "the first one has its slot again");
     drop(release);
     assert!(waiting.await.unwrap());
+}
+
+#[tokio::test]
+async fn matchers_cross_joins_unless_the_request_wants_statistics_or_the_plain_path() {
+    // The left side is selected first.
+    let is_left = AtomicBool::new(true);
+    let store = FakeStore(move || {
+        let count = if is_left.fetch_not(Ordering::Relaxed) { 1 } else { 10 };
+        stream::iter((0..count).map(|number| Ok(batch(number, 1, || ())))).boxed().into()
+    });
+    let evaluator = Evaluator::new(Arc::new(store), ComputePool::start(1, 64).unwrap(), Limits::default());
+    let expr = parse_expr("x{n='0'} and y", &ParseOptions::ALL).unwrap();
+    for (pushdown, expected) in [(Pushdown::Sliced, 2), (Pushdown::Unsliced, 11), (Pushdown::Off, 11)] {
+        let evaluator = evaluator.with_pushdown(pushdown);
+        let evaluated =
+            evaluator.evaluate(&TenantId::anonymous(), &expr, QueryParams::instant(TimestampMs(0)), TIMEOUT).await;
+        assert_eq!(evaluated.unwrap().result.stats.samples_decoded, expected, "{pushdown:?}");
+    }
 }

@@ -64,6 +64,7 @@ fn join_of(expr: &Expr, binary: &Binary, lhs: Box<Node>, rhs: Box<Node>, grid: G
         rhs,
         matching: binary.matching.clone().unwrap_or_default(),
         return_bool: binary.return_bool,
+        assumed: Default::default(),
         grid,
         pos: expr.pos,
     })))

@@ -9,7 +9,7 @@ use model::DurationMs;
 use promql::{ParseOptions, parse_expr};
 
 use super::*;
-use crate::naive::{Grammar, Naive};
+use crate::naive::{Element, Evaluated, Grammar, Naive};
 
 /// Runs one random query. An error describes the difference.
 fn check(seed: u64) -> Result<Outcome, String> {
@@ -53,14 +53,24 @@ fn check(seed: u64) -> Result<Outcome, String> {
     for series in storage.series.iter_mut().filter(|_| random.one_in(3)) {
         series.chunks = crate::promqltest::series::packed(std::mem::take(&mut series.chunks));
     }
-    let found = evaluate(&expr, QueryParams { partition_series, ..params }, &storage);
-    let context = || {
-        format!("seed {seed}: {text} from {start} to {end} step {step}, chunks of {length}, by {partition_series:?}")
-    };
+    let found = evaluate(&expr, QueryParams { partition_series, narrows_joins: true, ..params }, &storage);
+    agree(&text, expected, found).map_err(|reason| {
+        format!(
+            "seed {seed}: {text} from {start} to {end} step {step}, chunks of {length}, by {partition_series:?}\n  {reason}"
+        )
+    })
+}
+
+/// Compares the results of the naive evaluator and the engine. An error describes the difference.
+pub(super) fn agree(
+    text: &str,
+    expected: Evaluated<Vec<(i64, Vec<Element>)>>,
+    found: Result<QueryResult, QueryError>,
+) -> Result<Outcome, String> {
     match (expected, found) {
         (Err(_), Err(_)) => Ok(Outcome::Error),
-        (Err(e), Ok(found)) => Err(format!("{}\n  {e:?} was expected, not {:?}", context(), found.value)),
-        (Ok(_), Err(e)) => Err(format!("{}\n  unexpected error {e}", context())),
+        (Err(e), Ok(found)) => Err(format!("{e:?} was expected, not {:?}", found.value)),
+        (Ok(_), Err(e)) => Err(format!("unexpected error {e}")),
         (Ok(expected), Ok(found)) => {
             let by_value = text.starts_with("topk") || text.starts_with("bottomk");
             // Functions that select one of several equal values may return a zero of either sign.
@@ -74,7 +84,7 @@ fn check(seed: u64) -> Result<Outcome, String> {
             }
             let mut found = points(found.value, by_value);
             found.values_mut().flatten().for_each(|v| *v = v_of(*v));
-            compare(wanted, found).map_err(|reason| format!("{}\n  {reason}", context()))
+            compare(wanted, found)
         }
     }
 }
@@ -83,7 +93,7 @@ fn check(seed: u64) -> Result<Outcome, String> {
 type Points = BTreeMap<(i64, Labels), Vec<f64>>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Outcome {
+pub(super) enum Outcome {
     Values,
     Nothing,
     Error,
