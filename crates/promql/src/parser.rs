@@ -16,6 +16,7 @@ mod check;
 mod duration;
 mod expr;
 mod labels;
+mod patterns;
 mod postfix;
 mod selector;
 mod series;

@@ -4,6 +4,7 @@ use model::{METRIC_NAME, MatchOp, Matcher};
 use regexp::Regexp;
 
 use super::expr::Tree;
+use super::patterns::PATTERNS;
 use super::{ParseResult, Parser, REGEXP_BYTES_MAX};
 use crate::ast::{Edges, ExprKind, Pos, VectorSelector};
 use crate::quote;
@@ -188,8 +189,9 @@ impl Parser<'_> {
             return;
         }
         let text = list.text(&bytes);
-        let compile = if self.is_stored { Matcher::stored } else { Matcher::new };
-        match compile(name, op, &text) {
+        let compiled =
+            if self.is_stored { Matcher::stored(name, op, &text) } else { PATTERNS.matcher(name, op, &text) };
+        match compiled {
             Ok(matcher) => {
                 if is_regex && !self.is_stored {
                     let memory = matcher.memory();
