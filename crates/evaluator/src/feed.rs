@@ -36,6 +36,7 @@ pub(crate) struct Fed {
     pub(crate) workers: Vec<LeafWorker>,
     pub(crate) missing: Missing,
     pub(crate) chunk_bytes: u64,
+    pub(crate) has_only_floats: bool,
 }
 
 /// The request for the series of a leaf.
@@ -82,6 +83,7 @@ impl Feeder {
         let mut idle: VecDeque<LeafWorker> = VecDeque::new();
         let mut started = 0;
         let mut chunk_bytes = 0;
+        let mut has_only_floats = true;
         let mut busy = FuturesUnordered::new();
         loop {
             let mut worker = match idle.pop_front() {
@@ -112,9 +114,12 @@ impl Feeder {
                     if self.narrows {
                         worker.narrow(&mut batch)?;
                     }
-                    let bytes = batch.iter().flat_map(|series| &series.chunks).map(storage::Chunk::effort_bytes).sum();
+                    let chunks = || batch.iter().flat_map(|series| &series.chunks);
+                    let bytes = chunks().map(storage::Chunk::effort_bytes).sum();
+                    has_only_floats &= chunks().all(|chunk| chunk.encoding.has_floats());
                     let effort_ns = plan.effort_ns(batch.len(), bytes);
-                    if batch.is_empty() || plan.buffers_series(leaf) || effort_ns <= INLINE_EFFORT_MAX_NS {
+                    let closer_ns = if has_only_floats { plan.float_effort_ns(batch.len(), bytes) } else { effort_ns };
+                    if batch.is_empty() || plan.buffers_series(leaf) || closer_ns <= INLINE_EFFORT_MAX_NS {
                         idle.push_back(returned(self.pool.run_here(self.timed(|| push(worker, batch))))?);
                     } else {
                         busy.push(self.push_in_jobs(worker, batch, effort_ns.div_ceil(JOB_EFFORT_MAX_NS)));
@@ -132,7 +137,7 @@ impl Feeder {
         idle.iter_mut().for_each(LeafWorker::end);
         let missing = Missing::new();
         series.copy_missing(&missing);
-        Ok(Fed { workers: idle.into(), missing, chunk_bytes })
+        Ok(Fed { workers: idle.into(), missing, chunk_bytes, has_only_floats })
     }
 
     /// Pushes a batch in at most `jobs` parts. Each part goes to the end of the pool's queue when the one before is

@@ -19,6 +19,7 @@ mod binary;
 mod column;
 mod decode;
 mod duration;
+mod effort;
 mod elements;
 mod error;
 mod eval;
@@ -254,16 +255,6 @@ impl Plan {
     /// The selections that the query needs. The series of each leaf go to workers of that leaf.
     pub fn leaves(&self) -> &[Leaf] {
         &self.state.planned.leaves
-    }
-
-    /// Estimated nanoseconds to evaluate this many series with this many bytes of chunks. The estimate is rather too
-    /// high. It only serves to decide whether another thread is worth it.
-    pub fn effort_ns(&self, series_count: usize, bytes: usize) -> usize {
-        const PER_CELL_NS: usize = 500;
-        // Decoding takes a third of this, sorting a long window the rest.
-        const PER_BYTE_NS: usize = 16;
-        let cells = self.state.planned.cells.saturating_mul(series_count + 1);
-        cells.saturating_mul(PER_CELL_NS).saturating_add(bytes.saturating_mul(PER_BYTE_NS))
     }
 
     /// Whether workers of the leaf keep pushed series encoded until [`Plan::gather`], because they take part in a

@@ -27,7 +27,7 @@ use super::partition::{self, PartitionedNode};
 use super::row::{METADATA_LABELS, Uniqueness};
 use super::steps::Readers;
 use super::window::WindowEnd;
-use super::{Leaf, QueryParams};
+use super::{Leaf, QueryParams, effort};
 use selector::{Instant, samples_of};
 
 /// Over a longer time, selectors with different windows share no leaf: each would have to read all samples.
@@ -44,6 +44,8 @@ pub(crate) struct PlanTree {
     pub(crate) partitioned: Vec<PartitionedNode>,
     /// Steps of all vectors and scalars, including the subquery steps that windows read.
     pub(crate) cells: usize,
+    /// See [`effort::is_simple`].
+    pub(crate) is_simple: bool,
     /// The plan is only valid as long as no series has `__type__` or `__unit__`.
     pub(crate) assumes_one_type: bool,
     /// Some rows conflict even if they have values at different steps ([`Uniqueness::Strict`]).
@@ -211,6 +213,7 @@ pub(crate) fn plan(expr: &Expr, params: &QueryParams) -> Result<PlanTree, QueryE
         pipelines,
         partitioned: Vec::new(),
         cells,
+        is_simple: effort::is_simple(expr),
         assumes_one_type,
         checks_whole_series,
         is_split,

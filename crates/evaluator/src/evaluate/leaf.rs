@@ -28,6 +28,8 @@ pub(super) struct EvaluatedLeaf {
     pub(super) missing: Missing,
     /// Empty unless the query is traced.
     pub(super) tasks: Vec<TaskTrace>,
+    /// False if that is not known.
+    pub(super) has_only_floats: bool,
 }
 
 /// The response to a task. It counts in the memory of queries until it is merged.
@@ -122,7 +124,7 @@ impl Evaluator {
             cost: TaskCost { cpu: cpu.get(), network_bytes, ..TaskCost::default() },
         };
         let tasks = feeder.cpu.map(trace).into_iter().collect();
-        Ok(EvaluatedLeaf { workers: fed.workers, missing: fed.missing, tasks })
+        Ok(EvaluatedLeaf { workers: fed.workers, missing: fed.missing, tasks, has_only_floats: fed.has_only_floats })
     }
 
     /// Runs tasks on their nodes, and merges their results in the order of the tasks. Returns those that no node has

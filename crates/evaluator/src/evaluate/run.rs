@@ -171,6 +171,9 @@ impl Evaluator {
     async fn run(&self, run: Run<'_>, plan: Arc<Plan>) -> Result<RunOutput, Stop> {
         let leaves = futures::stream::iter(0..plan.leaves().len()).map(|leaf| self.evaluate_leaf(run, &plan, leaf));
         let leaves: Vec<EvaluatedLeaf> = leaves.buffered(CONCURRENT_LEAVES_MAX).try_collect().await?;
+        // Joins that wait for their series also decode them.
+        let buffers_series = (0..leaves.len()).any(|leaf| plan.buffers_series(leaf));
+        let has_only_floats = leaves.iter().all(|leaf| leaf.has_only_floats);
         let mut workers = Vec::new();
         let missing = Missing::new();
         let mut tasks = Vec::new();
@@ -189,7 +192,13 @@ impl Evaluator {
             trace.add(&plan, tasks);
         }
         let series_count = workers.iter().map(LeafWorker::series_count).sum();
-        let result = if plan.effort_ns(series_count, 0) <= INLINE_EFFORT_MAX_NS {
+        let bytes = if buffers_series { usize::try_from(plan.chunk_bytes()).unwrap_or(usize::MAX) } else { 0 };
+        let effort_ns = if has_only_floats {
+            plan.float_effort_ns(series_count, bytes)
+        } else {
+            plan.effort_ns(series_count, bytes)
+        };
+        let result = if effort_ns <= INLINE_EFFORT_MAX_NS {
             self.pool.run_here(|| plan.finish(workers)).ok_or(EvaluateError::Panicked)??
         } else {
             self.finish(plan, workers).await?

@@ -224,3 +224,26 @@ async fn matchers_cross_joins_unless_the_request_wants_statistics_or_the_plain_p
         assert_eq!(evaluated.unwrap().result.stats.samples_decoded, expected, "{pushdown:?}");
     }
 }
+
+#[tokio::test]
+async fn a_panel_of_few_series_needs_no_thread_of_the_pool() {
+    let store =
+        FakeStore(|| stream::iter([Ok((0..8).flat_map(|number| batch(number, 240, || ())).collect())]).boxed().into());
+    let pool = ComputePool::start(1, 64).unwrap();
+    let evaluator = Evaluator::new(Arc::new(store), pool.clone(), Limits::default());
+    let (release, released) = tokio::sync::oneshot::channel::<()>();
+    let mut busy = Box::pin(pool.run(move || released.blocking_recv()));
+    assert!(futures::FutureExt::now_or_never(&mut busy).is_none());
+    for (text, timeout, is_answered) in
+        [("sum(rate(x[1m]))", TIMEOUT, true), ("sum(mad_over_time(x[1m]))", Duration::from_millis(100), false)]
+    {
+        let expr = parse_expr(text, &ParseOptions::ALL).unwrap();
+        let params = QueryParams::range(TimestampMs(0), TimestampMs(240_000), DurationMs::secs(1));
+        assert_eq!(
+            evaluator.evaluate(&TenantId::anonymous(), &expr, params, timeout).await.is_ok(),
+            is_answered,
+            "{text}"
+        );
+    }
+    drop(release);
+}
