@@ -7,11 +7,13 @@
 //! and does not decide which samples are admitted.
 
 mod chunk_files;
+mod condition;
 mod definitions;
 mod exemplars;
 #[doc(hidden)]
 pub mod fuzzing;
 mod head;
+mod held_ranges;
 mod label_order;
 mod metadata;
 mod open_chunks;
@@ -26,6 +28,7 @@ mod stats;
 mod symbols;
 mod tenant;
 mod usage;
+mod work;
 
 use std::path::{Path, PathBuf};
 

@@ -8,15 +8,17 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use model::{DurationMs, TimeRange, TimestampMs};
 use storage::{
-    Chunk, ChunkEncoding, LabelQuery, SelectError, SelectRequest, Series, SeriesBatch, WantedSamples, chain,
+    Chunk, ChunkEncoding, LabelQuery, SelectError, SelectRequest, Series, SeriesBatch, WantedLabels, WantedSamples,
+    chain,
 };
 
 use crate::Error;
 use crate::chunk_files::{ChunkData, ChunkFiles, SealedChunk};
+use crate::condition::Condition;
 use crate::head::Head;
 use crate::label_order::sorted_by_labels;
 use crate::partition::{Bounds, Partition, SelectedSeries};
-use crate::postings::SeriesRef;
+use crate::postings::{SeriesRef, ValueSet};
 use crate::series::{CHUNK_ALIGN_MS, MemSeries, Visible, encode_sorted};
 use crate::tenant::Tenant;
 
@@ -31,10 +33,6 @@ const BATCH_SERIES_FIRST: usize = 64;
 /// Maximum number of sealed chunks per batch. With a long range each series has many, and up to seven batches exist
 /// at once.
 const BATCH_CHUNKS: usize = 1536;
-
-/// Maximum number of time ranges checked per chunk. A chunk does not cover many, and the oldest are the important
-/// ones.
-const RANGES_MAX: i64 = 1024;
 
 /// A list of series, or of label names or values, up to this size is never refused.
 const LIST_BYTES_FREE: usize = 1 << 20;
@@ -59,6 +57,9 @@ pub struct Selection {
     tenant: Option<Arc<Tenant>>,
     range: TimeRange,
     samples: WantedSamples,
+    labels: WantedLabels,
+    /// Number of series in the batches so far.
+    returned: usize,
     /// (partition, series), in the order of the selection.
     series: VecDeque<(u32, SelectedSeries)>,
     /// Maximum number of series in the next batch.
@@ -85,6 +86,8 @@ impl Head {
             tenant,
             range,
             samples,
+            labels: request.labels.clone(),
+            returned: 0,
             series,
             batch_series: BATCH_SERIES_FIRST,
             batch_bytes: 0,
@@ -102,8 +105,9 @@ impl Head {
     pub fn selects_few(&self, request: &SelectRequest, few: usize) -> bool {
         let Some(tenant) = self.tenant(&request.tenant) else { return true };
         let mut left = Some(few);
+        let conditions = Condition::all(&request.matchers);
         tenant.indexes().all(|index| {
-            let at_most = index.postings().at_most(&request.matchers);
+            let at_most = index.postings().at_most(&conditions);
             left = left.zip(at_most).and_then(|(left, count)| left.checked_sub(count));
             left.is_some()
         })
@@ -172,9 +176,10 @@ impl Head {
         drop(gate);
         let mut refs = Vec::with_capacity(partitions.len());
         let mut count = 0;
+        let mut conditions = Condition::all(&request.matchers);
         for (p, bounds) in partitions.iter().zip(&bounds) {
             let index = partition(p);
-            let Some(mut matched) = index.select(&request.matchers, *bounds) else { return Ok(None) };
+            let Some(mut matched) = index.select(&mut conditions, *bounds) else { return Ok(None) };
             if is_shared {
                 matched.retain(|r| request.shard.contains(index.ids()[*r as usize]));
             }
@@ -209,44 +214,42 @@ impl Head {
         mint <= maxt && range.mint.0 <= maxt && range.maxt.0 > mint
     }
 
-    /// Returns label names, sorted.
+    /// Returns label names, sorted. As Prometheus: the time range only decides whether the head is queried at all.
     pub fn label_names(&self, query: &LabelQuery) -> Result<Vec<String>, SelectError> {
-        self.collect_texts(query, |partition, refs, names| match refs {
-            None => partition.postings().names().try_for_each(|name| names.add(name)),
-            Some(refs) => {
-                refs.into_iter().flat_map(|r| partition.postings().labels_of(r)).try_for_each(|l| names.add(l.name))
+        self.collect_texts(query, |partition, conditions, names| {
+            let postings = partition.postings();
+            if conditions.is_empty() {
+                return postings.names().try_for_each(|name| names.add(name));
             }
+            let refs = postings.select(conditions);
+            refs.into_iter().flat_map(|r| postings.labels_of(r)).try_for_each(|label| names.add(label.name))
         })
     }
 
-    /// Returns the values of the label `name`, sorted.
+    /// Returns the values of the label `name`, sorted. Series that ended before the range do not count.
     pub fn label_values(&self, name: &str, query: &LabelQuery) -> Result<Vec<String>, SelectError> {
-        self.collect_texts(query, |partition, refs, values| match refs {
-            None => partition.postings().values(name).try_for_each(|(value, _)| values.add(value)),
-            Some(refs) => {
-                refs.into_iter().filter_map(|r| partition.postings().value_of(r, name)).try_for_each(|v| values.add(v))
-            }
+        self.collect_texts(query, |partition, conditions, values| {
+            let counts = |r| partition.get(r).has_samples_from(query.range.mint.0);
+            partition.postings().find_values(name, conditions, counts, values)
         })
     }
 
-    /// Calls `f` for each partition with the matching series, or with `None` if all match. As Prometheus: the time
-    /// range only decides whether the head is queried at all.
+    /// Calls `f` for each partition and set of matchers.
     fn collect_texts(
         &self,
         query: &LabelQuery,
-        f: impl Fn(&Partition, Option<Vec<u32>>, &mut Texts<'_>) -> Result<(), SelectError>,
+        f: impl Fn(&Partition, &mut [Condition<'_>], &mut Texts<'_>) -> Result<(), SelectError>,
     ) -> Result<Vec<String>, SelectError> {
         let Some(tenant) = self.tenant(&query.tenant).filter(|_| self.overlaps(query.range)) else {
             return Ok(Vec::new());
         };
         let mut texts = Texts { found: BTreeSet::new(), unchecked_bytes: 0, has_room: self.has_room.get() };
-        for partition in tenant.indexes() {
-            if query.matcher_sets.is_empty() {
-                f(&partition, None, &mut texts)?;
-            }
-            for set in &query.matcher_sets {
-                let refs = partition.select(set, partition.bounds()).expect("the lock is held");
-                f(&partition, Some(refs), &mut texts)?;
+        let all_series = [Vec::new()];
+        let sets = if query.matcher_sets.is_empty() { &all_series[..] } else { &query.matcher_sets };
+        for set in sets {
+            let mut conditions = Condition::all(set);
+            for partition in tenant.indexes() {
+                f(&partition, &mut conditions, &mut texts)?;
             }
         }
         Ok(texts.found.into_iter().collect())
@@ -258,20 +261,8 @@ impl Head {
         assert!(length.0 % CHUNK_ALIGN_MS == 0, "an open chunk must be within one range");
         let tenants: Vec<_> = self.tenants.read().values().cloned().collect();
         let mut starts = BTreeSet::new();
-        let mut last = 0..0;
-        let align = |t: i64| t.div_euclid(length.0).saturating_mul(length.0);
-        for partition in tenants.iter().flat_map(|t| t.indexes()) {
-            for s in partition.series() {
-                for (mint, maxt) in spans(s).filter(|(_, maxt)| *maxt >= from.0) {
-                    if last.contains(&mint) && last.contains(&maxt) {
-                        continue;
-                    }
-                    let first = align(mint.max(from.0));
-                    last = first..first.saturating_add(length.0);
-                    let within = (0..RANGES_MAX).map(|n| first.saturating_add(n * length.0)).take_while(|t| *t <= maxt);
-                    starts.extend(within.map(TimestampMs));
-                }
-            }
+        for mut partition in tenants.iter().flat_map(|t| t.indexes()) {
+            starts.extend(partition.range_starts(from, length));
         }
         starts
     }
@@ -284,7 +275,11 @@ struct Texts<'a> {
     has_room: Option<&'a HasRoom>,
 }
 
-impl Texts<'_> {
+impl ValueSet for Texts<'_> {
+    fn has(&self, text: &str) -> bool {
+        self.found.contains(text)
+    }
+
     fn add(&mut self, text: &str) -> Result<(), SelectError> {
         if self.found.contains(text) {
             return Ok(());
@@ -305,19 +300,6 @@ impl Texts<'_> {
 
 fn overlaps(mint: i64, maxt: i64, range: TimeRange) -> bool {
     mint < range.maxt.0 && maxt >= range.mint.0
-}
-
-/// The first and last timestamp of each chunk and late sample. The open chunk of floats counts by its last timestamp,
-/// because reading its first one would cost a cache miss.
-fn spans(s: &MemSeries) -> impl Iterator<Item = (i64, i64)> {
-    let open = s.open.last().map(|(t, _)| (t, t));
-    let histograms = s.open_histograms().map(|open| open.bounds());
-    let late = s
-        .rare
-        .as_deref()
-        .into_iter()
-        .flat_map(|l| l.chunks.iter().map(|c| (c.mint(), c.maxt())).chain(l.samples.iter().map(|x| (x.0, x.0))));
-    s.sealed.iter().map(|c| (c.mint(), c.maxt())).chain(open).chain(histograms).chain(late)
 }
 
 /// The data of a batch. All copied bytes are in one allocation. So the threads that evaluate series do not write to a
@@ -392,13 +374,26 @@ impl Selection {
                 let partition = tenant.lock(p);
                 let run = self.series.range(at..n).take_while(|s| s.0 == p).map(|(_, selected)| selected);
                 partition.fetch(run, matches!(self.samples, WantedSamples::All | WantedSamples::Windows(_)));
+                let postings = partition.postings();
+                let mut name_symbols = None;
                 while at < n && self.series[at].0 == p && gathered.sealed.len() < BATCH_CHUNKS {
                     let selected = self.series[at].1;
                     if let Some(r) = partition.position(&selected)
                         && self.gather(&partition, r, selected.visible, &mut gathered)
                     {
-                        let labels = partition.postings().pack(r, &mut packed).to_labels();
-                        gathered.series.push(Series { id: selected.id, labels, chunks: Vec::new() });
+                        let labels = match self.labels.of(self.returned) {
+                            None => postings.pack(r, &mut packed),
+                            Some(names) => {
+                                let names = name_symbols.get_or_insert_with(|| postings.find_names(names));
+                                postings.pack_only(r, names, &mut packed)
+                            }
+                        };
+                        gathered.series.push(Series {
+                            id: selected.id,
+                            labels: labels.to_labels(),
+                            chunks: Vec::new(),
+                        });
+                        self.returned += 1;
                     }
                     at += 1;
                 }

@@ -19,6 +19,7 @@ mod binary;
 mod column;
 mod decode;
 mod duration;
+mod effort;
 mod elements;
 mod error;
 mod eval;
@@ -42,6 +43,7 @@ mod math;
 mod merge_sort;
 #[cfg(test)]
 mod naive;
+mod narrow;
 mod node;
 mod numbers;
 mod partition;
@@ -120,6 +122,9 @@ pub struct QueryParams {
     pub partition_series: Option<usize>,
     /// Which samples storage may leave out. [`QueryError::Skeleton`] asks for fewer shortcuts.
     pub shortcuts: Shortcuts,
+    /// Lets matchers cross joins, see [`LeafWorker::narrow`]. The statistics then lack the samples of dropped series.
+    /// Callers that set it must check [`Plan::replan_params`] after an error.
+    pub narrows_joins: bool,
     /// Counts samples per step, too.
     pub counts_steps: bool,
     /// Ends the query with [`QueryError::Sparse`] if it needs less memory in [`Slices`]. See [`can_slice`].
@@ -160,6 +165,7 @@ impl QueryParams {
             types_vary: false,
             partition_series: None,
             shortcuts: Shortcuts::Skeletons,
+            narrows_joins: false,
             counts_steps: false,
             is_divisible: false,
             names_functions: false,
@@ -251,16 +257,6 @@ impl Plan {
         &self.state.planned.leaves
     }
 
-    /// Estimated nanoseconds to evaluate this many series with this many bytes of chunks. The estimate is rather too
-    /// high. It only serves to decide whether another thread is worth it.
-    pub fn effort_ns(&self, series_count: usize, bytes: usize) -> usize {
-        const PER_CELL_NS: usize = 500;
-        // Decoding takes a third of this, sorting a long window the rest.
-        const PER_BYTE_NS: usize = 16;
-        let cells = self.state.planned.cells.saturating_mul(series_count + 1);
-        cells.saturating_mul(PER_CELL_NS).saturating_add(bytes.saturating_mul(PER_BYTE_NS))
-    }
-
     /// Whether workers of the leaf keep pushed series encoded until [`Plan::gather`], because they take part in a
     /// join.
     pub fn buffers_series(&self, leaf: usize) -> bool {
@@ -298,6 +294,7 @@ impl Plan {
             QueryError::Skeleton if params.shortcuts == Shortcuts::Skeletons => {
                 Some(QueryParams { shortcuts: Shortcuts::SkipChunks, ..params.clone() })
             }
+            QueryError::Narrowed => Some(QueryParams { narrows_joins: false, ..params.clone() }),
             QueryError::TypesVary if params.is_part => None,
             QueryError::TypesVary if !params.types_vary => Some(QueryParams { types_vary: true, ..params.clone() }),
             QueryError::Canceled

@@ -28,6 +28,8 @@ pub(super) struct EvaluatedLeaf {
     pub(super) missing: Missing,
     /// Empty unless the query is traced.
     pub(super) tasks: Vec<TaskTrace>,
+    /// False if that is not known.
+    pub(super) has_only_floats: bool,
 }
 
 /// The response to a task. It counts in the memory of queries until it is merged.
@@ -93,7 +95,13 @@ impl Evaluator {
 
     fn feeder(&self) -> Feeder {
         let cpu = self.trace.as_ref().map(|_| CpuTime::default());
-        Feeder { pool: self.pool.clone(), progress: self.progress.clone(), cpu, jobs: self.jobs.clone() }
+        Feeder {
+            pool: self.pool.clone(),
+            progress: self.progress.clone(),
+            cpu,
+            jobs: self.jobs.clone(),
+            narrows: false,
+        }
     }
 
     async fn run_whole(
@@ -104,7 +112,7 @@ impl Evaluator {
         reason: &str,
         began: Instant,
     ) -> Result<EvaluatedLeaf, EvaluateError> {
-        let feeder = self.feeder();
+        let feeder = Feeder { narrows: true, ..self.feeder() };
         let fed = feeder.feed(plan, leaf, series).await?;
         let network_bytes = if self.store.has_tasks() { fed.chunk_bytes } else { 0 };
         let trace = |cpu: CpuTime| TaskTrace {
@@ -116,7 +124,7 @@ impl Evaluator {
             cost: TaskCost { cpu: cpu.get(), network_bytes, ..TaskCost::default() },
         };
         let tasks = feeder.cpu.map(trace).into_iter().collect();
-        Ok(EvaluatedLeaf { workers: fed.workers, missing: fed.missing, tasks })
+        Ok(EvaluatedLeaf { workers: fed.workers, missing: fed.missing, tasks, has_only_floats: fed.has_only_floats })
     }
 
     /// Runs tasks on their nodes, and merges their results in the order of the tasks. Returns those that no node has

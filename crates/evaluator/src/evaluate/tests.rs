@@ -1,6 +1,7 @@
 //! Tests that several threads share the work of one selector, and that they start before the store has returned
 //! everything.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex};
 
 use bytes::Bytes;
@@ -204,4 +205,45 @@ async fn a_query_holds_its_slot_while_it_computes_and_not_while_a_store_is_silen
     assert!(!evaluate("1", Duration::from_millis(500)).await.unwrap(), "the first one has its slot again");
     drop(release);
     assert!(waiting.await.unwrap());
+}
+
+#[tokio::test]
+async fn matchers_cross_joins_unless_the_request_wants_statistics_or_the_plain_path() {
+    // The left side is selected first.
+    let is_left = AtomicBool::new(true);
+    let store = FakeStore(move || {
+        let count = if is_left.fetch_not(Ordering::Relaxed) { 1 } else { 10 };
+        stream::iter((0..count).map(|number| Ok(batch(number, 1, || ())))).boxed().into()
+    });
+    let evaluator = Evaluator::new(Arc::new(store), ComputePool::start(1, 64).unwrap(), Limits::default());
+    let expr = parse_expr("x{n='0'} and y", &ParseOptions::ALL).unwrap();
+    for (pushdown, expected) in [(Pushdown::Sliced, 2), (Pushdown::Unsliced, 11), (Pushdown::Off, 11)] {
+        let evaluator = evaluator.with_pushdown(pushdown);
+        let evaluated =
+            evaluator.evaluate(&TenantId::anonymous(), &expr, QueryParams::instant(TimestampMs(0)), TIMEOUT).await;
+        assert_eq!(evaluated.unwrap().result.stats.samples_decoded, expected, "{pushdown:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_panel_of_few_series_needs_no_thread_of_the_pool() {
+    let store =
+        FakeStore(|| stream::iter([Ok((0..8).flat_map(|number| batch(number, 240, || ())).collect())]).boxed().into());
+    let pool = ComputePool::start(1, 64).unwrap();
+    let evaluator = Evaluator::new(Arc::new(store), pool.clone(), Limits::default());
+    let (release, released) = tokio::sync::oneshot::channel::<()>();
+    let mut busy = Box::pin(pool.run(move || released.blocking_recv()));
+    assert!(futures::FutureExt::now_or_never(&mut busy).is_none());
+    for (text, timeout, is_answered) in
+        [("sum(rate(x[1m]))", TIMEOUT, true), ("sum(mad_over_time(x[1m]))", Duration::from_millis(100), false)]
+    {
+        let expr = parse_expr(text, &ParseOptions::ALL).unwrap();
+        let params = QueryParams::range(TimestampMs(0), TimestampMs(240_000), DurationMs::secs(1));
+        assert_eq!(
+            evaluator.evaluate(&TenantId::anonymous(), &expr, params, timeout).await.is_ok(),
+            is_answered,
+            "{text}"
+        );
+    }
+    drop(release);
 }

@@ -1,0 +1,163 @@
+//! Counts the work of reads. It must follow the answer, and not the size of the head.
+
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
+
+use model::{DurationMs, MatchOp};
+
+use super::*;
+use crate::work;
+
+/// The selected series are a part of these.
+const RELATED: u32 = 64;
+
+/// Unrelated series have the labels and values of the related ones, but another name and other pods.
+fn series(n: u32) -> Labels {
+    let name = if n < RELATED { "up" } else { "other" };
+    let pod = format!("{}-{n}", if n < RELATED { "web" } else { "db" });
+    let namespace = format!("n{}", n % 2);
+    let container = ["", "app", "proxy"][n as usize % 3];
+    let pairs = [("container", container), ("job", "kubelet"), ("namespace", &namespace), ("pod", &pod)];
+    Labels::from_pairs([("__name__", name)].into_iter().chain(pairs)).unwrap()
+}
+
+fn head_with(unrelated: u32) -> Arc<Head> {
+    let (head, _) = open(&SimDisk::new());
+    let all: Vec<Labels> = (0..RELATED + unrelated).map(series).collect();
+    for (position, part) in (1..).zip(all.chunks(5000)) {
+        apply(&head, position, &batch_of(&part.iter().map(|labels| (labels, 10, 1.0)).collect::<Vec<_>>()));
+    }
+    head
+}
+
+/// Both have so many unrelated series that no search reads a list or the values of them all.
+static HEADS: LazyLock<[Arc<Head>; 2]> = LazyLock::new(|| [6_000, 60_000].map(head_with));
+
+fn matcher(name: &str, op: MatchOp, value: &str) -> Matcher {
+    Matcher::new(name, op, value).unwrap()
+}
+
+fn values(head: &Head, name: &str, matchers: &[Matcher]) -> Vec<String> {
+    let query = LabelQuery { tenant: tenant(), range: ALL_TIME, matcher_sets: vec![matchers.to_vec()] };
+    head.label_values(name, &query).unwrap()
+}
+
+/// A matcher that only related series satisfy, among any others.
+fn selectors() -> impl Strategy<Value = Vec<Matcher>> {
+    use proptest::sample::select;
+    let selective = select(vec![
+        Matcher::equal("__name__", "up"),
+        matcher("__name__", MatchOp::Regex, "u.*"),
+        matcher("pod", MatchOp::Regex, "web-1"),
+        matcher("pod", MatchOp::Regex, "web-1|web-2|web-5"),
+    ]);
+    let other = (
+        select(vec!["container", "job", "namespace", "pod", "absent"]),
+        select(vec![MatchOp::Equal, MatchOp::NotEqual, MatchOp::Regex, MatchOp::NotRegex]),
+        select(vec!["", "kubelet", "n1", "app|proxy", "app|", ".*", ".+", "[a-n].*"]),
+    );
+    let other = other.prop_map(|(name, op, value)| matcher(name, op, value));
+    // A pattern on the name comes first, because patterns are tried in the order of the selector.
+    (selective, proptest::collection::vec(other, 0..4)).prop_map(|(first, rest)| [vec![first], rest].concat())
+}
+
+proptest! {
+    #[test]
+    fn ten_times_as_many_unrelated_series_add_no_work(matchers in selectors()) {
+        let [few, many] = HEADS.each_ref().map(|head| work::of(|| read(head, matchers.clone(), ALL_TIME)));
+        prop_assert_eq!(few.0, many.0);
+        prop_assert!(many.1.visits <= few.1.visits, "{:?} against {:?}", many.1, few.1);
+
+        // Which series are probed first depends on the head, so only the bound is the same.
+        for name in ["namespace", "pod"] {
+            let [few, many] = HEADS.each_ref().map(|head| work::of(|| values(head, name, &matchers)));
+            prop_assert_eq!(few.0, many.0);
+            prop_assert!(many.1.visits <= 16 * RELATED as usize, "{name}: {:?}", many.1);
+        }
+    }
+}
+
+#[test]
+fn the_values_of_many_series_cost_what_the_values_cost() {
+    let (found, work) = work::of(|| values(&HEADS[1], "namespace", &[Matcher::equal("job", "kubelet")]));
+    assert_eq!(found, ["n0", "n1"]);
+    // Each of 16 partitions looks at the job and at both values. The first also looks at a series of each.
+    assert_eq!(work.visits, 16 * 3 + 2);
+}
+
+#[test]
+fn partitions_share_what_a_pattern_matches() {
+    let matchers = vec![Matcher::equal("__name__", "up"), matcher("container", MatchOp::Regex, "a[a-z]+")];
+    let (found, work) = work::of(|| read(&HEADS[0], matchers, ALL_TIME));
+    assert_eq!((found.len(), work.pattern_runs), (21, 2));
+}
+
+const HOUR: DurationMs = DurationMs::hours(1);
+
+#[test]
+fn held_ranges_are_searched_again_only_when_a_range_begins() {
+    let head = head_with(100);
+    let visits = |position, t| {
+        apply(&head, position, &batch_of(&[(&series(0), t, 1.0), (&series(1000 + position as u32), t, 1.0)]));
+        work::of(|| head.range_starts(TimestampMs::MIN, HOUR)).1.visits
+    };
+    assert_eq!([visits(2, 20), visits(3, 30), visits(4, 5)], [165, 0, 0]);
+    assert!(visits(5, HOUR.0) > 0);
+}
+
+proptest! {
+    /// Each step appends a sample, or collects garbage, or empties a series, and may then ask.
+    #[test]
+    fn held_ranges_are_those_of_the_samples(
+        steps in proptest::collection::vec((0u8..8, 0u32..3, -4i64..12, proptest::option::of(0usize..4)), 1..40),
+    ) {
+        let (head, _) = open(&SimDisk::new());
+        let mut samples: Vec<(u32, i64)> = Vec::new();
+        for (position, (kind, instance, half_hours, asked)) in (1..).zip(steps) {
+            let t = half_hours * HOUR.0 / 2;
+            match kind {
+                0 => {
+                    head.collect_garbage(TimestampMs(t));
+                    samples.retain(|sample| sample.1 >= t);
+                }
+                1 => {
+                    head.empty_series(&tenant(), &[Matcher::equal("instance", &instance.to_string())], ALL_TIME);
+                    samples.retain(|sample| sample.0 != instance);
+                }
+                _ => {
+                    apply(&head, position, &batch_of(&[(&labels("up", instance), t, 1.0)]));
+                    samples.push((instance, t));
+                }
+            }
+            if let Some(from) = asked.map(|asked| [i64::MIN, i64::MIN, i64::MIN, HOUR.0][asked]) {
+                let times = samples.iter().map(|sample| sample.1).filter(|t| *t >= from);
+                let expected: BTreeSet<_> = times.map(|t| TimestampMs(t - t.rem_euclid(HOUR.0))).collect();
+                prop_assert_eq!(head.range_starts(TimestampMs(from), HOUR), expected);
+            }
+        }
+    }
+}
+
+#[test]
+fn only_the_first_series_have_labels_that_nobody_wants() {
+    let names = vec!["absent".to_owned(), "container".to_owned(), "pod".to_owned()];
+    let select = |labels| {
+        let request = SelectRequest {
+            tenant: tenant(),
+            range: ALL_TIME,
+            matchers: vec![Matcher::equal("namespace", "n1")],
+            shard: Shard::ALL,
+            samples: WantedSamples::All,
+            labels,
+            series_max: usize::MAX,
+            deadline: None,
+            sources: None,
+        };
+        let mut selection = HEADS[0].select(&request, Order::Id).unwrap();
+        let series = std::iter::from_fn(|| selection.next_batch().unwrap()).flatten();
+        series.map(|series| series.labels).collect::<Vec<_>>()
+    };
+    let mut expected = select(WantedLabels::All);
+    expected[100..].iter_mut().for_each(|labels| *labels = labels.only(&names));
+    assert_eq!(select(WantedLabels::Named { names, whole: 100 }), expected);
+}
