@@ -54,6 +54,8 @@ pub struct Announcement {
     /// The mark that the ingesters are bound to, if they are.
     pub mark: Option<BucketMark>,
     pub newest: Option<ManifestId>,
+    /// A node whose bucket has the mark. Empty if the leader names none.
+    pub node: String,
 }
 
 /// The bucket that a data directory belongs to. Clones share it.
@@ -159,8 +161,10 @@ impl Binding {
             let Some(Verdict::Wrong { lacks, .. }) = state.verdict else {
                 return state.local.problem(&binding.0.storage);
             };
+            let other = state.announced.map(|announced| announced.node).filter(|node| !node.is_empty());
+            let other = other.map(|node| format!(", which node {node} has")).unwrap_or_default();
             let description = format!(
-                "The bucket is not the one with this cluster's history: it lacks {lacks}. This node neither reads nor \
+                "The bucket is not the one with this cluster's history{other}: it lacks {lacks}. This node neither reads nor \
                  changes it, and new samples stay in memory."
             );
             let advice = format!(

@@ -11,6 +11,7 @@
 //! closed/<cluster>/removals.json                           announced removals, and how long they have waited
 //! closed/<cluster>/retention.json                          the retention of each tenant
 //! closed/<cluster>/retention-by-series.json                the lists of `retention_by_series` that hold
+//! closed/<cluster>/nodes/<node>.json                       the retention that a node was given
 //! closed/<cluster>/state.json                              its deletions and stored rule groups
 //! closed/<cluster>/adoption.json                           the cluster that has taken its place
 //! closed/<cluster>/deleted/<tenant>.json                   deletions that are no longer in force, for backups
@@ -48,6 +49,7 @@ mod listed_deletions;
 mod listing;
 mod manifest;
 mod marks;
+mod node_retention;
 mod open;
 mod other_deletions;
 mod partitions;
@@ -83,6 +85,7 @@ pub use known::{applied_deletions, belongs, foreign_labels, is_downsampled, merg
 pub use listed_deletions::ListedDeletions;
 pub use manifest::{CreateOutcome, Manifest, ManifestBlock};
 pub use marks::{BegunUpload, DeletionMark};
+pub use node_retention::NodeRetention;
 pub use open::OpenError;
 pub use other_deletions::{DeletionsByCluster, OtherDeletions};
 pub use partitions::{Partitions, partitions, without_partitions};

@@ -85,7 +85,7 @@ impl Bucket {
         self.objects().put(key, PutPayload::from(json)).await.map(drop).map_err(fail("put", key))
     }
 
-    async fn remove(&self, key: &Key) -> Result<(), Error> {
+    pub(crate) async fn remove(&self, key: &Key) -> Result<(), Error> {
         self.ensure_binding().await?;
         match self.objects().delete(key).await {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),

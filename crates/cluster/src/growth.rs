@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use model::PartitionId;
 
 use crate::ring::{group_ring, partition_hash};
-use crate::{ClusterMap, Command, GroupId, Node, NodeId, NodeState, Replica, Role, Zone};
+use crate::{ClusterMap, Command, Group, GroupId, Node, NodeId, NodeState, Replica, Role, Zone};
 
 /// Like [`next_growth_among`], if all ingesters may form groups.
 pub fn next_growth(map: &ClusterMap) -> Option<Command> {
@@ -41,6 +41,22 @@ pub(crate) fn spares(map: &ClusterMap) -> BTreeMap<&Zone, Vec<Replica>> {
         by_zone.entry(&node.zone).or_default().push(node.replica(id));
     }
     by_zone
+}
+
+/// The spares that can take the place of a member in `zone`: those of that zone. If it is one machine, those of zones
+/// without a member follow.
+pub(crate) fn spares_for(map: &ClusterMap, group: &Group, zone: &Zone) -> Vec<Replica> {
+    let mut by_zone = spares(map);
+    let mut found = by_zone.remove(zone).unwrap_or_default();
+    if zone.is_host() {
+        for member in group.generations().iter().flat_map(|generation| &generation.members) {
+            if let Some(node) = map.node(&member.replica.node) {
+                by_zone.remove(&node.zone);
+            }
+        }
+        found.extend(by_zone.into_values().flatten());
+    }
+    found
 }
 
 /// A new group of spares, in as many zones as the replication factor. It takes one spare from each of the zones with

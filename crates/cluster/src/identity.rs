@@ -6,6 +6,22 @@ use std::fmt;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ClusterId(pub u128);
 
+impl ClusterId {
+    /// The low bits of the id of a cluster that equal nodes have founded. So every copy of the map has that fact, in a
+    /// format that all versions read.
+    const OF_EQUAL_NODES: u128 = 0xa11a_11a1_1a11;
+    const ORIGIN_MASK: u128 = (1 << 48) - 1;
+
+    /// The id of a cluster that nodes with all roles found.
+    pub fn of_equal_nodes(random: u128) -> ClusterId {
+        ClusterId(random & !ClusterId::ORIGIN_MASK | ClusterId::OF_EQUAL_NODES)
+    }
+
+    pub fn is_of_equal_nodes(self) -> bool {
+        self.0 & ClusterId::ORIGIN_MASK == ClusterId::OF_EQUAL_NODES
+    }
+}
+
 impl fmt::Debug for ClusterId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
@@ -86,6 +102,20 @@ name!(
     /// port).
     Address, 261, |b| b.is_ascii_graphic()
 );
+
+impl Zone {
+    const HOST_PREFIX: &str = "host.";
+
+    /// The zone of the nodes on one machine.
+    pub fn of_host(name: &str) -> Option<Zone> {
+        Zone::new(&format!("{}{name}", Zone::HOST_PREFIX))
+    }
+
+    /// Whether the zone is one machine. Its loss is an ordinary failure, and no spare can be started in it afterwards.
+    pub fn is_host(&self) -> bool {
+        self.0.starts_with(Zone::HOST_PREFIX)
+    }
+}
 
 /// A node with one of its data directories. With a new directory it is another replica.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -6,7 +6,7 @@
 
 use model::TimeRange;
 
-use crate::growth::spares;
+use crate::growth::spares_for;
 use crate::replacement::is_up;
 use crate::{ClusterMap, Command, Generation, Group, GroupId, NodeId, NodeState, Replica, Zone};
 
@@ -147,7 +147,7 @@ pub(crate) fn substitute(map: &ClusterMap, group: &Group, leaving: &Replica) -> 
     let itself = (node.state == NodeState::Up).then(|| node.replica(&leaving.node));
     let learner = group.learner().filter(|learner| learner.leaving == *leaving && is_up(map, &learner.replica));
     let learner = learner.map(|learner| learner.replica.clone());
-    learner.or(itself).or_else(|| spares(map).get(&node.zone)?.first().cloned())
+    learner.or(itself).or_else(|| spares_for(map, group, &node.zone).into_iter().next())
 }
 
 #[cfg(test)]

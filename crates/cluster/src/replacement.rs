@@ -3,12 +3,13 @@
 //! A member is replaced if its node is lost or has come back with another data directory, or if an operator drains it.
 //! The spare begins as a learner, so that the member acknowledges writes for as long as it can ([`crate::next_handover`]).
 //! No member is replaced automatically while a whole zone or more than a third of the ingesters is missing. Such a
-//! failure of a network or a data centre ends by itself, and copying all data would make it worse.
+//! failure of a network or a data centre ends by itself, and copying all data would make it worse. A zone that is
+//! one machine ([`Zone::is_host`]) does not count as such.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::growth::spares;
+use crate::growth::spares_for;
 use crate::identity::names;
 use crate::{
     ClusterMap, Command, Feature, Group, GroupId, Learner, Node, NodeId, NodeState, PendingFeature, Replica, Role, Zone,
@@ -32,7 +33,7 @@ pub enum Obstacle {
         all: usize,
     },
     /// No ingester can take the place.
-    #[error("group {group} has no spare in zone {zone} for {leaving}: start an ingester there")]
+    #[error("group {group} has no spare {}", where_to_start(.zone, .leaving))]
     NoSpare {
         group: GroupId,
         /// The zone that needs a spare.
@@ -76,6 +77,14 @@ pub enum Obstacle {
     /// The node to drain is being replaced. Its samples may still be needed.
     #[error("group {group}: {node} is being replaced already, and must run until the new member is filled")]
     Leaving { group: GroupId, node: NodeId },
+}
+
+fn where_to_start(zone: &Zone, leaving: &Replica) -> String {
+    if zone.is_host() {
+        format!("for {leaving}: start a node on a machine that has no member of the group")
+    } else {
+        format!("in zone {zone} for {leaving}: start an ingester there")
+    }
 }
 
 /// What an operator accepts when a member is drained.
@@ -196,7 +205,7 @@ pub(crate) fn check_missing(map: &ClusterMap) -> Result<(), Obstacle> {
     let all = ingesters.len();
     let up = ingesters.iter().filter(|node| node.state == NodeState::Up).count();
     let is_missing = |zone: &Zone| ingesters.iter().all(|node| node.zone != *zone || node.state != NodeState::Up);
-    if let Some(node) = ingesters.iter().find(|node| is_missing(&node.zone)) {
+    if let Some(node) = ingesters.iter().find(|node| !node.zone.is_host() && is_missing(&node.zone)) {
         return Err(Obstacle::ZoneMissing(node.zone.clone()));
     }
     let missing = all - up;
@@ -218,7 +227,7 @@ fn replace(
     let is_wiped = itself != *leaving;
     let follows =
         is_wiped && node.state == NodeState::Up && may_join(&itself.node) && !map.is_node_drained(&itself.node);
-    let spare = || spares(map).get(&node.zone)?.iter().find(|spare| may_join(&spare.node)).cloned();
+    let spare = || spares_for(map, group, &node.zone).into_iter().find(|spare| may_join(&spare.node));
     let joining = if follows { Some(itself) } else { spare() };
     let no_spare = || Obstacle::NoSpare { group: id, zone: node.zone.clone(), leaving: leaving.clone() };
     let joining = joining.ok_or_else(no_spare)?;

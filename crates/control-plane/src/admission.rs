@@ -11,6 +11,8 @@ use proto::v1::AdmitVoterRequest;
 use raft::{Bootstrap, Node};
 use tokio::sync::watch;
 
+use crate::founders::{self, Verdict};
+
 /// Pause between attempts.
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -19,10 +21,12 @@ const SEARCH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Whether a ruler is a voter. `/-/ready` shows the text.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum VoterStatus {
+pub(crate) enum Admission {
     Member,
     /// The reason for which it waits.
     Waiting(String),
+    /// A node with all roles that has joined a running cluster. It does its other work without a vote.
+    NotListed,
 }
 
 pub(crate) struct VoterAdmission {
@@ -31,11 +35,13 @@ pub(crate) struct VoterAdmission {
     pub(crate) dialer: Dialer,
     pub(crate) caller: Caller,
     pub(crate) listed: Vec<String>,
+    /// For a node with all roles: the least number of nodes that found a cluster.
+    pub(crate) founders_min: Option<usize>,
 }
 
 impl VoterAdmission {
     /// Runs until it is aborted.
-    pub(crate) async fn run(self, publish: watch::Sender<VoterStatus>) {
+    pub(crate) async fn run(self, publish: watch::Sender<Admission>) {
         tokio::join!(self.join(publish), self.follow_moved_voters());
     }
 
@@ -50,15 +56,19 @@ impl VoterAdmission {
     }
 
     /// Tries until this ruler is a voter, and then until the group knows its current address.
-    async fn join(&self, publish: watch::Sender<VoterStatus>) {
+    async fn join(&self, publish: watch::Sender<Admission>) {
         loop {
             match self.attempt().await {
-                Ok(()) => break,
+                Ok(Admission::Member) => break,
+                Ok(other) => {
+                    publish.send_replace(other);
+                    tokio::time::sleep(SEARCH_INTERVAL).await;
+                }
                 Err(reason) => {
-                    let waiting = VoterStatus::Waiting(reason);
+                    let waiting = Admission::Waiting(reason);
                     let before = publish.send_replace(waiting.clone());
                     if before != waiting
-                        && let VoterStatus::Waiting(reason) = waiting
+                        && let Admission::Waiting(reason) = waiting
                     {
                         tracing::info!(reason, "not a voter of the control plane yet");
                     }
@@ -66,7 +76,7 @@ impl VoterAdmission {
             }
             tokio::time::sleep(PAUSE).await;
         }
-        publish.send_replace(VoterStatus::Member);
+        publish.send_replace(Admission::Member);
         while self.has_new_address() {
             if let Err(reason) = self.admit().await {
                 tracing::debug!(reason, "the group does not know the new address yet");
@@ -76,16 +86,22 @@ impl VoterAdmission {
     }
 
     /// `Err` has the reason for which the ruler has to wait.
-    async fn attempt(&self) -> Result<(), String> {
+    async fn attempt(&self) -> Result<Admission, String> {
+        if let Some(founders_min) = self.founders_min.filter(|_| !self.node.metrics().initialized) {
+            let replies = founders::ask(&self.dialer, &self.cluster, &self.listed).await;
+            match founders::judge(&self.node.peer(), &self.listed, founders_min, &replies)? {
+                Verdict::Found => {}
+                Verdict::AskForVote => return self.ask_for_vote().await,
+                Verdict::NotListed => return Ok(Admission::NotListed),
+            }
+        }
         match self.node.try_bootstrap(&self.cluster, &self.dialer, &self.listed).await {
             Ok(Bootstrap::Initialized) => {
                 tracing::info!(voters = ?self.listed, "initialised the control plane");
-                Ok(())
+                Ok(Admission::Member)
             }
-            Ok(Bootstrap::AlreadyMember) => Ok(()),
-            Ok(Bootstrap::NeedsAdmission) => {
-                self.admit().await.and_then(|()| Err("admitted; waiting for the log".into()))
-            }
+            Ok(Bootstrap::AlreadyMember) => Ok(Admission::Member),
+            Ok(Bootstrap::NeedsAdmission) => self.ask_for_vote().await,
             Ok(Bootstrap::WaitFor(id)) => Err(format!("waiting for ruler {id} to initialise the control plane")),
             Ok(Bootstrap::Unknown { address, reason, refused: false }) => {
                 Err(format!("waiting for the ruler at {address}: {reason}"))
@@ -98,6 +114,10 @@ impl VoterAdmission {
             Ok(Bootstrap::WrongList(why)) => Err(format!("--cluster.control-plane is wrong: {why}")),
             Err(error) => Err(error.to_string()),
         }
+    }
+
+    async fn ask_for_vote(&self) -> Result<Admission, String> {
+        self.admit().await.and_then(|()| Err("admitted; waiting for the log".into()))
     }
 
     async fn admit(&self) -> Result<(), String> {

@@ -273,7 +273,13 @@ impl ControlPlane for Control {
         self.leader.confirm().await.map_err(|why| status(&why))?;
         self.leader.check_program(&peer.name, &program).map_err(|why| refusal_status(&peer.name, &why))?;
         if !request.by_operator && !self.may_vote(&peer) {
-            let message = format!("{} at {} is not listed in --cluster.control-plane", peer.name, peer.address);
+            let message = format!(
+                "{} at {} is not listed in --cluster.control-plane={} of {}; `narthex admin add-voter {1}` gives it a vote",
+                peer.name,
+                peer.address,
+                self.listed.join(","),
+                self.node.peer().name
+            );
             tracing::warn!(reason = message, "a ruler was not admitted as a voter");
             return Err(Status::failed_precondition(message));
         }
@@ -371,6 +377,7 @@ impl ControlPlane for Control {
             program: Some(wire::program_message(&Program::this())),
             replication: self.leader.replication(),
             compactors: self.leader.compactors(),
+            listed: self.listed.clone(),
             problems: encode_problems(&self.health.all(now), now),
         }))
     }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{NodeState, members_to_replace, shortcomings};
+use cluster::{NodeState, members_to_replace};
 use process::Metrics;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -29,7 +29,6 @@ pub(crate) fn has_leader(node: &Node, lease: Duration) -> bool {
 }
 
 pub(crate) fn register(metrics: &Metrics, node: &Arc<Node>, lease: Duration) {
-    metrics.register_process();
     let ruler = ControlPlaneNode { node: node.clone(), lease };
     metrics.register(|r| r.register_collector(Box::new(ruler)));
 }
@@ -53,7 +52,6 @@ impl Collector for ControlPlaneNode {
         gauge("narthex_ruler_raft_log_index", "Index of the last log entry", raft.last_log.unwrap_or(0))?;
         gauge("narthex_ruler_raft_applied_index", "Index of the last entry applied", raft.last_applied.unwrap_or(0))?;
         gauge("narthex_ruler_raft_snapshot_index", "Last entry in the snapshot", raft.snapshot.unwrap_or(0))?;
-        gauge("narthex_cluster_map_version", "Version of the cluster map", map.version().0)?;
         gauge("narthex_cluster_nodes_up", "Nodes that heartbeat", in_state(NodeState::Up))?;
         gauge("narthex_cluster_nodes_down", "Nodes without a heartbeat for the lease", in_state(NodeState::Down))?;
         gauge("narthex_cluster_nodes_lost", "Nodes given up", in_state(NodeState::Lost))?;
@@ -64,9 +62,6 @@ impl Collector for ControlPlaneNode {
         gauge("narthex_cluster_members_lost", "Members of groups that have to be replaced", lost)?;
         let is_filling = |group: &&cluster::Group| group.joining().is_some();
         let filling = map.groups_in_use().filter(is_filling).count() as u64;
-        gauge("narthex_cluster_members_filling", "New members of groups that copy samples", filling)?;
-        gauge("narthex_cluster_replication_factor", "Members of a group", u64::from(map.replication_factor()))?;
-        let endangered = shortcomings(&map).iter().filter(|s| s.endangers()).count() as u64;
-        gauge("narthex_cluster_shortcomings", "Things that endanger a promise; /-/ready names them", endangered)
+        gauge("narthex_cluster_members_filling", "New members of groups that copy samples", filling)
     }
 }

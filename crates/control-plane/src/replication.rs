@@ -196,7 +196,8 @@ mod tests {
             ("c", "y", 0, Some(1), "y"),
             ("a", "z", 1, None, "z"),
         ] {
-            let bucket = Some(v1::BoundBucket { mark: mark.into(), accepted_ms, newest_start_ms, newest_group: 0 });
+            let bucket =
+                Some(v1::BoundBucket { mark: mark.into(), accepted_ms, newest_start_ms, ..Default::default() });
             let status = v1::IngesterStatus { member: Some(Default::default()), bucket, stays_spare: false };
             reports.on_report(&Replica { node: NodeId::new(node).unwrap(), incarnation: Incarnation(1) }, status);
             assert_eq!(reports.bucket().unwrap().mark, expected);

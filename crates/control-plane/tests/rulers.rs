@@ -10,7 +10,9 @@ use cluster::{
 };
 use control_plane::{Config, ControlPlaneNode};
 use harness::free_address;
-use membership::{CallError, Caller, Follower, Identity, JoinState, MapService, MapSource as _, Presence};
+use membership::{
+    CallError, Caller, ClusterClock, Follower, Identity, JoinState, MapService, MapSource as _, Presence, RoleStatus,
+};
 use model::{DurationMs, TimestampMs};
 use process::Process;
 use proto::Dialer;
@@ -26,8 +28,16 @@ const PATIENCE: Duration = Duration::from_secs(90);
 struct Rulers {
     dirs: TempDir,
     addresses: Vec<String>,
-    running: Vec<Option<ControlPlaneNode>>,
+    running: Vec<Option<Ruler>>,
     processes: Vec<Process>,
+}
+
+/// A voter with what its node adds.
+struct Ruler {
+    voter: ControlPlaneNode,
+    presence: Presence,
+    stop: watch::Sender<bool>,
+    listener: tokio::task::JoinHandle<()>,
 }
 
 impl Rulers {
@@ -44,13 +54,9 @@ impl Rulers {
 
     async fn open(&mut self, i: usize) {
         let config = Config {
-            program: cluster::Program::this(),
             cluster: "c".into(),
             node: NodeId::new(&format!("ruler-{i}")).unwrap(),
-            zone: Zone::new(&format!("z{i}")).unwrap(),
-            incarnation: Incarnation(100 + u64::try_from(i).unwrap()),
             storage: self.dirs.path().join(format!("{i}")),
-            grpc_listen: self.addresses[i].clone(),
             address: Address::new(&self.addresses[i]).unwrap(),
             control_plane: self.addresses.clone(),
             replication_factor: 3,
@@ -60,16 +66,41 @@ impl Rulers {
             downgrade_window: Duration::ZERO,
             move_lead: DurationMs::secs(2),
             evaluates_rules: false,
-            server_tls: None,
+            has_all_roles: false,
             dialer: Default::default(),
         };
         std::fs::create_dir_all(&config.storage).unwrap();
         self.processes[i] = Process::default();
-        self.running[i] = Some(ControlPlaneNode::start(config, Routes::builder(), &self.processes[i]).await.unwrap());
+        let joining = JoiningNode {
+            node: config.node.clone(),
+            roles: Roles::one(Role::Ruler),
+            zone: Zone::new(&format!("z{i}")).unwrap(),
+            address: config.address.clone(),
+            incarnation: Incarnation(100 + u64::try_from(i).unwrap()),
+            program: Program::this(),
+        };
+        let mut services = Routes::builder();
+        let voter = ControlPlaneNode::start(config, &mut services, &self.processes[i]).await.unwrap();
+        let (stop, stopped) = watch::channel(false);
+        services.add_service(MapService::server("c", voter.map_source(), stopped.clone()));
+        let server = Server::bind(&self.addresses[i], None, Limits::default()).await.unwrap();
+        let listener = tokio::spawn(server.serve(services.routes().into_axum_router(), stopped));
+        let caller = Caller::new(Dialer::default(), &self.addresses, voter.node().map());
+        let status = voter.status().clone();
+        let status =
+            Arc::new(move || RoleStatus { redirected_nodes: status.redirected_nodes(), ..RoleStatus::default() });
+        let identity = Identity { cluster: "c".into(), joining };
+        let presence = Presence::start_with_status(identity, caller, status, ClusterClock::new(process::clock::now));
+        self.running[i] = Some(Ruler { voter, presence, stop, listener });
     }
 
     async fn stop(&mut self, i: usize) {
-        self.running[i].take().unwrap().stop().await;
+        let Ruler { voter, presence, stop, listener } = self.running[i].take().unwrap();
+        drop(presence);
+        voter.hand_over().await;
+        stop.send_replace(true);
+        listener.await.unwrap();
+        voter.stop().await;
     }
 
     /// Stops all rulers. A process that ends while RocksDB's threads run is aborted.
@@ -82,14 +113,14 @@ impl Rulers {
     }
 
     fn ruler(&self, i: usize) -> &ControlPlaneNode {
-        self.running[i].as_ref().unwrap()
+        &self.running[i].as_ref().unwrap().voter
     }
 
     async fn leader(&self) -> usize {
         let deadline = Instant::now() + PATIENCE;
         loop {
             for (i, ruler) in self.running.iter().enumerate().filter_map(|(i, r)| Some((i, r.as_ref()?))) {
-                if ruler.node().confirm_leadership(Duration::from_secs(2)).await.is_ok() {
+                if ruler.voter.node().confirm_leadership(Duration::from_secs(2)).await.is_ok() {
                     return i;
                 }
             }

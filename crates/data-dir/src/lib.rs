@@ -11,7 +11,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 pub use lock::{DataDir, write_durably};
-pub use owner::{claim_for_cluster, claim_for_role};
+pub use owner::{NODE_FOLDER, claim_for_cluster, claim_for_node, claim_for_role};
 pub use quarantine::{quarantine, retire};
 pub use settled_time::SettledTime;
 
@@ -37,6 +37,12 @@ pub enum Error {
         path.display()
     )]
     OtherCluster { path: PathBuf, owner: String, cluster: cluster::ClusterId },
+    #[error(
+        "data directory {} has the data of a Prometheus, which a node of a cluster does not read; give another \
+         --storage.path, and move the history with `narthex tool import`",
+        .0.display()
+    )]
+    OfPrometheus(PathBuf),
     #[error("{action} {}", path.display())]
     Io { action: &'static str, path: PathBuf, source: io::Error },
 }

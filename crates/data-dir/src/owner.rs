@@ -1,7 +1,7 @@
 //! The role and the cluster that a data directory belongs to. Another role would ignore a part of what it holds, such as
 //! deletions, and another cluster would hide its history.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use cluster::ClusterId;
 
@@ -10,13 +10,34 @@ use crate::{Error, write_durably};
 /// Has the subcommand, and after a space the cluster of the samples.
 const FILE: &str = "owner";
 
+/// A node with all roles keeps everything in this folder. The names beside it are those of a single process.
+pub const NODE_FOLDER: &str = "node";
+
+/// The owner of a directory that has that folder, in messages.
+const NODE_COMMAND: &str = "all --cluster.control-plane";
+
+/// The folder of a node with all roles in the locked directory. Fails if the node would ignore samples beside it.
+pub fn claim_for_node(storage: &Path) -> Result<PathBuf, Error> {
+    let has = |name: &str| storage.join(name).exists();
+    if has("raft") || has("log") || has("map") {
+        let (recorded, _) = read(storage)?;
+        let owner = if recorded.is_empty() { "all".to_owned() } else { recorded };
+        return Err(Error::OtherRole { path: storage.into(), owner, role: NODE_COMMAND.to_owned() });
+    }
+    if has("wal") {
+        return Err(Error::OfPrometheus(storage.into()));
+    }
+    Ok(storage.join(NODE_FOLDER))
+}
+
 /// Records that the subcommand `role` uses the locked directory. Fails if it has the data of another one.
 pub fn claim_for_role(storage: &Path, role: &str) -> Result<(), Error> {
     let (recorded, _) = read(storage)?;
     let has = |name: &str| storage.join(name).exists();
     let owners = match (has("raft"), has("log"), has("map")) {
+        _ if storage.join(NODE_FOLDER).join("incarnation").exists() => &[NODE_COMMAND][..],
         _ if recorded == role => return Ok(()),
-        (false, false, false) => &[role][..],
+        (false, false, false) => &[role],
         _ if !recorded.is_empty() => &[recorded.as_str()],
         // Earlier versions recorded no role.
         (true, true, false) => &["all"],
@@ -85,6 +106,20 @@ mod tests {
             names.split(' ').for_each(|name| std::fs::create_dir(dir.path().join(name)).unwrap());
             assert_eq!(claim_for_role(dir.path(), role).is_ok(), is_accepted, "{recorded:?} {names} {role}");
         }
+    }
+
+    #[test]
+    fn a_node_with_all_roles_shares_its_directory_with_nobody() {
+        for (name, refusal) in [("log", "belongs to `narthex all`,"), ("wal", "has the data of a Prometheus")] {
+            let dir = tempfile::tempdir().unwrap();
+            std::fs::create_dir(dir.path().join(name)).unwrap();
+            assert!(claim_for_node(dir.path()).unwrap_err().to_string().contains(refusal), "{name}");
+        }
+        let dir = tempfile::tempdir().unwrap();
+        crate::DataDir::open(&claim_for_node(dir.path()).unwrap()).unwrap();
+        claim_for_node(dir.path()).unwrap();
+        let refused = claim_for_role(dir.path(), "all").unwrap_err().to_string();
+        assert!(refused.contains("belongs to `narthex all --cluster.control-plane`"), "{refused}");
     }
 
     #[test]

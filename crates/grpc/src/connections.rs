@@ -41,8 +41,17 @@ struct Pool {
     /// Version of the map with which the connections were last compared.
     version: Option<MapVersion>,
     nodes: BTreeMap<NodeId, NodeConnection>,
-    /// The member in this process, which is called directly.
-    own: Option<(Replica, Arc<dyn Member>)>,
+    own: Option<(Replica, OwnRoles)>,
+}
+
+/// The roles in this process, which are called directly.
+#[derive(Clone, Default)]
+pub struct OwnRoles {
+    pub member: Option<Arc<dyn Member>>,
+    pub store: Option<Arc<dyn Store>>,
+    pub tasks: Option<Arc<dyn TaskNode>>,
+    pub scraper: Option<Arc<dyn ScrapingNode>>,
+    pub ruler: Option<Arc<dyn EvaluatingNode>>,
 }
 
 struct NodeConnection {
@@ -67,9 +76,9 @@ impl Connections {
         Arc::new(Connections { cluster, dialer, limits, map, runtime, pool, newest_map })
     }
 
-    /// Sets the member in this process. Calls for `replica` go to it directly.
-    pub fn set_own_member(&self, replica: Replica, member: Arc<dyn Member>) {
-        self.pool.lock().own = Some((replica, member));
+    /// Changes the roles of `replica`, which is this process.
+    pub fn set_own(&self, replica: &Replica, change: impl FnOnce(&mut OwnRoles)) {
+        change(&mut self.pool.lock().own.get_or_insert_with(|| (replica.clone(), OwnRoles::default())).1);
     }
 
     fn link(&self, replica: &Replica, connected: &NodeConnection) -> Arc<Link> {
@@ -84,18 +93,22 @@ impl Connections {
         up.map(|(id, node)| (id.clone(), node.incarnation)).collect()
     }
 
-    /// Returns a client for each of these nodes.
+    /// Returns a client for each of these nodes, or the role of this process.
     fn each<T: ?Sized>(
         &self,
         map: &ClusterMap,
         nodes: Vec<(NodeId, Incarnation)>,
+        own: impl Fn(&OwnRoles) -> Option<Arc<T>>,
         remote: impl Fn(Arc<Link>) -> Arc<T>,
     ) -> Vec<(NodeId, Arc<T>)> {
         let mut pool = self.pool.lock();
         pool.follow(map);
         let found = nodes.into_iter().filter_map(|(node, incarnation)| {
-            let connected = pool.connect(self, map, &node)?;
-            let link = self.link(&Replica { node: node.clone(), incarnation }, connected);
+            let replica = Replica { node: node.clone(), incarnation };
+            if let Some(role) = pool.own(&replica).and_then(&own) {
+                return Some((node, role));
+            }
+            let link = self.link(&replica, pool.connect(self, map, &node)?);
             Some((node, remote(link)))
         });
         found.collect()
@@ -103,6 +116,10 @@ impl Connections {
 }
 
 impl Pool {
+    fn own(&self, replica: &Replica) -> Option<&OwnRoles> {
+        self.own.as_ref().filter(|(own, _)| own == replica).map(|(_, roles)| roles)
+    }
+
     /// Drops connections to nodes that left or have a new address.
     fn follow(&mut self, map: &ClusterMap) {
         if self.version == Some(map.version()) {
@@ -133,8 +150,8 @@ impl Members for Connections {
         let map = self.map.borrow().clone();
         let mut pool = self.pool.lock();
         pool.follow(&map);
-        if let Some((_, member)) = pool.own.as_ref().filter(|(own, _)| own == replica) {
-            return Some(member.clone());
+        if let Some(member) = pool.own(replica).and_then(|own| own.member.clone()) {
+            return Some(member);
         }
         let connected = pool.connect(self, &map, &replica.node)?;
         if let Some(member) = connected.members.get(&replica.incarnation) {
@@ -151,7 +168,9 @@ impl Members for Connections {
     fn task_node(&self, replica: &Replica) -> Option<Arc<dyn TaskNode>> {
         let map = self.map.borrow().clone();
         let nodes = vec![(replica.node.clone(), replica.incarnation)];
-        self.each::<dyn TaskNode>(&map, nodes, |link| Arc::new(RemoteTaskNode(link))).pop().map(|(_, node)| node)
+        self.each::<dyn TaskNode>(&map, nodes, |own| own.tasks.clone(), |link| Arc::new(RemoteTaskNode(link)))
+            .pop()
+            .map(|(_, node)| node)
     }
 
     fn newest_map(&self) -> Option<Arc<MapSummary>> {
@@ -164,7 +183,7 @@ impl Stores for Connections {
         let map = self.map.borrow().clone();
         let stores = map.nodes().filter(|(_, node)| node.state != NodeState::Left && node.roles.contains(Role::Store));
         let nodes = stores.map(|(id, node)| (id.clone(), node.incarnation)).collect();
-        self.each::<dyn Store>(&map, nodes, |link| Arc::new(RemoteStore(link)))
+        self.each::<dyn Store>(&map, nodes, |own| own.store.clone(), |link| Arc::new(RemoteStore(link)))
     }
 
     fn task_node(&self, store: &NodeId) -> Option<Arc<dyn TaskNode>> {
@@ -178,14 +197,16 @@ impl EvaluatingNodes for Connections {
         let map = self.map.borrow().clone();
         let nodes = Connections::up(&map, Role::Ruler);
         let has_rules = map.features().contains(Feature::Rules);
-        has_rules.then(|| self.each::<dyn EvaluatingNode>(&map, nodes, |link| Arc::new(RemoteRuler(link))))
+        has_rules.then(|| {
+            self.each::<dyn EvaluatingNode>(&map, nodes, |own| own.ruler.clone(), |link| Arc::new(RemoteRuler(link)))
+        })
     }
 }
 
 impl UsageNodes for Connections {
     fn usage_nodes(&self, role: Role) -> Vec<(NodeId, Arc<dyn UsageNode>)> {
         let map = self.map.borrow().clone();
-        self.each::<dyn UsageNode>(&map, Connections::up(&map, role), |link| Arc::new(RemoteUsage(link)))
+        self.each::<dyn UsageNode>(&map, Connections::up(&map, role), |_| None, |link| Arc::new(RemoteUsage(link)))
     }
 }
 
@@ -193,6 +214,6 @@ impl ScrapingNodes for Connections {
     fn scrapers(&self) -> Vec<(NodeId, Arc<dyn ScrapingNode>)> {
         let map = self.map.borrow().clone();
         let nodes = Connections::up(&map, Role::Scraper);
-        self.each::<dyn ScrapingNode>(&map, nodes, |link| Arc::new(RemoteScraper(link)))
+        self.each::<dyn ScrapingNode>(&map, nodes, |own| own.scraper.clone(), |link| Arc::new(RemoteScraper(link)))
     }
 }

@@ -23,7 +23,7 @@ mod tests;
 pub mod tls;
 mod windows_header;
 
-pub use connections::Connections;
+pub use connections::{Connections, OwnRoles};
 pub use service::{
     IngesterService, Own, RefusedBatches, RulesService, ScraperService, StoreService, TasksService, UsageService,
 };

@@ -33,8 +33,8 @@ const PEERS_MAX: usize = 64;
 
 /// Follows the map until it is dropped.
 pub struct Follower {
-    held: Arc<HeldMap>,
-    task: JoinHandle<()>,
+    follow_task: Arc<FollowTask>,
+    tasks: Vec<JoinHandle<()>>,
 }
 
 struct FollowTask {
@@ -43,7 +43,8 @@ struct FollowTask {
     control_plane: Vec<String>,
     dialer: Dialer,
     held: Arc<HeldMap>,
-    file: Option<MapFile>,
+    /// Locked while it is written.
+    file: Option<tokio::sync::Mutex<MapFile>>,
     clock: fn() -> TimestampMs,
 }
 
@@ -87,14 +88,20 @@ impl Follower {
             }
             let cluster = cluster.to_owned();
             let control_plane = control_plane.to_vec();
-            let follow_task = FollowTask { cluster, own, control_plane, dialer, held: Arc::clone(&held), file, clock };
-            Follower { held, task: tokio::spawn(follow_task.run()) }
+            let file = file.map(tokio::sync::Mutex::new);
+            let follow_task = Arc::new(FollowTask { cluster, own, control_plane, dialer, held, file, clock });
+            Follower { tasks: vec![tokio::spawn(Arc::clone(&follow_task).run())], follow_task }
         })
+    }
+
+    /// Also takes the maps of a voter in this process. Its peers may be nodes that only pass on what they hold.
+    pub fn follow_voter(&mut self, voter: Arc<dyn MapSource>) {
+        self.tasks.push(tokio::spawn(Arc::clone(&self.follow_task).follow_voter(voter)));
     }
 
     /// The newest map, for [`crate::MapService`].
     pub fn held(&self) -> Arc<HeldMap> {
-        Arc::clone(&self.held)
+        Arc::clone(&self.follow_task.held)
     }
 }
 
@@ -140,7 +147,7 @@ fn map_client(dialer: &Dialer, address: &str) -> Result<ClusterMapClient<Channel
 
 impl Drop for Follower {
     fn drop(&mut self) {
-        self.task.abort();
+        self.tasks.iter().for_each(JoinHandle::abort);
     }
 }
 
@@ -167,7 +174,23 @@ fn chain(error: &dyn std::error::Error) -> String {
 }
 
 impl FollowTask {
-    async fn run(self) {
+    async fn follow_voter(self: Arc<FollowTask>, voter: Arc<dyn MapSource>) {
+        let mut maps = voter.map();
+        loop {
+            let map = maps.borrow_and_update().clone();
+            // The leader lists a node that holds the map of another cluster.
+            if let Some(age) = voter.age()
+                && self.held.adopt(ClusterMap::clone(&map), age) == Ok(true)
+            {
+                self.save(age).await;
+            }
+            if let Ok(Err(_closed)) = tokio::time::timeout(KEEPALIVE_INTERVAL, maps.changed()).await {
+                return;
+            }
+        }
+    }
+
+    async fn run(self: Arc<FollowTask>) {
         let mut peers = VecDeque::new();
         let mut last_logged: Option<String> = None;
         loop {
@@ -267,7 +290,9 @@ impl FollowTask {
     }
 
     async fn save(&self, age: Duration) {
-        let Some(file) = self.file.clone() else { return };
+        let Some(file) = &self.file else { return };
+        let locked = file.lock().await;
+        let file = locked.clone();
         let map = self.held.map().borrow().clone();
         let as_of = (self.clock)().0.saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
         let saved = tokio::task::spawn_blocking(move || file.save(&map, TimestampMs(as_of))).await;

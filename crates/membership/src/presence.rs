@@ -4,11 +4,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::{Command, Features, JoiningNode, Replica, RuleGroupId, TenantsNews, TenantsReporter};
+use cluster::{Command, Features, JoiningNode, Replica, Roles, RuleGroupId, TenantsNews, TenantsReporter};
 use futures::future::BoxFuture;
 use proto::v1::{
-    CompactorReport, CompactorStatus, HeartbeatRequest, IngesterStatus, JoinRequest, LeaveRequest, Replication,
-    ReportReply, ReportRequest, Upgrade,
+    CompactorReport, CompactorStatus, HeartbeatRequest, IngesterStatus, JoinReply, JoinRequest, LeaveRequest,
+    Replication, ReportReply, ReportRequest, Upgrade,
 };
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -140,6 +140,7 @@ struct News {
 /// Keeps a node in the cluster. Dropping it stops the heartbeats.
 pub struct Presence {
     reporter: Reporter,
+    status: StatusSource,
     join_state: watch::Receiver<JoinState>,
     upgrade: watch::Receiver<Option<Upgrade>>,
     replication: watch::Receiver<Option<Replication>>,
@@ -154,16 +155,25 @@ pub struct Presence {
 impl Presence {
     /// Starts to join. Joining and heartbeats continue until this is dropped.
     pub fn start(identity: Identity, caller: Caller) -> Presence {
-        Presence::start_with_status(identity, caller, Arc::new(RoleStatus::default))
+        Presence::start_with_status(
+            identity,
+            caller,
+            Arc::new(RoleStatus::default),
+            ClusterClock::new(process::clock::now),
+        )
     }
 
-    /// Like [`Presence::start`], for a role that reports its status.
-    pub fn start_with_status(identity: Identity, caller: Caller, status: StatusSource) -> Presence {
+    /// Like [`Presence::start`], for a role that reports its status. The replies set `clock`.
+    pub fn start_with_status(
+        identity: Identity,
+        caller: Caller,
+        status: StatusSource,
+        clock: ClusterClock,
+    ) -> Presence {
         let (publish, join_state) = watch::channel(JoinState::Joining);
         let (publish_upgrade, upgrade) = watch::channel(None);
         let (publish_replication, replication) = watch::channel(None);
         let (publish_compactors, compactors) = watch::channel(Vec::new());
-        let clock = ClusterClock::new(process::clock::now);
         let problems = Arc::new(OnceLock::new());
         let tenants = Arc::new(OnceLock::new());
         let reach = Arc::new(OnceLock::new());
@@ -176,9 +186,10 @@ impl Presence {
             replication: publish_replication,
             compactors: publish_compactors,
         };
-        let task = tokio::spawn(run(identity.clone(), caller.clone(), status, publish, news));
+        let task = tokio::spawn(run(identity.clone(), caller.clone(), status.clone(), publish, news));
         Presence {
             reporter: Reporter::new(identity, caller),
+            status,
             join_state,
             upgrade,
             replication,
@@ -228,11 +239,6 @@ impl Presence {
         self.compactors.clone()
     }
 
-    /// The time of the cluster.
-    pub fn clock(&self) -> ClusterClock {
-        self.clock.clone()
-    }
-
     /// Reports what only this node can know. See `ControlPlane.Report`.
     #[inline(never)]
     pub fn report<'a>(&'a self, command: &'a Command) -> BoxFuture<'a, Result<(), CallError>> {
@@ -257,6 +263,20 @@ impl Presence {
             }
         })
     }
+
+    /// Stays a member with only these roles, so that other nodes take the rest of its work without waiting for the lease
+    /// to expire. Gives up after `timeout`. Sends no heartbeats afterwards.
+    #[inline(never)]
+    pub fn keep_roles(self, roles: Roles, timeout: Duration) -> BoxFuture<'static, Result<(), CallError>> {
+        Box::pin(async move {
+            self.task.abort();
+            let mut identity = self.reporter.identity.clone();
+            identity.joining.roles = roles;
+            // Cancel-safe because the control plane also notices missing heartbeats.
+            let joined = tokio::time::timeout(timeout, try_join(&identity, &self.reporter.caller, &self.status)).await;
+            joined.unwrap_or(Err(CallError::Unavailable(None))).map(drop)
+        })
+    }
 }
 
 impl Drop for Presence {
@@ -276,15 +296,8 @@ async fn run(identity: Identity, caller: Caller, status: StatusSource, publish: 
 /// Returns when the node has joined.
 async fn join(identity: &Identity, caller: &Caller, status: &StatusSource, publish: &watch::Sender<JoinState>) {
     loop {
-        let ingester = status().ingester;
-        let held_map = caller.held_map();
-        let request = JoinRequest { ingester, held_map, ..wire::join_request(&identity.cluster, &identity.joining) };
-        let reply = caller.call_within(ANSWER_TIMEOUT, SlowLeader::RetryLast, |mut client| {
-            let request = request.clone();
-            async move { client.join(request).await }
-        });
         // Cancel-safe because joining twice has no further effect.
-        match tokio::time::timeout(CALL_TIMEOUT, reply).await {
+        match tokio::time::timeout(CALL_TIMEOUT, try_join(identity, caller, status)).await {
             Ok(Ok(reply)) => {
                 tracing::info!(node = %identity.joining.node, map_version = reply.map_version, "joined the cluster");
                 publish.send_replace(JoinState::Joined);
@@ -304,6 +317,17 @@ async fn join(identity: &Identity, caller: &Caller, status: &StatusSource, publi
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
+}
+
+async fn try_join(identity: &Identity, caller: &Caller, status: &StatusSource) -> Result<JoinReply, CallError> {
+    let ingester = status().ingester;
+    let held_map = caller.held_map();
+    let request = JoinRequest { ingester, held_map, ..wire::join_request(&identity.cluster, &identity.joining) };
+    let reply = caller.call_within(ANSWER_TIMEOUT, SlowLeader::RetryLast, |mut client| {
+        let request = request.clone();
+        async move { client.join(request).await }
+    });
+    reply.await
 }
 
 /// Under an older leader, each node obeys its own file.

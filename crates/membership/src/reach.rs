@@ -33,6 +33,8 @@ pub enum Job {
     Of(Role),
     /// A ruler that evaluates no rules.
     Voter,
+    /// A node with all roles.
+    All,
 }
 
 impl Job {
@@ -40,7 +42,13 @@ impl Job {
         match self {
             Job::Of(role) => role,
             Job::Voter => Role::Ruler,
+            Job::All => Role::Querier,
         }
+    }
+
+    /// What messages call such a node.
+    pub fn name(self) -> &'static str {
+        if self == Job::All { "node" } else { self.role().as_str() }
     }
 
     /// Every node needs all rulers, because each may lead. Ingesters learn about their peers when they pull.
@@ -49,12 +57,12 @@ impl Job {
             Job::Voter | Job::Of(Role::Ingester | Role::Compactor) => &[Role::Ruler],
             Job::Of(Role::Distributor | Role::Scraper) => &[Role::Ruler, Role::Ingester],
             Job::Of(Role::Ruler | Role::Store) => &[Role::Ruler, Role::Ingester, Role::Store],
-            Job::Of(Role::Querier) => &[Role::Ruler, Role::Ingester, Role::Store, Role::Scraper],
+            Job::All | Job::Of(Role::Querier) => &[Role::Ruler, Role::Ingester, Role::Store, Role::Scraper],
         }
     }
 
     fn serves_users(self) -> bool {
-        matches!(self, Job::Of(Role::Distributor | Role::Querier))
+        matches!(self, Job::All | Job::Of(Role::Distributor | Role::Querier))
     }
 
     fn can_stand_by(self) -> bool {
@@ -128,7 +136,7 @@ impl Reach {
     pub fn not_ready_reason(&self) -> Option<String> {
         let lacking = self.report().filter(|_| self.0.job.serves_users())?;
         let lacking = describe(&lacking).filter(|_| lacking.stands_by || self.is_isolated())?;
-        Some(format!("this node is cut off: it reaches {lacking}; use another {}", self.0.job.role().as_str()))
+        Some(format!("this node is cut off: it reaches {lacking}; use another {}", self.0.job.name()))
     }
 
     /// What this node sends with a heartbeat. `None` until it can know.
@@ -196,7 +204,7 @@ impl Reach {
         };
         let groups = map.groups_in_use().filter(lacks_quorum).count();
         let mut stores = self.probed(map).filter(|(_, node)| node.roles.contains(Role::Store)).peekable();
-        let lacks_stores = stores.peek().is_some() && !stores.any(|(id, _)| reaches(id));
+        let lacks_stores = self.0.job != Job::All && stores.peek().is_some() && !stores.any(|(id, _)| reaches(id));
         v1::Reach { lacking_groups: u32::try_from(groups).unwrap_or(u32::MAX), lacks_stores, stands_by: false }
     }
 
@@ -218,7 +226,7 @@ impl Reach {
         // What it would lack anyway, because nodes are down, is another problem.
         let anyway = describe(&self.lacking(&map, |node| is_up(&map, node)));
         let lacking = report.as_ref().and_then(describe).filter(|lacking| Some(lacking) != anyway.as_ref());
-        let role = self.0.job.role().as_str();
+        let role = self.0.job.name();
         let (severity, effect) = match lacking {
             None => (Severity::Warning, String::new()),
             Some(lacking) if report.is_some_and(|report| report.stands_by) => {

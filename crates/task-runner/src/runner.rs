@@ -90,6 +90,21 @@ impl Runner {
     }
 }
 
+/// The runners of a node that is an ingester and a store.
+pub struct Runners {
+    pub head: Arc<dyn TaskNode>,
+    pub blocks: Arc<dyn TaskNode>,
+}
+
+impl TaskNode for Runners {
+    fn run(&self, request: TaskRequest) -> BoxStream<'static, TaskMessage> {
+        match request.input {
+            TaskInput::Head(_) => self.head.run(request),
+            TaskInput::Blocks { .. } => self.blocks.run(request),
+        }
+    }
+}
+
 /// The messages that follow the reports of progress.
 type Outcome = BoxStream<'static, TaskMessage>;
 

@@ -7,6 +7,7 @@
 //!
 //! It decides when to merge and delete. Which blocks belong together is decided by `compaction`.
 
+mod agreement;
 mod applying;
 mod backup_api;
 mod census;
@@ -37,6 +38,7 @@ mod status;
 mod succession;
 mod tenancy;
 
+pub use agreement::{OwnRetention, RetentionAgreement};
 pub use block::Format;
 pub use compactor::{Compactor, Error};
 pub use config::{Clock, Config, ExpiryScope, ForgetDeletions, Policy};

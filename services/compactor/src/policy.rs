@@ -59,6 +59,13 @@ impl Policy {
         self.format.filter(|format| *format == Format::Prometheus || self.allows_parquet)
     }
 
+    pub fn check_cluster_retention(time: Option<DurationMs>) -> Result<(), RetentionTooShort> {
+        match time {
+            Some(time) if time != DurationMs::ZERO && time < CLUSTER_RETENTION_MIN => Err(RetentionTooShort(time)),
+            _ => Ok(()),
+        }
+    }
+
     /// For a compactor of a cluster. A `time` or `size` of zero is no limit.
     pub fn of_cluster(
         time: DurationMs,
@@ -66,9 +73,7 @@ impl Policy {
         delete_delay: DurationMs,
         small_window: ByteSize,
     ) -> Result<Policy, RetentionTooShort> {
-        if time != DurationMs::ZERO && time < CLUSTER_RETENTION_MIN {
-            return Err(RetentionTooShort(time));
-        }
+        Policy::check_cluster_retention(Some(time))?;
         Ok(Policy {
             merges: true,
             format: None,

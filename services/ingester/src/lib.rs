@@ -48,6 +48,7 @@ pub use cut::CutError;
 pub use fill::ReportFilled;
 pub use ingester::{Ingester, LogFailed, OpenError, Status};
 pub use log_reader::LoggedBatches;
+pub use node::readiness::REPAIRED;
 pub use node::{Node, NodeConfig, NodeError};
 pub use progress::ReplayProgress;
 pub use pull::{PeerStatus, PullFailure, PullLimits};

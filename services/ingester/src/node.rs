@@ -24,7 +24,7 @@ use tokio::task::{JoinError, JoinHandle};
 use tracing::{error, info};
 
 use crate::member_slot::{MemberSlot, entry_of};
-use crate::{BucketStatus, Ingester, OpenError, ReplayProgress, Sync as WalSync};
+use crate::{BucketStatus, OpenError, ReplayProgress, Sync as WalSync};
 
 /// How often a loss is reported until the control plane accepts it.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -52,8 +52,8 @@ pub struct NodeConfig {
     /// Sends a command to the control plane.
     pub report: Arc<dyn Fn(Command) -> Answer<()> + Send + Sync>,
     pub members: Arc<dyn Members>,
-    /// Called when the node has become a member, before it answers as one.
-    pub on_joined: Box<dyn Fn(Arc<Ingester>) + Send + Sync>,
+    /// Called with [`Node::member`] before the node makes its first call.
+    pub on_start: Box<dyn Fn(Arc<dyn Member>) + Send + Sync>,
     /// For `remote_write`.
     pub transport: Arc<dyn Transport>,
     pub process: Process,
@@ -116,6 +116,7 @@ impl Node {
         drop(tokio::spawn(time.clone().keep(config.stop.subscribe())));
         let is_member = entry_of(&config.map.borrow(), &config.replica).is_some();
         let slot = MemberSlot::default();
+        (config.on_start)(Arc::new(slot.clone()));
         let is_replaced = AtomicBool::new(false);
         let context = Arc::new(Context { config, bucket, bucket_status, time, slot, is_replaced });
         let weak = Arc::downgrade(&context);
@@ -145,6 +146,11 @@ impl Node {
     /// Answers the calls of other nodes.
     pub fn member(&self) -> Arc<dyn Member> {
         Arc::new(self.context.slot.clone())
+    }
+
+    /// The settled clock of the data directory, which this node keeps.
+    pub fn time(&self) -> SettledTime {
+        self.context.time.clone()
     }
 
     /// One line for each reason why the node cannot do its job.

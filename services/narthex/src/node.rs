@@ -1,9 +1,10 @@
-//! A node of a cluster: what all roles except the ruler have in common.
+//! A node of a cluster: what all roles have in common.
 //!
 //! A node listens for HTTP and gRPC, follows the cluster map and passes it on, joins the cluster, sends heartbeats, and
-//! stops in order. Before it joins, the role starts on it and returns a [`RunningRole`].
+//! stops in order. Before it joins, each of its roles adds its [`Parts`] to the [`Node`].
 
 mod metrics;
+mod shared;
 mod status_routes;
 #[cfg(test)]
 mod tests;
@@ -11,30 +12,38 @@ mod tests;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use active_config::{ActiveConfig, Reloaders, Source, SupportedParts};
 use anyhow::bail;
 use axum::Router;
+use axum::extract::Request;
+use axum::response::IntoResponse;
 use cluster::{ClusterMap, Incarnation, JoiningNode, Replica, Role, Roles};
 use data_dir::DataDir;
 use futures::future::BoxFuture;
-use grpc::{Connections, Own};
+use grpc::{Connections, Own, TasksService};
 use ingester::ReplayProgress;
 use limits::Memory;
 use membership::{
-    Caller, Follower, HeldMap, Identity, Job, JoinState, MapFile, MapService, MapSource, Presence, Reach, Reporter,
-    RoleStatus, ShortcomingTimes, StatusSource, log_changes,
+    Caller, ClusterClock, Follower, Identity, Job, JoinState, MapFile, MapService, MapSource, Presence, Reach,
+    Reporter, RoleStatus, ShortcomingTimes, log_changes,
 };
+use model::DurationMs;
 use process::{Process, clock};
+use proto::Dialer;
+use ruler::Ruler;
 use server::Server;
 use tenant_access::Access;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tonic::service::{Routes, RoutesBuilder};
+use tower::ServiceExt;
 use tracing::{error, info, warn};
 
-use crate::flags::NodeFlags;
+use crate::flags::{ConfigFlags, FlagValues, NodeFlags, VoterFlags, reload_together};
 use crate::route_log::log_routes;
 use crate::startup::{CloseListeners, RunningProcess, block_on, listen_http, stop_signal};
 use crate::startup_router::StartupRouter;
-use crate::status::problem_routes;
+use crate::status::{config_routes, problem_routes, process_routes};
 use status_routes::StatusRoutes;
 
 /// A refusal that lasts longer than a lease is permanent. A node that was killed and restarts with another address is
@@ -44,32 +53,72 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_secs(20);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Open connections from other nodes.
 const GRPC_CONNECTIONS_MAX: usize = 4096;
+/// The roles of `narthex ruler`.
+const RULER: Roles = Roles::one(Role::Ruler);
 
-/// How a role behaves as a node.
-#[derive(Clone, Debug)]
-pub(crate) struct Kind {
-    pub(crate) role: Role,
-    /// Whether the node has a data directory, which holds its incarnation and a copy of the cluster map. Without one,
-    /// each start has a new incarnation.
-    pub(crate) has_disk: bool,
-    /// Whether a node that stops remains in the cluster map, because it will come back. Otherwise it leaves.
-    pub(crate) stays_member: bool,
+/// What a node needs before its roles are added.
+pub(crate) struct Setup {
+    pub(crate) roles: Roles,
+    pub(crate) flags: NodeFlags,
+    pub(crate) values: FlagValues,
+    pub(crate) memory: Memory,
+    /// `None` if no role reads a configuration.
+    pub(crate) config: Option<ConfigSetup>,
+    /// For a ruler.
+    pub(crate) voter: Option<VoterFlags>,
+}
+
+pub(crate) struct ConfigSetup {
+    pub(crate) source: Source,
+    pub(crate) supported: SupportedParts,
+    pub(crate) enable_lifecycle: bool,
+}
+
+impl Setup {
+    /// A node with one role, and without a configuration.
+    pub(crate) fn of(role: Role, flags: &NodeFlags, values: FlagValues, memory: Memory) -> Setup {
+        Setup { roles: Roles::one(role), flags: flags.clone(), values, memory, config: None, voter: None }
+    }
+
+    pub(crate) fn with_config(self, flags: &ConfigFlags, source: Source, supported: SupportedParts) -> Setup {
+        Setup { config: Some(ConfigSetup { source, supported, enable_lifecycle: flags.enable_lifecycle }), ..self }
+    }
+
+    /// The data directory holds the node's incarnation. Without one, each start has a new incarnation.
+    fn has_disk(&self) -> bool {
+        self.roles.iter().any(|role| matches!(role, Role::Ingester | Role::Ruler | Role::Store | Role::Compactor))
+    }
+
+    fn job(&self) -> Job {
+        match Vec::from_iter(self.roles.iter())[..] {
+            [Role::Ruler] if self.config.is_none() => Job::Voter,
+            [role] => Job::Of(role),
+            _ => Job::All,
+        }
+    }
 }
 
 /// A node that listens and follows the cluster map, but has not joined yet.
 pub(crate) struct Node {
+    roles: Roles,
+    pub(crate) flags: NodeFlags,
+    pub(crate) values: FlagValues,
     /// Cluster, name and incarnation of this node.
     pub(crate) own: Own,
     /// The newest cluster map. Empty until a peer or the copy on disk provides one.
     pub(crate) map: watch::Receiver<Arc<ClusterMap>>,
     /// The same map with its age.
-    pub(crate) held: Arc<HeldMap>,
+    pub(crate) held: Arc<dyn MapSource>,
     /// Whether the data directory had a cluster map when the node started. Then the node follows no other cluster.
     pub(crate) had_map: bool,
-    /// Connections to members, stores and scrapers. An ingester registers itself with `set_own_member`.
+    /// Connections to other nodes. A role registers itself with `set_own`, so that this node calls it directly.
     pub(crate) connections: Arc<Connections>,
-    /// Reports lost samples to the control plane.
+    /// Sends commands to the control plane.
     pub(crate) reporter: Reporter,
+    pub(crate) reach: Reach,
+    pub(crate) clock: ClusterClock,
+    /// The voter of a ruler, which runs already.
+    ruler: Option<Ruler>,
     pub(crate) process: Process,
     pub(crate) access: Access,
     /// Send `true` to stop the node as a signal would.
@@ -80,204 +129,374 @@ pub(crate) struct Node {
     pub(crate) replay: ReplayProgress,
     /// The leader's last report on the ingesters. Set when the node begins to join.
     pub(crate) replication: Arc<OnceLock<watch::Receiver<Option<proto::v1::Replication>>>>,
+    config: Option<Arc<ActiveConfig>>,
+    shared: shared::Shared,
+    pub(crate) parts: Parts,
 }
 
 /// Makes lines for `/-/ready`.
-pub(crate) type StatusLines = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
-/// A step of stopping. It begins when it is awaited.
+pub(crate) type StatusLines = Box<dyn Fn() -> Vec<String> + Send + Sync>;
+/// Adds what a role reports about itself to a heartbeat.
+pub(crate) type StatusPart = Box<dyn Fn(&mut RoleStatus) + Send + Sync>;
+/// A step of starting or stopping. It begins when it is awaited.
 pub(crate) type Step = BoxFuture<'static, anyhow::Result<()>>;
 
-/// What a started role adds to its node.
-pub(crate) struct RunningRole {
-    /// HTTP routes. Those of every node (`/-/healthy`, `/-/ready`, `/metrics`, `/cluster`, `/api/v1/status/cluster`)
-    /// take precedence.
-    pub(crate) router: Router,
-    /// gRPC services, besides the one for the cluster map.
+/// What roles add to their node.
+#[derive(Default)]
+pub(crate) struct Parts {
+    router: Router,
+    reloaders: Reloaders,
+    /// gRPC services, besides those for the cluster map, the voter and tasks.
     pub(crate) services: RoutesBuilder,
     /// The listener of OTLP over gRPC, with its router.
     pub(crate) otlp: Option<(Server, Router)>,
-    /// One line for each reason why the role cannot do its job.
-    pub(crate) not_ready_reasons: StatusLines,
+    /// Run when the reloaders have the configuration, before the node joins.
+    pub(crate) on_configured: Vec<Step>,
+    /// One line for each reason why a role cannot do its job.
+    pub(crate) not_ready_reasons: Vec<StatusLines>,
     /// Other lines for `/-/ready`, which do not change its status.
-    pub(crate) notes: StatusLines,
-    /// What the role reports about itself with each heartbeat.
-    pub(crate) status: StatusSource,
-    /// Whether the node leaves the cluster when it stops, although its role normally stays a member.
-    pub(crate) leaves: Arc<dyn Fn() -> bool + Send + Sync>,
-    /// Runs when the node has left the cluster map but still answers requests: a scraper continues until others have
-    /// taken over its targets.
-    pub(crate) wind_down: Step,
-    /// Runs when the node no longer answers requests.
-    pub(crate) stop: Step,
+    pub(crate) notes: Vec<StatusLines>,
+    pub(crate) status: Vec<StatusPart>,
+    /// Whether the node leaves the cluster when it stops, although it is an ingester.
+    pub(crate) is_replaced: Option<Box<dyn Fn() -> bool + Send + Sync>>,
+    /// Run when the node has given up its roles but still answers requests: a scraper continues until
+    /// others have taken over its targets.
+    pub(crate) wind_down: Vec<Step>,
+    /// Run in reverse order, when the node no longer answers requests.
+    pub(crate) stop: Vec<Step>,
 }
 
-impl RunningRole {
-    /// A role that adds nothing.
-    pub(crate) fn idle() -> RunningRole {
-        RunningRole {
-            router: Router::new(),
-            services: Routes::builder(),
-            otlp: None,
-            not_ready_reasons: Arc::new(Vec::new),
-            notes: Arc::new(Vec::new),
-            status: Arc::new(RoleStatus::default),
-            leaves: Arc::new(|| false),
-            wind_down: Box::pin(async { Ok(()) }),
-            stop: Box::pin(async { Ok(()) }),
-        }
+impl Node {
+    pub(crate) fn has(&self, role: Role) -> bool {
+        self.roles.contains(role)
+    }
+
+    pub(crate) fn has_all_roles(&self) -> bool {
+        self.roles == Roles::ALL
+    }
+
+    /// Only for roles whose [`Setup`] has one.
+    pub(crate) fn config(&self) -> Arc<ActiveConfig> {
+        self.config.clone().expect("the role has a configuration")
+    }
+
+    /// Only for a node whose [`Setup`] has a voter.
+    pub(crate) fn ruler(&self) -> &Ruler {
+        self.ruler.as_ref().expect("the node is a ruler")
+    }
+
+    /// Adds HTTP routes. Those of every node (`/-/healthy`, `/-/ready`, `/metrics`, `/cluster`,
+    /// `/api/v1/status/cluster`) take precedence.
+    pub(crate) fn route(&mut self, router: Router) {
+        self.parts.router = std::mem::take(&mut self.parts.router).merge(router);
+    }
+
+    /// Appends reloaders.
+    pub(crate) fn reload(&mut self, append: impl FnOnce(Reloaders) -> Reloaders) {
+        self.parts.reloaders = append(std::mem::take(&mut self.parts.reloaders));
     }
 }
 
 /// Runs a node until a signal stops it or the cluster refuses it permanently.
-pub(crate) fn run(
-    kind: Kind,
-    flags: &NodeFlags,
-    memory: Memory,
-    start_role: impl AsyncFnOnce(&Node) -> anyhow::Result<RunningRole>,
-) -> anyhow::Result<()> {
-    block_on(run_until(kind, flags.clone(), memory, start_role, stop_signal()))
+pub(crate) fn run(setup: Setup, add_roles: impl AsyncFnOnce(&mut Node) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    block_on(run_until(setup, add_roles, stop_signal()))
 }
 
 async fn run_until(
-    kind: Kind,
-    flags: NodeFlags,
-    memory: Memory,
-    start_role: impl AsyncFnOnce(&Node) -> anyhow::Result<RunningRole>,
+    setup: Setup,
+    add_roles: impl AsyncFnOnce(&mut Node) -> anyhow::Result<()>,
     stop_signal: impl Future<Output = anyhow::Result<()>>,
 ) -> anyhow::Result<()> {
-    // Mistakes of the user are reported before anything starts.
-    let (grpc_listen, address) = flags.grpc_addresses()?;
-    let process = crate::environment::process(memory);
-    let (server_tls, dialer) = flags.grpc_tls(&process)?;
-    let data = if kind.has_disk { Some(DataDir::open(&flags.storage.path)?) } else { None };
-    if kind.has_disk {
-        data_dir::claim_for_role(&flags.storage.path, kind.role.as_str())?;
+    let (mut node, mut host) = open(&setup).await?;
+    let start = async {
+        add_roles(&mut node).await?;
+        configure(&mut node, &setup).await
+    };
+    let mut stop_signal = std::pin::pin!(stop_signal);
+    let started = tokio::select! {
+        // Not cancel-safe, and need not be: the process ends.
+        started = start => started.map(|()| true),
+        signalled = &mut stop_signal => signalled.map(|()| false),
+    };
+    if !matches!(started, Ok(true)) {
+        // The process would crash if it ended while the threads of the Raft log run.
+        if let Some(ruler) = node.ruler {
+            ruler.control_plane.stop().await;
+        }
+        return started.map(drop);
+    }
+    let presence = join(&mut node, &mut host, &setup);
+    let refusal = tokio::select! {
+        // Cancel-safe because both only wait.
+        stopping = host.running.wait(stop_signal) => stopping.map(|()| None)?,
+        // The control plane needs the vote of a ruler, too, that is no member.
+        reason = permanent_refusal(presence.join_state()), if setup.roles != RULER => Some(reason),
+    };
+    let JoiningNode { node: name, address, .. } = host.identity.joining.clone();
+    stop(node, host, presence, refusal.is_some()).await?;
+    match refusal {
+        Some(reason) => bail!("the cluster refuses this node: {reason}. This node is {name} at {address}"),
+        None => Ok(()),
+    }
+}
+
+/// The parts of a node that its roles do not see.
+struct Host {
+    running: RunningProcess,
+    http: StartupRouter,
+    /// The gRPC services of the roles, once they are added.
+    grpc: Arc<OnceLock<Router>>,
+    /// `None` for a ruler, which has the map of its voter.
+    follower: Option<Follower>,
+    identity: Identity,
+    caller: Caller,
+    noticed: ShortcomingTimes,
+    /// For gRPC and heartbeats. Those of a ruler run on the threads of its voter.
+    threads: Handle,
+}
+
+/// Reads what a user can get wrong, then listens, starts the voter and follows the cluster map.
+async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
+    let Setup { roles, flags, .. } = setup;
+    let cluster = &flags.cluster;
+    let storage = &flags.storage.path;
+    let (grpc_listen, address) = cluster.grpc_addresses()?;
+    setup.voter.as_ref().map(VoterFlags::check).transpose()?;
+    let process = crate::environment::process(setup.memory.clone());
+    let (server_tls, dialer) = cluster.grpc_tls(&process)?;
+    let load = |config: &ConfigSetup| ConfigFlags::load_source(config.source.clone(), config.supported, &process);
+    let config = setup.config.as_ref().map(load).transpose()?;
+    let data = setup.has_disk().then(|| DataDir::open(storage)).transpose()?;
+    if data.is_some() {
+        data_dir::claim_for_role(storage, setup.job().name())?;
     }
     let incarnation = data.as_ref().map_or_else(|| Incarnation(rand::random()), |data| data.incarnation);
     let access = flags.tenants.open(&process)?;
+    if let Some(config) = &config {
+        reload_together(config, &access);
+    }
     let http = listen_http(&flags.web, &access, &process).await?;
-    let grpc = listen_grpc(&grpc_listen, server_tls).await?;
-    let replay = ReplayProgress::default();
-    let startup_router = StartupRouter::new(replay.clone(), &flags.web.page_title);
-    let mut running = RunningProcess::new(data, CloseListeners::AfterWindDown);
-    running.serve_http(http, startup_router.router());
 
-    let file = kind.has_disk.then(|| MapFile::of(&flags.storage.path));
+    let file = (data.is_some() && *roles != RULER).then(|| MapFile::of(storage));
     let had_map = file.as_ref().is_some_and(MapFile::exists);
-    let name = &flags.cluster_name;
-    let own = flags.node_id.clone();
-    let follower = Follower::start(name, own, &flags.control_plane, dialer.clone(), file, clock::now).await;
-    let held = follower.held();
+    // The follower reports a damaged file.
+    let on_disk = file.as_ref().and_then(|file| file.load().ok()?).map(|(map, _)| map).unwrap_or_default();
+    let name = cluster.name(on_disk.nodes().find(|(_, node)| node.incarnation == incarnation).map(|(id, _)| id))?;
+    let zone = cluster.zone(on_disk.node(&name).map(|node| &node.zone)).await?;
+    let program = crate::environment::program();
+    let joining = JoiningNode { node: name.clone(), roles: *roles, zone, address, incarnation, program };
+    let identity = Identity { cluster: cluster.cluster_name.clone(), joining };
+    let own = Own { cluster: identity.cluster.clone(), replica: Replica { node: name.clone(), incarnation } };
+
+    let mut services = Routes::builder();
+    let mut ruler = None;
+    if let Some(voter) = &setup.voter {
+        let config = voter_config(setup, voter, &identity, dialer.clone());
+        ruler = Some(Ruler::start(config, own.clone(), &mut services, &process).await?);
+    }
+    let voter = ruler.as_ref().map(|ruler| &ruler.control_plane);
+    let (held, follower, threads): (Arc<dyn MapSource>, _, _) = match voter {
+        Some(voter) if *roles == RULER => (voter.map_source(), None, voter.node().threads()),
+        _ => {
+            let listed = &cluster.control_plane;
+            let mut follower =
+                Follower::start(&own.cluster, name.clone(), listed, dialer.clone(), file, clock::now).await;
+            if let Some(voter) = voter {
+                follower.follow_voter(voter.map_source());
+            }
+            (follower.held(), Some(follower), Handle::current())
+        }
+    };
     access.follow_map(held.map());
-    let known = held.map().borrow().node(&flags.node_id).map(|node| node.zone.clone());
-    let zone = match known.filter(|_| flags.zone_of_node.is_some()) {
-        // A node keeps its zone. So it restarts without the API server of Kubernetes.
-        Some(zone) => zone,
-        None => flags.zone().await?,
-    };
-    let joining = JoiningNode {
-        node: flags.node_id.clone(),
-        roles: Roles::one(kind.role),
-        zone,
-        address,
-        incarnation,
-        program: crate::environment::program(),
-    };
-    let identity = Identity { cluster: flags.cluster_name.clone(), joining };
-    let caller = Caller::new(dialer.clone(), &flags.control_plane, held.map());
     let noticed = ShortcomingTimes::default();
     drop(tokio::spawn(log_changes(held.map(), noticed.clone())));
-    let own = Own { cluster: name.clone(), replica: Replica { node: flags.node_id.clone(), incarnation } };
+
+    let mut running = RunningProcess::new(data, CloseListeners::AfterWindDown);
+    services.add_service(MapService::server(&own.cluster, held.clone(), running.listeners_closed.clone()));
+    let grpc = Arc::default();
+    let listener = threads.spawn(listen_grpc(grpc_listen, server_tls)).await??;
+    let reach = {
+        let _threads = threads.enter();
+        running.serve(listener, before_roles(services, Arc::clone(&grpc)));
+        Reach::start(&own.cluster, name, setup.job(), held.map(), dialer.clone(), &process.health)
+    };
+    let replay = ReplayProgress::default();
+    let startup_router = StartupRouter::new(replay.clone(), &flags.web.page_title);
+    let router = match ruler.as_ref().filter(|_| *roles == RULER) {
+        Some(ruler) => ruler.with_links_to_querier(startup_router.router()),
+        None => startup_router.router(),
+    };
+    running.serve_http(http, router);
+
+    let caller = Caller::new(dialer.clone(), &cluster.control_plane, held.map());
     let node = Node {
-        own,
+        roles: *roles,
+        flags: flags.clone(),
+        values: setup.values.clone(),
         map: held.map(),
-        held: held.clone(),
         had_map,
-        connections: Connections::new(name, dialer.clone(), held.map(), grpc::Limits::default()),
+        connections: Connections::new(&own.cluster, dialer, held.map(), grpc::Limits::default()),
+        own,
+        held,
         reporter: Reporter::new(identity.clone(), caller.clone()),
+        reach,
+        clock: ClusterClock::new(clock::now),
+        ruler,
         process,
-        access: access.clone(),
+        access,
         stop: running.stop.clone(),
         stopped: running.stopped.clone(),
         replay,
         replication: Arc::default(),
+        config,
+        shared: shared::Shared::default(),
+        parts: Parts::default(),
     };
-    let mut stop_signal = std::pin::pin!(stop_signal);
-    let role = tokio::select! {
-        // Not cancel-safe, and need not be: the process ends.
-        started = start_role(&node) => started?,
-        signalled = &mut stop_signal => return signalled,
-    };
-    let RunningRole {
-        router,
-        mut services,
-        otlp,
-        not_ready_reasons,
-        notes,
-        status,
-        leaves,
-        wind_down,
-        stop: stop_role,
-    } = role;
+    Ok((node, Host { running, http: startup_router, grpc, follower, identity, caller, noticed, threads }))
+}
 
-    services.add_service(MapService::server(&node.own.cluster, held.clone(), running.listeners_closed.clone()));
-    running.serve(grpc, services.routes().into_axum_router());
-    if let Some((listener, router)) = otlp {
-        running.serve(listener, router);
+fn voter_config(setup: &Setup, flags: &VoterFlags, identity: &Identity, dialer: Dialer) -> control_plane::Config {
+    control_plane::Config {
+        cluster: identity.cluster.clone(),
+        node: identity.joining.node.clone(),
+        storage: setup.flags.storage.path.clone(),
+        address: identity.joining.address.clone(),
+        control_plane: setup.flags.cluster.control_plane.clone(),
+        replication_factor: flags.replication_factor,
+        bootstrap_ingesters: flags.bootstrap_ingesters,
+        partition_count: flags.partition_count,
+        lease_times: flags.lease_times(),
+        downgrade_window: flags.downgrade_window,
+        move_lead: DurationMs(i64::try_from(flags.move_after.as_millis()).unwrap_or(i64::MAX)),
+        evaluates_rules: setup.config.is_some(),
+        has_all_roles: setup.roles == Roles::ALL,
+        dialer,
     }
-    let presence = Presence::start_with_status(identity, caller, status);
+}
+
+async fn listen_grpc(address: String, tls: Option<Arc<rustls::ServerConfig>>) -> anyhow::Result<Server> {
+    let limits = server::Limits { connections_max: GRPC_CONNECTIONS_MAX, ..server::Limits::default() };
+    let listener = Server::bind(&address, tls, limits).await?;
+    info!(address = %listener.address()?, "listening for gRPC");
+    Ok(listener)
+}
+
+/// Serves `services` at once, because a voter is needed while an ingester replays its log. Other calls go to `of_roles`.
+fn before_roles(services: RoutesBuilder, of_roles: Arc<OnceLock<Router>>) -> Router {
+    services.routes().into_axum_router().fallback(move |request: Request| async move {
+        match of_roles.get() {
+            Some(router) => router.clone().oneshot(request).await.into_response(),
+            None => tonic::Status::unavailable("this node is starting").into_http(),
+        }
+    })
+}
+
+/// Gives the configuration to the roles. Adds the routes about the process, unless a querier has them.
+async fn configure(node: &mut Node, setup: &Setup) -> anyhow::Result<()> {
+    if let Some(config) = &node.config {
+        config.start(std::mem::take(&mut node.parts.reloaders), node.stopped.clone()).await?;
+    }
+    for step in std::mem::take(&mut node.parts.on_configured) {
+        step.await?;
+    }
+    if !node.has(Role::Querier) {
+        let values = node.values.clone();
+        node.route(match &setup.config {
+            Some(config) => config_routes(values, node.config(), node.stop.clone(), config.enable_lifecycle),
+            None => process_routes(values, None),
+        });
+    }
+    Ok(())
+}
+
+/// Serves what the roles have added, and begins to join the cluster.
+fn join(node: &mut Node, host: &mut Host, setup: &Setup) -> Presence {
+    let mut services = std::mem::take(&mut node.parts.services);
+    if let Some(tasks) = node.shared.tasks.clone() {
+        node.connections.set_own(&node.own.replica, |own| own.tasks = Some(tasks.clone()));
+        services.add_service(TasksService::server(node.own.clone(), tasks));
+    }
+    host.grpc.get_or_init(|| services.routes().into_axum_router());
+    if let Some((listener, router)) = node.parts.otlp.take() {
+        host.running.serve(listener, router);
+    }
+    let parts = std::mem::take(&mut node.parts.status);
+    let status = Arc::new(move || {
+        let mut status = RoleStatus::default();
+        parts.iter().for_each(|add| add(&mut status));
+        status
+    });
+    let presence = {
+        let _threads = host.threads.enter();
+        Presence::start_with_status(host.identity.clone(), host.caller.clone(), status, node.clock.clone())
+    };
     node.replication.get_or_init(|| presence.replication());
-    presence.share(&node.process.health, held.map());
-    let reach = Reach::start(name, flags.node_id.clone(), Job::Of(kind.role), held.map(), dialer, &node.process.health);
-    presence.report_reach(reach.clone());
-    presence.report_tenants(Arc::new(access.clone()));
-    let storage = kind.has_disk.then_some(flags.storage.path.as_path());
-    metrics::register(&node.process.metrics, held.clone(), presence.join_state(), storage);
+    presence.share(&node.process.health, node.map.clone());
+    presence.report_reach(node.reach.clone());
+    presence.report_tenants(Arc::new(node.access.clone()));
+    let storage = setup.has_disk().then_some(node.flags.storage.path.as_path());
+    metrics::register(&node.process.metrics, node.held.clone(), presence.join_state(), storage);
     let status_routes = StatusRoutes {
-        role: kind.role,
+        roles: node.roles,
+        name: setup.job().name(),
         own: node.own.replica.clone(),
-        held,
-        noticed,
+        held: node.held.clone(),
+        noticed: host.noticed.clone(),
         join_state: presence.join_state(),
         upgrade: presence.upgrade(),
         replication: presence.replication(),
         compactors: presence.compactors(),
         process: node.process.clone(),
-        access,
-        reach,
-        not_ready_reasons,
-        notes,
-        stopped: running.stopped.clone(),
+        access: node.access.clone(),
+        reach: node.reach.clone(),
+        voter: node.ruler.as_ref().map(|ruler| ruler.control_plane.status().clone()),
+        not_ready_reasons: std::mem::take(&mut node.parts.not_ready_reasons),
+        notes: std::mem::take(&mut node.parts.notes),
+        stopped: node.stopped.clone(),
     };
-    let problems = problem_routes(&node.process, &flags.web.given);
+    let router = std::mem::take(&mut node.parts.router);
     log_routes(&router);
-    startup_router.set_routes(status_routes.router().merge(problems).fallback_service(router));
+    let problems = problem_routes(&node.process, &node.flags.web.given);
+    host.http.set_routes(status_routes.router().merge(problems).fallback_service(router));
+    presence
+}
 
-    let refusal = tokio::select! {
-        // Cancel-safe because both only wait.
-        stopping = running.wait(stop_signal) => stopping.map(|()| None)?,
-        reason = permanent_refusal(presence.join_state()) => Some(reason),
-    };
-    let leaves = refusal.is_none() && (!kind.stays_member || leaves());
+/// Gives up the roles that other nodes can take, winds down, and stops the roles and the voter.
+async fn stop(node: Node, host: Host, presence: Presence, is_refused: bool) -> anyhow::Result<()> {
+    let Node { roles, ruler, parts, .. } = node;
+    // Ingesters and rulers stay in the cluster map, because they come back with what they hold.
+    let kept = Roles::of(roles.iter().filter(|role| matches!(role, Role::Ingester | Role::Ruler)));
+    let kept = kept.filter(|_| !parts.is_replaced.as_ref().is_some_and(|is_replaced| is_replaced()));
     let wind_down = async {
-        if leaves {
-            if let Err(error) = presence.leave(LEAVE_TIMEOUT).await {
-                warn!(%error, "the control plane was not told that this node leaves");
+        let told = match kept {
+            _ if is_refused || kept == Some(roles) => {
+                drop(presence);
+                Ok(())
             }
-        } else {
-            drop(presence);
+            Some(kept) => presence.keep_roles(kept, LEAVE_TIMEOUT).await,
+            None => presence.leave(LEAVE_TIMEOUT).await,
+        };
+        if let Err(error) = told {
+            warn!(%error, "the control plane was not told that this node leaves");
         }
-        log_failure("winding down", wind_down.await);
-    };
-    let stop_role = async {
-        log_failure("stopping the role", stop_role.await);
-        drop(follower);
-        match refusal {
-            Some(reason) => bail!("the cluster refuses this node: {reason}"),
-            None => Ok(()),
+        for step in parts.wind_down {
+            log_failure("winding down", step.await);
+        }
+        if let Some(ruler) = &ruler {
+            ruler.control_plane.hand_over().await;
         }
     };
-    running.stop(wind_down, stop_role).await
+    let stop_roles = async {
+        for step in parts.stop.into_iter().rev() {
+            log_failure("stopping the role", step.await);
+        }
+        drop(host.follower);
+        if let Some(ruler) = &ruler {
+            ruler.control_plane.stop().await;
+        }
+        Ok(())
+    };
+    host.running.stop(wind_down, stop_roles).await
 }
 
 /// Logs the error of a step of stopping, so that the next steps still run.
@@ -302,11 +521,4 @@ async fn permanent_refusal(mut join_state: watch::Receiver<JoinState>) -> String
             return reason;
         }
     }
-}
-
-async fn listen_grpc(address: &str, tls: Option<Arc<rustls::ServerConfig>>) -> anyhow::Result<Server> {
-    let limits = server::Limits { connections_max: GRPC_CONNECTIONS_MAX, ..server::Limits::default() };
-    let listener = Server::bind(address, tls, limits).await?;
-    info!(address = %listener.address()?, "listening for gRPC");
-    Ok(listener)
 }

@@ -115,6 +115,10 @@ impl UsageKeeper {
         let mut names = Vec::new();
         for role in [Role::Ruler, Role::Querier] {
             for (name, node) in nodes.usage_nodes(role) {
+                // A node may have both roles.
+                if names.contains(&name) {
+                    continue;
+                }
                 names.push(name.clone());
                 if name != own && roles.contains(&role) {
                     exchanges.push(self.exchange_in_time(name, node).boxed());

@@ -10,6 +10,7 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use control_plane::VoterStatus;
 use futures::FutureExt;
 use futures::future::ready;
 use model::TenantId;
@@ -25,14 +26,27 @@ use crate::rules_api::Owner;
 const QUERIER_SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// The parts are set after the gRPC listener has started.
-#[derive(Default)]
 pub(crate) struct ForQueriers {
+    voter: VoterStatus,
     pub(crate) rules: OnceLock<Arc<Manager>>,
     pub(crate) rules_api: OnceLock<Router>,
     /// Whether alerts link to a querier instead of the ruler's external URL.
     pub(crate) links_to_querier: AtomicBool,
     /// The URL of the querier to which links lead, and its last announcement.
     querier: Mutex<Option<(String, Instant)>>,
+}
+
+impl ForQueriers {
+    pub(crate) fn new(voter: VoterStatus) -> ForQueriers {
+        let links_to_querier = AtomicBool::new(false);
+        ForQueriers {
+            voter,
+            rules: OnceLock::new(),
+            rules_api: OnceLock::new(),
+            links_to_querier,
+            querier: Mutex::default(),
+        }
+    }
 }
 
 impl EvaluatingNode for ForQueriers {
@@ -54,6 +68,9 @@ impl EvaluatingNode for ForQueriers {
 
     fn configure(&self, tenant: &TenantId, request: RulesApiRequest) -> Answer<Option<RulesApiResponse>> {
         let Some(api) = self.rules_api.get().cloned() else { return ready(Ok(None)).boxed() };
+        if !self.voter.has_vote() {
+            return ready(Err(Unanswered("a node without a vote lacks the stored rule groups".to_owned()))).boxed();
+        }
         // This ruler would not know the limit. The querier asks the next one.
         if !self.rules.get().is_some_and(|rules| rules.tenants().current().runs(tenant)) {
             return ready(Err(Unanswered("--tenants.file of this ruler does not have the tenant".to_owned()))).boxed();

@@ -1,4 +1,4 @@
-//! Starts and stops the parts of a ruler.
+//! Connects the parts of a ruler.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use active_config::ActiveConfig;
 use axum::Router;
-use cluster::{ClusterMap, NodeId, Replica, RuleGroupId, StoredRules};
+use cluster::{NodeId, RuleGroupId, StoredRules};
 use control_plane::{Config, ControlPlaneNode, StartError};
 use futures::FutureExt;
 use grpc::{Own, RulesService};
 use limits::{FairSemaphore, Purpose};
-use membership::{CallError, Reach, Reporter};
+use membership::{CallError, ClusterClock, Reach, Reporter};
 use process::Process;
+use role_api::EvaluatingNode;
 use rule_runner::{AlertState, ClusterRuler, ControlPlane, Manager, Propose, ProposeError};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tonic::service::RoutesBuilder;
 
 use crate::for_queriers::{ForQueriers, redirect_graphs};
@@ -29,29 +29,27 @@ const SILENCE_MAX: Duration = Duration::from_millis(1500);
 
 /// A running ruler.
 pub struct Ruler {
-    control_plane: ControlPlaneNode,
+    pub control_plane: ControlPlaneNode,
     for_queriers: Arc<ForQueriers>,
-    evaluating: Option<JoinHandle<()>>,
 }
 
 impl Ruler {
-    /// Starts the voter. It evaluates no rules before [`Ruler::evaluate`]. Its listener also serves `services`.
-    pub async fn start(config: Config, mut services: RoutesBuilder, process: &Process) -> Result<Ruler, StartError> {
-        let for_queriers = Arc::new(ForQueriers::default());
-        let replica = Replica { node: config.node.clone(), incarnation: config.incarnation };
-        services
-            .add_service(RulesService::server(Own { cluster: config.cluster.clone(), replica }, for_queriers.clone()));
+    /// Starts the voter, and adds its `services`. It evaluates no rules before [`Ruler::evaluate`].
+    pub async fn start(
+        config: Config,
+        own: Own,
+        services: &mut RoutesBuilder,
+        process: &Process,
+    ) -> Result<Ruler, StartError> {
         let control_plane = ControlPlaneNode::start(config, services, process).await?;
-        Ok(Ruler { control_plane, for_queriers, evaluating: None })
+        let for_queriers = Arc::new(ForQueriers::new(control_plane.status().clone()));
+        services.add_service(RulesService::server(own, for_queriers.clone()));
+        Ok(Ruler { control_plane, for_queriers })
     }
 
-    pub fn map(&self) -> watch::Receiver<Arc<ClusterMap>> {
-        self.control_plane.node().map()
-    }
-
-    /// Reports on the ruler's tenants file with each heartbeat.
-    pub fn report_tenants(&self, source: membership::TenantsSource) {
-        self.control_plane.report_tenants(source);
+    /// For a querier in the same process.
+    pub fn evaluating_node(&self) -> Arc<dyn EvaluatingNode> {
+        self.for_queriers.clone()
     }
 
     /// The groups that users have created over the API.
@@ -60,29 +58,27 @@ impl Ruler {
     }
 
     /// Lets a [`Manager`] keep the state of alerts in the control plane, which also assigns its groups.
-    pub fn alert_state(&self) -> AlertState<'static> {
+    pub fn alert_state(&self, reporter: Reporter, reach: Reach, clock: ClusterClock) -> AlertState<'static> {
         let node = self.control_plane.node();
-        let reporter = self.control_plane.reporter();
         AlertState::Cluster(ClusterRuler {
             replica: reporter.replica(),
             process: rand::random(),
             map: node.map(),
             rule_groups: node.rule_groups(),
-            control_plane: Arc::new(Voter { node, reach: self.control_plane.reach() }),
+            control_plane: Arc::new(Voter { node, reach }),
             propose: propose(reporter),
-            clock: self.control_plane.clock(),
+            clock,
         })
     }
 
-    /// Evaluates the groups that the cluster assigns until `stopped` is true, and shows them to queriers.
-    pub fn evaluate(&mut self, rules: Arc<Manager>, stopped: watch::Receiver<bool>) {
+    /// Shows the groups of `rules` to queriers. The result evaluates those that the cluster assigns until `stopped` is
+    /// true, and then hands them over.
+    pub fn evaluate(&self, rules: Arc<Manager>, stopped: watch::Receiver<bool>) -> impl Future<Output = ()> + use<> {
         assert!(self.for_queriers.rules.set(rules.clone()).is_ok(), "a ruler has one manager of rules");
-        self.evaluating = Some(tokio::spawn(rules.run(stopped)));
-    }
-
-    /// The status routes of the control plane.
-    pub fn router(&self) -> Router {
-        self.control_plane.router()
+        async move {
+            rules.clone().run(stopped).await;
+            rules.stop().await;
+        }
     }
 
     /// Makes the links of alerts lead to a querier, instead of the external URL of this ruler.
@@ -96,19 +92,9 @@ impl Ruler {
     }
 
     /// The routes of the rules API. From now on the ruler also answers the requests that queriers pass on.
-    pub fn rules_api(&self, rules: Arc<Manager>, config: Arc<ActiveConfig>) -> Router {
-        let propose = rule_store::propose_by(self.control_plane.reporter());
+    pub fn rules_api(&self, reporter: Reporter, rules: Arc<Manager>, config: Arc<ActiveConfig>) -> Router {
+        let propose = rule_store::propose_by(reporter);
         self.for_queriers.rules_api.get_or_init(|| rules_api(self.stored_rules(), propose, rules, config)).clone()
-    }
-
-    /// Hands the rule groups over, then stops the voter. `stopped` of [`Ruler::evaluate`] must be true.
-    pub async fn stop(self) {
-        if let Some((rules, evaluating)) = self.for_queriers.rules.get().zip(self.evaluating) {
-            // The task only fails if it panics, which is logged.
-            drop(evaluating.await);
-            rules.stop().await;
-        }
-        self.control_plane.stop().await;
     }
 }
 

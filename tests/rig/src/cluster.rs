@@ -12,7 +12,7 @@ use anyhow::{Context, Result, bail, ensure};
 use harness::{Client, Response, free_address, now_ms};
 use serde_json::Value;
 
-use crate::node::Node;
+use crate::node::{Node, zone_of_host};
 use crate::process::{self, Process, Signal};
 use crate::write::{self, Series};
 use crate::{api, wait};
@@ -81,6 +81,28 @@ impl Cluster {
         }
         cluster.add("querier", "z1")?;
         Ok(cluster)
+    }
+
+    /// A cluster of nodes with all roles, `all-1`, `all-2`, …, which are its control plane. It starts no process.
+    pub fn of_equal_nodes(folder: &Path, count: usize) -> Result<Cluster> {
+        let mut cluster = Cluster::new(folder, 0)?;
+        for _ in 0..count {
+            let name = cluster.add_equal_node()?;
+            cluster.control_plane.push(cluster.grpc(&name).to_owned());
+        }
+        Ok(cluster)
+    }
+
+    /// Adds a node with all roles, as if on a machine of its own, and returns its name.
+    pub fn add_equal_node(&mut self) -> Result<String> {
+        let name = self.add("all", "")?;
+        self.move_to(&name, &zone_of_host(&name));
+        Ok(name)
+    }
+
+    /// The gRPC addresses of the first voters.
+    pub fn control_plane(&self) -> &[String] {
+        &self.control_plane
     }
 
     /// Adds a node and returns its name: `ROLE-1`, `ROLE-2`, …
@@ -341,6 +363,11 @@ impl Cluster {
             Ok(page)
         });
         said.with_context(|| self.log_tail(name))
+    }
+
+    /// Waits until the group of a member survives the next loss.
+    pub fn until_repaired(&self, name: &str) -> Result<()> {
+        self.until_says(name, "\nrepaired\n").map(drop)
     }
 
     /// Waits until `/-/ready` of a node does not contain `words`.

@@ -37,7 +37,7 @@ impl Node {
         if let Some(address) = &self.advertised {
             arguments.push(format!("--grpc.advertise-address={address}"));
         }
-        if matches!(self.role, "ingester" | "store" | "compactor") {
+        if matches!(self.role, "all" | "ingester" | "store" | "compactor") {
             arguments.push(format!("--objstore.config-file={}", self.bucket_file.display()));
         }
         if self.needs_config() {
@@ -56,6 +56,11 @@ impl Node {
 /// For nodes and for `narthex admin`.
 pub fn control_plane_flag(addresses: &[String]) -> String {
     format!("--cluster.control-plane={}", addresses.join(","))
+}
+
+/// The zone that a node with all roles has by default on a machine of its name.
+pub fn zone_of_host(name: &str) -> String {
+    format!("host.{name}")
 }
 
 /// The zone of the node `ROLE-number`, if the nodes of a role are placed in `z1`, `z2` and `z3` in turn.

@@ -113,7 +113,8 @@ async fn a_node_with_an_empty_directory_goes_by_the_announcement_of_the_leader()
     let (mark, newest) = first.binding().unwrap().bound_to().unwrap();
     for (name, passes) in [("empty", false), ("stale", false), ("first", true)] {
         let storage = tempfile::tempdir().unwrap();
-        let announced = Announcement { cluster: CLUSTER.to_owned(), mark: Some(mark.clone()), newest };
+        let announced =
+            Announcement { cluster: CLUSTER.to_owned(), mark: Some(mark.clone()), newest, node: "a".to_owned() };
         let binding = Binding::open(storage.path(), move || Some(announced.clone())).unwrap();
         binding.set_ingester(CLUSTER, None);
         assert_eq!(site.bucket(name).with_binding(&binding).check_binding().await.is_ok(), passes, "{name}");

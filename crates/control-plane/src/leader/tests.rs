@@ -99,7 +99,7 @@ fn a_node_is_not_down_if_the_leader_had_no_majority() {
 }
 
 const SETTINGS: ClusterSettings =
-    ClusterSettings { partition_count: 16, replication_factor: 3, bootstrap_ingesters: 3 };
+    ClusterSettings { partition_count: 16, replication_factor: 3, bootstrap_ingesters: 3, has_all_roles: false };
 
 /// A ruler whose leases never expire in a test.
 fn start_ruler(node: Arc<Node>) -> Leader {
@@ -132,7 +132,7 @@ async fn a_deposed_leader_decides_nothing_with_its_old_state() {
     let network = Arc::new(Mutex::new(FakeNetwork::default()));
     let rulers = three_rulers(&dirs, &network).await;
     let first = wait_for_leader(&rulers).await;
-    let ClusterSettings { partition_count, replication_factor, bootstrap_ingesters } = SETTINGS;
+    let ClusterSettings { partition_count, replication_factor, bootstrap_ingesters, .. } = SETTINGS;
     let cluster = ClusterId(1);
     first
         .propose(Command::CreateCluster { cluster, partition_count, replication_factor, bootstrap_ingesters })

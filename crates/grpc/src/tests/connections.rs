@@ -74,7 +74,7 @@ async fn the_local_member_is_called_directly() {
     cluster.join("a", Role::Ingester, "127.0.0.1:1");
     let (found, _say) = connections(cluster.map(), Limits::default());
     let fake = Arc::new(Fake::default());
-    found.set_own_member(replica("a", 1), fake.clone());
+    found.set_own(&replica("a", 1), |own| own.member = Some(fake.clone()));
     let tenant = select_request().tenant;
     assert_eq!(found.member(&replica("a", 1)).unwrap().metadata(tenant.clone()).await, Ok(metadata()));
     assert!(found.member(&replica("a", 2)).unwrap().metadata(tenant).await.is_err(), "another incarnation");

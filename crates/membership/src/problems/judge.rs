@@ -33,7 +33,8 @@ pub(super) fn problems_of(map: &ClusterMap) -> Vec<Problem> {
     let short = shortcomings(map);
     let mut problems = Vec::from_iter(incomplete(&short));
     problems.extend(map.groups_in_use().filter_map(|group| of_group(map, group, &short)));
-    problems.extend(Role::ALL.into_iter().flat_map(|role| of_role(map, role)));
+    // Of the problems of one node the first counts, and that of a ruler is the worst.
+    problems.extend(Role::ALL.into_iter().rev().flat_map(|role| of_role(map, role)));
     if map.deletions().next().is_some() && nodes(map, Role::Compactor).all(|(_, state)| state == NodeState::Left) {
         let description = "No compactor runs, so the bucket has no copy of deletions and stored rule groups.";
         problems.push(Problem::info("NarthexBucketStateOutdated", "", description, "Start a compactor."));

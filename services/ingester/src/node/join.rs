@@ -116,7 +116,6 @@ impl Context {
         let options = remote_write_sender::Options { flush_deadline: FLUSH_DEADLINE, backlog_bytes_max };
         let sender =
             open_sender(&ingester, storage, options, self.config.transport.clone(), &self.config.process).await?;
-        (self.config.on_joined)(ingester.clone());
         // Only a group with one member opens a log with lost records; other members go to quarantine above.
         let lost = (!ingester.recovery().lost.is_empty()).then(|| ingester.unclosed_range(clock::now()));
         self.slot.fill(ingester.clone(), lost);

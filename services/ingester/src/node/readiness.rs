@@ -8,7 +8,7 @@ use crate::member_slot::MemberSlot;
 use crate::{CopyStatus, Ingester};
 
 /// The line of `/-/ready` for a member that holds everything.
-const REPAIRED: &str = "repaired";
+pub const REPAIRED: &str = "repaired";
 
 const ALL_TIME: TimeRange = TimeRange { mint: TimestampMs::MIN, maxt: TimestampMs::MAX };
 

@@ -21,6 +21,9 @@ impl CommandLine {
             names.find(|name| self.values.contains_key(*name)).map(str::to_owned)
         };
         let names = flags.filter(is_given).filter_map(shown).collect();
+        if let Command::All(flags) = &mut self.command {
+            flags.matches = given.clone();
+        }
         let (web, features) = match &mut self.command {
             Command::All(flags) => (&mut flags.web, Some(&flags.query.enable_feature)),
             Command::Ruler(flags) => (&mut flags.node.web, Some(&flags.query.enable_feature)),

@@ -41,11 +41,6 @@ impl ConfigFlags {
         Source { auto_reload, variable: environment::variable, ..Source::new(self.file()) }
     }
 
-    /// Loads the configuration of a node that evaluates no rules.
-    pub(crate) fn load(&self, process: &Process) -> anyhow::Result<Arc<ActiveConfig>> {
-        ConfigFlags::load_source(self.source(), SupportedParts::default(), process)
-    }
-
     pub(crate) fn load_source(
         source: Source,
         supported: SupportedParts,

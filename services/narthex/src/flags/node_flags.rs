@@ -1,6 +1,5 @@
 //! Flags of every node of a cluster.
 
-use std::net::{Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -12,16 +11,32 @@ use process::Process;
 use proto::Dialer;
 use rustls::ServerConfig;
 
+use super::own_address::{self, is_loopback, with_brackets};
 use super::{LogFlags, StorageFlags, TenantFlags, WebFlags};
 use crate::environment;
 
 /// The port of the default `--grpc.listen-address`.
-const GRPC_PORT: u16 = 9095;
+const GRPC_PORT: &str = "9095";
 
 #[derive(Args, Debug, Clone)]
+#[command(mut_arg("control_plane", |flag| flag.required(true)))]
+#[command(mut_arg("node_id", |flag| flag.required(true)))]
+#[command(mut_arg("zone", |flag| flag.required_unless_present("zone_of_node")))]
 pub(crate) struct NodeFlags {
     #[command(flatten)]
     pub(crate) web: WebFlags,
+    #[command(flatten)]
+    pub(crate) cluster: ClusterFlags,
+    #[command(flatten)]
+    pub(crate) storage: StorageFlags,
+    #[command(flatten)]
+    pub(crate) tenants: TenantFlags,
+    #[command(flatten)]
+    pub(crate) log: LogFlags,
+}
+
+#[derive(Args, Debug, Clone)]
+pub(crate) struct ClusterFlags {
     /// Address that other nodes of the cluster speak to: port 9095 of all interfaces, or of loopback without TLS and
     /// without --grpc.insecure.
     #[arg(long = "grpc.listen-address", value_name = "HOST:PORT", value_parser = super::listen_address::listen_address)]
@@ -36,36 +51,43 @@ pub(crate) struct NodeFlags {
     #[arg(long = "grpc.config.file", value_name = "FILE")]
     pub(crate) grpc_config_file: Option<PathBuf>,
     /// Addresses of the first rulers, the same for all nodes.
-    #[arg(long = "cluster.control-plane", value_name = "HOST:PORT,…", value_delimiter = ',', required = true)]
+    #[arg(long = "cluster.control-plane", value_name = "HOST:PORT,…", value_delimiter = ',')]
     pub(crate) control_plane: Vec<String>,
     /// The cluster's name: nodes of another are refused.
     #[arg(long = "cluster.name", value_name = "NAME", default_value = "narthex")]
     pub(crate) cluster_name: String,
     /// The node's name, unique in the cluster.
     #[arg(long = "cluster.node-id", value_name = "NAME", value_parser = node_id)]
-    pub(crate) node_id: NodeId,
+    pub(crate) node_id: Option<NodeId>,
     /// What the node fails with; replicas are put in different zones.
-    #[arg(long = "cluster.zone", value_name = "NAME", value_parser = zone, required_unless_present = "zone_of_node")]
+    #[arg(long = "cluster.zone", value_name = "NAME", value_parser = zone)]
     pub(crate) zone: Option<Zone>,
     /// In a pod, in the place of --cluster.zone: the name of the pod's node, whose label topology.kubernetes.io/zone is
     /// the zone.
     #[arg(long = "cluster.zone-of-node", value_name = "NAME", conflicts_with = "zone")]
     pub(crate) zone_of_node: Option<String>,
-    #[command(flatten)]
-    pub(crate) storage: StorageFlags,
-    #[command(flatten)]
-    pub(crate) tenants: TenantFlags,
-    #[command(flatten)]
-    pub(crate) log: LogFlags,
 }
 
-impl NodeFlags {
-    /// Asks Kubernetes for the zone if no flag names it.
-    pub(crate) async fn zone(&self) -> anyhow::Result<Zone> {
-        if let Some(zone) = &self.zone {
+impl ClusterFlags {
+    /// `recorded` is the name of the node's directory in the cluster map. A host or container may have got another name
+    /// since, and the node would give up its samples with its own.
+    pub(crate) fn name(&self, recorded: Option<&NodeId>) -> anyhow::Result<NodeId> {
+        let host = server::host_name();
+        let name = self.node_id.as_ref().or(recorded).cloned().or_else(|| NodeId::new(&host));
+        name.with_context(|| format!("the host's name {host:?} is no name for a node: give --cluster.node-id"))
+    }
+
+    /// Without `--cluster.zone`, a node keeps the zone that is `recorded` in the cluster map. So it restarts without the
+    /// API server of Kubernetes.
+    pub(crate) async fn zone(&self, recorded: Option<&Zone>) -> anyhow::Result<Zone> {
+        if let Some(zone) = self.zone.as_ref().or(recorded) {
             return Ok(zone.clone());
         }
-        let node = self.zone_of_node.as_deref().context("give --cluster.zone")?;
+        let Some(node) = &self.zone_of_node else {
+            let host = server::host_name();
+            return Zone::of_host(&host)
+                .with_context(|| format!("the host's name {host:?} makes no zone: give --cluster.zone"));
+        };
         let name = zone_of_node(node, &environment::discovery()).await?;
         Zone::new(&name).with_context(|| format!("zone {name:?} of the Kubernetes node {node:?}: give --cluster.zone"))
     }
@@ -78,13 +100,40 @@ impl NodeFlags {
         Ok((Some(tls.server()), tls.dialer()))
     }
 
+    /// These flags with the addresses of a node with all roles, which the list of the control plane gives.
+    pub(crate) fn with_address_from_list(&self) -> anyhow::Result<ClusterFlags> {
+        let mut flags = self.clone();
+        if self.grpc_advertise_address.is_some() {
+            return Ok(flags);
+        }
+        if let Some(other) = self.control_plane.iter().find(|address| !self.allows_remote() && !is_loopback(address)) {
+            bail!(
+                "--cluster.control-plane has {other}, but without TLS this node listens on loopback only: give \
+                 --grpc.config.file, or --grpc.insecure if only the cluster's nodes can reach it"
+            );
+        }
+        let listen = self.grpc_listen_address.as_deref();
+        let own = own_address::find(&self.control_plane, listen, &server::host_name())?;
+        let port = own.or(self.control_plane.first()).and_then(|address| address.rsplit_once(':'));
+        let port = port.map_or(GRPC_PORT, |(_, port)| port);
+        flags.grpc_listen_address = Some(listen.map_or_else(|| self.default_listen_address(port), str::to_owned));
+        flags.grpc_advertise_address = own.cloned();
+        Ok(flags)
+    }
+
+    fn allows_remote(&self) -> bool {
+        self.grpc_config_file.is_some() || self.grpc_insecure
+    }
+
+    fn default_listen_address(&self, port: &str) -> String {
+        format!("{}:{port}", if self.allows_remote() { "0.0.0.0" } else { "127.0.0.1" })
+    }
+
     /// The address to listen on for gRPC, and the address that other nodes connect to.
     pub(crate) fn grpc_addresses(&self) -> anyhow::Result<(String, Address)> {
-        let allows_remote = self.grpc_config_file.is_some() || self.grpc_insecure;
-        let host = if allows_remote { "0.0.0.0" } else { "127.0.0.1" };
-        let listen = self.grpc_listen_address.clone().unwrap_or_else(|| format!("{host}:{GRPC_PORT}"));
+        let listen = self.grpc_listen_address.clone().unwrap_or_else(|| self.default_listen_address(GRPC_PORT));
         let listen = if listen.starts_with(':') { format!("0.0.0.0{listen}") } else { listen };
-        if !allows_remote && !is_loopback(&listen) {
+        if !self.allows_remote() && !is_loopback(&listen) {
             bail!(
                 "--grpc.listen-address={listen} is not a loopback address: give TLS by --grpc.config.file, or \
                  --grpc.insecure if only the cluster's nodes can reach it"
@@ -96,21 +145,6 @@ impl NodeFlags {
         };
         let address = Address::new(&advertised).with_context(|| format!("{advertised} is no address"))?;
         Ok((listen, address))
-    }
-}
-
-/// Manifests join the address of a pod and a port without knowing whether the address is IPv6.
-fn with_brackets(address: &str) -> String {
-    match address.rsplit_once(':') {
-        Some((host, port)) if host.parse::<Ipv6Addr>().is_ok() => format!("[{host}]:{port}"),
-        _ => address.to_owned(),
-    }
-}
-
-fn is_loopback(address: &str) -> bool {
-    match address.parse::<SocketAddr>() {
-        Ok(address) => address.ip().is_loopback(),
-        Err(_) => address.rsplit_once(':').is_some_and(|(host, _)| host == "localhost"),
     }
 }
 
@@ -133,8 +167,8 @@ mod tests {
         let base = ["narthex", "ruler", "--cluster.control-plane=a:1,b:2", "--cluster.node-id=r", "--cluster.zone=z"];
         let line = CommandLine::try_parse_from(base.iter().chain(flags)).unwrap();
         let Command::Ruler(ruler) = line.command else { panic!("not a ruler") };
-        assert_eq!(ruler.node.control_plane, ["a:1", "b:2"]);
-        match (ruler.node.grpc_addresses(), expected) {
+        assert_eq!(ruler.node.cluster.control_plane, ["a:1", "b:2"]);
+        match (ruler.node.cluster.grpc_addresses(), expected) {
             (Ok((listen, address)), Ok(expected)) => assert_eq!((listen.as_str(), address.as_str()), expected),
             (Err(error), Err(expected)) => assert!(error.to_string().contains(expected), "{error}"),
             (found, expected) => panic!("{found:?}, not {expected:?}"),
@@ -153,6 +187,28 @@ mod tests {
         check(&advertised, Ok(("0.0.0.0:7", "ruler-0:7")));
         check(&["--grpc.advertise-address=fd00::1:9095"], Ok(("127.0.0.1:9095", "[fd00::1]:9095")));
         check(&["--grpc.config.file=x", "--grpc.advertise-address=r:9095"], Ok(("0.0.0.0:9095", "r:9095")));
+    }
+
+    #[test]
+    fn a_node_with_all_roles_listens_on_the_port_of_the_list() {
+        let addresses = |flags: &str| {
+            let line = CommandLine::try_parse_from(format!("narthex all {flags}").split(' ')).unwrap();
+            let Command::All(all) = line.command else { panic!("not `all`") };
+            let found = all.cluster.with_address_from_list().and_then(|flags| flags.grpc_addresses());
+            found.map_or_else(|e| e.to_string(), |(listen, address)| format!("{listen} {address}"))
+        };
+        let host = server::host_name();
+        assert_eq!(
+            addresses(&format!("--grpc.insecure --cluster.control-plane=a:6,{host}:7")),
+            format!("0.0.0.0:7 {host}:7")
+        );
+        assert_eq!(
+            addresses("--cluster.control-plane=127.0.0.1:6 --grpc.listen-address=127.0.0.1:8"),
+            "127.0.0.1:8 127.0.0.1:8"
+        );
+        assert!(
+            addresses("--cluster.control-plane=a:6").contains("has a:6, but without TLS this node listens on loopback")
+        );
     }
 
     #[test]

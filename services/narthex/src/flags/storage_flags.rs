@@ -97,6 +97,11 @@ pub(crate) struct RetentionFlags {
 }
 
 impl RetentionFlags {
+    /// Whether the retention of `config`, which has these flags as its defaults, is the default of these flags.
+    pub(crate) fn is_default_in(&self, config: &config::StorageConfig) -> bool {
+        self.time.is_none() && config.retention() == Some(RETENTION_DEFAULT) && config.retention_size.is_none()
+    }
+
     /// As in Prometheus, the default applies only if no flag sets a limit. Zero is for ever.
     pub(crate) fn time(&self) -> DurationMs {
         self.time.unwrap_or(if self.size.as_limit().is_some() { DurationMs::ZERO } else { RETENTION_DEFAULT })

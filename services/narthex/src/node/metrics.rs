@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use cluster::shortcomings;
-use membership::{HeldMap, JoinState, MapSource};
+use membership::{JoinState, MapSource};
 use process::Metrics;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use crate::status::register_process;
 
 struct NodeMetrics {
-    held: Arc<HeldMap>,
+    held: Arc<dyn MapSource>,
     join_state: watch::Receiver<JoinState>,
 }
 
@@ -29,7 +29,7 @@ impl fmt::Debug for NodeMetrics {
 /// one.
 pub(super) fn register(
     metrics: &Metrics,
-    held: Arc<HeldMap>,
+    held: Arc<dyn MapSource>,
     join_state: watch::Receiver<JoinState>,
     storage: Option<&Path>,
 ) {

@@ -8,9 +8,10 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use cluster::{Replica, Role, Roles};
+use control_plane::VoterStatus;
 use membership::{
-    HeldMap, JoinState, MapSource, Own, Reach, ShortcomingTimes, add_compactors, add_replication, add_status,
-    map_as_json, promise_in_force,
+    JoinState, MapSource, Own, Reach, ShortcomingTimes, add_compactors, add_replication, add_status, map_as_json,
+    promise_in_force,
 };
 use process::{Process, clock};
 use proto::v1::{CompactorReport, Replication, Upgrade};
@@ -21,9 +22,11 @@ use tokio::sync::watch;
 use super::StatusLines;
 
 pub(super) struct StatusRoutes {
-    pub(super) role: Role,
+    pub(super) roles: Roles,
+    /// What the texts call the node.
+    pub(super) name: &'static str,
     pub(super) own: Replica,
-    pub(super) held: Arc<HeldMap>,
+    pub(super) held: Arc<dyn MapSource>,
     pub(super) noticed: ShortcomingTimes,
     pub(super) join_state: watch::Receiver<JoinState>,
     pub(super) upgrade: watch::Receiver<Option<Upgrade>>,
@@ -32,8 +35,9 @@ pub(super) struct StatusRoutes {
     pub(super) process: Process,
     pub(super) access: Access,
     pub(super) reach: Reach,
-    pub(super) not_ready_reasons: StatusLines,
-    pub(super) notes: StatusLines,
+    pub(super) voter: Option<VoterStatus>,
+    pub(super) not_ready_reasons: Vec<StatusLines>,
+    pub(super) notes: Vec<StatusLines>,
     pub(super) stopped: watch::Receiver<bool>,
 }
 
@@ -48,12 +52,16 @@ impl StatusRoutes {
             .with_state(Arc::new(self))
     }
 
+    fn serves_users(&self) -> bool {
+        self.roles.contains(Role::Distributor) || self.roles.contains(Role::Querier)
+    }
+
     /// Whether the nodes that call this one find it. Distributors and queriers are called by users only; other roles
     /// must be in the cluster map with their current incarnation.
     fn is_found(&self) -> bool {
         let map = self.held.map().borrow().clone();
         let is_recorded = map.node(&self.own.node).is_some_and(|node| node.incarnation == self.own.incarnation);
-        matches!(self.role, Role::Distributor | Role::Querier) || is_recorded
+        self.serves_users() || is_recorded
     }
 
     /// Why this node cannot do its job; empty if it can.
@@ -61,7 +69,7 @@ impl StatusRoutes {
         if *self.stopped.borrow() {
             return vec!["stopping".to_owned()];
         }
-        let mut reasons = Vec::new();
+        let mut reasons = Vec::from_iter(self.not_ready_reasons.iter().flat_map(|reasons| reasons()));
         match &*self.join_state.borrow() {
             // While no ruler answers, a node continues with the map that it has.
             JoinState::Joined | JoinState::Unanswered => {}
@@ -76,17 +84,16 @@ impl StatusRoutes {
         if self.held.map().borrow().cluster().is_none() {
             reasons.push("no address of --cluster.control-plane has sent the cluster map yet".to_owned());
         }
-        if matches!(self.role, Role::Distributor | Role::Querier) {
+        if self.serves_users() {
             reasons.extend(self.access.refusal().map(|denied| denied.to_string()));
         }
         reasons.extend(self.reach.not_ready_reason());
-        reasons.extend((self.not_ready_reasons)());
         reasons
     }
 }
 
 async fn healthy(State(node): State<Arc<StatusRoutes>>) -> String {
-    format!("Narthex {} is healthy.\n", node.role.as_str())
+    format!("Narthex {} is healthy.\n", node.name)
 }
 
 async fn ready(State(node): State<Arc<StatusRoutes>>) -> Response {
@@ -95,9 +102,9 @@ async fn ready(State(node): State<Arc<StatusRoutes>>) -> Response {
     // Sources of problems borrow the map too. A second borrow would wait for an update that waits for the first.
     let problems = node.process.health.all(clock::now());
     let word = if reasons.is_empty() { "ready" } else { "not ready" };
-    let mut lines = vec![format!("Narthex {} is {word}.", node.role.as_str())];
+    let mut lines = vec![format!("Narthex {} is {word}.", node.name)];
     lines.extend(reasons.iter().cloned().chain(promise_in_force(&map).map(|promise| promise.to_string())));
-    lines.extend((node.notes)());
+    lines.extend(node.notes.iter().flat_map(|notes| notes()));
     match reasons.is_empty() {
         true => health::ready_text(&lines, &problems).into_response(),
         false => (StatusCode::SERVICE_UNAVAILABLE, health::not_ready_text(&lines, &problems)).into_response(),
@@ -109,12 +116,15 @@ async fn metrics(State(node): State<Arc<StatusRoutes>>, request: HeaderMap) -> R
 }
 
 async fn cluster(State(node): State<Arc<StatusRoutes>>) -> Response {
-    let own = Own { node: node.own.node.clone(), roles: Roles::one(node.role) };
+    let own = Own { node: node.own.node.clone(), roles: node.roles };
     let map = node.held.map().borrow().clone();
     let mut data = map_as_json(&map, node.held.age(), node.upgrade.borrow().as_ref());
     add_status(&mut data, &map, &node.noticed, clock::now(), &own);
     add_replication(&mut data, &map, node.replication.borrow().as_ref());
     add_compactors(&mut data, &node.compactors.borrow());
+    if let Some(voter) = &node.voter {
+        voter.add_to_json(&mut data);
+    }
     let envelope = json!({ "status": "success", "data": data });
     ([(header::CONTENT_TYPE, "application/json")], envelope.to_string()).into_response()
 }

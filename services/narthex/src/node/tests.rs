@@ -19,50 +19,47 @@ use crate::command_line::{Command, CommandLine};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// A control plane of three rulers.
+/// A control plane of one voter.
 struct Cluster {
-    rulers: Vec<control_plane::ControlPlaneNode>,
-    addresses: Vec<String>,
+    voter: control_plane::ControlPlaneNode,
+    address: String,
+    stop: watch::Sender<bool>,
     dirs: TempDir,
 }
 
 impl Cluster {
     async fn start() -> Cluster {
         let dirs = TempDir::new().unwrap();
-        let addresses = Vec::from_iter((0..3).map(|_| free_address().unwrap()));
-        let mut rulers = Vec::new();
-        for (i, address) in (0..).zip(&addresses) {
-            let config = control_plane::Config {
-                cluster: "c".into(),
-                node: NodeId::new(&format!("ruler-{i}")).unwrap(),
-                zone: Zone::new("z0").unwrap(),
-                incarnation: Incarnation(i + 1),
-                program: cluster::Program::this(),
-                storage: dirs.path().join(format!("ruler-{i}")),
-                grpc_listen: address.clone(),
-                address: Address::new(address).unwrap(),
-                control_plane: addresses.clone(),
-                replication_factor: 1,
-                bootstrap_ingesters: 1,
-                partition_count: 4,
-                lease_times: LeaseTimes::default(),
-                downgrade_window: Duration::ZERO,
-                move_lead: model::DurationMs::mins(2),
-                evaluates_rules: false,
-                server_tls: None,
-                dialer: Default::default(),
-            };
-            rulers.push(
-                control_plane::ControlPlaneNode::start(config, Routes::builder(), &Process::default()).await.unwrap(),
-            );
-        }
-        Cluster { rulers, addresses, dirs }
+        let address = free_address().unwrap();
+        let config = control_plane::Config {
+            cluster: "c".into(),
+            node: NodeId::new("ruler").unwrap(),
+            storage: dirs.path().join("ruler"),
+            address: Address::new(&address).unwrap(),
+            control_plane: vec![address.clone()],
+            replication_factor: 1,
+            bootstrap_ingesters: 1,
+            partition_count: 4,
+            lease_times: LeaseTimes::default(),
+            downgrade_window: Duration::ZERO,
+            move_lead: DurationMs::mins(2),
+            evaluates_rules: false,
+            has_all_roles: false,
+            dialer: Default::default(),
+        };
+        let mut services = Routes::builder();
+        let voter = control_plane::ControlPlaneNode::start(config, &mut services, &Process::default()).await.unwrap();
+        let (stop, stopped) = watch::channel(false);
+        services.add_service(MapService::server("c", voter.map_source(), stopped.clone()));
+        let listener = listen_grpc(address.clone(), None).await.unwrap();
+        drop(tokio::spawn(listener.serve(services.routes().into_axum_router(), stopped)));
+        Cluster { voter, address, stop, dirs }
     }
 
     async fn stop(self) {
-        for ruler in self.rulers {
-            ruler.stop().await;
-        }
+        self.stop.send_replace(true);
+        self.stop.closed().await;
+        self.voter.stop().await;
     }
 
     /// Flags of a node in zone z1 with a data directory of its own.
@@ -70,7 +67,7 @@ impl Cluster {
         let line = CommandLine::try_parse_from([
             "narthex".to_owned(),
             "distributor".to_owned(),
-            format!("--cluster.control-plane={}", self.addresses.join(",")),
+            format!("--cluster.control-plane={}", self.address),
             "--cluster.name=c".to_owned(),
             format!("--cluster.node-id={name}"),
             "--cluster.zone=z1".to_owned(),
@@ -84,7 +81,7 @@ impl Cluster {
 
     /// Waits until the control plane has the node in this state.
     async fn wait_for_state(&self, name: &str, state: NodeState) -> Incarnation {
-        let mut map = self.rulers[0].node().map();
+        let mut map = self.voter.node().map();
         let name = NodeId::new(name).unwrap();
         let reached = map.wait_for(|map| map.node(&name).is_some_and(|node| node.state == state));
         let map = tokio::time::timeout(TIMEOUT, reached).await.expect("in time").unwrap();
@@ -131,13 +128,17 @@ async fn wait_for_text(address: &str, path: &str, expected: &str) -> String {
     }
 }
 
-const DISTRIBUTOR: Kind = Kind { role: Role::Distributor, has_disk: false, stays_member: false };
-const INGESTER: Kind = Kind { role: Role::Ingester, has_disk: true, stays_member: true };
+const DISTRIBUTOR: Role = Role::Distributor;
+const INGESTER: Role = Role::Ingester;
+
+fn setup(role: Role, flags: &NodeFlags) -> Setup {
+    Setup::of(role, flags, FlagValues::new(), Memory::default())
+}
 
 /// Runs a node with an idle role until `stop` arrives.
-async fn run_idle(kind: Kind, flags: NodeFlags, stop: oneshot::Receiver<()>) -> anyhow::Result<()> {
+async fn run_idle(kind: Role, flags: NodeFlags, stop: oneshot::Receiver<()>) -> anyhow::Result<()> {
     let stop_signal = async { Ok(stop.await?) };
-    run_until(kind, flags, Memory::default(), async |_: &Node| Ok(RunningRole::idle()), stop_signal).await
+    run_until(setup(kind, &flags), async |_: &mut Node| Ok(()), stop_signal).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -145,11 +146,11 @@ async fn a_node_joins_serves_its_pages_passes_the_map_on_and_leaves() {
     let cluster = Cluster::start().await;
     let flags = cluster.flags("n");
     let http = flags.web.listen_addresses[0].clone();
-    let grpc = flags.grpc_listen_address.clone().unwrap();
+    let grpc = flags.cluster.grpc_listen_address.clone().unwrap();
     let (stop, stop_signal) = oneshot::channel::<()>();
     let steps = Arc::new(Mutex::new(Vec::new()));
     let is_blocked = Arc::new(AtomicBool::new(false));
-    let start_role = async |node: &Node| {
+    let start_role = async |node: &mut Node| {
         assert_eq!(node.own.replica.node.as_str(), "n");
         assert!(node.map.borrow().node(&node.own.replica.node).is_none(), "the role starts before the node joins");
         let first = steps.clone();
@@ -157,21 +158,19 @@ async fn a_node_joins_serves_its_pages_passes_the_map_on_and_leaves() {
         let is_blocked = is_blocked.clone();
         let reasons =
             move || if is_blocked.load(Ordering::SeqCst) { vec!["the role is blocked".into()] } else { vec![] };
-        Ok(RunningRole {
-            router: Router::new().route("/role", get(|| async { "page of the role" })),
-            not_ready_reasons: Arc::new(reasons),
-            wind_down: Box::pin(async move {
-                first.lock().push("wind down");
-                Ok(())
-            }),
-            stop: Box::pin(async move {
-                second.lock().push("stop");
-                Ok(())
-            }),
-            ..RunningRole::idle()
-        })
+        node.route(Router::new().route("/role", get(|| async { "page of the role" })));
+        node.parts.not_ready_reasons.push(Box::new(reasons));
+        node.parts.wind_down.push(Box::pin(async move {
+            first.lock().push("wind down");
+            Ok(())
+        }));
+        node.parts.stop.push(Box::pin(async move {
+            second.lock().push("stop");
+            Ok(())
+        }));
+        Ok(())
     };
-    let ran = run_until(DISTRIBUTOR, flags, Memory::default(), start_role, async { Ok(stop_signal.await?) });
+    let ran = run_until(setup(DISTRIBUTOR, &flags), start_role, async { Ok(stop_signal.await?) });
     let checks = async {
         let ready = wait_for_status(&http, "/-/ready", 200).await;
         assert!(ready.starts_with("critical: NarthexClusterIncomplete since "), "{ready}");
@@ -238,16 +237,16 @@ async fn an_ingester_keeps_its_incarnation_and_other_roles_leave_when_they_stop(
                 incarnations.push(cluster.wait_for_state(name, NodeState::Up).await);
                 stop.send(()).unwrap();
             };
-            let (ran, ()) = tokio::join!(run_idle(kind.clone(), flags, stop_signal), checks);
+            let (ran, ()) = tokio::join!(run_idle(kind, flags, stop_signal), checks);
             ran.unwrap();
             cluster.wait_for_state(name, state).await;
-            if kind.stays_member {
+            if kind == INGESTER {
                 let kept = MapFile::of(&cluster.dirs.path().join(name)).load().unwrap();
                 assert!(kept.is_some_and(|(map, _)| map.cluster().is_some()), "the map is on disk");
             }
         }
-        assert_eq!(incarnations[0] == incarnations[1], kind.has_disk, "{name}");
-        assert_eq!(cluster.dirs.path().join(name).exists(), kind.has_disk, "{name}");
+        assert_eq!(incarnations[0] == incarnations[1], kind == INGESTER, "{name}");
+        assert_eq!(cluster.dirs.path().join(name).exists(), kind == INGESTER, "{name}");
     }
     cluster.stop().await;
 }
@@ -264,12 +263,14 @@ async fn a_node_that_the_cluster_refuses_permanently_ends_with_the_reason() {
         stop.send(()).unwrap();
     };
     tokio::join!(run_idle(INGESTER, flags.clone(), stop_signal), joined).0.unwrap();
-    let moved = NodeFlags { zone: Zone::new("z9"), ..flags };
+    let mut moved = flags;
+    moved.cluster.zone = Zone::new("z9");
     // A running node, and a second one with the same name.
     let running = cluster.flags("n");
     let running_http = running.web.listen_addresses[0].clone();
     let (stop, running_stop_signal) = oneshot::channel();
-    let other_cluster = NodeFlags { cluster_name: "another".into(), ..cluster.flags("s") };
+    let mut other_cluster = cluster.flags("s");
+    other_cluster.cluster.cluster_name = "another".into();
     let refusals = async {
         wait_for_status(&running_http, "/-/ready", 200).await;
         cluster.wait_for_state("n", NodeState::Up).await;
@@ -278,7 +279,7 @@ async fn a_node_that_the_cluster_refuses_permanently_ends_with_the_reason() {
         for (kind, flags) in [(INGESTER, moved), (DISTRIBUTOR, cluster.flags("n")), (DISTRIBUTOR, other_cluster)] {
             let (stop, stop_signal) = oneshot::channel();
             stops.push(stop);
-            runs.push(async {
+            runs.push(async move {
                 let http = flags.web.listen_addresses[0].clone();
                 match tokio::time::timeout(TIMEOUT, run_idle(kind, flags, stop_signal)).await {
                     Ok(ran) => ran.expect_err("refused").to_string(),
@@ -306,21 +307,21 @@ async fn readiness_is_answered_while_the_map_changes_and_a_source_of_problems_re
     let flags = cluster.flags("n");
     let http = flags.web.listen_addresses[0].clone();
     let (stop, stop_signal) = oneshot::channel::<()>();
-    let start_role = async |node: &Node| {
+    let start_role = async |node: &mut Node| {
         let map = node.map.clone();
         node.process.health.add_source(move || {
             std::thread::sleep(Duration::from_millis(200));
             drop(map.borrow());
             None
         });
-        Ok(RunningRole::idle())
+        Ok(())
     };
     let ask = async {
         wait_for_status(&http, "/-/ready", 200).await;
         for name in ["a", "b", "c"] {
             let (stop_other, other_signal) = oneshot::channel();
             let until_joined = async {
-                let map = cluster.rulers[0].node().map();
+                let map = cluster.voter.node().map();
                 while map.borrow().node(&NodeId::new(name).unwrap()).is_none() {
                     tokio::time::timeout(TIMEOUT, get_page(&http, "/-/ready")).await.expect("an answer");
                 }
@@ -330,8 +331,6 @@ async fn readiness_is_answered_while_the_map_changes_and_a_source_of_problems_re
         }
         stop.send(()).unwrap();
     };
-    tokio::join!(run_until(DISTRIBUTOR, flags, Memory::default(), start_role, async { Ok(stop_signal.await?) }), ask)
-        .0
-        .unwrap();
+    tokio::join!(run_until(setup(DISTRIBUTOR, &flags), start_role, async { Ok(stop_signal.await?) }), ask).0.unwrap();
     cluster.stop().await;
 }

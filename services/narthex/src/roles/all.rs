@@ -1,6 +1,7 @@
-//! `narthex all`: all roles in one process.
+//! `narthex all`: all roles in one process. With `--cluster.control-plane`, it is an [`equal_node`] of a cluster.
 
 mod cluster_status;
+mod equal_node;
 mod flags;
 mod local_administration;
 mod local_control_plane;
@@ -29,7 +30,7 @@ use tokio::sync::watch;
 use tracing::info;
 
 use super::read_path::{ReadInputs, ReadPath};
-use super::wiring::{receiver_reloaders, scraper_environment, scraper_limits};
+use super::wiring::{otlp_reloader, scraper_environment, scraper_limits, writer_reloader};
 use crate::environment;
 use crate::flags::{ConfigFlags, FlagValues, UploadInputs, reload_together};
 use crate::startup::{CloseListeners, RunningProcess, block_on, listen_http, listen_otlp, stop_signal};
@@ -45,6 +46,9 @@ const BLOCKS_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) fn run(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
     let flags = flags.for_mode()?;
+    if flags.is_node() {
+        return equal_node::run(&flags, values);
+    }
     block_on(serve(&flags, values, flags.api.memory(&flags.query.memory, limits::Role::All)))
 }
 
@@ -188,22 +192,16 @@ impl Roles {
             process,
         };
         let reads = ReadPath::open(inputs).await?;
-        let global_view = reads.store_for_rules();
-        let ReadPath { evaluator, external, endpoints } = reads;
         // An agent answers no queries.
         let usage =
             UsageKeeper::open(Some(flags.storage.path.as_path()).filter(|_| !flags.is_agent()), &process.memory);
+        let of_rules = reads.evaluator_for_rules_beside_api(access.tenants()).with_rule_usage(usage.table().clone());
+        let ReadPath { evaluator, external, endpoints } = reads;
         let queries = ApiOptions { external, usage, ..flags.query.api_options(active_config) };
-        // Rules share the threads of other queries, but have their own queue, so that dashboards do not delay alerts.
-        let of_rules = Evaluator::new(global_view, evaluator.pool().clone(), *evaluator.limits())
-            .with_tenants(access.tenants().clone());
         let components = Components {
             state: AlertState::Folder(&flags.storage.path.join("alerts")),
             active_config,
-            evaluator: of_rules
-                .with_metrics_of(&evaluator)
-                .with_precedence()
-                .with_rule_usage(queries.usage.table().clone()),
+            evaluator: of_rules,
             writer: storage.writer.clone(),
             stored: storage.control_plane.stored_rules(),
             tenants: settings.tenants,
@@ -229,7 +227,7 @@ impl Roles {
     /// `remote_write` comes before the jobs, so that all samples of the first scrape are sent.
     fn reloaders(&self, flags: &AllFlags, storage: &LocalStorage, reloaded: watch::Sender<Arc<Config>>) -> Reloaders {
         let sender = storage.sender.clone();
-        let reloaders = receiver_reloaders(&storage.writer, &self.distributor)
+        let reloaders = otlp_reloader(writer_reloader(Reloaders::default(), &storage.writer), &self.distributor)
             .with_channel("storage", reloaded)
             .with_entries("remote_write", move |config| sender.apply(config).into_iter().map(Cause::from).collect())
             .with("scrape_configs", self.scraper.clone());

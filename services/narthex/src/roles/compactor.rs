@@ -6,15 +6,14 @@ use bucket::{Blocks, StateVersions, Writers};
 use clap::{Arg, Args};
 use cluster::{Command, NewRuleGroup, Role};
 use compactor::{
-    BackupSource, Compactor, Config, ControlPlane, ControlPlaneError, Metrics, Policy, Progress, StateKeeper,
-    task_owner, wait_for_cluster, wake_for_parquet,
+    BackupSource, Compactor, Config, ControlPlane, ControlPlaneError, Metrics, OwnRetention, Policy, Progress,
+    RetentionAgreement, StateKeeper, task_owner, wait_for_cluster, wake_for_parquet,
 };
 use config::ByteSize;
-use data_dir::SettledTime;
 use deletions::Deletions;
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
-use membership::{Reporter, RoleStatus};
+use membership::Reporter;
 use model::{DurationMs, TimestampMs};
 use prometheus_import::Retention;
 use tokio::sync::Notify;
@@ -25,8 +24,7 @@ use crate::flags::{
     BackupApiFlags, BucketFlags, FlagValues, FormatFlags, MemoryFlags, NodeFlags, RetentionFlags, UploadFlags,
     UploadInputs, byte_size, model_duration, required_bucket,
 };
-use crate::node::{self, Kind, Node, RunningRole};
-use crate::status::process_routes;
+use crate::node::{self, Node, Setup};
 
 #[derive(Args, Debug, Clone)]
 #[command(mut_arg("objstore_config_file", required_bucket))]
@@ -47,6 +45,15 @@ pub(crate) struct CompactorFlags {
     pub(crate) backup: BackupApiFlags,
     #[command(flatten)]
     pub(crate) formats: FormatFlags,
+    #[command(flatten)]
+    merges: MergeFlags,
+    /// Let `narthex tool removals --now` end the wait of announced removals.
+    #[arg(long = "web.enable-admin-api")]
+    pub(crate) enable_admin_api: bool,
+}
+
+#[derive(Args, Debug, Clone)]
+pub(crate) struct MergeFlags {
     /// Time from marking a block for deletion to deleting it.
     #[arg(long = "compactor.delete-delay", value_name = "DURATION", default_value = "2h", value_parser = model_duration)]
     pub(crate) delete_delay: DurationMs,
@@ -57,9 +64,6 @@ pub(crate) struct CompactorFlags {
     /// foreign buckets.
     #[arg(long = "compactor.keep-deletions")]
     pub(crate) keep_deletions: bool,
-    /// Let `narthex tool removals --now` end the wait of announced removals.
-    #[arg(long = "web.enable-admin-api")]
-    pub(crate) enable_admin_api: bool,
 }
 
 /// Without Prometheus' old name of the flag, which has no effect in a cluster.
@@ -68,38 +72,70 @@ fn kept_for_ever(flag: Arg) -> Arg {
 }
 
 impl CompactorFlags {
-    fn policy(&self) -> anyhow::Result<Policy> {
-        let policy =
-            Policy::of_cluster(self.retention.time(), self.retention.size, self.delete_delay, self.small_window)?;
+    fn policy(&self, time: DurationMs) -> anyhow::Result<Policy> {
+        let MergeFlags { delete_delay, small_window, keep_deletions } = self.merges;
+        let policy = Policy::of_cluster(time, self.retention.size, delete_delay, small_window)?;
         let removal_delay = self.retention.removal_delay;
-        Ok(Policy { removal_delay, keeps_deletions: self.keep_deletions, format: self.formats.format, ..policy })
+        Ok(Policy { removal_delay, keeps_deletions: keep_deletions, format: self.formats.format, ..policy })
     }
 }
 
 pub(crate) fn run(flags: &CompactorFlags, values: FlagValues) -> anyhow::Result<()> {
-    let kind = Kind { role: Role::Compactor, has_disk: true, stays_member: false };
-    let memory = flags.memory.open(limits::Role::Compactor);
-    node::run(kind, &flags.node, memory, async |node| start_role(node, flags, values).await)
+    let setup = Setup::of(Role::Compactor, &flags.node, values, flags.memory.open(limits::Role::Compactor));
+    node::run(setup, async |node| add(node, flags))
 }
 
-async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> anyhow::Result<RunningRole> {
-    let policy = flags.policy()?;
-    let storage = &flags.node.storage.path;
+/// A node with all roles also reads the retention of its configuration, which wins.
+fn own_retention(node: &mut Node, flags: &RetentionFlags) -> Box<dyn Fn() -> OwnRetention + Send + Sync> {
+    let flags = flags.clone();
+    if !node.has_all_roles() {
+        return Box::new(move || OwnRetention { time: flags.time(), size: flags.size, is_default: false });
+    }
+    node.reload(|reloaders| {
+        reloaders.with_check("retention", |config| Ok(Policy::check_cluster_retention(config.storage.retention())?))
+    });
+    let active_config = node.config();
+    Box::new(move || {
+        let storage = &active_config.config().storage;
+        let time = storage.retention().unwrap_or(DurationMs::ZERO);
+        OwnRetention {
+            time,
+            size: storage.retention_size.unwrap_or_default(),
+            is_default: flags.is_default_in(storage),
+        }
+    })
+}
+
+pub(super) fn add(node: &mut Node, flags: &CompactorFlags) -> anyhow::Result<()> {
+    let wanted = own_retention(node, &flags.retention);
+    let of_flags = flags.policy(wanted().time)?;
     let tenants = node.access.tenants().clone();
-    let bucket = flags.bucket.open_to_write(&flags.node.storage, Writers::Several, &node.process)?;
-    let bucket = bucket.with_binding(&super::binding::open(node, &flags.node.storage)?);
+    let bucket = flags.bucket.open_to_write(&node.flags.storage, Writers::Several, &node.process)?;
+    let bucket = bucket.with_binding(&node.binding()?);
     let bucket = bucket.with_tenancy(tenancy(tenants.clone(), node.map.clone()));
     tokio::spawn(bucket.clone().watch("blocks are neither merged nor deleted", node.process.health.clone()));
+    let own = node.own.replica.clone();
+    let agreement =
+        RetentionAgreement::new(own.node.clone(), wanted, node.map.clone(), bucket.clone(), &node.process.health);
+    let policy: Arc<dyn Fn() -> Policy + Send + Sync> = {
+        let agreement = agreement.clone();
+        let map = node.map.clone();
+        Arc::new(move || agreement.apply_to(of_flags).with_features(&map.borrow()))
+    };
     let blocks = Arc::new(Blocks::new(bucket));
     let file = tenants.clone();
-    let retention = Arc::new(move |tenant: &str| Retention {
-        time: policy.longest_retention(&file.current(), tenant),
-        time_min: policy.shortest_retention(&file.current(), tenant),
-        time_unmatched: policy.retention_of_tenant(&file.current(), tenant),
-        bytes: policy.retention_bytes,
+    let current = policy.clone();
+    let retention = Arc::new(move |tenant: &str| {
+        let policy = current();
+        Retention {
+            time: policy.longest_retention(&file.current(), tenant),
+            time_min: policy.shortest_retention(&file.current(), tenant),
+            time_unmatched: policy.retention_of_tenant(&file.current(), tenant),
+            bytes: policy.retention_bytes,
+        }
     });
     let uploads = flags.upload.routes(UploadInputs {
-        storage: &flags.node.storage,
+        storage: &node.flags.storage,
         blocks: blocks.clone(),
         map: node.map.clone(),
         tenants: tenants.clone(),
@@ -108,15 +144,11 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
         process: &node.process,
     })?;
     let backups = flags.backup.routes(backup_source(node, blocks.clone()), tenants.clone(), retention, &node.process);
-    let time = SettledTime::open(storage)?;
-    time.report_to(&node.process.health);
+    let clock = node.settled_time()?;
     let metrics = Metrics::default();
     node.process.metrics.register(|registry| metrics.register(registry));
-    info!(retention = %flags.retention.time(), size = %flags.retention.size, "retention of blocks; 0 is no limit");
     let map = node.map.clone();
-    let own = node.own.replica.clone();
-    let scratch = storage.join("merging");
-    let clock = time.clone();
+    let scratch = node.flags.storage.path.join("merging");
     let mut stopped = node.stopped.clone();
     let reporter = node.reporter.clone();
     let progress = Progress::default();
@@ -126,8 +158,11 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
     let interval = node.process.timers.compaction;
     let compact = async move {
         let cluster = tokio::select! {
-            // Cancel-safe because both only wait.
-            cluster = wait_for_cluster(map.clone(), &own.node) => cluster,
+            // Cancel-safe because a record is written as a whole.
+            cluster = wait_for_cluster(map.clone(), &own.node).then(async |cluster| {
+                agreement.start().await;
+                cluster
+            }) => cluster,
             () = process::stopped(&mut stopped) => None,
         };
         let Some(cluster) = cluster else { return };
@@ -138,7 +173,6 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
         let keeper = StateKeeper::new(blocks.clone(), cluster.to_string(), map.clone(), rulers, wall_clock);
         keeper.report_to(&health);
         tokio::spawn(wake_for_parquet(map.clone(), wake.clone()));
-        let features = map.clone();
         let config = Config {
             blocks: blocks.clone(),
             scratch,
@@ -148,7 +182,7 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
             clock: Arc::new(move || clock.now()),
             wall_clock: Arc::new(process::clock::now),
             tenants,
-            policy: Arc::new(move || policy.with_features(&features.borrow())),
+            policy,
             deletions: Deletions::new(map.clone()),
             forget_deletions: Arc::new(move |ids| {
                 let reporter = reporter.clone();
@@ -161,24 +195,19 @@ async fn start_role(node: &Node, flags: &CompactorFlags, values: FlagValues) -> 
             metrics,
             progress,
         };
+        let agreeing = tokio::spawn(agreement.run(interval, wake.clone()));
         tokio::join!(keeper.run(wake, stopped.clone()), Compactor::new(config).run(stopped));
+        agreeing.abort();
     };
     let compacting = tokio::spawn(compact);
-    let keeping_time = tokio::spawn(time.keep(node.stopped.clone()));
     let removals = server::refuse_foreign_pages(shown.removal_routes(flags.enable_admin_api), |_| false);
-    Ok(RunningRole {
-        router: process_routes(values, None).merge(uploads).merge(backups).merge(shown.routes()).merge(removals),
-        status: Arc::new(move || RoleStatus {
-            compactor: Some(shown.status()),
-            wanted: shown.wanted_features(),
-            ..RoleStatus::default()
-        }),
-        stop: Box::pin(async move {
-            compacting.await?;
-            Ok(keeping_time.await?)
-        }),
-        ..RunningRole::idle()
-    })
+    node.route(uploads.merge(backups).merge(shown.routes()).merge(removals));
+    node.parts.status.push(Box::new(move |status| {
+        status.compactor = Some(shown.status());
+        status.wanted = shown.wanted_features();
+    }));
+    node.parts.stop.push(Box::pin(async move { Ok(compacting.await?) }));
+    Ok(())
 }
 
 fn backup_source(node: &Node, blocks: Arc<Blocks>) -> BackupSource {
@@ -226,7 +255,7 @@ mod tests {
         let base = ["narthex", "compactor", "--cluster.control-plane=a:1", "--cluster.node-id=c", "--cluster.zone=z"];
         let line = base.into_iter().chain(["--objstore.config-file=b.yml", flag]);
         let Command::Compactor(flags) = CommandLine::try_parse_from(line)?.command else { panic!("a compactor") };
-        flags.policy()
+        flags.policy(flags.retention.time())
     }
 
     #[test]

@@ -1,13 +1,17 @@
 //! `narthex distributor`: takes remote write and OTLP.
 
-use clap::Args;
-use cluster::Role;
-use distributor::Distributor;
+use std::sync::Arc;
 
-use super::wiring::{cluster_writer, receiver_reloaders, receiver_tenancy, unplaced_partitions};
-use crate::flags::{ConfigFlags, FeatureFlags, FlagValues, MemoryFlags, NodeFlags, ReceiverFlags, reload_together};
-use crate::node::{self, Kind, Node, RunningRole};
-use crate::status::config_routes;
+use active_config::SupportedParts;
+use clap::Args;
+use cluster::{NodeState, Role};
+use distributor::{Distributor, Tenancy};
+use model::DurationMs;
+
+use super::wiring::otlp_reloader;
+use crate::flags::{ConfigFlags, FeatureFlags, FlagValues, MemoryFlags, NodeFlags, ReceiverFlags};
+use crate::node::{self, Node, Setup};
+use crate::startup::listen_otlp;
 
 const CONFIG_HELP: &str = "Configuration in the format of prometheus.yml: otlp and \
     storage.tsdb.out_of_order_time_window are read";
@@ -28,25 +32,33 @@ pub(crate) struct DistributorFlags {
 }
 
 pub(crate) fn run(flags: &DistributorFlags, values: FlagValues) -> anyhow::Result<()> {
-    let kind = Kind { role: Role::Distributor, has_disk: false, stays_member: false };
-    let memory = flags.memory.open(limits::Role::Distributor);
-    node::run(kind, &flags.node, memory, async |node| start_role(node, flags, values).await)
+    let setup = Setup::of(Role::Distributor, &flags.node, values, flags.memory.open(limits::Role::Distributor));
+    let setup = setup.with_config(&flags.config, flags.config.source(), SupportedParts::default());
+    let lookback = querier::ApiOptions::default().lookback;
+    node::run(setup, async |node| add(node, &flags.receiver, &flags.features.enable_feature, lookback).await)
 }
 
-async fn start_role(node: &Node, flags: &DistributorFlags, values: FlagValues) -> anyhow::Result<RunningRole> {
-    let active_config = flags.config.load(&node.process)?;
-    reload_together(&active_config, &node.access);
-    let writer = cluster_writer(node, &active_config);
-    let options = flags.receiver.of_node(&flags.features.enable_feature, querier::ApiOptions::default().lookback)?;
+/// `features` are those of `--enable-feature`, and `lookback` is that of queries.
+pub(super) async fn add(
+    node: &mut Node,
+    flags: &ReceiverFlags,
+    features: &[String],
+    lookback: DurationMs,
+) -> anyhow::Result<()> {
+    let options = flags.of_node(features, lookback)?;
     let limits = distributor::Limits::within(node.process.memory.plan());
-    let tenancy = receiver_tenancy(node, Role::Distributor);
-    let distributor = Distributor::with_options(writer.clone(), limits, options, tenancy, &node.process);
-    active_config.start(receiver_reloaders(&writer, &distributor), node.stopped.clone()).await?;
-    let lifecycle = config_routes(values, active_config, node.stop.clone(), flags.config.enable_lifecycle);
-    Ok(RunningRole {
-        router: distributor.router().merge(super::pairs::serve_in_cluster(&distributor, node)).merge(lifecycle),
-        otlp: crate::startup::listen_otlp(&flags.receiver, &flags.node.web, &node.access, &distributor).await?,
-        not_ready_reasons: unplaced_partitions(node.map.clone()),
-        ..RunningRole::idle()
-    })
+    let distributor = Distributor::with_options(node.writer(), limits, options, tenancy(node), &node.process);
+    node.reload(|reloaders| otlp_reloader(reloaders, &distributor));
+    node.route(distributor.router().merge(super::pairs::serve_in_cluster(&distributor, node)));
+    node.parts.otlp = listen_otlp(flags, &node.flags.web, &node.access, &distributor).await?;
+    Ok(())
+}
+
+/// Senders write to distributors or to queriers, so the nodes of one role share the rate of a tenant.
+fn tenancy(node: &Node) -> Tenancy {
+    let role = if node.has(Role::Querier) { Role::Querier } else { Role::Distributor };
+    let map = node.map.clone();
+    let receives = move |node: &cluster::Node| node.state == NodeState::Up && node.roles.contains(role);
+    let receivers = move || map.borrow().nodes().filter(|(_, node)| receives(node)).count();
+    Tenancy { tenants: node.access.tenants().clone(), receivers: Arc::new(receivers) }
 }

@@ -2,25 +2,23 @@
 
 use std::sync::Arc;
 
-use active_config::Reloaders;
+use active_config::SupportedParts;
+use bucket::Binding;
 use clap::Args;
 use cluster::Role;
+use control_plane::VoterStatus;
 use futures::FutureExt;
 use grpc::{IngesterService, RefusedBatches};
 use ingester::NodeConfig;
-use membership::{MapSource as _, RoleStatus};
-use proto::v1::IngesterStatus;
+use proto::v1::{BoundBucket, IngesterStatus};
 use role_api::Unanswered;
 use tokio::sync::watch;
-use tonic::service::Routes;
 
 use super::wiring::remote_write_transport;
 use crate::flags::{
-    BucketFlags, ConfigFlags, FlagValues, MemoryFlags, NodeFlags, SeriesFlags, WalFlags, reload_together,
-    required_bucket,
+    BucketFlags, ConfigFlags, FlagValues, MemoryFlags, NodeFlags, SeriesFlags, WalFlags, required_bucket,
 };
-use crate::node::{self, Kind, Node, RunningRole};
-use crate::status::config_routes;
+use crate::node::{self, Node, Setup};
 
 /// The minimum of `--wal.retention-bytes`: a few batches of the largest size must fit.
 const LOG_BYTES_MIN: u64 = 8 << 20;
@@ -44,6 +42,12 @@ pub(crate) struct IngesterFlags {
     pub(crate) memory: MemoryFlags,
     #[command(flatten)]
     pub(crate) series: SeriesFlags,
+    #[command(flatten)]
+    member: MemberFlags,
+}
+
+#[derive(Args, Debug, Clone)]
+pub(crate) struct MemberFlags {
     /// Limit of the log. Three quarters of it are kept for members that are away; one that has missed more copies all
     /// samples.
     #[arg(long = "wal.retention-bytes", value_name = "BYTES", default_value_t = 8 << 30, value_parser = clap::value_parser!(u64).range(LOG_BYTES_MIN..))]
@@ -54,39 +58,59 @@ pub(crate) struct IngesterFlags {
 }
 
 pub(crate) fn run(flags: &IngesterFlags, values: FlagValues) -> anyhow::Result<()> {
-    let kind = Kind { role: Role::Ingester, has_disk: true, stays_member: true };
-    let memory = flags.memory.open(limits::Role::Ingester);
-    node::run(kind, &flags.node, memory, async |node| start_role(node, flags, values).await)
+    let setup = Setup::of(Role::Ingester, &flags.node, values, flags.memory.open(limits::Role::Ingester));
+    let setup = setup.with_config(&flags.config, flags.config.source(), SupportedParts::default());
+    node::run(setup, async |node| add(node, flags).await)
 }
 
-async fn start_role(node: &Node, flags: &IngesterFlags, values: FlagValues) -> anyhow::Result<RunningRole> {
-    let active_config = flags.config.load(&node.process)?;
-    reload_together(&active_config, &node.access);
-    let (reloaded, config) = watch::channel(active_config.config());
-    let binding = super::binding::open(node, &flags.node.storage)?;
+pub(super) async fn add(node: &mut Node, flags: &IngesterFlags) -> anyhow::Result<()> {
+    let (reloaded, config) = watch::channel(node.config().config());
+    let binding = node.binding()?;
     let ingester = Arc::new(ingester::Node::start(node_config(node, flags, config, binding.clone())).await?);
-    active_config.start(Reloaders::default().with_channel("storage", reloaded), node.stopped.clone()).await?;
-    let mut services = Routes::builder();
+    node.set_settled_time(ingester.time());
+    node.reload(|reloaders| reloaders.with_channel("storage", reloaded));
     let refused = RefusedBatches::default();
     node.process.metrics.register(|registry| registry.register_collector(Box::new(refused.clone())));
-    services.add_service(IngesterService::server(node.own.clone(), ingester.member(), Some(node.map.clone()), refused));
+    let service = IngesterService::server(node.own.clone(), ingester.member(), Some(node.map.clone()), refused);
+    node.parts.services.add_service(service);
     let source = task_runner::Source::Head { replica: node.own.replica.clone(), member: ingester.member() };
-    super::wiring::add_task_service(node, &mut services, source, task_runner::Limits::of_ingester)?;
+    node.run_tasks(source, task_runner::Limits::of_ingester)?;
     let [for_reasons, for_notes, for_status, for_leaving] = [(); 4].map(|()| ingester.clone());
-    let stays_spare = flags.spare;
-    Ok(RunningRole {
-        router: config_routes(values, active_config, node.stop.clone(), flags.config.enable_lifecycle),
-        services,
-        not_ready_reasons: Arc::new(move || for_reasons.not_ready_reasons()),
-        notes: Arc::new(move || for_notes.notes()),
-        status: Arc::new(move || {
-            let bucket = super::binding::for_heartbeat(&binding);
-            let ingester = Some(IngesterStatus { stays_spare, member: for_status.status(), bucket });
-            RoleStatus { ingester, ..RoleStatus::default() }
-        }),
-        leaves: Arc::new(move || for_leaving.is_replaced()),
-        stop: Box::pin(async move { Ok(ingester.stop().await?) }),
-        ..RunningRole::idle()
+    if node.has_all_roles() {
+        // Such a node is ready while it accepts writes, which the other members store.
+        let voter = node.ruler().control_plane.status().clone();
+        node.parts.notes.push(Box::new(move || notes_beside_voter(&for_notes, &voter)));
+    } else {
+        node.parts.not_ready_reasons.push(Box::new(move || for_reasons.not_ready_reasons()));
+        node.parts.notes.push(Box::new(move || for_notes.notes()));
+    }
+    let stays_spare = flags.member.spare;
+    let name = node.own.replica.node.to_string();
+    node.parts.status.push(Box::new(move |status| {
+        let bucket = bound_bucket(&binding, &name);
+        status.ingester = Some(IngesterStatus { stays_spare, member: for_status.status(), bucket });
+    }));
+    node.parts.is_replaced = Some(Box::new(move || for_leaving.is_replaced()));
+    node.parts.stop.push(Box::pin(async move { Ok(ingester.stop().await?) }));
+    Ok(())
+}
+
+/// The next node may be restarted only when the voter of this one takes part again, too.
+fn notes_beside_voter(ingester: &ingester::Node, voter: &VoterStatus) -> Vec<String> {
+    let mut lines = [voter.not_ready_reasons(), ingester.not_ready_reasons()].concat();
+    let is_complete = lines.is_empty();
+    lines.extend(ingester.notes().into_iter().filter(|note| is_complete || note != ingester::REPAIRED));
+    lines
+}
+
+fn bound_bucket(binding: &Binding, node: &str) -> Option<BoundBucket> {
+    let (mark, newest) = binding.bound_to()?;
+    Some(BoundBucket {
+        mark: mark.id,
+        accepted_ms: mark.accepted,
+        newest_start_ms: newest.map(|newest| newest.start),
+        newest_group: newest.map_or(0, |newest| newest.group),
+        node: node.to_owned(),
     })
 }
 
@@ -94,21 +118,22 @@ fn node_config(
     node: &Node,
     flags: &IngesterFlags,
     config: watch::Receiver<Arc<config::Config>>,
-    binding: bucket::Binding,
+    binding: Binding,
 ) -> NodeConfig {
     let bucket = flags.bucket.clone();
-    let storage = flags.node.storage.clone();
+    let storage = node.flags.storage.clone();
     let process = node.process.clone();
     let held = node.held.clone();
     let reporter = node.reporter.clone();
     let connections = node.connections.clone();
+    let replica = node.own.replica.clone();
     NodeConfig {
         storage: storage.path.clone(),
         replica: node.own.replica.clone(),
         wal_sync: flags.wal.sync(),
         series_max: flags.series.series_max(),
         tenants: node.access.tenants().clone(),
-        log_bytes_max: flags.wal_retention_bytes,
+        log_bytes_max: flags.member.wal_retention_bytes,
         config,
         open_bucket: Box::new(move || {
             let bucket = bucket.open_to_write(&storage, bucket::Writers::Several, &process)?.with_binding(&binding);
@@ -123,7 +148,7 @@ fn node_config(
             async move { reporter.report(&command).await.map_err(|e| Unanswered(storage::chain(&e))) }.boxed()
         }),
         members: node.connections.clone(),
-        on_joined: Box::new(move |ingester| connections.set_own_member(ingester.replica().clone(), ingester)),
+        on_start: Box::new(move |member| connections.set_own(&replica, |own| own.member = Some(member))),
         transport: remote_write_transport(),
         process: node.process.clone(),
         replay: node.replay.clone(),

@@ -5,24 +5,16 @@ mod cluster_sources;
 
 use std::sync::Arc;
 
+use active_config::SupportedParts;
 use clap::Args;
 use cluster::Role;
-use distributor::Distributor;
-use grpc::UsageService;
-use querier::{
-    Administration, Api, ApiOptions, ApiSources, ClusterRules, ClusterRulesApi, ClusterScrapers, UsageKeeper,
-};
-use tonic::service::Routes;
+use querier::{Administration, Api, ApiOptions, ApiSources, ClusterRules, ClusterRulesApi, ClusterScrapers};
 
-use super::read_path::{OwnStorage, ReadInputs, ReadPath};
-use super::wiring::{
-    cluster_reader, cluster_writer, expect_scraper, receiver_reloaders, receiver_tenancy, unplaced_partitions,
-};
+use super::read_path::ReadPath;
 use crate::flags::{
     ApiFlags, ConfigFlags, FlagValues, ForeignFlags, NodeFlags, PageCacheFlags, QueryFlags, ReceiverFlags,
-    reload_together,
 };
-use crate::node::{self, Kind, Node, RunningRole};
+use crate::node::{self, Node, Setup};
 use crate::status::{QueryApiStatus, RecentSamples};
 use administration::ClusterAdministration;
 use cluster_sources::ClusterSources;
@@ -50,25 +42,23 @@ pub(crate) struct QuerierFlags {
 }
 
 pub(crate) fn run(flags: &QuerierFlags, values: FlagValues) -> anyhow::Result<()> {
-    let kind = Kind { role: Role::Querier, has_disk: false, stays_member: false };
-    let memory = flags.api.memory(&flags.query.memory, limits::Role::Querier);
-    node::run(kind, &flags.node, memory, async |node| start_role(node, flags, values).await)
+    let setup =
+        Setup::of(Role::Querier, &flags.node, values, flags.api.memory(&flags.query.memory, limits::Role::Querier));
+    let setup = setup.with_config(&flags.config, flags.config.source(), SupportedParts::default());
+    node::run(setup, async |node| add(node, flags).await)
 }
 
-async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> anyhow::Result<RunningRole> {
-    let active_config = flags.config.load(&node.process)?;
-    reload_together(&active_config, &node.access);
-    let cluster = cluster_reader(node.map.clone(), node.connections.clone(), &node.process, &active_config);
-    expect_scraper(node.map.clone(), &node.process, &active_config);
-    let writer = cluster_writer(node, &active_config);
-    let receiver = flags.receiver.of_node(&flags.query.enable_feature, flags.query.lookback_delta)?;
-    let limits = distributor::Limits::within(node.process.memory.plan());
-    let tenancy = receiver_tenancy(node, Role::Querier);
-    let distributor = Distributor::with_options(writer.clone(), limits, receiver, tenancy, &node.process);
+pub(super) async fn add(node: &mut Node, flags: &QuerierFlags) -> anyhow::Result<()> {
+    super::distributor::add(node, &flags.receiver, &flags.query.enable_feature, flags.query.lookback_delta).await?;
+    let active_config = node.config();
+    if flags.foreign.is_given() {
+        node.page_cache(&flags.page_cache, true);
+    }
+    let (cluster, ReadPath { evaluator, external, .. }) = node.reads(&flags.query, &flags.foreign).await?;
     let recent = RecentSamples::Cluster(cluster.clone());
     let rules_api = ClusterRulesApi::new(node.connections.clone(), &node.process.memory);
-    drop(tokio::spawn(rules_api.clone().announce(flags.node.web.external_url(), node.stopped.clone())));
-    let state = QueryApiStatus::new(values, active_config.clone(), recent, node.stop.clone());
+    drop(tokio::spawn(rules_api.clone().announce(node.flags.web.external_url(), node.stopped.clone())));
+    let state = QueryApiStatus::new(node.values.clone(), active_config.clone(), recent, node.stop.clone());
     let state = Arc::new(state.with_rules_api(rules_api.clone()));
     let cluster_sources = Arc::new(ClusterSources(cluster.clone()));
     let sources = ApiSources {
@@ -80,17 +70,6 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
         rules: Some(Arc::new(ClusterRules::new(node.connections.clone()))),
         process: node.process.clone(),
     };
-    let cache = flags.foreign.is_given().then(|| flags.page_cache.open(&flags.node.storage, true, &node.process));
-    let inputs = ReadInputs {
-        own: OwnStorage::of_cluster(cluster.clone(), node.map.clone()),
-        buckets: flags.foreign.open(cache.as_ref(), &node.process)?,
-        flags: &flags.query,
-        folder: &flags.node.storage.path,
-        active_config: &active_config,
-        tenants: node.access.tenants(),
-        process: &node.process,
-    };
-    let ReadPath { evaluator, external, endpoints } = ReadPath::open(inputs).await?;
     let administration = ClusterAdministration {
         cluster,
         reporter: node.reporter.clone(),
@@ -107,30 +86,17 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
         administration,
         lifecycle_enabled,
         partial_response: flags.api.partial_response,
+        external,
+        remote_read: flags.api.raw_reads.remote_read(),
+        usage: node.usage(),
         ..flags.query.api_options(&active_config)
     };
-    let usage = UsageKeeper::open(None, &node.process.memory);
-    usage.join(flags.node.node_id.clone(), Role::Querier, node.connections.clone());
-    drop(tokio::spawn(usage.clone().run(node.stopped.clone())));
-    let mut services = Routes::builder();
-    services.add_service(UsageService::server(node.own.clone(), usage.clone()));
-    let options =
-        ApiOptions { external, remote_read: flags.api.raw_reads.remote_read(), usage: usage.clone(), ..options };
     let api = Arc::new(Api::new(evaluator, sources, options));
     flags.api.raw_reads.serve_store_api(&api, &node.access, &node.stopped).await?;
-    let reloaders = receiver_reloaders(&writer, &distributor).with("endpoints", endpoints);
-    active_config.start(reloaders, node.stopped.clone()).await?;
-    let writes = distributor.router().merge(super::pairs::serve_in_cluster(&distributor, node));
-    state.set_ready();
-    Ok(RunningRole {
-        router: flags.api.guard(api.router(), &flags.node.web)?.merge(writes).merge(rules_api.router()),
-        otlp: crate::startup::listen_otlp(&flags.receiver, &flags.node.web, &node.access, &distributor).await?,
-        not_ready_reasons: unplaced_partitions(node.map.clone()),
-        services,
-        stop: Box::pin(async move {
-            usage.hand_over().await;
-            Ok(())
-        }),
-        ..RunningRole::idle()
-    })
+    node.route(flags.api.guard(api.router(), &node.flags.web)?.merge(rules_api.router()));
+    node.parts.on_configured.push(Box::pin(async move {
+        state.set_ready();
+        Ok(())
+    }));
+    Ok(())
 }

@@ -53,6 +53,7 @@ pub(crate) struct ReadInputs<'a> {
     pub(crate) process: &'a Process,
 }
 
+#[derive(Clone)]
 pub(crate) struct ReadPath {
     /// Over the own storage alone. The API adds `external` for each request.
     pub(crate) evaluator: Evaluator,
@@ -84,16 +85,19 @@ impl ReadPath {
             replica_labels,
             deletions: Some(deletions),
         };
-        let external = Arc::new(external);
-        if process.memory.plan().role() != limits::Role::All {
-            let external = external.clone();
-            process.health.add_source(move || external.deletions_problem());
-        }
-        Ok(ReadPath { evaluator, external, endpoints })
+        Ok(ReadPath { evaluator, external: Arc::new(external), endpoints })
     }
 
-    /// What rules read.
-    pub(crate) fn store_for_rules(&self) -> Arc<dyn Queryable> {
-        self.external.view_for_rules(self.evaluator.store().clone(), self.evaluator.memory().clone())
+    /// For a process without the query API.
+    pub(crate) fn evaluator_for_rules(&self) -> Evaluator {
+        let store = self.external.view_for_rules(self.evaluator.store().clone(), self.evaluator.memory().clone());
+        self.evaluator.over(store).with_precedence()
+    }
+
+    /// Rules share the threads of other queries, but have their own queue, so that dashboards do not delay alerts.
+    pub(crate) fn evaluator_for_rules_beside_api(&self, tenants: &Tenants) -> Evaluator {
+        let shared = self.evaluator_for_rules();
+        let own = Evaluator::new(shared.store().clone(), shared.pool().clone(), *shared.limits());
+        own.with_tenants(tenants.clone()).with_metrics_of(&self.evaluator).with_precedence()
     }
 }

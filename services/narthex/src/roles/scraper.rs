@@ -9,18 +9,18 @@ use clap::Args;
 use cluster::Role;
 use grpc::ScraperService;
 use scraper::{Scraper, ShareInputs};
-use tonic::service::Routes;
 use tracing::warn;
 
-use super::wiring::{cluster_writer, scraper_environment, scraper_limits, unplaced_partitions, writer_reloader};
-use crate::flags::{
-    ConfigFlags, FeatureFlags, FlagValues, KubernetesFlags, MemoryFlags, NodeFlags, reload_together, scrape_features,
-};
-use crate::node::{self, Kind, Node, RunningRole};
-use crate::status::config_routes;
+use super::wiring::scraper_limits;
+use crate::flags::{ConfigFlags, FeatureFlags, FlagValues, KubernetesFlags, MemoryFlags, NodeFlags, scrape_features};
+use crate::node::{self, Node, Setup};
 
 /// A scraper joins the cluster when it has discovered its targets, or after this time.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a node with all roles goes on scraping when it stops. The others have the new cluster map by then, and its
+/// group should not wait for it longer.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 const CONFIG_HELP: &str = "Configuration in the format of prometheus.yml; the same for all scrapers";
 
@@ -40,37 +40,35 @@ pub(crate) struct ScraperFlags {
 }
 
 pub(crate) fn run(flags: &ScraperFlags, values: FlagValues) -> anyhow::Result<()> {
-    let kind = Kind { role: Role::Scraper, has_disk: false, stays_member: false };
-    let memory = flags.memory.open(limits::Role::Scraper);
-    node::run(kind, &flags.node, memory, async |node| start_role(node, flags, values).await)
+    let setup = Setup::of(Role::Scraper, &flags.node, values, flags.memory.open(limits::Role::Scraper));
+    let source = Source { scrape_features: scrape_features(&flags.features.enable_feature), ..flags.config.source() };
+    node::run(setup.with_config(&flags.config, source, SupportedParts::default()), async |node| add(node, flags).await)
 }
 
-async fn start_role(node: &Node, flags: &ScraperFlags, values: FlagValues) -> anyhow::Result<RunningRole> {
-    let source = Source { scrape_features: scrape_features(&flags.features.enable_feature), ..flags.config.source() };
-    let active_config = ConfigFlags::load_source(source, SupportedParts::default(), &node.process)?;
-    reload_together(&active_config, &node.access);
-    let writer = cluster_writer(node, &active_config);
+pub(super) async fn add(node: &mut Node, flags: &ScraperFlags) -> anyhow::Result<()> {
     let sharing = ShareInputs { me: node.own.replica.node.clone(), map: node.map.clone() };
-    let settings = scraper_environment(node.access.tenants());
-    flags.kubernetes.follow(&active_config, &settings.discovery).await?;
+    let settings = node.scraper_settings(&flags.kubernetes).await?;
     let limits = scraper_limits(&node.process.memory);
-    let scraper = Scraper::of_cluster(writer.clone(), settings, limits, &node.process, sharing);
+    let scraper = Scraper::of_cluster(node.writer(), settings, limits, &node.process, sharing);
     let scraper = Arc::new(scraper.context("start the scraper")?);
-    active_config.start(writer_reloader(&writer).with("scrape_configs", scraper.clone()), node.stopped.clone()).await?;
-    if tokio::time::timeout(DISCOVERY_TIMEOUT, scraper.discovered()).await.is_err() {
-        warn!("discovery of some jobs takes long; their targets come later");
-    }
-    let mut services = Routes::builder();
-    services.add_service(ScraperService::server(node.own.clone(), scraper.clone()));
-    Ok(RunningRole {
-        router: config_routes(values, active_config, node.stop.clone(), flags.config.enable_lifecycle),
-        services,
-        not_ready_reasons: unplaced_partitions(node.map.clone()),
-        // Scrapes until the other scrapers must have the new cluster map, and one interval longer.
-        wind_down: Box::pin(async move {
-            scraper.leave().await;
-            Ok(())
-        }),
-        ..RunningRole::idle()
-    })
+    node.reload(|reloaders| reloaders.with("scrape_configs", scraper.clone()));
+    node.parts.services.add_service(ScraperService::server(node.own.clone(), scraper.clone()));
+    node.connections.set_own(&node.own.replica, |own| own.scraper = Some(scraper.clone()));
+    let discovering = scraper.clone();
+    node.parts.on_configured.push(Box::pin(async move {
+        if tokio::time::timeout(DISCOVERY_TIMEOUT, discovering.discovered()).await.is_err() {
+            warn!("discovery of some jobs takes long; their targets come later");
+        }
+        Ok(())
+    }));
+    // Scrapes until the other scrapers must have the new cluster map, and one interval longer.
+    let time_max = if node.has_all_roles() { HANDOVER_TIMEOUT } else { Duration::MAX };
+    node.parts.wind_down.push(Box::pin(async move {
+        // Cancel-safe because `stop` ends all loops.
+        if tokio::time::timeout(time_max, scraper.leave()).await.is_err() {
+            scraper.stop().await;
+        }
+        Ok(())
+    }));
+    Ok(())
 }

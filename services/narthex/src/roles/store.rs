@@ -8,11 +8,9 @@ use cluster::Role;
 use fanout::Timing;
 use grpc::StoreService;
 use store::{BlockStore, Config, Limits, Metrics, listing_problem, not_ready_reason};
-use tonic::service::Routes;
 
 use crate::flags::{BucketFlags, FlagValues, MemoryFlags, NodeFlags, PageCacheFlags, required_bucket};
-use crate::node::{self, Kind, Node, RunningRole};
-use crate::status::process_routes;
+use crate::node::{self, Node, Setup};
 
 #[derive(Args, Debug, Clone)]
 #[command(mut_arg("objstore_config_file", required_bucket))]
@@ -28,16 +26,15 @@ pub(crate) struct StoreFlags {
 }
 
 pub(crate) fn run(flags: &StoreFlags, values: FlagValues) -> anyhow::Result<()> {
-    let kind = Kind { role: Role::Store, has_disk: true, stays_member: false };
-    let memory = flags.memory.open(limits::Role::Store);
-    node::run(kind, &flags.node, memory, async |node| start_role(node, flags, values).await)
+    let setup = Setup::of(Role::Store, &flags.node, values, flags.memory.open(limits::Role::Store));
+    node::run(setup, async |node| add(node, flags))
 }
 
-async fn start_role(node: &Node, flags: &StoreFlags, values: FlagValues) -> anyhow::Result<RunningRole> {
-    let bucket = flags.bucket.open(&flags.node.storage)?.with_memory(&node.process.memory);
-    let bucket = bucket.with_binding(&super::binding::open(node, &flags.node.storage)?);
+pub(super) fn add(node: &mut Node, flags: &StoreFlags) -> anyhow::Result<()> {
+    let bucket = flags.bucket.open(&node.flags.storage)?.with_memory(&node.process.memory);
+    let bucket = bucket.with_binding(&node.binding()?);
     tokio::spawn(bucket.clone().watch("this store reads no new blocks", node.process.health.clone()));
-    let cache = flags.page_cache.open(&flags.node.storage, bucket.is_remote(), &node.process);
+    let cache = node.page_cache(&flags.page_cache, bucket.is_remote());
     let bucket =
         bucket.with_cache(&cache).with_tenancy(super::wiring::tenancy(node.access.tenants().clone(), node.map.clone()));
     let metrics = Metrics::default();
@@ -45,7 +42,7 @@ async fn start_role(node: &Node, flags: &StoreFlags, values: FlagValues) -> anyh
     let map = node.map.clone();
     let config = Config {
         bucket,
-        folder: flags.node.storage.path.join("headers"),
+        folder: node.flags.storage.path.join("headers"),
         cluster: Arc::new(move || map.borrow().cluster().map(|cluster| format!("{:032x}", cluster.0))),
         limits: Limits::default(),
         metrics,
@@ -65,36 +62,24 @@ async fn start_role(node: &Node, flags: &StoreFlags, values: FlagValues) -> anyh
     let started = tokio::time::Instant::now();
     let age = move || listed.age().unwrap_or_else(|| started.elapsed());
     node.process.health.add_source(move || listing_problem(age(), Timing::default().index_age_max));
-    let mut services = Routes::builder();
-    services.add_service(StoreService::server(node.own.clone(), Arc::new(store.clone())));
-    super::wiring::add_task_service(node, &mut services, task_source(node, &store), task_runner::Limits::of_store)?;
-    Ok(RunningRole {
-        router: process_routes(values, None),
-        services,
-        not_ready_reasons: Arc::new(move || {
-            not_ready_reason(store.age(), Timing::default().index_age_max).into_iter().collect()
-        }),
-        stop: Box::pin(async move { Ok(task.await?) }),
-        ..RunningRole::idle()
-    })
+    node.parts.services.add_service(StoreService::server(node.own.clone(), Arc::new(store.clone())));
+    node.connections.set_own(&node.own.replica, |own| own.store = Some(Arc::new(store.clone())));
+    node.run_tasks(task_source(node, &store), task_runner::Limits::of_store)?;
+    // A node with all roles accepts writes without its bucket.
+    if !node.has_all_roles() {
+        let reasons = move || Vec::from_iter(not_ready_reason(store.age(), Timing::default().index_age_max));
+        node.parts.not_ready_reasons.push(Box::new(reasons));
+    }
+    node.parts.stop.push(Box::pin(async move { Ok(task.await?) }));
+    Ok(())
 }
 
 /// A task on a store also reads heads, and blocks that are placed on other stores.
 fn task_source(node: &Node, store: &BlockStore) -> task_runner::Source {
-    let connections = node.connections.clone();
     let store = store.clone();
-    let clock = node.process.clock.clone();
-    let metrics = fanout::Metrics::default();
     task_runner::Source::Blocks {
         node: node.own.replica.node.clone(),
         store: Box::new(move |bytes| Arc::new(store.counting(bytes))),
-        cluster: fanout::Cluster::new(
-            node.map.clone(),
-            connections.clone(),
-            connections,
-            Timing::default(),
-            clock,
-            metrics,
-        ),
+        cluster: node.cluster_reader(Timing::default(), fanout::Metrics::default()),
     }
 }

@@ -4,21 +4,24 @@ use std::path::{Path, PathBuf};
 
 use active_config::Source;
 use anyhow::ensure;
-use clap::Args;
+use clap::{Arg, ArgMatches, Args};
 use compactor::BlockLocation;
 
 use crate::flags::{
-    ApiFlags, BackupApiFlags, BucketFlags, ConfigFlags, ForeignFlags, FormatFlags, KubernetesFlags, LogFlags,
-    PageCacheFlags, QueryFlags, ReceiverFlags, RemoteWriteFlags, RetentionFlags, RuleFlags, SeriesFlags, StorageFlags,
-    TenantFlags, UploadFlags, WalFlags, WebFlags, scrape_features,
+    ApiFlags, BackupApiFlags, BucketFlags, ClusterFlags, ConfigFlags, ForeignFlags, FormatFlags, KubernetesFlags,
+    LogFlags, PageCacheFlags, QueryFlags, ReceiverFlags, RemoteWriteFlags, RetentionFlags, RuleFlags, SeriesFlags,
+    StorageFlags, TenantFlags, UploadFlags, VoterFlags, WalFlags, WebFlags, scrape_features,
 };
+use crate::roles::compactor::MergeFlags;
+use crate::roles::ingester::MemberFlags;
 
 /// An agent deletes old samples. In a folder of its own it never finds those of a server or of Prometheus.
 const AGENT_FOLDER: &str = "narthex-agent";
 
 /// The beginnings of the flags that are about queries, rules or history.
-const SERVER_ONLY: [&str; 13] = [
+const SERVER_ONLY: [&str; 14] = [
     "alertmanager.",
+    "cluster.",
     "compactor.",
     "endpoint",
     "objstore.",
@@ -33,7 +36,14 @@ const SERVER_ONLY: [&str; 13] = [
     "web.search.",
 ];
 
+const CONTROL_PLANE_HELP: &str = "Makes this process a node of a cluster, with every role: the gRPC addresses of the \
+    first three nodes, the same for all nodes";
+
 #[derive(Args, Debug, Clone)]
+#[command(mut_args(only_in_cluster))]
+#[command(mut_arg("control_plane", |flag| flag.help(CONTROL_PLANE_HELP)))]
+#[command(mut_arg("node_id", |flag| flag.help("The node's name, unique in the cluster [default: the host's name]")))]
+#[command(mut_arg("zone", |flag| flag.help("What the node fails with [default: host.NAME, with the host's name]")))]
 pub(crate) struct AllFlags {
     #[command(flatten)]
     pub(crate) config: ConfigFlags,
@@ -84,9 +94,37 @@ pub(crate) struct AllFlags {
     pub(crate) kubernetes: KubernetesFlags,
     #[command(flatten)]
     pub(crate) log: LogFlags,
+    #[command(flatten)]
+    pub(crate) cluster: ClusterFlags,
+    #[command(flatten)]
+    pub(crate) voter: VoterFlags,
+    #[command(flatten)]
+    _member: MemberFlags,
+    #[command(flatten)]
+    _merges: MergeFlags,
+    /// The command line, from which each role of a node reads its own flags.
+    #[arg(skip)]
+    pub(crate) matches: ArgMatches,
+}
+
+/// A single process would ignore these flags.
+fn only_in_cluster(flag: Arg) -> Arg {
+    let name = flag.get_long().unwrap_or_default();
+    let is_of_cluster =
+        ["cluster.", "grpc.", "compactor.", "wal.retention"].iter().any(|start| name.starts_with(start));
+    if is_of_cluster && !["cluster.control-plane", "compactor.format"].contains(&name) {
+        flag.requires("control_plane")
+    } else {
+        flag
+    }
 }
 
 impl AllFlags {
+    /// Whether the process is a node of a cluster.
+    pub(crate) fn is_node(&self) -> bool {
+        !self.cluster.control_plane.is_empty()
+    }
+
     /// Prometheus 2 has a feature in the place of the flag.
     pub(crate) fn is_agent(&self) -> bool {
         self.agent || self.query.enables("agent")
@@ -96,7 +134,7 @@ impl AllFlags {
     pub(crate) fn for_mode(&self) -> anyhow::Result<AllFlags> {
         let mut flags = self.clone();
         if !self.is_agent() {
-            let has_effect = self.formats.format.is_none() || self.block_location().merges();
+            let has_effect = self.formats.format.is_none() || self.block_location().merges() || self.is_node();
             ensure!(has_effect, "with an object store, --compactor.format needs --objstore.compact");
             return Ok(flags);
         }

@@ -1,0 +1,56 @@
+//! The retention that each node of a cluster was given.
+
+use std::collections::BTreeMap;
+
+use cluster::NodeId;
+use futures::TryStreamExt;
+use object_store::path::Path as Key;
+use serde::{Deserialize, Serialize};
+
+use crate::store::fail;
+use crate::{Bucket, Error};
+
+/// The file `closed/<cluster>/nodes/<node>.json`. `None` is no limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeRetention {
+    pub time_ms: Option<i64>,
+    pub bytes: Option<u64>,
+}
+
+impl Bucket {
+    /// A damaged file sets no limit.
+    pub async fn node_retentions(&self, cluster: &str) -> Result<BTreeMap<NodeId, NodeRetention>, Error> {
+        self.ensure_binding().await?;
+        let folder = Key::from(format!("closed/{cluster}/nodes"));
+        let listed: Vec<_> = self.objects().list(Some(&folder)).try_collect().await.map_err(fail("list", &folder))?;
+        let mut found = BTreeMap::new();
+        for key in listed.into_iter().map(|object| object.location) {
+            let Some(node) = key.filename().and_then(|name| NodeId::new(name.strip_suffix(".json")?)) else { continue };
+            let retention = match self.read_json(&key).await {
+                Err(Error::Json { .. }) => Some(NodeRetention::default()),
+                read => read?,
+            };
+            if let Some(retention) = retention {
+                found.insert(node, retention);
+            }
+        }
+        Ok(found)
+    }
+
+    pub async fn set_node_retention(
+        &self,
+        cluster: &str,
+        node: &NodeId,
+        retention: NodeRetention,
+    ) -> Result<(), Error> {
+        self.write_json(&key(cluster, node), &retention).await
+    }
+
+    pub async fn remove_node_retention(&self, cluster: &str, node: &NodeId) -> Result<(), Error> {
+        self.remove(&key(cluster, node)).await
+    }
+}
+
+fn key(cluster: &str, node: &NodeId) -> Key {
+    Key::from(format!("closed/{cluster}/nodes/{node}.json"))
+}

@@ -1,0 +1,298 @@
+//! The retention of a cluster that has nodes with all roles: the longest that any compactor was given.
+//!
+//! Each compactor records its own retention in the bucket, so it counts while the node is away. Clusters of separate
+//! roles record nothing, and each of their compactors goes by its own flags.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bucket::{Bucket, NodeRetention};
+use cluster::{ClusterId, ClusterMap, NodeId, NodeState, Role, Roles, names};
+use config::ByteSize;
+use health::Problem;
+use model::DurationMs;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tracing::{info, warn};
+
+use crate::Policy;
+
+/// Time between two reads while a compactor has recorded nothing.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+type Records = BTreeMap<NodeId, NodeRetention>;
+
+/// What the flags and the configuration of this node say.
+#[derive(Clone, Copy, Debug)]
+pub struct OwnRetention {
+    /// Zero is no limit.
+    pub time: DurationMs,
+    /// Zero is no limit.
+    pub size: ByteSize,
+    /// Whether it is the default of a single process.
+    pub is_default: bool,
+}
+
+impl OwnRetention {
+    /// The default would delete the history of a cluster of separate roles, which keeps it for ever.
+    fn in_cluster(self, cluster: Option<ClusterId>) -> NodeRetention {
+        let holds = !self.is_default || cluster.is_some_and(ClusterId::is_of_equal_nodes);
+        NodeRetention { time_ms: Some(self.time.0).filter(|ms| holds && *ms > 0), bytes: self.size.as_limit() }
+    }
+}
+
+pub struct RetentionAgreement {
+    own: NodeId,
+    wanted: Box<dyn Fn() -> OwnRetention + Send + Sync>,
+    map: watch::Receiver<Arc<ClusterMap>>,
+    bucket: Bucket,
+    /// As last read. No other lock is taken while it is held.
+    records: Mutex<Records>,
+}
+
+impl RetentionAgreement {
+    /// `wanted` may change with each reload of the configuration.
+    pub fn new(
+        own: NodeId,
+        wanted: Box<dyn Fn() -> OwnRetention + Send + Sync>,
+        map: watch::Receiver<Arc<ClusterMap>>,
+        bucket: Bucket,
+        health: &health::Registry,
+    ) -> Arc<RetentionAgreement> {
+        let agreement = Arc::new(RetentionAgreement { own, wanted, map, bucket, records: Mutex::default() });
+        let listed = Arc::downgrade(&agreement);
+        health.add_source(move || {
+            let (map, records) = listed.upgrade()?.current();
+            problem(&map, &records)
+        });
+        agreement
+    }
+
+    /// `policy` with the retention that holds now.
+    pub fn apply_to(&self, policy: Policy) -> Policy {
+        let NodeRetention { time_ms, bytes } = self.in_force();
+        Policy { retention: time_ms.map(DurationMs), retention_bytes: bytes, ..policy }
+    }
+
+    /// Logs the retention of this node, and reads those of the others. To be called when the node has joined, before
+    /// the first round: a round without a retention ends the wait of announced removals.
+    pub async fn start(&self) {
+        let wanted = (self.wanted)();
+        let own = wanted.in_cluster(self.map.borrow().cluster());
+        let reason = match (wanted.is_default, own.time_ms) {
+            (false, _) => "",
+            (true, Some(_)) => ", the default in a cluster that nodes with all roles have founded",
+            (true, None) => {
+                ", because separate roles have founded this cluster; --storage.tsdb.retention.time sets a limit"
+            }
+        };
+        info!("the retention of this node is {}{reason}", describe(own));
+        self.refresh().await;
+    }
+
+    /// Follows the records, and wakes the compactor when the retention changes. Never returns.
+    pub async fn run(self: Arc<Self>, interval: Duration, wake: Arc<Notify>) {
+        loop {
+            let (map, records) = self.current();
+            let before = in_force(&map, &records);
+            let is_complete = unrecorded(&map, &records).is_empty();
+            tokio::time::sleep(if is_complete { interval } else { RETRY_INTERVAL }).await;
+            self.refresh().await;
+            if self.in_force() != before {
+                wake.notify_one();
+            }
+        }
+    }
+
+    fn in_force(&self) -> NodeRetention {
+        let (map, records) = self.current();
+        in_force(&map, &records)
+    }
+
+    fn current(&self) -> (Arc<ClusterMap>, Records) {
+        let map = self.map.borrow().clone();
+        let mut records = self.records.lock().clone();
+        records.insert(self.own.clone(), (self.wanted)().in_cluster(map.cluster()));
+        (map, records)
+    }
+
+    async fn refresh(&self) {
+        if let Err(e) = self.exchange_records().await {
+            warn!(error = storage::chain(&e), "compare the retention with that of other nodes failed");
+        }
+    }
+
+    async fn exchange_records(&self) -> Result<(), bucket::Error> {
+        let map = self.map.borrow().clone();
+        let Some(cluster) = map.cluster().filter(|_| has_equal_nodes(&map)) else { return Ok(()) };
+        let own = (self.wanted)().in_cluster(Some(cluster));
+        let cluster = cluster.to_string();
+        let records = self.bucket.node_retentions(&cluster).await?;
+        self.records.lock().clone_from(&records);
+        if records.get(&self.own) != Some(&own) {
+            self.bucket.set_node_retention(&cluster, &self.own, own).await?;
+        }
+        for (node, record) in records.iter().filter(|(node, _)| **node != self.own) {
+            if has_left(&map, node) && longer(own, *record) == own {
+                self.bucket.remove_node_retention(&cluster, node).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Also true while the only such node is stopped, and has given up some of its roles.
+fn has_equal_nodes(map: &ClusterMap) -> bool {
+    map.nodes().any(|(_, node)| node.roles.contains(Role::Ruler) && node.roles != Roles::one(Role::Ruler))
+}
+
+fn has_left(map: &ClusterMap, node: &NodeId) -> bool {
+    map.node(node).is_none_or(|node| node.state == NodeState::Left)
+}
+
+/// The compactors whose retention is not known.
+fn unrecorded(map: &ClusterMap, records: &Records) -> Vec<NodeId> {
+    if !has_equal_nodes(map) {
+        return Vec::new();
+    }
+    // A node with all roles that is stopped keeps those of ruler and ingester.
+    let merges =
+        |roles: Roles| roles.contains(Role::Compactor) || roles.contains(Role::Ruler) && roles.contains(Role::Ingester);
+    let compactors = map.nodes().filter(|(_, node)| merges(node.roles) && node.state != NodeState::Left);
+    compactors.map(|(id, _)| id.clone()).filter(|id| !records.contains_key(id)).collect()
+}
+
+fn in_force(map: &ClusterMap, records: &Records) -> NodeRetention {
+    let longest = records.values().copied().reduce(longer);
+    longest.filter(|_| unrecorded(map, records).is_empty()).unwrap_or_default()
+}
+
+fn longer(a: NodeRetention, b: NodeRetention) -> NodeRetention {
+    NodeRetention {
+        time_ms: a.time_ms.zip(b.time_ms).map(|(a, b)| a.max(b)),
+        bytes: a.bytes.zip(b.bytes).map(|(a, b)| a.max(b)),
+    }
+}
+
+fn problem(map: &ClusterMap, records: &Records) -> Option<Problem> {
+    const NAME: &str = "NarthexRetentionSuspended";
+    let unknown = unrecorded(map, records);
+    if !unknown.is_empty() {
+        let description =
+            format!("The retention of {} is not known yet, so this node expires no block.", names(&unknown));
+        let advice = "A node records it in the bucket when it starts. Compactors of earlier versions do not.";
+        return Some(Problem::info(NAME, "unknown", description, advice));
+    }
+    let mut by_retention = BTreeMap::<String, Vec<&NodeId>>::new();
+    for (node, record) in records {
+        by_retention.entry(describe(*record)).or_default().push(node);
+    }
+    if by_retention.len() < 2 {
+        return None;
+    }
+    let kinds =
+        by_retention.iter().map(|(retention, nodes)| format!("{retention} on {}", names(nodes.iter().copied())));
+    let description = format!(
+        "The nodes have different retentions: {}. The longest holds: {}.",
+        Vec::from_iter(kinds).join("; "),
+        describe(in_force(map, records))
+    );
+    let advice = format!(
+        "Give all nodes the same. For a node that is gone for good, delete closed/{}/nodes/NAME.json in the bucket.",
+        map.cluster()?
+    );
+    Some(Problem::warning(NAME, "nodes", description, advice))
+}
+
+fn describe(retention: NodeRetention) -> String {
+    let time = retention.time_ms.map(|ms| DurationMs(ms).to_string());
+    let size = retention.bytes.map(|bytes| ByteSize(i64::try_from(bytes).unwrap_or(i64::MAX)).to_string());
+    let limits = Vec::from_iter(time.into_iter().chain(size));
+    if limits.is_empty() { "for ever".to_owned() } else { limits.join(" or ") }
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster::{Address, Command, Incarnation, State, Zone};
+
+    use super::*;
+
+    const INCARNATION: Incarnation = Incarnation(1);
+
+    /// Nodes `a` and `b` with all roles.
+    struct Fixture {
+        state: State,
+        map: watch::Sender<Arc<ClusterMap>>,
+        folder: tempfile::TempDir,
+    }
+
+    impl Fixture {
+        fn new(cluster: ClusterId) -> Fixture {
+            let folder = tempfile::tempdir().unwrap();
+            let mut fixture = Fixture { state: State::default(), map: watch::Sender::default(), folder };
+            fixture.apply(Command::CreateCluster {
+                cluster,
+                partition_count: 1,
+                replication_factor: 3,
+                bootstrap_ingesters: 3,
+            });
+            for name in ["a", "b"] {
+                let zone = Zone::of_host(name).unwrap();
+                let address = Address::new(name).unwrap();
+                fixture.apply(Command::Join {
+                    node: id(name),
+                    roles: Roles::ALL,
+                    zone,
+                    address,
+                    incarnation: INCARNATION,
+                });
+            }
+            fixture
+        }
+
+        fn apply(&mut self, command: Command) {
+            self.state.apply(self.state.applied() + 1, &command);
+            self.map.send_replace(Arc::new(self.state.map().clone()));
+        }
+
+        /// Starts a node, and returns the retention that holds for it. 15 days are the default.
+        async fn start(&self, name: &str, days: i64) -> String {
+            let wanted = OwnRetention { time: DurationMs::hours(24 * days), size: ByteSize(0), is_default: days == 15 };
+            let bucket = Bucket::local(self.folder.path()).unwrap();
+            let health = health::Registry::default();
+            let agreement =
+                RetentionAgreement::new(id(name), Box::new(move || wanted), self.map.subscribe(), bucket, &health);
+            agreement.start().await;
+            describe(agreement.in_force())
+        }
+    }
+
+    fn id(name: &str) -> NodeId {
+        NodeId::new(name).unwrap()
+    }
+
+    #[tokio::test]
+    async fn the_longest_retention_holds_also_after_its_node_has_left() {
+        let mut fixture = Fixture::new(ClusterId::of_equal_nodes(7));
+        assert_eq!(fixture.start("a", 30).await, "for ever", "that of b is not known");
+        assert_eq!(fixture.start("b", 15).await, "30d");
+        assert_eq!(fixture.start("a", 3).await, "15d");
+        fixture.apply(Command::SetNodeState { node: id("b"), incarnation: INCARNATION, state: NodeState::Left });
+        for _ in 0..2 {
+            assert_eq!(fixture.start("a", 3).await, "15d");
+        }
+        // The record of a node that has left ends when it makes no difference.
+        assert_eq!(fixture.start("a", 15).await, "15d");
+        assert_eq!(fixture.start("a", 3).await, "3d");
+    }
+
+    #[tokio::test]
+    async fn the_default_holds_only_in_a_cluster_that_equal_nodes_have_founded() {
+        for (cluster, expected) in [(ClusterId::of_equal_nodes(7), "15d"), (ClusterId(7), "for ever")] {
+            let fixture = Fixture::new(cluster);
+            fixture.start("a", 15).await;
+            assert_eq!(fixture.start("b", 3).await, expected);
+        }
+    }
+}

@@ -1,0 +1,189 @@
+//! The parts that several roles need. A node has each once; the first role that asks for one opens it.
+
+use std::sync::Arc;
+
+use anyhow::Context;
+use bucket::{Announcement, Binding, BucketMark, ManifestId, PageCache};
+use cluster::Role;
+use data_dir::SettledTime;
+use fanout::{Cluster, Timing};
+use grpc::UsageService;
+use limits::Purpose;
+use process::clock::SettledClock;
+use querier::UsageKeeper;
+use role_api::TaskNode;
+use scraper::ProcessSettings;
+use task_runner::{Runner, Runners, Source};
+use writer::Writer;
+
+use super::Node;
+use crate::flags::{ForeignFlags, KubernetesFlags, PageCacheFlags, QueryFlags};
+use crate::roles::read_path::{OwnStorage, ReadInputs, ReadPath};
+use crate::roles::wiring::{expect_scraper, scraper_environment, writer_reloader};
+
+#[derive(Default)]
+pub(super) struct Shared {
+    binding: Option<Binding>,
+    time: Option<SettledTime>,
+    page_cache: Option<PageCache>,
+    writer: Option<Arc<Writer>>,
+    reads: Option<(Cluster, ReadPath)>,
+    settings: Option<ProcessSettings>,
+    usage: Option<Arc<UsageKeeper>>,
+    task_metrics: task_runner::Metrics,
+    pub(super) tasks: Option<Arc<dyn TaskNode>>,
+}
+
+impl Node {
+    /// Binds the data directory to the bucket that the leader names.
+    pub(crate) fn binding(&mut self) -> Result<Binding, bucket::Error> {
+        if let Some(binding) = &self.shared.binding {
+            return Ok(binding.clone());
+        }
+        let map = self.map.clone();
+        let replication = self.replication.clone();
+        let binding = Binding::open(&self.flags.storage.path, move || {
+            let bound = replication.get()?.borrow().as_ref()?.bucket.clone();
+            let map = map.borrow();
+            // New rulers have a map without groups until they have restored the cluster's.
+            let cluster = map.cluster().filter(|_| !map.groups().is_empty())?.to_string();
+            let Some(bound) = bound else { return Some(Announcement { cluster, ..Announcement::default() }) };
+            let newest = bound.newest_start_ms.map(|start| ManifestId { start, group: bound.newest_group });
+            let mark = Some(BucketMark { id: bound.mark, accepted: bound.accepted_ms });
+            Some(Announcement { cluster, mark, newest, node: bound.node })
+        })?;
+        binding.report_to(&self.process.health);
+        Ok(self.shared.binding.insert(binding).clone())
+    }
+
+    /// An ingester keeps the settled clock of the data directory itself.
+    pub(crate) fn set_settled_time(&mut self, time: SettledTime) {
+        self.shared.time = Some(time);
+    }
+
+    pub(crate) fn settled_time(&mut self) -> anyhow::Result<SettledTime> {
+        if let Some(time) = &self.shared.time {
+            return Ok(time.clone());
+        }
+        let time = SettledTime::open(&self.flags.storage.path)?;
+        time.report_to(&self.process.health);
+        let keeping = tokio::spawn(time.clone().keep(self.stopped.clone()));
+        self.parts.stop.push(Box::pin(async move { Ok(keeping.await?) }));
+        Ok(self.shared.time.insert(time).clone())
+    }
+
+    pub(crate) fn page_cache(&mut self, flags: &PageCacheFlags, is_needed: bool) -> PageCache {
+        self.shared.page_cache.get_or_insert_with(|| flags.open(&self.flags.storage, is_needed, &self.process)).clone()
+    }
+
+    /// Sends samples to the ingesters. The node is not ready while partitions have none, unless it is only a ruler.
+    pub(crate) fn writer(&mut self) -> Arc<Writer> {
+        if let Some(writer) = &self.shared.writer {
+            return writer.clone();
+        }
+        let limits = writer::Limits { window: self.config().window(), ..writer::Limits::within(&self.process.memory) };
+        let writer = Writer::new(rand::random(), self.map.clone(), self.connections.clone(), limits);
+        let clock = SettledClock::new(None);
+        let writer =
+            Arc::new(writer.with_settled_clock(Arc::new(move || clock.now())).with_health(&self.process.health));
+        self.process.metrics.register(|registry| writer.register(registry));
+        self.reload(|reloaders| writer_reloader(reloaders, &writer));
+        if self.roles != super::RULER {
+            let map = self.map.clone();
+            self.parts.not_ready_reasons.push(Box::new(move || {
+                let map = map.borrow();
+                let unplaced = map.unplaced().count();
+                let waits = map.cluster().is_some() && (unplaced > 0 || map.groups().is_empty());
+                Vec::from_iter(
+                    waits.then(|| format!("{unplaced} partitions are not placed yet: writes to them are refused")),
+                )
+            }));
+        }
+        self.shared.writer.insert(writer).clone()
+    }
+
+    /// Reads series from ingesters and stores, and from other systems.
+    pub(crate) async fn reads(
+        &mut self,
+        flags: &QueryFlags,
+        foreign: &ForeignFlags,
+    ) -> anyhow::Result<(Cluster, ReadPath)> {
+        if let Some(reads) = &self.shared.reads {
+            return Ok(reads.clone());
+        }
+        let config = self.config();
+        let metrics = fanout::Metrics::default();
+        self.process.metrics.register(|registry| metrics.register(registry));
+        let cluster = self.cluster_reader(Timing { recent: config.window(), ..Timing::default() }, metrics);
+        expect_scraper(self.map.clone(), &self.process, &config);
+        let inputs = ReadInputs {
+            own: OwnStorage::of_cluster(cluster.clone(), self.map.clone()),
+            buckets: foreign.open(self.shared.page_cache.as_ref(), &self.process)?,
+            flags,
+            folder: &self.flags.storage.path,
+            active_config: &config,
+            tenants: self.access.tenants(),
+            process: &self.process,
+        };
+        let reads = ReadPath::open(inputs).await?;
+        let external = reads.external.clone();
+        self.process.health.add_source(move || external.deletions_problem());
+        self.reload(|reloaders| reloaders.with("endpoints", reads.endpoints.clone()));
+        Ok(self.shared.reads.insert((cluster, reads)).clone())
+    }
+
+    pub(crate) fn cluster_reader(&self, timing: Timing, metrics: fanout::Metrics) -> Cluster {
+        let nodes = self.connections.clone();
+        Cluster::new(self.map.clone(), nodes.clone(), nodes, timing, self.process.clock.clone(), metrics)
+    }
+
+    /// What the discovery of targets and Alertmanagers needs. Follows the monitoring objects of Kubernetes.
+    pub(crate) async fn scraper_settings(&mut self, flags: &KubernetesFlags) -> anyhow::Result<ProcessSettings> {
+        if let Some(settings) = &self.shared.settings {
+            return Ok(settings.clone());
+        }
+        let settings = scraper_environment(self.access.tenants());
+        flags.follow(&self.config(), &settings.discovery).await?;
+        Ok(self.shared.settings.insert(settings).clone())
+    }
+
+    /// The table of used selectors. A ruler saves it, and a querier gives it to the rulers.
+    pub(crate) fn usage(&mut self) -> Arc<UsageKeeper> {
+        if let Some(usage) = &self.shared.usage {
+            return usage.clone();
+        }
+        let is_ruler = self.has(Role::Ruler);
+        let usage = UsageKeeper::open(is_ruler.then_some(self.flags.storage.path.as_path()), &self.process.memory);
+        let role = if is_ruler { Role::Ruler } else { Role::Querier };
+        usage.join(self.own.replica.node.clone(), role, self.connections.clone());
+        drop(tokio::spawn(usage.clone().run(self.stopped.clone())));
+        self.parts.services.add_service(UsageService::server(self.own.clone(), usage.clone()));
+        let last = usage.clone();
+        self.parts.stop.push(Box::pin(async move {
+            if is_ruler {
+                last.save().await
+            } else {
+                last.hand_over().await
+            }
+            Ok(())
+        }));
+        self.shared.usage.insert(usage).clone()
+    }
+
+    /// Runs the tasks of queriers over `source`. An ingester is added before a store.
+    pub(crate) fn run_tasks(&mut self, source: Source, limits: fn(usize) -> task_runner::Limits) -> anyhow::Result<()> {
+        let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+        let memory = self.process.memory.budget(Purpose::Queries);
+        let metrics = self.shared.task_metrics.clone();
+        let runner = Runner::start(source, limits(cores), memory, self.access.tenants().clone(), metrics.clone());
+        let runner = Arc::new(runner.context("start threads for tasks")?);
+        self.shared.tasks = Some(match self.shared.tasks.take() {
+            Some(head) => Arc::new(Runners { head, blocks: runner }),
+            None => {
+                self.process.metrics.register(|registry| metrics.register(registry));
+                runner
+            }
+        });
+        Ok(())
+    }
+}
