@@ -122,7 +122,7 @@ overload: setup ## at 512 MiB: five million new series, large targets, heavy que
 	NARTHEX_FULL=1 cargo test --quiet -p e2e --test e2e -- --nocapture --include-ignored --test-threads=1 overload::
 
 # All scenarios of chaos/scenarios, Debian's Prometheus and VictoriaMetrics among them; about ten minutes. Then random
-# faults with every feature switched on; twenty minutes.
+# faults with every feature switched on: on separate roles (twenty minutes), and on three and on six nodes with all roles.
 SEEDS := 1-4
 ROUNDS := 36
 JOBS := 2
@@ -131,6 +131,7 @@ chaos: setup ## make it fail under load, and check its promises: SEEDS=1-4 ROUND
 	$(BUILD) --bins
 	$(if $(RELEASED),NARTHEX_RELEASED=$(RELEASED)) $(TARGET)/debug/chaos-run chaos/scenarios
 	$(TARGET)/debug/chaos-random --links --slow --seeds $(SEEDS) --rounds $(ROUNDS) --jobs $(JOBS)
+	for nodes in 3 6; do $(TARGET)/debug/chaos-random --equal-nodes $$nodes --links --slow --seeds $(SEEDS) --rounds $(ROUNDS) --jobs $(JOBS) || exit; done
 
 fmt: ## format the code
 	cargo fmt --all

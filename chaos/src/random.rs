@@ -69,6 +69,8 @@ impl Programs {
 pub struct Run {
     pub seed: u64,
     pub rounds: Vec<Vec<Step>>,
+    /// The number of nodes with all roles at the start. `None` for a cluster of separate roles.
+    pub equal_nodes: Option<usize>,
     pub programs: Programs,
     /// An empty folder for data and logs, as an absolute path.
     pub folder: PathBuf,
@@ -100,7 +102,7 @@ impl Run {
         let host = own_host();
         let surroundings = Surroundings::start(self, host, recorder)?;
         config::write_files(&self.folder, &surroundings)?;
-        let mut nodes = Nodes::start(self, host, surroundings.owners.clone(), recorder.clone())?;
+        let mut nodes = Nodes::start(self, host, &surroundings, recorder.clone())?;
         nodes.wait_until_recovered()?;
         let fronts = nodes.fronts();
         let workload = Workload::start(self.seed, &fronts, recorder);
@@ -115,9 +117,13 @@ impl Run {
             nemesis.perform(number, steps).with_context(|| format!("round {}", number + 1))?;
         }
         config::narrow_window(&self.folder, &surroundings, usize::MAX)?;
-        nodes.switch_off_drained()?;
+        // The workload may still need a drained node with all roles as its querier.
+        if self.equal_nodes.is_none() {
+            nodes.switch_off_drained()?;
+        }
         nodes.wait_for("a takeover in the HA pair", |_| Ok(recorder.lock().pair.owners.len() > 1))?;
         workload.finish(&mut nodes)?;
+        nodes.switch_off_drained()?;
         end::observe_until_settled(self, &mut nodes, &surroundings, recorder)
     }
 }

@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use benches::machine;
 use chaos::random::history::History;
 use chaos::random::schedule::{self, Kind};
@@ -43,6 +43,9 @@ struct Arguments {
     /// Also makes disks hang, and slows disks, links and the bucket: four more main faults. Needs `cc`.
     #[arg(long)]
     slow: bool,
+    /// Runs this many nodes with all roles, in the place of separate roles: 3, 6, 9…
+    #[arg(long, value_name = "N", value_parser = parse_node_count)]
+    equal_nodes: Option<usize>,
     /// The program under test; otherwise `narthex` beside this program.
     #[arg(long)]
     program: Option<PathBuf>,
@@ -104,10 +107,12 @@ fn run_seed(arguments: &Arguments, programs: &Programs, work: &Path, seed: u64) 
     let of_slowness: &[Kind] = if arguments.slow { &schedule::OF_SLOWNESS } else { &[] };
     let of_links: &[Kind] = if arguments.links { &schedule::OF_LINKS } else { &[] };
     let rounds = schedule::rounds(seed, arguments.rounds, &arguments.faults, &[of_links, of_slowness].concat());
+    let equal_nodes = arguments.equal_nodes;
+    let rounds = if equal_nodes.is_some() { schedule::for_equal_nodes(rounds) } else { rounds };
     let began = Instant::now();
     let patience = Duration::from_secs(arguments.patience_s);
     let (history, result) =
-        Run { seed, rounds, programs: programs.clone(), folder: folder.clone(), patience }.perform();
+        Run { seed, rounds, equal_nodes, programs: programs.clone(), folder: folder.clone(), patience }.perform();
 
     let stuck = result.err().map(|error| format!("  the run ended early: {error:#}\n")).unwrap_or_default();
     let problems = stuck.clone() + &describe_violations(&history, SHOWN_MAX);
@@ -163,4 +168,10 @@ fn describe_violations(history: &History, shown_max: usize) -> String {
 fn parse_seeds(text: &str) -> Result<RangeInclusive<u64>> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     Ok(first.parse()?..=last.parse()?)
+}
+
+fn parse_node_count(text: &str) -> Result<usize> {
+    let count: usize = text.parse()?;
+    ensure!(count > 0 && count.is_multiple_of(3), "three nodes make a group: give 3, 6, 9…");
+    Ok(count)
 }

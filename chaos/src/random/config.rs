@@ -1,5 +1,6 @@
 //! The files and flags of the cluster: every feature, with short timers.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::path::Path;
 
@@ -40,6 +41,13 @@ pub(super) fn flags(role: Role) -> Vec<String> {
         Role::Ingester | Role::Distributor | Role::Scraper => reload.to_owned(),
     };
     flags.split_whitespace().map(str::to_owned).collect()
+}
+
+/// The same for a node with all roles, in a cluster that begins with `count` of them.
+pub(super) fn flags_of_equal_node(count: usize) -> Vec<String> {
+    let all = Role::COUNTS.into_iter().flat_map(|(role, _)| flags(role));
+    let all = BTreeSet::from_iter(all.filter(|flag| !flag.starts_with("--config.file")));
+    all.into_iter().chain([format!("--cluster.bootstrap-ingesters={count}")]).collect()
 }
 
 /// Writes the configuration, without rules so far.

@@ -16,7 +16,8 @@ use super::workload::{self, EVERYTHING_MS};
 use super::{Run, bucket, check, formats, tenants};
 
 const OBSERVE_INTERVAL: Duration = Duration::from_secs(4);
-/// The interval doubles with each restart, so that a slow compactor finishes a round, too.
+/// The interval doubles with each restart, so that a slow compactor finishes a round, too. Nodes with all roles have
+/// short timers instead.
 const COMPACTOR_RESTART_INTERVAL: Duration = Duration::from_secs(12);
 
 /// `M` is the metric. They mean the same in Prometheus 2 and 3.
@@ -95,7 +96,7 @@ pub(super) fn observe_until_settled(
             (restarted, restart_interval) = (Instant::now(), COMPACTOR_RESTART_INTERVAL);
             progressed = Instant::now();
             nodes.restart_compactors()?;
-        } else if restarted.elapsed() > restart_interval {
+        } else if run.equal_nodes.is_none() && restarted.elapsed() > restart_interval {
             (restarted, restart_interval) = (Instant::now(), 2 * restart_interval);
             nodes.restart_compactors()?;
         }

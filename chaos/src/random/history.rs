@@ -245,6 +245,14 @@ impl Readiness {
     }
 }
 
+/// The subcommand of nodes with all roles, with which their names begin.
+pub const ALL_ROLES: &str = "all";
+
+/// Whether the node of this name has the role.
+pub fn has_role(node: &str, role: &str) -> bool {
+    node.starts_with(role) || node.starts_with(ALL_ROLES)
+}
+
 /// One expression over the same samples, in Narthex and in Prometheus.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Comparison {

@@ -162,11 +162,12 @@ impl<'a, 'run> Nemesis<'a, 'run> {
             }
             Kind::Stop => self.nodes.stop(name)?,
             Kind::Pause => self.nodes.signal(name, Signal::Stop)?,
-            Kind::Wipe | Kind::Lose => self.nodes.wipe(name)?,
+            Kind::Wipe => self.nodes.wipe(name)?,
+            Kind::Lose => self.nodes.lose(name)?,
             Kind::CutOff => self.nodes.cut_off(name),
             Kind::FillDisk => self.nodes.limit_file_size(name, "1")?,
             Kind::ShiftClock => self.nodes.shift_clock(name, step.shift_s)?,
-            Kind::Drain => self.add_spare(name)?,
+            Kind::Drain => self.nodes.add_spare(name)?,
             Kind::Resize if self.groups.len() == 1 => {
                 (1..=3).try_for_each(|number| self.nodes.add(Role::Ingester, zone_in_turn(number), &[]).map(drop))?;
             }
@@ -192,10 +193,6 @@ impl<'a, 'run> Nemesis<'a, 'run> {
             Kind::ReceiverAway => self.surroundings.take_receiver_away(),
         }
         Ok(())
-    }
-
-    fn add_spare(&mut self, like: &str) -> Result<()> {
-        self.nodes.add(Role::Ingester, self.nodes.zone(like), &["--cluster.spare"]).map(drop)
     }
 
     /// A fault lasts as long as its step says, and then until the checkers have seen what they expect of it. So a slow
@@ -247,7 +244,7 @@ impl<'a, 'run> Nemesis<'a, 'run> {
             Kind::BucketSlow | Kind::BucketAway => self.surroundings.bucket_proxy.set(Mode::Pass),
             Kind::ReceiverAway => self.surroundings.bring_receiver_back(),
             // Not earlier: the group could be repaired before the run has looked at its status.
-            Kind::Lose => self.add_spare(name)?,
+            Kind::Lose => self.nodes.add_spare(name)?,
             Kind::Drain | Kind::Resize | Kind::BucketFlaky => {}
         }
         Ok(())
@@ -292,6 +289,9 @@ impl<'a, 'run> Nemesis<'a, 'run> {
         }
         if fault.kind == Kind::Drain {
             self.nodes.set_drained(&fault.nodes[0]);
+        }
+        if matches!(fault.kind, Kind::Drain | Kind::Lose) {
+            self.nodes.pass_vote_on(&fault.nodes[0])?;
         }
         Ok(())
     }

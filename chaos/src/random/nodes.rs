@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use harness::{Client, now_ms};
 use rig::cluster::metric_values;
-use rig::node::{Node, control_plane_flag, zone_in_turn};
+use rig::node::{Node, control_plane_flag, zone_in_turn, zone_of_host};
 use rig::process::{self, Process, Signal};
 use serde_json::Value;
 
@@ -18,8 +18,9 @@ use super::check::answers::{CACHE_HITS, REMOTE_TASKS};
 use super::check::overload::REJECTED_SAMPLES;
 use super::check::sending::FAILED_SAMPLES;
 use super::formats::Format;
-use super::history::{Exit, Readiness, Recorder};
+use super::history::{ALL_ROLES, Exit, Readiness, Recorder};
 use super::schedule::{Kind, Role};
+use super::surroundings::Surroundings;
 use super::workload::Fronts;
 use super::{Run, config, tenants};
 use crate::owner::Owners;
@@ -44,9 +45,12 @@ enum State {
     /// It has got SIGTERM, and is started when it has ended.
     Restarting,
     Off,
+    /// Its machine is gone for good.
+    Lost,
 }
 
 struct Member {
+    /// A node with all roles counts as an ingester.
     role: Role,
     description: Node,
     /// Other nodes reach the node through it.
@@ -63,6 +67,8 @@ pub(super) struct Nodes<'a> {
     recorder: Arc<Recorder>,
     owners: Arc<Owners>,
     nodes: BTreeMap<String, Member>,
+    /// Among nodes with all roles: those that have a vote.
+    voters: Vec<String>,
     /// For compactors that start from now on. `None` if the program has no such flag.
     pub(super) format: Option<Format>,
 }
@@ -71,7 +77,7 @@ impl<'a> Nodes<'a> {
     pub(super) fn start(
         run: &'a Run,
         host: Ipv4Addr,
-        owners: Arc<Owners>,
+        surroundings: &Surroundings,
         recorder: Arc<Recorder>,
     ) -> Result<Nodes<'a>> {
         if run.slows_disks() {
@@ -80,7 +86,19 @@ impl<'a> Nodes<'a> {
             super::bucket::output(Command::new("cc").args(arguments).current_dir(&run.folder))?;
         }
         let format = run.programs.is_recent.then_some(Format::Parquet);
-        let mut nodes = Nodes { run, host, recorder, owners, nodes: BTreeMap::new(), format };
+        let owners = surroundings.owners.clone();
+        let mut nodes = Nodes { run, host, recorder, owners, nodes: BTreeMap::new(), voters: Vec::new(), format };
+        if let Some(count) = run.equal_nodes {
+            for _ in 0..count {
+                nodes.add(Role::Ingester, String::new(), &[])?;
+            }
+            nodes.voters = nodes.nodes.keys().take(3).cloned().collect();
+            // As below. Without the bucket, no compactor works.
+            surroundings.bucket_proxy.set(Mode::Refuse);
+            nodes.wait_for("retention by series", |nodes| nodes.all_have_feature("retention-by-series"))?;
+            surroundings.bucket_proxy.set(Mode::Pass);
+            return Ok(nodes);
+        }
         for (role, count) in Role::COUNTS {
             for number in 1..=count {
                 nodes.add(role, zone_in_turn(number), &[])?;
@@ -96,28 +114,30 @@ impl<'a> Nodes<'a> {
         Ok(nodes)
     }
 
-    /// Adds a node, which the supervisor starts.
+    /// Adds a node, which the supervisor starts. Among nodes with all roles, it is another one, on a machine of its own.
     pub(super) fn add(&mut self, role: Role, zone: String, more_flags: &[&str]) -> Result<String> {
-        let name = format!("{}-{}", role.name(), self.names(role).len() + 1);
+        let is_equal = self.run.equal_nodes.is_some();
+        let command = if is_equal { ALL_ROLES } else { role.name() };
+        let name = format!("{command}-{}", self.nodes.values().filter(|node| node.role == role).count() + 1);
         let port = PORT_FIRST + 2 * self.nodes.len();
         let grpc = format!("{}:{}", self.host, port + 1);
         let proxy = TcpProxy::start(&grpc, self.owners.clone())?;
-        let mut flags = config::flags(role);
-        if role == Role::Compactor && self.run.programs.has_removal_delay {
+        let mut flags = self.run.equal_nodes.map_or_else(|| config::flags(role), config::flags_of_equal_node);
+        if (is_equal || role == Role::Compactor) && self.run.programs.has_removal_delay {
             // Old samples must expire within the run.
             flags.push("--storage.removal-delay=0s".to_owned());
         }
         flags.push(format!("--tenants.file={name}.tenants"));
         flags.extend(more_flags.iter().map(|flag| (*flag).to_owned()));
         let description = Node {
-            role: role.name(),
+            role: command,
             id: name.clone(),
-            zone,
+            zone: if is_equal { zone_of_host(&name) } else { zone },
             http: format!("{}:{port}", self.host),
             grpc,
             advertised: Some(proxy.address()),
             data: name.clone().into(),
-            bucket_file: if role == Role::Store { "bucket-of-stores.yml" } else { "bucket.yml" }.into(),
+            bucket_file: if is_equal || role == Role::Store { "bucket-of-stores.yml" } else { "bucket.yml" }.into(),
             config_file: "prometheus.yml".into(),
             flags,
         };
@@ -128,12 +148,39 @@ impl<'a> Nodes<'a> {
         Ok(name)
     }
 
-    pub(super) fn names(&self, role: Role) -> Vec<String> {
-        self.nodes.iter().filter(|(_, node)| node.role == role).map(|(name, _)| name.clone()).collect()
+    /// Adds an ingester that can replace `like`.
+    pub(super) fn add_spare(&mut self, like: &str) -> Result<()> {
+        let lost = self.nodes[like].description.clone();
+        let name = self.add(Role::Ingester, lost.zone, &["--cluster.spare"])?;
+        // The workload finds the new machine where it found the lost one, as behind a load balancer.
+        if self.run.equal_nodes.is_some() && self.nodes[like].state == State::Lost {
+            self.node(&name).description.http = lost.http;
+        }
+        Ok(())
     }
 
-    pub(super) fn zone(&self, name: &str) -> String {
-        self.nodes[name].description.zone.clone()
+    /// Without lost nodes. Of nodes with all roles, only voters count as rulers.
+    pub(super) fn names(&self, role: Role) -> Vec<String> {
+        let is_equal = self.run.equal_nodes.is_some();
+        if is_equal && role == Role::Ruler {
+            return self.voters.clone();
+        }
+        let of_role = self.nodes.iter().filter(|(_, node)| is_equal || node.role == role);
+        of_role.filter(|(_, node)| node.state != State::Lost).map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Gives the vote of a node that was replaced to the newest node, as an operator would.
+    pub(super) fn pass_vote_on(&mut self, replaced: &str) -> Result<()> {
+        let Some(place) = self.voters.iter().position(|voter| voter == replaced) else { return Ok(()) };
+        let newest = format!("{ALL_ROLES}-{}", self.nodes.len());
+        let address = self.nodes[&newest].proxy.address();
+        for arguments in [["add-voter".to_owned(), address], ["remove-voter".to_owned(), replaced.to_owned()]] {
+            self.wait_for(&format!("admin {}", arguments.join(" ")), |nodes| {
+                Ok(nodes.admin(&arguments)?.exit(nodes.run.patience)?.success())
+            })?;
+        }
+        self.voters[place] = newest;
+        Ok(())
     }
 
     pub(super) fn fronts(&self) -> Fronts {
@@ -156,7 +203,10 @@ impl<'a> Nodes<'a> {
                 }
             }
             let node = &self.nodes[&name];
-            if node.process.is_none() && node.state != State::Off && now_ms() >= node.start_after_ms {
+            if node.process.is_none()
+                && !matches!(node.state, State::Off | State::Lost)
+                && now_ms() >= node.start_after_ms
+            {
                 self.launch(&name)?;
             }
         }
@@ -164,7 +214,9 @@ impl<'a> Nodes<'a> {
     }
 
     fn was_replaced(&self, name: &str) -> bool {
-        let mut entries = std::fs::read_dir(self.run.folder.join(name)).into_iter().flatten().flatten();
+        let folder = self.run.folder.join(name);
+        let folder = if self.run.equal_nodes.is_some() { folder.join("node") } else { folder };
+        let mut entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
         entries.any(|entry| entry.file_name().to_string_lossy().starts_with("replaced-"))
     }
 
@@ -174,9 +226,13 @@ impl<'a> Nodes<'a> {
         let node = &self.nodes[name];
         let mut command = process::command(Path::new("bash"));
         command.current_dir(&self.run.folder).args(["-c", WRAPPER, "-", "AWS_EC2_METADATA_DISABLED=true"]);
+        let is_equal = self.run.equal_nodes.is_some();
+        if is_equal {
+            command.arg(format!("{}=1", process::SHORT_TIMERS));
+        }
         let mut preloaded = Vec::new();
         let mut steps = self.run.rounds.iter().flatten();
-        if steps.any(|step| step.kind == Kind::ShiftClock && step.role == node.role) {
+        if steps.any(|step| step.kind == Kind::ShiftClock && (is_equal || step.role == node.role)) {
             preloaded.push(self.run.programs.libfaketime.display().to_string());
             command.arg(format!("FAKETIME_TIMESTAMP_FILE={name}.clock"));
             command.args(["FAKETIME_CACHE_DURATION=1", "DONT_FAKE_MONOTONIC=1"]);
@@ -187,9 +243,10 @@ impl<'a> Nodes<'a> {
         }
         command.arg(format!("LD_PRELOAD={}", preloaded.join(":")));
         // Other roles may get the cluster map from ingesters.
-        let seeds: &[Role] = if node.role == Role::Ruler { &[Role::Ruler] } else { &[Role::Ruler, Role::Ingester] };
+        let seeds: &[Role] =
+            if is_equal || node.role == Role::Ruler { &[Role::Ruler] } else { &[Role::Ruler, Role::Ingester] };
         command.arg(&self.run.programs.narthex).args(node.description.arguments(&self.control_plane(seeds)));
-        command.args(self.format.filter(|_| node.role == Role::Compactor).map(Format::flag));
+        command.args(self.format.filter(|_| is_equal || node.role == Role::Compactor).map(Format::flag));
         let process = Process::start(command, &self.run.folder.join(format!("{name}.log")))?;
         self.owners.set(name, process.id());
         let node = self.node(name);
@@ -236,11 +293,15 @@ impl Nodes<'_> {
         self.node(name).state = State::Restarting;
     }
 
-    /// A compactor has a round every minute, and one when it starts.
+    /// A compactor has a round every minute, and one when it starts. Nodes with all roles restart one after the other.
     pub(super) fn restart_compactors(&mut self) -> Result<()> {
         for name in self.names(Role::Compactor) {
             self.stop(&name)?;
             self.switch_on(&name);
+            if self.run.equal_nodes.is_some() {
+                self.wait_for("a restart", |nodes| Ok(nodes.nodes[&name].state == State::On))?;
+                self.wait_until_recovered()?;
+            }
         }
         Ok(())
     }
@@ -256,6 +317,12 @@ impl Nodes<'_> {
         if folder.exists() {
             std::fs::remove_dir_all(&folder).with_context(|| format!("delete {}", folder.display()))?;
         }
+        Ok(())
+    }
+
+    pub(super) fn lose(&mut self, name: &str) -> Result<()> {
+        self.wipe(name)?;
+        self.node(name).state = State::Lost;
         Ok(())
     }
 
@@ -315,7 +382,7 @@ impl Nodes<'_> {
 
     pub(super) fn switch_off_drained(&mut self) -> Result<()> {
         let drained = self.nodes.iter().filter(|(_, node)| node.is_drained).map(|(name, _)| name.clone());
-        Vec::from_iter(drained).iter().try_for_each(|name| self.wipe(name))
+        Vec::from_iter(drained).iter().try_for_each(|name| self.lose(name))
     }
 }
 
@@ -342,11 +409,15 @@ impl Nodes<'_> {
     pub(super) fn wait_until_recovered(&mut self) -> Result<()> {
         self.wait_for("the cluster to recover", |nodes| {
             let members = nodes.groups()?.concat();
-            let is_needed = |(name, node): &(&String, &Member)| node.role != Role::Ingester || members.contains(name);
+            let is_needed = |(name, node): &(&String, &Member)| match nodes.run.equal_nodes {
+                Some(_) => node.state != State::Lost,
+                None => node.role != Role::Ingester || members.contains(name),
+            };
             for (name, node) in nodes.nodes.iter().filter(is_needed) {
                 ensure!(node.state == State::On, "{name} is {:?}", node.state);
                 let (status, page) = nodes.readiness(name)?;
-                if status != 200 || node.role == Role::Ingester && !page.says_repaired() {
+                let lacks_log = nodes.voters.contains(name) && !page.text.contains(" rule groups\n");
+                if status != 200 || lacks_log || members.contains(name) && !page.says_repaired() {
                     bail!("{name} says {status} {:?}", page.text);
                 }
             }

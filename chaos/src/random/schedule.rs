@@ -197,6 +197,24 @@ pub fn rounds(seed: u64, count: usize, only: &[Kind], more: &[Kind]) -> Vec<Vec<
     rounds
 }
 
+/// The rounds for nodes with all roles. Each fault of such a node is one of an ingester, so a round keeps only one. The
+/// voters are the members of a group, so faults of all rulers become faults of one.
+pub fn for_equal_nodes(mut rounds: Vec<Vec<Step>>) -> Vec<Vec<Step>> {
+    for steps in &mut rounds {
+        let mut is_first = true;
+        steps.retain(|step| OF_SERVICES.contains(&step.kind) || std::mem::take(&mut is_first));
+        for step in steps {
+            (step.kind, step.role) = match step.kind {
+                Kind::RulersApart => (Kind::CutOff, Role::Ruler),
+                Kind::RulersDown => (Kind::Kill, Role::Ruler),
+                Kind::CutLeader => (Kind::CutLink, Role::Ruler),
+                kind => (kind, step.role),
+            };
+        }
+    }
+    rounds
+}
+
 fn step(random: &mut Random, kind: Kind, role: Role) -> Step {
     let length_ms = match kind {
         Kind::LongOutage => 4 * RESEND_DELAY_MS + 15_000,
@@ -272,6 +290,13 @@ mod tests {
         }
         // Two roles have a single node.
         assert_eq!(pairs.len(), 2 * (7 * 7 - 2));
+    }
+
+    #[test]
+    fn no_round_of_equal_nodes_has_two_faults_of_nodes() {
+        for steps in for_equal_nodes(rounds(1, 500, &[], &OF_LINKS)) {
+            assert_eq!(steps.iter().filter(|step| !OF_SERVICES.contains(&step.kind)).count(), 1, "{steps:?}");
+        }
     }
 
     #[test]

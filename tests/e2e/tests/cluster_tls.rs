@@ -32,10 +32,10 @@ const SETTINGS: u8 = 4;
 type Tls = Arc<ClientConfig>;
 
 /// A certificate authority.
-struct Authority(CertifiedIssuer<'static, KeyPair>);
+pub(crate) struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 impl Authority {
-    fn new() -> Result<Authority> {
+    pub(crate) fn new() -> Result<Authority> {
         let mut params = CertificateParams::new(Vec::new())?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         Ok(Authority(CertifiedIssuer::self_signed(params, KeyPair::generate()?)?))
@@ -130,7 +130,7 @@ fn until_number(address: &str, tls: &Tls, expr: &str, expected: &str) -> Result<
 }
 
 /// Writes certificates and the configuration files of both listeners.
-fn write_files(folder: &Path, authority: &Authority) -> Result<()> {
+pub(crate) fn write_files(folder: &Path, authority: &Authority) -> Result<()> {
     let (certificate, key) = authority.certificate()?;
     let web = "tls_server_config:\n  cert_file: node.crt\n  key_file: node.key\n  client_ca_file: ca.crt\n  client_auth_type: \
                RequireAndVerifyClientCert\n";

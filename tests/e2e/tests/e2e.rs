@@ -32,6 +32,7 @@ mod deleting;
 mod differential;
 mod documents;
 mod drills;
+mod equal_nodes;
 mod errors;
 mod export;
 mod exporters;

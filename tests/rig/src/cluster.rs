@@ -237,10 +237,17 @@ impl Cluster {
 
     /// Starts a node without waiting.
     pub fn launch(&mut self, name: &str) -> Result<()> {
+        self.launch_changed(name, |_| {})
+    }
+
+    /// Starts a node without waiting, and lets `change` edit its command line.
+    pub fn launch_changed(&mut self, name: &str, change: impl FnOnce(&mut Vec<String>)) -> Result<()> {
         let mut node = self.node(name).clone();
         node.flags.splice(..0, self.flags.iter().cloned());
+        let mut arguments = node.arguments(&self.control_plane);
+        change(&mut arguments);
         let mut command = process::command(self.members[name].program.as_ref().unwrap_or(&self.program));
-        command.args(node.arguments(&self.control_plane));
+        command.args(arguments);
         if self.has_short_timers {
             command.env(process::SHORT_TIMERS, "1");
         }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Violation, links};
-use crate::random::history::{Fault, History, Page, SERIES, time_of_day};
+use crate::random::history::{Fault, History, Page, SERIES, has_role, time_of_day};
 use crate::random::schedule::{Kind, OF_LINKS, RESEND_DELAY_MS};
 
 /// Fires in each rule group from the start to the end.
@@ -59,7 +59,7 @@ pub fn is_reported(history: &History, fault: &Fault) -> bool {
 fn follows_faults_of_rulers(history: &History, page: &Page) -> bool {
     let from_ms = page.received_ms - 4 * RESEND_DELAY_MS;
     let faults = history.faults.iter().filter(|fault| !OF_LINKS.contains(&fault.kind));
-    let of_rulers = faults.filter(|fault| fault.nodes.iter().any(|node| node.starts_with("ruler")));
+    let of_rulers = faults.filter(|fault| fault.nodes.iter().any(|node| has_role(node, "ruler")));
     let overlap_ms = |fault: &Fault| (fault.ended_ms.min(page.received_ms) - fault.began_ms.max(from_ms)).max(0);
     of_rulers.map(overlap_ms).sum::<i64>() > RESEND_DELAY_MS
 }

@@ -2,7 +2,7 @@
 //! node whose calls are held back, and `peers` the nodes that it calls.
 
 use super::alerts::SCRAPED;
-use crate::random::history::{Fault, History, Readiness, SERIES, Stream, time_of_day};
+use crate::random::history::{ALL_ROLES, Fault, History, Readiness, SERIES, Stream, time_of_day};
 use crate::random::schedule::{Kind, OF_LINKS};
 
 /// Only what happens this long after the cut counts. By then the nodes have noticed it.
@@ -19,6 +19,7 @@ pub(super) fn concealed(history: &History, fault: &Fault) -> Option<String> {
     let is_whole_role = fault.kind == Kind::CutRole;
     // Stores and rulers have substitutes, so that a single one may never be called.
     let needs_peers = match role {
+        ALL_ROLES => !fault.peers.is_empty(),
         "store" | "compactor" => false,
         "querier" if is_whole_role && calls("store") => true,
         _ => fault.kind != Kind::CutLeader && calls("ingester"),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{Violation, count};
-use crate::random::history::{Fault, History, PAIR_STEP_MS, time_of_day};
+use crate::random::history::{Fault, History, PAIR_STEP_MS, has_role, time_of_day};
 use crate::random::schedule::Kind;
 
 /// How long before and after a fault the rulers and writers may disagree about the pair.
@@ -37,7 +37,7 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
 
 /// Whether a writer may store samples of an owner without the rulers knowing, or after they have chosen another one.
 fn delays_news(fault: &Fault) -> bool {
-    let is_writer = |node: &String| node.starts_with("distributor") || node.starts_with("querier");
+    let is_writer = |node: &String| has_role(node, "distributor") || has_role(node, "querier");
     matches!(fault.kind, Kind::CutLeader | Kind::RulersApart | Kind::RulersDown | Kind::Outage | Kind::LongOutage)
         || fault.nodes.iter().chain(&fault.peers).any(is_writer)
 }

@@ -2,7 +2,7 @@
 //! members say it.
 
 use super::{Violation, links};
-use crate::random::history::{Fault, History, Readiness, time_of_day};
+use crate::random::history::{Fault, History, Readiness, has_role, time_of_day};
 use crate::random::schedule::{Kind, OF_LINKS};
 
 /// While an ingester is lost or can store nothing, its peers stop saying `repaired`, and another node names it. While
@@ -37,6 +37,6 @@ pub fn concealed(history: &History, fault: &Fault) -> Option<String> {
     {
         return Some(format!("{peer} says `repaired` all the time"));
     }
-    let is_named = |node: &&String| pages().any(|page| page.node.starts_with("querier") && page.text.contains(*node));
+    let is_named = |node: &&String| pages().any(|page| has_role(&page.node, "querier") && page.text.contains(*node));
     fault.nodes.iter().find(|node| !is_named(node)).map(|node| format!("no querier names {node} at /-/ready"))
 }

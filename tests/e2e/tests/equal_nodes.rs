@@ -1,0 +1,290 @@
+//! `narthex all` as a node of a cluster, with every role.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use anyhow::{Context, Result, ensure};
+use e2e::alertmanager::Alertmanager;
+use e2e::cluster::{Cluster, PATIENCE};
+use e2e::fake_server::{self, Page};
+use e2e::write::{self, Series};
+use e2e::{process, wait};
+use harness::{Client, free_address, now_ms};
+use rig::node::control_plane_flag;
+
+use crate::cluster_tls::{Authority, write_files};
+
+const NODES: [&str; 3] = ["all-1", "all-2", "all-3"];
+const TARGETS: usize = 24;
+const COUNT: &str = "sum(count_over_time(written[1h]))";
+
+fn sample(number: usize) -> [Series; 1] {
+    [Series::new("written", &[("n", &number.to_string())]).with_sample(now_ms(), 1.0)]
+}
+
+fn admin(cluster: &Cluster, words: &[&str]) -> Result<()> {
+    let mut command = process::command(cluster.program());
+    command.arg("admin").args(words).args(["--cluster.name=c", &control_plane_flag(cluster.control_plane())]);
+    let output = command.output()?;
+    ensure!(output.status.success(), "{output:?}");
+    Ok(())
+}
+
+/// Replaces the flag `name`, or removes it.
+fn set_flag(arguments: &mut Vec<String>, name: &str, value: Option<&str>) {
+    arguments.retain(|argument| !argument.starts_with(&format!("{name}=")));
+    arguments.extend(value.map(|value| format!("{name}={value}")));
+}
+
+/// Three nodes with targets and an alert that always fires.
+fn monitoring(folder: &Path) -> Result<(Cluster, Alertmanager)> {
+    let target =
+        fake_server::start(|_| Page { status: "200 OK", content_type: "text/plain", body: b"x 1\n".to_vec() })?;
+    let targets = Vec::from_iter((0..TARGETS).map(|i| format!("{{targets: ['{target}'], labels: {{i: '{i}'}}}}")));
+    let (alertmanager, address) = Alertmanager::start()?;
+    let rules = folder.join("rules.yml");
+    std::fs::write(&rules, "groups: [{name: g, rules: [{alert: Always, expr: vector(1)}]}]")?;
+    let mut cluster = Cluster::of_equal_nodes(folder, 3)?;
+    cluster.config = format!(
+        "global: {{scrape_interval: 2s, evaluation_interval: 2s}}\nrule_files: [{rules:?}]\n\
+         alerting: {{alertmanagers: [{{static_configs: [{{targets: ['{address}']}}]}}]}}\n\
+         scrape_configs: [{{job_name: j, static_configs: [{}]}}]\n",
+        targets.join(", ")
+    );
+    Ok((cluster, alertmanager))
+}
+
+/// Waits until all targets are scraped from now on.
+fn until_scraped(cluster: &Cluster, name: &str) -> Result<()> {
+    cluster.until_number(name, &format!("count(timestamp(x) > {})", now_ms() / 1000 + 1), TARGETS as f64)
+}
+
+fn alert_starts(alertmanager: &Alertmanager) -> usize {
+    alertmanager.alerts().keys().filter(|(labels, _)| labels.contains("Always")).count()
+}
+
+fn check_one_page_of_metrics(cluster: &Cluster, name: &str) -> Result<()> {
+    let page = cluster.text(name, "/metrics")?;
+    let mut families = BTreeSet::new();
+    for line in page.lines().filter(|line| line.starts_with("# TYPE ")) {
+        ensure!(families.insert(line), "{line} is there twice");
+    }
+    for role in ["ingester", "store", "compactor", "distributor", "querier", "ruler"] {
+        ensure!(page.contains(&format!("\nnarthex_{role}_")), "no metric of the {role}");
+    }
+    Ok(())
+}
+
+#[test]
+fn three_nodes_do_all_work_and_a_rolling_restart_fails_no_write() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let (mut cluster, alertmanager) = monitoring(folder.path())?;
+    cluster.start_all()?;
+    until_scraped(&cluster, "all-1")?;
+    wait::until("the alert fires", PATIENCE, || Ok((alert_starts(&alertmanager) > 0).then_some(())))?;
+    cluster.until_logged("all-1", &["the retention of this node is 15d, the default"])?;
+    check_one_page_of_metrics(&cluster, "all-2")?;
+    let targets = cluster.data_of("all-3", "/api/v1/targets")?;
+    ensure!(targets["activeTargets"].as_array().map(Vec::len) == Some(TARGETS), "{targets}");
+
+    let mut written = 0;
+    for (name, other) in NODES.into_iter().zip(["all-2", "all-3", "all-1"]) {
+        NODES.iter().try_for_each(|name| cluster.until_repaired(name))?;
+        let mut client = Client::new(cluster.http(other), PATIENCE);
+        let is_done = AtomicBool::new(false);
+        std::thread::scope(|scope| {
+            let writing = scope.spawn(|| {
+                while !is_done.load(Ordering::SeqCst) {
+                    let status = write::post(&mut client, &write::body(&sample(written)))?;
+                    ensure!(status == 204, "status {status} from {other} while {name} restarts");
+                    written += 1;
+                    std::thread::sleep(std::time::Duration::from_millis(50));
+                }
+                Ok(())
+            });
+            let restarted = cluster.stop(name).and_then(|()| {
+                // The others have its targets without waiting for its lease.
+                let nodes = cluster.data_of(other, "/api/v1/status/cluster")?["nodes"].take();
+                let node =
+                    nodes.as_array().into_iter().flatten().find(|node| node["name"] == name).context("no node")?;
+                ensure!(!node["roles"].to_string().contains("scraper"), "{node}");
+                cluster.start(name)?;
+                cluster.until_repaired(name)
+            });
+            is_done.store(true, Ordering::SeqCst);
+            restarted.and(writing.join().expect("the writer does not panic"))
+        })?;
+    }
+    NODES.iter().try_for_each(|name| cluster.until_number(name, COUNT, written as f64))?;
+    until_scraped(&cluster, "all-2")?;
+    ensure!(alert_starts(&alertmanager) == 1, "{:?}", alertmanager.alerts());
+    Ok(())
+}
+
+#[test]
+fn a_further_node_works_at_once_and_replaces_a_lost_machine_and_a_single_role_joins() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let (mut cluster, alertmanager) = monitoring(folder.path())?;
+    cluster.flags.push("--cluster.replace-after=10s".to_owned());
+    cluster.start_all()?;
+    cluster.write("all-1", &sample(0))?;
+    wait::until("the alert fires", PATIENCE, || Ok((alert_starts(&alertmanager) > 0).then_some(())))?;
+    let fourth = cluster.add_equal_node()?;
+    cluster.start(&fourth)?;
+    cluster.until_says(&fourth, "this node has no vote")?;
+    cluster.until_says(&fourth, "a member of no group")?;
+    cluster.write(&fourth, &sample(1))?;
+    cluster.until_number(&fourth, COUNT, 2.0)?;
+    wait::until("it scrapes", PATIENCE, || {
+        Ok((cluster.metric(&fourth, "prometheus_target_scrape_pool_targets")?[0] > 0.0).then_some(()))
+    })?;
+
+    cluster.kill("all-1")?;
+    std::fs::remove_dir_all(cluster.data("all-1"))?;
+    cluster.until_repaired(&fourth)?;
+    admin(&cluster, &["add-voter", cluster.grpc(&fourth)])?;
+    admin(&cluster, &["remove-voter", "all-1"])?;
+    cluster.until_says(&fourth, "of 1 rule groups")?;
+    // The new node has a vote and all samples, so the cluster survives the next loss.
+    cluster.kill("all-2")?;
+    let querier = cluster.add("querier", "z1")?;
+    cluster.start(&querier)?;
+    cluster.until_metric(&querier, "narthex_cluster_joined", 1.0)?;
+    cluster.write(&querier, &sample(2))?;
+    cluster.until_number(&querier, COUNT, 3.0)?;
+    until_scraped(&cluster, &querier)?;
+    cluster.until_number(&querier, &format!("count(timestamp(ALERTS) > {})", now_ms() / 1000 + 1), 1.0)?;
+    ensure!(alert_starts(&alertmanager) == 1, "{:?}", alertmanager.alerts());
+    Ok(())
+}
+
+#[test]
+fn nodes_stay_ready_and_take_writes_without_the_bucket_and_without_a_majority_of_voters() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
+    let keys = "access_key: a, secret_key: b, insecure: true, region: r";
+    cluster.bucket_config = format!("type: S3\nconfig: {{bucket: b, endpoint: '{}', {keys}}}", free_address()?);
+    cluster.start_all()?;
+    // The voters are then all-1 and all-2, so the loss of one ends the majority and leaves the group its quorum.
+    admin(&cluster, &["remove-voter", "all-3"])?;
+    cluster.kill("all-1")?;
+    for name in ["all-2", "all-3"] {
+        cluster.until_says(name, "NarthexNoLeader")?;
+        let page = cluster.until_says(name, "NarthexBucketUnreachable")?;
+        ensure!(cluster.get(name, "/-/ready")?.status == 200 && !page.contains("\nrepaired\n"), "{page}");
+        cluster.write(name, &sample(0))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn the_longest_retention_holds_and_another_bucket_is_named_with_a_node_that_has_the_right_one() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
+    cluster.flags.push("--web.enable-lifecycle".to_owned());
+    cluster.flag("all-1", "--storage.tsdb.retention.time=3d".to_owned());
+    cluster.start_all()?;
+    let retention = |time: &str| format!("storage: {{tsdb: {{retention: {{time: {time}}}}}}}");
+    std::fs::write(cluster.config_file("all-3"), retention("1d"))?;
+    let refused = cluster.post("all-3", "/-/reload").err().context("a retention of one day is accepted")?;
+    ensure!(refused.to_string().contains("less than 2d"), "{refused}");
+    std::fs::write(cluster.config_file("all-3"), retention("40d"))?;
+    cluster.post("all-3", "/-/reload")?;
+    let differing = "different retentions: 15d on all-2; 3d on all-1; 40d on all-3. The longest holds: 40d.";
+    cluster.until_says("all-1", differing)?;
+    cluster.kill("all-3")?;
+    cluster.stop("all-1")?;
+    cluster.start("all-1")?;
+    cluster.until_says("all-1", differing)?;
+
+    let other = folder.path().join("other");
+    std::fs::create_dir(&other)?;
+    cluster.bucket_config = format!("type: FILESYSTEM\nconfig: {{directory: {other:?}}}\n");
+    let fourth = cluster.add_equal_node()?;
+    cluster.start(&fourth)?;
+    cluster.until_says("all-1", "NarthexWrongBucket on all-4")?;
+    cluster.until_says("all-1", "this cluster's history, which node all-")?;
+    Ok(())
+}
+
+#[test]
+fn nodes_that_differ_name_both_sides_and_found_the_cluster_only_when_they_agree() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
+    let mut tls = Vec::new();
+    for name in ["right", "wrong"] {
+        std::fs::create_dir(folder.path().join(name))?;
+        write_files(&folder.path().join(name), &Authority::new()?)?;
+        tls.push(folder.path().join(name).join("grpc.yml").display().to_string());
+    }
+    cluster.flags.push(format!("--grpc.config.file={}", tls[0]));
+    let [first, second, third] = NODES.map(|name| cluster.grpc(name).to_owned());
+    let closed = free_address()?;
+    cluster.launch("all-1")?;
+    cluster.launch("all-2")?;
+    let mistakes = [
+        ("--cluster.control-plane", &third, format!("={first},{second},{third}, but all-3 at {third} has {third}:")),
+        ("--cluster.node-id", &"all-1".to_owned(), format!("has the same name as the node at {third}")),
+        ("--grpc.advertise-address", &closed, format!("{third} (all-3 has --grpc.advertise-address={closed}: ")),
+        ("--grpc.config.file", &tls[1], format!("{third} (invalid peer certificate")),
+    ];
+    for (flag, value, message) in mistakes {
+        cluster.launch_changed("all-3", |arguments| set_flag(arguments, flag, Some(value)))?;
+        let page = cluster.until_says("all-1", &message)?;
+        ensure!(page.contains(&format!("this node, all-1 at {first},")), "{page}");
+        cluster.until_says("all-3", &format!("this node, {}", if flag.ends_with("id") { "all-1" } else { "all-3" }))?;
+        for name in NODES {
+            let status = cluster.data_of(name, "/api/v1/status/cluster")?;
+            ensure!(status["raft"]["voters"] == serde_json::json!([]), "{flag}: {status}");
+            ensure!(cluster.get(name, "/-/ready")?.status == 503, "{flag}: {name} is ready");
+        }
+        cluster.stop("all-3")?;
+    }
+    cluster.start_all()?;
+
+    // A further node with a wrong certificate, or with the name of a member.
+    let fourth = cluster.add_equal_node()?;
+    cluster.launch_changed(&fourth, |arguments| set_flag(arguments, "--grpc.config.file", Some(&tls[1])))?;
+    cluster.until_says(&fourth, &format!("{first} (invalid peer certificate"))?;
+    cluster.stop(&fourth)?;
+    cluster.rename(&fourth, "all-2");
+    cluster.launch(&fourth)?;
+    ensure!(cluster.until_ended(&fourth)? == Some(1), "{}", cluster.log(&fourth));
+    let own = format!("This node is all-2 at {}", cluster.grpc(&fourth));
+    cluster.until_logged(&fourth, &[&format!("in use by the node at {second}"), &own])?;
+    NODES.iter().try_for_each(|name| cluster.until_repaired(name))
+}
+
+#[test]
+fn name_and_zone_are_those_of_the_host_and_stay_with_the_directory_and_a_bucket_is_needed() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::of_equal_nodes(folder.path(), 1)?;
+    cluster.flags.extend(["--cluster.replication-factor=1", "--cluster.bootstrap-ingesters=1"].map(str::to_owned));
+    cluster.launch_changed("all-1", |arguments| set_flag(arguments, "--objstore.config-file", None))?;
+    ensure!(cluster.until_ended("all-1")? == Some(1), "it runs without a bucket");
+    cluster.until_logged("all-1", &["needs a bucket that all nodes share", "--objstore.config-file"])?;
+
+    let start_unnamed = |cluster: &mut Cluster| {
+        let flags = ["--cluster.node-id", "--cluster.zone", "--grpc.listen-address"];
+        cluster.launch_changed("all-1", |arguments| flags.iter().for_each(|flag| set_flag(arguments, flag, None)))?;
+        cluster.until_metric("all-1", "narthex_cluster_joined", 1.0)?;
+        cluster.until_ready("all-1")?;
+        let nodes = cluster.data_of("all-1", "/api/v1/status/cluster")?["nodes"].take();
+        let host = cluster.data_of("all-1", "/api/v1/status/runtimeinfo")?["hostname"].take();
+        ensure!(nodes.as_array().map(Vec::len) == Some(1) && nodes[0]["address"] == cluster.grpc("all-1"), "{nodes}");
+        cluster.stop("all-1")?;
+        let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
+        anyhow::Ok((text(&nodes[0]["name"]), text(&nodes[0]["zone"]), text(&host)))
+    };
+    let (name, zone, host) = start_unnamed(&mut cluster)?;
+    ensure!(name == host && zone == format!("host.{host}"), "{name} in {zone} on {host}");
+
+    // As if the host had had another name at the first start.
+    std::fs::remove_dir_all(cluster.data("all-1"))?;
+    cluster.start("all-1")?;
+    cluster.stop("all-1")?;
+    let (name, zone, _) = start_unnamed(&mut cluster)?;
+    ensure!(name == "all-1" && zone == "host.all-1", "{name} in {zone}");
+    Ok(())
+}
