@@ -66,6 +66,13 @@ impl Policy {
         self.removal_delay.max(self.listing_age_max)
     }
 
+    pub fn check_cluster_retention(time: Option<DurationMs>) -> Result<(), RetentionTooShort> {
+        match time {
+            Some(time) if time != DurationMs::ZERO && time < CLUSTER_RETENTION_MIN => Err(RetentionTooShort(time)),
+            _ => Ok(()),
+        }
+    }
+
     /// For a compactor of a cluster. A `time` or `size` of zero is no limit.
     pub fn of_cluster(
         time: DurationMs,
@@ -73,9 +80,7 @@ impl Policy {
         delete_delay: DurationMs,
         small_window: ByteSize,
     ) -> Result<Policy, RetentionTooShort> {
-        if time != DurationMs::ZERO && time < CLUSTER_RETENTION_MIN {
-            return Err(RetentionTooShort(time));
-        }
+        Policy::check_cluster_retention(Some(time))?;
         Ok(Policy {
             merges: true,
             format: None,
