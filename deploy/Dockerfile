@@ -35,9 +35,9 @@ COPY deploy/sample/app.py deploy/sample/shop.py ./
 FROM ${BINARY} AS binary
 
 FROM ${BASE}
-# curl and wget are for health checks, openssl for deploy/certificate.sh.
-RUN command -v curl && command -v wget && command -v openssl || { apt-get update && \
-    apt-get install -y --no-install-recommends ca-certificates curl openssl wget && rm -rf /var/lib/apt/lists/*; }
+# curl and wget are for health checks, socat for the object store of deploy/compose.
+RUN command -v curl && command -v wget && command -v socat || { apt-get update && \
+    apt-get install -y --no-install-recommends ca-certificates curl socat wget && rm -rf /var/lib/apt/lists/*; }
 COPY --from=binary /narthex* /usr/local/bin/
 COPY deploy/image/entrypoint.sh /bin/prometheus
 COPY deploy/image/promtool /bin/promtool

@@ -1,5 +1,6 @@
 #!/bin/sh
-# Makes one certificate for all nodes of a cluster, and the file for --grpc.config.file. Files that exist stay. Needs openssl.
+# Makes one certificate for all nodes of a cluster, and the file for --grpc.config.file. Files that exist stay.
+# It does with openssl what `narthex tool certificate` does, for a machine without Narthex.
 #
 #   deploy/certificate.sh FOLDER        narthex ROLE --grpc.config.file=FOLDER/grpc.yml …
 set -eu

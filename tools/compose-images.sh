@@ -13,10 +13,10 @@ binary=$(realpath "$1")
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
-if ! docker image inspect narthex-base >/dev/null 2>&1; then
+if ! docker run --rm --pull=never narthex-base socat -V >/dev/null 2>&1; then
   command -v debootstrap >/dev/null || DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends debootstrap >/dev/null
   echo "building narthex-base out of Debian packages"
-  debootstrap --variant=minbase --include=ca-certificates,curl,wget,python3,prometheus-node-exporter \
+  debootstrap --variant=minbase --include=ca-certificates,curl,socat,wget,python3,prometheus-node-exporter \
     bookworm "$work/root" >"$work/log" || { tail -n 20 "$work/log"; exit 1; }
   # The applications as the tests have them: `tools/peers.sh` keeps a venv of each.
   eval "$(tools/peers.sh --require fastapi opentelemetry)"

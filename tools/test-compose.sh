@@ -11,6 +11,7 @@ work=$(mktemp -d)
 folder=$work/checkout/deploy/compose
 export NARTHEX_IMAGE=narthex-test NARTHEX_SAMPLE_IMAGE=narthex-test-sample
 compose() { (cd "$folder" && docker-compose -p narthex-test "$@"); }
+three() { (cd "$folder/three" && docker-compose -p narthex-three "$@"); }
 single() { docker-compose -p narthex-single -f deploy/compose/single/docker-compose.yml "$@"; }
 say() { printf '[%4d s] %s\n' "$SECONDS" "$*"; }
 
@@ -37,6 +38,7 @@ finish() {
   # Else it goes on into the next run's cluster, whose ledger knows nothing of it.
   [ -z "$load" ] || kill "$load" 2>/dev/null || true
   [ -z "$host" ] || kill "$host" 2>/dev/null || true
+  three down -v -t 20 >/dev/null 2>&1 || true
   single down -v -t 20 >/dev/null 2>&1 || true
   [ $status = 0 ] || compose logs --tail=30 2>&1 | tail -n 300 || true
   compose down -v -t 20 >/dev/null 2>&1 || true
@@ -131,6 +133,13 @@ reconcile history
 compose exec -T store-1 curl -fsS localhost:9090/metrics | grep '^narthex_store_range_reads_total [1-9]'
 until_ok "the cluster has no problem again" has_no_problem
 compose down -v >/dev/null 2>&1
+
+say "three equal nodes"
+printf 'services:\n  s3: {image: narthex-test-s3}\n' >"$folder/three/docker-compose.override.yml"
+three up -d >"$work/up.log" 2>&1 || { tail -n 30 "$work/up.log"; exit 1; }
+until_ok "all three are scraped" holds 'count(up{job="narthex"} == 1) == 3'
+until_ok "they have no problem" has_no_problem
+three down -v >/dev/null 2>&1
 
 say "one container, in the place of prom/prometheus"
 python3 - >/dev/null 2>&1 <<'END' &

@@ -40,6 +40,7 @@ x-node: &node
   depends_on:
     certificate: {condition: service_completed_successfully}
     s3: {condition: service_healthy}
+    s3-port: {condition: service_started}
   healthcheck:
     <<: *health
     test: [CMD, curl, -fsS, "http://localhost:9090/-/healthy"]
@@ -54,10 +55,8 @@ services:
   certificate:
     <<: *narthex
     build: {context: ../.., dockerfile: deploy/Dockerfile}
-    entrypoint: [sh, /certificate.sh, /etc/tls]
-    volumes:
-    - ${NARTHEX_TLS:-tls}:/etc/tls
-    - ../certificate.sh:/certificate.sh:ro
+    command: [tool, certificate, /etc/tls]
+    volumes: ["${NARTHEX_TLS:-tls}:/etc/tls"]
 
   ruler-1:
     <<: *node
@@ -132,18 +131,19 @@ services:
     hostname: scraper-2
     command: [scraper, --cluster.node-id=scraper-2, --cluster.zone=z2, *flags, *peers, *config]
 
-  # SeaweedFS, with the credentials of bucket.yml.
+  # SeaweedFS, with the credentials of bucket.yml. Only its S3 port asks for credentials, and its gRPC port, which can add
+  # some, always listens on the same address. So it has no network, and `s3-port` passes requests to its socket.
   s3:
     image: chrislusf/seaweedfs:4.18
     restart: unless-stopped
     stop_grace_period: 60s
+    network_mode: none
     entrypoint: [weed, server]
     command:
     - -dir=/data
-    # The master, the filer and the volume server ask for no credentials, so they listen on loopback.
     - -ip=127.0.0.1
     - -s3
-    - -s3.ip.bind=0.0.0.0
+    - -s3.localSocket=/run/s3/socket
     - -s3.port=9000
     - -s3.port.iceberg=0
     # As many files of 256 MB as the disk has room for.
@@ -154,7 +154,7 @@ services:
     environment:
       AWS_ACCESS_KEY_ID: narthex
       AWS_SECRET_ACCESS_KEY: narthex-secret
-    volumes: ["s3:/data"]
+    volumes: ["s3:/data", "s3-socket:/run/s3"]
     healthcheck:
       <<: *health
       # Creates the bucket if it is missing.
@@ -162,6 +162,14 @@ services:
         wget -qO /dev/null http://127.0.0.1:9000/healthz &&
         { wget -qO /dev/null http://127.0.0.1:8888/buckets/narthex/ ||
         echo s3.bucket.create -name narthex | weed shell -master=127.0.0.1:9333; }
+
+  s3-port:
+    <<: *narthex
+    restart: unless-stopped
+    entrypoint: [socat, "TCP-LISTEN:9000,fork,reuseaddr,backlog=128", "UNIX-CONNECT:/run/s3/socket"]
+    volumes: ["s3-socket:/run/s3"]
+    networks: {default: {aliases: [s3]}}
+    depends_on: [certificate]
 
   alertmanager:
     image: prom/alertmanager:v0.28.1
@@ -227,5 +235,6 @@ volumes:
   compactor-1: {}
   tls: {}
   s3: {}
+  s3-socket: {}
   alertmanager: {}
   grafana: {}
