@@ -8,6 +8,10 @@ on:
 permissions:
   contents: read
 
+env:
+  # For `narthex --version`. In a container, git refuses the checkout, which belongs to another user.
+  NARTHEX_COMMIT: ${{ github.sha }}
+
 jobs:
   version:
     runs-on: ubuntu-24.04
@@ -82,7 +86,7 @@ jobs:
           tar -xzf narthex-*.tar.gz -C "$program" --strip-components 1
           cp "$program/share/doc/narthex/third-party-licenses" "$program/narthex.licenses"
           docker build -f deploy/Dockerfile --build-arg BINARY=program --build-context "program=$program" -t "$image" .
-          docker run --rm "$image" --version
+          docker run --rm "$image" --version | grep -F "(${NARTHEX_COMMIT:0:8})"
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
           docker push "$image"
 
