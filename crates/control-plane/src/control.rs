@@ -198,6 +198,7 @@ impl ControlPlane for Control {
                 reachability.on_heartbeat(&map, &sender.replica, request.reach, request.redirected_nodes, now)
             });
             self.problems.record(&sender.replica.node, request.problems, clock::now());
+            self.problems.record_flags(&sender.replica.node, request.flags);
             let wanted = Features::from_bits(request.wanted_features);
             self.leader.on_demand(&sender.replica.node, wanted);
             self.tenants_files
@@ -211,7 +212,7 @@ impl ControlPlane for Control {
             upgrade,
             replication: self.leader.replication_news(),
             compactors: self.leader.compactors(),
-            problems: self.problems.reply(clock::now()),
+            problems: self.problems.reply(&map, clock::now()),
             standby,
             tenants_files: Some(self.tenants_files.reply(&map)),
         }))

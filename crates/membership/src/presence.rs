@@ -120,6 +120,7 @@ pub struct RoleStatus {
     pub wanted: Features,
     /// For a ruler that does not lead: the nodes that have just looked for the leader there.
     pub redirected_nodes: u32,
+    pub flags: Option<proto::v1::GivenFlags>,
 }
 
 pub type StatusSource = Arc<dyn Fn() -> RoleStatus + Send + Sync>;
@@ -359,7 +360,7 @@ async fn heartbeat(
         let map_version = caller.map_version();
         let cluster = cluster.clone();
         let node = Some(node.clone());
-        let RoleStatus { ingester, compactor, wanted, redirected_nodes } = status();
+        let RoleStatus { ingester, compactor, wanted, redirected_nodes, flags } = status();
         let held_map = caller.held_map();
         let problems = news.problems.get().map(ClusterProblems::report).unwrap_or_default();
         let clock_ms = news.clock.wall().0;
@@ -378,6 +379,7 @@ async fn heartbeat(
             tenants_checksum: tenants.checksum,
             reach: news.reach.get().and_then(Reach::report),
             redirected_nodes,
+            flags,
         };
         let reply = caller.call_within(ANSWER_TIMEOUT, SlowLeader::Skip, |mut client| {
             let request = request.clone();

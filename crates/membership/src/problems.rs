@@ -1,6 +1,7 @@
 //! The problems of a cluster. Each node judges the cluster map itself (`judge.rs`), so that it needs no leader for
 //! that. It sends its own problems with each heartbeat, and the leader (`reports.rs`) replies with those of all nodes.
 
+mod flags;
 mod judge;
 mod reports;
 
@@ -18,6 +19,7 @@ use tokio::time::Instant;
 
 use crate::ClusterClock;
 
+pub use flags::{flags_notice, flags_problem};
 pub use judge::{lacks_quorum, promise_in_force, scraper_missing};
 pub use reports::ProblemReports;
 

@@ -250,6 +250,7 @@ mod tests {
             formats: Some(formats),
             damaged,
             last_round_ms: 1500,
+            retention: None,
         };
         let idle = CompactorReport { node: "b".into(), status: None };
         let mut data = json!({});

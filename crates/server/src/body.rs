@@ -11,11 +11,13 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 /// How long a client may take to send a body. Listeners add it to each request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ReadTimeout(pub(crate) Duration);
+pub struct ReadTimeout(pub(crate) Duration);
 
 /// For requests without a [`ReadTimeout`]: the default of Prometheus' `--web.read-timeout`.
 const READ_TIMEOUT: ReadTimeout = ReadTimeout(Duration::from_secs(300));
 
+/// Stands for "no timeout".
+const NO_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
 /// A client that sends or reads nothing for this long loses its connection.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -27,6 +29,11 @@ const SLOW_UPLOAD: Duration = Duration::from_secs(5);
 const SHORTAGE_INTERVAL: Duration = Duration::from_millis(250);
 
 impl ReadTimeout {
+    /// Zero means no timeout.
+    pub fn new(timeout: Duration) -> ReadTimeout {
+        ReadTimeout(if timeout.is_zero() { NO_TIMEOUT } else { timeout })
+    }
+
     pub(crate) fn of_stall(self) -> Duration {
         self.0.min(STALL_TIMEOUT)
     }

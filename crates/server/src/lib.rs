@@ -19,7 +19,7 @@ mod stall;
 mod unknown_routes;
 mod web;
 
-pub use body::{BodyError, BodyReader, read_body, reserved_body};
+pub use body::{BodyError, BodyReader, ReadTimeout, read_body, reserved_body};
 pub use client::{Client, short_header};
 pub use connections::ListenerMetrics;
 pub use foreign_pages::refuse_foreign_pages;

@@ -41,9 +41,6 @@ const FRAME_BYTES_MAX: u32 = 256 << 10;
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Stands for "no timeout".
-const NO_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
-
 /// Limits of a listener.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
@@ -112,7 +109,7 @@ impl Server {
         limits: Limits,
     ) -> BoxFuture<'_, Result<Server, ListenError>> {
         Box::pin(async move {
-            let read_timeout = if limits.read_timeout.is_zero() { NO_TIMEOUT } else { limits.read_timeout };
+            let read_timeout = ReadTimeout::new(limits.read_timeout).0;
             let limits = Limits { read_timeout, ..limits };
             let listener =
                 bind::bind(address).await.map_err(|source| ListenError { address: address.to_owned(), source })?;

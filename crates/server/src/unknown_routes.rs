@@ -7,6 +7,8 @@ use axum::response::{IntoResponse, Response};
 use hyper::ext::ReasonPhrase;
 use tower::ServiceExt;
 
+const IN_CLUSTER: &str = "In a cluster, give it to all queriers and compactors.";
+
 /// Passes a request to `router`, and improves a 404.
 pub(crate) async fn answer(router: Router, request: Request) -> Response {
     let is_read = request.method().is_safe();
@@ -47,11 +49,11 @@ fn missing_api(path: &str) -> Option<(&'static str, &'static str)> {
         "/api/prom/push" | "/api/v1/receive" => {
             ("Narthex takes remote write at /api/v1/write", "Change the URL at the sender.")
         }
-        "/api/v1/backup" => ("backups need --web.enable-backup-api", "In a cluster, the compactor serves them."),
-        "/api/v1/status/retention" => ("this process deletes no blocks", "In a cluster, ask the compactor."),
+        "/api/v1/backup" => ("backups need --web.enable-backup-api", IN_CLUSTER),
+        "/api/v1/status/retention" => ("this process deletes no blocks", "In a cluster, ask a querier or a compactor."),
         "/api/v2/alerts" => ("Narthex is no Alertmanager", "Send alerts to an Alertmanager."),
         _ if path.strip_prefix("/api/v1/upload/").is_some_and(|rest| rest == "limits" || rest.ends_with("/start")) => {
-            ("upload of blocks needs --web.enable-block-upload", "In a cluster, the compactor serves it.")
+            ("upload of blocks needs --web.enable-block-upload", IN_CLUSTER)
         }
         _ if path.starts_with("/metrics/job/") || path.starts_with("/metrics/job@base64/") => {
             ("Narthex is no Pushgateway", "Push to a Pushgateway and scrape it, or use remote write at /api/v1/write.")

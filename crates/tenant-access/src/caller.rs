@@ -24,6 +24,11 @@ impl Caller {
         extensions.get().cloned().unwrap_or_else(|| Caller::new(Vec::new(), true))
     }
 
+    /// For a request whose rights another node has checked.
+    pub fn relayed(tenant: TenantId) -> Caller {
+        Caller::new(vec![tenant], false)
+    }
+
     /// For tests of handlers: add it to the extensions of a request.
     #[doc(hidden)]
     pub fn for_tests(names: &[&str], is_operator: bool) -> Caller {

@@ -8,7 +8,7 @@ const ANSWER_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Debug, thiserror::Error)]
 pub enum RemovalsError {
-    #[error("{0} announces no removals; it must be one process or a compactor, as new as this program")]
+    #[error("{0} announces no removals; it must be one process, a querier or a compactor, as new as this program")]
     NotServed(String),
     #[error(transparent)]
     Request(#[from] transfer::Error),

@@ -23,7 +23,7 @@ use crate::{Config, Policy};
 const MERGING_TIME: DurationMs = DurationMs::mins(5);
 
 /// The hash of marking and deleting. One compactor does both for the whole bucket, because they are little work.
-const CHORES: u64 = 0;
+pub(crate) const CHORES: u64 = 0;
 
 /// Why a round, or a part of it, failed.
 #[derive(Debug, thiserror::Error)]

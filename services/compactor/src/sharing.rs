@@ -24,6 +24,11 @@ pub async fn wake_for_parquet(mut map: watch::Receiver<Arc<ClusterMap>>, wake: A
     }
 }
 
+/// The compactor that removes blocks.
+pub fn chores_owner(map: &ClusterMap) -> Option<NodeId> {
+    task_owner(map, crate::compactor::CHORES)
+}
+
 /// The compactor that does a task. Its lease is that of its node: the control plane says which nodes are up. If two
 /// compactors see different maps, they may do the same work twice, which does no harm.
 pub fn task_owner(map: &ClusterMap, hash: u64) -> Option<NodeId> {

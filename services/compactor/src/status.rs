@@ -4,7 +4,14 @@ use block::Format;
 use cluster::{Feature, Features};
 use proto::v1;
 
-use crate::{FormatReport, Progress, ProgressReport};
+use crate::{FormatReport, Policy, Progress, ProgressReport};
+
+impl Policy {
+    /// For the status of queriers.
+    pub fn reported_retention(&self) -> v1::Retention {
+        v1::Retention { time_ms: self.retention.map(|time| time.0), bytes: self.retention_bytes }
+    }
+}
 
 impl Progress {
     /// Lists blocks that are not merged because they are damaged, and retentions that get shorter or are not applied.
@@ -53,6 +60,7 @@ impl Progress {
             saved_bytes: formats.saved_bytes,
         });
         v1::CompactorStatus {
+            retention: None,
             formats,
             pending_merges: number(pending_merges),
             merge,

@@ -116,6 +116,17 @@ mod tests {
     }
 
     #[test]
+    fn the_compose_file_of_three_nodes_has_valid_flags_and_a_valid_configuration() {
+        let (_, command) =
+            include_str!("../../../deploy/compose/three/docker-compose.yml").split_once("  command:\n").unwrap();
+        let arguments = command.lines().map_while(|line| line.strip_prefix("  - "));
+        let line = CommandLine::try_parse_from(["narthex"].into_iter().chain(arguments)).unwrap();
+        assert!(matches!(line.command, Command::All(all) if all.cluster.control_plane.len() == 3));
+        let text = include_str!("../../../deploy/compose/three/prometheus.yml");
+        config::parse(text, "/", &config::Defaults::default(), &|_| None).unwrap();
+    }
+
+    #[test]
     fn the_manifests_for_kubernetes_have_valid_flags_and_a_valid_configuration() {
         let folder = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/k8s"));
         let read = |file: &str| std::fs::read_to_string(folder.join(file)).unwrap();

@@ -19,7 +19,7 @@ mod startup_router;
 mod status;
 mod tool;
 
-use command_line::{Command, CommandLine};
+use command_line::{Command, CommandLine, IgnoredFlag};
 
 #[cfg(not(test))]
 #[global_allocator]
@@ -48,8 +48,10 @@ fn main() -> std::process::ExitCode {
     log::init(line.command.log());
     line.log_start();
     let CommandLine { command, values } = line;
-    for flag in without_effect {
-        tracing::info!("--{} has no effect: {}", flag.name, flag.reason);
+    let ignored = Vec::from_iter(without_effect.iter().map(IgnoredFlag::report));
+    // Whether another node uses the others is not known yet.
+    if let Some(notice) = membership::flags_notice(ignored.iter().filter(|flag| flag.reason.is_some())) {
+        tracing::info!("{notice}");
     }
     raise_open_files_max();
     let is_server = !matches!(command, Command::Admin(_) | Command::Tool(_));

@@ -43,7 +43,7 @@ use crate::flags::{ConfigFlags, FlagValues, NodeFlags, VoterFlags, reload_togeth
 use crate::route_log::log_routes;
 use crate::startup::{CloseListeners, RunningProcess, block_on, listen_http, stop_signal};
 use crate::startup_router::StartupRouter;
-use crate::status::{config_routes, problem_routes, process_routes};
+use crate::status::{CompactorReports, config_routes, problem_routes, process_routes};
 use status_routes::StatusRoutes;
 
 /// A refusal that lasts longer than a lease is permanent. A node that was killed and restarts with another address is
@@ -113,6 +113,7 @@ pub(crate) struct Node {
     pub(crate) had_map: bool,
     /// Connections to other nodes. A role registers itself with `set_own`, so that this node calls it directly.
     pub(crate) connections: Arc<Connections>,
+    pub(crate) dialer: Dialer,
     /// Sends commands to the control plane.
     pub(crate) reporter: Reporter,
     pub(crate) reach: Reach,
@@ -129,6 +130,7 @@ pub(crate) struct Node {
     pub(crate) replay: ReplayProgress,
     /// The leader's last report on the ingesters. Set when the node begins to join.
     pub(crate) replication: Arc<OnceLock<watch::Receiver<Option<proto::v1::Replication>>>>,
+    pub(crate) compactors: CompactorReports,
     config: Option<Arc<ActiveConfig>>,
     shared: shared::Shared,
     pub(crate) parts: Parts,
@@ -148,6 +150,8 @@ pub(crate) struct Parts {
     reloaders: Reloaders,
     /// gRPC services, besides those for the cluster map, the voter and tasks.
     pub(crate) services: RoutesBuilder,
+    /// Those of this node's compactor, for its querier.
+    pub(crate) compactor_routes: Option<relay::Receiver>,
     /// The listener of OTLP over gRPC, with its router.
     pub(crate) otlp: Option<(Server, Router)>,
     /// Run when the reloaders have the configuration, before the node joins.
@@ -335,7 +339,8 @@ async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
         values: setup.values.clone(),
         map: held.map(),
         had_map,
-        connections: Connections::new(&own.cluster, dialer, held.map(), grpc::Limits::default()),
+        connections: Connections::new(&own.cluster, dialer.clone(), held.map(), grpc::Limits::default()),
+        dialer,
         own,
         held,
         reporter: Reporter::new(identity.clone(), caller.clone()),
@@ -348,6 +353,7 @@ async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
         stopped: running.stopped.clone(),
         replay,
         replication: Arc::default(),
+        compactors: Arc::default(),
         config,
         shared: shared::Shared::default(),
         parts: Parts::default(),
@@ -421,8 +427,9 @@ fn join(node: &mut Node, host: &mut Host, setup: &Setup) -> Presence {
         host.running.serve(listener, router);
     }
     let parts = std::mem::take(&mut node.parts.status);
+    let flags = node.flags.web.given.report();
     let status = Arc::new(move || {
-        let mut status = RoleStatus::default();
+        let mut status = RoleStatus { flags: Some(flags.clone()), ..RoleStatus::default() };
         parts.iter().for_each(|add| add(&mut status));
         status
     });
@@ -431,6 +438,7 @@ fn join(node: &mut Node, host: &mut Host, setup: &Setup) -> Presence {
         Presence::start_with_status(host.identity.clone(), host.caller.clone(), status, node.clock.clone())
     };
     node.replication.get_or_init(|| presence.replication());
+    node.compactors.get_or_init(|| presence.compactors());
     presence.share(&node.process.health, node.map.clone());
     presence.report_reach(node.reach.clone());
     presence.report_tenants(Arc::new(node.access.clone()));

@@ -4,6 +4,7 @@ pub(crate) mod all;
 pub(crate) mod compactor;
 pub(crate) mod distributor;
 pub(crate) mod ingester;
+mod one_address;
 mod pairs;
 pub(crate) mod querier;
 pub(crate) mod read_path;

@@ -2,6 +2,7 @@
 
 mod accept_bucket;
 mod backup;
+mod certificate;
 mod connection;
 mod edit_promql;
 mod export;
@@ -64,6 +65,8 @@ enum Task {
     Backup(backup::BackupFlags),
     /// Brings a backup into an empty server or a running one.
     Restore(backup::RestoreFlags),
+    /// Makes the files for TLS between the nodes of a cluster.
+    Certificate(certificate::CertificateFlags),
     /// Checks files, servers and service discovery.
     #[command(subcommand)]
     Check(Check),
@@ -167,7 +170,7 @@ struct CheckTenants {
     /// The tenants files.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<String>,
-    /// Also ask this server, in a cluster a compactor, what the retentions of the file would remove.
+    /// Also ask this server what the retentions of the file would remove.
     #[arg(long = "url", value_name = "URL")]
     url: Option<String>,
     #[command(flatten)]
@@ -239,6 +242,7 @@ pub(crate) fn run(tool: &Tool, program: fn() -> clap::Command) -> anyhow::Result
         Task::AcceptBucket(accept) => Some(accept.run()),
         Task::Adopt(adopt) => Some(adopt.run()),
         Task::Backup(backup) => Some(backup.run()),
+        Task::Certificate(certificate) => Some(certificate.run()),
         Task::Export(export) => Some(export.run()),
         Task::Import(import) => Some(import.run()),
         Task::Removals(removals) => Some(removals.run()),
@@ -287,6 +291,7 @@ impl Tool {
             Task::AcceptBucket(_)
             | Task::Adopt(_)
             | Task::Backup(_)
+            | Task::Certificate(_)
             | Task::Export(_)
             | Task::Import(_)
             | Task::Removals(_)

@@ -21,18 +21,18 @@ const DAY_S: i64 = 86_400;
 const COUNT: &str = "sum(count_over_time({__name__=\"m\"}[800d]))";
 
 /// Runs the tool with its files in a folder.
-struct Tool {
+pub(crate) struct Tool {
     folder: tempfile::TempDir,
 }
 
 impl Tool {
-    fn new() -> Result<Tool> {
+    pub(crate) fn new() -> Result<Tool> {
         let folder = tempfile::tempdir()?;
         fs::create_dir(folder.path().join("tmp"))?;
         Ok(Tool { folder })
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
 
@@ -45,7 +45,7 @@ impl Tool {
         Process::start(command, &self.path("tool.log"))
     }
 
-    fn check(&self, arguments: &str, code: i32, words: &[&str]) -> Result<()> {
+    pub(crate) fn check(&self, arguments: &str, code: i32, words: &[&str]) -> Result<()> {
         let mut tool = self.launch(arguments)?;
         let status = tool.exit(PATIENCE).with_context(|| tool.log())?;
         let log = tool.log();
@@ -68,7 +68,7 @@ impl Tool {
 }
 
 /// Four samples on each of the days, among them the first and the last second. `per_second` is the unit of times.
-fn history(name: &str, days_ago: impl Iterator<Item = i64>, per_second: i64) -> String {
+pub(crate) fn history(name: &str, days_ago: impl Iterator<Item = i64>, per_second: i64) -> String {
     let today = now_ms() / 1000 / DAY_S;
     let mut text = String::new();
     for ago in days_ago {

@@ -83,7 +83,9 @@ fn a_cluster_keeps_tenants_apart_on_every_route_of_every_role() -> Result<()> {
     cluster.flags.extend(["--log.level=debug".to_owned(), surroundings.tenants_flag()]);
     OF_QUERIERS.iter().for_each(|flag| cluster.flag("querier-1", (*flag).to_owned()));
     cluster.flag("querier-1", format!("--thanos.listen-address={store_api}"));
-    cluster.flag("compactor-1", "--web.enable-backup-api".to_owned());
+    for name in ["compactor-1", "querier-1"] {
+        cluster.flag(name, "--web.enable-backup-api".to_owned());
+    }
     cluster.flag("distributor-1", "--web.enable-otlp-receiver".to_owned());
     cluster.flag("ruler-1", "--web.enable-rules-api".to_owned());
     cluster.flag("ruler-1", format!("--config.file={}", cluster.config_file("ruler-1").display()));

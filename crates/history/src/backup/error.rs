@@ -17,7 +17,7 @@ pub enum Error {
     },
     #[error("--url and --compactor-url lead to different clusters")]
     TwoClusters,
-    #[error("list the blocks (in a cluster, --compactor-url must name a compactor)")]
+    #[error("list the blocks (a querier of version 0.4 needs --compactor-url)")]
     NoRoute(#[source] transfer::Error),
     #[error("the server lists no tenant; check the token of --token-file, or the user of --http.config.file")]
     NoTenants,

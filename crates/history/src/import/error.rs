@@ -14,7 +14,7 @@ pub enum Error {
     Folder(#[from] prometheus_import::ImportError),
     #[error("read a block")]
     Block(#[from] block::ReadError),
-    #[error("ask for the limits of uploads (in a cluster, --compactor-url must name a compactor)")]
+    #[error("ask for the limits of uploads (a querier of version 0.4 needs --compactor-url)")]
     NoUploads(#[source] transfer::Error),
     #[error("parse --match")]
     Selector(#[from] promql::ParseErrors),

@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster::NodeId;
-use health::{ListedProblem, sort_and_fold};
+use cluster::{ClusterMap, NodeId};
+use health::{ListedProblem, Onsets, sort_and_fold};
 use model::TimestampMs;
 use parking_lot::Mutex;
 use proto::v1;
 use tokio::time::Instant;
 
-use super::{REPORT_AGE_MAX, decode_problems, encode_problems};
+use super::{REPORT_AGE_MAX, decode_problems, encode_problems, flags};
 
 /// How long one list answers all heartbeats. Protects the leader of a large cluster.
 const LIST_AGE_MAX: Duration = Duration::from_millis(500);
@@ -24,6 +24,9 @@ pub struct ProblemReports(Mutex<Reports>);
 struct Reports {
     /// Only nodes of the cluster map, each with the time of its report.
     nodes: BTreeMap<NodeId, (Instant, Vec<ListedProblem>)>,
+    /// Of the same nodes.
+    flags: BTreeMap<NodeId, v1::GivenFlags>,
+    onsets: Onsets,
     list: Vec<ListedProblem>,
     listed_at: Option<Instant>,
 }
@@ -39,12 +42,23 @@ impl ProblemReports {
         self.0.lock().nodes.insert(node.clone(), (Instant::now(), problems));
     }
 
-    /// The problems for the reply to a heartbeat.
-    pub fn reply(&self, now: TimestampMs) -> Vec<v1::Problem> {
+    /// Records the flags of such a node.
+    pub fn record_flags(&self, node: &NodeId, flags: Option<v1::GivenFlags>) {
         let mut reports = self.0.lock();
+        match flags {
+            Some(flags) => reports.flags.insert(node.clone(), flags),
+            None => reports.flags.remove(node),
+        };
+    }
+
+    /// The problems for the reply to a heartbeat.
+    pub fn reply(&self, map: &ClusterMap, now: TimestampMs) -> Vec<v1::Problem> {
+        let reports = &mut *self.0.lock();
         if reports.listed_at.is_none_or(|at| at.elapsed() >= LIST_AGE_MAX) {
             reports.nodes.retain(|_, (at, _)| at.elapsed() <= REPORT_AGE_MAX);
-            let list = reports.nodes.values().flat_map(|(_, problems)| problems.iter().cloned()).collect();
+            reports.flags.retain(|node, _| reports.nodes.contains_key(node));
+            let mut list = reports.onsets.update(flags::of_cluster(map, &reports.flags), now);
+            list.extend(reports.nodes.values().flat_map(|(_, problems)| problems.iter().cloned()));
             (reports.list, reports.listed_at) = (sort_and_fold(list), Some(Instant::now()));
         }
         encode_problems(&reports.list, now)

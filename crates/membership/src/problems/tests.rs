@@ -75,7 +75,7 @@ async fn exchange(leader: &ProblemReports, nodes: &[&ClusterProblems]) {
         for node in nodes {
             let now = nodes[0].clock.wall();
             leader.record(&node.view.own, node.report(), now);
-            node.on_reply(leader.reply(now));
+            node.on_reply(leader.reply(&nodes[0].view.map.borrow(), now));
         }
     }
 }
@@ -159,6 +159,26 @@ async fn a_wrong_clock_is_named_at_the_other_nodes() {
     assert_eq!(store.report()[0].description, "The clock is 10m ahead of those of the other nodes.");
     exchange(&leader, &[&ruler, &store]).await;
     assert_eq!(listed(&ruler), ["critical NarthexClockWrong on store1"]);
+}
+
+#[test]
+fn flags_that_no_node_uses_are_one_problem() {
+    let names = |text: &str| Vec::from_iter(text.split_whitespace().map(str::to_owned));
+    let given = |used: &str, unused: &str| {
+        let reason = |name: &String| name.starts_with("go").then(|| "it is for Go".to_owned());
+        let unused = names(unused).into_iter().map(|name| v1::UnusedFlag { reason: reason(&name), name });
+        v1::GivenFlags { used: names(used), unused: unused.collect() }
+    };
+    let cluster = Cluster::of("querier1 store1 compactor1");
+    let text = |reports: &_| flags::of_cluster(cluster.0.map(), reports).map(|it| it.description + " " + &it.advice);
+    let mut reports = [(id("querier1"), given("", "retention")), (id("store1"), given("", "retention"))].into();
+    assert_eq!(text(&reports), None, "the compactor has not reported");
+    reports.insert(id("compactor1"), given("retention", ""));
+    assert_eq!(text(&reports), None);
+    reports.insert(id("store1"), given("", "retention go1 go2 agent"));
+    let expected = "--go1, --go2 have no effect: it is for Go. --agent has no effect: no node that is up uses it. \
+                    Remove such flags from store1, or give them to the role that needs them.";
+    assert_eq!(text(&reports).unwrap(), expected);
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, FromArgMatches};
+use proto::v1::UnusedFlag;
 
 use super::{CommandLine, spellings, values};
 
@@ -23,9 +24,16 @@ use Form::{Switch, Value};
 /// A flag without effect.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct IgnoredFlag {
-    pub(crate) name: &'static str,
+    name: &'static str,
     form: Form,
-    pub(crate) reason: &'static str,
+    /// `None` if other roles use it.
+    reason: Option<&'static str>,
+}
+
+impl IgnoredFlag {
+    pub(crate) fn report(&self) -> UnusedFlag {
+        UnusedFlag { name: self.name.to_owned(), reason: self.reason.map(str::to_owned) }
+    }
 }
 
 const GO: &str = "it configures the Go runtime";
@@ -35,7 +43,6 @@ const NO_CONSOLES: &str = "there are no console templates";
 const AGENT_STORAGE: &str = "an agent keeps what waits for a store, up to --storage.remote.backlog-size";
 const NO_AGENT: &str = "there is no --agent";
 const TIMESTAMPS: &str = "timestamps are aligned as by default";
-const OTHER_ROLE: &str = "this role does not need it";
 
 /// Flags of Prometheus 3.14, of 2.x, and of Debian's package, that have no effect in any role.
 #[rustfmt::skip]
@@ -106,9 +113,10 @@ fn form(flag: &Arg) -> Form {
 /// The flags without effect in a role: those of Prometheus, and in a cluster those that other roles need.
 fn accepted(role: &str) -> Vec<IgnoredFlag> {
     let own: Vec<&str> = flags_of(role).flat_map(names).collect();
-    let of_prometheus = OF_PROMETHEUS.iter().map(|&(name, form, reason)| IgnoredFlag { name, form, reason });
+    let of_prometheus =
+        OF_PROMETHEUS.iter().map(|&(name, form, reason)| IgnoredFlag { name, form, reason: Some(reason) });
     let of_all = flags_of("all").flat_map(|flag| names(flag).map(move |name| (name, form(flag))));
-    let of_others = of_all.map(|(name, form)| IgnoredFlag { name, form, reason: OTHER_ROLE });
+    let of_others = of_all.map(|(name, form)| IgnoredFlag { name, form, reason: None });
     of_prometheus.chain(of_others).filter(|flag| !own.contains(&flag.name)).collect()
 }
 
@@ -141,7 +149,7 @@ pub(super) fn parse(arguments: Vec<OsString>) -> Result<(CommandLine, Vec<Ignore
     let given = matches.subcommand().map(|(_, matches)| matches);
     without_effect.retain(|flag| given.is_some_and(|given| is_given(given, flag.name)));
     if matches!(&line.command, super::Command::All(all) if all.agent_path.is_some() && !all.is_agent()) {
-        without_effect.push(IgnoredFlag { name: "storage.agent.path", form: Value, reason: NO_AGENT });
+        without_effect.push(IgnoredFlag { name: "storage.agent.path", form: Value, reason: Some(NO_AGENT) });
     }
     if let Some((role, given)) = role.zip(given) {
         line.values = values::read(&role, flags_of(&role), given);

@@ -2,6 +2,7 @@
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches};
+use proto::v1::UnusedFlag;
 use tracing::info;
 
 use super::{Command, CommandLine, IgnoredFlag};
@@ -36,8 +37,11 @@ impl CommandLine {
             Command::Admin(_) | Command::Tool(_) => return,
         };
         let features = features.into_iter().flat_map(|features| features_without_effect(features));
-        let features = features.map(|(feature, reason)| (format!("--enable-feature={feature}"), reason));
-        let flags = without_effect.iter().map(|flag| (format!("--{}", flag.name), flag.reason));
+        let features = features.map(|(feature, reason)| UnusedFlag {
+            name: format!("enable-feature={feature}"),
+            reason: Some(reason.to_owned()),
+        });
+        let flags = without_effect.iter().map(IgnoredFlag::report);
         web.given = GivenFlags { names, without_effect: flags.chain(features).collect() };
     }
 

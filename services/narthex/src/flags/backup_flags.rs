@@ -12,7 +12,7 @@ use tenants::Tenants;
 pub(crate) struct BackupApiFlags {
     /// List and serve blocks at /api/v1/backup, for `narthex tool backup` and `restore`.
     #[arg(long = "web.enable-backup-api")]
-    enable_backup_api: bool,
+    pub(crate) enable_backup_api: bool,
 }
 
 impl BackupApiFlags {

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use proto::v1::UnusedFlag;
 
 use super::duration;
 
@@ -44,8 +45,14 @@ pub(crate) struct WebFlags {
 pub(crate) struct GivenFlags {
     /// Those with an effect, by their names in `/api/v1/status/flags`.
     pub(crate) names: Vec<String>,
-    /// The others as they are written, each with the reason.
-    pub(crate) without_effect: Vec<(String, &'static str)>,
+    pub(crate) without_effect: Vec<UnusedFlag>,
+}
+
+impl GivenFlags {
+    /// For the leader, which knows whether another node uses a flag.
+    pub(crate) fn report(&self) -> proto::v1::GivenFlags {
+        proto::v1::GivenFlags { used: self.names.clone(), unused: self.without_effect.clone() }
+    }
 }
 
 impl WebFlags {

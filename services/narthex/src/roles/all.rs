@@ -281,6 +281,8 @@ impl Roles {
         let cluster_status =
             cluster_status::routes(bucket, &storage.ingester, location.merges().then(|| storage.compaction.clone()));
         let routes = flags.api.guard(api.router(), &flags.web)?.merge(self.distributor.router()).merge(cluster_status);
+        let unused_flags = membership::flags_problem(&flags.web.given.without_effect);
+        process.health.add_source(move || unused_flags.clone());
         let routes = routes.merge(problem_routes(process, &flags.web.given));
         if !flags.rules.enable_rules_api {
             return Ok((routes.merge(ruler::rules_api_off()), api));

@@ -16,6 +16,7 @@ use futures::{FutureExt, TryFutureExt};
 use membership::Reporter;
 use model::{DurationMs, TimestampMs};
 use prometheus_import::Retention;
+use proto::v1::CompactorStatus;
 use tokio::sync::Notify;
 use tracing::info;
 
@@ -154,6 +155,7 @@ pub(super) fn add(node: &mut Node, flags: &CompactorFlags) -> anyhow::Result<()>
     let progress = Progress::default();
     progress.report_to(&node.process.health);
     let shown = progress.clone();
+    let shown_policy = policy.clone();
     let health = node.process.health.clone();
     let interval = node.process.timers.compaction;
     let compact = async move {
@@ -201,9 +203,10 @@ pub(super) fn add(node: &mut Node, flags: &CompactorFlags) -> anyhow::Result<()>
     };
     let compacting = tokio::spawn(compact);
     let removals = server::refuse_foreign_pages(shown.removal_routes(flags.enable_admin_api), |_| false);
-    node.route(uploads.merge(backups).merge(shown.routes()).merge(removals));
+    super::one_address::serve(node, uploads.merge(backups).merge(shown.routes()).merge(removals));
     node.parts.status.push(Box::new(move |status| {
-        status.compactor = Some(shown.status());
+        status.compactor =
+            Some(CompactorStatus { retention: Some(shown_policy().reported_retention()), ..shown.status() });
         status.wanted = shown.wanted_features();
     }));
     node.parts.stop.push(Box::pin(async move { Ok(compacting.await?) }));

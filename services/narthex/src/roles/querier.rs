@@ -9,10 +9,12 @@ use active_config::SupportedParts;
 use clap::Args;
 use cluster::Role;
 use querier::{Administration, Api, ApiOptions, ApiSources, ClusterRules, ClusterRulesApi, ClusterScrapers};
+use relay::EnabledApis;
 
 use super::read_path::ReadPath;
 use crate::flags::{
-    ApiFlags, ConfigFlags, FlagValues, ForeignFlags, NodeFlags, PageCacheFlags, QueryFlags, ReceiverFlags,
+    ApiFlags, BackupApiFlags, ConfigFlags, FlagValues, ForeignFlags, NodeFlags, PageCacheFlags, QueryFlags,
+    ReceiverFlags,
 };
 use crate::node::{self, Node, Setup};
 use crate::status::{QueryApiStatus, RecentSamples};
@@ -24,6 +26,7 @@ const CONFIG_HELP: &str = "Configuration in the format of prometheus.yml: global
 
 #[derive(Args, Debug, Clone)]
 #[command(mut_arg("config_file", |flag| flag.help(CONFIG_HELP)))]
+#[command(mut_arg("enable_backup_api", |flag| flag.help("Pass /api/v1/backup on to a compactor, which needs the flag too")))]
 pub(crate) struct QuerierFlags {
     #[command(flatten)]
     pub(crate) node: NodeFlags,
@@ -39,6 +42,11 @@ pub(crate) struct QuerierFlags {
     pub(crate) page_cache: PageCacheFlags,
     #[command(flatten)]
     pub(crate) receiver: ReceiverFlags,
+    #[command(flatten)]
+    backup: BackupApiFlags,
+    /// Pass /api/v1/upload on to a compactor, which needs the flag too.
+    #[arg(long = "web.enable-block-upload")]
+    enable_block_upload: bool,
 }
 
 pub(crate) fn run(flags: &QuerierFlags, values: FlagValues) -> anyhow::Result<()> {
@@ -59,7 +67,7 @@ pub(super) async fn add(node: &mut Node, flags: &QuerierFlags) -> anyhow::Result
     let rules_api = ClusterRulesApi::new(node.connections.clone(), &node.process.memory);
     drop(tokio::spawn(rules_api.clone().announce(node.flags.web.external_url(), node.stopped.clone())));
     let state = QueryApiStatus::new(node.values.clone(), active_config.clone(), recent, node.stop.clone());
-    let state = Arc::new(state.with_rules_api(rules_api.clone()));
+    let state = Arc::new(state.with_rules_api(rules_api.clone()).with_compactors(node.compactors.clone()));
     let cluster_sources = Arc::new(ClusterSources(cluster.clone()));
     let sources = ApiSources {
         status: state.clone(),
@@ -94,6 +102,12 @@ pub(super) async fn add(node: &mut Node, flags: &QuerierFlags) -> anyhow::Result
     let api = Arc::new(Api::new(evaluator, sources, options));
     flags.api.raw_reads.serve_store_api(&api, &node.access, &node.stopped).await?;
     node.route(flags.api.guard(api.router(), &node.flags.web)?.merge(rules_api.router()));
+    let apis = EnabledApis {
+        uploads: flags.enable_block_upload,
+        backups: flags.backup.enable_backup_api,
+        admin: flags.api.enable_admin_api,
+    };
+    super::one_address::pass_on(node, apis);
     node.parts.on_configured.push(Box::pin(async move {
         state.set_ready();
         Ok(())

@@ -1,4 +1,4 @@
-//! The list of problems as a route and as a metric, and what the command line adds to it.
+//! The list of problems as a route and as a metric.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,12 +20,6 @@ use crate::flags::GivenFlags;
 /// Registers `narthex_problems`. Returns the routes of the problems and of the flags that the user has given.
 pub(crate) fn problem_routes(process: &Process, given: &GivenFlags) -> Router {
     let health = process.health.clone();
-    let ignored = given.without_effect.iter().map(|(flag, reason)| {
-        let description = format!("{flag} has no effect: {reason}.");
-        Problem::info("NarthexFlagWithoutEffect", flag, description, "Remove it from the command line.")
-    });
-    let ignored: Vec<Problem> = ignored.collect();
-    health.add_source(move || ignored.clone());
     process.metrics.register(|registry| registry.register_collector(Box::new(ProblemCounts(health.clone()))));
     let names = json!(given.names);
     let problems = move || async move { success(&membership::problems_as_json(&health.all(clock::now()))) };

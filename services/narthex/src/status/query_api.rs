@@ -20,6 +20,7 @@ use role_api::{Cardinality, Member};
 use tokio::sync::watch;
 
 use super::process::ProcessStatus;
+use super::retention::{ClusterRetention, CompactorReports};
 
 /// Where recent samples are.
 pub(crate) enum RecentSamples {
@@ -36,6 +37,8 @@ pub(crate) struct QueryApiStatus {
     ready: AtomicBool,
     /// Only in a querier of a cluster.
     rules_api: Option<Arc<querier::ClusterRulesApi>>,
+    /// Empty outside of a cluster.
+    compactors: CompactorReports,
     /// Send `true` to stop the process.
     stop: watch::Sender<bool>,
 }
@@ -48,12 +51,25 @@ impl QueryApiStatus {
         stop: watch::Sender<bool>,
     ) -> QueryApiStatus {
         let process = ProcessStatus::new(flags, Some(active_config.clone()));
-        QueryApiStatus { process, active_config, recent, ready: AtomicBool::new(false), rules_api: None, stop }
+        QueryApiStatus {
+            process,
+            active_config,
+            recent,
+            ready: AtomicBool::new(false),
+            rules_api: None,
+            compactors: Arc::default(),
+            stop,
+        }
     }
 
     /// Announces the rules API while the rulers have it.
     pub(crate) fn with_rules_api(self, rules_api: Arc<querier::ClusterRulesApi>) -> QueryApiStatus {
         QueryApiStatus { rules_api: Some(rules_api), ..self }
+    }
+
+    /// Shows the retention of these compactors in the place of its own.
+    pub(crate) fn with_compactors(self, compactors: CompactorReports) -> QueryApiStatus {
+        QueryApiStatus { compactors, ..self }
     }
 
     fn ingester(&self) -> Option<&Arc<Ingester>> {
@@ -74,13 +90,21 @@ impl ProcessSource for QueryApiStatus {
     }
 
     fn flags(&self) -> BTreeMap<String, String> {
-        self.process.flags()
+        let mut flags = self.process.flags();
+        if let Some(retention) = ClusterRetention::of(&self.compactors) {
+            flags.extend(retention.flags());
+        }
+        flags
     }
 
     fn runtime_info(&self) -> RuntimeInfo {
         let recovery = self.ingester().map(|ingester| ingester.recovery().clone()).unwrap_or_default();
         let corruption_count = recovery.lost.len() as u64 + u64::from(recovery.torn_bytes > 0);
-        RuntimeInfo { corruption_count, ..self.process.runtime_info() }
+        let mut info = RuntimeInfo { corruption_count, ..self.process.runtime_info() };
+        if let Some(retention) = ClusterRetention::of(&self.compactors) {
+            info.storage_retention = retention.text();
+        }
+        info
     }
 
     fn build_info(&self) -> BuildInfo {

@@ -53,7 +53,7 @@ struct CommonFlags {
     /// The backup: a folder, or a file that describes a bucket in Thanos' form.
     #[arg(value_name = "DESTINATION")]
     destination: PathBuf,
-    /// In a cluster: a compactor, which lists, reads and takes blocks.
+    /// A compactor, if the querier of --url does not pass on the requests for blocks.
     #[arg(long = "compactor-url", value_name = "URL")]
     compactor_url: Option<String>,
     #[command(flatten)]

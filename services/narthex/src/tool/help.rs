@@ -9,7 +9,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("Back up and recover", &["backup", "restore", "adopt", "accept-bucket", "removals"]),
     ("Query", &["query", "promql", "sql-view", "usage"]),
     ("Check and test", &["check", "test"]),
-    ("Set up", &["token", "completions", "man-pages"]),
+    ("Set up", &["certificate", "token", "completions", "man-pages"]),
 ];
 
 /// Clap has headings only for flags.

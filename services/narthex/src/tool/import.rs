@@ -48,7 +48,7 @@ pub(super) struct ImportFlags {
 /// Flags that need `--url`.
 #[derive(Args, Debug, Clone)]
 struct UploadFlags {
-    /// In a cluster: the compactor, which takes the blocks. Default: --url.
+    /// A compactor, if the querier of --url does not pass on the uploads.
     #[arg(long = "compactor-url", value_name = "URL")]
     compactor_url: Option<String>,
     /// Which series of a server are imported. May be repeated. Default: all.

@@ -8,7 +8,7 @@ use super::connection::ConnectionFlags;
 
 #[derive(Args, Debug, Clone)]
 pub(super) struct RemovalsFlags {
-    /// The server: one process, or a compactor.
+    /// The server.
     #[arg(long = "url", value_name = "URL", default_value = "http://localhost:9090")]
     url: String,
     /// End the wait of all announced removals. That cannot be undone, and needs --web.enable-admin-api.

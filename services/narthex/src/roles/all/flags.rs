@@ -139,7 +139,7 @@ impl AllFlags {
             return Ok(flags);
         }
         let given = &self.web.given;
-        let without_effect = given.without_effect.iter().map(|(flag, _)| flag.trim_start_matches("--"));
+        let without_effect = given.without_effect.iter().map(|flag| flag.name.as_str());
         let names = given.names.iter().map(String::as_str).chain(without_effect);
         let refused = names.filter(|name| SERVER_ONLY.iter().any(|start| name.starts_with(start)));
         let mut refused: Vec<String> = refused.map(|name| format!("\"--{name}\"")).collect();

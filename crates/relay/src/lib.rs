@@ -1,0 +1,64 @@
+//! Passes the routes of a compactor on from a querier, so that clients need one address.
+//!
+//! The querier checks the rights of a request. It then sends the request to the compactor's gRPC port as plain HTTP/2,
+//! below the path of a service, and names the tenant in a header. Bodies are streamed in both directions.
+
+mod receiver;
+mod sender;
+#[cfg(test)]
+mod tests;
+
+pub use receiver::Receiver;
+pub use sender::{Destination, EnabledApis, Relay};
+
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use cluster::NodeId;
+use serde_json::json;
+use tenant_access::Denial;
+
+const SERVICE: &str = "narthex.v1.Relay";
+/// The node and its incarnation. Another process at that address refuses the request.
+const RECIPIENT_HEADER: &str = "narthex-recipient";
+/// The stored name of the tenant.
+const TENANT_HEADER: &str = "narthex-tenant";
+
+/// The text is for the client, which may be any tenant. Sources name addresses, and go only to the log.
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    #[error(transparent)]
+    Denied(#[from] Denial),
+    #[error("ending the wait needs --web.enable-admin-api on this process and on the compactors")]
+    AdminApiOff,
+    #[error("too many requests for the compactor are under way")]
+    Busy,
+    #[error("no compactor is up")]
+    NoCompactor,
+    #[error("the compactor {0} does not answer")]
+    Unreachable(NodeId, #[source] tower::BoxError),
+    #[error("the compactor {0} runs an earlier version: upgrade it, or send the request to its own address")]
+    EarlierVersion(NodeId),
+    #[error("another node has the address of the compactor")]
+    WrongRecipient,
+    #[error("the request cannot be passed on")]
+    Malformed,
+}
+
+impl IntoResponse for Error {
+    fn into_response(self) -> Response {
+        let status = match &self {
+            Error::Denied(denial) => denial.status(),
+            Error::AdminApiOff => StatusCode::FORBIDDEN,
+            Error::Busy => StatusCode::TOO_MANY_REQUESTS,
+            Error::NoCompactor | Error::Unreachable(..) | Error::WrongRecipient => StatusCode::SERVICE_UNAVAILABLE,
+            Error::EarlierVersion(_) => StatusCode::NOT_IMPLEMENTED,
+            Error::Malformed => StatusCode::BAD_REQUEST,
+        };
+        if let Error::Unreachable(..) = self {
+            tracing::warn!(error = storage::chain(&self), "pass a request on failed");
+        }
+        let kind = if status == StatusCode::BAD_REQUEST { "bad_data" } else { "unavailable" };
+        let body = json!({ "status": "error", "errorType": kind, "error": self.to_string() });
+        (status, [(header::CONTENT_TYPE, "application/json")], body.to_string()).into_response()
+    }
+}
