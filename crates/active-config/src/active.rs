@@ -260,7 +260,11 @@ impl ActiveConfig {
             warn!(block = block.block, jobs, "this part of the configuration is not supported yet and does nothing");
             let of_jobs = jobs.map(|jobs| format!(" (jobs: {jobs})")).unwrap_or_default();
             let text = format!("Configuration block {}{of_jobs} is not supported yet and does nothing.", block.block);
-            texts.push((Severity::Info, text));
+            // Without its mechanism of discovery, a job lacks targets, and alerts lack an Alertmanager.
+            texts.push(match block.block.ends_with("_sd_configs") {
+                true => (Severity::Warning, format!("{text} List its targets by http_sd_configs or file_sd_configs.")),
+                false => (Severity::Info, text),
+            });
         }
         if config.storage.max_exemplars != self.exemplars_max {
             let block = "storage.exemplars.max_exemplars";

@@ -26,6 +26,12 @@ pub fn azure_tokens(
         AzureIdentity::Environment { tenant_id } => {
             return azure_tokens(&of_environment(tenant_id.clone(), environment)?, cloud, scope, environment);
         }
+        AzureIdentity::WorkloadOfEnvironment => {
+            let ids = environment.get("AZURE_CLIENT_ID").zip(environment.get("AZURE_TENANT_ID"));
+            let (client_id, tenant_id) = ids.ok_or(Error::Incomplete("a workload identity"))?;
+            let identity = AzureIdentity::Workload { client_id, tenant_id, token_file: None };
+            return azure_tokens(&identity, cloud, scope, environment);
+        }
         AzureIdentity::Application { client_id, tenant_id, secret } => {
             builder.with_client_secret_authorization(client_id, secret.reveal(), tenant_id)
         }
@@ -52,6 +58,19 @@ pub(crate) fn monitor_scope(cloud: AzureCloud) -> &'static str {
         AzureCloud::Public => "https://monitor.azure.com//.default",
         AzureCloud::China => "https://monitor.azure.cn//.default",
         AzureCloud::Government => "https://monitor.azure.us//.default",
+    }
+}
+
+/// The scope of Azure Resource Manager.
+pub fn resource_manager_scope(cloud: AzureCloud) -> String {
+    format!("{}//.default", resource_manager(cloud))
+}
+
+pub(crate) fn resource_manager(cloud: AzureCloud) -> &'static str {
+    match cloud {
+        AzureCloud::Public => "https://management.azure.com",
+        AzureCloud::China => "https://management.chinacloudapi.cn",
+        AzureCloud::Government => "https://management.usgovcloudapi.net",
     }
 }
 

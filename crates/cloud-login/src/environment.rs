@@ -2,13 +2,17 @@
 
 use std::collections::HashMap;
 
-const VARIABLES: [&str; 10] = [
+use config::cloud_login::AzureCloud;
+
+const VARIABLES: [&str; 12] = [
     "AZURE_AUTHORITY_HOST",
     "AZURE_CLIENT_CERTIFICATE_PATH",
     "AZURE_CLIENT_ID",
     "AZURE_CLIENT_SECRET",
     "AZURE_FEDERATED_TOKEN_FILE",
+    "AZURE_RESOURCE_MANAGER_ENDPOINT",
     "AZURE_TENANT_ID",
+    "CLOUDSDK_API_ENDPOINT_OVERRIDES_COMPUTE",
     "GCE_METADATA_HOST",
     "GOOGLE_APPLICATION_CREDENTIALS",
     "HOME",
@@ -34,6 +38,20 @@ impl Environment {
             variables: VARIABLES.into_iter().filter_map(pair).collect(),
             has_metadata_service: true,
         }
+    }
+
+    /// The URL of Azure Resource Manager, without a slash at its end.
+    pub fn resource_manager_url(&self, cloud: AzureCloud) -> String {
+        self.url("AZURE_RESOURCE_MANAGER_ENDPOINT", crate::azure::resource_manager(cloud))
+    }
+
+    /// The URL of Google's Compute Engine API, without a slash at its end.
+    pub fn compute_engine_url(&self) -> String {
+        self.url("CLOUDSDK_API_ENDPOINT_OVERRIDES_COMPUTE", "https://compute.googleapis.com/compute/v1")
+    }
+
+    fn url(&self, variable: &str, default: &str) -> String {
+        self.get(variable).as_deref().unwrap_or(default).trim_end_matches('/').to_owned()
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<String> {

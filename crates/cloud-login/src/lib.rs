@@ -13,7 +13,7 @@ mod requests;
 #[cfg(test)]
 mod tests;
 
-pub use azure::azure_tokens;
+pub use azure::{azure_tokens, resource_manager_scope};
 pub use environment::Environment;
 pub use google::{GoogleKey, google_tokens};
 pub use login::{Error, Login};

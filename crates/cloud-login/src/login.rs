@@ -68,7 +68,7 @@ impl Login {
         }))
     }
 
-    /// Adds a signature or a token to the headers of a `POST` request.
+    /// Adds a signature or a token to the headers of a request. Signatures are those of `POST` requests.
     pub async fn authorize(&self, url: &str, mut headers: HeaderMap, body: &[u8]) -> Result<HeaderMap, Error> {
         let token = match &self.0 {
             Kind::Aws(signer) => return signer.sign_post(url, headers, body).await.map_err(Error::Aws),

@@ -53,6 +53,8 @@ pub enum AzureIdentity {
     Managed { client_id: Option<String> },
     /// A Kubernetes service account. Without `token_file`, the environment names the file.
     Workload { client_id: String, tenant_id: String, token_file: Option<String> },
+    /// A Kubernetes service account that only environment variables describe.
+    WorkloadOfEnvironment,
     /// An application with its secret.
     Application { client_id: String, tenant_id: String, secret: Secret },
     /// The one that environment variables describe, as in Azure's SDKs.

@@ -1,11 +1,15 @@
 //! The discovery mechanisms of a job that Narthex supports.
 
+mod clouds;
 mod kubernetes;
+mod registries;
 mod servers;
 
 use model::DurationMs;
 
+pub use clouds::{AzureDiscovery, GceDiscovery};
 pub use kubernetes::{AttachMetadata, KubernetesAccess, KubernetesDiscovery, KubernetesRole, KubernetesSelector};
+pub use registries::{EurekaDiscovery, NomadDiscovery};
 pub use servers::{ConsulDiscovery, DnsDiscovery, DnsRecordType, DockerDiscovery, DockerRole, Ec2Discovery};
 
 use crate::http_client::HttpClientConfig;
@@ -28,6 +32,14 @@ pub enum ServiceDiscovery {
     Docker(Box<DockerDiscovery>),
     /// Instances of Amazon EC2.
     Ec2(Box<Ec2Discovery>),
+    /// Instances of Google Compute Engine.
+    Gce(Box<GceDiscovery>),
+    /// Virtual machines of Azure.
+    Azure(Box<AzureDiscovery>),
+    /// Services of Nomad.
+    Nomad(Box<NomadDiscovery>),
+    /// Applications of Eureka.
+    Eureka(Box<EurekaDiscovery>),
 }
 
 /// `file_sd_configs`
@@ -75,6 +87,14 @@ impl ServiceDiscovery {
         out.extend(docker.chain(swarm).map(|docker| ServiceDiscovery::Docker(Box::new(docker))));
         let ec2 = raw.ec2_sd_configs.iter().flatten().map(Ec2Discovery::from_raw);
         out.extend(ec2.map(|ec2| ServiceDiscovery::Ec2(Box::new(ec2))));
+        let gce = raw.gce_sd_configs.iter().flatten().map(GceDiscovery::from_raw);
+        out.extend(gce.map(|gce| ServiceDiscovery::Gce(Box::new(gce))));
+        let azure = raw.azure_sd_configs.iter().flatten().map(AzureDiscovery::from_raw);
+        out.extend(azure.map(|azure| ServiceDiscovery::Azure(Box::new(azure))));
+        let nomad = raw.nomad_sd_configs.iter().flatten().map(NomadDiscovery::from_raw);
+        out.extend(nomad.map(|nomad| ServiceDiscovery::Nomad(Box::new(nomad))));
+        let eureka = raw.eureka_sd_configs.iter().flatten().map(EurekaDiscovery::from_raw);
+        out.extend(eureka.map(|eureka| ServiceDiscovery::Eureka(Box::new(eureka))));
         if !raw.static_configs.is_empty() {
             out.push(ServiceDiscovery::Static(raw.static_configs.iter().flatten().cloned().collect()));
         }

@@ -132,7 +132,7 @@ mod tests {
             ("{addresses: [a:1], strict: true}", "field strict not found"),
             ("{addresses: [a:1], group: g, max_missing: 1}", "leave out max_missing"),
             ("{addresses: [a:1], scheme: grpc}", "http or https"),
-            ("{eureka_sd_configs: [{server: 'http://a'}]}", "eureka_sd_configs is not supported"),
+            ("{kuma_sd_configs: [{server: 'http://a'}]}", "kuma_sd_configs is not supported"),
         ] {
             let refused = parse_endpoints(&format!("endpoints:\n- {entry}"), "").unwrap_err();
             assert!(refused.to_string().contains(words) && refused.at().line == 2, "{refused:?}");

@@ -44,9 +44,9 @@ mod yaml;
 pub use alerting::{AlertingConfig, AlertmanagerConfig};
 pub use cloud_login::CloudLogin;
 pub use discovery::{
-    AttachMetadata, ConsulDiscovery, DnsDiscovery, DnsRecordType, DockerDiscovery, DockerRole, Ec2Discovery,
-    FileDiscovery, HttpDiscovery, KubernetesAccess, KubernetesDiscovery, KubernetesRole, KubernetesSelector,
-    ServiceDiscovery,
+    AttachMetadata, AzureDiscovery, ConsulDiscovery, DnsDiscovery, DnsRecordType, DockerDiscovery, DockerRole,
+    Ec2Discovery, EurekaDiscovery, FileDiscovery, GceDiscovery, HttpDiscovery, KubernetesAccess, KubernetesDiscovery,
+    KubernetesRole, KubernetesSelector, NomadDiscovery, ServiceDiscovery,
 };
 pub use encoding::text_of;
 pub use endpoints::{EndpointConfig, parse_endpoints};

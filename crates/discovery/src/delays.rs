@@ -14,6 +14,8 @@ pub struct Delays {
     /// How long a node asks for its zone while the API server fails.
     pub zone_timeout: Duration,
     pub consul_retry: Duration,
+    /// The first delay after a REST API has answered with a transient error and without `Retry-After`.
+    pub rest_retry_min: Duration,
 }
 
 impl Default for Delays {
@@ -24,6 +26,7 @@ impl Default for Delays {
             kubernetes_retry_max: Duration::from_secs(30),
             zone_timeout: Duration::from_secs(60),
             consul_retry: Duration::from_secs(15),
+            rest_retry_min: Duration::from_secs(1),
         }
     }
 }

@@ -11,15 +11,19 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use crate::Delays;
+use crate::azure::Azure;
 use crate::consul::{Consul, ConsulEnvironment};
 use crate::dns::{self, DnsServers};
 use crate::docker::Docker;
 use crate::ec2::Ec2;
+use crate::eureka::Eureka;
 use crate::file::{self, Files};
+use crate::gce::Gce;
 use crate::group::{Group, Sources, Update, groups_of};
 use crate::http;
 use crate::kubernetes::{Identity, Kubernetes, ServiceAccount, Watches};
 use crate::metrics::DiscoveryMetrics;
+use crate::nomad::Nomad;
 use crate::poll::Poller;
 use crate::problems::Problems;
 
@@ -43,6 +47,8 @@ pub struct Dependencies {
     pub dns: DnsServers,
     /// Without it, `ec2_sd_configs` finds nothing and asks no metadata service.
     pub aws: Option<cloud_login::aws::Environment>,
+    /// For Azure and Google. The default asks no metadata service.
+    pub logins: cloud_login::Environment,
     pub consul: ConsulEnvironment,
     pub delays: Delays,
     /// What all discoveries have counted.
@@ -183,6 +189,26 @@ impl Discovery {
                     let polling = polling("ec2_sd_configs", ec2.refresh_interval);
                     let mut ec2 = Ec2::new((**ec2).clone(), dependencies)?;
                     tasks.spawn(polling.run(async move || ec2.ask().await));
+                }
+                ServiceDiscovery::Gce(gce) => {
+                    let polling = polling("gce_sd_configs", gce.refresh_interval);
+                    let gce = Gce::new((**gce).clone(), dependencies)?;
+                    tasks.spawn(polling.run(async move || gce.ask().await));
+                }
+                ServiceDiscovery::Azure(azure) => {
+                    let polling = polling("azure_sd_configs", azure.refresh_interval);
+                    let mut azure = Azure::new((**azure).clone(), dependencies)?;
+                    tasks.spawn(polling.run(async move || azure.ask().await));
+                }
+                ServiceDiscovery::Nomad(nomad) => {
+                    let polling = polling("nomad_sd_configs", nomad.refresh_interval);
+                    let nomad = Nomad::new((**nomad).clone(), dependencies)?;
+                    tasks.spawn(polling.run(async move || nomad.ask().await));
+                }
+                ServiceDiscovery::Eureka(eureka) => {
+                    let polling = polling("eureka_sd_configs", eureka.refresh_interval);
+                    let eureka = Eureka::new(eureka, dependencies)?;
+                    tasks.spawn(polling.run(async move || eureka.ask().await));
                 }
             }
         }

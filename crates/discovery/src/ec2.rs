@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use tracing::warn;
 
 use crate::Dependencies;
-use crate::label_names::{host_and_port, sanitized};
+use crate::label_names::{enclosed, host_and_port, sanitized};
 use crate::poll::OriginTargets;
 use crate::query::query;
 use answer::{Instance, Instances, Interface, Problem, Zones};
@@ -115,7 +115,6 @@ impl Ec2 {
         let default_ipv6 = primary.iter().chain(&all).find(|address| !address.is_empty());
         let address = Some(&instance.private_ip_address).filter(|address| !address.is_empty()).or(default_ipv6)?;
         let zone = &instance.placement.availability_zone;
-        let joined = |texts: &[String]| if texts.is_empty() { String::new() } else { format!(",{},", texts.join(",")) };
         let mut labels = LabelsBuilder::default();
         for (name, value) in [
             ("instance_id", instance.instance_id.as_str()),
@@ -127,8 +126,8 @@ impl Ec2 {
             ("public_ip", &instance.public_ip_address),
             ("public_dns_name", if instance.public_ip_address.is_empty() { "" } else { &instance.public_dns_name }),
             ("default_ipv6_address", default_ipv6.map_or("", |address| address)),
-            ("primary_ipv6_addresses", &joined(&primary)),
-            ("ipv6_addresses", &joined(&all)),
+            ("primary_ipv6_addresses", &enclosed(&primary, ",")),
+            ("ipv6_addresses", &enclosed(&all, ",")),
             ("ami", &instance.image_id),
             ("availability_zone", zone),
             ("availability_zone_id", self.zones.as_ref().and_then(|zones| zones.get(zone)).map_or("", |id| id)),

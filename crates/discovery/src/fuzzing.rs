@@ -2,7 +2,7 @@
 
 use config::TargetFormat;
 
-use crate::{Group, consul, dns, docker, ec2, file, http, kubernetes, monitors};
+use crate::{Group, azure, consul, dns, docker, ec2, eureka, file, gce, http, kubernetes, monitors, nomad};
 
 /// The first line of the input is the content type, the rest the body of the response.
 pub fn fuzz_http_answer(bytes: &[u8]) {
@@ -34,11 +34,13 @@ pub fn fuzz_kubernetes(bytes: &[u8]) {
     monitors::read(bytes);
 }
 
-/// What Consul, Docker and EC2 answer.
+/// What service registries, Docker and the clouds answer.
 pub fn fuzz_server_answers(bytes: &[u8]) {
     consul::parses(bytes);
     ec2::read(bytes);
-    for target in docker::targets_in(bytes) {
+    azure::read(bytes);
+    let of_eureka = eureka::targets_in(bytes).unwrap_or_default();
+    for target in [docker::targets_in(bytes), gce::targets_in(bytes), nomad::targets_in(bytes), of_eureka].concat() {
         assert!(target.get("__address__").is_some(), "{target}");
     }
 }

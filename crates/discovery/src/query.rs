@@ -26,6 +26,12 @@ pub(crate) fn path(text: &str) -> String {
     out
 }
 
+/// Splits a URL before its path. The second part is empty or starts with a slash.
+pub(crate) fn split_at_path(url: &str) -> (&str, &str) {
+    let host = url.find("://").map_or(0, |scheme_end| scheme_end + 3);
+    url.split_at(url[host..].find('/').map_or(url.len(), |length| host + length))
+}
+
 /// Escapes everything that has a meaning somewhere in a URL.
 fn escape(text: &str, out: &mut String) {
     for byte in text.bytes() {

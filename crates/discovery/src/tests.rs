@@ -1,5 +1,6 @@
 //! Consul, Docker, DNS and EC2 against servers that answer as recorded.
 
+mod rest;
 mod servers;
 
 use std::path::{Path, PathBuf};
@@ -21,6 +22,7 @@ pub(crate) fn quick() -> Dependencies {
         kubernetes_retry_max: Duration::from_secs(1),
         zone_timeout: Duration::from_secs(1),
         consul_retry: Duration::from_secs(1),
+        rest_retry_min: Duration::from_millis(1),
     };
     Dependencies { delays, ..Dependencies::default() }
 }

@@ -43,6 +43,7 @@ pub(crate) fn discovery() -> discovery::Dependencies {
             folder: ServiceAccount::FOLDER.into(),
         },
         aws: Some(cloud_login::aws::Environment::read(&variable)),
+        logins: cloud_login::Environment::read(&variable),
         consul: ConsulEnvironment::read(&variable),
         ..discovery::Dependencies::default()
     }

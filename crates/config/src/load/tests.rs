@@ -80,8 +80,8 @@ fn a_job_takes_what_it_does_not_say_from_global() {
 fn a_job_keeps_the_mechanisms_that_are_built_and_names_the_others() {
     let config = loaded(
         "remote_write: [{url: http://a}]\nscrape_configs:\n- job_name: a\n  static_configs: [{targets: [x]}]\n  \
-         eureka_sd_configs: [{server: 'http://e'}]\n  file_sd_configs: [{files: [t/*.json]}]\n- job_name: b\n  \
-         eureka_sd_configs: [{server: 'http://e'}]\n",
+         kuma_sd_configs: [{server: 'http://e'}]\n  file_sd_configs: [{files: [t/*.json]}]\n- job_name: b\n  \
+         kuma_sd_configs: [{server: 'http://e'}]\n",
     );
     let [ServiceDiscovery::File(file), ServiceDiscovery::Static(groups)] =
         &config.scrape_configs[0].service_discoveries[..]
@@ -93,7 +93,7 @@ fn a_job_keeps_the_mechanisms_that_are_built_and_names_the_others() {
     assert!(config.scrape_configs[1].service_discoveries.is_empty());
     let named: Vec<(&str, Vec<&str>)> =
         config.unsupported.iter().map(|u| (u.block.as_str(), u.jobs.iter().map(String::as_str).collect())).collect();
-    assert_eq!(named, [("eureka_sd_configs", vec!["a", "b"]), ("remote_write", vec![])]);
+    assert_eq!(named, [("kuma_sd_configs", vec!["a", "b"]), ("remote_write", vec![])]);
 }
 
 #[test]

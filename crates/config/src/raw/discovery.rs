@@ -4,7 +4,7 @@
 //! same files as Prometheus.
 
 pub(crate) mod aws;
-mod cloud;
+pub(crate) mod cloud;
 pub(crate) mod containers;
 mod hosting;
 pub(crate) mod kubernetes;
@@ -111,15 +111,19 @@ discoveries! {
 }
 
 /// The mechanisms that Narthex supports.
-pub(crate) const BUILT: [&str; 9] = [
+pub(crate) const BUILT: [&str; 13] = [
+    "azure_sd_configs",
     "consul_sd_configs",
     "dns_sd_configs",
     "docker_sd_configs",
     "dockerswarm_sd_configs",
     "ec2_sd_configs",
+    "eureka_sd_configs",
     "file_sd_configs",
+    "gce_sd_configs",
     "http_sd_configs",
     "kubernetes_sd_configs",
+    "nomad_sd_configs",
     "static_configs",
 ];
 

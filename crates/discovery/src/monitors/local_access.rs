@@ -33,6 +33,11 @@ fn find(parent: &str, value: &Value, process: &Process) -> Option<String> {
     if parent == "ec2_sd_configs" && !(has("access_key") && has("secret_key")) && (has("endpoint") || has("profile")) {
         return Some("ec2SDConfigs with endpoint or profile, which uses the AWS credentials of Narthex".to_owned());
     }
+    // The author's proxy would see the token.
+    let has_own_secret = settings.get("authentication_method").is_none_or(|method| method == "OAuth");
+    if parent == "azure_sd_configs" && !has_own_secret && (has("proxy_url") || has("tls_config")) {
+        return Some("azureSDConfigs with proxyUrl or tlsConfig, which sends the Azure token of Narthex".to_owned());
+    }
     settings.iter().find_map(|(name, value)| {
         let is_socket = || value.as_str().is_some_and(|address| address.to_lowercase().starts_with("unix:"));
         match name.as_str() {
@@ -64,6 +69,8 @@ mod tests {
             (json!({"docker_sd_configs": [{"host": "unix:///a"}]}), "the local socket"),
             (json!({"consul_sd_configs": [{"server": "c"}]}), "consulSDConfigs without tokenRef"),
             (json!({"ec2_sd_configs": [{"endpoint": "e"}]}), "ec2SDConfigs with endpoint"),
+            (json!({"azure_sd_configs": [{"authentication_method": "SDK", "proxy_url": "p"}]}), "azureSDConfigs with"),
+            (json!({"azure_sd_configs": [{"authentication_method": "SDK"}, {"proxy_url": "p"}]}), "none"),
             (json!({"kubernetes_sd_configs": [{"kubeconfig_file": "/own"}]}), "none"),
             (json!({"consul_sd_configs": [{"server": "c", "token": "t"}], "ec2_sd_configs": [{}]}), "none"),
             (json!({"params": {"files": ["a"]}, "static_configs": [{"labels": {"log_file": "a"}}]}), "none"),

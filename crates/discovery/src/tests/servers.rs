@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 /// An HTTP server on loopback. It ends with its value.
 pub(super) struct Http {
     pub(super) address: String,
+    exchanges: Arc<Mutex<Vec<Value>>>,
     heads: Arc<Mutex<Vec<String>>>,
     _task: JoinSet<()>,
 }
@@ -21,34 +22,41 @@ impl Http {
     pub(super) async fn start(exchanges: Vec<Value>) -> Http {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let exchanges = Arc::new(exchanges);
+        let exchanges = Arc::new(Mutex::new(exchanges));
         let heads = Arc::<Mutex<Vec<String>>>::default();
         let mut task = JoinSet::new();
         let seen = heads.clone();
+        let played = exchanges.clone();
         task.spawn(async move {
             let mut connections = JoinSet::new();
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
-                connections.spawn(serve(stream, exchanges.clone(), seen.clone()));
+                connections.spawn(serve(stream, played.clone(), seen.clone()));
             }
         });
-        Http { address, heads, _task: task }
+        Http { address, exchanges, heads, _task: task }
     }
 
     pub(super) fn at_socket(path: &Path, exchanges: Vec<Value>) -> Http {
         let listener = UnixListener::bind(path).unwrap();
-        let exchanges = Arc::new(exchanges);
+        let exchanges = Arc::new(Mutex::new(exchanges));
         let heads = Arc::<Mutex<Vec<String>>>::default();
         let mut task = JoinSet::new();
         let seen = heads.clone();
+        let played = exchanges.clone();
         task.spawn(async move {
             let mut connections = JoinSet::new();
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
-                connections.spawn(serve(stream, exchanges.clone(), seen.clone()));
+                connections.spawn(serve(stream, played.clone(), seen.clone()));
             }
         });
-        Http { address: String::new(), heads, _task: task }
+        Http { address: String::new(), exchanges, heads, _task: task }
+    }
+
+    /// Adds an exchange that takes precedence. With `"once": true`, it answers one request.
+    pub(super) fn prefer(&self, exchange: Value) {
+        self.exchanges.lock().insert(0, exchange);
     }
 
     /// The heads of all requests.
@@ -81,7 +89,7 @@ fn parts(target: &str) -> (String, Vec<String>) {
 
 async fn serve(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
-    exchanges: Arc<Vec<Value>>,
+    exchanges: Arc<Mutex<Vec<Value>>>,
     heads: Arc<Mutex<Vec<String>>>,
 ) {
     loop {
@@ -106,13 +114,17 @@ async fn serve(
         if target.contains("index=") {
             return std::future::pending().await;
         }
-        let exchange = exchanges.iter().find(|exchange| {
+        let is_asked = |exchange: &Value| {
             let recorded = exchange["request"].as_str().unwrap().split_once(' ').unwrap().1;
             let mut texts = exchange["contains"].as_array().into_iter().flatten();
             parts(recorded) == parts(&target) && texts.all(|text| body.contains(text.as_str().unwrap()))
-        });
-        let Some(exchange) = exchange else { panic!("not recorded: {target} {body}") };
-        let headers = exchange["headers"].as_object().unwrap().iter();
+        };
+        let exchange = {
+            let mut exchanges = exchanges.lock();
+            let Some(at) = exchanges.iter().position(is_asked) else { panic!("not recorded: {target} {body}") };
+            if exchanges[at]["once"] == true { exchanges.remove(at) } else { exchanges[at].clone() }
+        };
+        let headers = exchange["headers"].as_object().into_iter().flatten();
         let headers: String = headers.map(|(name, value)| format!("{name}: {}\r\n", value.as_str().unwrap())).collect();
         let body = exchange["body"].as_str().map_or_else(|| exchange["body"].to_string(), str::to_owned);
         let status = &exchange["status"];

@@ -1,0 +1,141 @@
+//! `GET` requests to the REST APIs that are polled: login, timeout, and retries after a rate limit or a server error.
+
+use std::time::Duration;
+
+use cloud_login::Login;
+use config::{CloudLogin, HttpClientConfig};
+use httpclient::header::{ACCEPT, RETRY_AFTER};
+use httpclient::{BodyError, Client, FetchError, HeaderMap, HeaderValue, UnsupportedOption, without_password};
+use hyper::StatusCode;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::Dependencies;
+
+/// Maximum number of pages of a list. Ends a list whose pages form a circle.
+pub(crate) const PAGES_MAX: usize = 1000;
+/// Maximum length of a response. Protects memory.
+const BODY_BYTES_MAX: usize = 256 << 20;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRIES_MAX: u32 = 3;
+/// If a server asks for a longer delay, the refresh fails, so that the status shows it.
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
+/// How much of a server's error is shown.
+const MESSAGE_CHARS_MAX: usize = 300;
+
+/// Declares structs whose JSON fields are named in `camelCase` and may be absent.
+macro_rules! camel_case {
+    ($($name:ident { $($(#[$meta:meta])* $field:ident: $type:ty,)* })*) => {$(
+        #[derive(Default, serde::Deserialize)]
+        #[serde(default, rename_all = "camelCase")]
+        pub(crate) struct $name {
+            $($(#[$meta])* pub(crate) $field: $type,)*
+        }
+    )*};
+}
+
+pub(crate) use camel_case;
+
+/// A failed request.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RestError {
+    #[error(transparent)]
+    Login(#[from] cloud_login::Error),
+    #[error(transparent)]
+    Fetch(#[from] FetchError),
+    #[error("Get {url:?}: {fault}")]
+    Response { url: String, fault: Fault },
+}
+
+/// What is wrong with a response.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Fault {
+    #[error("no response within {REQUEST_TIMEOUT:?}")]
+    Timeout,
+    #[error("HTTP status {status}: {message:?}")]
+    Status { status: StatusCode, message: String, retry_after: Option<Duration> },
+    #[error(transparent)]
+    Body(#[from] BodyError),
+    #[error("invalid JSON: {0}")]
+    Json(#[from] serde_json::Error),
+    #[error("invalid XML: {0}")]
+    Xml(#[from] quick_xml::Error),
+    #[error("the response has no valid element <{0}>")]
+    Element(&'static str),
+    #[error("the list has more than {PAGES_MAX} pages")]
+    TooManyPages,
+}
+
+impl Fault {
+    pub(crate) fn at(self, url: &str) -> RestError {
+        RestError::Response { url: without_password(url), fault: self }
+    }
+}
+
+pub(crate) struct RestClient {
+    client: Client,
+    login: Option<Login>,
+    retry_delay_min: Duration,
+}
+
+impl RestClient {
+    pub(crate) fn new(
+        http_client: &HttpClientConfig,
+        login: Option<CloudLogin>,
+        dependencies: &Dependencies,
+    ) -> Result<RestClient, UnsupportedOption> {
+        Ok(RestClient {
+            client: dependencies.client(http_client)?,
+            login: login.map(|login| Login::new(&login, &dependencies.logins)).transpose()?,
+            retry_delay_min: dependencies.delays.rest_retry_min,
+        })
+    }
+
+    pub(crate) async fn get_json<T: DeserializeOwned>(&self, url: &str) -> Result<T, RestError> {
+        let body = self.get(url, "application/json").await?;
+        serde_json::from_slice(&body).map_err(|error| Fault::from(error).at(url))
+    }
+
+    /// The body of a successful response.
+    pub(crate) async fn get(&self, url: &str, media_type: &'static str) -> Result<Vec<u8>, RestError> {
+        let mut retries = 0;
+        loop {
+            let result = tokio::time::timeout(REQUEST_TIMEOUT, self.get_once(url, media_type)).await;
+            let result = result.unwrap_or_else(|_| Err(Fault::Timeout.at(url)));
+            let Err(RestError::Response { fault: Fault::Status { status, retry_after, .. }, .. }) = &result else {
+                return result;
+            };
+            let is_transient = *status == StatusCode::TOO_MANY_REQUESTS || status.is_server_error();
+            let delay = retry_after.unwrap_or(self.retry_delay_min * (1 << retries));
+            if !is_transient || retries == RETRIES_MAX || delay > RETRY_DELAY_MAX {
+                return result;
+            }
+            tokio::time::sleep(delay).await;
+            retries += 1;
+        }
+    }
+
+    async fn get_once(&self, url: &str, media_type: &'static str) -> Result<Vec<u8>, RestError> {
+        let mut headers = HeaderMap::from_iter([(ACCEPT, HeaderValue::from_static(media_type))]);
+        // For each request, because a token can expire between two pages.
+        if let Some(login) = &self.login {
+            headers = login.authorize(url, headers, b"").await?;
+        }
+        let response = self.client.get(url, &headers).await?;
+        let status = response.status();
+        let retry_after = response.header(&RETRY_AFTER).parse().ok().map(Duration::from_secs);
+        let body = response.read(BODY_BYTES_MAX, 0).await.map_err(|error| Fault::from(error).at(url))?;
+        if status.is_success() {
+            return Ok(body);
+        }
+        Err(Fault::Status { status, message: error_message(&body), retry_after }.at(url))
+    }
+}
+
+/// Google and Azure send `{"error": {"message": …}}`; Nomad and Eureka send text.
+fn error_message(body: &[u8]) -> String {
+    let body = &body[..body.len().min(64 << 10)];
+    let json: Value = serde_json::from_slice(body).unwrap_or_default();
+    let text = String::from_utf8_lossy(body);
+    json["error"]["message"].as_str().unwrap_or(&text).trim().chars().take(MESSAGE_CHARS_MAX).collect()
+}

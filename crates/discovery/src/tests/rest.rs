@@ -1,0 +1,239 @@
+//! Nomad, Eureka, GCE and Azure against mocks. The files in `rest/` have the configuration, the responses and the
+//! expected targets. One server on loopback stands for the API and for the source of tokens.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::servers::Http;
+use super::{check_case, quick, start, targets, wait_for};
+use crate::{Dependencies, Discovery};
+
+const CASES: [(&str, &str); 4] = [
+    ("azure", include_str!("rest/azure.json")),
+    ("eureka", include_str!("rest/eureka.json")),
+    ("gce", include_str!("rest/gce.json")),
+    ("nomad", include_str!("rest/nomad.json")),
+];
+
+struct Mock {
+    mechanism: &'static str,
+    case: Value,
+    server: Http,
+    dependencies: Dependencies,
+}
+
+impl Mock {
+    async fn start(mechanism: &'static str, variables: &[(&str, &str)]) -> Mock {
+        let (_, case) = CASES.iter().find(|(name, _)| *name == mechanism).unwrap();
+        let case: Value = serde_json::from_str(case).unwrap();
+        let server = Http::start(case["exchanges"].as_array().unwrap().clone()).await;
+        let address = &server.address;
+        let logins = cloud_login::Environment::read(&|name| match name {
+            "AZURE_AUTHORITY_HOST" | "AZURE_RESOURCE_MANAGER_ENDPOINT" => Some(format!("http://{address}/")),
+            "CLOUDSDK_API_ENDPOINT_OVERRIDES_COMPUTE" => Some(format!("http://{address}/compute/v1/")),
+            "GCE_METADATA_HOST" => Some(address.clone()),
+            "IDENTITY_ENDPOINT" => Some(format!("http://{address}/identity")),
+            _ => variables.iter().find(|(of, _)| *of == name).map(|(_, value)| (*value).to_owned()),
+        });
+        Mock { mechanism, case, server, dependencies: Dependencies { logins, ..quick() } }
+    }
+
+    /// `settings` replace those of the case.
+    fn discover(&self, settings: Value) -> Discovery {
+        let mut sd_config = self.case["sd_config"].clone();
+        sd_config.as_object_mut().unwrap().extend(settings.as_object().unwrap().clone());
+        start(self.mechanism, &sd_config, &self.server.address, &self.dependencies)
+    }
+
+    /// The first exchange whose request contains `part`, with other fields.
+    fn changed(&self, part: &str, fields: Value) -> Value {
+        let mut exchanges = self.case["exchanges"].as_array().unwrap().iter();
+        let mut exchange = exchanges.find(|one| one["request"].as_str().unwrap().contains(part)).unwrap().clone();
+        exchange.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+        exchange
+    }
+
+    fn requests(&self, part: &str) -> usize {
+        self.server.heads().iter().filter(|head| head.lines().next().unwrap().contains(part)).count()
+    }
+
+    fn problem(&self) -> String {
+        self.dependencies.shared.problems.current().pop().map(|problem| problem.description).unwrap_or_default()
+    }
+
+    async fn until(&self, what: &str, is_reached: impl Fn() -> bool) {
+        let wait = async {
+            while !is_reached() {
+                tokio::time::sleep(Duration::from_millis(2)).await;
+            }
+        };
+        let is_over = tokio::time::timeout(Duration::from_secs(30), wait).await.is_err();
+        assert!(!is_over, "{}: {what}; the problem is {:?}", self.mechanism, self.problem());
+    }
+}
+
+fn often() -> Value {
+    json!({"refresh_interval": "5ms"})
+}
+
+#[tokio::test]
+async fn all_pages_become_targets_with_the_labels_of_prometheus() {
+    for (mechanism, _) in CASES {
+        let mock = Mock::start(mechanism, &[]).await;
+        check_case(&mock.discover(json!({})), &mock.case, mechanism).await;
+        let heads = mock.server.heads();
+        let is_for_token = |head: &&String| head.contains("/token");
+        let has_token = heads.iter().filter(|head| !is_for_token(head)).all(|head| head.contains("Bearer made-up"));
+        assert!(has_token || mechanism == "eureka", "{heads:#?}");
+        assert_eq!(heads.len(), mock.case["exchanges"].as_array().unwrap().len(), "{heads:#?}");
+    }
+}
+
+#[tokio::test]
+async fn a_failed_page_keeps_the_targets_and_is_a_problem_until_it_succeeds() {
+    let refusal = json!({"status": 403, "body": {"error": {"message": "no right"}}});
+    for (mechanism, part, fields, expected) in [
+        ("gce", "pageToken=3", refusal.clone(), r#"pageToken=***": HTTP status 403 Forbidden: "no right""#),
+        ("gce", "pageToken=3", json!({"body": "{\"items\": ["}), "invalid JSON"),
+        ("azure", "skiptoken", refusal, "no right"),
+        ("azure", "skiptoken", json!({"body": {}}), "missing field `value`"),
+        ("azure", "set/virtualMachines?", json!({"status": 503}), "503"),
+        ("azure", "networkInterfaces/off", json!({"status": 429, "headers": {"Retry-After": "600"}}), "429"),
+        ("nomad", "service/web", json!({"status": 500, "body": "No cluster leader\n"}), r#""No cluster leader""#),
+        ("eureka", "apps", json!({"body": "<html><p>Log in</p></html>"}), "no valid element <applications>"),
+        ("eureka", "apps", json!({"body": "<applications><application>"}), "invalid XML"),
+    ] {
+        let mock = Mock::start(mechanism, &[]).await;
+        let discovery = mock.discover(often());
+        check_case(&discovery, &mock.case, mechanism).await;
+        let mut known = discovery.known();
+        known.mark_unchanged();
+        mock.server.prefer(mock.changed(part, fields));
+        mock.until(expected, || mock.problem().contains(expected)).await;
+        let failures = mock.dependencies.metrics.refresh_failures(mechanism, "");
+        // Longer than the pause in which updates are collected.
+        mock.until("more failures", || failures.get() >= 8).await;
+        mock.server.prefer(mock.changed(part, json!({})));
+        mock.until("recovery", || mock.problem().is_empty()).await;
+        assert!(!known.has_changed().unwrap(), "{mechanism}: {expected}");
+    }
+}
+
+#[tokio::test]
+async fn an_empty_list_removes_the_targets() {
+    for (mechanism, bodies) in [
+        ("gce", vec![("instances", json!({"kind": "compute#instanceList"}))]),
+        ("azure", vec![("virtualMachines?", json!({"value": []})), ("ScaleSets?", json!({"value": []}))]),
+        ("nomad", vec![("services", json!([]))]),
+        ("nomad", vec![("service/web", Value::Null)]),
+        ("eureka", vec![("apps", json!("<applications/>"))]),
+    ] {
+        let mock = Mock::start(mechanism, &[]).await;
+        let discovery = mock.discover(often());
+        check_case(&discovery, &mock.case, mechanism).await;
+        for (part, body) in bodies {
+            mock.server.prefer(mock.changed(part, json!({"body": body})));
+        }
+        wait_for(&mut discovery.known(), mechanism, |known| known.groups.is_empty()).await;
+    }
+}
+
+#[tokio::test]
+async fn a_page_is_repeated_after_the_delay_that_the_server_asks_for() {
+    let mock = Mock::start("azure", &[]).await;
+    for fields in [json!({"status": 429, "headers": {"Retry-After": "1"}}), json!({"status": 503})] {
+        let mut exchange = mock.changed("skiptoken", fields);
+        exchange["once"] = json!(true);
+        mock.server.prefer(exchange);
+    }
+    let start = tokio::time::Instant::now();
+    check_case(&mock.discover(json!({})), &mock.case, "after retries").await;
+    assert!(start.elapsed() >= Duration::from_secs(1));
+    assert_eq!(mock.requests("skiptoken"), 3);
+}
+
+#[tokio::test]
+async fn a_token_that_expires_between_pages_is_renewed() {
+    for mechanism in ["gce", "azure"] {
+        let mock = Mock::start(mechanism, &[]).await;
+        mock.server
+            .prefer(mock.changed("/token", json!({"once": true, "body": {"access_token": "old", "expires_in": 0}})));
+        check_case(&mock.discover(json!({})), &mock.case, mechanism).await;
+        assert_eq!(mock.requests("/token"), 2);
+        assert_eq!(mock.server.heads().iter().filter(|head| head.contains("Bearer old")).count(), 1);
+    }
+}
+
+#[tokio::test]
+async fn pages_that_form_a_circle_end_at_the_limit() {
+    let link = "http://127.0.0.1:1/subscriptions/s/resourceGroups/g/providers/Microsoft.Compute/virtualMachines\
+                ?api-version=2024-03-01&$skiptoken=2";
+    for (mechanism, part, body) in [
+        ("gce", "pageToken=3", json!({"nextPageToken": "3"})),
+        ("azure", "skiptoken", json!({"value": [], "nextLink": link})),
+    ] {
+        let mock = Mock::start(mechanism, &[]).await;
+        mock.server.prefer(mock.changed(part, json!({"body": body})));
+        let _discovery = mock.discover(json!({}));
+        mock.until("the limit", || mock.problem().contains("more than 1000 pages")).await;
+    }
+}
+
+#[tokio::test]
+async fn nomad_is_asked_for_each_service_in_its_own_namespace() {
+    let mock = Mock::start("nomad", &[]).await;
+    mock.server.prefer(mock.changed("services", json!({"request": "GET /v1/services?namespace=*&region=eu&stale="})));
+    check_case(&mock.discover(json!({"namespace": "*"})), &mock.case, "all namespaces").await;
+}
+
+#[tokio::test]
+async fn interfaces_of_azure_are_cached_for_a_while_unless_their_machine_is_off() {
+    let mock = Mock::start("azure", &[]).await;
+    let discovery = mock.discover(often());
+    check_case(&discovery, &mock.case, "azure").await;
+    mock.until("the cache expires", || mock.requests("networkInterfaces/a?") >= 2).await;
+    assert!(mock.requests("networkInterfaces/off?") >= 10);
+    let addresses = json!([{"properties": {"privateIPAddress": "10.0.0.3"}}]);
+    let running = json!({"properties": {"primary": true, "ipConfigurations": addresses}});
+    mock.server.prefer(mock.changed("networkInterfaces/off", json!({"body": running})));
+    wait_for(&mut discovery.known(), "the started machine", |known| targets(known).len() == 3).await;
+}
+
+#[tokio::test]
+async fn each_authentication_method_of_azure_uses_its_identity() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), "of-pod").unwrap();
+    let variables = [
+        ("AZURE_CLIENT_ID", "c"),
+        ("AZURE_TENANT_ID", "t"),
+        ("AZURE_CLIENT_SECRET", "of-variable"),
+        ("AZURE_FEDERATED_TOKEN_FILE", file.path().to_str().unwrap()),
+    ];
+    let of_machine = "GET /identity?api-version=2019-08-01&client_id=c&resource=https://management.azure.com/";
+    let token = json!({"access_token": "right", "expires_in": 3600, "expires_on": "9000000000"});
+    for (method, fields) in [
+        ("OAuth", json!({"contains": ["client_secret=made-up"], "body": token})),
+        ("SDK", json!({"contains": ["client_secret=of-variable"], "body": token})),
+        ("WorkloadIdentity", json!({"contains": ["client_assertion=of-pod"], "body": token})),
+        ("ManagedIdentity", json!({"request": of_machine, "contains": [], "body": token})),
+    ] {
+        let mock = Mock::start("azure", &variables).await;
+        mock.server.prefer(mock.changed("/token", fields));
+        check_case(&mock.discover(json!({"authentication_method": method})), &mock.case, method).await;
+        assert!(mock.server.heads()[1].contains("Bearer right"), "{method}");
+    }
+}
+
+#[tokio::test]
+async fn wrong_settings_of_azure_are_named_and_nothing_is_sent() {
+    for (settings, expected) in [
+        (json!({"environment": "Mars"}), "environment \"Mars\" is none of"),
+        (json!({"authentication_method": "WorkloadIdentity"}), "needs AZURE_CLIENT_ID and AZURE_TENANT_ID"),
+    ] {
+        let mock = Mock::start("azure", &[]).await;
+        let _discovery = mock.discover(settings);
+        mock.until(expected, || mock.problem().contains(expected)).await;
+        assert!(mock.server.heads().is_empty());
+    }
+}
