@@ -341,7 +341,11 @@ impl StorageConfig {
 
 /// Sets values that neither the file nor its defaults specify.
 fn fill(raw: &mut RawConfig, defaults: &Defaults, variable: &dyn Fn(&str) -> Option<String>) {
-    raw.scrape_configs.iter_mut().flatten().for_each(|job| job.fill_protocols(defaults.scrape_features));
+    let extra_metrics = *raw.global.extra_scrape_metrics.get_or_insert(defaults.scrape_features.extra_metrics);
+    for job in raw.scrape_configs.iter_mut().flatten() {
+        job.fill_protocols(defaults.scrape_features);
+        job.extra_scrape_metrics.get_or_insert(extra_metrics);
+    }
     if raw.runtime.is_zero() {
         raw.runtime.gogc = gogc(variable);
     }

@@ -43,6 +43,8 @@ pub struct ScrapeFeatures {
     pub start_zeros: bool,
     /// `type-and-unit-labels`
     pub type_and_unit_labels: bool,
+    /// `extra-scrape-metrics`: the default of `extra_scrape_metrics`.
+    pub extra_metrics: bool,
 }
 
 /// A job with the defaults of `global`.

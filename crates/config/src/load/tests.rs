@@ -6,7 +6,7 @@ use std::path::Path;
 use model::DurationMs;
 use model::scrape_protocol::{Escaping, PROTO_FIRST_SCRAPE_PROTOCOLS};
 
-use super::{Config, Defaults, FileAccess, load, parse};
+use super::{Config, Defaults, FileAccess, ScrapeFeatures, load, parse};
 use crate::discovery::ServiceDiscovery;
 use crate::error::{LoadError, TextError};
 use crate::http_client::{Authentication, Source};
@@ -115,6 +115,22 @@ fn external_labels_are_expanded_from_the_environment_given() {
     let config = parse(text, "", &Defaults::default(), &variable).unwrap();
     assert_eq!(config.global.external_labels.to_string(), r#"{a="h1-h1", b="$HOST", c="x"}"#);
     assert_eq!(config.empty_variables, ["NONE"]);
+}
+
+#[test]
+fn the_feature_for_extra_scrape_metrics_is_a_default_that_the_file_overrides() {
+    let scrape_features = ScrapeFeatures { extra_metrics: true, ..ScrapeFeatures::default() };
+    let defaults = Defaults { scrape_features, ..Defaults::default() };
+    for (global, expected) in [("{}", true), ("{scrape_interval: 5s}", true), ("{extra_scrape_metrics: false}", false)]
+    {
+        let text = format!(
+            "global: {global}\nscrape_configs: [{{job_name: a}}, {{job_name: b, extra_scrape_metrics: false}}]"
+        );
+        let config = parse(&text, "", &defaults, &|_| None).unwrap();
+        let more = config.more_jobs("scrape_configs: [{job_name: c}]").unwrap();
+        let found: Vec<bool> = config.scrape_configs.iter().chain(&more).map(|job| job.extra_scrape_metrics).collect();
+        assert_eq!(found, [expected, false, expected], "{global}");
+    }
 }
 
 #[test]

@@ -52,7 +52,6 @@ impl RawGlobal {
             scrape_timeout: SCRAPE_TIMEOUT,
             evaluation_interval: EVALUATION_INTERVAL,
             scrape_native_histograms: Some(false),
-            extra_scrape_metrics: Some(false),
             metric_name_validation_scheme: NameValidation::Utf8,
             metric_name_escaping_scheme: "allow-utf-8".to_owned(),
             ..RawGlobal::default()
@@ -89,7 +88,6 @@ impl RawGlobal {
             self.evaluation_interval = EVALUATION_INTERVAL;
         }
         self.scrape_native_histograms.get_or_insert(false);
-        self.extra_scrape_metrics.get_or_insert(false);
         if let Some(protocols) = &self.scrape_protocols.0 {
             check_protocols(protocols)
                 .or_else(|text| refuse_at("scrape_protocols", format!("{text} for global config")))?;

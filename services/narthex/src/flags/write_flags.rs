@@ -8,13 +8,14 @@ use model::DurationMs;
 
 use super::listen_address::listen_address;
 
+const EXTRA_METRICS: &str = "extra-scrape-metrics";
 const START_ZEROS: &str = "created-timestamp-zero-ingestion";
 const SUMMED_DELTAS: &str = "otlp-deltatocumulative";
 const STORED_DELTAS: &str = "otlp-native-delta-ingestion";
 const TYPE_AND_UNIT: &str = "type-and-unit-labels";
 
 /// The features that only this file acts on.
-pub(crate) const WRITE_FEATURES: [&str; 3] = [START_ZEROS, SUMMED_DELTAS, STORED_DELTAS];
+pub(crate) const WRITE_FEATURES: [&str; 4] = [EXTRA_METRICS, START_ZEROS, SUMMED_DELTAS, STORED_DELTAS];
 
 /// `--enable-feature` of roles that evaluate no queries.
 #[derive(Args, Debug, Clone)]
@@ -44,7 +45,7 @@ impl ReceiverFlags {
             (false, true) => Deltas::Stored,
             (false, false) => Deltas::Refused,
         };
-        let ScrapeFeatures { start_zeros, type_and_unit_labels } = scrape_features(features);
+        let ScrapeFeatures { start_zeros, type_and_unit_labels, .. } = scrape_features(features);
         let otlp = self.enable_otlp_receiver.then_some(OtlpOptions { deltas, lookback });
         Ok(Options { otlp, start_zeros, type_and_unit_labels })
     }
@@ -62,7 +63,11 @@ impl ReceiverFlags {
 }
 
 pub(crate) fn scrape_features(features: &[String]) -> ScrapeFeatures {
-    ScrapeFeatures { start_zeros: has(features, START_ZEROS), type_and_unit_labels: has(features, TYPE_AND_UNIT) }
+    ScrapeFeatures {
+        start_zeros: has(features, START_ZEROS),
+        type_and_unit_labels: has(features, TYPE_AND_UNIT),
+        extra_metrics: has(features, EXTRA_METRICS),
+    }
 }
 
 /// What `/api/v1/features` shows of these flags, by area and name.

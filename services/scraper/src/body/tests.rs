@@ -56,7 +56,7 @@ fn the_memory_of_earlier_bodies_does_not_change_the_samples() {
 
 /// Reads each body at its second. Returns the samples as second and value, or count of a histogram.
 fn with_start_zeros(format: Format, bodies: &[(i64, Vec<u8>)]) -> Vec<(i64, f64)> {
-    let scrape_features = ScrapeFeatures { start_zeros: true, type_and_unit_labels: true };
+    let scrape_features = ScrapeFeatures { start_zeros: true, type_and_unit_labels: true, extra_metrics: false };
     let defaults = Defaults { scrape_features, ..Defaults::default() };
     let config = config::parse("scrape_configs: [{job_name: j}]", "", &defaults, &|_| None).unwrap();
     assert_eq!(config.scrape_configs[0].scrape_protocols, exposition::PROTO_FIRST_SCRAPE_PROTOCOLS);
