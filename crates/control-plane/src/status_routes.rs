@@ -39,13 +39,15 @@ pub(crate) struct StatusRoutes {
 
 impl StatusRoutes {
     pub(crate) fn router(self) -> Router {
+        let node = Arc::new(self);
+        node.process.metrics.register_readiness(&node, |node| node.not_ready_reasons().is_empty());
         Router::new()
             .route("/-/healthy", get(|| async { "Narthex ruler is healthy.\n" }))
             .route("/-/ready", get(ready))
             .route("/metrics", get(metrics))
             .route("/cluster", get(cluster))
             .route("/api/v1/status/cluster", get(cluster))
-            .with_state(Arc::new(self))
+            .with_state(node)
     }
 
     /// Why this ruler is not ready. Empty if it is.

@@ -3,6 +3,7 @@
 mod budgets;
 mod machine;
 mod process;
+mod readiness;
 mod summary;
 
 use std::sync::Arc;

@@ -114,7 +114,7 @@ impl MemberTasks {
         };
         let inheriting = inherit_after_loss(closer(), &ingester, &context);
         let closer = closer().with_health(&node.process.health);
-        let metrics = UpkeepMetrics::new(&node.process.metrics, &blocks, &node.config);
+        let metrics = UpkeepMetrics::new(&node.process.metrics, &ingester, &blocks, &node.config);
         let interval = node.process.timers.upkeep;
         let config = node.config.clone();
         let bucket_status = bucket_status.clone();

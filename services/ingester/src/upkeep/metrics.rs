@@ -1,7 +1,7 @@
 //! Metrics of closing ranges and of the bucket. Prometheus has the same for its compactions and blocks.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bucket::Blocks;
 use config::Config;
@@ -11,6 +11,8 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use tokio::sync::watch;
+
+use crate::Ingester;
 
 /// Clones share the metrics.
 #[derive(Clone, Default)]
@@ -23,6 +25,7 @@ pub struct UpkeepMetrics {
 
 /// The blocks of the bucket and their limits, read at each request to `/metrics`.
 struct BlockMetrics {
+    ingester: Weak<Ingester>,
     blocks: Arc<Blocks>,
     config: watch::Receiver<Arc<Config>>,
 }
@@ -35,7 +38,12 @@ impl fmt::Debug for BlockMetrics {
 
 impl UpkeepMetrics {
     /// Registers the metrics.
-    pub fn new(metrics: &Metrics, blocks: &Arc<Blocks>, config: &watch::Receiver<Arc<Config>>) -> UpkeepMetrics {
+    pub fn new(
+        metrics: &Metrics,
+        ingester: &Arc<Ingester>,
+        blocks: &Arc<Blocks>,
+        config: &watch::Receiver<Arc<Config>>,
+    ) -> UpkeepMetrics {
         let all = UpkeepMetrics::default();
         metrics.register(|r| {
             let help = "Ranges closed into blocks";
@@ -47,7 +55,7 @@ impl UpkeepMetrics {
             r.register("prometheus_tsdb_reloads_failures", help, all.failed_listings.clone());
             let blocks = blocks.clone();
             let config = config.clone();
-            r.register_collector(Box::new(BlockMetrics { blocks, config }));
+            r.register_collector(Box::new(BlockMetrics { ingester: Arc::downgrade(ingester), blocks, config }));
         });
         all
     }
@@ -65,9 +73,10 @@ impl Collector for BlockMetrics {
         let bytes: u64 = files.map(|file| file.size_bytes).sum();
         let help = "Bytes of blocks that Narthex or Thanos wrote";
         gauge("prometheus_tsdb_storage_blocks_bytes", help, i64::try_from(bytes).unwrap_or(i64::MAX))?;
-        if let Some(lowest) = metas.iter().map(|meta| meta.min_time).min() {
-            gauge("prometheus_tsdb_lowest_timestamp", "Start of the oldest block, in milliseconds", lowest)?;
-            let help = "Start of the oldest block";
+        let head = self.ingester.upgrade().and_then(|ingester| ingester.head().time_bounds());
+        if let Some(lowest) = metas.iter().map(|meta| meta.min_time).chain(head.map(|(mint, _)| mint.0)).min() {
+            gauge("prometheus_tsdb_lowest_timestamp", "First time in blocks and head, in milliseconds", lowest)?;
+            let help = "First time in blocks and head";
             gauge("prometheus_tsdb_lowest_timestamp_seconds", help, lowest.div_euclid(1000))?;
         }
         let config = self.config.borrow().clone();

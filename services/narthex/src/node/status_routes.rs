@@ -39,13 +39,15 @@ pub(super) struct StatusRoutes {
 
 impl StatusRoutes {
     pub(super) fn router(self) -> Router {
+        let node = Arc::new(self);
+        node.process.metrics.register_readiness(&node, |node| node.not_ready_reasons().is_empty());
         Router::new()
             .route("/-/healthy", get(healthy))
             .route("/-/ready", get(ready))
             .route("/metrics", get(metrics))
             .route("/cluster", get(cluster))
             .route("/api/v1/status/cluster", get(cluster))
-            .with_state(Arc::new(self))
+            .with_state(node)
     }
 
     /// Whether the nodes that call this one find it. Distributors and queriers are called by users only; other roles

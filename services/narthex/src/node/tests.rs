@@ -183,6 +183,7 @@ async fn a_node_joins_serves_its_pages_passes_the_map_on_and_leaves() {
         // A distributor is ready before it has joined.
         cluster.wait_for_state("n", NodeState::Up).await;
         let metrics = wait_for_text(&http, "/metrics", "narthex_cluster_joined 1\n").await;
+        assert!(metrics.contains("\nprometheus_ready 1\n"), "{metrics}");
         assert!(metrics.contains("narthex_cluster_shortcomings 2\n"), "{metrics}");
         // Other nodes can follow the cluster map through this one.
         let own = NodeId::new("f").unwrap();

@@ -79,6 +79,7 @@ async fn serve(flags: &AllFlags, values: FlagValues, memory: limits::Memory) -> 
     let mut storage = LocalStorage::open(inputs).await?;
     let roles = Roles::open(flags, &storage, foreign, &active_config, access, process).await?;
     let status = Arc::new(QueryApiStatus::new(values, active_config.clone(), recent(&storage), running.stop.clone()));
+    process.metrics.register_readiness(&status, QueryApiStatus::is_ready);
     let (routes, api) = roles.routes(flags, &storage, &active_config, &status, process)?;
     let serves_store_api = flags.api.raw_reads.thanos_listen_address.is_some();
     anyhow::ensure!(

@@ -63,6 +63,10 @@ impl QueryApiStatus {
         }
     }
 
+    pub(crate) fn is_ready(&self) -> bool {
+        self.readiness() == Readiness::Ready
+    }
+
     pub(crate) fn set_ready(&self) {
         self.ready.store(true, Ordering::Relaxed);
     }

@@ -204,7 +204,7 @@ impl LocalStorage {
             blocks: self.blocks.clone(),
             compact: Some(self.compact.clone()),
             bucket_status: self.bucket_status.clone(),
-            metrics: UpkeepMetrics::new(&inputs.process.metrics, &self.blocks, &inputs.config),
+            metrics: UpkeepMetrics::new(&inputs.process.metrics, &self.ingester, &self.blocks, &inputs.config),
             interval: inputs.process.timers.upkeep,
         }
     }
