@@ -121,6 +121,10 @@ impl ActiveConfig {
         self.config.load_full()
     }
 
+    pub fn reloads_on_change(&self) -> bool {
+        self.source.auto_reload.is_some()
+    }
+
     /// How old accepted samples can be.
     pub fn window(&self) -> DurationMs {
         self.config.load().storage.window()

@@ -13,7 +13,7 @@ pub use registries::{EurekaDiscovery, NomadDiscovery};
 pub use servers::{ConsulDiscovery, DnsDiscovery, DnsRecordType, DockerDiscovery, DockerRole, Ec2Discovery};
 
 use crate::http_client::HttpClientConfig;
-use crate::raw::discovery::RawDiscoveries;
+use crate::raw::discovery::{BUILT, RawDiscoveries};
 use crate::target_groups::TargetGroup;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -59,6 +59,12 @@ pub struct HttpDiscovery {
     /// Time between two requests.
     pub refresh_interval: DurationMs,
     pub http_client: HttpClientConfig,
+}
+
+/// All mechanisms of Prometheus by name, such as `dns`, and whether Narthex supports them.
+pub fn mechanisms() -> impl Iterator<Item = (&'static str, bool)> {
+    let name = |key: &'static str| key.trim_end_matches("_configs").trim_end_matches("_sd");
+    RawDiscoveries::KEYS.iter().map(move |key| (name(key), BUILT.contains(key)))
 }
 
 impl ServiceDiscovery {

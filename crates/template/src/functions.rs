@@ -40,6 +40,11 @@ impl Function {
     }
 }
 
+/// The names of all functions, including those of Go.
+pub fn function_names() -> impl Iterator<Item = &'static str> {
+    FUNCTIONS.iter().map(|function| function.name)
+}
+
 const fn fixed(
     name: &'static str,
     parameters: &'static [Type],

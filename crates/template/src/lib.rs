@@ -52,4 +52,5 @@ mod value;
 
 pub use environment::{AlertData, Environment, ExternalUrl, LabelMap, Query, Sample};
 pub use error::{ExpandError, ParseError};
+pub use functions::function_names;
 pub use template::Template;

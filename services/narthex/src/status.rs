@@ -1,5 +1,6 @@
 //! What the HTTP API shows about the process, and the routes that reload and stop it.
 
+mod features;
 mod lifecycle;
 mod problems;
 mod process;

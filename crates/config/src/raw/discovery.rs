@@ -50,6 +50,8 @@ macro_rules! discoveries {
         }
 
         impl RawDiscoveries {
+            pub(crate) const KEYS: &[&str] = &[$($key),*];
+
             /// Rejects null entries.
             pub(crate) fn check(&mut self) -> Result<(), Refusal> {
                 $(if self.$field.contains(&None) {

@@ -197,11 +197,7 @@ impl StatusSource for QueryApiStatus {
     }
 
     fn features(&self) -> BTreeMap<String, BTreeMap<String, bool>> {
-        let mut all: BTreeMap<String, BTreeMap<String, bool>> = BTreeMap::new();
-        for (area, name, on) in crate::flags::shown_features(&self.process.flags()) {
-            all.entry(area.to_owned()).or_default().insert(name.to_owned(), on);
-        }
-        all
+        super::features::features(&self.process.flags(), &self.active_config)
     }
 }
 

@@ -11,11 +11,12 @@ use super::answer::{Answer, ApiResult};
 type Features = BTreeMap<String, BTreeMap<String, bool>>;
 
 /// Features of the API and the language. The names are Prometheus'.
-fn own_features(api: &Api) -> [(&'static str, &'static str, bool); 31] {
+fn own_features(api: &Api) -> [(&'static str, &'static str, bool); 32] {
     let parse = &api.options.parse;
     let engine = &api.options.engine;
     [
-        ("api", "admin", false),
+        ("api", "admin", api.options.administration.is_some()),
+        ("api", "exclude_alerts", true),
         ("api", "label_values_match", true),
         ("api", "lifecycle", api.options.lifecycle_enabled),
         ("api", "query_stats", true),
