@@ -1,7 +1,7 @@
 //! Prometheus' HTTP API over a `Queryable`: routes, methods and headers. The modules below implement the endpoints.
 //!
-//! The distributor serves writes (`/api/v1/write`). Not implemented, and answered with `not_found`: live
-//! notifications, self metrics, the list of blocks, and the OpenAPI description.
+//! The distributor serves writes (`/api/v1/write`). Not implemented, and answered with `not_found`: the OpenAPI
+//! description.
 
 mod across;
 mod admin;
@@ -18,6 +18,7 @@ mod form;
 mod global;
 mod held;
 mod limits;
+mod live_notifications;
 mod origin;
 mod params;
 mod patterns;
@@ -27,6 +28,7 @@ mod raw;
 mod read;
 mod result;
 mod rules;
+mod self_metrics;
 mod series;
 mod status;
 mod status_routes;
@@ -54,6 +56,7 @@ use promql_engine as engine;
 use regexp::Regexp;
 use tenant_access::Caller;
 use tenants::FairSemaphore;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tracing::error;
 
@@ -153,6 +156,8 @@ pub struct Api {
     queries: queries::Queries,
     /// Held while the label values of the heads are counted, which copies all of them.
     counting: FairSemaphore,
+    /// A permit for each client of `notifications/live`.
+    subscribers: Arc<Semaphore>,
 }
 
 type Endpoint = for<'a> fn(&'a Api, &'a Form) -> BoxFuture<'a, ApiResult>;
@@ -240,6 +245,7 @@ impl Api {
             remote_reads,
             queries: queries::Queries::new(tenants.clone()),
             counting: FairSemaphore::new(1, tenants),
+            subscribers: Arc::new(Semaphore::new(live_notifications::SUBSCRIBERS_MAX)),
         }
     }
 
@@ -248,6 +254,7 @@ impl Api {
         status_routes::routes(self)
             .merge(federate::routes(self))
             .merge(read::routes(self))
+            .merge(live_notifications::routes(self))
             .merge(self.series_routes())
             .merge(self.status_routes())
             .merge(self.admin_routes())
@@ -302,6 +309,7 @@ impl Api {
             .route("/api/v1/status/buildinfo", self.get(process_endpoint!(status::build_info)))
             .route("/api/v1/status/tsdb", self.get(query_endpoint!(status::tsdb)))
             .route("/api/v1/status/tsdb/blocks", self.get(lookup_endpoint!(status::blocks)))
+            .route("/api/v1/status/self_metrics", self.get(query_endpoint!(self_metrics::self_metrics)))
             .route("/api/v1/status/usage", self.get(lookup_endpoint!(usage::usage)))
             .route("/api/v1/status/walreplay", early(sync_endpoint!(|api, _form| status::wal_replay(api))))
             .route("/api/v1/notifications", early(process_endpoint!(status::notifications)))
@@ -318,8 +326,6 @@ impl Api {
             .route("/api/v1/search/label_values", search())
             // Where the distributor is merged in, its route handles POST. The middleware is the same.
             .route("/api/v1/write", self.route(&[Method::POST], Middleware::All, missing!("remote write in this role")))
-            .route("/api/v1/status/self_metrics", self.get(missing!("metrics of itself as JSON; see /metrics")))
-            .route("/api/v1/notifications/live", self.get(missing!("live notifications; see /api/v1/notifications")))
             .route("/api/v1/openapi.yaml", self.get(missing!("an OpenAPI description")))
     }
 

@@ -78,7 +78,7 @@ const OF_PROMETHEUS: &[(&str, Form, &str)] = &[
     ("web.console.libraries", Value, NO_CONSOLES),
     ("web.console.templates", Value, NO_CONSOLES),
     ("web.local-assets", Value, "the web page is part of the program"),
-    ("web.max-notifications-subscribers", Value, "live notifications are not supported"),
+    ("web.max-notifications-subscribers", Value, "the limit is always 16"),
     ("web.remote-write-receiver.accepted-protobuf-messages", Value, "both remote write messages are always accepted"),
     ("web.search.max-limit", Value, "the search API is not supported"),
     ("web.user-assets", Value, "files below /user are not served"),

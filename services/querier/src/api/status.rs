@@ -12,7 +12,7 @@ use super::answer::{Answer, ApiResult, enveloped, respond_short};
 use super::error::ApiError;
 use super::form::Form;
 use super::params;
-use crate::{ProcessSource, Ranking, TsdbStatus, WithWarnings};
+use crate::{Notification, ProcessSource, Ranking, TsdbStatus, WithWarnings};
 
 /// The data of a process endpoint, with its envelope.
 type Data = Result<Vec<u8>, ApiError>;
@@ -197,13 +197,9 @@ pub(crate) fn wal_replay(api: &Api) -> ApiResult {
 }
 
 pub(crate) fn notifications(source: &dyn ProcessSource) -> Data {
-    let all = source.notifications();
-    Ok(enveloped(&[], |out| {
-        put_list(out, b"[]", &all, |out, n| {
-            put_object(
-                out,
-                &[("text", Member::Text(&n.text)), ("date", Member::Date(n.date)), ("active", Member::Bool(n.active))],
-            );
-        });
-    }))
+    Ok(enveloped(&[], |out| put_list(out, b"[]", &source.notifications(), put_notification)))
+}
+
+pub(super) fn put_notification(out: &mut Vec<u8>, Notification { text, date, active }: &Notification) {
+    put_object(out, &[("text", Member::Text(text)), ("date", Member::Date(*date)), ("active", Member::Bool(*active))]);
 }

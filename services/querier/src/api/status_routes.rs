@@ -30,7 +30,11 @@ pub(crate) fn routes(api: &Arc<Api>) -> Router {
         .route("/-/quit", lifecycle(api, Action::Quit))
 }
 
-fn plain_route(api: &Arc<Api>, methods: &'static [Method], answer: fn(&Api, &Request) -> Response) -> MethodRouter {
+pub(super) fn plain_route(
+    api: &Arc<Api>,
+    methods: &'static [Method],
+    answer: fn(&Api, &Request) -> Response,
+) -> MethodRouter {
     let api = api.clone();
     any(move |request: Request| async move {
         if methods.contains(request.method()) {

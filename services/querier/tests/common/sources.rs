@@ -20,6 +20,7 @@ pub(crate) struct FakeProcess {
     /// By default those of the recorded server.
     pub(crate) external_labels: Option<Labels>,
     pub(crate) reload_error: Mutex<Option<String>>,
+    pub(crate) notifications: Mutex<Vec<Notification>>,
     pub(crate) targets: TargetsSnapshot,
     pub(crate) target_warnings: Vec<String>,
     pub(crate) relabel_rules: Vec<Rule>,
@@ -96,7 +97,7 @@ impl ProcessSource for FakeProcess {
     }
 
     fn notifications(&self) -> Vec<Notification> {
-        Vec::new()
+        self.notifications.lock().unwrap().clone()
     }
 }
 

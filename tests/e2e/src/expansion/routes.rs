@@ -77,6 +77,10 @@ pub fn routes() -> Vec<Route> {
 }
 
 fn for_every_route(path: &str) -> Vec<Input> {
+    // It reads neither parameters nor a body, and its response does not end.
+    if path == "/api/v1/notifications/live" {
+        return Vec::new();
+    }
     let is_write = path.ends_with("/write") || path.ends_with("/v1/metrics");
     let content_type = if is_write { writes::PROTOBUF } else { FORM };
     let [url, varied, upload] = [path, path, path].map(str::to_owned);

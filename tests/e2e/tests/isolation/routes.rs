@@ -92,18 +92,15 @@ fn check_of_api(route: &str) -> Option<Check> {
         "admin/tsdb/snapshot" | "status/retention" | "admin/removals/now" => Check::Operator("POST"),
         "status/config" | "status/flags" | "status/flags/given" | "status/runtimeinfo" | "status/cluster"
         | "status/problems" | "status/removals" | "notifications" | "stores" => Check::Operator("GET"),
-        "status/tenants/unlisted" => Check::Operator("GET"),
+        "status/tenants/unlisted" | "status/self_metrics" => Check::Operator("GET"),
+        // The response to an operator's `GET` does not end.
+        "notifications/live" => Check::Operator("POST"),
         "backup" => Check::Backup("GET", &["stored for WORD"]),
         "backup/complete" => Check::Backup("POST", &[]),
         "backup/blocks/{block}" | "backup/blocks/{block}/{*path}" | "backup/emptied/{block}" => Check::BackupOfBlock,
         "format_query" | "parse_query" | "features" | "status/buildinfo" | "status/walreplay" => Check::NoData,
         // These answer that they are not implemented.
-        "search/metric_names"
-        | "search/label_names"
-        | "search/label_values"
-        | "status/self_metrics"
-        | "notifications/live"
-        | "openapi.yaml" => Check::NoData,
+        "search/metric_names" | "search/label_names" | "search/label_values" | "openapi.yaml" => Check::NoData,
         _ => Check::Reads(reads_of(route)?),
     })
 }
