@@ -52,6 +52,7 @@ mod native;
 mod object_store;
 mod otlp;
 mod overload;
+mod own_status;
 mod page;
 mod pairs;
 mod parquet;
