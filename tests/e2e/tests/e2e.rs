@@ -54,6 +54,7 @@ mod object_store;
 mod one_address;
 mod otlp;
 mod overload;
+mod own_status;
 mod page;
 mod pairs;
 mod parquet;

@@ -6,7 +6,7 @@ use std::path::Path;
 use model::DurationMs;
 use model::scrape_protocol::{Escaping, PROTO_FIRST_SCRAPE_PROTOCOLS};
 
-use super::{Config, Defaults, FileAccess, load, parse};
+use super::{Config, Defaults, FileAccess, ScrapeFeatures, load, parse};
 use crate::discovery::ServiceDiscovery;
 use crate::error::{LoadError, TextError};
 use crate::http_client::{Authentication, Source};
@@ -80,8 +80,8 @@ fn a_job_takes_what_it_does_not_say_from_global() {
 fn a_job_keeps_the_mechanisms_that_are_built_and_names_the_others() {
     let config = loaded(
         "remote_write: [{url: http://a}]\nscrape_configs:\n- job_name: a\n  static_configs: [{targets: [x]}]\n  \
-         eureka_sd_configs: [{server: 'http://e'}]\n  file_sd_configs: [{files: [t/*.json]}]\n- job_name: b\n  \
-         eureka_sd_configs: [{server: 'http://e'}]\n",
+         kuma_sd_configs: [{server: 'http://e'}]\n  file_sd_configs: [{files: [t/*.json]}]\n- job_name: b\n  \
+         kuma_sd_configs: [{server: 'http://e'}]\n",
     );
     let [ServiceDiscovery::File(file), ServiceDiscovery::Static(groups)] =
         &config.scrape_configs[0].service_discoveries[..]
@@ -93,7 +93,7 @@ fn a_job_keeps_the_mechanisms_that_are_built_and_names_the_others() {
     assert!(config.scrape_configs[1].service_discoveries.is_empty());
     let named: Vec<(&str, Vec<&str>)> =
         config.unsupported.iter().map(|u| (u.block.as_str(), u.jobs.iter().map(String::as_str).collect())).collect();
-    assert_eq!(named, [("eureka_sd_configs", vec!["a", "b"]), ("remote_write", vec![])]);
+    assert_eq!(named, [("kuma_sd_configs", vec!["a", "b"]), ("remote_write", vec![])]);
 }
 
 #[test]
@@ -115,6 +115,22 @@ fn external_labels_are_expanded_from_the_environment_given() {
     let config = parse(text, "", &Defaults::default(), &variable).unwrap();
     assert_eq!(config.global.external_labels.to_string(), r#"{a="h1-h1", b="$HOST", c="x"}"#);
     assert_eq!(config.empty_variables, ["NONE"]);
+}
+
+#[test]
+fn the_feature_for_extra_scrape_metrics_is_a_default_that_the_file_overrides() {
+    let scrape_features = ScrapeFeatures { extra_metrics: true, ..ScrapeFeatures::default() };
+    let defaults = Defaults { scrape_features, ..Defaults::default() };
+    for (global, expected) in [("{}", true), ("{scrape_interval: 5s}", true), ("{extra_scrape_metrics: false}", false)]
+    {
+        let text = format!(
+            "global: {global}\nscrape_configs: [{{job_name: a}}, {{job_name: b, extra_scrape_metrics: false}}]"
+        );
+        let config = parse(&text, "", &defaults, &|_| None).unwrap();
+        let more = config.more_jobs("scrape_configs: [{job_name: c}]").unwrap();
+        let found: Vec<bool> = config.scrape_configs.iter().chain(&more).map(|job| job.extra_scrape_metrics).collect();
+        assert_eq!(found, [expected, false, expected], "{global}");
+    }
 }
 
 #[test]
