@@ -63,6 +63,7 @@ pub fn fuzz_answers(bytes: &[u8]) {
     one_encoding::<SelectError>(bytes);
     one_encoding::<role_api::TaskMessage>(bytes);
     one_encoding::<RulerStatus>(bytes);
+    one_encoding::<crate::empty_selectors::FullStatus>(bytes);
     one_encoding::<role_api::TenantStatus>(bytes);
 }
 

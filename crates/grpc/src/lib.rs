@@ -10,6 +10,7 @@
 
 mod client;
 mod connections;
+mod empty_selectors;
 mod entries;
 #[doc(hidden)]
 pub mod fuzzing;

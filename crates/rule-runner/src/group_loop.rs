@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{RuleGroup, RuleGroupId};
-use evaluator::SharedReads;
+use evaluator::{SharedReads, Trace};
 use futures::StreamExt;
 use futures::stream::FuturesOrdered;
 use limits::shortened;
@@ -26,6 +26,7 @@ use tracing::{debug, info, warn};
 
 use crate::blind::BlindGroup;
 use crate::commits::{CommitOutcome, Commits, Evaluation};
+use crate::empty_selectors::EmptySelectorSeries;
 use crate::gaps::GroupGaps;
 use crate::grid::Grid;
 use crate::keep_firing::KeepFiring;
@@ -91,6 +92,7 @@ pub(crate) struct GroupLoop {
     /// The series of that tenant. Rules and templates read no others.
     storage: Arc<dyn Storage>,
     metrics: GroupMetrics,
+    empty_selectors: EmptySelectorSeries,
     /// The state for the API, which is replaced after each evaluation.
     status: Arc<Mutex<Arc<GroupStatus>>>,
     /// For each rule, the indexes of earlier rules whose series it may read.
@@ -133,6 +135,7 @@ pub(crate) struct StoppedGroup {
 struct RuleAnswer {
     rule: usize,
     result: Result<Value, StorageError>,
+    trace: Trace,
     started_at: TimeNs,
     /// Duration of the query.
     seconds: f64,
@@ -162,6 +165,7 @@ impl GroupLoop {
             tenant: definition.tenant.clone(),
             storage: (shared.storage)(&definition.tenant),
             metrics: shared.metrics.of(&definition),
+            empty_selectors: shared.metrics.empty_selectors(&definition),
             pace: shared.late.group(Arc::clone(&definition)),
             blind: shared.blind.group(Arc::clone(&definition)),
             gaps: shared.gaps.group(&definition),
@@ -496,8 +500,10 @@ impl GroupLoop {
         }
     }
 
-    fn publish(&self) {
-        *self.status.lock() = Arc::new(self.group.status());
+    fn publish(&mut self) {
+        let status = self.group.status();
+        self.empty_selectors.show(&status);
+        *self.status.lock() = Arc::new(status);
     }
 
     /// Evaluates the rules of a batch. Returns the sum of their durations in seconds.
@@ -549,16 +555,18 @@ impl GroupLoop {
         async move {
             let started_at = shared.now();
             let started = Instant::now();
+            let trace = Trace::default();
             if let Some(failure) = &definition.failure {
                 return RuleAnswer {
                     rule,
                     result: Err(StorageError::Failed(failure.clone())),
+                    trace,
                     started_at,
                     seconds: 0.0,
                 };
             }
             let RuleDefinition { name, expr, query, .. } = &definition.rules[rule];
-            let result = retries.run(|| storage.query_shared(expr, query, asked_at, &reads)).await;
+            let result = retries.run(|| storage.query_shared(expr, query, asked_at, &reads, &trace)).await;
             if let Err(error) = &result {
                 warn!(
                     tenant = named(&definition.tenant),
@@ -569,13 +577,13 @@ impl GroupLoop {
                     "evaluating a rule failed"
                 );
             }
-            RuleAnswer { rule, result, started_at, seconds: started.elapsed().as_secs_f64() }
+            RuleAnswer { rule, result, trace, started_at, seconds: started.elapsed().as_secs_f64() }
         }
     }
 
     /// Processes the result of a rule's query. Returns the duration of the rule's evaluation in seconds.
     async fn act_on_answer(&mut self, answered: RuleAnswer, at: TimeNs) -> f64 {
-        let RuleAnswer { rule, result, started_at, seconds } = answered;
+        let RuleAnswer { rule, result, trace, started_at, seconds } = answered;
         let started = Instant::now();
         self.metrics.evaluations.inc();
         let has_queries = self.has_queries(rule);
@@ -583,7 +591,10 @@ impl GroupLoop {
             self.write(at).await;
         }
         match &result {
-            Ok(_) => self.find_gaps(rule, at),
+            Ok(_) => {
+                self.find_gaps(rule, at);
+                self.record_selectors(rule, at, &trace);
+            }
             Err(error) => self.failed(rule, at, error),
         }
         self.act_on(rule, at, result, has_queries).await;
@@ -591,6 +602,14 @@ impl GroupLoop {
         self.group.rule_took(rule, timing);
         self.metrics.rule_duration.observe(timing.seconds);
         timing.seconds
+    }
+
+    fn record_selectors(&mut self, rule: usize, at: TimeNs, trace: &Trace) {
+        let slices = trace.slices();
+        self.group.rule_read(rule, at, |matchers| {
+            let reads = slices.iter().flat_map(|slice| &slice.tasks).filter(|read| read.matchers == matchers);
+            reads.map(|read| read.series > 0).max()
+        });
     }
 
     /// Processes the result of a query: stores changes of alerts, adds samples to the pending writes, and sends alerts.

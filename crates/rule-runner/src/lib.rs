@@ -12,6 +12,7 @@ mod alert_log;
 mod assignment;
 mod blind;
 mod commits;
+mod empty_selectors;
 #[doc(hidden)]
 pub mod fuzzing;
 mod gaps;

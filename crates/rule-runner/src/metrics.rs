@@ -7,6 +7,8 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use rules::GroupDefinition;
 
+use crate::empty_selectors::EmptySelectorSeries;
+
 /// Upper bounds of the duration buckets, in seconds.
 const DURATION_BOUNDS: [f64; 8] = [0.001, 0.01, 0.1, 1.0, 5.0, 15.0, 60.0, 120.0];
 
@@ -64,6 +66,8 @@ pub(crate) struct AlerterMetrics {
     last_restore_duration: OfGroups<Seconds>,
     last_samples: OfGroups<Gauge>,
     rules: OfGroups<Gauge>,
+    /// Also by `rule` and `selector`.
+    empty_since: OfGroups<Seconds>,
     templates: Expansions,
 }
 
@@ -109,6 +113,7 @@ impl AlerterMetrics {
             last_restore_duration: Family::default(),
             last_samples: Family::default(),
             rules: Family::default(),
+            empty_since: Family::default(),
             templates: Expansions::default(),
         };
         all.register(metrics);
@@ -149,6 +154,8 @@ impl AlerterMetrics {
             let help = "The number of samples returned during the last rule group evaluation";
             r.register("prometheus_rule_group_last_evaluation_samples", help, self.last_samples.clone());
             r.register("prometheus_rule_group_rules", "The number of rules", self.rules.clone());
+            let help = "Since when a selector that a rule needs has matched no series";
+            r.register("narthex_ruler_selector_empty_since_timestamp_seconds", help, self.empty_since.clone());
             let help = "The total number of template text expansions";
             r.register("prometheus_template_text_expansions", help, self.templates.all.clone());
             let help = "The total number of template text expansion failures";
@@ -176,6 +183,10 @@ impl AlerterMetrics {
             last_samples: self.last_samples.get_or_create(&label).clone(),
             templates: self.templates.clone(),
         }
+    }
+
+    pub(crate) fn empty_selectors(&self, group: &GroupDefinition) -> EmptySelectorSeries {
+        EmptySelectorSeries::new(self.empty_since.clone(), label(group))
     }
 
     /// Removes the metrics of a group.

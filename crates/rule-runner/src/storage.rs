@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evaluator::{EvaluateError, Evaluator, SharedReads};
+use evaluator::{EvaluateError, Evaluator, SharedReads, Trace};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use model::{DurationMs, Labels, METRIC_NAME, SampleValue, TenantId, TimestampMs, stale_nan};
@@ -75,13 +75,15 @@ pub trait Storage: Send + Sync + 'static {
         lookback: Option<DurationMs>,
     ) -> BoxFuture<'a, Result<Value, StorageError>>;
 
-    /// Evaluates the query of a rule, as [`Storage::query`] does. May read each selector of `reads` once for all rules.
+    /// Evaluates the query of a rule, as [`Storage::query`] does. May read each selector of `reads` once for all rules,
+    /// and record in `trace` how many series each selector has matched.
     fn query_shared<'a>(
         &'a self,
         expr: &'a Expr,
         text: &Arc<str>,
         at: TimestampMs,
         _reads: &Arc<SharedReads>,
+        _trace: &Trace,
     ) -> BoxFuture<'a, Result<Value, StorageError>> {
         self.query(expr, text, at, None)
     }
@@ -163,8 +165,9 @@ impl Storage for EvaluatorStorage {
         text: &Arc<str>,
         at: TimestampMs,
         reads: &Arc<SharedReads>,
+        trace: &Trace,
     ) -> BoxFuture<'a, Result<Value, StorageError>> {
-        self.evaluate(self.evaluator.sharing(reads), expr, text, at, None).boxed()
+        self.evaluate(self.evaluator.sharing(reads).tracing(trace.clone()), expr, text, at, None).boxed()
     }
 
     fn write<'a>(&'a self, writes: &'a [Write]) -> BoxFuture<'a, Result<Vec<Vec<RejectedSample>>, StorageError>> {

@@ -67,6 +67,19 @@ pub struct RuleStatus {
     pub timing: Option<Timing>,
     /// The additional fields of alerting rules.
     pub alerting: Option<AlertingStatus>,
+    /// Sorted by their text.
+    pub empty_selectors: Vec<EmptySelector>,
+}
+
+/// A selector that a rule needs, and that matched no series in the last evaluation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EmptySelector {
+    /// Without range and modifiers.
+    pub selector: Arc<str>,
+    /// The first of the evaluations in a row in which it matched nothing.
+    pub since: TimestampMs,
+    /// Whether it matched series in an earlier evaluation of this process.
+    pub has_matched: bool,
 }
 
 /// The additional fields of alerting rules.

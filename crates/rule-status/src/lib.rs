@@ -5,5 +5,5 @@ mod group;
 mod time;
 
 pub use alert::{Alert, AlertState, Delays, Notification};
-pub use group::{AlertingStatus, GroupStatus, Health, RuleStatus, Timing};
+pub use group::{AlertingStatus, EmptySelector, GroupStatus, Health, RuleStatus, Timing};
 pub use time::{TimeNs, nanos};

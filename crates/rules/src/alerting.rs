@@ -87,15 +87,20 @@ impl Evaluation<'_> {
 
     /// Creates the alert for an element, as if the element were new.
     fn alert_of(&self, element: &VectorSample, texts: &mut impl Iterator<Item = String>) -> Alert {
+        let labels = self.labels_of(element, texts);
+        let names = self.alerting.annotation_templates.iter().map(|template| template.name.clone());
+        Alert::new(labels, names.zip(texts).collect(), element.value, self.at)
+    }
+
+    /// The labels of the alert for an element. Takes one of `texts` for each label of the rule.
+    pub(crate) fn labels_of(&self, element: &VectorSample, texts: &mut impl Iterator<Item = String>) -> Labels {
         let mut labels = LabelsBuilder::from_labels(&element.labels);
         labels.del(METRIC_NAME);
-        for (template, text) in self.alerting.label_templates.iter().zip(&mut *texts) {
+        for (template, text) in self.alerting.label_templates.iter().zip(texts) {
             labels.set(&template.name, &text);
         }
         labels.set(ALERT_NAME, &self.rule.name);
-        let names = self.alerting.annotation_templates.iter().map(|template| template.name.clone());
-        let annotations = names.zip(texts).collect();
-        Alert::new(labels.build(), annotations, element.value, self.at)
+        labels.build()
     }
 
     /// The samples of `ALERTS` and `ALERTS_FOR_STATE` for an alert.

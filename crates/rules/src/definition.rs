@@ -9,6 +9,7 @@ use sha2::{Digest, Sha256};
 use template::{ParseError, Template};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::error::RuleError;
 use crate::schedule::Schedule;
 
 #[derive(Clone, Debug)]
@@ -97,6 +98,14 @@ impl GroupDefinition {
     pub(crate) fn hash_in_tenant(&self, bytes: &[u8]) -> u128 {
         let hash = Sha256::new().chain_update(self.tenant.as_str()).chain_update([0]).chain_update(bytes).finalize();
         u128::from_le_bytes(*hash.first_chunk().expect("SHA-256 has 32 bytes"))
+    }
+
+    pub(crate) fn check_limit(&self, count: usize, of: &'static str) -> Result<(), RuleError> {
+        let limit = self.limit;
+        if limit > 0 && i64::try_from(count).is_ok_and(|count| count > limit) {
+            return Err(RuleError::Limit { limit, count, of });
+        }
+        Ok(())
     }
 
     /// Whether the group does not change if a reload returns `other`. As in Prometheus, external labels are ignored.

@@ -89,6 +89,7 @@ impl RuleResult {
         let labels = &alerting.label_templates;
         let annotations = &alerting.annotation_templates;
         let of_element = labels.len() + annotations.len();
+        let expansion = Expansion { group: &group, rule: self.rule, at: self.at, outside };
         let mut steps = 0;
         while steps < SLICE_STEPS.min(*steps_left)
             && !self.is_expanded()
@@ -99,7 +100,7 @@ impl RuleResult {
             let template = labels.get(index).unwrap_or_else(|| &annotations[index - labels.len()]);
             let regexp_bytes = || template.template.as_ref().map_or(0, Template::regexp_bytes);
             let regexp_bytes_before = regexp_bytes();
-            let mut text = self.expand(template, element, outside, &mut steps);
+            let mut text = expansion.expand(template, element, &mut steps);
             text.shrink_to_fit();
             let text_bytes = text.len() * if index < labels.len() { LABEL_COPIES } else { ANNOTATION_COPIES };
             self.texts.push(text);
@@ -116,15 +117,20 @@ impl RuleResult {
             }
         }
     }
+}
 
+/// What the templates of a rule see at one evaluation, besides the element.
+pub(crate) struct Expansion<'a> {
+    pub(crate) group: &'a GroupDefinition,
+    pub(crate) rule: usize,
+    pub(crate) at: TimeNs,
+    pub(crate) outside: TemplateContext<'a>,
+}
+
+impl Expansion<'_> {
     /// An invalid template only affects its own label or annotation. The alert must still be sent.
-    fn expand(
-        &self,
-        template: &NamedTemplate,
-        element: &VectorSample,
-        outside: TemplateContext<'_>,
-        steps: &mut usize,
-    ) -> String {
+    pub(crate) fn expand(&self, template: &NamedTemplate, element: &VectorSample, steps: &mut usize) -> String {
+        let outside = self.outside;
         let data = AlertData {
             labels: element.labels.clone().into(),
             external_labels: self.group.external_labels.clone().into(),

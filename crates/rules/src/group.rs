@@ -14,6 +14,7 @@ use rule_status::{Alert, Notification, TimeNs, Timing};
 use crate::alerting::{Alerts, Evaluation};
 use crate::collisions::Collisions;
 use crate::definition::{GroupDefinition, RuleDefinition};
+use crate::empty_selectors::SelectorStates;
 use crate::error::RuleError;
 use crate::expansion::RuleResult;
 use crate::gap::GapState;
@@ -50,6 +51,7 @@ pub(crate) struct RuleState {
     /// Whether another rule of the group may write the same series.
     shares_name: bool,
     status: status::Outcome,
+    selectors: SelectorStates,
     /// For `alerts` and `series`.
     reservation: Option<Reservation>,
 }
@@ -145,6 +147,7 @@ impl Group {
             let continued = continued.take().expect("it was found there");
             (state.series, state.gap) = (continued.series, continued.gap);
             state.reservation = continued.reservation;
+            state.selectors = continued.selectors.reloaded(&old_rule.expr, &rule.expr);
             if rule.alerting().is_some() && old_rule.alerting().is_some() {
                 state.alerts = continued.alerts;
                 state.settling = continued.settling;
@@ -178,7 +181,7 @@ impl Group {
         match definition.alerting() {
             None => {
                 decision.samples = recording::samples(definition, elements)
-                    .and_then(|samples| self.check_limit(samples.len(), "series").map(|()| samples));
+                    .and_then(|samples| self.definition.check_limit(samples.len(), "series").map(|()| samples));
             }
             Some(alerting) => {
                 let evaluation = Evaluation { rule: definition, alerting, at };
@@ -225,23 +228,16 @@ impl Group {
             }
         };
         let active = next.values().filter(|alert| alert.is_active());
-        decision.samples = self.check_limit(active.clone().count(), "alerts").map(|()| match state.is_restoring {
-            true => Vec::new(),
-            false => active.flat_map(|alert| evaluation.samples(alert)).collect(),
-        });
+        decision.samples =
+            self.definition.check_limit(active.clone().count(), "alerts").map(|()| match state.is_restoring {
+                true => Vec::new(),
+                false => active.flat_map(|alert| evaluation.samples(alert)).collect(),
+            });
         if decision.samples.is_err() {
             next.clear();
         }
         decision.changes = AlertChange::between(self.definition.rule_key(decision.rule), &state.alerts, &next);
         decision.alerts = Some(next);
-    }
-
-    fn check_limit(&self, count: usize, of: &'static str) -> Result<(), RuleError> {
-        let limit = self.definition.limit;
-        if limit > 0 && i64::try_from(count).is_ok_and(|count| count > limit) {
-            return Err(RuleError::Limit { limit, count, of });
-        }
-        Ok(())
     }
 
     /// Applies a decision. Returns what to write to the storage; pass it to [`Group::written`] or

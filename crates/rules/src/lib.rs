@@ -13,11 +13,13 @@
 //! After the last rule, the caller ends [`Group::removed_series`], the series of rules that a reload removed.
 //!
 //! [`simulation`] runs these steps with series in memory, for `narthex tool test rules` and for tests.
+//! [`Preview`] finds the episodes of a rule in the past.
 
 mod alerting;
 mod collisions;
 mod definition;
 mod dependencies;
+mod empty_selectors;
 mod error;
 mod expansion;
 #[doc(hidden)]
@@ -26,6 +28,7 @@ mod gap;
 mod group;
 mod load;
 mod memory;
+mod preview;
 mod recording;
 mod restore;
 mod schedule;
@@ -34,20 +37,23 @@ pub mod simulation;
 mod state;
 
 pub use alerting::{TemplateContext, template_samples};
+pub use config::rule_files::RuleFileError;
 pub use definition::{AlertingDefinition, GroupDefinition, RuleDefinition, RuleKind};
 pub use dependencies::{SharedSelector, batches, reads, shared_selectors};
 pub use error::RuleError;
 pub use expansion::{EVALUATION_STEPS_MAX, RuleResult};
 pub use gap::Gap;
 pub use group::{Decision, Group, RejectedSample, RuleSample, Write};
-pub use load::{LoadOptions, LoadedFile, load, load_failing_group, load_group};
+pub use load::{LoadOptions, LoadedFile, load, load_failing_group, load_group, load_group_within};
+pub use preview::{Episode, Preview, PreviewError, PreviewOptions, PreviewOutcome};
 pub use restore::ForState;
 pub use rule_status::{
-    Alert, AlertState, AlertingStatus, GroupStatus, Health, Notification, RuleStatus, TimeNs, Timing,
+    Alert, AlertState, AlertingStatus, EmptySelector, GroupStatus, Health, Notification, RuleStatus, TimeNs, Timing,
 };
 pub use schedule::{Schedule, Slot};
 pub use sending::SendSettings;
 pub use state::{AlertChange, AlertStates, BadChanges, RuleKey};
+pub use template::ExternalUrl;
 
 #[cfg(test)]
 mod tests;

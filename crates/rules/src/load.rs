@@ -6,7 +6,7 @@ use std::sync::Arc;
 use config::rule_files::{self, RuleChecks, RuleFileError, UnknownKeys, parse_rule_group, parse_rules};
 use config::scheme::NameValidation;
 use model::{DurationMs, Labels, TenantId};
-use promql::{ParseOptions, parse_expr};
+use promql::{ParseOptions, Reserve, parse_expr, parse_expr_within};
 use template::Template;
 
 use crate::definition::{AlertingDefinition, GroupDefinition, NamedTemplate, RuleDefinition, RuleKind};
@@ -52,7 +52,7 @@ pub struct LoadedFile {
 
 /// Loads `text`, the content of `file`. Returns all errors of the file.
 pub fn load(file: &str, text: &str, options: &LoadOptions) -> Result<LoadedFile, Vec<RuleFileError>> {
-    let parsed = with_checks(options, |checks| parse_rules(file, text, checks))?;
+    let parsed = with_checks(options, &|_| true, |checks| parse_rules(file, text, checks))?;
     let groups = parsed.groups.into_iter().map(|group| group_of(file, group, options)).collect();
     Ok(LoadedFile { groups, has_ignored_documents: parsed.has_ignored_documents })
 }
@@ -64,7 +64,17 @@ pub fn load_group(
     text: &str,
     options: &LoadOptions,
 ) -> Result<(GroupDefinition, String), Vec<RuleFileError>> {
-    let group = with_checks(options, |checks| parse_rule_group(namespace, text, checks))?;
+    load_group_within(namespace, text, options, &|_| true)
+}
+
+/// As [`load_group`], while `reserve` grants the memory of the expressions.
+pub fn load_group_within(
+    namespace: &str,
+    text: &str,
+    options: &LoadOptions,
+    reserve: Reserve<'_>,
+) -> Result<(GroupDefinition, String), Vec<RuleFileError>> {
+    let group = with_checks(options, reserve, |checks| parse_rule_group(namespace, text, checks))?;
     let printed = group.to_yaml();
     Ok((group_of(namespace, group, options), printed))
 }
@@ -91,11 +101,13 @@ pub fn load_failing_group(
     Ok(GroupDefinition { rules, failure: Some(failure), ..empty })
 }
 
-fn with_checks<T>(options: &LoadOptions, parse: impl FnOnce(&RuleChecks<'_>) -> T) -> T {
+fn with_checks<T>(options: &LoadOptions, reserve: Reserve<'_>, parse: impl FnOnce(&RuleChecks<'_>) -> T) -> T {
     parse(&RuleChecks {
         names: options.names,
         unknown_keys: options.unknown_keys,
-        expression: &|expr| parse_expr(expr, &options.promql).map(drop).map_err(|e| e.to_string()),
+        expression: &|expr| {
+            parse_expr_within(expr.as_bytes(), &options.promql, reserve).map(drop).map_err(|e| e.to_string())
+        },
         template: &|alert, text| Template::of_alert(alert, text).map(drop).map_err(|e| e.to_string()),
     })
 }

@@ -49,7 +49,7 @@ fn below_api(path: &str) -> Option<Route> {
         "series" | "labels" | "metadata" | "read" | "status/tsdb" | "status/tsdb/blocks" | "status/usage" => Read,
         "search/metric_names" | "search/label_names" | "search/label_values" => Read,
         "targets" | "targets/metadata" | "targets/relabel_steps" | "scrape_pools" => Read,
-        "rules" | "alerts" | "alerts/episodes" | "alertmanagers" => Read,
+        "rules" | "rules/preview" | "alerts" | "alerts/episodes" | "alertmanagers" => Read,
         "admin/tsdb/delete_series" | "admin/tsdb/clean_tombstones" => Admin,
         _ if path.starts_with("upload/") => Upload,
         _ if path == "backup" || path.starts_with("backup/") => Backup,

@@ -15,6 +15,7 @@ pub mod edit_promql;
 mod files;
 mod junit;
 mod metrics_text;
+pub mod preview_rules;
 mod progress;
 pub mod push;
 pub mod query;

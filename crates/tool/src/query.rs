@@ -10,6 +10,7 @@ use std::io;
 use model::TimestampMs;
 use promql::numbers::{ApiTime, format_f, parse_time};
 use promql::quoted;
+use serde_json::Value;
 use transfer::Endpoint;
 
 use crate::console::{Console, Outcome};
@@ -116,8 +117,20 @@ pub(crate) fn matrix(
     fields: &Fields,
     send: Client<'_>,
 ) -> Result<(Vec<print::Series>, Vec<String>), String> {
+    let (data, warnings) = post(url, path, fields, send)?;
+    Ok((print::matrix(&data)?, warnings))
+}
+
+/// Returns the data and the warnings of an endpoint.
+pub(crate) fn post(url: &str, path: &str, fields: &Fields, send: Client<'_>) -> Result<(Value, Vec<String>), String> {
     let data = answer::data(&ask(&Endpoint::new(url, path), &form(fields), true, send)?)?;
-    Ok((print::matrix(&data.json)?, data.warnings))
+    Ok((data.json, data.warnings))
+}
+
+/// As [`post`], for an endpoint that only has `GET`.
+pub(crate) fn get(url: &str, path: &str, fields: &Fields, send: Client<'_>) -> Result<(Value, Vec<String>), String> {
+    let data = answer::data(&ask(&Endpoint::new(url, path), &form(fields), false, send)?)?;
+    Ok((data.json, data.warnings))
 }
 
 /// Sends a `POST` request if `posts` is true and the server supports it, otherwise a `GET` request.

@@ -136,7 +136,7 @@ fn write_selector(out: &mut String, used: &SelectorReport) -> fmt::Result {
 }
 
 /// Senders choose the names, and must not control the terminal.
-fn printable(name: &str) -> String {
+pub(crate) fn printable(name: &str) -> String {
     if name.contains(char::is_control) { promql::quoted(name.as_bytes()) } else { name.to_owned() }
 }
 

@@ -8,8 +8,10 @@ use model::{DurationMs, Labels, MatchOp, Matcher, SampleValue, TimestampMs};
 use promql::ParseOptions;
 use remote_write::{SentItem, SentValue, decompress, encode_v1};
 use rules::LoadOptions;
+use serde_json::json;
 use tool::check_server::{self, Probe};
 use tool::edit_promql::{self, Edit};
+use tool::preview_rules::PreviewRules;
 use tool::push::{self, Message, Push};
 use tool::query::analyze::{self, Analysis};
 use tool::query::{Call, Reply};
@@ -136,4 +138,59 @@ fn the_past_of_recording_rules_becomes_blocks_although_one_rule_fails() {
     let dump = Dump { path: output, min_time: 0, max_time: i64::MAX, matches: vec!["r".into()], form: Form::Prom };
     let expected = format!("{{__name__=\"r\", a=\"b\"}} 42 {first}\n{{__name__=\"r\", a=\"b\"}} 42 {second}\n");
     assert_eq!(run(|c| dump::run(&dump, c)).1, expected);
+}
+
+#[test]
+fn a_preview_compares_each_alert_with_the_loaded_rule_of_its_name() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("r.yml");
+    let rules = "[{alert: A, expr: often, labels: {s: page}}, {record: r, expr: x}, {alert: B, expr: ' rarely'}, \
+                 {alert: C, expr: never}]";
+    std::fs::write(&file, format!("groups: [{{name: g, rules: {rules}}}]")).unwrap();
+    let loaded = |name, query, labels| json!({"name": name, "query": query, "duration": 0, "keepFiringFor": 0, "labels": labels});
+    let rules = [
+        loaded("A", "never", json!({})),
+        loaded("A", "rarely", json!({"s": "page"})),
+        loaded("B", "rarely", json!({})),
+    ];
+    let previews = RefCell::new(0);
+    let server = |call: &Call| {
+        let data = match &call.form {
+            None => json!({"groups": [{"name": "g", "interval": 60, "limit": 0, "rules": rules}]}),
+            Some(form) => {
+                *previews.borrow_mut() += 1;
+                let firings = if form.contains("often") { 14 } else { 3 * u64::from(form.contains("rarely")) };
+                json!({"interval": 60, "rules": [{"firings": firings, "firingSeconds": 600 * firings}]})
+            }
+        };
+        let warnings = Vec::from_iter(call.form.as_ref().map(|_| "a block is missing"));
+        Ok(Reply { status: 200, body: json!({"data": data, "warnings": warnings}).to_string().into() })
+    };
+    let preview = |prints_json, firings_max| PreviewRules {
+        url: "a:1".into(),
+        files: vec![file.to_str().unwrap().into()],
+        load: LoadOptions::default(),
+        start: TimestampMs(0),
+        end: TimestampMs(1000),
+        prints_json,
+        firings_max,
+    };
+    let text = "A: 14 times, now 3; for 2h20m in all, now 30m\nB: 3 times, now 3; for 30m in all, now 30m\n\
+                C: never, not loaded\n";
+    let expected = (Outcome::Good, text.to_owned(), "warning: a block is missing\n".to_owned());
+    assert_eq!(run(|c| preview(false, Some(14)).run(&server, c)), expected);
+    assert_eq!(*previews.borrow(), 4, "an unchanged rule is evaluated once");
+
+    let (outcome, out, err) = run(|c| preview(true, Some(13)).run(&server, c));
+    assert!(
+        outcome == Outcome::Lint && err.ends_with("A would have fired more often than --max-firings=13\n"),
+        "{err}"
+    );
+    let listed: serde_json::Value = serde_json::from_str(&out).unwrap();
+    assert_eq!([&listed[0]["preview"]["firings"], &listed[0]["loaded"]["firings"]], [14, 3]);
+
+    let older =
+        |call: &Call| if call.form.is_some() { Ok(Reply { status: 404, body: Vec::new() }) } else { server(call) };
+    let (outcome, _, err) = run(|c| preview(false, None).run(&older, c));
+    assert!(outcome == Outcome::Failed && err.contains("the server has no previews"), "{err}");
 }

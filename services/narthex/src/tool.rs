@@ -8,6 +8,7 @@ mod export;
 mod help;
 mod import;
 mod manual;
+mod preview;
 mod probes;
 mod push;
 mod query;
@@ -73,6 +74,9 @@ enum Task {
     Manual(manual::Manual),
     /// Brings history from a Prometheus, Mimir or VictoriaMetrics, from blocks or from text.
     Import(Box<import::ImportFlags>),
+    /// Tries alerts on the past.
+    #[command(subcommand)]
+    Preview(preview::Preview),
     /// Formats and edits expressions.
     #[command(subcommand)]
     Promql(edit_promql::Promql),
@@ -296,6 +300,7 @@ impl Tool {
                 unreachable!("`run` handles it, because its errors are not promtool's")
             }
             Task::Manual(manual) => manual.run(program(), console.out).map(|()| Outcome::Good),
+            Task::Preview(preview) => preview.run(promql, console),
             Task::Promql(edit) => edit.run(&promql, console),
             Task::Push(push) => push.run(stdin, console),
             Task::Query(query) => query.run(console),

@@ -21,6 +21,7 @@ mod limits;
 mod origin;
 mod params;
 mod patterns;
+mod preview;
 mod queries;
 mod query;
 mod raw;
@@ -80,6 +81,10 @@ pub struct ApiOptions {
     pub lookback: DurationMs,
     /// Default step of subqueries: the configuration's `evaluation_interval`, which a reload may change.
     pub subquery_step: Arc<dyn Fn() -> DurationMs + Send + Sync>,
+    /// The configuration's `rule_query_offset`, for previews of rules.
+    pub rule_query_offset: Arc<dyn Fn() -> DurationMs + Send + Sync>,
+    /// The URL of the server for users, for the templates of previews.
+    pub external_url: String,
     /// Limits of one query, such as `--query.max-samples`.
     pub query_limits: engine::Limits,
     /// The cache for results of range queries.
@@ -111,6 +116,8 @@ impl Default for ApiOptions {
             query_timeout: Duration::from_secs(120),
             lookback: DurationMs::mins(5),
             subquery_step: Arc::new(|| DurationMs::mins(1)),
+            rule_query_offset: Arc::new(|| DurationMs::ZERO),
+            external_url: String::new(),
             query_limits: engine::Limits::default(),
             cache: evaluator::result_cache::Options::default(),
             partial_response: None,
@@ -265,6 +272,7 @@ impl Api {
             .route("/api/v1/query_range", both(query_endpoint!(query::range)))
             .route("/api/v1/query_exemplars", both(lookup_endpoint!(query::exemplars)))
             .route("/api/v1/explain", both(query_endpoint!(explain::explain)))
+            .route("/api/v1/rules/preview", both(query_endpoint!(preview::preview)))
             .route("/api/v1/format_query", both(query_endpoint!(query::format)))
             .route("/api/v1/parse_query", both(query_endpoint!(query::parse)))
             .route("/api/v1/status/limits", self.get(async_endpoint!(limits::limits)))

@@ -11,6 +11,8 @@ mod episodes;
 mod evaluated_rules;
 #[path = "api/global_view.rs"]
 mod global_view;
+#[path = "api/preview.rs"]
+mod preview;
 #[path = "api/remote_read.rs"]
 mod remote_read;
 #[path = "common/sources.rs"]

@@ -55,6 +55,7 @@ mod overload;
 mod page;
 mod pairs;
 mod parquet;
+mod preview;
 mod problems;
 mod remote_write;
 mod restart;

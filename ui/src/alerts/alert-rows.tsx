@@ -35,7 +35,7 @@ export function AlertRows({ alerts, hiddenLabels = {} }: AlertRowsProps) {
   );
 }
 
-function AlertDetails({ alert }: { alert: Alert }) {
+export function AlertDetails({ alert }: { alert: Omit<Alert, 'state'> }) {
   const texts = {
     ...alert.labels,
     ...alert.annotations,

@@ -2,18 +2,19 @@ import { Headline } from '../components/headline';
 import { formatElapsed } from '../format/duration';
 import { formatCount } from '../format/number';
 import { formatDateTime } from '../format/time';
-import { activeSinceMs, alertsOf, isBroken, isFiring, type Rule } from './rules-response';
+import { activeSinceMs, alertsOf, isBroken, isFiring, readsNothing, type Rule } from './rules-response';
 
 interface AlertsHeadlineProps {
   rules: Rule[];
   mayBeBlind: boolean;
-  onBroken: () => void;
+  onShow: (view: 'broken' | 'empty') => void;
 }
 
 /** How many alerts are firing, and the rules that could not fire. */
-export function AlertsHeadline({ rules, mayBeBlind, onBroken }: AlertsHeadlineProps) {
+export function AlertsHeadline({ rules, mayBeBlind, onShow }: AlertsHeadlineProps) {
   const firing = rules.filter(isFiring);
   const brokenCount = rules.filter(isBroken).length;
+  const emptyCount = rules.filter(readsNothing).length;
   const alertCount = firing.flatMap(alertsOf).filter(({ state }) => state === 'firing').length;
   const oldestMs = Math.min(...firing.map(activeSinceMs));
   const more = (
@@ -21,8 +22,13 @@ export function AlertsHeadline({ rules, mayBeBlind, onBroken }: AlertsHeadlinePr
       {firing.length > 0 &&
         `The oldest since ${formatDateTime(oldestMs)}, ${formatElapsed(Date.now() - oldestMs)} ago. `}
       {brokenCount > 0 && (
-        <button class="link" onClick={onBroken}>
+        <button class="link" onClick={() => onShow('broken')}>
           {formatCount(brokenCount, 'rule')} cannot be evaluated, and cannot fire.
+        </button>
+      )}{' '}
+      {emptyCount > 0 && (
+        <button class="link" onClick={() => onShow('empty')}>
+          {formatCount(emptyCount, 'rule has', 'rules have')} a selector that matches no series.
         </button>
       )}
     </>
@@ -36,13 +42,13 @@ export function AlertsHeadline({ rules, mayBeBlind, onBroken }: AlertsHeadlinePr
   }
   if (mayBeBlind) {
     return (
-      <Headline tone="warn" more={brokenCount > 0 && more}>
+      <Headline tone="warn" more={brokenCount + emptyCount > 0 && more}>
         No alert is known to fire, but Narthex may not see all.
       </Headline>
     );
   }
   return (
-    <Headline tone={brokenCount ? 'warn' : 'ok'} more={brokenCount > 0 && more}>
+    <Headline tone={brokenCount ? 'warn' : 'ok'} more={brokenCount + emptyCount > 0 && more}>
       No alert is firing. {formatCount(rules.length, 'rule is', 'rules are')} evaluated.
     </Headline>
   );

@@ -12,9 +12,9 @@ import { AlertsHeadline } from './alerts-headline';
 import { GroupRows } from './group-rows';
 import { matchingRules, sortByState, sortByUrgency } from './rule-order';
 import { RuleRows } from './rule-rows';
-import { isBroken, isFiring, isPending, listRules, type Rule, type RuleGroup } from './rules-response';
+import { isBroken, isFiring, isPending, listRules, readsNothing, type Rule, type RuleGroup } from './rules-response';
 
-export type View = 'firing' | 'pending' | 'broken' | 'rules';
+export type View = 'firing' | 'pending' | 'broken' | 'empty' | 'rules';
 
 const REFRESH_MS = 10e3;
 
@@ -50,7 +50,7 @@ export function AlertsPage() {
   const broken = rules.filter(isBroken);
   return (
     <>
-      <AlertsHeadline rules={rules} mayBeBlind={mayBeBlind} onBroken={() => writeAddress('broken', '')} />
+      <AlertsHeadline rules={rules} mayBeBlind={mayBeBlind} onShow={(next) => writeAddress(next, '')} />
       {alertmanagers?.length === 0 && rules.some(({ type }) => type === 'alerting') && (
         <Note tone="warn">Alerts are not sent: no Alertmanager is known.</Note>
       )}
@@ -62,6 +62,7 @@ export function AlertsPage() {
             { id: 'firing', label: 'Firing', count: firing.length, tone: firing.length ? 'bad' : undefined },
             { id: 'pending', label: 'Pending', count: rules.filter(isPending).length },
             { id: 'broken', label: 'Broken', count: broken.length, tone: broken.length ? 'warn' : undefined },
+            { id: 'empty', label: 'No series', count: rules.filter(readsNothing).length },
             { id: 'rules', label: 'All rules', count: rules.length },
           ]}
           onChange={show}
@@ -86,7 +87,7 @@ export function AlertsPage() {
 function readView(search: URLSearchParams, rules: Rule[]): View {
   // `state` is Prometheus' word.
   const show = search.get('show') ?? search.get('state');
-  if (show === 'firing' || show === 'pending' || show === 'broken' || show === 'rules') return show;
+  if (show === 'firing' || show === 'pending' || show === 'broken' || show === 'empty' || show === 'rules') return show;
   if (pageOf(address.value) === 'rules' || search.get('search')) return 'rules';
   if (rules.some(isFiring)) return 'firing';
   return rules.some(isPending) ? 'pending' : 'rules';
@@ -100,6 +101,7 @@ const NOTHING: Record<View, string> = {
   firing: 'No alert is firing.',
   pending: 'No alert is pending.',
   broken: 'All rules can be evaluated.',
+  empty: 'All selectors that rules need match series.',
   rules: '',
 };
 
@@ -108,6 +110,7 @@ function Matches({ view, rules, filter }: { view: View; rules: Rule[]; filter: s
     firing: () => sortByUrgency(rules.filter(isFiring)),
     pending: () => sortByUrgency(rules.filter(isPending)),
     broken: () => rules.filter(isBroken),
+    empty: () => sortByState(rules.filter(readsNothing)),
     rules: () => sortByState(rules),
   }[view]();
   if (shown.length) return <RuleRows rules={shown} showsGroup />;

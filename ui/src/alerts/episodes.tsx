@@ -6,10 +6,15 @@ import { useNarrowScreen } from '../components/narrow-screen';
 import { Rows, type Column } from '../components/rows';
 import { formatElapsed } from '../format/duration';
 import { formatDateTime } from '../format/time';
+import { AlertDetails } from './alert-rows';
 import type { Rule } from './rules-response';
 
-interface Episode {
+export interface Episode {
   labels: Labels;
+  /** Only previews have these three. */
+  annotations?: Labels;
+  value?: string;
+  activeAt?: string;
   startsAt: string;
   /** Null while it fires. */
   endsAt: string | null;
@@ -22,23 +27,49 @@ export function Episodes({ rule }: { rule: Rule }) {
   const lookback = Math.max(LOOKBACK_SECONDS, 2 * rule.group.interval);
   const params = { name: rule.name, lookback_delta: lookback };
   const { response, error } = useApi<Episode[]>('alerts/episodes', { params });
-  const isNarrow = useNarrowScreen();
   if (!response) return error ? <Failure error={error} subject="history of the alert" /> : <p class="hint">Reading…</p>;
   if (!response.data.length) return <p class="hint">It has not fired in the last week.</p>;
+  return <EpisodeRows episodes={response.data} endMs={Date.now()} initialCount={20} />;
+}
+
+interface EpisodeRowsProps {
+  episodes: Episode[];
+  hiddenLabels?: Labels;
+  /** Until when an episode without an end is known to last. */
+  endMs: number;
+  initialCount: number;
+}
+
+export function EpisodeRows({ episodes, hiddenLabels = {}, endMs, initialCount }: EpisodeRowsProps) {
+  const isNarrow = useNarrowScreen();
+  const length: Column<Episode> = {
+    id: 'length',
+    head: 'for',
+    width: '70px',
+    alignRight: true,
+    cell: ({ startsAt, endsAt }) =>
+      endsAt === startsAt ? 'once' : formatElapsed((endsAt ? Date.parse(endsAt) : endMs) - Date.parse(startsAt)),
+  };
   const labels: Column<Episode> = {
     id: 'labels',
     head: 'labels',
     width: 'minmax(60px, 1fr)',
-    cell: (episode) => <LabelList labels={episode.labels} hide={['alertname']} />,
+    cell: (episode) => <LabelList labels={episode.labels} hide={['alertname', ...Object.keys(hiddenLabels)]} />,
   };
   return (
     <Rows
       name="Episodes"
       unit="episodes"
-      rows={response.data}
-      columns={isNarrow ? [START, LENGTH, labels] : [START, END, LENGTH, labels]}
+      rows={episodes}
+      columns={isNarrow ? [START, length, labels] : [START, END, length, labels]}
       keyOf={({ labels, startsAt }) => JSON.stringify([labels, startsAt])}
-      initialCount={20}
+      initialCount={initialCount}
+      detail={
+        episodes[0]?.annotations &&
+        (({ labels, annotations, value, activeAt }) => (
+          <AlertDetails alert={{ labels, annotations: annotations!, value: value!, activeAt: activeAt! }} />
+        ))
+      }
     />
   );
 }
@@ -55,13 +86,4 @@ const END: Column<Episode> = {
   head: 'until',
   width: '150px',
   cell: ({ endsAt }) => (endsAt ? formatDateTime(Date.parse(endsAt)) : 'still firing'),
-};
-
-const LENGTH: Column<Episode> = {
-  id: 'length',
-  head: 'for',
-  width: '70px',
-  alignRight: true,
-  cell: ({ startsAt, endsAt }) =>
-    endsAt === startsAt ? 'once' : formatElapsed((endsAt ? Date.parse(endsAt) : Date.now()) - Date.parse(startsAt)),
 };

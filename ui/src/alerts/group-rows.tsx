@@ -4,7 +4,7 @@ import { State } from '../components/state';
 import { formatDuration, formatElapsed } from '../format/duration';
 import { formatInteger } from '../format/number';
 import { RuleRows } from './rule-rows';
-import { isBroken, isFiring, isPending, listRules, type RuleGroup } from './rules-response';
+import { isBroken, isFiring, isPending, listRules, readsNothing, type RuleGroup } from './rules-response';
 
 /** All rules, by group; groups with a problem first. */
 export function GroupRows({ groups }: { groups: RuleGroup[] }) {
@@ -34,7 +34,9 @@ const STATE: Column<RuleGroup> = {
     if (broken) return <State tone="warn">{broken} broken</State>;
     if (firing) return <State tone="bad">{firing} firing</State>;
     const pending = rules.filter(isPending).length;
-    return pending ? <State tone="wait">{pending} pending</State> : <State tone="ok">Ok</State>;
+    if (pending) return <State tone="wait">{pending} pending</State>;
+    const empty = rules.filter(readsNothing).length;
+    return empty ? <State tone="none">{empty} empty</State> : <State tone="ok">Ok</State>;
   },
 };
 

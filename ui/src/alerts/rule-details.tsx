@@ -4,7 +4,9 @@ import { ExternalLink } from '../components/external-link';
 import { Note } from '../components/note';
 import { formatDuration, formatElapsed } from '../format/duration';
 import { formatClock } from '../format/time';
+import { draftParameters, NEW_ALERT } from '../query/alert/alert-draft';
 import { AlertRows } from './alert-rows';
+import { EmptySelectors } from './empty-selectors';
 import { Episodes } from './episodes';
 import { isBroken, type Rule } from './rules-response';
 
@@ -18,6 +20,7 @@ export function RuleDetails({ rule }: { rule: Rule }) {
           <b>This rule cannot be evaluated.</b> {lastError}
         </Note>
       )}
+      <EmptySelectors rule={rule} />
       <pre class="rule-expression">{query}</pre>
       <Links rule={rule} showsEpisodes={showsEpisodes} onEpisodes={() => setShowsEpisodes(!showsEpisodes)} />
       {showsEpisodes && <Episodes rule={rule} />}
@@ -37,6 +40,11 @@ interface LinksProps {
 
 function Links({ rule, showsEpisodes, onEpisodes }: LinksProps) {
   const graph = queryLink(rule.query, { range_input: '3h' });
+  const tryOut = (
+    <a class="chip" href={previewLink(rule)}>
+      Try as an alert
+    </a>
+  );
   if (rule.type === 'recording') {
     return (
       <p>
@@ -46,6 +54,7 @@ function Links({ rule, showsEpisodes, onEpisodes }: LinksProps) {
         <a class="chip" href={queryLink(rule.name, { range_input: '3h' })}>
           Recorded series
         </a>
+        {tryOut}
       </p>
     );
   }
@@ -58,6 +67,7 @@ function Links({ rule, showsEpisodes, onEpisodes }: LinksProps) {
       <button class="chip" aria-expanded={showsEpisodes} onClick={onEpisodes}>
         When did it fire?
       </button>
+      {tryOut}
       {runbook && (
         <ExternalLink class="chip" url={runbook}>
           Runbook
@@ -65,6 +75,23 @@ function Links({ rule, showsEpisodes, onEpisodes }: LinksProps) {
       )}
     </p>
   );
+}
+
+/** A short interval gets a shorter range, so that the preview is quick. */
+function previewLink(rule: Rule): string {
+  const intervalMs = rule.group.interval * 1000;
+  const draft =
+    rule.type === 'recording'
+      ? NEW_ALERT
+      : {
+          name: rule.name,
+          forMs: rule.duration * 1000,
+          keepFiringForMs: rule.keepFiringFor * 1000,
+          labels: rule.labels ?? {},
+          annotations: rule.annotations,
+        };
+  const range = intervalMs >= 15e3 ? '1w' : intervalMs >= 5e3 ? '1d' : '3h';
+  return queryLink(rule.query, { range_input: range, ...draftParameters({ ...draft, intervalMs }) });
 }
 
 /** The address that an alert names; that of the rule may hold a template. */

@@ -1,5 +1,14 @@
 import { searchableLabels, textFilter } from '../components/text-filter';
-import { activeSinceMs, alertsOf, isBroken, isFiring, isPending, type Rule } from './rules-response';
+import {
+  activeSinceMs,
+  alertsOf,
+  hasLostSeries,
+  isBroken,
+  isFiring,
+  isPending,
+  readsNothing,
+  type Rule,
+} from './rules-response';
 
 /** Searches names, labels, expressions, groups, files and errors, and the labels and annotations of alerts. */
 export function matchingRules(rules: Rule[], filter: string): Rule[] {
@@ -29,6 +38,7 @@ export function sortByUrgency(rules: Rule[]): Rule[] {
 
 /** Rules with a problem first, each kind by severity. */
 export function sortByState(rules: Rule[]): Rule[] {
-  const rank = (rule: Rule) => [isFiring, isBroken, isPending, () => true].findIndex((applies) => applies(rule));
+  const rank = (rule: Rule) =>
+    [isFiring, isBroken, isPending, hasLostSeries, readsNothing, () => true].findIndex((applies) => applies(rule));
   return rules.toSorted((a, b) => rank(a) - rank(b) || urgencyOf(a) - urgencyOf(b));
 }

@@ -8,10 +8,13 @@ import { RuleDetails } from './rule-details';
 import {
   activeSinceMs,
   alertsOf,
+  emptySelectorsOf,
+  hasLostSeries,
   isBroken,
   isFiring,
   isPending,
   keyOfRule,
+  readsNothing,
   type Alert,
   type Rule,
 } from './rules-response';
@@ -43,6 +46,7 @@ function RuleState({ rule }: { rule: Rule }) {
   if (isBroken(rule)) return <State tone="warn">Broken</State>;
   if (isFiring(rule)) return <State tone="bad">Firing</State>;
   if (isPending(rule)) return <State tone="wait">Pending</State>;
+  if (readsNothing(rule)) return <State tone={hasLostSeries(rule) ? 'warn' : 'none'}>No series</State>;
   if (rule.health === 'unknown') return <State tone="none">Not run yet</State>;
   return <State tone="ok">{rule.type === 'recording' ? 'Recording' : 'Inactive'}</State>;
 }
@@ -53,6 +57,8 @@ const ALERTS_NAMED = 3;
 function summaryOf(rule: Rule): string {
   if (isBroken(rule)) return rule.lastError ?? '';
   const alerts = alertsOf(rule);
+  const [empty] = emptySelectorsOf(rule);
+  if (!alerts.length && empty) return `${empty.selector} ${empty.hasMatched ? 'no longer matches' : 'matches nothing'}`;
   if (!alerts.length) return rule.query;
   if (alerts.length === 1) {
     const { summary, description } = alerts[0].annotations;

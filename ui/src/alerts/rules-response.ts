@@ -30,9 +30,18 @@ interface EvaluatedRule {
   labels?: Labels;
   health: 'ok' | 'err' | 'unknown';
   lastError?: string;
+  /** Prometheus does not have it. */
+  emptySelectors?: EmptySelector[];
   /** Seconds. */
   evaluationTime: number;
   lastEvaluation: string;
+}
+
+/** A selector that the rule needs, and that matches no series. */
+export interface EmptySelector {
+  selector: string;
+  since: string;
+  hasMatched: boolean;
 }
 
 export interface RuleGroup {
@@ -61,6 +70,19 @@ export function keyOfRule({ group, name, query, labels }: Rule): string {
 /** A rule that cannot be evaluated cannot fire either. */
 export function isBroken(rule: { health: string }): boolean {
   return rule.health === 'err';
+}
+
+/** Those that used to match come first. */
+export function emptySelectorsOf({ emptySelectors = [] }: AlertingRule | RecordingRule): EmptySelector[] {
+  return emptySelectors.toSorted((a, b) => Number(b.hasMatched) - Number(a.hasMatched));
+}
+
+export function readsNothing(rule: AlertingRule | RecordingRule): boolean {
+  return !!rule.emptySelectors?.length;
+}
+
+export function hasLostSeries(rule: AlertingRule | RecordingRule): boolean {
+  return !!rule.emptySelectors?.some(({ hasMatched }) => hasMatched);
 }
 
 export function alertsOf(rule: AlertingRule | RecordingRule): Alert[] {

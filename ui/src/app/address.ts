@@ -74,7 +74,7 @@ export function link(page: string, parameters: Record<string, string | undefined
 }
 
 /** The Query page with an expression. */
-export function queryLink(expression: string, parameters: { range_input?: string; tab?: string } = {}): string {
+export function queryLink(expression: string, parameters: Record<string, string | undefined> = {}): string {
   const search = new URLSearchParams({ 'g0.expr': expression });
   for (const [name, value] of Object.entries(parameters)) if (value) search.set(`g0.${name}`, value);
   return withOwnTenants(`query?${search}`);

@@ -47,14 +47,3 @@ function csvCell(cell: string): string {
   const text = NUMBER.test(cell) ? cell : cell.replace(FORMULA, "$1'");
   return /[",;\t\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
 }
-
-export function alertingRule(expression: string): string {
-  return `- alert: NameIt
-  expr: ${JSON.stringify(expression)}
-  for: 5m
-  labels:
-    severity: warning
-  annotations:
-    summary: "{{ $labels.instance }}: {{ $value }}"
-`;
-}

@@ -1,5 +1,6 @@
 // The Query page in its address: reads links of Prometheus 1, 2 and 3, and writes links that Prometheus 3 reads.
 import { formatDuration, parseDuration } from '../format/duration';
+import { draftParameters, readDraft, type AlertDraft } from './alert/alert-draft';
 import { DEFAULT_LENGTH_MS, REFRESH_SECONDS, type TimeRange } from './time-range';
 
 /** How long before the shown time the thin lines of a comparison are. */
@@ -27,6 +28,8 @@ export interface Panel {
   compareWith?: Comparison;
   /** Undefined: as fits the width of the graph. */
   stepSeconds?: number;
+  /** The alert that the expression is tried as. */
+  alert?: AlertDraft;
 }
 
 export interface QueryState {
@@ -97,6 +100,7 @@ function readPanel(parameters: URLSearchParams, prefix: string): Panel {
     showsLimit: get('limit_line') !== '0',
     compareWith: compare === '1h' || compare === '1d' || compare === '1w' ? compare : undefined,
     stepSeconds: readStep(get),
+    alert: readDraft(get),
   };
 }
 
@@ -147,5 +151,6 @@ function panelParameters(panel: Panel, { lengthMs, endMs }: TimeRange): Record<s
     y_axis_min: panel.yAxis === 'zero' ? '0' : undefined,
     lines: panel.asLines ? '1' : undefined,
     filter: panel.filter || undefined,
+    ...(panel.alert && draftParameters(panel.alert)),
   };
 }

@@ -3,8 +3,9 @@ import { request } from '../api/request';
 import { CopyButton } from '../components/copy-button';
 import { Menu } from '../components/menu';
 import { formatDuration, parseDuration } from '../format/duration';
+import { NEW_ALERT, ruleYaml } from './alert/alert-draft';
 import type { Answer } from './answer/answer';
-import { alertingRule, curlCommand, pointsAsCsv, tableAsCsv } from './copies';
+import { curlCommand, pointsAsCsv, tableAsCsv } from './copies';
 import type { Comparison, Panel, YAxis } from './panel-address';
 
 interface PanelMenuProps {
@@ -41,7 +42,7 @@ export function PanelMenu({ panel, answer, onPanel }: PanelMenuProps) {
       <CopyButton text={() => location.href}>Copy link</CopyButton>
       <CopyButton text={() => curlCommand(expression, answer?.end)}>Copy as curl</CopyButton>
       {table && <CopyButton text={() => tableAsCsv(table)}>Copy table as CSV</CopyButton>}
-      <CopyButton text={() => alertingRule(expression)}>Copy as alerting rule</CopyButton>
+      <CopyButton text={() => ruleYaml(expression, panel.alert ?? NEW_ALERT)}>Copy as alerting rule</CopyButton>
       {table?.range && (
         <button class="link" onClick={() => saveCsv(pointsAsCsv(table, table.range!.data))}>
           Save points as CSV

@@ -3,6 +3,8 @@ import { Choice } from '../components/choice';
 import { Icon } from '../components/icon';
 import { Note } from '../components/note';
 import { formatClock } from '../format/time';
+import { NEW_ALERT } from './alert/alert-draft';
+import { AlertPreview } from './alert/alert-preview';
 import { AnswerFacts } from './answer-facts';
 import { ExpressionError, type Answer } from './answer/answer';
 import { useAnswer } from './answer/use-answer';
@@ -101,6 +103,11 @@ export function PanelView(props: PanelViewProps) {
           <div class="facts">
             <AnswerFacts answer={answer} running={running} isChanged={text.trim() !== expression} />
             <span class="space" />
+            {!panel.alert && answer?.table && (
+              <button class="link" onClick={() => onPanel({ alert: NEW_ALERT, view: 'graph' })}>
+                Try as an alert
+              </button>
+            )}
             <Choice
               name="View"
               value={panel.view}
@@ -150,19 +157,36 @@ function AnswerView(props: PanelViewProps & { answer: Answer; isWhole: boolean }
   if (other)
     return <OtherResult data={other} expression={answer.expression} onAsk={(expression) => onPanel({ expression })} />;
   if (!table) return null;
+  const preview = panel.alert && (
+    <AlertPreview answer={answer} draft={panel.alert} onDraft={(alert) => onPanel({ alert })} />
+  );
   if (table.metrics.length) {
     // Another expression or view sorts and selects anew.
     const key = `${panel.view} ${answer.expression}`;
-    return <Result key={key} answer={answer} table={table} panel={panel} onPanel={onPanel} onRange={onRange} />;
+    return (
+      <Result
+        key={key}
+        answer={answer}
+        table={table}
+        panel={panel}
+        onPanel={onPanel}
+        onRange={onRange}
+        belowChart={preview}
+      />
+    );
   }
-  if (!isWhole) return null;
   return (
-    <Empty
-      expression={answer.expression}
-      startMs={panel.view === 'graph' ? answer.start * 1000 : undefined}
-      endMs={answer.end * 1000}
-      onAsk={(expression) => onPanel({ expression })}
-      onEnd={(endMs) => onRange({ ...range, endMs })}
-    />
+    <>
+      {preview}
+      {isWhole && (
+        <Empty
+          expression={answer.expression}
+          startMs={panel.view === 'graph' ? answer.start * 1000 : undefined}
+          endMs={answer.end * 1000}
+          onAsk={(expression) => onPanel({ expression })}
+          onEnd={(endMs) => onRange({ ...range, endMs })}
+        />
+      )}
+    </>
   );
 }

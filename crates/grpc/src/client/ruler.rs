@@ -10,6 +10,7 @@ use role_api::{Answer, EvaluatingNode, RulerStatus, RulesApiRequest, RulesApiRes
 
 use super::Link;
 use crate::MESSAGE_BYTES_MAX;
+use crate::empty_selectors::{asking, join};
 use crate::record::{Record, decode};
 
 /// Calls the service `Rules` of one node.
@@ -26,14 +27,19 @@ impl EvaluatingNode for RemoteRuler {
         Box::pin(async move {
             let timeout = link.limits.stream_timeout;
             let mut client = client(&link);
-            if tenants == [TenantId::anonymous()] {
-                let call = client.status(link.framed(&true, timeout));
-                let (_, reading) = link.clone().stream::<bool>(timeout, call).await?;
-                return Ok(vec![decode_pieces(&link, &reading.collect().await?)?]);
+            let is_anonymous = tenants == [TenantId::anonymous()];
+            let (is_plain, reading) = if is_anonymous {
+                link.clone().stream::<bool>(timeout, client.status(asking(link.framed(&true, timeout)))).await?
+            } else {
+                let call = client.status_of_tenants(asking(link.framed(&tenants, timeout)));
+                link.clone().stream::<bool>(timeout, call).await?
+            };
+            let pieces = reading.collect().await?;
+            match (is_plain, is_anonymous) {
+                (false, _) => decode_pieces(&link, &pieces).map(join),
+                (true, true) => Ok(vec![decode_pieces(&link, &pieces)?]),
+                (true, false) => decode_pieces(&link, &pieces),
             }
-            let call = client.status_of_tenants(link.framed(&tenants, timeout));
-            let (_, reading) = link.clone().stream::<bool>(timeout, call).await?;
-            decode_pieces(&link, &reading.collect().await?)
         })
     }
 

@@ -7,13 +7,13 @@ use cluster::DecodeError;
 use cluster::codec::Encoder;
 use model::{DurationMs, Labels, TimestampMs};
 use role_api::{AlertmanagerUrls, RulerStatus, RulesApiRequest, RulesApiResponse};
-use rule_status::{Alert, AlertState, AlertingStatus, GroupStatus, Health, RuleStatus, TimeNs, Timing};
+use rule_status::{Alert, AlertState, AlertingStatus, EmptySelector, GroupStatus, Health, RuleStatus, TimeNs, Timing};
 
 use super::{Record, Source, impossible};
 
-/// Declares how the fields of a type are encoded, in this order.
+/// Declares how the fields of a type are encoded, in this order. Those after a semicolon are not encoded.
 macro_rules! fields {
-    ($($type:ty { $($field:ident: $as:ty),+ $(,)? })*) => {$(
+    ($($type:ty { $($field:ident: $as:ty),+ $(,)? $(; $skipped:ident)? })*) => {$(
         impl Record for $type {
             const BYTES_MIN: usize = 0 $(+ <$as as Record>::BYTES_MIN)+;
 
@@ -23,7 +23,7 @@ macro_rules! fields {
 
             fn get(from: &mut Source<'_>) -> Result<$type, DecodeError> {
                 $(let $field = <$as as Record>::get(from)?;)+
-                Ok(Self { $($field),+ })
+                Ok(Self { $($field),+ $(, $skipped: Default::default())? })
             }
         }
     )*};
@@ -45,8 +45,9 @@ fields! {
     }
     RuleStatus {
         name: String, query: Arc<str>, labels: BTreeMap<String, String>, health: Health, last_error: Option<String>,
-        timing: Option<Timing>, alerting: Option<AlertingStatus>,
+        timing: Option<Timing>, alerting: Option<AlertingStatus>; empty_selectors
     }
+    EmptySelector { selector: Arc<str>, since: TimestampMs, has_matched: bool }
     AlertingStatus {
         hold: DurationMs, keep_firing_for: DurationMs, annotations: BTreeMap<String, String>, alerts: Vec<Alert>,
     }
@@ -179,6 +180,7 @@ mod tests {
             last_error: Some("late".to_owned()),
             timing,
             alerting: Some(AlertingStatus { hold, keep_firing_for, annotations, alerts }),
+            empty_selectors: Vec::new(),
         };
         let file = "r.yml".to_owned();
         let name = "g".to_owned();
@@ -189,5 +191,13 @@ mod tests {
         let bytes = encode(&status);
         assert_eq!(decode::<RulerStatus>(&bytes).unwrap(), status);
         (0..bytes.len()).for_each(|len| assert!(decode::<RulerStatus>(&bytes.slice(..len)).is_err(), "{len}"));
+
+        let mut hinted = status.clone();
+        let empty = EmptySelector { selector: "up".into(), since: TimestampMs(8), has_matched: true };
+        Arc::make_mut(&mut hinted.groups[0]).rules[0].empty_selectors.push(empty);
+        assert_eq!(encode(&hinted), bytes, "released versions read this record");
+        let all = vec![status, hinted];
+        let full = encode(&crate::empty_selectors::split(all.clone()));
+        assert_eq!(crate::empty_selectors::join(decode(&full).unwrap()), all);
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use model::TenantId;
 use proto::v1::rules_server::{Rules, RulesServer};
 use proto::v1::{PeerReply, PeerRequest};
@@ -10,8 +11,9 @@ use tonic::{Request, Response, Status};
 
 use super::{AdmittedCall, Gate, Own, ReplyStream, pieces};
 use crate::MESSAGE_BYTES_MAX;
+use crate::empty_selectors::{are_wanted, split};
 use crate::message_stream::messages;
-use crate::record::{Record, encode};
+use crate::record::encode;
 
 /// Serves an [`EvaluatingNode`].
 pub struct RulesService {
@@ -36,15 +38,21 @@ impl Rules for RulesService {
     type ConfigureTenantStream = ReplyStream;
 
     async fn status(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
+        let is_plain = !are_wanted(&request);
         let (call, _) = self.gate.admit::<bool>(request)?;
-        let status = call.wait(self.ruler.status(&[TenantId::anonymous()])).await?.pop().unwrap_or_default();
-        reply_status(call, status).await
+        let mut status = call.wait(self.ruler.status(&[TenantId::anonymous()])).await?;
+        reply_status(call, is_plain, move || match is_plain {
+            true => encode(&status.pop().unwrap_or_default()),
+            false => encode(&split(status)),
+        })
+        .await
     }
 
     async fn status_of_tenants(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
+        let is_plain = !are_wanted(&request);
         let (call, tenants) = self.gate.admit::<Vec<TenantId>>(request)?;
         let status = call.wait(self.ruler.status(&tenants)).await?;
-        reply_status(call, status).await
+        reply_status(call, is_plain, move || if is_plain { encode(&status) } else { encode(&split(status)) }).await
     }
 
     async fn announce(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
@@ -68,9 +76,10 @@ impl Rules for RulesService {
 /// Encodes on a thread that may block, because ten thousand alerts take tens of milliseconds.
 async fn reply_status(
     call: AdmittedCall,
-    status: impl Record + Send + 'static,
+    is_plain: bool,
+    encode: impl FnOnce() -> Bytes + Send + 'static,
 ) -> Result<Response<ReplyStream>, Status> {
-    let encoded = tokio::task::spawn_blocking(move || encode(&status)).await;
+    let encoded = tokio::task::spawn_blocking(encode).await;
     let encoded = encoded.map_err(|panicked| Status::internal(panicked.to_string()))?;
-    Ok(call.stream(messages(&true, pieces(&encoded))))
+    Ok(call.stream(messages(&is_plain, pieces(&encoded))))
 }

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use rule_status::{AlertingStatus, GroupStatus, Health, RuleStatus, Timing};
+use model::Matcher;
+use rule_status::{AlertingStatus, GroupStatus, Health, RuleStatus, TimeNs, Timing};
 
 use super::{Group, RuleState};
 use crate::definition::RuleDefinition;
@@ -31,6 +32,12 @@ impl Group {
     /// Records the duration of a rule's evaluation.
     pub fn rule_took(&mut self, rule: usize, timing: Timing) {
         self.rules[rule].status.timing = Some(timing);
+    }
+
+    /// Records which selectors the query of a rule has found series for. `has_series` returns `None` if it has not read
+    /// the selector.
+    pub fn rule_read(&mut self, rule: usize, at: TimeNs, has_series: impl Fn(&[Matcher]) -> Option<bool>) {
+        self.rules[rule].selectors.record(&self.definition.rules[rule].expr, at.to_ms(), has_series);
     }
 
     /// Records the duration of the group's evaluation.
@@ -77,5 +84,6 @@ fn status_of(definition: &RuleDefinition, state: &RuleState) -> RuleStatus {
         last_error: state.status.last_error.clone(),
         timing: state.status.timing,
         alerting,
+        empty_selectors: state.selectors.needed(&definition.expr),
     }
 }

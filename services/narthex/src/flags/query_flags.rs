@@ -153,10 +153,12 @@ impl QueryFlags {
         }
         let (parse, engine) = features::options(|feature| self.enables(feature));
         let active_config = active_config.clone();
+        let for_offset = active_config.clone();
         ApiOptions {
             query_timeout: self.query_timeout,
             lookback: self.lookback_delta,
             subquery_step: Arc::new(move || active_config.config().global.evaluation_interval),
+            rule_query_offset: Arc::new(move || for_offset.config().global.rule_query_offset),
             query_limits: engine::Limits { samples_max: self.query_max_samples, ..Default::default() },
             engine,
             parse,

@@ -272,6 +272,7 @@ impl Roles {
             administration: flags.api.enable_admin_api.then(|| Arc::new(administration) as Arc<dyn Administration>),
             cache: flags.api.cache(&process.memory),
             cors_origin: flags.api.cors_origin()?,
+            external_url: flags.web.external_url(),
             lifecycle_enabled: flags.config.enable_lifecycle,
             partial_response: flags.api.partial_response,
             remote_read: flags.api.raw_reads.remote_read(),

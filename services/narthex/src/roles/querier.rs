@@ -106,6 +106,7 @@ async fn start_role(node: &Node, flags: &QuerierFlags, values: FlagValues) -> an
         cors_origin,
         administration,
         lifecycle_enabled,
+        external_url: flags.node.web.external_url(),
         partial_response: flags.api.partial_response,
         ..flags.query.api_options(&active_config)
     };

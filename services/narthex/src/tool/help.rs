@@ -8,7 +8,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("Move data", &["export", "import", "push", "tsdb"]),
     ("Back up and recover", &["backup", "restore", "adopt", "accept-bucket", "removals"]),
     ("Query", &["query", "promql", "sql-view", "usage"]),
-    ("Check and test", &["check", "test"]),
+    ("Check and test", &["check", "test", "preview"]),
     ("Set up", &["token", "completions", "man-pages"]),
 ];
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use json::{NO_DATE, put_date, put_int, put_labels, put_list, put_number, put_text};
 use model::Matcher;
 use promql::numbers::format_e;
-use rules::{Alert, AlertingStatus, GroupStatus, RuleStatus, Timing};
+use rules::{Alert, AlertingStatus, EmptySelector, GroupStatus, RuleStatus, Timing};
 use sha2::{Digest, Sha256};
 
 use super::Api;
@@ -211,6 +211,7 @@ fn rule_bytes(rule: &RuleStatus, with_alerts: bool) -> usize {
         + rule.name.len()
         + rule.query.len()
         + map_bytes(&rule.labels)
+        + rule.empty_selectors.iter().map(|empty| ALERT_BYTES + empty.selector.len()).sum::<usize>()
         + rule.alerting.as_ref().map_or(0, of_alerting)
 }
 
@@ -218,7 +219,7 @@ fn alert_bytes(alert: &Alert) -> usize {
     ALERT_BYTES + alert.labels.as_packed().len() + map_bytes(&alert.annotations)
 }
 
-fn map_bytes(map: &BTreeMap<String, String>) -> usize {
+pub(super) fn map_bytes(map: &BTreeMap<String, String>) -> usize {
     map.iter().map(|(name, value)| name.len() + value.len() + r#""":"","#.len()).sum()
 }
 
@@ -297,9 +298,20 @@ fn put_rule(out: &mut Vec<u8>, rule: &RuleStatus, with_alerts: bool) {
     if let Some(error) = &rule.last_error {
         put_member(out, "lastError", error);
     }
+    if !rule.empty_selectors.is_empty() {
+        out.extend_from_slice(b",\"emptySelectors\":");
+        put_list(out, b"[]", &rule.empty_selectors, put_empty_selector);
+    }
     put_timing(out, rule.timing);
     put_member(out, "type", if rule.alerting.is_some() { "alerting" } else { "recording" });
     out.push(b'}');
+}
+
+fn put_empty_selector(out: &mut Vec<u8>, empty: &EmptySelector) {
+    out.extend_from_slice(b"{\"selector\":");
+    put_text(out, &empty.selector);
+    put_member(out, "since", &model::date::format(empty.since));
+    out.extend_from_slice(if empty.has_matched { b",\"hasMatched\":true}" } else { b",\"hasMatched\":false}" });
 }
 
 fn put_alert(out: &mut Vec<u8>, tenant: Option<&str>, alert: &Alert) {
@@ -329,7 +341,7 @@ fn put_timing(out: &mut Vec<u8>, timing: Option<Timing>) {
     }
 }
 
-fn put_map(out: &mut Vec<u8>, map: &BTreeMap<String, String>) {
+pub(super) fn put_map(out: &mut Vec<u8>, map: &BTreeMap<String, String>) {
     put_list(out, b"{}", map, |out, (name, value)| {
         put_text(out, name);
         out.push(b':');
@@ -338,7 +350,7 @@ fn put_map(out: &mut Vec<u8>, map: &BTreeMap<String, String>) {
 }
 
 /// Writes `,"name":"value"`.
-fn put_member(out: &mut Vec<u8>, name: &str, value: &str) {
+pub(super) fn put_member(out: &mut Vec<u8>, name: &str, value: &str) {
     out.push(b',');
     put_text(out, name);
     out.push(b':');

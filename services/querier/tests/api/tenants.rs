@@ -453,8 +453,9 @@ async fn a_query_that_reads_no_series_in_an_outage_fails_unless_partial_response
         let options = ApiOptions { partial_response: default, ..ApiOptions::default() };
         let router = api(&stores, evaluator(&stores, 4), options).router();
         // What counts is what was read, not whether the result is empty.
-        let asked = "query=absent(ALERTS)&match[]=ALERTS&time=0&start=0&end=9&step=9";
-        for route in ["query", "query_range", "series", "alerts/episodes"] {
+        let asked = "query=absent(ALERTS)&match[]=ALERTS&time=0&start=0&end=9&step=9\
+                     &group=%7Bname:+g,+rules:+[%7Balert:+A,+expr:+absent(ALERTS)%7D]%7D";
+        for route in ["query", "query_range", "series", "alerts/episodes", "rules/preview"] {
             let request = Request::get(format!("/api/v1/{route}?{asked}&partial_response={parameter}"));
             let (status, body) = send(&router, tenants, request.body(Body::empty()).unwrap()).await;
             let body = String::from_utf8(body).unwrap();

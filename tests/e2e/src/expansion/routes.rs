@@ -22,6 +22,7 @@ const ROUTES: &[(&str, &[Inputs])] = &[
     ("/api/v1/label/{name}/values", &[forms::selectors_in_url]),
     ("/federate", &[forms::selectors_in_url, forms::patterns_in_url]),
     ("/api/v1/rules", &[forms::selectors_in_url]),
+    ("/api/v1/rules/preview", &[rule_groups::previews]),
     ("/api/v1/targets/metadata", &[forms::patterns_in_url]),
     ("/api/v1/admin/tsdb/delete_series", &[forms::deletions]),
     ("/api/v1/read", &[reads::remote_read]),

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::forms::many_patterns;
+use super::forms::{FORM, many_patterns};
 use super::{Input, Request, Shape, list};
 
 /// The `rules` of each group, as YAML.
@@ -29,6 +29,18 @@ pub(super) fn groups(path: &str) -> Vec<Input> {
             posts.chain([evaluated, Request::get("/config/v1/rules")]).collect()
         };
         Input::many(name, requests).stored("/api/v1/alerts")
+    };
+    GROUPS.map(input).into()
+}
+
+/// The first group of each shape, for the last seconds.
+pub(super) fn previews(path: &str) -> Vec<Input> {
+    let input = |(name, groups): Shape<Vec<String>>| {
+        let path = path.to_owned();
+        Input::one(name, move |n| {
+            let group = harness::percent(&format!("name: g\ninterval: 1s\nrules: {}\n", groups(n)[0]));
+            Request::post(&path, FORM, format!("start={}&group={group}", harness::now_ms() / 1000 - 2))
+        })
     };
     GROUPS.map(input).into()
 }

@@ -150,6 +150,11 @@ fn reads_of(route: &str) -> Option<Vec<Read>> {
         }
         "alerts" => vec![get("", &["filed for WORD: VALUE", "stored for WORD"])],
         "alerts/episodes" => vec![get("", &["startsAt"])],
+        "rules/preview" => vec![get(
+            "start=NOW&end=NOW&group=%7Bname:+g,+interval:+1ms,+rules:+[%7Balert:+A,+expr:+sum(equal),+annotations:+\
+             %7Ba:+'%7B%7B$value%7D%7D'%7D%7D]%7D",
+            &["\"VALUE\""],
+        )],
         "alertmanagers" => vec![get("", &["alerts-WORD"])],
         "status/tsdb" => vec![get("limit=1000", &["only_WORD", "label_WORD", "value-WORD"])],
         "status/tsdb/blocks" => vec![get("", &["blocks"])],

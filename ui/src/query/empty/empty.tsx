@@ -14,8 +14,6 @@ interface EmptyProps {
 
 /** Says why there is no data, and offers the mended expression. */
 export function Empty({ expression, startMs, endMs, onAsk, onEnd }: EmptyProps) {
-  const reasons = useReasons(expression, endMs);
-  const apply = (fix: Fix) => ('endMs' in fix ? onEnd(fix.endMs) : onAsk(fix.expression));
   return (
     <div class="empty">
       <h2>
@@ -23,8 +21,30 @@ export function Empty({ expression, startMs, endMs, onAsk, onEnd }: EmptyProps) 
           ? `No data at ${formatClock(endMs)}`
           : `No data from ${formatDateTime(startMs)} to ${formatDateTime(endMs)}`}
       </h2>
+      <Reasons
+        expression={expression}
+        timeMs={endMs}
+        onAsk={onAsk}
+        onEnd={onEnd}
+        whenUnknown="The expression is valid, but no series matches it at the end of this time."
+      />
+    </div>
+  );
+}
+
+interface ReasonsProps extends Pick<EmptyProps, 'expression' | 'onAsk' | 'onEnd'> {
+  timeMs: number;
+  /** The text if no reason is found. */
+  whenUnknown?: string;
+}
+
+export function Reasons({ expression, timeMs, whenUnknown, onAsk, onEnd }: ReasonsProps) {
+  const reasons = useReasons(expression, timeMs);
+  const apply = (fix: Fix) => ('endMs' in fix ? onEnd(fix.endMs) : onAsk(fix.expression));
+  return (
+    <>
       {!reasons && <p class="quiet">Checking why …</p>}
-      {reasons?.length === 0 && <p>The expression is valid, but no series matches it at the end of this time.</p>}
+      {reasons?.length === 0 && whenUnknown && <p>{whenUnknown}</p>}
       {reasons?.map((reason) => (
         <div class="reason" key={reason.text + reason.code}>
           <p>
@@ -44,7 +64,7 @@ export function Empty({ expression, startMs, endMs, onAsk, onEnd }: EmptyProps) 
           </p>
         </div>
       ))}
-    </div>
+    </>
   );
 }
 

@@ -1,3 +1,4 @@
+import type { ComponentChildren } from 'preact';
 import { useMemo, useRef, useState } from 'preact/hooks';
 import { useElementWidth } from '../../components/element-width';
 import { useNarrowScreen } from '../../components/narrow-screen';
@@ -26,13 +27,14 @@ interface ResultProps {
   panel: Panel;
   onPanel: (changes: Partial<Panel>) => void;
   onRange: (range: TimeRange) => void;
+  belowChart?: ComponentChildren;
 }
 
 const CHART_HEIGHT = 340;
 const CHART_HEIGHT_NARROW = 240;
 
 /** The graph, and the table that is its legend. */
-export function Result({ answer, table, panel, onPanel, onRange }: ResultProps) {
+export function Result({ answer, table, panel, onPanel, onRange, belowChart }: ResultProps) {
   const box = useRef<HTMLDivElement>(null);
   const width = useElementWidth(box);
   const isNarrow = useNarrowScreen();
@@ -82,6 +84,7 @@ export function Result({ answer, table, panel, onPanel, onRange }: ResultProps) 
       {panel.showsExemplars && content && (
         <Exemplars expression={answer.expression} start={answer.start} end={answer.end} />
       )}
+      {belowChart}
       <Legend
         table={table}
         expression={answer.expression}

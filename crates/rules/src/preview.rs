@@ -1,0 +1,389 @@
+//! Finds the episodes that an alerting rule would have had, from the results of range queries.
+//!
+//! The transitions are those of [`Alert`]. A live evaluation expands all templates for each element. A preview expands
+//! labels once for a series unless they depend on the value or the time, and annotations once for an episode.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::iter::Peekable;
+use std::sync::Arc;
+
+use limits::Exceeded;
+use model::{DurationMs, FloatHistogram, Labels, METRIC_NAME, MatchOp, TimestampMs};
+use promql_engine::{QueryParams, RangeSeries, Reservation, VectorSample};
+use rule_status::{Alert, AlertState, TimeNs};
+use template::{ExternalUrl, Template};
+
+use crate::alerting::{Evaluation, TemplateContext};
+use crate::definition::{AlertingDefinition, GroupDefinition, NamedTemplate, RuleDefinition};
+use crate::empty_selectors::reads_alerts;
+use crate::error::RuleError;
+use crate::expansion::{EVALUATION_STEPS_MAX, Expansion};
+
+/// An alert, an episode or a series besides its texts.
+const ITEM_BYTES: usize = 512;
+
+/// The state of one alerting rule between the ranges that it is given.
+pub struct Preview {
+    templates: Templates,
+    slots: Vec<Slot>,
+    slot_by_labels: HashMap<Labels, usize>,
+    /// The slots that have an alert.
+    active: Vec<usize>,
+    /// The newest episodes, each with the element that made it fire.
+    episodes: VecDeque<(Episode, VectorSample)>,
+    episodes_max: usize,
+    last_at: TimeNs,
+    outcome: PreviewOutcome,
+}
+
+pub struct PreviewOptions {
+    pub external_url: ExternalUrl,
+    /// The query offset, if the group specifies none.
+    pub query_offset: DurationMs,
+    /// Older episodes are only counted.
+    pub episodes_max: usize,
+    /// Keeps the returned episodes.
+    pub memory: Reservation,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct PreviewOutcome {
+    /// Number of episodes, including those that are not listed.
+    pub firings: usize,
+    /// Sum of their lengths.
+    pub firing_time: DurationMs,
+    /// Newest first.
+    pub episodes: Vec<Episode>,
+    /// Number of evaluations that would have failed.
+    pub failures: usize,
+    pub first_failure: Option<(TimestampMs, RuleError)>,
+}
+
+/// A time in which one alert fires without a pause.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Episode {
+    pub labels: Labels,
+    /// As at `fired_at`.
+    pub annotations: BTreeMap<String, String>,
+    /// As at `fired_at`.
+    pub value: f64,
+    pub active_at: TimestampMs,
+    pub fired_at: TimestampMs,
+    /// `None` if the alert still fires after the last evaluation.
+    pub resolved_at: Option<TimestampMs>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum PreviewError {
+    #[error(transparent)]
+    Memory(#[from] Exceeded),
+    #[error("the templates of the rule take more than {EVALUATION_STEPS_MAX} steps: shorten the range")]
+    TemplateSteps,
+}
+
+/// The labels of an alert, and the alert while it is active.
+struct Slot {
+    labels: Labels,
+    alert: Option<Alert>,
+    /// The last evaluation that had an element with these labels.
+    seen_at: Option<TimeNs>,
+    /// While the alert fires: the number of its episode, and its start.
+    firing: Option<(usize, TimeNs)>,
+}
+
+type Point<'a> = (TimestampMs, f64, Option<&'a Arc<FloatHistogram>>);
+
+/// The remaining floats or histograms of a series.
+struct Cursor<'a> {
+    labels: &'a Labels,
+    points: Peekable<Box<dyn Iterator<Item = Point<'a>> + 'a>>,
+    /// The slot of the current point.
+    slot: Option<usize>,
+}
+
+/// Expands the templates of the rule within the limits of the preview.
+struct Templates {
+    group: Arc<GroupDefinition>,
+    rule: usize,
+    external_url: ExternalUrl,
+    query_offset: DurationMs,
+    steps: usize,
+    /// For slots and episodes.
+    bytes: usize,
+    memory: Reservation,
+}
+
+impl Preview {
+    /// `rule` is the index of an alerting rule. It starts without alerts, as if it had just been loaded.
+    pub fn new(group: Arc<GroupDefinition>, rule: usize, options: PreviewOptions) -> Preview {
+        let PreviewOptions { external_url, query_offset, episodes_max, memory } = options;
+        let query_offset = group.query_offset.unwrap_or(query_offset);
+        Preview {
+            templates: Templates { group, rule, external_url, query_offset, steps: 0, bytes: 0, memory },
+            slots: Vec::new(),
+            slot_by_labels: HashMap::new(),
+            active: Vec::new(),
+            episodes: VecDeque::new(),
+            episodes_max,
+            last_at: TimeNs::default(),
+            outcome: PreviewOutcome::default(),
+        }
+    }
+
+    /// The range query for `count` evaluations, of which the first is at `first`.
+    pub fn query(&self, first: TimestampMs, count: u64) -> QueryParams {
+        let interval = self.templates.group.interval;
+        let start = first - self.templates.query_offset;
+        QueryParams::range(start, start + DurationMs(interval.0 * (count.cast_signed() - 1)), interval)
+    }
+
+    /// Makes the evaluations of a [query](Preview::query) with its result. Queries must follow each other without gaps.
+    pub fn evaluate(&mut self, query: &QueryParams, result: &[RangeSeries]) -> Result<(), PreviewError> {
+        self.templates.reserve(result.len() * ITEM_BYTES)?;
+        let mut cursors: Vec<Cursor<'_>> = result.iter().flat_map(Cursor::of).collect();
+        let step_of = |at: TimestampMs| usize::try_from((at - query.start).0 / query.step.0).expect("in the range");
+        // For each step, the cursors whose next point is there.
+        let mut due = vec![Vec::new(); step_of(query.end) + 1];
+        for (index, cursor) in cursors.iter_mut().enumerate() {
+            if let Some((at, ..)) = cursor.points.peek() {
+                due[step_of(*at)].push(index);
+            }
+        }
+        let labels_vary = self.templates.definition().labels.values().any(|text| may_vary(text));
+        let mut present: Vec<usize> = Vec::new();
+        let mut asked_at = query.start;
+        for step in 0..due.len() {
+            let at = TimeNs::from(asked_at + self.templates.query_offset);
+            present.extend(std::mem::take(&mut due[step]));
+            for index in &present {
+                let cursor = &mut cursors[*index];
+                if labels_vary || cursor.slot.is_none() {
+                    cursor.slot = Some(self.slot_of(&cursor.element(), at)?);
+                }
+            }
+            self.evaluate_step(&mut cursors, &present, at)?;
+            asked_at = asked_at + query.step;
+            present.retain(|index| {
+                let points = &mut cursors[*index].points;
+                points.next();
+                let Some((next, ..)) = points.peek() else { return false };
+                if *next != asked_at {
+                    due[step_of(*next)].push(*index);
+                }
+                *next == asked_at
+            });
+        }
+        self.drop_inactive();
+        Ok(())
+    }
+
+    /// Records an evaluation that fails. Alerts keep their state.
+    pub fn fail(&mut self, at: TimestampMs, error: RuleError) {
+        self.last_at = TimeNs::from(at);
+        self.outcome.failures += 1;
+        self.outcome.first_failure.get_or_insert((at, error));
+    }
+
+    pub fn finish(mut self) -> Result<PreviewOutcome, PreviewError> {
+        for (_, fired_at) in self.slots.iter().filter_map(|slot| slot.firing) {
+            self.outcome.firing_time.0 += (self.last_at.to_ms() - fired_at.to_ms()).0;
+        }
+        let annotations = Arc::clone(&self.templates.alerting().annotation_templates);
+        for (mut episode, element) in self.episodes.into_iter().rev() {
+            let texts = self.templates.expand(&annotations, &element, TimeNs::from(episode.fired_at))?;
+            episode.annotations = annotations.iter().map(|template| template.name.clone()).zip(texts).collect();
+            let texts = episode.annotations.iter().map(|(name, text)| name.len() + text.len() + ITEM_BYTES / 8);
+            self.templates
+                .memory
+                .keep((ITEM_BYTES + episode.labels.as_packed().len() + texts.sum::<usize>()) as u64)?;
+            self.outcome.episodes.push(episode);
+        }
+        Ok(self.outcome)
+    }
+
+    fn slot_of(&mut self, element: &VectorSample, at: TimeNs) -> Result<usize, PreviewError> {
+        let labels = self.templates.labels(element, at)?;
+        if let Some(slot) = self.slot_by_labels.get(&labels) {
+            return Ok(*slot);
+        }
+        self.templates.reserve(ITEM_BYTES + labels.as_packed().len())?;
+        self.slot_by_labels.insert(labels.clone(), self.slots.len());
+        self.slots.push(Slot { labels, alert: None, seen_at: None, firing: None });
+        Ok(self.slots.len() - 1)
+    }
+
+    /// One evaluation, whose elements are the current points of the cursors in `present`.
+    fn evaluate_step(&mut self, cursors: &mut [Cursor<'_>], present: &[usize], at: TimeNs) -> Result<(), Exceeded> {
+        self.last_at = at;
+        let slot_of = |cursor: &Cursor<'_>| cursor.slot.expect("it was set for this step");
+        if present.iter().any(|index| self.slots[slot_of(&cursors[*index])].seen_at.replace(at) == Some(at)) {
+            self.fail(at.to_ms(), RuleError::DuplicateAlerts);
+            return Ok(());
+        }
+        self.change_alerts(present.iter().map(|index| slot_of(&cursors[*index])), at);
+        for index in present {
+            let cursor = &mut cursors[*index];
+            let slot = &self.slots[slot_of(cursor)];
+            if slot.firing.is_none() && slot.alert.as_ref().is_some_and(|alert| alert.state == AlertState::Firing) {
+                self.start_episode(slot_of(cursor), cursor.element(), at)?;
+            }
+        }
+        let oldest_listed = self.outcome.firings - self.episodes.len();
+        self.active.retain(|slot| {
+            let slot = &mut self.slots[*slot];
+            if slot.alert.is_none()
+                && let Some((number, fired_at)) = slot.firing.take()
+            {
+                self.outcome.firing_time.0 += (at.to_ms() - fired_at.to_ms()).0;
+                if let Some(index) = number.checked_sub(oldest_listed) {
+                    self.episodes[index].0.resolved_at = Some(at.to_ms());
+                }
+            }
+            slot.alert.is_some()
+        });
+        Ok(())
+    }
+
+    fn change_alerts(&mut self, seen: impl Iterator<Item = usize>, at: TimeNs) {
+        let delays = self.templates.alerting().delays();
+        let mut count = 0;
+        for index in seen {
+            let slot = &mut self.slots[index];
+            let alert = slot.alert.get_or_insert_with(|| {
+                self.active.push(index);
+                Alert::new(slot.labels.clone(), BTreeMap::new(), 0.0, at)
+            });
+            alert.keep_firing_since = None;
+            if alert.state == AlertState::Pending {
+                slot.alert = slot.alert.take().map(|alert| alert.held(delays, at));
+            }
+        }
+        for index in &self.active {
+            let slot = &mut self.slots[*index];
+            if slot.seen_at != Some(at) {
+                slot.alert = slot.alert.take().and_then(|alert| alert.unseen(delays, at)).filter(Alert::is_active);
+            }
+            count += usize::from(slot.alert.is_some());
+        }
+        if let Err(error) = self.templates.group.check_limit(count, "alerts") {
+            self.active.iter().for_each(|index| self.slots[*index].alert = None);
+            self.fail(at.to_ms(), error);
+        }
+    }
+
+    fn start_episode(&mut self, slot: usize, element: VectorSample, at: TimeNs) -> Result<(), Exceeded> {
+        let slot = &mut self.slots[slot];
+        slot.firing = Some((self.outcome.firings, at));
+        self.outcome.firings += 1;
+        let episode = Episode {
+            labels: slot.labels.clone(),
+            annotations: BTreeMap::new(),
+            value: element.value,
+            active_at: slot.alert.as_ref().map_or(at, |alert| alert.active_at).to_ms(),
+            fired_at: at.to_ms(),
+            resolved_at: None,
+        };
+        let listed = (episode, element);
+        self.templates.reserve(episode_bytes(&listed))?;
+        self.episodes.push_back(listed);
+        if self.episodes.len() > self.episodes_max {
+            self.templates.bytes -= self.episodes.pop_front().as_ref().map_or(0, episode_bytes);
+        }
+        Ok(())
+    }
+
+    fn drop_inactive(&mut self) {
+        self.slots.retain(|slot| slot.alert.is_some());
+        self.active = (0..self.slots.len()).collect();
+        self.slot_by_labels = self.slots.iter().map(|slot| slot.labels.clone()).zip(0..).collect();
+        let slots: usize = self.slots.iter().map(|slot| ITEM_BYTES + slot.labels.as_packed().len()).sum();
+        self.templates.bytes = slots + self.episodes.iter().map(episode_bytes).sum::<usize>();
+    }
+}
+
+impl RuleDefinition {
+    /// The names of the metrics that the rule reads, except for the series of alerts.
+    pub fn metric_names(&self) -> BTreeSet<&str> {
+        let selectors = self.expr.selectors().into_iter().filter(|selector| !reads_alerts(selector));
+        let matchers = selectors.flat_map(|selector| &selector.matchers);
+        matchers.filter(|m| m.name() == METRIC_NAME && m.op() == MatchOp::Equal).map(|m| m.value()).collect()
+    }
+
+    /// Whether a step of a range query can differ from an instant query, unless it is the only step.
+    pub fn depends_on_range(&self) -> bool {
+        ["start()", "end()", "range()"].iter().any(|call| self.query.contains(call))
+    }
+}
+
+impl<'a> Cursor<'a> {
+    fn of(RangeSeries { labels, points }: &'a RangeSeries) -> [Cursor<'a>; 2] {
+        let floats: Box<dyn Iterator<Item = Point<'a>>> = Box::new(points.iter().map(|(at, value)| (at, value, None)));
+        let histograms = Box::new(points.histograms().map(|(at, histogram)| (at, 0.0, Some(histogram))));
+        [floats, histograms].map(|points| Cursor { labels, points: points.peekable(), slot: None })
+    }
+
+    fn element(&mut self) -> VectorSample {
+        let (_, value, histogram) = *self.points.peek().expect("a present cursor has a point");
+        VectorSample { labels: self.labels.clone(), value, histogram: histogram.cloned() }
+    }
+}
+
+impl Templates {
+    fn definition(&self) -> &RuleDefinition {
+        &self.group.rules[self.rule]
+    }
+
+    fn alerting(&self) -> &AlertingDefinition {
+        self.definition().alerting().expect("only alerting rules have previews")
+    }
+
+    fn reserve(&mut self, more_bytes: usize) -> Result<(), Exceeded> {
+        self.bytes += more_bytes;
+        self.memory.grow_to(self.bytes as u64)
+    }
+
+    fn labels(&mut self, element: &VectorSample, at: TimeNs) -> Result<Labels, PreviewError> {
+        let texts = self.expand(&Arc::clone(&self.alerting().label_templates), element, at)?;
+        let evaluation = Evaluation { rule: self.definition(), alerting: self.alerting(), at };
+        Ok(evaluation.labels_of(element, &mut texts.into_iter()))
+    }
+
+    fn expand(
+        &mut self,
+        templates: &[NamedTemplate],
+        element: &VectorSample,
+        at: TimeNs,
+    ) -> Result<Vec<String>, PreviewError> {
+        let query = |_: &str| Err("a preview evaluates no queries of templates".to_owned());
+        let outside = TemplateContext { external_url: &self.external_url, query: &query, on_expanded: &drop };
+        let expansion = Expansion { group: &self.group, rule: self.rule, at, outside };
+        let mut texts = Vec::with_capacity(templates.len());
+        let mut bytes = self.bytes;
+        for template in templates {
+            let mut text = expansion.expand(template, element, &mut self.steps);
+            if self.steps > EVALUATION_STEPS_MAX {
+                return Err(PreviewError::TemplateSteps);
+            }
+            text.shrink_to_fit();
+            bytes += text.len() + template.template.as_ref().map_or(0, Template::regexp_bytes);
+            self.memory.grow_to(bytes as u64)?;
+            texts.push(text);
+        }
+        Ok(texts)
+    }
+}
+
+fn episode_bytes((episode, element): &(Episode, VectorSample)) -> usize {
+    ITEM_BYTES + episode.labels.as_packed().len() + element.labels.as_packed().len()
+}
+
+/// Whether a template may give different texts for the points of one series. `.` and `$` contain the value.
+/// Text after the first action counts too, which only costs time.
+fn may_vary(template: &str) -> bool {
+    let actions = template.split_once("{{").map_or("", |(_, actions)| actions);
+    let mut words = actions.split(|c: char| !c.is_alphanumeric() && !"_.$".contains(c));
+    words.any(|word| matches!(word, "." | "$" | "now") || word.contains("$value") || word.contains(".Value"))
+}
+
+#[cfg(test)]
+mod tests;

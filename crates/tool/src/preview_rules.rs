@@ -1,0 +1,226 @@
+//! `narthex tool preview rules`: how often the alerts of rule files would have fired, beside the loaded rules.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use config::rule_files::{Rule, RuleChecks, RuleGroup, RuleKind, parse_rules};
+use model::{DurationMs, TimestampMs};
+use promql::parse_expr;
+use rules::LoadOptions;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::console::{Console, Outcome};
+use crate::files;
+use crate::query::{self, Client, Fields};
+use crate::usage::printable;
+
+pub struct PreviewRules {
+    pub url: String,
+    pub files: Vec<String>,
+    pub load: LoadOptions,
+    pub start: TimestampMs,
+    pub end: TimestampMs,
+    pub prints_json: bool,
+    /// An alert that fires more often makes the exit code 3.
+    pub firings_max: Option<u64>,
+}
+
+/// The groups of `/api/v1/rules`.
+#[derive(Deserialize)]
+struct LoadedGroup {
+    name: String,
+    interval: f64,
+    limit: i64,
+    rules: Vec<LoadedRule>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct LoadedRule {
+    name: String,
+    query: String,
+    duration: f64,
+    keep_firing_for: f64,
+    labels: BTreeMap<String, String>,
+}
+
+/// The server's answer for one rule.
+#[derive(Clone)]
+struct Preview {
+    interval: DurationMs,
+    firings: u64,
+    firing_seconds: f64,
+    json: Value,
+    warnings: Vec<String>,
+}
+
+impl PreviewRules {
+    pub fn run(&self, send: Client<'_>, console: &mut Console<'_>) -> io::Result<Outcome> {
+        let groups = match self.read_files() {
+            Ok(groups) => groups,
+            Err(problem) => return console.fail(problem),
+        };
+        let mut warned = BTreeSet::new();
+        let loaded = match self.loaded_groups(send) {
+            Ok((loaded, warnings)) => warn(&warnings, &mut warned, console).map(|()| loaded)?,
+            Err(problem) => return console.fail(format!("list the loaded rules: {problem}")),
+        };
+        let mut outcome = Outcome::Good;
+        let mut listed = Vec::new();
+        for (file, group) in &groups {
+            for rule in group.rules.iter().filter(|rule| matches!(rule.kind, RuleKind::Alerting { .. })) {
+                let name = printable(rule.name());
+                let (new, old) = match self.compare(group, rule, &loaded, send) {
+                    Ok(previews) => previews,
+                    Err(problem) => {
+                        outcome = console.fail(format!("{file}: {name}: {}", printable(&problem)))?;
+                        continue;
+                    }
+                };
+                warn(&new.warnings, &mut warned, console)?;
+                if !self.prints_json {
+                    writeln!(console.out, "{name}: {}", summary(&new, old.as_ref()))?;
+                }
+                if let Some(max) = self.firings_max.filter(|max| new.firings > *max) {
+                    writeln!(console.err, "{file}: {name} would have fired more often than --max-firings={max}")?;
+                    outcome = if outcome == Outcome::Failed { outcome } else { Outcome::Lint };
+                }
+                let old = old.map(|old| json!({"firings": old.firings, "firingSeconds": old.firing_seconds}));
+                listed.push(
+                    json!({"file": file, "group": group.name, "preview": new.json, "loaded": old, "warnings": new.warnings}),
+                );
+            }
+        }
+        if self.prints_json {
+            writeln!(console.out, "{}", Value::Array(listed))?;
+        } else if listed.is_empty() && outcome == Outcome::Good {
+            writeln!(console.err, "the files have no alerting rules")?;
+        }
+        Ok(outcome)
+    }
+
+    fn read_files(&self) -> Result<Vec<(&str, RuleGroup)>, String> {
+        let mut groups = Vec::new();
+        for file in &self.files {
+            let text = files::read(file)?;
+            let parsed = rules::load(file, &text, &self.load).and_then(|_| parse_rules(file, &text, &RuleChecks::NONE));
+            let parsed = parsed.map_err(|errors| Vec::from_iter(errors.iter().map(ToString::to_string)).join("\n"))?;
+            groups.extend(parsed.groups.into_iter().map(|group| (file.as_str(), group)));
+        }
+        Ok(groups)
+    }
+
+    fn loaded_groups(&self, send: Client<'_>) -> Result<(Vec<LoadedGroup>, Vec<String>), String> {
+        let fields: Fields = vec![("type", "alert".to_owned()), ("exclude_alerts", "true".to_owned())];
+        let (mut data, warnings) = query::get(&self.url, "/api/v1/rules", &fields, send)?;
+        let groups = data.get_mut("groups").map(Value::take).unwrap_or_default();
+        Ok((serde_json::from_value(groups).map_err(|e| format!("bad_response: {e}"))?, warnings))
+    }
+
+    /// The previews of the rule, and of the loaded rule of its name. Among several, equal labels and then an equal name
+    /// of the group decide.
+    fn compare(
+        &self,
+        group: &RuleGroup,
+        rule: &Rule,
+        loaded: &[LoadedGroup],
+        send: Client<'_>,
+    ) -> Result<(Preview, Option<Preview>), String> {
+        let labels = group.labels_of(rule);
+        let alone = |rule, interval, limit| RuleGroup {
+            name: group.name.clone(),
+            interval,
+            query_offset: group.query_offset,
+            limit,
+            labels: BTreeMap::new(),
+            rules: vec![rule],
+        };
+        let new_rule = Rule { labels: labels.clone(), ..rule.clone() };
+        let new = self.preview(&alone(new_rule.clone(), group.interval, group.limit), send)?;
+        let all = loaded.iter().flat_map(|group| group.rules.iter().map(move |rule| (group, rule)));
+        let named = all.filter(|(_, old)| old.name == rule.name());
+        let nearest = named.min_by_key(|(old_group, old)| (old.labels != labels, old_group.name != group.name));
+        let Some((old_group, old)) = nearest else { return Ok((new, None)) };
+        let interval = duration(old_group.interval);
+        let old = old.to_rule();
+        let is_unchanged = self.without_annotations(new_rule) == old && new.interval == interval;
+        let old = match is_unchanged && group.limit == old_group.limit {
+            true => new.clone(),
+            false => (self.preview(&alone(old, Some(interval), old_group.limit), send))
+                .map_err(|problem| format!("the loaded rule: {problem}"))?,
+        };
+        Ok((new, Some(old)))
+    }
+
+    /// The rule as [`LoadedRule::to_rule`] would return it.
+    fn without_annotations(&self, mut rule: Rule) -> Rule {
+        rule.expr = parse_expr(&rule.expr, &self.load.promql).expect("the file was checked").to_string();
+        if let RuleKind::Alerting { annotations, .. } = &mut rule.kind {
+            annotations.clear();
+        }
+        rule
+    }
+
+    /// Each rule has a request of its own, and so the whole timeout of a query.
+    fn preview(&self, group: &RuleGroup, send: Client<'_>) -> Result<Preview, String> {
+        let [start, end] = [self.start, self.end].map(|time| query::shown(query::seconds(time.0)));
+        let fields: Fields = vec![("group", group.to_yaml()), ("start", start), ("end", end)];
+        let answered = query::post(&self.url, "/api/v1/rules/preview", &fields, send);
+        let (data, warnings) =
+            answered.map_err(|problem| match problem.starts_with("client_error: client error: 404") {
+                true => {
+                    "the server has no previews; it must be one process or a querier, as new as this program".to_owned()
+                }
+                false => problem,
+            })?;
+        let json = data["rules"][0].clone();
+        match (data["interval"].as_f64(), json["firings"].as_u64(), json["firingSeconds"].as_f64()) {
+            (Some(interval), Some(firings), Some(firing_seconds)) => {
+                Ok(Preview { interval: duration(interval), firings, firing_seconds, json, warnings })
+            }
+            _ => Err("bad_response: the answer is no preview".to_owned()),
+        }
+    }
+}
+
+impl LoadedRule {
+    fn to_rule(&self) -> Rule {
+        let kind = RuleKind::Alerting {
+            alert: self.name.clone(),
+            hold: duration(self.duration),
+            keep_firing_for: duration(self.keep_firing_for),
+            annotations: BTreeMap::new(),
+        };
+        Rule { kind, expr: self.query.clone(), labels: self.labels.clone() }
+    }
+}
+
+/// Prints the warnings that are not in `warned` yet.
+fn warn(warnings: &[String], warned: &mut BTreeSet<String>, console: &mut Console<'_>) -> io::Result<()> {
+    let mut new = warnings.iter().filter(|warning| warned.insert((*warning).clone()));
+    new.try_for_each(|warning| writeln!(console.err, "warning: {}", printable(warning)))
+}
+
+/// `14 times, now 3; for 3h in all, now 20m`
+fn summary(new: &Preview, old: Option<&Preview>) -> String {
+    let times = match new.firings {
+        0 => "never".to_owned(),
+        1 => "once".to_owned(),
+        count => format!("{count} times"),
+    };
+    let length = duration(new.firing_seconds);
+    match old {
+        None if new.firings == 0 => format!("{times}, not loaded"),
+        None => format!("{times}, not loaded; for {length} in all"),
+        Some(old) if new.firings == 0 => format!("{times}, now {}", old.firings),
+        Some(old) => {
+            format!("{times}, now {}; for {length} in all, now {}", old.firings, duration(old.firing_seconds))
+        }
+    }
+}
+
+#[expect(clippy::cast_possible_truncation, reason = "the server has written milliseconds")]
+fn duration(seconds: f64) -> DurationMs {
+    DurationMs((seconds * 1000.0).round() as i64)
+}

@@ -1,0 +1,71 @@
+//! `narthex tool preview`: the command line.
+
+use std::io;
+
+use clap::{Args, Subcommand, ValueEnum};
+use model::TimestampMs;
+use process::clock;
+use promql::ParseOptions;
+use rules::LoadOptions;
+use tool::preview_rules::PreviewRules;
+use tool::{Console, Outcome};
+
+use super::connection::{ConnectionFlags, QUERY_TIMEOUT};
+
+#[derive(Subcommand, Debug, Clone)]
+pub(super) enum Preview {
+    /// Shows how often each alert of rule files would have fired, and how often the loaded rule of its name.
+    Rules(RulesFlags),
+}
+
+#[derive(Args, Debug, Clone)]
+pub(super) struct RulesFlags {
+    /// The rule files.
+    #[arg(value_name = "FILE", required = true)]
+    files: Vec<String>,
+    /// The server: one process, or a querier.
+    #[arg(long = "url", value_name = "URL", default_value = "http://localhost:9090")]
+    url: String,
+    /// The start of the range: -30d, 2026-01-31, a date of RFC 3339, or seconds since 1970.
+    #[arg(long = "start", value_name = "TIME", default_value = "-7d", allow_hyphen_values = true, value_parser = time)]
+    start: TimestampMs,
+    /// The end of the range.
+    #[arg(long = "end", value_name = "TIME", default_value = "now", allow_hyphen_values = true, value_parser = time)]
+    end: TimestampMs,
+    /// The form of the output. JSON also lists the episodes.
+    #[arg(long = "format", short = 'o', value_name = "FORMAT", default_value = "text")]
+    format: Format,
+    /// Makes the exit code 3 if an alert would have fired more often.
+    #[arg(long = "max-firings", value_name = "N")]
+    max_firings: Option<u64>,
+    #[command(flatten)]
+    connection: ConnectionFlags,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Format {
+    Text,
+    Json,
+}
+
+impl Preview {
+    pub(super) fn run(&self, promql: ParseOptions, console: &mut Console<'_>) -> io::Result<Outcome> {
+        let Preview::Rules(flags) = self;
+        let preview = PreviewRules {
+            url: flags.url.clone(),
+            files: flags.files.clone(),
+            load: LoadOptions { promql, ..LoadOptions::default() },
+            start: flags.start,
+            end: flags.end,
+            prints_json: flags.format == Format::Json,
+            firings_max: flags.max_firings,
+        };
+        flags
+            .connection
+            .with(&[], QUERY_TIMEOUT, console, |server, console| preview.run(&|call| server.send(call), console))
+    }
+}
+
+fn time(text: &str) -> Result<TimestampMs, transfer::TimeError> {
+    transfer::parse_time(text, clock::now())
+}

@@ -1,0 +1,101 @@
+//! Previews of rules. The crate `rules` compares their episodes with those of live evaluations.
+
+use std::net::SocketAddr;
+
+use querier::ApiOptions;
+use serde_json::{Value, json};
+
+use crate::global_view::store;
+use crate::store::MemoryStore;
+use crate::{client, start_with};
+
+async fn preview(address: SocketAddr, rules: &str, parameters: &str) -> Value {
+    let group = format!("{{name: g, interval: 10s, rules: [{rules}]}}");
+    let form = format!("{parameters}&group={}", harness::percent(&group));
+    let headers = [("Content-Type", "application/x-www-form-urlencoded")];
+    let answer = client::send(address, "POST", "/api/v1/rules/preview", &headers, form.as_bytes()).await;
+    serde_json::from_slice(&answer.body).unwrap()
+}
+
+#[tokio::test]
+async fn a_preview_lists_the_newest_episodes_and_counts_all() {
+    let options = ApiOptions { external_url: "http://n/".to_owned(), ..ApiOptions::default() };
+    let (address, _) = start_with(store(&[r#"m{q="a"} 0 1 2 3 0 0 0 4 0 5 6 7"#]), options).await;
+    let rules = "{record: r, expr: m}, {alert: A, expr: m > 0, for: 10s, labels: {l: 'of {{ $labels.q }}'}, \
+                 annotations: {t: '{{ $value }} at {{ $externalURL }}'}}";
+    let episode = json!({
+        "labels": {"alertname": "A", "l": "of a", "q": "a"}, "annotations": {"t": "6 at http://n"}, "value": "6e+00",
+        "activeAt": "1970-01-01T00:01:30Z", "startsAt": "1970-01-01T00:01:40Z", "endsAt": null,
+    });
+    let rule = json!({"name": "A", "firings": 2, "firingSeconds": 30, "failedEvaluations": 0, "episodes": [episode]});
+    let data = json!({"interval": 10, "start": "1970-01-01T00:00:10Z", "end": "1970-01-01T00:01:50Z", "rules": [rule]});
+    assert_eq!(preview(address, rules, "start=1&end=119&limit=1").await, json!({"status": "success", "data": data}));
+}
+
+#[tokio::test]
+async fn thirty_days_at_30_seconds_fit_the_limits_of_a_query() {
+    let mut stored = MemoryStore::default();
+    // It fires for an hour each day, also across the ends of queries.
+    stored.load_series(&format!("m{}", " 1 0x22".repeat(30)), 0, 3_600_000);
+    for samples_max in [50_000_000, 3000] {
+        let query_limits = promql_engine::Limits { samples_max, ..Default::default() };
+        let (address, _) = start_with(stored.clone(), ApiOptions { query_limits, ..ApiOptions::default() }).await;
+        let group = harness::percent("{name: g, interval: 30s, rules: [{alert: A, expr: m > 0, for: 10m}]}");
+        let target = format!("/api/v1/rules/preview?start=0&end=2591999&lookback_delta=1h&group={group}");
+        let answer: Value =
+            serde_json::from_slice(&client::send(address, "GET", &target, &[], b"").await.body).unwrap();
+        let rule = &answer["data"]["rules"][0];
+        assert_eq!([&rule["firings"], &rule["firingSeconds"]], [30, 30 * 50 * 60], "{answer}");
+    }
+}
+
+#[tokio::test]
+async fn failed_evaluations_and_metrics_that_did_not_exist_are_warnings() {
+    let stored = store(&[r#"m{q="a"} 1x9"#, r#"d{n="1"} 1x9"#, r#"d{n="2"} _x4 1 1 stale"#, "job:late _x5 1x4"]);
+    let (address, _) = start_with(stored, ApiOptions::default()).await;
+    let recorded = ": a preview reads only stored series, and evaluates no recording rule";
+    let late =
+        format!("job:late did not exist yet at the start, and was first found at 1970-01-01T00:00:50.4Z{recorded}");
+    for (rules, firings, warning) in [
+        ("{alert: A, expr: m * on () d}", 1, "2 evaluations of A would have failed, the first at 1970-01-01T00:00:40Z"),
+        ("{alert: A, expr: 'job:late'}", 1, &late),
+        ("{record: r, expr: m}, {alert: A, expr: r}", 0, &format!("r was not found in this range{recorded}")),
+        ("{alert: A, expr: m, annotations: {a: '{{ query \"m\" }}'}}", 1, "a preview evaluates no queries"),
+        // In a rule, `end()` is the time of each evaluation.
+        ("{alert: A, expr: 'count(d @ end()) == 2'}", 1, ""),
+    ] {
+        let answer = preview(address, rules, "start=0&end=90").await;
+        assert_eq!(answer["data"]["rules"][0]["firings"], firings, "{answer}");
+        let found = answer["warnings"][0].as_str().unwrap_or_default();
+        assert!(found.starts_with(warning) && found.is_empty() == warning.is_empty(), "{answer}");
+    }
+}
+
+#[tokio::test]
+async fn a_rule_that_always_fails_is_refused() {
+    let (address, _) = start_with(store(&[r#"d{n="1"} 1"#, r#"d{n="2"} 1"#]), ApiOptions::default()).await;
+    let answer = preview(address, "{alert: A, expr: d * on () d}", "start=0&end=10010&lookback_delta=1d").await;
+    assert!(answer["error"].as_str().unwrap().contains("duplicate series"), "{answer}");
+}
+
+#[tokio::test]
+async fn bad_requests_name_their_mistake() {
+    let query_limits = promql_engine::Limits { samples_max: 1, ..Default::default() };
+    let options = ApiOptions { query_limits, ..ApiOptions::default() };
+    let (address, _) = start_with(store(&[r#"m{q="a"} 1x9"#, r#"m{q="b"} 1x9"#]), options).await;
+    let good = "{alert: A, expr: m}";
+    for (rules, parameters, error) in [
+        ("{alert: A, expr: 'm >'}", "start=0&end=9", "rule 1, \"A\": could not parse expression"),
+        ("{alert: A, expr: 'm[1m]'}", "start=0&end=9", "invalid expression type"),
+        (&" ".repeat(128 << 10), "start=0&end=9", "more than 131072 bytes"),
+        (good, "end=9", "invalid parameter \"start\""),
+        (good, "start=-1&end=9", "between 1970 and 2262"),
+        (good, "start=1&end=9", "the range has no evaluation at an interval of 10s"),
+        (good, "start=0&end=11000000", "more than 1100000 evaluations"),
+        (good, "start=0&end=90", "too many samples"),
+        (good, "start=0&end=90&timeout=0.000001", "timed out"),
+    ] {
+        let answer = preview(address, rules, parameters).await;
+        assert!(answer["error"].as_str().is_some_and(|text| text.contains(error)), "{parameters}: {answer}");
+    }
+}

@@ -1,0 +1,80 @@
+//! Previews of alerts, and rules that read nothing, in a cluster.
+
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use e2e::cluster::{Cluster, PATIENCE};
+use e2e::write::Series;
+use e2e::{released, wait};
+use harness::now_ms;
+use serde_json::Value;
+
+const RULES: &str = "groups: [{name: g, interval: 1s, rules: [{alert: Long, expr: 'queue{a=\"b\"} > 5', for: 3m}]}]";
+const METRIC: &str = "narthex_ruler_selector_empty_since_timestamp_seconds";
+
+fn start(cluster: &mut Cluster, folder: &std::path::Path) -> Result<()> {
+    std::fs::write(folder.join("rules.yml"), RULES)?;
+    std::fs::write(folder.join("rulers.yml"), "rule_files: [rules.yml]")?;
+    cluster.flag("ruler-1", format!("--config.file={}", folder.join("rulers.yml").display()));
+    cluster.start_all()
+}
+
+/// Waits until the rule was evaluated, and the querier shows this as its first empty selector.
+fn until_empty(cluster: &Cluster, querier: &str, expected: Option<&str>) -> Result<Value> {
+    wait::until_ok("the rule has its empty selectors", PATIENCE, || {
+        let rule = cluster.data_of(querier, "/api/v1/rules")?["groups"][0]["rules"][0].clone();
+        ensure!(rule["health"] == "ok" && rule["emptySelectors"][0]["selector"].as_str() == expected, "{rule}");
+        Ok(rule)
+    })
+}
+
+#[test]
+fn a_rule_names_its_empty_selector_until_series_come_and_is_compared_with_a_changed_one() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    start(&mut cluster, folder.path())?;
+    let rule = until_empty(&cluster, "querier-1", Some("queue{a=\"b\"}"))?;
+    ensure!(rule["emptySelectors"][0]["hasMatched"] == false, "{rule}");
+    let metrics = cluster.text("ruler-1", "/metrics")?;
+    ensure!(metrics.contains(r#"rule="Long",selector="queue{a=\"b\"}"} 1"#), "{metrics}");
+
+    let now = now_ms() / 1000 * 1000;
+    let lengths = [0, 9, 9, 0, 9, 9, 9, 9, 9, 0, 0];
+    let samples = (-10..).zip(lengths).map(|(minute, length)| (now + minute * 60_000, f64::from(length))).collect();
+    cluster.write("querier-1", &[Series { samples, ..Series::new("queue", &[("a", "b")]) }])?;
+    until_empty(&cluster, "querier-1", None)?;
+    ensure!(!cluster.text("ruler-1", "/metrics")?.contains(&format!("{METRIC}{{")));
+
+    let changed = folder.path().join("changed.yml");
+    std::fs::write(&changed, RULES.replace("3m", "1m"))?;
+    let url = format!("--url=http://{}", cluster.http("querier-1"));
+    let arguments = ["tool", "preview", "rules", &url, "--start=-20m", "--max-firings=1"];
+    let output = Command::new(cluster.program()).args(arguments).arg(&changed).output()?;
+    ensure!(output.stdout == b"Long: 2 times, now 1; for 5m in all, now 2m\n", "{output:?}");
+    ensure!(output.status.code() == Some(3), "{output:?}");
+    ensure!(String::from_utf8_lossy(&output.stderr).contains("queue did not exist yet"), "{output:?}");
+    Ok(())
+}
+
+#[test]
+fn the_status_of_rules_travels_to_and_from_a_version_without_empty_selectors() -> Result<()> {
+    let Some(released) = released::newest_without("--storage.removal-delay")? else { return Ok(()) };
+    let folder = tempfile::tempdir()?;
+    let old = released.unpack_program(folder.path())?;
+    let new = Cluster::new(folder.path(), 0)?.program().to_owned();
+    let mut cluster = Cluster::of_program(&old, folder.path(), 1)?;
+    cluster.flag("ruler-1", "--cluster.replication-factor=1".to_owned());
+    cluster.flag("ruler-1", "--cluster.bootstrap-ingesters=1".to_owned());
+    cluster.add("ingester", "z1")?;
+    let old_querier = cluster.add("querier", "z1")?;
+    let new_querier = cluster.add("querier", "z1")?;
+    cluster.run_by(&new_querier, new.clone());
+    start(&mut cluster, folder.path())?;
+    until_empty(&cluster, &new_querier, None)?;
+
+    cluster.stop("ruler-1")?;
+    cluster.run_by("ruler-1", new);
+    cluster.start("ruler-1")?;
+    until_empty(&cluster, &new_querier, Some("queue{a=\"b\"}"))?;
+    until_empty(&cluster, &old_querier, None).map(drop)
+}
