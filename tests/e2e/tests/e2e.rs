@@ -58,6 +58,7 @@ mod own_status;
 mod page;
 mod pairs;
 mod parquet;
+mod preview;
 mod problems;
 mod remote_write;
 mod restart;

@@ -93,6 +93,7 @@ pub(super) async fn add(node: &mut Node, flags: &QuerierFlags) -> anyhow::Result
         cors_origin,
         administration,
         lifecycle_enabled,
+        external_url: flags.node.web.external_url(),
         partial_response: flags.api.partial_response,
         external,
         remote_read: flags.api.raw_reads.remote_read(),
