@@ -39,6 +39,10 @@ scrape_configs:
   - job_name: shop
     metrics_path: /shop
     static_configs: [{ targets: ["127.0.0.1:${port}"] }]
+  - job_name: shop-again
+    metrics_path: /shop
+    static_configs: [{ targets: ["127.0.0.1:${port}"] }]
+    metric_relabel_configs: [{ action: drop }]
   - job_name: unwanted
     static_configs: [{ targets: ["127.0.0.1:${port}"] }]
     relabel_configs: [{ action: drop }]
@@ -109,6 +113,14 @@ check('opens a target that is down and reads its error', async (page, { url }) =
   await page.getByRole('row', { name: `127.0.0.1:${CLOSED_PORT}` }).click();
   await see(page, 'nothing listens on this port');
   await see(page, /^Get "http.*connection refused/);
+});
+
+check('sees two jobs that scrape one URL, but not those that share only an address', async (page, { url }) => {
+  await page.goto(`${url}targets`);
+  await see(page, '1 URL is scraped by more than one job');
+  await page.getByRole('row', { name: 'shop, shop-again 1' }).click();
+  await page.getByRole('row', { name: /^Up shop-again 127.0.0.1/ }).waitFor();
+  await page.getByRole('row', { name: /^Up shop 127.0.0.1/ }).waitFor();
 });
 
 check('sees which rule dropped a target', async (page, { url }) => {

@@ -93,6 +93,7 @@ check('lists 3,000 targets by cause, and filters them while typing', async (page
     await page.goto(`${url}targets`);
     await see(page, '50 of 3,000 targets are down.');
     await page.getByRole('row', { name: /Timeout/ }).waitFor();
+    assert.equal(await page.getByText('Scraped twice').count(), 0);
     await page.locator('.filter').pressSequentially('zone=zone-b host-0001', { delay: 20 });
     await page.waitForFunction(() => document.querySelectorAll('.body .row').length === 1);
     assert.equal(await page.inputValue('.filter'), 'zone=zone-b host-0001');

@@ -5,6 +5,7 @@ import { State } from '../components/state';
 import { formatElapsed } from '../format/duration';
 import { formatInteger } from '../format/number';
 import { causeOf, type Cause } from './scrape-error';
+import { SharedUrls } from './shared-urls';
 import { TargetRows } from './target-rows';
 import { groupBy, isDown, type Target } from './targets-response';
 
@@ -55,6 +56,7 @@ export function JobsView({ targets }: { targets: Target[] }) {
           />
         </>
       )}
+      <SharedUrls targets={targets} />
       <h2>Jobs</h2>
       <Rows
         name="Jobs"

@@ -33,9 +33,9 @@ export interface TargetsResponse {
   droppedTargetCounts: Record<string, number>;
 }
 
-/** Several targets may have one address. */
-export function keyOfTarget({ scrapeUrl, labels }: Target): string {
-  return `${scrapeUrl} ${JSON.stringify(labels)}`;
+/** Several targets may have one address, and those of different jobs even the same labels. */
+export function keyOfTarget({ scrapePool, scrapeUrl, labels }: Target): string {
+  return `${scrapePool} ${scrapeUrl} ${JSON.stringify(labels)}`;
 }
 
 export function isDown(target: Target): boolean {
