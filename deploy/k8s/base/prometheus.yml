@@ -10,6 +10,7 @@ rule_files: ["*.rules.yml"]
 #   alertmanagers:
 #   - kubernetes_sd_configs: [{role: pod, namespaces: {names: [monitoring]}}]
 
+# With monitors, delete the jobs whose targets a monitor has too: they would be scraped twice, and sums would double.
 scrape_configs:
 # Narthex itself.
 - job_name: narthex
@@ -54,6 +55,11 @@ scrape_configs:
     regex: ;.+;(.+)
     target_label: container
   - {source_labels: [__meta_kubernetes_pod_node_name], target_label: node}
+  # The series of kube-state-metrics have these labels themselves, for the objects that they describe.
+  - {source_labels: &app [__meta_kubernetes_pod_label_app_kubernetes_io_name], regex: kube-state-metrics, target_label: namespace, replacement: ""}
+  - {source_labels: *app, regex: kube-state-metrics, target_label: pod, replacement: ""}
+  - {source_labels: *app, regex: kube-state-metrics, target_label: container, replacement: ""}
+  - {source_labels: *app, regex: kube-state-metrics, target_label: node, replacement: ""}
 
 # Each node: its kubelet, and with metrics of all containers.
 - job_name: kubelet
