@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Unpacks, never installs, the programs that tests and benchmarks compare Narthex with, under
 # ${XDG_CACHE_HOME:-$HOME/.cache}/narthex-peers: Debian packages by `apt-get download` and `dpkg -x`, Python packages in
-# one venv per peer. Any user can run it; root is only asked for where apt has no package lists yet.
+# one venv per peer, packages of conda-forge by micromamba. Any user can run it; root is only asked for where apt has no
+# package lists yet.
 #
 #   tools/peers.sh              fetch what is missing; a comment line per peer, then the variables
 #   tools/peers.sh --require    the same, but exits 1 if a peer cannot be had
@@ -14,9 +15,9 @@ set -u -o pipefail
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/narthex-peers
 # Part of every stamp: raise it when what a peer's folder holds changes, and each is fetched anew.
 recipe=1
-all="prometheus alertmanager node-exporter pushgateway blackbox-exporter victoria-metrics fastapi opentelemetry moto libfaketime parquet-readers"
+all="prometheus alertmanager node-exporter pushgateway blackbox-exporter victoria-metrics fastapi opentelemetry moto libfaketime parquet-readers helm"
 
-# What a peer is: "deb PACKAGE" or "pip REQUIREMENT…". Python versions are fixed so that a run next year compares the same.
+# What a peer is: "deb PACKAGE", "pip REQUIREMENT…" or "conda PACKAGE…". Versions are fixed so that a run next year compares the same.
 source_of() {
   case $1 in
     prometheus) echo deb prometheus ;;
@@ -27,6 +28,7 @@ source_of() {
     opentelemetry) echo pip opentelemetry-sdk==1.38.0 opentelemetry-exporter-otlp-proto-http==1.38.0 ;;
     moto) echo pip 'moto[server]==5.1.9' ;;
     parquet-readers) echo pip polars==1.35.2 duckdb==1.4.1 pyarrow==22.0.0 ;;
+    helm) echo conda kubernetes-helm=4.2 kubernetes-client=1.34 ;;
     *) return 1 ;;
   esac
 }
@@ -43,6 +45,7 @@ variables_of() {
     fastapi) echo FASTAPI_PYTHON=bin/python ;;
     opentelemetry) echo OPENTELEMETRY_PYTHON=bin/python ;;
     parquet-readers) echo PARQUET_PYTHON=bin/python ;;
+    helm) echo HELM=bin/helm KUBECTL=bin/kubectl ;;
     moto) echo MOTO_SERVER=bin/moto_server ;;
     libfaketime) echo "LIBFAKETIME=usr/lib/$(uname -m)-linux-gnu/faketime/libfaketimeMT.so.1" ;;
   esac
@@ -134,6 +137,13 @@ fetch_pip() {
   rm -rf "${cache:?}/$peer" &&
     python3 -m venv "$cache/$peer" >>"$log" 2>&1 &&
     timeout 900 "$cache/$peer/bin/python" -m pip install --quiet --no-input "$@" >>"$log" 2>&1 || { because; return 1; }
+  version=$*
+}
+
+fetch_conda() {
+  command -v micromamba >>"$log" 2>&1 || { echo "error: micromamba is not on this machine" >>"$log"; because; return 1; }
+  rm -rf "${cache:?}/$peer" &&
+    timeout 900 micromamba create --quiet --yes --prefix "$cache/$peer" --channel conda-forge "$@" >>"$log" 2>&1 || { because; return 1; }
   version=$*
 }
 

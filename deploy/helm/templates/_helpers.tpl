@@ -1,18 +1,79 @@
+{{/* After `helm upgrade --reuse-values`, values that are newer than the release are missing. So no template relies on their defaults. */}}
+
 {{/* Ends the names of objects without a namespace, so that releases in several namespaces do not share them. */}}
 {{- define "narthex.suffix" -}}
 {{- if ne .Release.Namespace "narthex" }}-in-{{ .Release.Namespace }}{{ end -}}
 {{- end -}}
 
-{{/* prometheus.yml. With users, the job that scrapes Narthex needs a password. */}}
-{{- define "narthex.config" -}}
-{{- if .Values.users }}{{ replace "# basic_auth: {username: narthex," "basic_auth: {username: narthex," .Values.config }}{{ else }}{{ .Values.config }}{{ end -}}
+{{/* An object's metadata. Takes `root` and `name`, and optionally `labels`, `annotations` and `namespace`, which is empty for none. */}}
+{{- define "narthex.metadata" -}}
+metadata:
+  name: {{ .name | toYaml }}
+  {{- with ternary .namespace .root.Release.Namespace (hasKey . "namespace") }}
+  namespace: {{ toYaml . }}
+  {{- end }}
+  {{- with merge dict (.labels | default dict) (.root.Values.commonLabels | default dict) }}
+  labels: {{ toJson . }}
+  {{- end }}
+  {{- with merge dict (.annotations | default dict) (.root.Values.commonAnnotations | default dict) }}
+  annotations: {{ toJson . }}
+  {{- end }}
 {{- end -}}
 
-{{/* The limit of one pod's data. Narthex' MB and GB are powers of two. */}}
-{{- define "narthex.retentionSize" -}}
-{{- if .Values.retention.size -}}
-{{- .Values.retention.size -}}
+{{/* The labels that select the pods of a role. */}}
+{{- define "narthex.selector" -}}
+{app.kubernetes.io/name: narthex, app.kubernetes.io/component: {{ . }}}
+{{- end -}}
+
+{{/* `single` for one pod, `equal` for three equal pods, `roles` for separate roles. */}}
+{{- define "narthex.size" -}}
+{{- if .Values.cluster }}roles{{ else if eq (int .Values.replicas.all) 3 }}equal{{ else }}single{{ end -}}
+{{- end -}}
+
+{{/* The roles that have pods, separated by spaces. */}}
+{{- define "narthex.roles" -}}
+{{- if .Values.cluster }}ruler ingester querier distributor scraper store compactor{{ else }}all{{ end -}}
+{{- end -}}
+
+{{/* A value that is text or a map, as text. */}}
+{{- define "narthex.text" -}}
+{{- if kindIs "string" . }}{{ . }}{{ else if . }}{{ toYaml . }}{{ end -}}
+{{- end -}}
+
+{{/* The text of `bucket`. Empty for the placeholder, which version 0.4 had as its default. */}}
+{{- define "narthex.bucket" -}}
+{{- $text := include "narthex.text" .Values.bucket -}}
+{{- if not (deepEqual (fromYaml $text) (.Files.Get "files/bucket.yml" | fromYaml)) }}{{ $text }}{{ end -}}
+{{- end -}}
+
+{{/* The bucket.yml of the chart's own secret, if it has one. Separate roles fall back to the placeholder, as in version 0.4. */}}
+{{- define "narthex.bucketFile" -}}
+{{- if .Values.bucketSecret -}}
+{{- if include "narthex.bucket" . }}{{ fail "set either bucket or bucketSecret" }}{{ end -}}
+{{- else if .Values.cluster -}}
+{{- include "narthex.text" .Values.bucket | default (.Files.Get "files/bucket.yml") -}}
 {{- else -}}
+{{- include "narthex.bucket" . -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The name of the secret with the bucket, if there is one. Its hash makes pods restart after a change. */}}
+{{- define "narthex.bucketSecret" -}}
+{{- with include "narthex.bucketFile" . }}bucket-{{ sha256sum . | trunc 10 }}{{ else }}{{ .Values.bucketSecret | default "" }}{{ end -}}
+{{- end -}}
+
+{{/* The name of the secret for TLS between pods, if they use TLS. */}}
+{{- define "narthex.tlsSecret" -}}
+{{- if and .Values.tls.enabled (ne (include "narthex.size" .) "single") }}{{ .Values.tls.secret | default "node-tls" }}{{ end -}}
+{{- end -}}
+
+{{/* The port for OTLP over gRPC, if OTLP is on. */}}
+{{- define "narthex.otlpPort" -}}
+{{- if (.Values.otlp).enabled }}{{ .Values.otlp.port | default 4317 }}{{ end -}}
+{{- end -}}
+
+{{/* The limit of one pod's data, by the size of its volume. Narthex' MB and GB are powers of two. */}}
+{{- define "narthex.sizeOfStorage" -}}
 {{- $storage := toString .Values.storage -}}
 {{- $units := dict "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 "M" 1e6 "G" 1e9 "T" 1e12 -}}
 {{- if not (regexMatch "^[0-9]+([.][0-9]+)?[MGT]i?$" $storage) }}{{ fail "storage must be a size such as 50Gi" }}{{ end -}}
@@ -24,40 +85,22 @@
 {{- end -}}
 {{- if mod $mib 1024 }}{{ $mib }}MB{{ else }}{{ div $mib 1024 }}GB{{ end -}}
 {{- end -}}
+
+{{/* A PodDisruptionBudget. Takes `root` and `role`. */}}
+{{- define "narthex.disruptionBudget" -}}
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+{{ include "narthex.metadata" (dict "root" .root "name" (ternary "narthex" .role (eq .role "all"))) }}
+spec:
+  maxUnavailable: 1
+  selector: {matchLabels: {{ include "narthex.selector" .role }}}
 {{- end -}}
 
-{{/* The flags that values add to a role, as lines of `args`. Takes a list of the root and the role. */}}
-{{- define "narthex.flags" -}}
-{{- $values := (first .).Values -}}
-{{- $role := last . -}}
-{{- $flags := list -}}
-{{- if and $values.monitors (has $role (list "all" "ruler" "scraper")) -}}
-{{- $namespaces := prepend $values.monitorFileNamespaces "$(NAMESPACE)" | join "," -}}
-{{- $flags = list "--kubernetes.monitors" (print "--kubernetes.monitors.file-namespaces=" $namespaces) -}}
-{{- with $values.monitorSelector }}{{ $flags = append $flags (print "--kubernetes.monitors.selector=" .) }}{{ end -}}
-{{- with $values.monitorNamespaceSelector }}{{ $flags = append $flags (print "--kubernetes.monitors.namespace-selector=" .) }}{{ end -}}
-{{- end -}}
-{{- if has $role (list "all" "ruler" "querier") -}}
-{{- $ofIngress := and $values.ingress.host (print (ternary "http" "https" (empty $values.ingress.tlsSecret)) "://" $values.ingress.host) -}}
-{{- with $values.externalUrl | default $ofIngress }}{{ $flags = append $flags (print "--web.external-url=" .) }}{{ end -}}
-{{- end -}}
-{{- if and $values.blockUpload (has $role (list "all" "compactor")) -}}
-{{- $flags = append $flags "--web.enable-block-upload" -}}
-{{- end -}}
-{{- if and $values.blockFormat (has $role (list "all" "compactor")) -}}
-{{- if not (has $values.blockFormat (list "parquet" "prometheus")) }}{{ fail "blockFormat must be parquet, prometheus or empty" }}{{ end -}}
-{{- $flags = append $flags (print "--compactor.format=" $values.blockFormat) -}}
-{{- end -}}
-{{- if $values.users -}}
-{{- $flags = concat $flags (list "--web.config.file=/etc/web/web.yml" "--web.public-probes") -}}
-{{- end -}}
-{{- if eq $role "compactor" -}}
-{{- with $values.retention.size }}{{ $flags = append $flags (print "--storage.tsdb.retention.size=" .) }}{{ end -}}
-{{- end -}}
-{{- if and $values.backup $values.backup.schedule (has $role (list "all" "compactor")) -}}
-{{- $flags = append $flags "--web.enable-backup-api" -}}
-{{- end -}}
-{{- range concat $flags (get $values.extraArgs $role | default list) }}
-        - {{ quote . }}
-{{- end -}}
+{{/* The spec of a claim. Takes `root` and `size`. */}}
+{{- define "narthex.claim" -}}
+{{- with .root.Values.storageClass -}}
+storageClassName: {{ quote . }}
+{{ end -}}
+accessModes: [ReadWriteOnce]
+resources: {requests: {storage: {{ .size }}}}
 {{- end -}}

@@ -2,10 +2,7 @@
 {{- if .host }}
 apiVersion: networking.k8s.io/v1
 kind: Ingress
-metadata:
-  name: narthex
-  namespace: {{ $.Release.Namespace }}
-  annotations: {{ toJson .annotations }}
+{{ include "narthex.metadata" (dict "root" $ "name" "narthex" "annotations" .annotations) }}
 spec:
   {{- with .className }}
   ingressClassName: {{ quote . }}

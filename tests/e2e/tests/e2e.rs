@@ -20,6 +20,7 @@ mod alerts;
 mod backlog;
 mod backups;
 mod bad;
+mod chart;
 mod clock;
 mod cluster_deletions;
 mod cluster_faults;

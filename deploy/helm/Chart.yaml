@@ -1,0 +1,6 @@
+apiVersion: v2
+name: narthex
+description: A Prometheus that also runs as a cluster
+type: application
+version: 0.5.0
+appVersion: 0.5.0

@@ -1,0 +1,212 @@
+{{/* The keys that `roles` may have for a role, separated by spaces. */}}
+{{- define "narthex.podKeys" -}}
+serviceAccount imagePullSecrets nodeSelector tolerations affinity topologySpreadConstraints priorityClassName podLabels podAnnotations podSecurityContext securityContext extraEnv extraEnvFrom extraVolumes extraVolumeMounts
+{{- end -}}
+
+{{/* These values for one role, as JSON: the defaults, changed by those of all pods and then by the role's. Takes `root` and `role`. */}}
+{{- define "narthex.podValues" -}}
+{{- $pod := dict
+  "serviceAccount" (dict "create" true "name" "narthex")
+  "podSecurityContext" (dict "runAsNonRoot" true "runAsUser" 65534 "runAsGroup" 65534 "fsGroup" 65534
+    "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault"))
+  "securityContext" (dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL"))) -}}
+{{- $ofRole := get (.root.Values.roles | default dict) .role | default dict -}}
+{{- range $layer := list .root.Values $ofRole -}}
+  {{- range $key := include "narthex.podKeys" . | splitList " " -}}
+    {{- $value := index $layer $key -}}
+    {{- if kindIs "map" $value -}}
+      {{- $merged := get $pod $key | default dict -}}
+      {{- range $name, $entry := $value -}}
+        {{- if kindIs "invalid" $entry }}{{ $_ := unset $merged $name }}{{ else }}{{ $_ := set $merged $name $entry }}{{ end -}}
+      {{- end -}}
+      {{- $_ := set $pod $key $merged -}}
+    {{- else if hasPrefix "extra" $key -}}
+      {{- $_ := set $pod $key (concat (get $pod $key | default list) ($value | default list)) -}}
+    {{- else if hasKey $layer $key -}}
+      {{- $_ := set $pod $key $value -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- $account := $pod.serviceAccount -}}
+{{- $_ := set $account "name" ($account.name | default "narthex") -}}
+{{- with $ofRole.serviceAccount -}}
+  {{- $_ := set $account "name" (.name | default (print "narthex-" $.role)) -}}
+  {{- $_ := set $account "create" (dig "create" true .) -}}
+{{- end -}}
+{{- toJson $pod -}}
+{{- end -}}
+
+{{/*
+A pod template with the values of its role. Takes `root`, `role`, and `pod`: the name of a template that renders the pod's
+`labels`, `spec` and `container` without these values. That template gets the same arguments.
+*/}}
+{{- define "narthex.pod" -}}
+{{- $values := include "narthex.podValues" . | fromJson -}}
+{{- $pod := include .pod . | fromYaml -}}
+{{- with $pod.Error }}{{ fail (printf "the values make no valid pod for %s: %s" $.role .) }}{{ end -}}
+
+{{- $container := merge $pod.container (dict "name" "narthex" "image" .root.Values.image) -}}
+{{- $_ := set $container "securityContext" $values.securityContext -}}
+{{- with .root.Values.imagePullPolicy }}{{ $_ := set $container "imagePullPolicy" . }}{{ end -}}
+{{- with $values.extraEnv }}{{ $_ := set $container "env" (concat ($container.env | default list) .) }}{{ end -}}
+{{- with $values.extraEnvFrom }}{{ $_ := set $container "envFrom" . }}{{ end -}}
+{{- with $values.extraVolumeMounts }}{{ $_ := set $container "volumeMounts" (concat $container.volumeMounts .) }}{{ end -}}
+
+{{- $spec := $pod.spec -}}
+{{- $_ := set $spec "containers" (list $container) -}}
+{{- $_ := set $spec "enableServiceLinks" false -}}
+{{- $_ := set $spec "serviceAccountName" $values.serviceAccount.name -}}
+{{- $_ := set $spec "securityContext" $values.podSecurityContext -}}
+{{- with $values.extraVolumes }}{{ $_ := set $spec "volumes" (concat $spec.volumes .) }}{{ end -}}
+{{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" "affinity" "topologySpreadConstraints" "priorityClassName" -}}
+{{- with get $values $key }}{{ $_ := set $spec $key . }}{{ end -}}
+{{- end -}}
+
+metadata:
+  labels: {{ merge $pod.labels ($values.podLabels | default dict) (.root.Values.commonLabels | default dict) | toJson }}
+  {{- with $values.podAnnotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
+spec: {{- toYaml $spec | nindent 2 }}
+{{- end -}}
+
+{{/* A pod that runs a role, for `narthex.pod`. Also takes the role's own `flags`, and `scratch`: the size of a volume that ends with the pod. */}}
+{{- define "narthex.node" -}}
+{{- $root := .root -}}
+{{- $values := $root.Values -}}
+{{- $role := .role -}}
+{{- $size := include "narthex.size" $root -}}
+{{- $isStateful := has $role (list "all" "ruler" "ingester") -}}
+{{- $bucket := and (has $role (list "all" "ingester" "store" "compactor")) (include "narthex.bucketSecret" $root) -}}
+{{- $tls := include "narthex.tlsSecret" $root -}}
+labels:
+  app.kubernetes.io/name: narthex
+  app.kubernetes.io/component: {{ $role }}
+  {{- if has $role (list "all" "querier") }}
+  front-door: "true"
+  {{- end }}
+  {{- if eq $size "equal" }}
+  equal-node: "true"
+  {{- end }}
+container:
+  args:
+  - {{ $role }}
+  {{- if not (has $role (list "store" "compactor")) }}
+  - --config.file=/etc/narthex/prometheus.yml
+  - --config.auto-reload
+  {{- end }}
+  {{- if $bucket }}
+  - --objstore.config-file=/etc/bucket/bucket.yml
+  {{- end }}
+  {{- range .flags }}
+  - {{ quote . }}
+  {{- end }}
+  {{- if $tls }}
+  - --grpc.config.file=/etc/grpc/grpc.yml
+  {{- else if ne $size "single" }}
+  - --grpc.insecure
+  {{- end }}
+  {{- if eq $size "roles" }}
+  - --cluster.node-id=$(POD)
+  - --cluster.zone-of-node=$(NODE)
+  - --grpc.advertise-address=$(HOST):9095
+  - --storage.path=/data
+  {{- if ne $role "ruler" }}
+  # One ingester or another, for a start without rulers.
+  - --cluster.control-plane=ruler-0.ruler:9095,ruler-1.ruler:9095,ruler-2.ruler:9095,ingester:9095
+  {{- end }}
+  {{- end }}
+  {{- include "narthex.flags" . | indent 2 }}
+  env:
+  {{- if ne $size "single" }}
+  - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+  - {name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+  {{- end }}
+  {{- if and (eq $size "roles") $isStateful }}
+  - {name: ROLE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['app.kubernetes.io/component']"}}}
+  - {name: HOST, value: $(POD).$(ROLE)}
+  {{- else if eq $size "roles" }}
+  - {name: HOST, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+  {{- end }}
+  - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+  ports:
+  - {name: http-metrics, containerPort: 9090}
+  {{- if ne $size "single" }}
+  - {name: grpc, containerPort: 9095}
+  {{- end }}
+  {{- with and (has $role (list "all" "querier" "distributor")) (include "narthex.otlpPort" $root) }}
+  - {name: otlp, containerPort: {{ . }}}
+  {{- end }}
+  resources: {{ get $values.resources $role | default dict | toJson }}
+  # Services send new requests until they know that the pod ends.
+  lifecycle: {preStop: {exec: {command: [sleep, "5"]}}}
+  livenessProbe:
+    httpGet: {path: /-/healthy, port: http-metrics}
+    periodSeconds: 10
+    timeoutSeconds: 5
+    failureThreshold: 6
+  readinessProbe:
+    periodSeconds: 5
+    timeoutSeconds: 5
+    {{- if eq $size "equal" }}
+    exec: {command: [sh, -c, {{ $root.Files.Get "files/ready.sh" | quote }}, ready, narthex-0, narthex-1, narthex-2]}
+    {{- else if eq $role "ingester" }}
+    exec:
+      command:
+      - sh
+      - -c
+      # With users, only a request with a password gets the text.
+      - |
+        user=$(printf narthex:%s "$(cat /etc/web/password 2>/dev/null)" | base64 | tr -d '\n')
+        wget -qO- --header "Authorization: Basic $user" http://localhost:9090/-/ready | grep -qE '^repaired|of no group'
+    {{- else }}
+    httpGet: {path: /-/ready, port: http-metrics}
+    {{- end }}
+  volumeMounts:
+  {{- if $bucket }}
+  - {name: bucket, mountPath: /etc/bucket}
+  {{- end }}
+  - {name: config, mountPath: /etc/narthex}
+  - {name: web, mountPath: /etc/web}
+  - {name: data, mountPath: /data}
+  {{- if $tls }}
+  - {name: grpc, mountPath: /etc/grpc}
+  - {name: tls, mountPath: /etc/tls}
+  {{- end }}
+spec:
+  # After SIGTERM, Narthex finishes open requests and writes what is in memory to disk.
+  terminationGracePeriodSeconds: 120
+  {{- if ne $size "single" }}
+  topologySpreadConstraints:
+  - topologyKey: topology.kubernetes.io/zone
+    maxSkew: 1
+    whenUnsatisfiable: {{ ternary "DoNotSchedule" "ScheduleAnyway" (and (eq $size "roles") $isStateful) }}
+    labelSelector: {matchLabels: {app.kubernetes.io/name: narthex}}
+    matchLabelKeys: [app.kubernetes.io/component]
+  {{- end }}
+  {{- if eq $size "equal" }}
+  - topologyKey: kubernetes.io/hostname
+    maxSkew: 1
+    minDomains: 3
+    whenUnsatisfiable: DoNotSchedule
+    labelSelector: {matchLabels: {{ include "narthex.selector" $role }}}
+  {{- end }}
+  volumes:
+  {{- if $bucket }}
+  - {name: bucket, secret: {secretName: {{ quote $bucket }}}}
+  {{- end }}
+  {{- if .scratch }}
+  - name: data
+    ephemeral:
+      volumeClaimTemplate:
+        spec: {{- include "narthex.claim" (dict "root" $root "size" .scratch) | nindent 10 }}
+  {{- else if not $isStateful }}
+  - {name: data, emptyDir: {}}
+  {{- end }}
+  - {name: config, configMap: {name: narthex}}
+  - {name: web, secret: {secretName: web, optional: true}}
+  {{- if $tls }}
+  - {name: grpc, configMap: {name: grpc}}
+  - {name: tls, secret: {secretName: {{ quote $tls }}}}
+  {{- end }}
+{{- end -}}

@@ -1,0 +1,46 @@
+{{- /* Separate roles. */}}
+{{- if .Values.cluster }}
+{{- $retention := list (print "--storage.tsdb.retention.time=" (.Values.retention.time | default "0s")) }}
+{{- with .Values.retention.size }}{{ $retention = append $retention (print "--storage.tsdb.retention.size=" .) }}{{ end }}
+{{- $flags := dict
+  "ruler" (list "--cluster.control-plane=ruler-0.ruler:9095,ruler-1.ruler:9095,ruler-2.ruler:9095")
+  "store" (list (print "--objstore.cache-size=" .Values.storeCacheSize))
+  "compactor" $retention }}
+{{- $claims := dict "ruler" "10Gi" "ingester" .Values.storage }}
+{{- $scratch := dict "store" .Values.storeStorage "compactor" .Values.compactorStorage }}
+
+{{- range $role := include "narthex.roles" . | splitList " " }}
+{{- $claim := get $claims $role }}
+{{- $pod := dict "root" $ "role" $role "pod" "narthex.node" "flags" (index $flags $role) "scratch" (get $scratch $role) }}
+---
+apiVersion: apps/v1
+kind: {{ if $claim }}StatefulSet{{ else }}Deployment{{ end }}
+{{ include "narthex.metadata" (dict "root" $ "name" $role) }}
+spec:
+  replicas: {{ if eq $role "ruler" }}3{{ else }}{{ get $.Values.replicas $role }}{{ end }}
+  selector: {matchLabels: {{ include "narthex.selector" $role }}}
+  template: {{- include "narthex.pod" $pod | nindent 4 }}
+{{- if $claim }}
+  serviceName: {{ $role }}
+  podManagementPolicy: Parallel
+  volumeClaimTemplates:
+  - apiVersion: v1
+    kind: PersistentVolumeClaim
+    metadata: {name: data}
+    spec: {{- include "narthex.claim" (dict "root" $ "size" $claim) | nindent 6 }}
+---
+apiVersion: v1
+kind: Service
+{{ include "narthex.metadata" (dict "root" $ "name" $role) }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{ include "narthex.selector" $role }}
+  ports: [{name: grpc, port: 9095}]
+{{- end }}
+{{- if ne $role "compactor" }}
+---
+{{ include "narthex.disruptionBudget" (dict "root" $ "role" $role) }}
+{{- end }}
+{{- end }}
+{{- end }}
