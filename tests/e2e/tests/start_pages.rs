@@ -19,16 +19,14 @@ const THANOS_PAGE: &str = "from-thanos-and-mimir.md";
 const DOCKER: &str = "docker ";
 
 /// How the commands begin that this test cannot run, and the test that covers them.
-const NOT_RUN: [(&str, &str); 7] = [
+const NOT_RUN: [(&str, &str); 6] = [
     ("make install", "tests/e2e/tests/install.rs"),
     // No test runs systemd. This one checks the unit, and starts its program.
     ("systemctl ", "tests/e2e/tests/install.rs"),
     // That test makes its images in another way, because it can pull none.
     (DOCKER, "tools/test-compose.sh"),
     ("kubectl ", "tools/test-k8s.sh"),
-    // Charts are rendered and compared with the installed manifests, not installed.
-    ("helm ", "tools/test-chart.sh"),
-    ("tools/chart.sh ", "tools/test-chart.sh"),
+    ("helm ", "tools/test-chart-upgrade.sh"),
     // Takes hours with the default window.
     ("narthex admin drain --group", "chaos/scenarios/45-cluster-grow.yml"),
 ];
