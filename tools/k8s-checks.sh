@@ -9,7 +9,7 @@ background=()
 finish() {
   status=$?
   if [ $status != 0 ]; then
-    { k get pods -o wide; k get events --field-selector=type=Warning --sort-by=.lastTimestamp | tail -n 30; } 2>&1 || true
+    { k get pods --all-namespaces -o wide; k get events --field-selector=type=Warning --sort-by=.lastTimestamp | tail -n 30; } 2>&1 || true
     for pod in $(k get pods -o name 2>/dev/null); do echo "== $pod"; k logs --tail=15 "$pod" || true; done 2>&1 | cut -c 1-400
     tail -n 3 "$work"/*.log || true
   fi

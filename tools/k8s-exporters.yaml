@@ -27,6 +27,7 @@ metadata:
   labels: {app.kubernetes.io/name: kube-state-metrics, app.kubernetes.io/component: exporter, app.kubernetes.io/part-of: kube-prometheus}
 spec:
   serviceAccountName: kube-state-metrics
+  automountServiceAccountToken: true
   containers:
   - name: kube-state-metrics
     image: kube-state-metrics:test

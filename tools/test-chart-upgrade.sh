@@ -75,7 +75,7 @@ files=("$manifests"/*-{serviceMonitor*,prometheusRule}.yaml "$manifests"/{nodeEx
 k8s kubectl create "${files[@]/#/--filename=}" >/dev/null
 
 until_ok "the exporters, kubelets and the API server are up" holds 'count(up{job="node-exporter"} == 1) == 3
-  and count(up{job="kube-state-metrics"} == 1) == 2 and count(up{job="kubelet"} == 1) == 12 and count(up{job="apiserver"} == 1) == 1'
+  and count(up{job="kube-state-metrics"} == 1) == 2 and count(up{job="kubelet"} == 1) == 12 and count(up{job="apiserver"} == 1) == 2'
 until_ok "kube-state-metrics keeps its labels" holds 'count(kube_pod_info{namespace="narthex", pod=~"narthex-[012]"}) == 3'
 until_ok "rules join the series of all these" holds 'count(node:node_num_cpu:sum) == 3
   and count(node_namespace_pod_container:container_memory_working_set_bytes{namespace="narthex"}) >= 3'

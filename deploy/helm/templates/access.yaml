@@ -47,6 +47,7 @@ rules:
 - {apiGroups: [""], resources: [services, endpoints], verbs: [list, watch]}
 - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
 - {apiGroups: [networking.k8s.io], resources: [ingresses], verbs: [list, watch]}
+- {nonResourceURLs: [/metrics/slis], verbs: [get]}
 - {apiGroups: [""], resources: [events], verbs: [create]}
 {{- end }}
 {{- range compact (list "narthex" (ternary "narthex-monitors" "" .Values.monitors)) }}

@@ -19,6 +19,9 @@ rules:
 - apiGroups: [networking.k8s.io]
   resources: [ingresses]
   verbs: [list, watch]
+# The monitor of API servers in kube-prometheus scrapes this, too.
+- nonResourceURLs: [/metrics/slis]
+  verbs: [get]
 # Tells users about objects that make no job.
 - apiGroups: [""]
   resources: [events]
