@@ -37,6 +37,9 @@ const PAST_DELETIONS_MAX: usize = 10_000;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct TenantContents {
     pub cluster: String,
+    /// The clusters whose place it has taken.
+    #[serde(default)]
+    pub predecessors: Vec<String>,
     /// The stored name.
     pub tenant: String,
     pub time: i64,
@@ -56,6 +59,13 @@ pub struct TenantContents {
     /// Warnings about blocks of other systems, which are not in `blocks`.
     #[serde(default)]
     pub foreign: Vec<String>,
+}
+
+impl TenantContents {
+    /// Whether the server is this cluster, or has taken its place.
+    pub fn continues(&self, cluster: &str) -> bool {
+        self.cluster == cluster || self.predecessors.iter().any(|earlier| earlier == cluster)
+    }
 }
 
 /// What a server keeps of a tenant's blocks, as in `/api/v1/upload/limits`. `None` is no limit.

@@ -154,6 +154,9 @@ pub enum Command {
     DrainNode { node: NodeId, drains: bool },
     /// Belongs to [`Feature::HaPairs`].
     ChangePairs(Vec<PairChange>),
+    /// Since this time, the bucket has all samples of a single process. Every rule group starts a term, so that its owner
+    /// reads the alerts of that process. Belongs to [`Feature::Takeover`].
+    RecordTakeover(TimestampMs),
 }
 
 /// Upper limit of an encoded command. Names, lists and addresses are limited.
@@ -202,6 +205,7 @@ impl Command {
             }
             Command::SetLearner { .. } | Command::DrainNode { .. } => Some(Feature::Learners),
             Command::ChangePairs(_) => Some(Feature::HaPairs),
+            Command::RecordTakeover(_) => Some(Feature::Takeover),
         }
     }
 
@@ -359,6 +363,10 @@ impl Command {
                 e.u8(65);
                 put_changes(&mut e, changes);
             }
+            Command::RecordTakeover(at) => {
+                e.u8(70);
+                e.i64(at.0);
+            }
             Command::DrainNode { node, drains } => {
                 e.u8(46);
                 e.text(node.as_str());
@@ -468,6 +476,7 @@ impl Command {
             },
             46 => Command::DrainNode { node: get_node_id(&mut d)?, drains: d.bool("drains")? },
             65 => Command::ChangePairs(get_changes(&mut d)?),
+            70 => Command::RecordTakeover(TimestampMs(d.i64()?)),
             found => return Err(DecodeError::Unknown { field: "command", found: u64::from(found) }),
         };
         d.finish()?;
@@ -599,6 +608,7 @@ impl fmt::Display for Command {
             }
             Command::DrainNode { node, drains: true } => write!(f, "{node} is drained"),
             Command::DrainNode { node, drains: false } => write!(f, "{node} is not drained any more"),
+            Command::RecordTakeover(at) => write!(f, "a single process was taken over at {at}"),
             Command::ChangePairs(changes) => {
                 f.write_str(&changes.iter().map(PairChange::to_string).collect::<Vec<_>>().join("; "))
             }

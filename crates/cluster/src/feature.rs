@@ -39,10 +39,12 @@ pub enum Feature {
     ParquetBlocks = 12,
     /// Compactors remove series by `retention_by_series`, and keep blocks for its longest retention.
     RetentionBySeries = 13,
+    /// The map records when the cluster got the data of a single process.
+    Takeover = 14,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 12] = [
+    pub const ALL: [Feature; 13] = [
         Feature::NodeVersions,
         Feature::Rules,
         Feature::Compaction,
@@ -55,6 +57,7 @@ impl Feature {
         Feature::HaPairs,
         Feature::ParquetBlocks,
         Feature::RetentionBySeries,
+        Feature::Takeover,
     ];
 
     /// The name in API responses and messages.
@@ -72,6 +75,7 @@ impl Feature {
             Feature::HaPairs => "ha-pairs",
             Feature::ParquetBlocks => "parquet-blocks",
             Feature::RetentionBySeries => "retention-by-series",
+            Feature::Takeover => "takeover",
         }
     }
 
@@ -111,7 +115,8 @@ impl Features {
         .with(Feature::Tenants)
         .with(Feature::HaPairs)
         .with(Feature::ParquetBlocks)
-        .with(Feature::RetentionBySeries);
+        .with(Feature::RetentionBySeries)
+        .with(Feature::Takeover);
 
     /// Features that are enabled as soon as all nodes can read them.
     pub const AUTOMATIC: Features = Features::ALL.except(Features::ON_DEMAND);

@@ -116,6 +116,8 @@ pub struct ClusterMap {
     pub(crate) drained_nodes: BTreeSet<NodeId>,
     /// Of [`Feature::HaPairs`]. Copies of the map share them.
     pub(crate) pairs: Arc<Pairs>,
+    /// Of [`Feature::Takeover`].
+    pub(crate) taken_over_at: Option<TimestampMs>,
 }
 
 /// The group that holds the samples of a series at a timestamp. `None` until the partition has an owner. No other
@@ -240,6 +242,12 @@ impl ClusterMap {
         self.features
     }
 
+    /// Since when the bucket has the samples of a single process that this cluster continues. No ingester has them, however
+    /// young they are, and an earlier listing lacks them.
+    pub fn taken_over_at(&self) -> Option<TimestampMs> {
+        self.taken_over_at
+    }
+
     /// The program version that a node was last known to run. `None` until [`Feature::NodeVersions`] is enabled and the
     /// node has sent a heartbeat.
     pub fn version_of(&self, node: &NodeId) -> Option<&ProgramVersion> {
@@ -304,6 +312,10 @@ impl ClusterMap {
         rule(Deletion::exceeded_limit(self.deletions()).is_none(), "deletions are under their bound")?;
         rule(self.deletions.iter().all(|(id, deletion)| *id == deletion.id), "a deletion has its own id")?;
         self.deletions.values().try_for_each(Deletion::check)?;
+        rule(
+            self.features.contains(Feature::Takeover) || self.taken_over_at.is_none(),
+            "a takeover needs its feature",
+        )?;
         let has_moves = self.features.contains(Feature::PartitionMoves);
         rule(has_moves || self.drains.is_empty(), "drained groups need their feature")?;
         rule(self.drains.keys().all(|group| self.group(*group).is_some()), "a drained group exists")?;

@@ -72,6 +72,12 @@ impl ClusterMap {
             Feature::MemberReplacement | Feature::SeriesLimits => {}
             Feature::Tenants | Feature::ParquetBlocks | Feature::RetentionBySeries => {}
             Feature::HaPairs => self.pairs.encode(e),
+            Feature::Takeover => {
+                e.bool(self.taken_over_at.is_some());
+                if let Some(at) = self.taken_over_at {
+                    e.i64(at.0);
+                }
+            }
             Feature::PartitionMoves => {
                 e.count(self.drains.len());
                 for (group, drain) in &self.drains {
@@ -111,6 +117,9 @@ impl ClusterMap {
             Feature::MemberReplacement | Feature::SeriesLimits => {}
             Feature::Tenants | Feature::ParquetBlocks | Feature::RetentionBySeries => {}
             Feature::HaPairs => self.pairs = crate::Pairs::decode(d)?.into(),
+            Feature::Takeover => {
+                self.taken_over_at = d.bool("takeover")?.then(|| d.i64().map(TimestampMs)).transpose()?
+            }
             Feature::PartitionMoves => self.drains = get_drains(d)?,
             Feature::Learners => {
                 for group in &mut self.groups {

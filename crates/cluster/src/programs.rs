@@ -71,6 +71,10 @@ impl Programs {
     ) -> Vec<PendingFeature> {
         self.reported.retain(|id, _| map.node(id).is_some() || voters.contains(id));
         self.wanted.retain(|id, _| map.node(id).is_some_and(|node| node.state == NodeState::Up));
+        // A takeover needs most features, and the cluster takes no samples until it has ended.
+        let is_taking_over = self.wanted.values().any(|wanted| wanted.contains(Feature::Takeover));
+        let downgrade_window =
+            if is_taking_over && map.groups().is_empty() { Duration::ZERO } else { downgrade_window };
         let mut pending = Vec::new();
         for feature in Features::ALL.except(map.features()).iter() {
             let is_on_demand = Features::ON_DEMAND.contains(feature);

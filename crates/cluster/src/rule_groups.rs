@@ -169,6 +169,16 @@ impl RuleGroups {
         }
     }
 
+    /// Makes each owner start again from what is committed.
+    pub(crate) fn start_terms(&mut self, index: u64) {
+        for group in self.groups.values_mut() {
+            let group = Arc::make_mut(group);
+            group.term = index;
+            group.sequence = 0;
+            self.version = index;
+        }
+    }
+
     /// Applies the commits of a ruler, and returns the groups that it does not evaluate any more. A commit that arrives
     /// twice, or after a later one, has no effect. If the alerts of `tenant` would take too much memory, nothing changes.
     pub(crate) fn commit(

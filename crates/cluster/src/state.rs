@@ -76,6 +76,7 @@ pub enum Event {
     /// A node is drained from now on, or not any more.
     NodeDrained(NodeId, bool),
     PairsChanged,
+    TakenOver,
 }
 
 /// Why a command is illegal.
@@ -201,6 +202,9 @@ impl State {
                 self.map.version = self.version_at(index);
                 if matches!(event, Event::Joined(_) | Event::NodeState(..)) && !self.rule_groups.is_empty() {
                     self.rule_groups.assign(index, &self.map);
+                }
+                if event == Event::TakenOver {
+                    self.rule_groups.start_terms(index);
                 }
                 Outcome::Changed(event)
             }
@@ -337,6 +341,10 @@ impl State {
                 let pairs = std::sync::Arc::make_mut(&mut self.map.pairs);
                 let applied = changes.iter().filter(|change| pairs.apply(version, change)).count();
                 Ok((applied > 0).then_some(Event::PairsChanged))
+            }
+            Command::RecordTakeover(at) => {
+                self.map.taken_over_at = self.map.taken_over_at.max(Some(*at));
+                Ok(Some(Event::TakenOver))
             }
         }
     }

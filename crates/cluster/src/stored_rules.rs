@@ -70,6 +70,19 @@ impl StoredRules {
         groups.map(|((namespace, name), definition)| (&**namespace, &**name, &**definition))
     }
 
+    /// The groups of all tenants, as commands would create them.
+    pub fn all(&self) -> impl Iterator<Item = NewRuleGroup> {
+        self.tenants().flat_map(|tenant| {
+            self.groups(tenant).map(|(namespace, name, definition)| NewRuleGroup {
+                tenant: tenant.clone(),
+                namespace: namespace.to_owned(),
+                name: name.to_owned(),
+                definition: definition.to_owned(),
+                groups_max: None,
+            })
+        })
+    }
+
     /// The definition of a group.
     pub fn group(&self, tenant: &TenantId, namespace: &str, name: &str) -> Option<&str> {
         self.tenants.get(tenant)?.get(&(namespace.to_owned(), name.to_owned())).map(|definition| &**definition)

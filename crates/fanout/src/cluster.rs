@@ -198,6 +198,12 @@ pub(crate) fn is_down(map: &ClusterMap, node: &NodeId) -> bool {
 }
 
 impl Shared {
+    /// Whether a listing of the bucket can be taken as complete.
+    pub(crate) fn is_recent(&self, index: &role_api::Index) -> bool {
+        let is_after = |at: TimestampMs| index.age <= ((self.clock)() - at).max(DurationMs::ZERO).to_std();
+        index.age <= self.timing.index_age_max && self.map().taken_over_at().is_none_or(is_after)
+    }
+
     /// The newest map.
     pub(crate) fn map(&self) -> Arc<ClusterMap> {
         self.map.borrow().clone()

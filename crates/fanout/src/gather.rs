@@ -211,16 +211,12 @@ impl<Q: Request> SourceCollector<'_, Q> {
         let is_incomplete = match &self.index {
             BlockList::NotNeeded => false,
             BlockList::Unavailable => true,
-            BlockList::Read(index) => !self.is_recent(index),
+            BlockList::Read(index) => !self.shared.is_recent(index),
         };
         let range = self.request.range();
         if is_incomplete {
             self.add_missing(TimeRange::new(range.mint, range.maxt.min(open_since)), Reason::Index);
         }
-    }
-
-    fn is_recent(&self, index: &Index) -> bool {
-        index.age <= self.shared.timing.index_age_max
     }
 
     /// Reads the manifests and blocks that the groups' replies require.
@@ -298,7 +294,7 @@ impl<Q: Request> SourceCollector<'_, Q> {
                 of.filter(|((id, _), _)| *id == group.id()).map(|((_, start), block)| (start, block)).collect()
             };
             let blocks = own(reader.entry());
-            reader.index_read(reader::Index { blocks, is_young: self.is_recent(index) });
+            reader.index_read(reader::Index { blocks, is_young: self.shared.is_recent(index) });
         }
     }
 

@@ -75,14 +75,15 @@ pub(crate) struct ImportListing {
     pub(crate) foreign: Vec<ForeignBlocks>,
 }
 
-/// Reads the list of blocks if `range` begins before `open_since`, or before the end of an imported block.
+/// Reads the list of blocks if `range` begins before `open_since`, a takeover, or the end of an imported block.
 pub(crate) async fn list_blocks(
     shared: &Shared,
     clients: &StoreClients,
     tenant: &TenantId,
     range: TimeRange,
-    mut open_since: TimestampMs,
+    open_since: TimestampMs,
 ) -> ImportListing {
+    let mut open_since = shared.map().taken_over_at().map_or(open_since, |at| at.max(open_since));
     if open_since <= range.mint {
         let since = (shared.clock)() - shared.timing.recent;
         let Recent { imported_until, mut foreign, .. } = shared.recent_blocks.get(shared, tenant, since).await;
@@ -107,7 +108,7 @@ impl Cluster {
         let shared = self.shared();
         let always = TimeRange::new(TimestampMs::MIN, TimestampMs::MAX);
         let index = StoreClients::live(shared).index(shared, &tenant, always).await;
-        let is_recent = index.as_ref().is_some_and(|index| index.age <= shared.timing.index_age_max);
+        let is_recent = index.as_ref().is_some_and(|index| shared.is_recent(index));
         let mut entries = index.unwrap_or_default().entries;
         entries.retain(|entry| entry.unreadable.is_none());
         entries.sort_by_key(|entry| (entry.range.mint, entry.block));

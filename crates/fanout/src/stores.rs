@@ -143,7 +143,7 @@ impl StoreClients {
     /// Lists the blocks in a range. Prefers a recent listing.
     pub(crate) async fn index(&self, shared: &Shared, tenant: &TenantId, range: TimeRange) -> Option<Index> {
         let call = |node: &NodeId, store: &dyn Store| shared.measured(node, store.index(tenant.clone(), range));
-        let is_recent = |index: &Index| index.age <= shared.timing.index_age_max;
+        let is_recent = |index: &Index| shared.is_recent(index);
         let index =
             self.first(shared, tenant.as_str().as_bytes(), call, is_recent).await.map_or_else(|old| old, Some)?;
         for (seen, is_written) in [(&shared.seen_written, true), (&shared.seen_imported, false)] {

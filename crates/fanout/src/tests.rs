@@ -8,6 +8,7 @@ mod outdated_map;
 mod revision;
 mod small;
 mod spread;
+mod takeover;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -91,6 +91,7 @@ pub fn decode_report(node: &Replica, bytes: &[u8]) -> Result<Command, Status> {
     match &command {
         Command::ReportFilled { replica, .. } if replica == node => Ok(command),
         Command::RecordHole(_) | Command::DeleteSeries(_) | Command::ForgetDeletions { .. } => Ok(command),
+        Command::RecordTakeover(_) => Ok(command),
         // Users of a ruler's API change rules.
         Command::SetRuleGroup(_) | Command::DeleteRuleGroups { .. } => Ok(command),
         Command::ReportRuleGroups { ruler, .. } | Command::CommitRuleGroups { ruler, .. } if ruler == node => {

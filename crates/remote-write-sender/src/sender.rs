@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use remote_write_queue::{Position, Selection};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 use tracing::{error, warn};
 
 use crate::failure_log::FailureLog;
@@ -207,6 +208,25 @@ impl Sender {
         if let Some(saving) = saving {
             saving.abort();
             save_in_background(&self.shared.positions).await;
+        }
+    }
+
+    /// Waits until every entry has sent a log that does not grow. Fails with the URL of one that has not, if no entry
+    /// advances for [`Options::flush_deadline`].
+    pub async fn send_backlog(&self) -> Result<(), String> {
+        let end = *self.shared.log.end().borrow();
+        let mut before = Vec::new();
+        let mut advanced = Instant::now();
+        loop {
+            let behind: Vec<SavedPosition> = self.positions().into_iter().filter(|saved| saved.next <= end).collect();
+            let Some(first) = behind.first() else { return Ok(()) };
+            if behind != before {
+                advanced = Instant::now();
+            } else if advanced.elapsed() >= self.shared.options.flush_deadline {
+                return Err(first.id.url.clone());
+            }
+            before = behind;
+            tokio::time::sleep(SAVE_INTERVAL).await;
         }
     }
 

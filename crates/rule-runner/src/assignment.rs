@@ -8,15 +8,16 @@ use std::time::Duration;
 use cluster::{
     ClusterMap, Command, Feature, NodeId, NodeState, Replica, RuleGroup, RuleGroupId, RuleGroups, RulerReport,
 };
+use futures::future::join_all;
 use membership::ClusterClock;
-use rules::{AlertChange, AlertStates, GroupDefinition};
+use rules::{AlertChange, AlertStates, GroupDefinition, RuleKey, TimeNs};
 use tenants::{Pause, TenantsFile};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::commits::{Commits, Propose};
+use crate::commits::{CommitOutcome, Commits, Evaluation, Propose};
 use crate::gaps::Recorders;
 use crate::grid::{GRID_KEY, Grid};
 use crate::group_loop::Term;
@@ -170,6 +171,40 @@ impl ClusterGroups {
         });
         let others: Vec<&RulerReport> = others.map(|(_, report)| report).collect();
         defined.groups.keys().all(|group| others.iter().any(|report| report.groups.binary_search(group).is_ok()))
+    }
+
+    /// Commits the alerts of a single process to their groups, whichever ruler owns them. Returns false if that has to be
+    /// repeated. The owners' own commits have no effect afterwards, until [`Command::RecordTakeover`] starts new terms.
+    pub(crate) async fn inherit(&self, states: &AlertStates, alive_at: TimeNs, now: TimeNs) -> bool {
+        let defined = self.definitions.borrow().clone();
+        let Some(defined) = defined.filter(|defined| defined.tenants.pause.is_none() && !self.lacks_tenants(defined))
+        else {
+            return false;
+        };
+        let mut by_rule: BTreeMap<RuleKey, Vec<AlertChange>> = BTreeMap::new();
+        for change in states.changes() {
+            by_rule.entry(change.rule).or_default().push(change);
+        }
+        // The time is above the sequence number of any owner, and of an earlier attempt.
+        let commits =
+            Commits::start_after(now.0.unsigned_abs(), self.ruler.replica.clone(), self.ruler.propose.clone());
+        let groups = self.ruler.rule_groups.borrow().clone();
+        let mut committing = Vec::new();
+        for (id, definition) in &defined.groups {
+            let Some(group) = groups.group(*id) else { return false };
+            let changes = definition.stored_keys().filter_map(|key| by_rule.remove(&key)).flatten().collect();
+            let tenant = definition.tenant.clone();
+            let at = alive_at.0;
+            committing.push(commits.commit(Evaluation {
+                tenant,
+                group: *id,
+                term: group.term,
+                at,
+                before: at,
+                changes,
+            }));
+        }
+        join_all(committing).await.into_iter().all(|outcome| outcome == CommitOutcome::Yes)
     }
 
     /// Gives the groups to other rulers, after the runner has stopped.

@@ -85,10 +85,15 @@ pub(crate) struct Commits {
 impl Commits {
     /// Starts the task. `ruler` names this ruler in commands.
     pub(crate) fn start(ruler: Replica, propose: Propose) -> Commits {
+        Commits::start_after(0, ruler, propose)
+    }
+
+    /// The same, with sequence numbers above `sequence`.
+    pub(crate) fn start_after(sequence: u64, ruler: Replica, propose: Propose) -> Commits {
         let (sender, inbox) = mpsc::channel(QUEUE_MAX);
         let has_leader = Arc::new(AtomicBool::new(true));
         let committer =
-            Committer { ruler, propose, has_leader: Arc::clone(&has_leader), sequence: 0, pending: BTreeMap::new() };
+            Committer { ruler, propose, has_leader: Arc::clone(&has_leader), sequence, pending: BTreeMap::new() };
         drop(tokio::spawn(committer.run(inbox)));
         Commits { inbox: sender, has_leader }
     }

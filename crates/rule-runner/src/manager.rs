@@ -233,6 +233,18 @@ impl Manager {
         refused
     }
 
+    /// Gives the cluster the alerts of a single process, once this ruler has the stored groups of `rules_version`. Returns
+    /// false if that has to be repeated.
+    pub async fn inherit_alerts(&self, saved: &SavedStates, rules_version: u64) -> bool {
+        let (Some(cluster), Some(alive_at)) = (&self.cluster, saved.alive_at) else { return true };
+        let is_current = self.stored.borrow().version() >= rules_version;
+        match &mut *self.configured.lock().await {
+            Some(configured) if is_current => drop(self.load_groups(configured).await),
+            Some(_) | None => return false,
+        }
+        cluster.inherit(&saved.states, alive_at, self.runner.now()).await
+    }
+
     pub fn tenants(&self) -> &Tenants {
         &self.tenants
     }

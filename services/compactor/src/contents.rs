@@ -82,7 +82,9 @@ impl BackupSource {
             all.extend(past);
         }
         let expired = self.blocks.bucket().expired(&own).await?;
+        let predecessors = clusters.iter().filter(|(other, _)| *other != own && clusters.is_owner(&own, other));
         Ok(TenantContents {
+            predecessors: predecessors.map(|(other, _)| other.to_owned()).collect(),
             cluster: own,
             tenant: tenant.to_string(),
             time: time.0,

@@ -133,11 +133,12 @@ impl StateKeeper {
             let mut map = self.map.clone();
             loop {
                 let written = deletion_ids(&map.borrow());
+                let had_groups = !map.borrow().groups().is_empty();
                 if self.run_round().await {
                     wake_compactor.notify_one();
                 }
-                // A deletion is written at once.
-                let changed = map.wait_for(|map| deletion_ids(map) != written);
+                // A deletion is written at once. The first group gets the holes of earlier clusters.
+                let changed = map.wait_for(|map| deletion_ids(map) != written || map.groups().is_empty() == had_groups);
                 let interval = if self.written.is_some() { ClusterState::INTERVAL } else { FIRST_RETRY_INTERVAL };
                 if let Ok(Err(_closed)) = tokio::time::timeout(interval.to_std(), changed).await {
                     return;

@@ -114,12 +114,21 @@ impl BlockStore {
     }
 
     /// Refreshes the listing at intervals, until the future is dropped.
-    pub async fn run(&self, map: watch::Receiver<Arc<ClusterMap>>) {
+    pub async fn run(&self, mut map: watch::Receiver<Arc<ClusterMap>>) {
         let mut ticks = tokio::time::interval(self.0.limits.refresh_every);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut failing = false;
+        let mut taken_over_at = None;
         for refresh in 0u64.. {
-            ticks.tick().await;
+            tokio::select! {
+                // Cancel-safe because both only wait.
+                _ = ticks.tick() => {}
+                // Queries accept no listing from before a takeover.
+                true = async { map.wait_for(|map| map.taken_over_at() != taken_over_at).await.is_ok() } => {
+                    self.0.catalog.list_whole_next();
+                }
+            }
+            taken_over_at = map.borrow().taken_over_at();
             if refresh.is_multiple_of(DELETION_REFRESHES) && map.borrow().deletions().next().is_some() {
                 self.0.catalog.list_whole_next();
             }

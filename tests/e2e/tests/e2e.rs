@@ -50,6 +50,7 @@ mod mistakes;
 mod mixin;
 mod native;
 mod object_store;
+mod one_to_three;
 mod otlp;
 mod overload;
 mod page;

@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 use ulid::Ulid;
 
-use super::{Announcement, Binding, BucketMark, ManifestId, Record, accepted, mark_key};
+use super::{Announcement, Binding, BucketMark, ManifestId, Record, State, Verdict, accepted, mark_key};
 use crate::store::fail;
 use crate::{Blocks, Bucket, Error, sources};
 
@@ -225,13 +225,7 @@ impl Move {
         let to = &target.bucket().unbound();
         let record = self.binding.0.state.lock().record.clone();
         let cluster = &record.cluster;
-        let names = local.names().await?;
-        info!(blocks = names.len(), "copying the local bucket to the object store");
-        let names = futures::stream::iter(names).map(Ok);
-        names.try_for_each_concurrent(COPIES_AT_ONCE, |ulid| copy_block(local, to, ulid)).await?;
-        let notes = futures::stream::iter(list(local, "closed").await?).map(Ok);
-        notes.try_for_each_concurrent(COPIES_AT_ONCE, |note| copy_note(local, to, cluster, note.location)).await?;
-        delete_emptied_copies(local, to, cluster).await?;
+        copy_history(local, to, cluster).await?;
 
         let accepted = accepted(record.mark.as_ref());
         let own = record.local.unwrap_or_else(|| BucketMark::new(accepted));
@@ -251,6 +245,16 @@ impl Move {
         info!("the object store has the history of the local bucket");
         target.refresh().await
     }
+}
+
+async fn copy_history(local: &Bucket, to: &Bucket, cluster: &str) -> Result<(), Error> {
+    let names = local.names().await?;
+    info!(blocks = names.len(), "copying the local bucket to the object store");
+    let names = futures::stream::iter(names).map(Ok);
+    names.try_for_each_concurrent(COPIES_AT_ONCE, |ulid| copy_block(local, to, ulid)).await?;
+    let notes = futures::stream::iter(list(local, "closed").await?).map(Ok);
+    notes.try_for_each_concurrent(COPIES_AT_ONCE, |note| copy_note(local, to, cluster, note.location)).await?;
+    delete_emptied_copies(local, to, cluster).await
 }
 
 async fn list(bucket: &Bucket, folder: &str) -> Result<Vec<ObjectMeta>, Error> {
@@ -322,6 +326,33 @@ async fn copy_file(local: &Bucket, to: &Bucket, key: &Key) -> Result<(), Error> 
 }
 
 impl Bucket {
+    /// Gives this bucket the history of a single process that has ended, and changes nothing in its directory. Fails if
+    /// the history is in another object store. Returns whether all blocks of the local bucket have a copy here.
+    #[inline(never)]
+    pub fn inherit_history<'a>(
+        &'a self,
+        storage: &'a Path,
+        cluster: &'a str,
+        newest: Option<ManifestId>,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            let (binding, moving) = Binding::of_single_process(storage, cluster, newest, self).await?;
+            let State { record, local, .. } = binding.0.state.lock().clone();
+            // Without a mark, a copy that was interrupted looks complete.
+            let lacks_copy = match local {
+                LocalBucket::Absent | LocalBucket::InUse => false,
+                LocalBucket::LeftBehind { .. } => record.mark.is_none() && record.newest.is_none(),
+                LocalBucket::Source { .. } | LocalBucket::Mirror(_) => record.mark.is_none(),
+            };
+            let verdict = binding.check(self).await?;
+            if verdict == Verdict::Moving || verdict == Verdict::Usable && lacks_copy {
+                return copy_history(&Bucket::local(&storage.join(FOLDER))?, self, cluster).await.map(|()| true);
+            }
+            verdict.result()?;
+            Ok(moving.is_some() || matches!(local, LocalBucket::LeftBehind { is_copied: true }))
+        })
+    }
+
     /// Whether the process can still return to its local bucket, whose blocks may have deleted samples.
     pub fn is_mirrored(&self) -> bool {
         self.mirror().is_some()

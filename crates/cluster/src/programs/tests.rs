@@ -76,8 +76,11 @@ fn a_feature_on_demand_waits_for_a_running_node_that_asks_and_for_no_window() {
     assert_eq!(due(&mut programs, &cluster), [Feature::HaPairs]);
     programs.on_demand(&node("q"), Features::default());
     assert_eq!(due(&mut programs, &cluster), []);
-    programs.on_demand(&node("q"), Features::ALL);
-    assert_eq!(due(&mut programs, &cluster), Features::ON_DEMAND.iter().collect::<Vec<_>>());
+    let takeover = Features::default().with(Feature::Takeover);
+    programs.on_demand(&node("q"), Features::ALL.except(takeover));
+    assert_eq!(due(&mut programs, &cluster), Features::ON_DEMAND.except(takeover).iter().collect::<Vec<_>>());
+    programs.on_demand(&node("q"), takeover);
+    assert_eq!(due(&mut programs, &cluster), Features::AUTOMATIC.with(Feature::Takeover).iter().collect::<Vec<_>>());
     cluster.set("q", NodeState::Left);
     assert_eq!(due(&mut programs, &cluster), []);
 }

@@ -468,6 +468,7 @@ fn golden_bytes_do_not_change() {
     let deleted = [&[1, 15, 7][..], &[0; 7], &[1, 0, b't', 2, 0, b'{', b'}', 1], &[0; 7], &[2], &[0; 7]].concat();
     assert_eq!(deletion(7, 1, 2).encode(), deleted);
     assert_eq!(dated_deletion(7, "{}").encode(), [&[1, 40][..], &deleted[2..], &[3], &[0; 7]].concat());
+    assert_eq!(Command::RecordTakeover(TimestampMs(7)).encode(), [1, 70, 7, 0, 0, 0, 0, 0, 0, 0]);
     let forget = Command::ForgetDeletions { ids: vec![7] };
     assert_eq!(forget.encode(), [&[1, 16, 1, 0, 0, 0, 7][..], &[0; 7]].concat());
     let moves = Command::MovePartitions { since: TimestampMs(7), owners: vec![(PartitionId(2), GroupId(1))] };
@@ -530,6 +531,7 @@ fn any_command() -> impl Strategy<Value = Command> {
             let key = crate::PairKey { tenant: TenantId::anonymous(), cluster };
             Command::ChangePairs(vec![crate::PairChange { key, step }])
         }),
+        1 => (0..9_i64).prop_map(|at| Command::RecordTakeover(TimestampMs(at))),
         2 => (name, any::<bool>()).prop_map(|(name, drains)| Command::DrainNode { node: node(name), drains }),
         1 => (0..3_u32, any::<bool>()).prop_map(|(group, drains)| Command::DrainGroup { group: GroupId(group), drains }),
         1 => (0..3_u32, 0..9_i64)

@@ -163,6 +163,7 @@ impl Manifest {
         let deletions: BTreeMap<String, StoredDeletion> =
             seen.map(|deletion| (deletion.id.clone(), deletion)).collect();
         Manifest {
+            cluster: contents.cluster,
             time: Some(contents.time),
             blocks,
             deletions: deletions.into_values().collect(),

@@ -220,7 +220,7 @@ impl Run<'_> {
     /// A manifest exists before the first block, because a run may remove any block of its folder.
     fn last_manifest(&self, contents: &TenantContents) -> Result<Manifest, Error> {
         match self.store.manifest()? {
-            Some(last) if last.cluster == contents.cluster => Ok(last),
+            Some(last) if contents.continues(&last.cluster) => Ok(last),
             Some(last) => Err(Error::OtherCluster { saved: last.cluster, server: contents.cluster.clone() }),
             None if !self.store.names()?.is_empty() => Err(Error::ForeignBlocks),
             None => {
@@ -239,7 +239,7 @@ impl Run<'_> {
             }
             self.report.errors.clear();
             contents = self.server.contents()?;
-            if contents.cluster != last.cluster {
+            if !contents.continues(&last.cluster) {
                 return Err(Error::OtherCluster { saved: last.cluster.clone(), server: contents.cluster });
             }
         }

@@ -19,17 +19,7 @@ pub(super) struct LocalControlPlane {
 impl ControlPlane for LocalControlPlane {
     fn rule_groups(&self) -> BoxFuture<'_, Result<Option<Vec<NewRuleGroup>>, ControlPlaneError>> {
         let rules = self.voter.stored_rules().borrow().clone();
-        let mut groups = Vec::new();
-        for tenant in rules.tenants() {
-            groups.extend(rules.groups(tenant).map(|(namespace, name, definition)| NewRuleGroup {
-                tenant: tenant.clone(),
-                namespace: namespace.to_owned(),
-                name: name.to_owned(),
-                definition: definition.to_owned(),
-                groups_max: None,
-            }));
-        }
-        futures::future::ready(Ok((rules.version() > 0).then_some(groups))).boxed()
+        futures::future::ready(Ok((rules.version() > 0).then(|| rules.all().collect()))).boxed()
     }
 
     fn versions(&self) -> BoxFuture<'_, Result<StateVersions, ControlPlaneError>> {

@@ -1,0 +1,141 @@
+//! The steps while the node runs: deletions, rule groups and alerts into the control plane, and the adoption.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bucket::Adoption;
+use cluster::{Command, Features, NewRuleGroup};
+use health::Problem;
+use membership::CallError;
+use model::DurationMs;
+use process::clock;
+use storage::chain;
+use tracing::{error, info};
+
+use crate::{Node, Remainder, Takeover, record_file};
+
+const PROBLEM: &str = "NarthexTakeover";
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const BUCKET_RETRY_INTERVAL: Duration = Duration::from_secs(30);
+/// Attempts before the takeover is listed as waiting. An ordinary one takes fewer.
+const QUIET_ATTEMPTS: u32 = 30;
+/// The cluster takes no samples while it waits for the alerts, so they are given up after so many attempts.
+const ALERT_ATTEMPTS_MAX: u32 = 120;
+
+/// What the takeover waits for.
+#[derive(Debug, thiserror::Error)]
+enum Obstacle {
+    #[error("the nodes of --cluster.control-plane have not founded the cluster")]
+    NotFounded,
+    #[error("the cluster has not enabled {0}")]
+    Features(Features),
+    #[error(transparent)]
+    ControlPlane(#[from] CallError),
+    #[error("the rule groups have not taken the alerts")]
+    Alerts,
+    #[error(transparent)]
+    Bucket(#[from] bucket::Error),
+    #[error(transparent)]
+    Directory(#[from] data_dir::Error),
+}
+
+impl Takeover {
+    /// Ends the takeover, and lists the files of the process while they exist. Can be cancelled at any step.
+    pub async fn run(self: Arc<Takeover>, node: Node) {
+        let remainder = self.remainder.lock().clone();
+        if let Some(remainder) = remainder {
+            let mut alert_attempts = 0;
+            for attempt in 0_u32.. {
+                let Err(obstacle) = self.finish(&remainder, &node, &mut alert_attempts).await else { break };
+                if attempt >= QUIET_ATTEMPTS {
+                    let description = format!("The takeover of the single process waits: {}.", chain(&obstacle));
+                    let advice = "Start all listed nodes with the flags of that process, and the same bucket.";
+                    let problem = Problem::warning(PROBLEM, "", description, advice);
+                    node.health.report(problem, clock::now(), DurationMs::mins(5));
+                }
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+            *self.remainder.lock() = None;
+            node.health.resolve(PROBLEM, "");
+            info!(predecessor = self.record.cluster, "the cluster has taken over the single process");
+        }
+        while !self.old_folders().is_empty() {
+            // The bucket has a problem of its own if it cannot be read.
+            if let Ok(clusters) = self.bucket.clusters(&[]).await {
+                let is_adopted = clusters.successor(&self.record.cluster) != self.record.cluster;
+                return node.health.add_source(move || self.old_files_problem(is_adopted));
+            }
+            tokio::time::sleep(BUCKET_RETRY_INTERVAL).await;
+        }
+    }
+
+    async fn finish(&self, remainder: &Remainder, node: &Node, alert_attempts: &mut u32) -> Result<(), Obstacle> {
+        let Remainder { state, alerts, features, stored_at } = remainder;
+        let map = node.map.borrow().clone();
+        let cluster = map.cluster().ok_or(Obstacle::NotFounded)?.to_string();
+        let missing = features.except(map.features());
+        if !missing.is_empty() {
+            return Err(Obstacle::Features(missing));
+        }
+        for deletion in state.deletions.iter().filter_map(|stored| stored.deletion()) {
+            if map.deletions().all(|known| known.id != deletion.id) {
+                node.reporter.report(&Command::DeleteSeries(deletion)).await?;
+            }
+        }
+        let has_rule_groups =
+            add_rule_groups(state.rule_groups.iter().filter_map(|stored| stored.group()), node).await?;
+        let rules_version = node.reporter.committed_versions().await?.version;
+        if !node.rules.inherit_alerts(alerts, rules_version).await {
+            *alert_attempts += 1;
+            if *alert_attempts < ALERT_ATTEMPTS_MAX {
+                return Err(Obstacle::Alerts);
+            }
+            error!("the rule groups do not take the alerts of the single process, which begin anew");
+        }
+        node.reporter.report(&Command::RecordTakeover(*stored_at)).await?;
+        let state_written = Some(state.written);
+        let adoption = Adoption { cluster, time: stored_at.0, state_written, has_deletions: true, has_rule_groups };
+        self.bucket.set_adoption(&self.record.cluster, &adoption).await?;
+        let file = record_file(&self.storage);
+        let text = serde_json::to_string(&self.record).expect("it has only texts");
+        let written = data_dir::write_durably(&self.storage.join(data_dir::NODE_FOLDER), &file, &text);
+        Ok(written.map_err(data_dir::Error::io("write", &file))?)
+    }
+
+    fn old_folders(&self) -> Vec<&str> {
+        self.record.removable.iter().map(String::as_str).filter(|name| self.storage.join(name).exists()).collect()
+    }
+
+    fn old_files_problem(&self, is_adopted: bool) -> Option<Problem> {
+        let folders = self.old_folders().join(", ");
+        let storage = self.storage.display();
+        let problem = if is_adopted {
+            let description = format!("The cluster has all data of the single process that used {storage}.");
+            Problem::info(PROBLEM, "", description, format!("You can delete its folders there: {folders}."))
+        } else {
+            let description = format!("The bucket lacks data of the single process that used {storage}.");
+            let advice = format!(
+                "Keep its folders. Correct --objstore.config-file, or delete {} and restart, which repeats the takeover.",
+                record_file(&self.storage).display()
+            );
+            Problem::warning(PROBLEM, "", description, advice)
+        };
+        (!folders.is_empty()).then_some(problem)
+    }
+}
+
+/// Replaces no group that exists. Returns false if one is refused: the compactor then repeats it, and lists the cause.
+async fn add_rule_groups(groups: impl Iterator<Item = NewRuleGroup>, node: &Node) -> Result<bool, CallError> {
+    let existing = node.reporter.stored_rule_groups().await?.unwrap_or_default();
+    let mut has_all = true;
+    for group in groups {
+        let key = (&group.tenant, &group.namespace, &group.name);
+        if existing.iter().all(|own| (&own.tenant, &own.namespace, &own.name) != key) {
+            match node.reporter.report(&Command::SetRuleGroup(group)).await {
+                Err(CallError::Refused(_)) => has_all = false,
+                added => added?,
+            }
+        }
+    }
+    Ok(has_all)
+}

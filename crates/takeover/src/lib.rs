@@ -1,0 +1,113 @@
+//! Gives a cluster the data of a single process, whose directory starts as one of its nodes
+//! (`docs/internals/takeover.md`).
+//!
+//! Before the node starts, [`Takeover::prepare`] puts all samples into the bucket. While it runs, [`Takeover::run`] gives
+//! the rest to the control plane. Every step can be repeated, and each start repeats all until the last one is done. The
+//! files of the process are only read.
+
+mod finishing;
+mod preparing;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bucket::{Bucket, ClusterState, ManifestId};
+use cluster::{ClusterMap, Features};
+use membership::Reporter;
+use model::{TimeRange, TimestampMs};
+use parking_lot::Mutex;
+use rule_runner::{Manager, SavedStates};
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+/// The [`Record`], in the folder of the node. It exists once the takeover has ended.
+const RECORD_FILE: &str = "takeover.json";
+
+pub type Cause = Box<dyn std::error::Error + Send + Sync>;
+
+/// Why a node does not take its directory over.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Directory(#[from] data_dir::Error),
+    #[error("read the control plane of the process")]
+    ControlPlane(#[from] control_plane::single::Error),
+    #[error(transparent)]
+    Alerts(#[from] rule_runner::AlertLogError),
+    #[error(transparent)]
+    Samples(Cause),
+    #[error("put the history into the bucket of --objstore.config-file")]
+    Bucket(#[from] bucket::Error),
+}
+
+/// A copy of the log and the head of the process, whose samples are to be cut into blocks.
+pub struct CopiedLog {
+    pub storage: PathBuf,
+    /// The map of the process.
+    pub map: Arc<ClusterMap>,
+    /// The folder for the blocks.
+    pub blocks: PathBuf,
+}
+
+/// What that log has shown.
+pub struct LogSummary {
+    pub newest_manifest: Option<ManifestId>,
+    /// The time in which it has lost samples.
+    pub lost: Option<TimeRange>,
+}
+
+/// What a takeover needs from its running node.
+pub struct Node {
+    pub map: watch::Receiver<Arc<ClusterMap>>,
+    pub reporter: Reporter,
+    pub rules: Arc<Manager>,
+    pub health: health::Registry,
+}
+
+/// The takeover of a directory, in progress or ended.
+pub struct Takeover {
+    storage: PathBuf,
+    bucket: Bucket,
+    record: Record,
+    /// `None` once the cluster has it.
+    remainder: Mutex<Option<Arc<Remainder>>>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Record {
+    /// That of the process.
+    cluster: String,
+    /// The folders of the process that nothing needs afterwards.
+    removable: Vec<String>,
+}
+
+/// What the control plane has yet to get.
+struct Remainder {
+    /// As the bucket has it.
+    state: ClusterState,
+    alerts: SavedStates,
+    features: Features,
+    stored_at: TimestampMs,
+}
+
+impl Takeover {
+    /// Whether a single process has used the directory.
+    pub fn concerns(storage: &Path) -> bool {
+        let has = |name: &str| storage.join(name).exists();
+        has("raft") && has("log") && !has("map") || record_file(storage).exists()
+    }
+
+    /// While this is true, the node must help to form no group. The cluster then answers no query without its history.
+    pub fn is_unfinished(&self) -> bool {
+        self.remainder.lock().is_some()
+    }
+
+    /// The features that the node asks for.
+    pub fn wanted_features(&self) -> Features {
+        self.remainder.lock().as_ref().map(|remainder| remainder.features).unwrap_or_default()
+    }
+}
+
+fn record_file(storage: &Path) -> PathBuf {
+    storage.join(data_dir::NODE_FOLDER).join(RECORD_FILE)
+}

@@ -1,0 +1,158 @@
+//! The steps before the node starts: the marker, and all samples into the bucket.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::sync::Arc;
+
+use bucket::{Bucket, ClusterState, StoredDeletion, StoredRuleGroup};
+use cluster::{ClusterMap, Feature, Features, Incarnation, StoredRules};
+use control_plane::single;
+use data_dir::{DataDir, NODE_FOLDER};
+use disk::RealDisk;
+use parking_lot::Mutex;
+use process::clock;
+use rule_runner::AlertLog;
+use tracing::{info, warn};
+
+use crate::{Cause, CopiedLog, Error, LogSummary, Record, Remainder, Takeover, record_file};
+
+/// In the folder of the node.
+const SCRATCH: &str = "takeover";
+/// Opening these changes them, so it needs copies.
+const OPENED: [&str; 6] = ["owner", "raft", "log", "chunks", "alerts", "remote_write.json"];
+/// The folders of a single process, without its bucket and the snapshots of users.
+const FOLDERS: [&str; 8] = ["raft", "log", "chunks", "alerts", "cut", "merging", "page-cache", "uploads"];
+
+impl Takeover {
+    /// `storage` is locked, and [`Takeover::concerns`] it. If this fails before the node has ever run, a single process can
+    /// use the directory again.
+    pub async fn prepare(
+        storage: &Path,
+        incarnation: Incarnation,
+        bucket: Bucket,
+        cut: impl AsyncFnOnce(CopiedLog) -> Result<LogSummary, Cause>,
+    ) -> Result<Takeover, Error> {
+        let file = record_file(storage);
+        if file.exists() {
+            let record = fs::read(&file).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
+            let record = record.map_err(data_dir::Error::io("read", &file))?;
+            return Ok(Takeover { storage: storage.to_owned(), bucket, record, remainder: Mutex::default() });
+        }
+        let node = storage.join(NODE_FOLDER);
+        // The incarnation of the node is the marker that a single process refuses.
+        drop(DataDir::open(&node)?);
+        info!(directory = %storage.display(), "taking over the data of a single process");
+        let stored = store(storage, incarnation, &bucket, cut).await;
+        if let Err(error) = clean(&node, stored.is_err()) {
+            warn!(%error, folder = %node.display(), "remove the copies of the takeover failed");
+        }
+        let (record, remainder) = stored?;
+        info!("the bucket has all samples of the single process");
+        Ok(Takeover { storage: storage.to_owned(), bucket, record, remainder: Mutex::new(Some(Arc::new(remainder))) })
+    }
+}
+
+async fn store(
+    storage: &Path,
+    incarnation: Incarnation,
+    bucket: &Bucket,
+    cut: impl AsyncFnOnce(CopiedLog) -> Result<LogSummary, Cause>,
+) -> Result<(Record, Remainder), Error> {
+    let scratch = storage.join(NODE_FOLDER).join(SCRATCH);
+    copy_opened(storage, &scratch).map_err(data_dir::Error::io("copy the log and the head to", &scratch))?;
+    let voter = single::open(&scratch, incarnation, Features::default()).await?;
+    let map = voter.map().borrow().clone();
+    let rules = voter.stored_rules().borrow().clone();
+    voter.shutdown().await;
+    let cluster = map.cluster().expect("a single voter creates its cluster");
+    data_dir::claim_for_cluster(&scratch, cluster)?;
+    let cluster = cluster.to_string();
+    let (alert_log, alerts) = AlertLog::open(Arc::new(RealDisk), &scratch.join("alerts"))?;
+    alert_log.close();
+    let blocks = scratch.join("blocks");
+    fs::create_dir(&blocks).map_err(data_dir::Error::io("create", &blocks))?;
+    let copied = CopiedLog { storage: scratch, map: map.clone(), blocks: blocks.clone() };
+    let LogSummary { newest_manifest, lost } = cut(copied).await.map_err(Error::Samples)?;
+
+    let has_local_blocks = bucket.inherit_history(storage, &cluster, newest_manifest).await?;
+    let mut state = last_state(&map, &rules, bucket.state(&cluster).await?);
+    state.holes.extend(lost.map(|range| (range.mint.0, range.maxt.0)));
+    // Before the blocks, which have deleted samples.
+    bucket.set_state(&state).await?;
+    // An import keeps blocks in `uploads/` until the object store has them.
+    for folder in [storage.join("uploads"), blocks].into_iter().filter(|folder| folder.is_dir()) {
+        let local = Bucket::local(&folder)?;
+        for block in local.names().await? {
+            if local.has(block).await? && !bucket.has(block).await? {
+                bucket.upload(&folder.join(block.to_string()), block).await?;
+            }
+        }
+    }
+    let mut removable = FOLDERS.map(str::to_owned).to_vec();
+    if has_local_blocks {
+        removable.push("bucket".to_owned());
+    }
+    let features = Features::from_bits(map.features().bits() | Features::AUTOMATIC.bits()).with(Feature::Takeover);
+    Ok((Record { cluster, removable }, Remainder { state, alerts, features, stored_at: clock::now() }))
+}
+
+/// The state of a process that has ended. It names no group, so its successor finds no lost hours.
+fn last_state(map: &ClusterMap, rules: &StoredRules, stored: Option<ClusterState>) -> ClusterState {
+    let now = clock::now().0;
+    let mut state = stored.unwrap_or(ClusterState { since: now, ..ClusterState::default() });
+    state.cluster = map.cluster().map(|id| id.to_string()).unwrap_or_default();
+    state.written = now;
+    state.groups.clear();
+    state.holes = map.holes().iter().map(|hole| (hole.range.mint.0, hole.range.maxt.0)).collect();
+    // A directory that was put back lacks later deletions.
+    state.deletions.extend(map.deletions().map(StoredDeletion::new));
+    state.deletions.sort_by(|a, b| a.id.cmp(&b.id));
+    state.deletions.dedup();
+    state.rule_groups = rules.all().map(StoredRuleGroup::new).collect();
+    state
+}
+
+fn copy_opened(storage: &Path, scratch: &Path) -> io::Result<()> {
+    remove_folder(scratch)?;
+    fs::create_dir_all(scratch.join("snapshots"))?;
+    for name in OPENED.into_iter().filter(|name| storage.join(name).exists()) {
+        copy(&storage.join(name), &scratch.join(name))?;
+    }
+    // Earlier versions kept the snapshots of the head here. The folders are those of users.
+    for entry in fs::read_dir(storage.join("snapshots")).into_iter().flatten() {
+        let entry = entry?;
+        if entry.path().is_file() {
+            fs::copy(entry.path(), scratch.join("snapshots").join(entry.file_name()))?;
+        }
+    }
+    Ok(())
+}
+
+fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    if !from.is_dir() {
+        return fs::copy(from, to).map(drop);
+    }
+    fs::create_dir(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        copy(&entry.path(), &to.join(entry.file_name()))?;
+    }
+    Ok(())
+}
+
+/// Removes the copies. After a failure also the marker, unless the node has anything else.
+fn clean(node: &Path, has_failed: bool) -> io::Result<()> {
+    remove_folder(&node.join(SCRATCH))?;
+    let is_marker = |entry: io::Result<fs::DirEntry>| {
+        entry.is_ok_and(|entry| entry.file_name() == "lock" || entry.file_name() == "incarnation")
+    };
+    if has_failed && fs::read_dir(node)?.all(is_marker) { remove_folder(node) } else { Ok(()) }
+}
+
+fn remove_folder(folder: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(folder) {
+        Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}

@@ -1,0 +1,108 @@
+//! Empties the log of a single process that has ended: sends what `remote_write` owes, and cuts the samples that no block
+//! has, although their ranges are not due.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bucket::ManifestId;
+use cluster::{ClusterId, ClusterMap};
+use model::{DurationMs, TimeRange};
+use process::Process;
+use remote_write_sender::{Options, Transport};
+use replication::range::end_of;
+use tokio::task::{JoinError, spawn_blocking};
+use ulid::Ulid;
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::cut::Cut;
+use crate::{Config, CutError, Ingester, OpenError, open_sender};
+
+/// The log and the head of a single process. They are changed, so they should be copies.
+pub struct EndedLog<'a> {
+    pub storage: PathBuf,
+    /// The map of that process.
+    pub map: Arc<ClusterMap>,
+    pub config: &'a config::Config,
+    pub sending: Options,
+    pub transport: Arc<dyn Transport>,
+    pub process: &'a Process,
+}
+
+pub struct LastBlocks {
+    pub newest_manifest: Option<ManifestId>,
+    /// The time in which a damaged log has lost samples.
+    pub lost: Option<TimeRange>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum LastBlocksError {
+    #[error("the cluster map is not that of a single process")]
+    NotSingle,
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    #[error(
+        "remote_write has samples left for {url}, which took none for {waited}. Start again when it does, or remove its \
+         entry from the configuration, which drops them"
+    )]
+    Backlog { url: String, waited: DurationMs },
+    #[error("cut the recent samples into blocks")]
+    Cut(#[from] CutError),
+    #[error("a task failed: {0}")]
+    Task(#[from] JoinError),
+}
+
+impl EndedLog<'_> {
+    /// Writes the blocks into the folder `into`. The same log gives blocks of the same names.
+    pub async fn write_last_blocks(self, into: PathBuf) -> Result<LastBlocks, LastBlocksError> {
+        let (Some(cluster), [group]) = (self.map.cluster(), self.map.groups()) else {
+            return Err(LastBlocksError::NotSingle);
+        };
+        let window = self.config.storage.window();
+        let config = Config {
+            replica: group.newest().members[0].replica.clone(),
+            entry: Arc::new(group.clone()),
+            window: Arc::new(move || window),
+            memory: self.process.memory.clone(),
+            ..Config::new(self.storage.clone())
+        };
+        if !self.storage.join(head::SNAPSHOTS_FOLDER).is_dir() {
+            head::inherit_directory(&*config.disk, &self.storage).map_err(OpenError::from)?;
+        }
+        let ingester = spawn_blocking(move || Ingester::open(config)).await??;
+        let sender = open_sender(&ingester, &self.storage, self.sending, self.transport, self.process).await?;
+        // An entry that is refused has sent nothing before either.
+        drop(sender.apply(self.config));
+        let sent = sender.send_backlog().await;
+        drop(sender);
+        let waited = DurationMs(i64::try_from(self.sending.flush_deadline.as_millis()).unwrap_or(i64::MAX));
+        let now = (self.process.clock)();
+        let finish = move || {
+            ingester.stop();
+            sent.map_err(|url| LastBlocksError::Backlog { url, waited })?;
+            ingester.cut_open_ranges(cluster, &into)?;
+            let lost = (!ingester.recovery().lost.is_empty()).then(|| ingester.unclosed_range(now));
+            Ok(LastBlocks { newest_manifest: ingester.newest_manifest(cluster), lost })
+        };
+        spawn_blocking(finish).await?
+    }
+}
+
+impl Ingester {
+    fn cut_open_ranges(&self, cluster: ClusterId, into: &Path) -> Result<(), CutError> {
+        let Some((_, newest)) = self.head().time_bounds() else { return Ok(()) };
+        let state = self.state();
+        for start in self.held_ranges().into_iter().filter(|start| *start <= newest && !state.is_dropped(*start)) {
+            // Queries about later times need no store.
+            let range = TimeRange::new(start, end_of(start).min(newest + DurationMs(1)));
+            for tenant in self.head().tenants() {
+                let name = xxh3_128(format!("{cluster} {tenant} {}", self.recovery().last).as_bytes());
+                // As in a further block: queries read it without a manifest, and every deletion applies to it.
+                let extensions = serde_json::json!({ "narthex": { "cluster": cluster.to_string() } });
+                let partition_count = self.partition_count;
+                Cut { head: self.head(), tenant: &tenant, range, skip_damaged: false, partition_count, extensions }
+                    .write(into, Ulid::from_parts(start.0.cast_unsigned(), name))?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,52 @@
+//! Connects the takeover of a single process' directory to its node.
+
+use std::sync::Arc;
+
+use anyhow::Context;
+use cluster::{Features, Incarnation};
+use ingester::{EndedLog, LastBlocks};
+use takeover::{CopiedLog, LogSummary, Takeover};
+
+use super::AllFlags;
+use crate::environment;
+use crate::flags::ConfigFlags;
+use crate::node::{Node, Setup};
+use crate::roles::wiring::remote_write_transport;
+
+/// The directory must be locked.
+pub(super) async fn prepare(flags: &AllFlags, setup: &Setup, incarnation: Incarnation) -> anyhow::Result<Arc<Takeover>> {
+    // Not that of the node, which registers the same metrics.
+    let process = &environment::process(setup.memory.clone());
+    let source = setup.config.as_ref().expect("a node with all roles has a configuration");
+    let config = ConfigFlags::load_source(source.source.clone(), source.supported, process)?.config();
+    let cut = async |CopiedLog { storage, map, blocks }| {
+        let sending = flags.remote_write.options();
+        let log = EndedLog { storage, map, config: &config, sending, transport: remote_write_transport(), process };
+        let LastBlocks { newest_manifest, lost } = log.write_last_blocks(blocks).await?;
+        Ok(LogSummary { newest_manifest, lost })
+    };
+    let path = &flags.storage.path;
+    let prepared = Takeover::prepare(path, incarnation, flags.bucket.open(&flags.storage)?, cut).await;
+    Ok(Arc::new(prepared.with_context(|| format!("take over the single process in {}", path.display()))?))
+}
+
+/// After the roles.
+pub(super) fn add(node: &mut Node, takeover: Arc<Takeover>) {
+    let parts = takeover::Node {
+        map: node.map.clone(),
+        reporter: node.reporter.clone(),
+        rules: node.ruler().rules().expect("a node with all roles evaluates rules"),
+        health: node.process.health.clone(),
+    };
+    let task = tokio::spawn(takeover.clone().run(parts));
+    node.parts.wind_down.push(Box::pin(async move {
+        task.abort();
+        Ok(())
+    }));
+    node.parts.status.push(Box::new(move |status| {
+        status.wanted = Features::from_bits(status.wanted.bits() | takeover.wanted_features().bits());
+        if let Some(ingester) = &mut status.ingester {
+            ingester.stays_spare |= takeover.is_unfinished();
+        }
+    }));
+}
