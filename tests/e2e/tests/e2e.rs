@@ -53,6 +53,7 @@ mod mixin;
 mod native;
 mod object_store;
 mod one_address;
+mod one_to_three;
 mod otlp;
 mod overload;
 mod own_status;
