@@ -8,7 +8,8 @@ use std::time::Duration;
 use cluster::{
     ClusterMap, Command, Feature, NodeId, NodeState, Replica, RuleGroup, RuleGroupId, RuleGroups, RulerReport,
 };
-use futures::future::join_all;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use membership::ClusterClock;
 use rules::{AlertChange, AlertStates, GroupDefinition, RuleKey, TimeNs};
 use tenants::{Pause, TenantsFile};
@@ -189,7 +190,7 @@ impl ClusterGroups {
         let commits =
             Commits::start_after(now.0.unsigned_abs(), self.ruler.replica.clone(), self.ruler.propose.clone());
         let groups = self.ruler.rule_groups.borrow().clone();
-        let mut committing = Vec::new();
+        let committing = FuturesUnordered::new();
         for (id, definition) in &defined.groups {
             let Some(group) = groups.group(*id) else { return false };
             let changes = definition.stored_keys().filter_map(|key| by_rule.remove(&key)).flatten().collect();
@@ -204,7 +205,7 @@ impl ClusterGroups {
                 changes,
             }));
         }
-        join_all(committing).await.into_iter().all(|outcome| outcome == CommitOutcome::Yes)
+        committing.all(async |outcome| outcome == CommitOutcome::Yes).await
     }
 
     /// Gives the groups to other rulers, after the runner has stopped.

@@ -184,10 +184,10 @@ impl Ledger {
             for turn in 0.. {
                 std::thread::sleep(PACE);
                 let Some(state) = shared.upgrade() else { break };
-                let addresses = state.lock().unwrap().addresses.clone();
+                let addresses = state.lock().expect("no holder panics").addresses.clone();
                 let address = &addresses[turn % addresses.len()];
                 if take_turn(&mut Client::new(address, TIMEOUT), &mut acknowledged).with_context(|| address.clone())? {
-                    state.lock().unwrap().served.insert(address.clone());
+                    state.lock().expect("no holder panics").served.insert(address.clone());
                 }
             }
             Ok(())
@@ -198,17 +198,22 @@ impl Ledger {
     /// Waits until a node takes samples and answers with all of them. Fails if any answer so far was wrong.
     fn until_served_by(self, site: &Site, name: &str) -> Result<Ledger> {
         let address = site.cluster.http(name).to_owned();
-        let mut state = self.state.lock().unwrap();
+        let mut state = self.state.lock().expect("no holder panics");
         state.served.clear();
         if !state.addresses.contains(&address) {
             state.addresses.push(address.clone());
         }
         drop(state);
-        let is_decided = || self.thread.is_finished() || self.state.lock().unwrap().served.contains(&address);
+        let is_decided =
+            || self.thread.is_finished() || self.state.lock().expect("no holder panics").served.contains(&address);
         wait::until(&format!("{name} serves"), PATIENCE, || Ok(is_decided().then_some(())))
             .with_context(|| site.cluster.text(name, "/-/ready").unwrap_or_else(|_| site.cluster.log(name)))?;
         if self.thread.is_finished() {
-            return Err(self.thread.join().unwrap().unwrap_err());
+            return Err(self
+                .thread
+                .join()
+                .expect("the ledger does not panic")
+                .expect_err("it ends only with an error"));
         }
         Ok(self)
     }
@@ -368,7 +373,7 @@ fn a_backlog_or_another_bucket_refuses_the_takeover_and_a_backup_continues_after
         move |_, body| {
             let is_up = is_up.load(Ordering::SeqCst);
             if is_up {
-                received.lock().unwrap().extend(write::decode(body).unwrap_or_default());
+                received.lock().expect("no holder panics").extend(write::decode(body).unwrap_or_default());
             }
             Page {
                 status: if is_up { "200 OK" } else { "503 Unavailable" },
@@ -403,10 +408,13 @@ fn a_backlog_or_another_bucket_refuses_the_takeover_and_a_backup_continues_after
     site.cluster.launch(OLD)?;
     site.until_refused("lacks the cluster's mark")?;
     site.cluster.bucket_config = right;
-    received.lock().unwrap().clear();
+    received.lock().expect("no holder panics").clear();
 
     site.cluster.start_all()?;
-    ensure!([first, second].iter().all(|series| received.lock().unwrap().contains(series)), "{received:?}");
+    ensure!(
+        [first, second].iter().all(|series| received.lock().expect("no holder panics").contains(series)),
+        "{received:?}"
+    );
     site.cluster.until_number(EMPTY[0], "first + second", 2.0)?;
     let [_, warnings] = wait::until_ok("a backup of the successor", PATIENCE, || tool(folder.path(), &backup))?;
     ensure!(!warnings.contains("lacks"), "{warnings}");

@@ -88,10 +88,7 @@ impl LocalBucket {
                 "are in the object store, and the folder still gets new ones",
                 "Keep it. Within --storage.removal-delay, a start without --objstore.config-file undoes the move.",
             ),
-            // A bucket that was accepted since has another mark, and may lack the blocks.
-            LocalBucket::LeftBehind if record.moved_to.is_some() && record.moved_to == record.mark => {
-                ("were moved to the object store", "Delete the folder.")
-            }
+            LocalBucket::LeftBehind if record.is_moved() => ("were moved to the object store", "Delete the folder."),
             LocalBucket::LeftBehind => (
                 "are not read, because the process has an object store",
                 "If answers lack them, copy them there, which can bring deleted samples back. Then delete the folder.",
@@ -163,6 +160,13 @@ impl Binding {
             state.local = LocalBucket::LeftBehind;
         }
         self.save().await
+    }
+}
+
+impl Record {
+    /// A bucket that was accepted after the move has another mark, and may lack the blocks.
+    fn is_moved(&self) -> bool {
+        self.moved_to.is_some() && self.moved_to == self.mark
     }
 }
 
@@ -344,7 +348,7 @@ impl Bucket {
             // Without a mark, a copy that was interrupted looks complete.
             let lacks_copy = match local {
                 LocalBucket::Absent | LocalBucket::InUse => false,
-                LocalBucket::LeftBehind { .. } => record.mark.is_none() && record.newest.is_none(),
+                LocalBucket::LeftBehind => record.mark.is_none() && record.newest.is_none(),
                 LocalBucket::Source { .. } | LocalBucket::Mirror(_) => record.mark.is_none(),
             };
             let verdict = binding.check(self).await?;
@@ -352,7 +356,7 @@ impl Bucket {
                 return copy_history(&Bucket::local(&storage.join(FOLDER))?, self, cluster).await.map(|()| true);
             }
             verdict.result()?;
-            Ok(moving.is_some() || matches!(local, LocalBucket::LeftBehind { is_copied: true }))
+            Ok(moving.is_some() || matches!(local, LocalBucket::LeftBehind) && record.is_moved())
         })
     }
 
