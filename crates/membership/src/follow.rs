@@ -193,6 +193,7 @@ impl FollowTask {
     async fn run(self: Arc<FollowTask>) {
         let mut peers = VecDeque::new();
         let mut last_logged: Option<String> = None;
+        let mut ruler_turn = 0;
         loop {
             if peers.is_empty() {
                 peers = self.peers();
@@ -205,6 +206,14 @@ impl FollowTask {
                 if self.held.age().is_some_and(|age| age + AGE_MAX < began.elapsed()) {
                     peers = self.peers();
                     peers.retain(|peer| *peer != address);
+                } else if matches!(error, WatchError::Stale) {
+                    // While the rulers are down, each peer has an old map and takes seconds. If a follower asked all
+                    // of them first, it would miss the return of the rulers for minutes.
+                    let mut rulers = self.configured_rulers();
+                    if !rulers.is_empty() && !rulers.contains(&address) {
+                        peers.push_front(rulers.swap_remove(ruler_turn % rulers.len()));
+                        ruler_turn += 1;
+                    }
                 }
                 let text = chain(&error);
                 // Log the same error only once.
@@ -243,6 +252,15 @@ impl FollowTask {
         }
         peers.truncate(PEERS_MAX);
         peers
+    }
+
+    /// The configured addresses, without those that the map gives to other roles.
+    fn configured_rulers(&self) -> Vec<String> {
+        let map = self.held.map().borrow().clone();
+        let has_other_role = |address: &str| {
+            map.nodes().any(|(_, node)| node.address.as_str() == address && !node.roles.contains(Role::Ruler))
+        };
+        self.control_plane.iter().filter(|address| !has_other_role(address.as_str())).cloned().collect()
     }
 
     /// Follows one peer until its stream ends or another peer may have a newer map.

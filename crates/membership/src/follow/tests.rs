@@ -1,8 +1,9 @@
 //! Maps that nodes pass on over real sockets and read from disk.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-use cluster::{MapVersion, Outcome};
+use cluster::{Command, MapVersion, Outcome};
 use server::{Limits, Server};
 use tokio::sync::watch;
 use tonic::service::Routes;
@@ -112,6 +113,50 @@ async fn a_follower_leaves_a_peer_with_an_old_map() {
     wait_for_version(&follower, 5).await;
 }
 
+/// A ruler that stops after the first message to its first follower, and then returns with a newer map.
+struct Returning {
+    maps: [ClusterMap; 2],
+    streams: AtomicUsize,
+}
+
+impl MapSource for Returning {
+    fn map(&self) -> watch::Receiver<Arc<ClusterMap>> {
+        watch::channel(Arc::new(self.maps[self.streams.fetch_add(1, Ordering::SeqCst).min(1)].clone())).1
+    }
+
+    fn age(&self) -> Option<Duration> {
+        Some(Duration::from_secs(1000))
+    }
+}
+
+#[tokio::test]
+async fn a_follower_returns_to_the_rulers_before_it_has_asked_all_peers_with_old_maps() {
+    let old = Peer::start("c", Arc::default()).await;
+    old.held.adopt(map(3), Duration::from_secs(1000)).unwrap();
+    let last = Peer::start("c", Arc::default()).await;
+    last.held.adopt(map(9), Duration::ZERO).unwrap();
+    let mut state = cluster::State::default();
+    let cluster = cluster::ClusterId(1);
+    state.apply(
+        1,
+        &Command::CreateCluster { cluster, partition_count: 4, replication_factor: 3, bootstrap_ingesters: 3 },
+    );
+    let join = Command::Join {
+        node: NodeId::new("old").unwrap(),
+        roles: cluster::Roles::one(Role::Ingester),
+        zone: cluster::Zone::new("z").unwrap(),
+        address: cluster::Address::new(&old.address).unwrap(),
+        incarnation: cluster::Incarnation(1),
+    };
+    state.apply(4, &join);
+    let source = Returning { maps: [state.map().clone(), map(5)], streams: AtomicUsize::new(0) };
+    let ruler = Peer::serving("c", Arc::default(), Arc::new(source)).await;
+    let follower = follow(&[&ruler.address, &old.address, &last.address], None).await;
+    let mut maps = follower.held().map();
+    let newer = tokio::time::timeout(PATIENCE, maps.wait_for(|map| map.version() > MapVersion(4))).await;
+    assert_eq!(newer.unwrap().unwrap().version(), MapVersion(5));
+}
+
 /// A ruler that has read its map from disk, and reaches no leader.
 struct Unconfirmed(Arc<HeldMap>);
 
@@ -154,7 +199,7 @@ async fn maps_of_another_cluster_are_neither_served_nor_accepted() {
     // A map of another cluster with the same name.
     follow_task.held.adopt(map_with_group(), Duration::ZERO).unwrap();
     let mut state = cluster::State::default();
-    let create = cluster::Command::CreateCluster {
+    let create = Command::CreateCluster {
         cluster: cluster::ClusterId(9),
         partition_count: 4,
         replication_factor: 1,
