@@ -71,8 +71,10 @@ impl RetentionAgreement {
 
     /// `policy` with the retention that holds now.
     pub fn apply_to(&self, policy: Policy) -> Policy {
-        let NodeRetention { time_ms, bytes } = self.in_force();
-        Policy { retention: time_ms.map(DurationMs), retention_bytes: bytes, ..policy }
+        let (map, records) = self.current();
+        let NodeRetention { time_ms, bytes } = in_force(&map, &records);
+        let recorded_retention = longest(&records).time_ms.map(DurationMs);
+        Policy { retention: time_ms.map(DurationMs), recorded_retention, retention_bytes: bytes, ..policy }
     }
 
     /// Logs the retention of this node, and reads those of the others. To be called when the node has joined, before
@@ -164,8 +166,11 @@ fn unrecorded(map: &ClusterMap, records: &Records) -> Vec<NodeId> {
 }
 
 fn in_force(map: &ClusterMap, records: &Records) -> NodeRetention {
-    let longest = records.values().copied().reduce(longer);
-    longest.filter(|_| unrecorded(map, records).is_empty()).unwrap_or_default()
+    if unrecorded(map, records).is_empty() { longest(records) } else { NodeRetention::default() }
+}
+
+fn longest(records: &Records) -> NodeRetention {
+    records.values().copied().reduce(longer).unwrap_or_default()
 }
 
 fn longer(a: NodeRetention, b: NodeRetention) -> NodeRetention {
@@ -258,13 +263,17 @@ mod tests {
 
         /// Starts a node, and returns the retention that holds for it. 15 days are the default.
         async fn start(&self, name: &str, days: i64) -> String {
+            describe(self.started(name, days).await.in_force())
+        }
+
+        async fn started(&self, name: &str, days: i64) -> Arc<RetentionAgreement> {
             let wanted = OwnRetention { time: DurationMs::hours(24 * days), size: ByteSize(0), is_default: days == 15 };
             let bucket = Bucket::local(self.folder.path()).unwrap();
             let health = health::Registry::default();
             let agreement =
                 RetentionAgreement::new(id(name), Box::new(move || wanted), self.map.subscribe(), bucket, &health);
             agreement.start().await;
-            describe(agreement.in_force())
+            agreement
         }
     }
 
@@ -285,6 +294,14 @@ mod tests {
         // The record of a node that has left ends when it makes no difference.
         assert_eq!(fixture.start("a", 15).await, "15d");
         assert_eq!(fixture.start("a", 3).await, "3d");
+    }
+
+    #[tokio::test]
+    async fn a_node_without_a_record_suspends_the_retention_and_leaves_the_recorded_one() {
+        let agreement = Fixture::new(ClusterId::of_equal_nodes(7)).started("a", 30).await;
+        let of_flags = Policy::of_cluster(DurationMs::ZERO, ByteSize(0), DurationMs::ZERO, ByteSize(0)).unwrap();
+        let policy = agreement.apply_to(of_flags);
+        assert_eq!((policy.retention, policy.recorded_retention), (None, Some(DurationMs::hours(24 * 30))));
     }
 
     #[tokio::test]

@@ -41,6 +41,8 @@ pub struct Policy {
     pub small_window_bytes: u64,
     /// How long blocks are kept, unless their tenant has a retention of its own; `None`: for ever.
     pub retention: Option<DurationMs>,
+    /// The longest retention of the nodes that have recorded one. Until all have, [`Policy::retention`] is `None`.
+    pub recorded_retention: Option<DurationMs>,
     /// Whether the cluster has the feature `retention-by-series`.
     pub expires_series: bool,
     /// Most bytes of blocks, and of what [`Policy::other_bytes`] counts; `None`: no limit.

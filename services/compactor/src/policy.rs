@@ -87,6 +87,7 @@ impl Policy {
             allows_parquet: false,
             small_window_bytes: small_window.as_limit().unwrap_or(0),
             retention: Some(time).filter(|time| *time > DurationMs::ZERO),
+            recorded_retention: None,
             expires_series: false,
             retention_bytes: size.as_limit(),
             other_bytes: 0,
@@ -114,6 +115,7 @@ impl Policy {
             // One process reads all blocks.
             small_window_bytes: u64::MAX,
             retention: config.retention(),
+            recorded_retention: None,
             expires_series: false,
             retention_bytes,
             other_bytes: if counts_disk { head_bytes(storage) } else { 0 },

@@ -18,7 +18,7 @@ use crate::compactor::View;
 use crate::removals::{StoredBlock, newest_end};
 use crate::retention::Ages;
 use crate::schedule::{Schedule, age};
-use crate::{Compactor, Error, ExpiryScope, grace};
+use crate::{Compactor, Error, ExpiryScope, Policy, grace};
 
 /// Time for which a step of a round opens blocks to count their series. The next round continues.
 pub(crate) const COUNTING_TIME: Duration = Duration::from_secs(60);
@@ -86,8 +86,12 @@ impl Compactor {
         }
         let expiring = view.metas.values().filter(|meta| self.expires(view, meta));
         let with_blocks: BTreeSet<&str> = expiring.map(|meta| tenant_of(meta)).collect();
-        let lists = grace::follow(&holding, file, &view.policy, &ages, &with_blocks, self.times(view));
-        self.write_lists(&before, &lists).await;
+        let times = self.times(view);
+        let lists = grace::follow(&holding, file, &view.policy, &ages, &with_blocks, times);
+        // A new node suspends the retention for a moment. As a stored list, that would keep all series for a day.
+        let unsuspended = Policy { retention: view.policy.retention.or(view.policy.recorded_retention), ..view.policy };
+        let stored = grace::follow(&holding, file, &unsuspended, &ages, &with_blocks, times);
+        self.write_lists(&before, &stored).await;
         self.clear_inherited_lists(&predecessors).await;
         if file.tenants.is_empty() {
             view.series.lacks_file = !is_unknown;

@@ -48,6 +48,7 @@ fn policy() -> Policy {
         allows_parquet: true,
         small_window_bytes: 0,
         retention: None,
+        recorded_retention: None,
         expires_series: false,
         retention_bytes: None,
         other_bytes: 0,

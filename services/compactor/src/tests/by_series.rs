@@ -142,6 +142,15 @@ async fn a_lower_retention_of_the_process_waits_for_a_day_if_there_is_a_list() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_joins_suspends_the_retention_without_starting_a_day_of_grace() {
+    let place = Place::with_month_and_list().await;
+    place.follow(0, file(&[TYPO]), Policy { recorded_retention: ten_days().retention, ..keep_all() }).await;
+    assert_eq!(place.ages().await, ALL);
+    place.follow(0, file(&[TYPO]), ten_days()).await;
+    assert_eq!(place.ages().await, [vec![0, 4], vec![0, 4]]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_lower_retention_of_the_process_acts_at_once_without_a_list_and_a_removal_delay() {
     for file in [TenantsFile::default(), file(&[])] {
         let place = Place::with_month().await;
