@@ -102,7 +102,7 @@ impl ClusterGroups {
         let mut rule_groups = self.ruler.rule_groups.clone();
         let mut outages = Outages::default();
         // What the runner was last given. Several things can change at once, so the cause of a wake-up says nothing.
-        let mut assigned: Option<(Arc<Definitions>, u64)> = None;
+        let mut assigned: Option<(Arc<Definitions>, (u64, bool))> = None;
         runner.gaps().connect(Arc::clone(&self.ruler.control_plane));
         while !*stopped.borrow() {
             let defined = definitions.borrow_and_update().clone();
@@ -119,11 +119,17 @@ impl ClusterGroups {
             // A ruler takes no group before it knows whether its clock is right.
             let is_ready = is_enabled && !is_paused && self.ruler.clock.is_compared();
             if let Some(defined) = defined.filter(|defined| is_ready && !self.lacks_tenants(defined)) {
-                let is_same = |(old, version): &(_, u64)| Arc::ptr_eq(old, &defined) && *version == groups.version();
+                let is_up = self.is_up(&self.ruler.replica.node);
+                let state = (groups.version(), is_up);
+                let is_same = |(old, old_state): &(_, (u64, bool))| Arc::ptr_eq(old, &defined) && *old_state == state;
                 if !assigned.as_ref().is_some_and(is_same) {
                     runner.gaps().set_recorders(Arc::clone(&defined.recorders));
-                    runner.assign(self.assigned(&defined, &groups), |key| defined.keys.contains(key));
-                    assigned = Some((Arc::clone(&defined), groups.version()));
+                    let mut own = self.assigned(&defined, &groups);
+                    // A node with all roles that is cut off from the leader gets the map from others. It must not go on
+                    // beside the next owner: it is slower, skips other evaluations, and gives alerts a second start.
+                    own.retain(|own| is_up || self.other_rulers(own.term.group, &groups).next().is_none());
+                    runner.assign(own, |key| defined.keys.contains(key));
+                    assigned = Some((Arc::clone(&defined), state));
                 }
                 let is_leaving = !is_current || self.yields_to_better_ruler(&defined, &groups);
                 let report = RulerReport { is_leaving, ..self.report(&defined) };
@@ -160,18 +166,26 @@ impl ClusterGroups {
     /// Whether this ruler is cut off or its clock is off, and each of its groups can go to a ruler that does better.
     /// Otherwise the ruler continues, by the time of the cluster. So a wrong clock is the lesser fault.
     fn yields_to_better_ruler(&self, defined: &Definitions, groups: &RuleGroups) -> bool {
-        let ClusterRuler { replica, map, clock, control_plane, .. } = &self.ruler;
+        let ClusterRuler { replica, clock, control_plane, .. } = &self.ruler;
         let is_cut_off = control_plane.stands_by(&replica.node);
         if !is_cut_off && clock.offset().is_none() {
             return false;
         }
-        let is_up = |ruler| map.borrow().node(ruler).is_some_and(|node| node.state == NodeState::Up);
-        let is_better = |ruler| !control_plane.stands_by(ruler) && (is_cut_off || !clock.is_wrong(ruler));
-        let others = groups.reports().filter(|(ruler, report)| {
-            **ruler != replica.node && !report.is_leaving && is_up(ruler) && is_better(ruler)
+        let is_better = |ruler: &NodeId| !control_plane.stands_by(ruler) && (is_cut_off || !clock.is_wrong(ruler));
+        defined.groups.keys().all(|group| self.other_rulers(*group, groups).any(is_better))
+    }
+
+    /// The other rulers to which the control plane can give a group.
+    fn other_rulers<'a>(&'a self, group: RuleGroupId, groups: &'a RuleGroups) -> impl Iterator<Item = &'a NodeId> {
+        let able = groups.reports().filter(move |(ruler, report)| {
+            let has_group = report.groups.binary_search(&group).is_ok();
+            **ruler != self.ruler.replica.node && has_group && !report.is_leaving && self.is_up(ruler)
         });
-        let others: Vec<&RulerReport> = others.map(|(_, report)| report).collect();
-        defined.groups.keys().all(|group| others.iter().any(|report| report.groups.binary_search(group).is_ok()))
+        able.map(|(ruler, _)| ruler)
+    }
+
+    fn is_up(&self, ruler: &NodeId) -> bool {
+        self.ruler.map.borrow().node(ruler).is_some_and(|node| node.state == NodeState::Up)
     }
 
     /// Commits the alerts of a single process to their groups, whichever ruler owns them. Returns false if that has to be

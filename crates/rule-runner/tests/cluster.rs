@@ -96,6 +96,8 @@ struct SimulatedCluster {
     query_time: Mutex<Duration>,
     /// A ruler that reaches the leader, but not the storage.
     without_storage: Mutex<Option<&'static str>>,
+    /// A ruler that reaches the storage and gets the map, but not the leader. Its queries take three seconds.
+    without_leader: Mutex<Option<String>>,
     /// What the leader concludes from the reports of nodes.
     standby: Mutex<Standby>,
 }
@@ -125,6 +127,7 @@ impl SimulatedCluster {
             failing_query: Mutex::default(),
             query_time: Mutex::default(),
             without_storage: Mutex::default(),
+            without_leader: Mutex::default(),
             standby: Mutex::default(),
         };
         let cluster = ClusterId(1);
@@ -191,6 +194,14 @@ impl Connection {
         Random::new(BuildHasherDefault::<DefaultHasher>::new().hash_one(key)).between(low, high).unsigned_abs()
     }
 
+    fn has_leader(&self) -> bool {
+        *self.simulated.has_leader.lock().unwrap() && !self.is_without_leader()
+    }
+
+    fn is_without_leader(&self) -> bool {
+        self.simulated.without_leader.lock().unwrap().as_ref() == Some(&self.name)
+    }
+
     /// Waits as long as a call takes.
     async fn pass(&self) {
         sleep(Duration::from_millis(self.delay(1, 30))).await;
@@ -229,7 +240,7 @@ impl ControlPlane for Connection {
     }
 
     fn hears_leader(&self) -> bool {
-        !*self.is_cut.borrow() && *self.simulated.has_leader.lock().unwrap()
+        !*self.is_cut.borrow() && self.has_leader()
     }
 
     fn committed(&self, group: RuleGroupId, key: &[u8]) -> Option<Vec<u8>> {
@@ -256,7 +267,8 @@ impl Storage for Connection {
         let fails = *self.simulated.failing_query.lock().unwrap() == Some(&**text);
         async move {
             self.answer().await?;
-            let query_time = *self.simulated.query_time.lock().unwrap();
+            let usual_time = *self.simulated.query_time.lock().unwrap();
+            let query_time = if self.is_without_leader() { Duration::from_secs(3) } else { usual_time };
             if !query_time.is_zero() {
                 sleep(query_time).await;
             }
@@ -325,7 +337,7 @@ impl Connection {
             let connection = connection.clone();
             async move {
                 connection.pass().await;
-                if !*connection.simulated.has_leader.lock().unwrap() {
+                if !connection.has_leader() {
                     return Err(ProposeError::NoLeader(String::new()));
                 }
                 let outcome = connection.simulated.apply(&command);
@@ -341,14 +353,20 @@ impl Connection {
     }
 
     /// A copy that is not updated while the connections are cut.
-    fn follow<T: Clone + Send + Sync + 'static>(&self, mut source: watch::Receiver<T>) -> watch::Receiver<T> {
+    fn follow<T: Clone + Send + Sync + 'static>(
+        &self,
+        mut source: watch::Receiver<T>,
+        arrives: fn(&Connection) -> bool,
+    ) -> watch::Receiver<T> {
         let (sender, receiver) = watch::channel(source.borrow_and_update().clone());
         let connection = self.clone();
         drop(tokio::spawn(async move {
             while source.changed().await.is_ok() {
                 connection.pass().await;
                 let value = source.borrow_and_update().clone();
-                sender.send_replace(value);
+                if arrives(&connection) {
+                    sender.send_replace(value);
+                }
             }
         }));
         receiver
@@ -384,8 +402,8 @@ fn start_with_clock(simulated: &Arc<SimulatedCluster>, name: &str, offset: Durat
     let ruler = ClusterRuler {
         replica: replica(name),
         process: simulated.random(0, i64::MAX).unsigned_abs(),
-        map: connection.follow(simulated.map.subscribe()),
-        rule_groups: connection.follow(simulated.rule_groups.subscribe()),
+        map: connection.follow(simulated.map.subscribe(), |_| true),
+        rule_groups: connection.follow(simulated.rule_groups.subscribe(), |connection| !connection.is_without_leader()),
         control_plane: Arc::new(connection.clone()),
         propose: connection.propose(),
         clock: clock.clone(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use active_config::ActiveConfig;
 use axum::Router;
-use cluster::{NodeId, RuleGroupId, StoredRules};
+use cluster::{ClusterMap, NodeId, RuleGroupId, StoredRules};
 use control_plane::{Config, ControlPlaneNode, StartError};
 use futures::FutureExt;
 use grpc::{Own, RulesService};
@@ -57,13 +57,20 @@ impl Ruler {
         self.control_plane.node().stored_rules()
     }
 
-    /// Lets a [`Manager`] keep the state of alerts in the control plane, which also assigns its groups.
-    pub fn alert_state(&self, reporter: Reporter, reach: Reach, clock: ClusterClock) -> AlertState<'static> {
+    /// Lets a [`Manager`] keep the state of alerts in the control plane, which also assigns its groups. `map` is the newest
+    /// that the node has, which may be newer than that of its voter.
+    pub fn alert_state(
+        &self,
+        map: watch::Receiver<Arc<ClusterMap>>,
+        reporter: Reporter,
+        reach: Reach,
+        clock: ClusterClock,
+    ) -> AlertState<'static> {
         let node = self.control_plane.node();
         AlertState::Cluster(ClusterRuler {
             replica: reporter.replica(),
             process: rand::random(),
-            map: node.map(),
+            map,
             rule_groups: node.rule_groups(),
             control_plane: Arc::new(Voter { node, reach }),
             propose: propose(reporter),

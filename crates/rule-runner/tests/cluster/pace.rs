@@ -72,3 +72,33 @@ async fn the_next_owner_of_a_slow_group_evaluates_the_times_that_the_first_would
         assert_eq!(times(Some(seconds)).await, undisturbed, "after {seconds} s");
     }
 }
+
+/// Cuts the owner of a group off from the leader. Returns the start and the labels of each alert that was sent.
+async fn alerts_without_leader(rulers: &[&str]) -> BTreeSet<(u64, String)> {
+    let alert = r#"{alert: A, expr: 'count_values("period", floor(vector(time()) / 10))', for: 2s}"#;
+    let text = format!("groups: [{{name: g, interval: 2s, rules: [{alert}]}}]");
+    let simulated = SimulatedCluster::with(1, SERIES, load("r.yml", &text, &LoadOptions::default()).unwrap().groups);
+    let _rulers = Vec::from_iter(rulers.iter().map(|name| start(&simulated, name)));
+    sleep(Duration::from_secs(25)).await;
+    let owner = simulated.rule_groups.borrow().groups().next().unwrap().1.owner.to_string();
+    *simulated.without_leader.lock().unwrap() = Some(owner.clone());
+    silence(&simulated, &owner, Duration::from_secs(120)).await;
+    let start_and_labels = |note: &String| {
+        let (start, rest) = note.trim_start().split_once(' ').unwrap();
+        (start.parse().unwrap(), rest.split_once(" ends ").unwrap().0.to_owned())
+    };
+    simulated.sent.lock().unwrap().iter().map(start_and_labels).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_owner_that_is_slow_since_it_lost_the_leader_gives_no_alert_a_second_start() {
+    let sent = alerts_without_leader(&["a", "b"]).await;
+    let alerts = BTreeSet::from_iter(sent.iter().map(|(_, labels)| labels));
+    assert!(alerts.len() >= 14 && sent.len() == alerts.len(), "{sent:#?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_owner_that_counts_as_down_goes_on_if_no_other_ruler_has_its_group() {
+    let sent = alerts_without_leader(&["a"]).await;
+    assert!(sent.last().unwrap().0 > 100, "{sent:#?}");
+}

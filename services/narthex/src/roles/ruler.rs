@@ -82,7 +82,7 @@ async fn add_rules(node: &mut Node, flags: &RulerFlags) -> anyhow::Result<()> {
     let ruler = node.ruler();
     let options = flags.rules.options(&node.flags.web, &flags.query, &flags.query.api_options(&active_config));
     let components = Components {
-        state: ruler.alert_state(node.reporter.clone(), node.reach.clone(), node.clock.clone()),
+        state: ruler.alert_state(node.map.clone(), node.reporter.clone(), node.reach.clone(), node.clock.clone()),
         active_config: &active_config,
         evaluator: evaluator.with_rule_usage(usage.table().clone()),
         writer,
