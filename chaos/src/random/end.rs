@@ -86,7 +86,11 @@ pub(super) fn observe_until_settled(
             let mut history = recorder.lock();
             history.reads.extend(reads.iter().cloned());
             history.end = Some(End { calm_ms, reads, received, comparisons: comparisons.clone(), bucket });
-            history.clone()
+            // Checking all earlier answers takes seconds, and shows nothing that is pending. The verdict checks them.
+            let all_reads = std::mem::take(&mut history.reads);
+            let without_reads = history.clone();
+            history.reads = all_reads;
+            without_reads
         };
         let is_pending = check::all(&history).iter().any(|(_, violation)| violation.is_pending);
         if !is_pending || progressed.elapsed() > run.patience {
