@@ -18,8 +18,8 @@ use tracing::{info, warn};
 
 use crate::Policy;
 
-/// Time between two reads while a compactor has recorded nothing.
-const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// The least time between two reads. A node writes its record within about that time of joining.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 type Records = BTreeMap<NodeId, NodeRetention>;
 
@@ -93,11 +93,16 @@ impl RetentionAgreement {
 
     /// Follows the records, and wakes the compactor when the retention changes. Never returns.
     pub async fn run(self: Arc<Self>, interval: Duration, wake: Arc<Notify>) {
+        let mut maps = self.map.clone();
         loop {
             let (map, records) = self.current();
             let before = in_force(&map, &records);
-            let is_complete = unrecorded(&map, &records).is_empty();
-            tokio::time::sleep(if is_complete { interval } else { RETRY_INTERVAL }).await;
+            if unrecorded(&map, &records).is_empty() {
+                // Nothing expires until the record of a new node is read, so that must not wait for the interval.
+                let has_new_node = maps.wait_for(|map| !unrecorded(map, &records).is_empty());
+                drop(tokio::time::timeout(interval, has_new_node).await);
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
             self.refresh().await;
             if self.in_force() != before {
                 wake.notify_one();
@@ -237,18 +242,15 @@ mod tests {
                 replication_factor: 3,
                 bootstrap_ingesters: 3,
             });
-            for name in ["a", "b"] {
-                let zone = Zone::of_host(name).unwrap();
-                let address = Address::new(name).unwrap();
-                fixture.apply(Command::Join {
-                    node: id(name),
-                    roles: Roles::ALL,
-                    zone,
-                    address,
-                    incarnation: INCARNATION,
-                });
-            }
+            fixture.join("a");
+            fixture.join("b");
             fixture
+        }
+
+        fn join(&mut self, name: &str) {
+            let zone = Zone::of_host(name).unwrap();
+            let address = Address::new(name).unwrap();
+            self.apply(Command::Join { node: id(name), roles: Roles::ALL, zone, address, incarnation: INCARNATION });
         }
 
         fn apply(&mut self, command: Command) {
@@ -256,15 +258,20 @@ mod tests {
             self.map.send_replace(Arc::new(self.state.map().clone()));
         }
 
-        /// Starts a node, and returns the retention that holds for it. 15 days are the default.
+        /// Starts a node, and returns the retention that holds for it.
         async fn start(&self, name: &str, days: i64) -> String {
+            describe(self.started(name, days).await.in_force())
+        }
+
+        /// 15 days are the default.
+        async fn started(&self, name: &str, days: i64) -> Arc<RetentionAgreement> {
             let wanted = OwnRetention { time: DurationMs::hours(24 * days), size: ByteSize(0), is_default: days == 15 };
             let bucket = Bucket::local(self.folder.path()).unwrap();
             let health = health::Registry::default();
             let agreement =
                 RetentionAgreement::new(id(name), Box::new(move || wanted), self.map.subscribe(), bucket, &health);
             agreement.start().await;
-            describe(agreement.in_force())
+            agreement
         }
     }
 
@@ -285,6 +292,20 @@ mod tests {
         // The record of a node that has left ends when it makes no difference.
         assert_eq!(fixture.start("a", 15).await, "15d");
         assert_eq!(fixture.start("a", 3).await, "3d");
+    }
+
+    #[tokio::test]
+    async fn the_record_of_a_new_node_is_read_before_the_next_interval() {
+        let mut fixture = Fixture::new(ClusterId::of_equal_nodes(7));
+        fixture.start("b", 15).await;
+        let a = fixture.started("a", 15).await;
+        let wake = Arc::new(Notify::new());
+        tokio::spawn(a.clone().run(Duration::from_hours(1), wake.clone()));
+        tokio::task::yield_now().await;
+        fixture.join("c");
+        fixture.start("c", 30).await;
+        tokio::time::timeout(Duration::from_secs(30), wake.notified()).await.unwrap();
+        assert_eq!(describe(a.in_force()), "30d");
     }
 
     #[tokio::test]
