@@ -42,6 +42,7 @@ const OWN_STORAGE: &str = "it configures Prometheus' storage; Narthex has its ow
 const NO_CONSOLES: &str = "there are no console templates";
 const AGENT_STORAGE: &str = "an agent keeps what waits for a store, up to --storage.remote.backlog-size";
 const NO_AGENT: &str = "there is no --agent";
+const IN_CLUSTER: &str = "in a cluster, other nodes go on sending, and --wal.retention-bytes limits the backlog";
 const TIMESTAMPS: &str = "timestamps are aligned as by default";
 
 /// Flags of Prometheus 3.14, of 2.x, and of Debian's package, that have no effect in any role.
@@ -90,6 +91,9 @@ const OF_PROMETHEUS: &[(&str, Form, &str)] = &[
     ("web.search.max-limit", Value, "the search API is not supported"),
     ("web.user-assets", Value, "files below /user are not served"),
 ];
+
+/// Flags of `all` that an equal node does not use.
+const OF_ONE_PROCESS: [&str; 2] = ["storage.remote.flush-deadline", "storage.remote.backlog-size"];
 
 /// The roles that accept these flags.
 const ROLES: [&str; 8] = ["all", "ruler", "ingester", "distributor", "querier", "store", "compactor", "scraper"];
@@ -150,6 +154,11 @@ pub(super) fn parse(arguments: Vec<OsString>) -> Result<(CommandLine, Vec<Ignore
     without_effect.retain(|flag| given.is_some_and(|given| is_given(given, flag.name)));
     if matches!(&line.command, super::Command::All(all) if all.agent_path.is_some() && !all.is_agent()) {
         without_effect.push(IgnoredFlag { name: "storage.agent.path", form: Value, reason: Some(NO_AGENT) });
+    }
+    if matches!(&line.command, super::Command::All(all) if all.is_node()) {
+        let named = flags_of("all").filter(|flag| given.is_some_and(|given| is_given(given, flag.get_id().as_str())));
+        let unused = named.filter_map(Arg::get_long).filter(|name| OF_ONE_PROCESS.contains(name));
+        without_effect.extend(unused.map(|name| IgnoredFlag { name, form: Value, reason: Some(IN_CLUSTER) }));
     }
     if let Some((role, given)) = role.zip(given) {
         line.values = values::read(&role, flags_of(&role), given);
@@ -332,6 +341,13 @@ mod tests {
         let refused = agent(&["--agent", "--storage.path=a", "--query.timeout=1s", "--storage.tsdb.no-lockfile"]);
         let names = r#"["--query.timeout" "--storage.tsdb.no-lockfile" "--storage.tsdb.path"]"#;
         assert_eq!(refused, Err(format!("The following flag(s) can not be used in agent mode: {names}")));
+    }
+
+    #[test]
+    fn an_equal_node_names_the_flags_that_only_a_single_process_uses() {
+        let flag = "--storage.remote.backlog-size=1GB";
+        assert!(all(&[flag]).1.is_empty());
+        assert_eq!(all(&[flag, "--cluster.control-plane=a:1"]).1, ["storage.remote.backlog-size"]);
     }
 
     #[test]

@@ -21,7 +21,7 @@ pub(super) fn find<'a>(list: &'a [String], listen: Option<&str>, host: &str) -> 
     match own[..] {
         [first, second, ..] => bail!(
             "--cluster.control-plane has both {first} and {second} on this machine: say which one is this node with \
-             --grpc.listen-address"
+             --grpc.listen-address or --grpc.advertise-address"
         ),
         _ => Ok(own.pop()),
     }
