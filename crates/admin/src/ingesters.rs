@@ -152,12 +152,18 @@ fn versions(map: &ClusterMap) -> String {
     format!("\n{}", lines.collect::<String>())
 }
 
-/// A paragraph with the nodes that are no ingesters, by role. Empty if there is none.
+/// A paragraph with the equal nodes, and then the others that are no ingesters, by role. Empty if there is none.
 fn other_nodes(map: &ClusterMap) -> String {
     let mut rows = vec![["ROLE", "NODE", "ZONE", "STATE", "ADDRESS"].map(str::to_owned)];
-    for role in Role::ALL.into_iter().filter(|role| *role != Role::Ingester) {
-        for (id, node) in map.nodes().filter(|(_, node)| node.roles.contains(role) && node.state != NodeState::Left) {
-            let cells = [role.as_str(), id.as_str(), node.zone.as_str(), node.state.as_str(), node.address.as_str()];
+    // An equal node that is stopped keeps two of its roles.
+    let role_of = |node: &cluster::Node| match Vec::from_iter(node.roles.iter())[..] {
+        [role] => role.as_str(),
+        _ => "all",
+    };
+    let separate = Role::ALL.into_iter().filter(|role| *role != Role::Ingester).map(Role::as_str);
+    for role in ["all"].into_iter().chain(separate) {
+        for (id, node) in map.nodes().filter(|(_, node)| role_of(node) == role && node.state != NodeState::Left) {
+            let cells = [role, id.as_str(), node.zone.as_str(), node.state.as_str(), node.address.as_str()];
             rows.push(cells.map(str::to_owned));
         }
     }

@@ -1,5 +1,6 @@
 //! Makes a ruler a voter of the Raft group. It starts the group together with the others, or is admitted to it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,8 +26,8 @@ pub(crate) enum Admission {
     Member,
     /// The reason for which it waits.
     Waiting(String),
-    /// A node with all roles that has joined a running cluster. It does its other work without a vote.
-    NotListed,
+    /// An equal node that is not listed, or whose vote was removed. It does the work of its other roles.
+    NoVote,
 }
 
 pub(crate) struct VoterAdmission {
@@ -42,7 +43,33 @@ pub(crate) struct VoterAdmission {
 impl VoterAdmission {
     /// Runs until it is aborted.
     pub(crate) async fn run(self, publish: watch::Sender<Admission>) {
-        tokio::join!(self.join(publish), self.follow_moved_voters());
+        let admit = async {
+            self.join(&publish).await;
+            if self.founders_min.is_some() {
+                self.notice_removal(&publish).await;
+            }
+        };
+        tokio::join!(admit, self.follow_moved_voters());
+    }
+
+    /// A voter that is removed gets no more entries, so it has to ask the others. A separate ruler is stopped then, but
+    /// an equal node has other work.
+    async fn notice_removal(&self, publish: &watch::Sender<Admission>) {
+        loop {
+            tokio::time::sleep(SEARCH_INTERVAL).await;
+            if self.node.map_age().is_some_and(|age| age <= SEARCH_INTERVAL) {
+                publish.send_replace(Admission::Member);
+                continue;
+            }
+            let raft = self.node.metrics();
+            let addresses = raft.voters.into_iter().map(|voter| voter.address).chain(self.listed.iter().cloned());
+            let addresses = Vec::from_iter(BTreeSet::from_iter(addresses));
+            let replies = founders::ask(&self.dialer, &self.cluster, &addresses).await;
+            let newest = replies.iter().flatten().filter(|reply| reply.initialized).max_by_key(|reply| reply.last_log);
+            if newest.is_some_and(|reply| reply.voters.iter().all(|voter| voter.id != raft.id.0)) {
+                publish.send_replace(Admission::NoVote);
+            }
+        }
     }
 
     async fn follow_moved_voters(&self) {
@@ -56,7 +83,7 @@ impl VoterAdmission {
     }
 
     /// Tries until this ruler is a voter, and then until the group knows its current address.
-    async fn join(&self, publish: watch::Sender<Admission>) {
+    async fn join(&self, publish: &watch::Sender<Admission>) {
         loop {
             match self.attempt().await {
                 Ok(Admission::Member) => break,
@@ -92,7 +119,7 @@ impl VoterAdmission {
             match founders::judge(&self.node.peer(), &self.listed, founders_min, &replies)? {
                 Verdict::Found => {}
                 Verdict::AskForVote => return self.ask_for_vote().await,
-                Verdict::NotListed => return Ok(Admission::NotListed),
+                Verdict::NotListed => return Ok(Admission::NoVote),
             }
         }
         match self.node.try_bootstrap(&self.cluster, &self.dialer, &self.listed).await {

@@ -99,7 +99,13 @@ impl Control {
 /// Logs why a node was refused.
 fn refusal_status(node: &impl std::fmt::Display, why: &DecisionError) -> Status {
     let status = status(why);
-    if matches!(why, DecisionError::Refused(_) | DecisionError::Join(_) | DecisionError::Outdated { .. }) {
+    if matches!(
+        why,
+        DecisionError::Refused(_)
+            | DecisionError::Join(_)
+            | DecisionError::Namesake(..)
+            | DecisionError::Outdated { .. }
+    ) {
         tracing::warn!(%node, reason = %why, "a node was refused");
     }
     status
@@ -115,7 +121,7 @@ fn status(why: &DecisionError) -> Status {
         | DecisionError::NotRecovered(_)
         | DecisionError::NotRestored(_)
         | DecisionError::Outdated { .. } => Status::failed_precondition(message),
-        DecisionError::Join(_) => Status::already_exists(message),
+        DecisionError::Join(_) | DecisionError::Namesake(..) => Status::already_exists(message),
     }
 }
 

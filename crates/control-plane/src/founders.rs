@@ -98,7 +98,11 @@ pub(crate) fn judge(
     let failures = listed.iter().zip(replies).filter_map(|(address, reply)| Some((address, reply.as_ref().err()?)));
     let failures = Vec::from_iter(failures.map(|(address, reason)| format!("{address} ({reason})")));
     if !failures.is_empty() {
-        return Err(format!("{this} waits for an answer from {}", failures.join(" and ")));
+        return Err(format!(
+            "{this} waits for an answer from {}: start all nodes, with copies of one --grpc.config.file and its \
+             certificate",
+            failures.join(" and ")
+        ));
     }
     if !answered().any(|(_, reply)| is_own(reply)) {
         return Err(format!("{this} waits until the nodes of --cluster.control-plane have founded the cluster"));

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use cluster::{
     Address, ClusterId, ClusterMap, Command, Drain, Feature, Features, HeartbeatOutcome, JoinRefusal, JoiningNode,
     Learner, LeaseTimes, Leases, MapVersion, NodeId, NodeState, NotRecovered, Obstacle, Outcome, PendingFeature,
-    Program, Programs, Refusal, Replica, RuleGroupId, next_growth_among,
+    Program, Programs, Refusal, Replica, Roles, RuleGroupId, next_growth_among,
 };
 use membership::wire::Sender;
 use model::DurationMs;
@@ -62,6 +62,12 @@ pub(crate) enum DecisionError {
     /// The node may not join, because of the heartbeats so far.
     #[error(transparent)]
     Join(#[from] JoinRefusal),
+    /// Equal nodes take their address from a common list, so two machines of one name have the same.
+    #[error(
+        "node id {0} is in use by the node at {1} with another data directory. Unless that one has just ended, give \
+         each machine its own host name"
+    )]
+    Namesake(NodeId, Address),
     /// A member cannot be replaced.
     #[error(transparent)]
     Blocked(#[from] Obstacle),
@@ -562,6 +568,11 @@ impl Leader {
             let state = self.state.lock();
             let Some(state) = state.as_ref() else { return Err(DecisionError::NotLeader(None)) };
             state.leases.check_join(&map, joining, now)?;
+            let is_other =
+                |known: &&cluster::Node| known.state == NodeState::Up && known.incarnation != joining.incarnation;
+            if let Some(known) = map.node(&joining.node).filter(is_other).filter(|_| joining.roles == Roles::ALL) {
+                return Err(DecisionError::Namesake(joining.node.clone(), known.address.clone()));
+            }
         }
         self.propose(joining.command()).await?;
         if let Some(state) = self.state.lock().as_mut() {

@@ -1,7 +1,6 @@
 //! Metrics of a ruler, computed for each request to `/metrics`.
 
 use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{NodeState, members_to_replace};
@@ -11,12 +10,11 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::gauge::ConstGauge;
 use raft::Node;
 
-struct ControlPlaneNode {
-    node: Arc<Node>,
-    lease: Duration,
-}
+use crate::VoterStatus;
 
-impl fmt::Debug for ControlPlaneNode {
+struct VoterMetrics(VoterStatus);
+
+impl fmt::Debug for VoterMetrics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Ruler")
     }
@@ -28,15 +26,19 @@ pub(crate) fn has_leader(node: &Node, lease: Duration) -> bool {
     node.metrics().leader.is_some() && node.map_age().is_some_and(|age| age < lease)
 }
 
-pub(crate) fn register(metrics: &Metrics, node: &Arc<Node>, lease: Duration) {
-    let ruler = ControlPlaneNode { node: node.clone(), lease };
-    metrics.register(|r| r.register_collector(Box::new(ruler)));
+pub(crate) fn register(metrics: &Metrics, voter: VoterStatus) {
+    metrics.register(|r| r.register_collector(Box::new(VoterMetrics(voter))));
 }
 
-impl Collector for ControlPlaneNode {
+impl Collector for VoterMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let raft = self.node.metrics();
-        let map = self.node.map().borrow().clone();
+        // Such a node has no leader, and that is no fault.
+        if self.0.works_without_vote() {
+            return Ok(());
+        }
+        let VoterStatus { node, lease, .. } = &self.0;
+        let raft = node.metrics();
+        let map = node.map().borrow().clone();
         let in_state = |state: NodeState| map.nodes().filter(|(_, node)| node.state == state).count() as u64;
         let mut gauge = |name: &str, help: &str, value: u64| {
             let metric = ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
@@ -44,9 +46,9 @@ impl Collector for ControlPlaneNode {
         };
         gauge("narthex_ruler_raft_term", "Term of the Raft group", raft.term)?;
         gauge("narthex_ruler_raft_is_leader", "1 where this ruler leads the control plane", u64::from(raft.is_leader))?;
-        let has_leader = u64::from(has_leader(&self.node, self.lease));
+        let has_leader = u64::from(has_leader(node, *lease));
         gauge("narthex_ruler_raft_has_leader", "1 while this ruler reaches a leader with a majority", has_leader)?;
-        let wait = self.node.disk_wait().as_secs();
+        let wait = node.disk_wait().as_secs();
         gauge("narthex_ruler_raft_log_wait_seconds", "Age of the write to the Raft log that is under way", wait)?;
         gauge("narthex_ruler_raft_voters", "Voters of the Raft group", raft.voters.len() as u64)?;
         gauge("narthex_ruler_raft_log_index", "Index of the last log entry", raft.last_log.unwrap_or(0))?;

@@ -138,7 +138,6 @@ impl ControlPlaneNode {
             }
         });
         crate::report_problems(&node, &process.health);
-        crate::metrics::register(&process.metrics, &node, config.lease_times.lease);
         let status = VoterStatus {
             node,
             own: config.node,
@@ -147,6 +146,7 @@ impl ControlPlaneNode {
             lease: config.lease_times.lease,
             evaluates_rules: config.evaluates_rules,
         };
+        crate::metrics::register(&process.metrics, status.clone());
         Ok(ControlPlaneNode { status, stop, admission })
     }
 

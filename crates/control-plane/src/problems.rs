@@ -2,11 +2,20 @@
 
 use std::sync::Arc;
 
+use cluster::{ClusterMap, NodeId, NodeState, Role};
 use health::{Problem, Registry};
-use raft::Node;
+use raft::{Node, Peer};
 
-/// Reports a problem while the voter cannot write its log, or only slowly.
+/// Reports a problem while the voter cannot write its log, or only slowly. The leader also reports missing voters.
 pub fn report_problems(node: &Arc<Node>, health: &Registry) {
+    let weak = Arc::downgrade(node);
+    health.add_source(move || {
+        let Some(node) = weak.upgrade() else { return Vec::new() };
+        let raft = node.metrics();
+        let map = node.map().borrow().clone();
+        let others = raft.voters.iter().filter(|voter| raft.is_leader && voter.id != raft.id);
+        others.filter_map(|voter| missing_voter(&map, voter)).collect()
+    });
     let weak = Arc::downgrade(node);
     health.add_source(move || {
         let seconds = weak.upgrade()?.slow_disk()?.as_secs();
@@ -20,4 +29,25 @@ pub fn report_problems(node: &Arc<Node>, health: &Registry) {
         let advice = "Free space on its disk, or repair it. The process continues by itself.";
         Some(Problem::warning("NarthexRaftLogFailing", "", description, advice))
     });
+}
+
+/// A vote outlasts its node: a spare takes only the samples, and the cluster forgets a node that is lost.
+fn missing_voter(map: &ClusterMap, voter: &Peer) -> Option<Problem> {
+    let name = NodeId::new(&voter.name)?;
+    // Each node lists members and separate rulers that are down.
+    let is_up_or_listed = map.node(&name).is_some_and(|node| match node.state {
+        NodeState::Up => true,
+        NodeState::Down | NodeState::Lost => map.group_of(&name).is_some() || !node.roles.contains(Role::Ingester),
+        NodeState::Left => false,
+    });
+    if is_up_or_listed || map.groups().is_empty() {
+        return None;
+    }
+    let description =
+        format!("The node {name} is not up, but has a vote. The control plane needs a majority of the voters.");
+    let advice = format!(
+        "Start it again. If it is gone for good, run `narthex admin add-voter` for another node, and `narthex admin \
+         remove-voter {name}`."
+    );
+    Some(Problem::warning("NarthexNodeDown", format!("voter {name}"), description, advice))
 }

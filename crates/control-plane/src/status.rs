@@ -27,10 +27,14 @@ pub struct VoterStatus {
 }
 
 impl VoterStatus {
-    /// Whether the log has made this node a voter. Otherwise it lacks the state of the control plane.
+    /// Whether this node is a voter. Otherwise it lacks the state of the control plane, or has an old one.
     pub fn has_vote(&self) -> bool {
         let raft = self.node.metrics();
-        raft.voters.iter().any(|voter| voter.id == raft.id)
+        !self.works_without_vote() && raft.voters.iter().any(|voter| voter.id == raft.id)
+    }
+
+    pub(crate) fn works_without_vote(&self) -> bool {
+        *self.admission.borrow() == Admission::NoVote
     }
 
     /// How many nodes look for the leader here, for heartbeats.
@@ -43,7 +47,7 @@ impl VoterStatus {
     pub fn not_ready_reasons(&self) -> Vec<String> {
         match &*self.admission.borrow() {
             Admission::Waiting(reason) => return vec![reason.clone()],
-            Admission::NotListed => return Vec::new(),
+            Admission::NoVote => return Vec::new(),
             Admission::Member => {}
         }
         let raft = self.node.metrics();
@@ -66,7 +70,7 @@ impl VoterStatus {
 
     /// Which rule groups this ruler evaluates, and whether the rulers have different ones.
     pub fn notes(&self) -> Vec<String> {
-        if *self.admission.borrow() == Admission::NotListed {
+        if self.works_without_vote() {
             let address = self.node.peer().address;
             return vec![format!(
                 "this node has no vote and evaluates no rules until `narthex admin add-voter {address}`"
@@ -75,6 +79,9 @@ impl VoterStatus {
         let map = self.node.map().borrow().clone();
         if !self.evaluates_rules {
             return vec!["this ruler evaluates no rules, because it has no --config.file".to_owned()];
+        }
+        if map.cluster().is_none() {
+            return Vec::new();
         }
         if !map.features().contains(Feature::Rules) {
             return vec!["no rules are evaluated until every node runs a version that supports them".to_owned()];
@@ -88,6 +95,9 @@ impl VoterStatus {
 
     /// Adds `raft` and `rules` to the data of `/api/v1/status/cluster`.
     pub fn add_to_json(&self, data: &mut Value) {
+        if self.works_without_vote() {
+            return;
+        }
         let raft = self.node.metrics();
         let peer = |peer: &raft::Peer| json!({ "id": peer.id.to_string(), "name": peer.name, "address": peer.address });
         data["raft"] = json!({

@@ -475,9 +475,11 @@ async fn stop(node: Node, host: Host, presence: Presence, is_refused: bool) -> a
     // Ingesters and rulers stay in the cluster map, because they come back with what they hold.
     let kept = Roles::of(roles.iter().filter(|role| matches!(role, Role::Ingester | Role::Ruler)));
     let kept = kept.filter(|_| !parts.is_replaced.as_ref().is_some_and(|is_replaced| is_replaced()));
+    // Keeping roles is a request to join, which could take the place of a node with the same name.
+    let is_outside = !matches!(*presence.join_state().borrow(), JoinState::Joined | JoinState::Unanswered);
     let wind_down = async {
         let told = match kept {
-            _ if is_refused || kept == Some(roles) => {
+            _ if is_refused || kept.is_some_and(|kept| kept == roles || is_outside) => {
                 drop(presence);
                 Ok(())
             }

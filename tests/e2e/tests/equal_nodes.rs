@@ -23,12 +23,12 @@ fn sample(number: usize) -> [Series; 1] {
     [Series::new("written", &[("n", &number.to_string())]).with_sample(now_ms(), 1.0)]
 }
 
-fn admin(cluster: &Cluster, words: &[&str]) -> Result<()> {
+fn admin(cluster: &Cluster, words: &[&str]) -> Result<String> {
     let mut command = process::command(cluster.program());
     command.arg("admin").args(words).args(["--cluster.name=c", &control_plane_flag(cluster.control_plane())]);
     let output = command.output()?;
     ensure!(output.status.success(), "{output:?}");
-    Ok(())
+    Ok(String::from_utf8(output.stdout)?)
 }
 
 /// Replaces the flag `name`, or removes it.
@@ -85,6 +85,8 @@ fn three_nodes_do_all_work_and_a_rolling_restart_fails_no_write() -> Result<()> 
     wait::until("the alert fires", PATIENCE, || Ok((alert_starts(&alertmanager) > 0).then_some(())))?;
     cluster.until_logged("all-1", &["the retention of this node is 15d, the default"])?;
     check_one_page_of_metrics(&cluster, "all-2")?;
+    let status = admin(&cluster, &["status"])?;
+    ensure!(NODES.iter().all(|name| status.matches(cluster.grpc(name)).count() == 1), "{status}");
     let targets = cluster.data_of("all-3", "/api/v1/targets")?;
     ensure!(targets["activeTargets"].as_array().map(Vec::len) == Some(TARGETS), "{targets}");
 
@@ -134,6 +136,7 @@ fn a_further_node_works_at_once_and_replaces_a_lost_machine_and_a_single_role_jo
     cluster.start(&fourth)?;
     cluster.until_says(&fourth, "this node has no vote")?;
     cluster.until_says(&fourth, "a member of no group")?;
+    ensure!(!cluster.text(&fourth, "/metrics")?.contains("narthex_ruler_raft_has_leader"), "our alert would fire");
     cluster.write(&fourth, &sample(1))?;
     cluster.until_number(&fourth, COUNT, 2.0)?;
     wait::until("it scrapes", PATIENCE, || {
@@ -143,8 +146,12 @@ fn a_further_node_works_at_once_and_replaces_a_lost_machine_and_a_single_role_jo
     cluster.kill("all-1")?;
     std::fs::remove_dir_all(cluster.data("all-1"))?;
     cluster.until_repaired(&fourth)?;
+    let dead_voter = "The node all-1 is not up, but has a vote";
+    let page = cluster.until_says(&fourth, dead_voter)?;
+    ensure!(!page.contains("The ruler all-1"), "{page}");
     admin(&cluster, &["add-voter", cluster.grpc(&fourth)])?;
     admin(&cluster, &["remove-voter", "all-1"])?;
+    cluster.until_not_said(&fourth, dead_voter)?;
     cluster.until_says(&fourth, "of 1 rule groups")?;
     // The new node has a vote and all samples, so the cluster survives the next loss.
     cluster.kill("all-2")?;
@@ -157,6 +164,27 @@ fn a_further_node_works_at_once_and_replaces_a_lost_machine_and_a_single_role_jo
     cluster.until_number(&querier, &format!("count(timestamp(ALERTS) > {})", now_ms() / 1000 + 1), 1.0)?;
     ensure!(alert_starts(&alertmanager) == 1, "{:?}", alertmanager.alerts());
     Ok(())
+}
+
+#[test]
+fn a_node_that_runs_on_without_its_vote_is_repaired_and_lists_no_old_rules() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
+    cluster.flags.push("--web.enable-rules-api".to_owned());
+    cluster.start_all()?;
+    NODES.iter().try_for_each(|name| cluster.until_repaired(name))?;
+    // Queriers ask the first ruler by name.
+    admin(&cluster, &["remove-voter", "all-1"])?;
+    cluster.until_says("all-1", "\nrepaired\nthis node has no vote")?;
+    let group = b"{name: later, rules: [{record: r, expr: vector(1)}]}";
+    wait::until_ok("the group is stored and listed", PATIENCE, || {
+        let mut client = Client::new(cluster.http("all-1"), PATIENCE);
+        client.request("POST", "/config/v1/rules/n", &[], group)?.success("store")?;
+        ensure!(cluster.text("all-2", "/config/v1/rules")?.contains("later"));
+        Ok(())
+    })?;
+    admin(&cluster, &["add-voter", cluster.grpc("all-1")])?;
+    cluster.until_says("all-1", "of 1 rule groups").map(drop)
 }
 
 #[test]
@@ -249,6 +277,10 @@ fn nodes_that_differ_name_both_sides_and_found_the_cluster_only_when_they_agree(
     cluster.until_says(&fourth, &format!("{first} (invalid peer certificate"))?;
     cluster.stop(&fourth)?;
     cluster.rename(&fourth, "all-2");
+    // A machine with the same host name finds the same address in the list.
+    cluster.launch_changed(&fourth, |arguments| set_flag(arguments, "--grpc.advertise-address", Some(&second)))?;
+    cluster.until_says(&fourth, &format!("all-2 is in use by the node at {second} with another data directory"))?;
+    cluster.stop(&fourth)?;
     cluster.launch(&fourth)?;
     ensure!(cluster.until_ended(&fourth)? == Some(1), "{}", cluster.log(&fourth));
     let own = format!("This node is all-2 at {}", cluster.grpc(&fourth));

@@ -33,8 +33,7 @@ pub(super) fn problems_of(map: &ClusterMap) -> Vec<Problem> {
     let short = shortcomings(map);
     let mut problems = Vec::from_iter(incomplete(&short));
     problems.extend(map.groups_in_use().filter_map(|group| of_group(map, group, &short)));
-    // Of the problems of one node the first counts, and that of a ruler is the worst.
-    problems.extend(Role::ALL.into_iter().rev().flat_map(|role| of_role(map, role)));
+    problems.extend(Role::ALL.into_iter().flat_map(|role| of_role(map, role)));
     if map.deletions().next().is_some() && nodes(map, Role::Compactor).all(|(_, state)| state == NodeState::Left) {
         let description = "No compactor runs, so the bucket has no copy of deletions and stored rule groups.";
         problems.push(Problem::info("NarthexBucketStateOutdated", "", description, "Start a compactor."));
@@ -104,9 +103,12 @@ fn of_role(map: &ClusterMap, role: Role) -> Vec<Problem> {
     };
     let failed: Vec<&NodeId> = nodes(map, role).filter(has_failed).map(|(id, _)| id).collect();
     let is_up = nodes(map, role).any(|(_, state)| state == NodeState::Up);
+    // A node with all roles is listed once. The map does not show whether it votes, so the leader reports that.
+    let is_listed =
+        |id: &&NodeId| role == Role::Ingester || map.node(id).is_some_and(|node| !node.roles.contains(Role::Ingester));
     match Outage::of(role).filter(|_| !is_up) {
         Some(outage) => Vec::from_iter(outage.problem(map, role, &failed)),
-        None => failed.into_iter().map(|node| node_down(role, node)).collect(),
+        None => failed.into_iter().filter(is_listed).map(|node| node_down(role, node)).collect(),
     }
 }
 

@@ -42,6 +42,7 @@ impl Node {
         }
         let map = self.map.clone();
         let replication = self.replication.clone();
+        let own = self.own.replica.node.clone();
         let binding = Binding::open(&self.flags.storage.path, move || {
             let bound = replication.get()?.borrow().as_ref()?.bucket.clone();
             let map = map.borrow();
@@ -50,7 +51,9 @@ impl Node {
             let Some(bound) = bound else { return Some(Announcement { cluster, ..Announcement::default() }) };
             let newest = bound.newest_start_ms.map(|start| ManifestId { start, group: bound.newest_group });
             let mark = Some(BucketMark { id: bound.mark, accepted: bound.accepted_ms });
-            Some(Announcement { cluster, mark, newest, node: bound.node })
+            // A node that has got another bucket still reports the mark of its old one.
+            let node = if bound.node == own.as_str() { String::new() } else { bound.node };
+            Some(Announcement { cluster, mark, newest, node })
         })?;
         binding.report_to(&self.process.health);
         Ok(self.shared.binding.insert(binding).clone())

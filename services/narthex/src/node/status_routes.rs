@@ -83,7 +83,8 @@ impl StatusRoutes {
             }
             JoinState::Refused(reason) => reasons.push(format!("the cluster refuses this node: {reason}")),
         }
-        if self.held.map().borrow().cluster().is_none() {
+        // A ruler has the map of its voter, which gives its own reasons.
+        if self.roles != super::RULER && self.held.map().borrow().cluster().is_none() {
             reasons.push("no address of --cluster.control-plane has sent the cluster map yet".to_owned());
         }
         if self.serves_users() {
