@@ -107,6 +107,7 @@ fn three_machines_become_a_cluster_in_five_steps_and_each_can_be_replaced() -> R
 
     a.kill()?;
     let d = machines.start("d", command)?;
+    wait::until("d has joined", PATIENCE, || Ok(d.log().contains("joined the cluster").then_some(())))?;
     machines.run("d", replace).with_context(|| d.log_tail())?;
     machines.until_repaired(curl, &["d", "b", "c"])?;
 
