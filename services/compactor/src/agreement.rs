@@ -71,8 +71,10 @@ impl RetentionAgreement {
 
     /// `policy` with the retention that holds now.
     pub fn apply_to(&self, policy: Policy) -> Policy {
-        let NodeRetention { time_ms, bytes } = self.in_force();
-        Policy { retention: time_ms.map(DurationMs), retention_bytes: bytes, ..policy }
+        let (map, records) = self.current();
+        let NodeRetention { time_ms, bytes } = in_force(&map, &records);
+        let recorded_retention = longest(&records).time_ms.map(DurationMs);
+        Policy { retention: time_ms.map(DurationMs), recorded_retention, retention_bytes: bytes, ..policy }
     }
 
     /// Logs the retention of this node, and reads those of the others. To be called when the node has joined, before
@@ -169,8 +171,11 @@ fn unrecorded(map: &ClusterMap, records: &Records) -> Vec<NodeId> {
 }
 
 fn in_force(map: &ClusterMap, records: &Records) -> NodeRetention {
-    let longest = records.values().copied().reduce(longer);
-    longest.filter(|_| unrecorded(map, records).is_empty()).unwrap_or_default()
+    if unrecorded(map, records).is_empty() { longest(records) } else { NodeRetention::default() }
+}
+
+fn longest(records: &Records) -> NodeRetention {
+    records.values().copied().reduce(longer).unwrap_or_default()
 }
 
 fn longer(a: NodeRetention, b: NodeRetention) -> NodeRetention {
@@ -306,6 +311,14 @@ mod tests {
         fixture.start("c", 30).await;
         tokio::time::timeout(Duration::from_secs(30), wake.notified()).await.unwrap();
         assert_eq!(describe(a.in_force()), "30d");
+    }
+
+    #[tokio::test]
+    async fn a_node_without_a_record_suspends_the_retention_and_leaves_the_recorded_one() {
+        let agreement = Fixture::new(ClusterId::of_equal_nodes(7)).started("a", 30).await;
+        let of_flags = Policy::of_cluster(DurationMs::ZERO, ByteSize(0), DurationMs::ZERO, ByteSize(0)).unwrap();
+        let policy = agreement.apply_to(of_flags);
+        assert_eq!((policy.retention, policy.recorded_retention), (None, Some(DurationMs::hours(24 * 30))));
     }
 
     #[tokio::test]
