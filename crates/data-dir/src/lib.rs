@@ -32,6 +32,12 @@ pub enum Error {
     )]
     OtherRole { path: PathBuf, owner: String, role: String },
     #[error(
+        "data directory {} belongs to `narthex all --cluster.control-plane`, which keeps its files in `node/`; start that \
+         command, or give another --storage.path",
+        .0.display()
+    )]
+    OfNode(PathBuf),
+    #[error(
         "data directory {} has samples of cluster {owner}, not of {cluster}; check --storage.path and \
          --cluster.control-plane. If its `raft/` or `map` is lost for good, delete its file `owner`",
         path.display()

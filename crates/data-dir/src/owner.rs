@@ -13,16 +13,13 @@ const FILE: &str = "owner";
 /// A node with all roles keeps everything in this folder. The names beside it are those of a single process.
 pub const NODE_FOLDER: &str = "node";
 
-/// The owner of a directory that has that folder, in messages.
-const NODE_COMMAND: &str = "all --cluster.control-plane";
-
 /// The folder of a node with all roles in the locked directory. Fails if the node would ignore samples beside it.
 pub fn claim_for_node(storage: &Path) -> Result<PathBuf, Error> {
     let has = |name: &str| storage.join(name).exists();
     if has("raft") || has("log") || has("map") {
         let (recorded, _) = read(storage)?;
         let owner = if recorded.is_empty() { "all".to_owned() } else { recorded };
-        return Err(Error::OtherRole { path: storage.into(), owner, role: NODE_COMMAND.to_owned() });
+        return Err(Error::OtherRole { path: storage.into(), owner, role: "all --cluster.control-plane".to_owned() });
     }
     if has("wal") {
         return Err(Error::OfPrometheus(storage.into()));
@@ -32,12 +29,15 @@ pub fn claim_for_node(storage: &Path) -> Result<PathBuf, Error> {
 
 /// Records that the subcommand `role` uses the locked directory. Fails if it has the data of another one.
 pub fn claim_for_role(storage: &Path, role: &str) -> Result<(), Error> {
+    // A node that was replaced has no incarnation until its next start.
+    if ["lock", "incarnation"].iter().any(|name| storage.join(NODE_FOLDER).join(name).exists()) {
+        return Err(Error::OfNode(storage.into()));
+    }
     let (recorded, _) = read(storage)?;
     let has = |name: &str| storage.join(name).exists();
     let owners = match (has("raft"), has("log"), has("map")) {
-        _ if storage.join(NODE_FOLDER).join("incarnation").exists() => &[NODE_COMMAND][..],
         _ if recorded == role => return Ok(()),
-        (false, false, false) => &[role],
+        (false, false, false) => &[role][..],
         _ if !recorded.is_empty() => &[recorded.as_str()],
         // Earlier versions recorded no role.
         (true, true, false) => &["all"],
@@ -117,7 +117,7 @@ mod tests {
         }
         let dir = tempfile::tempdir().unwrap();
         crate::DataDir::open(&claim_for_node(dir.path()).unwrap()).unwrap();
-        claim_for_node(dir.path()).unwrap();
+        crate::retire(&claim_for_node(dir.path()).unwrap()).unwrap();
         let refused = claim_for_role(dir.path(), "all").unwrap_err().to_string();
         assert!(refused.contains("belongs to `narthex all --cluster.control-plane`"), "{refused}");
     }

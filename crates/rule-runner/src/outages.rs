@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use cluster::{ClusterMap, NodeId, NodeState, Role};
+use cluster::{ClusterMap, Feature, NodeId, NodeState, Role};
 use model::DurationMs;
 use rules::{Gap, TimeNs};
 
@@ -49,7 +49,9 @@ impl Outages {
             gaps.add_outage(Gap::closed(now - LEASE, now));
         }
         let is_unscraped = self.scrapers.is_empty() && (!failed.is_empty() || is_last_stopped);
-        if is_unscraped || loses_scrapes || is_current && membership::lacks_quorum(map) {
+        // The single process has stopped, and the cluster takes no samples yet.
+        let is_taking_over = map.features().contains(Feature::Takeover) && map.unplaced().next().is_some();
+        if is_unscraped || is_taking_over || loses_scrapes || is_current && membership::lacks_quorum(map) {
             gaps.add_outage(Gap::open(now - LEASE));
         } else {
             gaps.end_outage(now);

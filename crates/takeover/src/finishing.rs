@@ -4,15 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bucket::Adoption;
-use cluster::{Command, Features, NewRuleGroup};
+use cluster::{ClusterMap, Command, Features, NewRuleGroup, NodeId, NodeState, Role, Roles, names};
 use health::Problem;
 use membership::CallError;
 use model::DurationMs;
 use process::clock;
 use storage::chain;
-use tracing::{error, info};
+use tenants::Pause;
+use tracing::{debug, error, info};
 
-use crate::{Node, Remainder, Takeover, record_file};
+use crate::{Node, Remainder, Takeover, log_end, record_file};
 
 const PROBLEM: &str = "NarthexTakeover";
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -25,8 +26,12 @@ const ALERT_ATTEMPTS_MAX: u32 = 120;
 /// What the takeover waits for.
 #[derive(Debug, thiserror::Error)]
 enum Obstacle {
-    #[error("the nodes of --cluster.control-plane have not founded the cluster")]
-    NotFounded,
+    #[error("not all nodes of --cluster.control-plane have joined the cluster")]
+    Nodes,
+    #[error("the bucket of {own} has nothing from {others}; their --objstore.config-file must name the same one")]
+    OtherBucket { own: NodeId, others: String },
+    #[error("the process had tenants, and this node has no --tenants.file that enables them")]
+    Tenants,
     #[error("the cluster has not enabled {0}")]
     Features(Features),
     #[error(transparent)]
@@ -47,8 +52,10 @@ impl Takeover {
             let mut alert_attempts = 0;
             for attempt in 0_u32.. {
                 let Err(obstacle) = self.finish(&remainder, &node, &mut alert_attempts).await else { break };
+                let reason = chain(&obstacle);
+                debug!(reason, "the takeover waits");
                 if attempt >= QUIET_ATTEMPTS {
-                    let description = format!("The takeover of the single process waits: {}.", chain(&obstacle));
+                    let description = format!("The takeover of the single process waits: {reason}.");
                     let advice = "Start all listed nodes with the flags of that process, and the same bucket.";
                     let problem = Problem::warning(PROBLEM, "", description, advice);
                     node.health.report(problem, clock::now(), DurationMs::mins(5));
@@ -63,7 +70,8 @@ impl Takeover {
             // The bucket has a problem of its own if it cannot be read.
             if let Ok(clusters) = self.bucket.clusters(&[]).await {
                 let is_adopted = clusters.successor(&self.record.cluster) != self.record.cluster;
-                return node.health.add_source(move || self.old_files_problem(is_adopted));
+                let has_run_since = log_end(&self.storage).is_some_and(|end| Some(end) != self.record.log_end);
+                return node.health.add_source(move || self.old_files_problem(is_adopted && !has_run_since));
             }
             tokio::time::sleep(BUCKET_RETRY_INTERVAL).await;
         }
@@ -72,10 +80,14 @@ impl Takeover {
     async fn finish(&self, remainder: &Remainder, node: &Node, alert_attempts: &mut u32) -> Result<(), Obstacle> {
         let Remainder { state, alerts, features, stored_at } = remainder;
         let map = node.map.borrow().clone();
-        let cluster = map.cluster().ok_or(Obstacle::NotFounded)?.to_string();
+        let cluster = map.cluster().ok_or(Obstacle::Nodes)?.to_string();
         let missing = features.except(map.features());
         if !missing.is_empty() {
             return Err(Obstacle::Features(missing));
+        }
+        self.check_shared_bucket(&cluster, &map, node.reporter.replica().node).await?;
+        if node.rules.tenants().current().pause == Some(Pause::FileMissing) {
+            return Err(Obstacle::Tenants);
         }
         for deletion in state.deletions.iter().filter_map(|stored| stored.deletion()) {
             if map.deletions().all(|known| known.id != deletion.id) {
@@ -102,14 +114,28 @@ impl Takeover {
         Ok(written.map_err(data_dir::Error::io("write", &file))?)
     }
 
+    /// Nodes with another bucket would answer without the history, and without a warning. A node records its retention in
+    /// its bucket when it joins.
+    async fn check_shared_bucket(&self, cluster: &str, map: &ClusterMap, own: NodeId) -> Result<(), Obstacle> {
+        let up = || map.nodes().filter(|(_, node)| node.state == NodeState::Up);
+        let ingesters = up().filter(|(_, node)| node.roles.contains(Role::Ingester)).count();
+        if map.groups().is_empty() && ingesters < map.bootstrap_ingesters() {
+            return Err(Obstacle::Nodes);
+        }
+        let recorded = self.bucket.node_retentions(cluster).await?;
+        let others = up().filter(|(id, node)| node.roles == Roles::ALL && **id != own && !recorded.contains_key(id));
+        let others: Vec<&NodeId> = others.map(|(id, _)| id).collect();
+        if others.is_empty() { Ok(()) } else { Err(Obstacle::OtherBucket { own, others: names(others) }) }
+    }
+
     fn old_folders(&self) -> Vec<&str> {
         self.record.removable.iter().map(String::as_str).filter(|name| self.storage.join(name).exists()).collect()
     }
 
-    fn old_files_problem(&self, is_adopted: bool) -> Option<Problem> {
+    fn old_files_problem(&self, is_complete: bool) -> Option<Problem> {
         let folders = self.old_folders().join(", ");
         let storage = self.storage.display();
-        let problem = if is_adopted {
+        let problem = if is_complete {
             let description = format!("The cluster has all data of the single process that used {storage}.");
             Problem::info(PROBLEM, "", description, format!("You can delete its folders there: {folders}."))
         } else {

@@ -8,6 +8,8 @@
 mod finishing;
 mod preparing;
 
+use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -38,6 +40,11 @@ pub enum Error {
     Samples(Cause),
     #[error("put the history into the bucket of --objstore.config-file")]
     Bucket(#[from] bucket::Error),
+    #[error(
+        "the directory is older than the state in the bucket, as after a snapshot of the disk was put back. Start it as one \
+         process first, which takes the newer deletions and rule groups from there"
+    )]
+    PutBack,
 }
 
 /// A copy of the log and the head of the process, whose samples are to be cut into blocks.
@@ -79,7 +86,13 @@ struct Record {
     cluster: String,
     /// The folders of the process that nothing needs afterwards.
     removable: Vec<String>,
+    /// It changes if a version that does not know the marker runs on the directory.
+    log_end: Option<LogEnd>,
 }
+
+/// The name and the size in bytes of the last segment of a log.
+#[derive(PartialEq, Serialize, Deserialize)]
+struct LogEnd(String, u64);
 
 /// What the control plane has yet to get.
 struct Remainder {
@@ -97,6 +110,17 @@ impl Takeover {
         has("raft") && has("log") && !has("map") || record_file(storage).exists()
     }
 
+    /// `None` if the takeover has not ended.
+    pub fn ended(storage: &Path, bucket: &Bucket) -> Result<Option<Takeover>, Error> {
+        let file = record_file(storage);
+        let record = match fs::read(&file) {
+            Err(e) if e.kind() == ErrorKind::NotFound => return Ok(None),
+            read => read.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
+        };
+        let record = record.map_err(data_dir::Error::io("read", &file))?;
+        Ok(Some(Takeover { storage: storage.to_owned(), bucket: bucket.clone(), record, remainder: Mutex::default() }))
+    }
+
     /// While this is true, the node must help to form no group. The cluster then answers no query without its history.
     pub fn is_unfinished(&self) -> bool {
         self.remainder.lock().is_some()
@@ -106,6 +130,11 @@ impl Takeover {
     pub fn wanted_features(&self) -> Features {
         self.remainder.lock().as_ref().map(|remainder| remainder.features).unwrap_or_default()
     }
+}
+
+fn log_end(storage: &Path) -> Option<LogEnd> {
+    let last = fs::read_dir(storage.join("log")).ok()?.flatten().max_by_key(fs::DirEntry::file_name)?;
+    Some(LogEnd(last.file_name().to_string_lossy().into_owned(), last.metadata().ok()?.len()))
 }
 
 fn record_file(storage: &Path) -> PathBuf {

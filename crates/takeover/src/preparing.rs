@@ -13,9 +13,10 @@ use disk::RealDisk;
 use parking_lot::Mutex;
 use process::clock;
 use rule_runner::AlertLog;
+use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
-use crate::{Cause, CopiedLog, Error, LogSummary, Record, Remainder, Takeover, record_file};
+use crate::{Cause, CopiedLog, Error, LogSummary, Record, Remainder, Takeover, log_end};
 
 /// In the folder of the node.
 const SCRATCH: &str = "takeover";
@@ -33,14 +34,8 @@ impl Takeover {
         bucket: Bucket,
         cut: impl AsyncFnOnce(CopiedLog) -> Result<LogSummary, Cause>,
     ) -> Result<Takeover, Error> {
-        let file = record_file(storage);
-        if file.exists() {
-            let record = fs::read(&file).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
-            let record = record.map_err(data_dir::Error::io("read", &file))?;
-            return Ok(Takeover { storage: storage.to_owned(), bucket, record, remainder: Mutex::default() });
-        }
         let node = storage.join(NODE_FOLDER);
-        // The incarnation of the node is the marker that a single process refuses.
+        // The folder of the node is the marker that a single process refuses.
         drop(DataDir::open(&node)?);
         info!(directory = %storage.display(), "taking over the data of a single process");
         let stored = store(storage, incarnation, &bucket, cut).await;
@@ -60,7 +55,10 @@ async fn store(
     cut: impl AsyncFnOnce(CopiedLog) -> Result<LogSummary, Cause>,
 ) -> Result<(Record, Remainder), Error> {
     let scratch = storage.join(NODE_FOLDER).join(SCRATCH);
-    copy_opened(storage, &scratch).map_err(data_dir::Error::io("copy the log and the head to", &scratch))?;
+    let from = storage.to_owned();
+    let to = scratch.clone();
+    let copied = spawn_blocking(move || copy_opened(&from, &to)).await.unwrap_or_else(|e| Err(e.into()));
+    copied.map_err(data_dir::Error::io("copy the log and the head to", &scratch))?;
     let voter = single::open(&scratch, incarnation, Features::default()).await?;
     let map = voter.map().borrow().clone();
     let rules = voter.stored_rules().borrow().clone();
@@ -77,6 +75,9 @@ async fn store(
 
     let has_local_blocks = bucket.inherit_history(storage, &cluster, newest_manifest).await?;
     let mut state = last_state(&map, &rules, bucket.state(&cluster).await?);
+    if state.versions.map > map.version().0 || state.versions.rules > rules.version() {
+        return Err(Error::PutBack);
+    }
     state.holes.extend(lost.map(|range| (range.mint.0, range.maxt.0)));
     // Before the blocks, which have deleted samples.
     bucket.set_state(&state).await?;
@@ -94,7 +95,8 @@ async fn store(
         removable.push("bucket".to_owned());
     }
     let features = Features::from_bits(map.features().bits() | Features::AUTOMATIC.bits()).with(Feature::Takeover);
-    Ok((Record { cluster, removable }, Remainder { state, alerts, features, stored_at: clock::now() }))
+    let record = Record { cluster, removable, log_end: log_end(storage) };
+    Ok((record, Remainder { state, alerts, features, stored_at: clock::now() }))
 }
 
 /// The state of a process that has ended. It names no group, so its successor finds no lost hours.
@@ -105,7 +107,7 @@ fn last_state(map: &ClusterMap, rules: &StoredRules, stored: Option<ClusterState
     state.written = now;
     state.groups.clear();
     state.holes = map.holes().iter().map(|hole| (hole.range.mint.0, hole.range.maxt.0)).collect();
-    // A directory that was put back lacks later deletions.
+    // A directory that was put back can have passed the versions, and lack later deletions.
     state.deletions.extend(map.deletions().map(StoredDeletion::new));
     state.deletions.sort_by(|a, b| a.id.cmp(&b.id));
     state.deletions.dedup();

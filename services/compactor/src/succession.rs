@@ -1,7 +1,7 @@
 //! What a cluster does about lost clusters in its bucket. It warns about their last hours and names the command that
 //! adopts them. After that command, it takes over their deletions and stored rule groups.
 
-use bucket::{Adoption, ClusterObjects, ClusterState};
+use bucket::{Adoption, ClusterObjects, ClusterState, Clusters};
 use cluster::{Command, Hole};
 use health::Problem;
 use model::{DurationMs, TimeRange, TimestampMs, date};
@@ -25,6 +25,7 @@ impl StateKeeper {
         let mut problems = Vec::new();
         let mut has_adopted = false;
         for (other, objects) in clusters.iter().filter(|(other, _)| *other != own) {
+            let since = successor_since(&clusters, &own, objects).map_or(since, |earlier| earlier.min(since));
             let mut taken = Ok(());
             let is_lost = match (&objects.adoption, &objects.state) {
                 (Some(_), _) if clusters.successor(other) != own => false,
@@ -120,6 +121,14 @@ impl StateKeeper {
         self.recorded.insert(lost.to_owned());
         Ok(())
     }
+}
+
+/// When the first of the predecessors of `own` began that has outlived `lost`. Nothing of `lost` is missing from then on.
+fn successor_since(clusters: &Clusters, own: &str, lost: &ClusterObjects) -> Option<i64> {
+    let ended = lost.state.as_ref().map(|state| state.written);
+    let predecessors = clusters.iter().filter(|(cluster, _)| clusters.successor(cluster) == own);
+    let states = predecessors.filter_map(|(_, objects)| objects.state.as_ref());
+    states.filter(|state| Some(state.written) > ended).map(|state| state.since).min()
 }
 
 fn not_adopted(other: &str, own: &str, state: Option<&ClusterState>) -> Problem {

@@ -6,23 +6,27 @@ use std::sync::Arc;
 
 use bucket::ManifestId;
 use cluster::{ClusterId, ClusterMap};
+use data_dir::SettledTime;
 use model::{DurationMs, TimeRange};
 use process::Process;
 use remote_write_sender::{Options, Transport};
 use replication::range::end_of;
+use tenants::Tenants;
+use tokio::sync::watch;
 use tokio::task::{JoinError, spawn_blocking};
 use ulid::Ulid;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::cut::Cut;
-use crate::{Config, CutError, Ingester, OpenError, open_sender};
+use crate::{CutError, Ingester, OpenError, ReplayProgress, StartOptions, Sync, open_sender, start};
 
 /// The log and the head of a single process. They are changed, so they should be copies.
 pub struct EndedLog<'a> {
     pub storage: PathBuf,
     /// The map of that process.
     pub map: Arc<ClusterMap>,
-    pub config: &'a config::Config,
+    pub config: Arc<config::Config>,
+    pub progress: ReplayProgress,
     pub sending: Options,
     pub transport: Arc<dyn Transport>,
     pub process: &'a Process,
@@ -38,6 +42,8 @@ pub struct LastBlocks {
 pub enum LastBlocksError {
     #[error("the cluster map is not that of a single process")]
     NotSingle,
+    #[error(transparent)]
+    Directory(#[from] data_dir::Error),
     #[error(transparent)]
     Open(#[from] OpenError),
     #[error(
@@ -57,21 +63,24 @@ impl EndedLog<'_> {
         let (Some(cluster), [group]) = (self.map.cluster(), self.map.groups()) else {
             return Err(LastBlocksError::NotSingle);
         };
-        let window = self.config.storage.window();
-        let config = Config {
+        let options = StartOptions {
+            storage: &self.storage,
             replica: group.newest().members[0].replica.clone(),
             entry: Arc::new(group.clone()),
-            window: Arc::new(move || window),
-            memory: self.process.memory.clone(),
-            ..Config::new(self.storage.clone())
+            partition_count: self.map.partition_count(),
+            wal_sync: Sync::EveryCommit,
+            series_max: None,
+            tenants: Tenants::default(),
+            log_bytes_max: None,
+            progress: self.progress,
+            time: SettledTime::open(&self.storage)?,
+            config: watch::channel(self.config.clone()).1,
+            process: self.process,
         };
-        if !self.storage.join(head::SNAPSHOTS_FOLDER).is_dir() {
-            head::inherit_directory(&*config.disk, &self.storage).map_err(OpenError::from)?;
-        }
-        let ingester = spawn_blocking(move || Ingester::open(config)).await??;
+        let ingester = start(options).await?;
         let sender = open_sender(&ingester, &self.storage, self.sending, self.transport, self.process).await?;
         // An entry that is refused has sent nothing before either.
-        drop(sender.apply(self.config));
+        drop(sender.apply(&self.config));
         let sent = sender.send_backlog().await;
         drop(sender);
         let waited = DurationMs(i64::try_from(self.sending.flush_deadline.as_millis()).unwrap_or(i64::MAX));

@@ -206,7 +206,7 @@ pub(crate) fn run(setup: Setup, add_roles: impl AsyncFnOnce(&mut Node) -> anyhow
     block_on(run_until(setup, add_roles, stop_signal()))
 }
 
-async fn run_until(
+pub(crate) async fn run_until(
     setup: Setup,
     add_roles: impl AsyncFnOnce(&mut Node) -> anyhow::Result<()>,
     stop_signal: impl Future<Output = anyhow::Result<()>>,

@@ -168,19 +168,25 @@ impl RunningProcess {
         }
     }
 
+    /// Frees the addresses, after open requests are answered.
+    pub(crate) async fn close_listeners(&mut self) -> anyhow::Result<()> {
+        self.close_listeners.send_replace(true);
+        for listener in self.listeners.drain(..) {
+            listener.await?;
+        }
+        Ok(())
+    }
+
     /// Stops the loops, runs `wind_down`, waits for open requests, runs `stop_role`, and unlocks the data directory.
     pub(crate) async fn stop(
-        self,
+        mut self,
         wind_down: impl Future<Output = ()>,
         stop_role: impl Future<Output = anyhow::Result<()>>,
     ) -> anyhow::Result<()> {
         info!("stopping");
         self.stop.send_replace(true);
         wind_down.await;
-        self.close_listeners.send_replace(true);
-        for listener in self.listeners {
-            listener.await?;
-        }
+        self.close_listeners().await?;
         stop_role.await?;
         drop(self.data);
         info!("stopped");

@@ -81,6 +81,11 @@ impl Ruler {
         }
     }
 
+    /// `None` before [`Ruler::evaluate`].
+    pub fn rules(&self) -> Option<Arc<Manager>> {
+        self.for_queriers.rules.get().cloned()
+    }
+
     /// Makes the links of alerts lead to a querier, instead of the external URL of this ruler.
     pub fn link_alerts_to_querier(&self) {
         self.for_queriers.links_to_querier.store(true, Ordering::Relaxed);

@@ -7,6 +7,7 @@ mod local_administration;
 mod local_control_plane;
 mod local_sources;
 mod local_storage;
+mod taking_over;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,13 +4,15 @@ use active_config::SupportedParts;
 use anyhow::ensure;
 use clap::FromArgMatches;
 use cluster::Roles;
-use data_dir::DataDir;
+use data_dir::{DataDir, NODE_FOLDER};
+use takeover::Takeover;
 
-use super::AllFlags;
+use super::{AllFlags, taking_over};
 use crate::environment;
 use crate::flags::{FlagValues, NodeFlags, StorageFlags};
 use crate::node::{self, Node, Setup};
 use crate::roles::{compactor, ingester, querier, ruler, scraper, store};
+use crate::startup::{block_on, stop_signal};
 
 pub(super) fn run(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
     ensure!(
@@ -19,8 +21,11 @@ pub(super) fn run(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
          loss of another: give --objstore.config-file"
     );
     let cluster = flags.cluster.with_address_from_list()?;
-    let _lock = DataDir::open(&flags.storage.path)?;
-    let storage = StorageFlags { path: data_dir::claim_for_node(&flags.storage.path)? };
+    let directory = &flags.storage.path;
+    let locked = DataDir::open(directory)?;
+    let takes_over = Takeover::concerns(directory);
+    let path = if takes_over { directory.join(NODE_FOLDER) } else { data_dir::claim_for_node(directory)? };
+    let storage = StorageFlags { path };
     let setup = Setup {
         roles: Roles::ALL,
         flags: NodeFlags { web: flags.web.clone(), cluster, storage, tenants: flags.tenants.clone(), log: flags.log },
@@ -30,8 +35,19 @@ pub(super) fn run(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
         voter: Some(flags.voter.clone()),
     };
     let supported = SupportedParts { rules: true, retention: true, retention_by_disk: false };
-    node::run(setup.with_config(&flags.config, flags.config_source(), supported), async |node| {
-        add_roles(node, flags).await
+    let setup = setup.with_config(&flags.config, flags.config_source(), supported);
+    if !takes_over {
+        return node::run(setup, async |node| add_roles(node, flags).await);
+    }
+    block_on(async {
+        let mut stop_signal = std::pin::pin!(stop_signal());
+        let takeover = tokio::select! {
+            // Cancel-safe because the next start repeats every step.
+            prepared = taking_over::prepare(flags, &setup, locked.incarnation) => prepared?,
+            signalled = &mut stop_signal => return signalled,
+        };
+        let add = async |node: &mut Node| add_roles(node, flags).await.map(|()| taking_over::add(node, takeover));
+        node::run_until(setup, add, stop_signal).await
     })
 }
 

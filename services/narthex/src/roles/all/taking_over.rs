@@ -4,34 +4,50 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use cluster::{Features, Incarnation};
-use ingester::{EndedLog, LastBlocks};
+use ingester::{EndedLog, LastBlocks, ReplayProgress};
 use takeover::{CopiedLog, LogSummary, Takeover};
+use tenant_access::Access;
 
 use super::AllFlags;
 use crate::environment;
 use crate::flags::ConfigFlags;
 use crate::node::{Node, Setup};
 use crate::roles::wiring::remote_write_transport;
+use crate::startup::{CloseListeners, RunningProcess, listen_http};
+use crate::startup_router::StartupRouter;
 
 /// The directory must be locked.
-pub(super) async fn prepare(flags: &AllFlags, setup: &Setup, incarnation: Incarnation) -> anyhow::Result<Arc<Takeover>> {
+pub(super) async fn prepare(flags: &AllFlags, setup: &Setup, incarnation: Incarnation) -> anyhow::Result<Takeover> {
+    let path = &flags.storage.path;
+    let bucket = flags.bucket.open(&flags.storage)?;
+    if let Some(ended) = Takeover::ended(path, &bucket)? {
+        return Ok(ended);
+    }
     // Not that of the node, which registers the same metrics.
     let process = &environment::process(setup.memory.clone());
     let source = setup.config.as_ref().expect("a node with all roles has a configuration");
     let config = ConfigFlags::load_source(source.source.clone(), source.supported, process)?.config();
+
+    // Without `/-/healthy`, Kubernetes would end a long takeover.
+    let progress = ReplayProgress::default();
+    let mut running = RunningProcess::new(None, CloseListeners::First);
+    let router = StartupRouter::new(progress.clone(), &flags.web.page_title).router();
+    running.serve_http(listen_http(&flags.web, &Access::default(), process).await?, router);
+
     let cut = async |CopiedLog { storage, map, blocks }| {
         let sending = flags.remote_write.options();
-        let log = EndedLog { storage, map, config: &config, sending, transport: remote_write_transport(), process };
+        let log = EndedLog { storage, map, config, progress, sending, transport: remote_write_transport(), process };
         let LastBlocks { newest_manifest, lost } = log.write_last_blocks(blocks).await?;
         Ok(LogSummary { newest_manifest, lost })
     };
-    let path = &flags.storage.path;
-    let prepared = Takeover::prepare(path, incarnation, flags.bucket.open(&flags.storage)?, cut).await;
-    Ok(Arc::new(prepared.with_context(|| format!("take over the single process in {}", path.display()))?))
+    let prepared = Takeover::prepare(path, incarnation, bucket, cut).await;
+    running.close_listeners().await?;
+    prepared.with_context(|| format!("take over the single process in {}", path.display()))
 }
 
 /// After the roles.
-pub(super) fn add(node: &mut Node, takeover: Arc<Takeover>) {
+pub(super) fn add(node: &mut Node, takeover: Takeover) {
+    let takeover = Arc::new(takeover);
     let parts = takeover::Node {
         map: node.map.clone(),
         reporter: node.reporter.clone(),
