@@ -15,9 +15,8 @@ use e2e::released::{self, Answered};
 use e2e::write::{self, Series};
 use e2e::{api, process, wait};
 use harness::{Client, now_ms};
-
 use s3mock::{MockS3, Trouble};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::parquet::tool;
 use crate::upgrade::same;
@@ -90,6 +89,11 @@ impl Site {
         Client::new(self.cluster.http(name), TIMEOUT)
     }
 
+    fn cluster_id(&self, name: &str) -> Result<String> {
+        let status = self.cluster.data_of(name, "/api/v1/status/cluster")?;
+        Ok(status["cluster"].as_str().context("the id of the cluster")?.to_owned())
+    }
+
     fn admin(&self, words: &[&str]) -> Result<()> {
         let mut command = process::command(&binary()?);
         command.arg("admin").args(words).args(["--cluster.name=c", "--timeout=4m"]);
@@ -118,6 +122,10 @@ impl Site {
         }
         Ok(files)
     }
+}
+
+fn other_bucket(folder: &Path) -> String {
+    format!("type: FILESYSTEM\nconfig: {{directory: {:?}}}\n", folder.join("other"))
 }
 
 /// Makes the rule fire, from the file and from a stored group. Returns the start of each alert.
@@ -310,8 +318,7 @@ fn a_takeover_of_tenants_can_be_killed_at_each_step_and_changes_no_old_file() ->
     site.write_and_delete()?;
     let of_tenant = |site: &Site, name| site.client(name).with_header("X-Scope-OrgID", "team-a");
     let starts = [raise_alerts(&mut site.client(OLD), 2)?, raise_alerts(&mut of_tenant(&site, OLD), 1)?];
-    let status = site.cluster.data_of(OLD, "/api/v1/status/cluster")?;
-    let own = format!("closed/{}/", status["cluster"].as_str().context("the id of the cluster")?);
+    let own = format!("closed/{}/", site.cluster_id(OLD)?);
     EMPTY.iter().try_for_each(|name| site.cluster.launch(name))?;
     let ledger = Ledger::start(&site).until_served_by(&site, OLD)?;
     site.cluster.kill(OLD)?;
@@ -363,7 +370,7 @@ fn a_takeover_of_tenants_can_be_killed_at_each_step_and_changes_no_old_file() ->
 }
 
 #[test]
-fn a_backlog_or_another_bucket_refuses_the_takeover_and_a_backup_continues_after_it() -> Result<()> {
+fn a_backlog_another_bucket_or_an_old_copy_refuses_the_takeover_and_a_backup_continues_after_it() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let is_up = Arc::new(AtomicBool::new(false));
     let received = Arc::new(Mutex::new(Vec::new()));
@@ -390,12 +397,15 @@ fn a_backlog_or_another_bucket_refuses_the_takeover_and_a_backup_continues_after
     let backup = format!("backup --url=http://{} backup", site.cluster.http(OLD));
     let owed = |name| Series::new(name, &[]).with_sample(now_ms(), 1.0);
     site.start_alone(&binary()?)?;
+    let predecessor = site.cluster_id(OLD)?;
     let first = owed("first");
     site.cluster.write(OLD, std::slice::from_ref(&first))?;
     wait::until_ok("a backup", PATIENCE, || tool(folder.path(), &backup))?;
     site.cluster.kill(OLD)?;
 
     site.cluster.launch(OLD)?;
+    site.cluster.until_logged(OLD, &["taking over"])?;
+    ensure!(site.cluster.get(OLD, "/-/healthy")?.status == 200, "a probe would end the takeover");
     site.until_refused(&format!("remote_write has samples left for http://{destination}/, which took none for 3s"))?;
     site.start_alone(&binary()?)?;
     let second = owed("second");
@@ -403,11 +413,19 @@ fn a_backlog_or_another_bucket_refuses_the_takeover_and_a_backup_continues_after
     site.cluster.kill(OLD)?;
 
     is_up.store(true, Ordering::SeqCst);
-    let other = format!("type: FILESYSTEM\nconfig: {{directory: {:?}}}\n", folder.path().join("other"));
-    let right = std::mem::replace(&mut site.cluster.bucket_config, other);
+    let right = std::mem::replace(&mut site.cluster.bucket_config, other_bucket(folder.path()));
     site.cluster.launch(OLD)?;
     site.until_refused("lacks the cluster's mark")?;
     site.cluster.bucket_config = right;
+
+    let state = site.cluster.bucket().join(format!("closed/{predecessor}/state.json"));
+    let written = std::fs::read(&state)?;
+    let mut later: Value = serde_json::from_slice(&written)?;
+    later["versions"]["rules"] = 1000.into();
+    std::fs::write(&state, later.to_string())?;
+    site.cluster.launch(OLD)?;
+    site.until_refused("the directory is older than the state in the bucket")?;
+    std::fs::write(&state, written)?;
     received.lock().expect("no holder panics").clear();
 
     site.cluster.start_all()?;
@@ -419,7 +437,55 @@ fn a_backlog_or_another_bucket_refuses_the_takeover_and_a_backup_continues_after
     let [_, warnings] = wait::until_ok("a backup of the successor", PATIENCE, || tool(folder.path(), &backup))?;
     ensure!(!warnings.contains("lacks"), "{warnings}");
     let manifest = std::fs::read_to_string(folder.path().join("backup/anonymous/backup.json"))?;
-    let status = site.cluster.data_of(OLD, "/api/v1/status/cluster")?;
-    ensure!(serde_json::from_str::<Value>(&manifest)?["cluster"] == status["cluster"], "{manifest}");
+    ensure!(serde_json::from_str::<Value>(&manifest)?["cluster"] == site.cluster_id(OLD)?, "{manifest}");
     Ok(())
+}
+
+#[test]
+fn a_takeover_waits_for_a_shared_bucket_and_is_repeated_after_a_released_version_has_run() -> Result<()> {
+    let Some(released) = released::newest()? else { return Ok(()) };
+    let folder = tempfile::tempdir()?;
+    let mut site = Site::new(folder.path(), &[])?;
+    let sample = |name| [Series::new(name, &[]).with_sample(now_ms(), 1.0)];
+    site.start_alone(&binary()?)?;
+    let started = now_ms();
+    site.cluster.write(OLD, &sample("first"))?;
+    site.cluster.stop(OLD)?;
+    // A cluster that was lost before the process began.
+    let lost = "a".repeat(32);
+    let state = json!({ "cluster": lost, "since": started - 600_000, "written": started - 300_000, "groups": [0] });
+    std::fs::create_dir_all(site.cluster.bucket().join("closed").join(&lost))?;
+    std::fs::write(site.cluster.bucket().join(format!("closed/{lost}/state.json")), state.to_string())?;
+
+    EMPTY.iter().try_for_each(|name| site.cluster.launch(name))?;
+    let right = std::mem::replace(&mut site.cluster.bucket_config, other_bucket(folder.path()));
+    site.cluster.launch(OLD)?;
+    let page = site.cluster.until_says(OLD, "the bucket of all-1 has nothing from all-2, all-3")?;
+    ensure!(page.contains("is not ready") && !page.contains("You can delete"), "{page}");
+    site.cluster.stop(OLD)?;
+    site.cluster.bucket_config = right;
+    site.cluster.start(OLD)?;
+    site.cluster.until_says(OLD, "You can delete its folders")?;
+    let hole = wait::until_ok("the hole of the lost cluster", PATIENCE, || {
+        let status = site.cluster.data_of(EMPTY[0], "/api/v1/status/cluster")?;
+        status["holes"][0]["maxt"].as_i64().with_context(|| status.to_string())
+    })?;
+    ensure!(hole <= started, "the hole ends {} ms after the start of the process", hole - started);
+
+    site.cluster.stop(OLD)?;
+    site.start_alone(&released.unpack_program(folder.path())?)?;
+    site.cluster.write(OLD, &sample("second"))?;
+    site.cluster.stop(OLD)?;
+    site.cluster.start(OLD)?;
+    let page = site.cluster.until_says(OLD, "NarthexTakeover")?;
+    ensure!(page.contains("Keep its folders"), "{page}");
+    site.cluster.stop(OLD)?;
+    std::fs::remove_file(site.cluster.data(OLD).join("node/takeover.json"))?;
+    site.cluster.start(OLD)?;
+    site.cluster.until_says(OLD, "You can delete its folders")?;
+    wait::until_ok("the samples of both runs", PATIENCE, || {
+        let found = site.cluster.query(EMPTY[0], "last_over_time(first[1h]) + last_over_time(second[1h])")?;
+        ensure!(found.answer.number() == Some(2.0), "{found:?}");
+        Ok(())
+    })
 }
