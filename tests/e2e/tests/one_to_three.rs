@@ -89,9 +89,10 @@ impl Site {
         Client::new(self.cluster.http(name), TIMEOUT)
     }
 
-    fn cluster_id(&self, name: &str) -> Result<String> {
-        let status = self.cluster.data_of(name, "/api/v1/status/cluster")?;
-        Ok(status["cluster"].as_str().context("the id of the cluster")?.to_owned())
+    /// The cluster of the single process.
+    fn predecessor(&self) -> Result<String> {
+        let owner = std::fs::read_to_string(self.cluster.data(OLD).join("owner"))?;
+        Ok(owner.trim().strip_prefix("all ").with_context(|| owner.clone())?.to_owned())
     }
 
     fn admin(&self, words: &[&str]) -> Result<()> {
@@ -254,11 +255,15 @@ fn samples_deletions_and_alerts_last_from_one_released_process_to_six_nodes() ->
     site.write_and_delete()?;
     let starts = raise_alerts(&mut site.client(OLD), 2)?;
     let answers = released.answers()?;
+    // The head of the single process spans the recorded times and the present, and lists all its labels for both.
+    let mut without_labels = answers.clone();
+    without_labels.retain(|answered| !answered.request.starts_with("/api/v1/label"));
     let check = |ledger: Ledger, site: &Site, name: &str, stage: &str| -> Result<Ledger> {
         let ledger = ledger.until_served_by(site, name).with_context(|| stage.to_owned())?;
         let found = alert_starts(&mut site.client(name), 2).with_context(|| stage.to_owned())?;
         ensure!(found == starts, "{stage}: the alerts started at {found:?}, not at {starts:?}");
-        check_recorded(&mut site.client(name), &answers).with_context(|| stage.to_owned())?;
+        let answers = if name == OLD { &without_labels } else { &answers };
+        check_recorded(&mut site.client(name), answers).with_context(|| stage.to_owned())?;
         Ok(ledger)
     };
     let ledger = check(Ledger::start(&site), &site, OLD, "released")?;
@@ -318,7 +323,7 @@ fn a_takeover_of_tenants_can_be_killed_at_each_step_and_changes_no_old_file() ->
     site.write_and_delete()?;
     let of_tenant = |site: &Site, name| site.client(name).with_header("X-Scope-OrgID", "team-a");
     let starts = [raise_alerts(&mut site.client(OLD), 2)?, raise_alerts(&mut of_tenant(&site, OLD), 1)?];
-    let own = format!("closed/{}/", site.cluster_id(OLD)?);
+    let own = format!("closed/{}/", site.predecessor()?);
     EMPTY.iter().try_for_each(|name| site.cluster.launch(name))?;
     let ledger = Ledger::start(&site).until_served_by(&site, OLD)?;
     site.cluster.kill(OLD)?;
@@ -397,7 +402,6 @@ fn a_backlog_another_bucket_or_an_old_copy_refuses_the_takeover_and_a_backup_con
     let backup = format!("backup --url=http://{} backup", site.cluster.http(OLD));
     let owed = |name| Series::new(name, &[]).with_sample(now_ms(), 1.0);
     site.start_alone(&binary()?)?;
-    let predecessor = site.cluster_id(OLD)?;
     let first = owed("first");
     site.cluster.write(OLD, std::slice::from_ref(&first))?;
     wait::until_ok("a backup", PATIENCE, || tool(folder.path(), &backup))?;
@@ -418,7 +422,7 @@ fn a_backlog_another_bucket_or_an_old_copy_refuses_the_takeover_and_a_backup_con
     site.until_refused("lacks the cluster's mark")?;
     site.cluster.bucket_config = right;
 
-    let state = site.cluster.bucket().join(format!("closed/{predecessor}/state.json"));
+    let state = site.cluster.bucket().join(format!("closed/{}/state.json", site.predecessor()?));
     let written = std::fs::read(&state)?;
     let mut later: Value = serde_json::from_slice(&written)?;
     later["versions"]["rules"] = 1000.into();
@@ -437,7 +441,8 @@ fn a_backlog_another_bucket_or_an_old_copy_refuses_the_takeover_and_a_backup_con
     let [_, warnings] = wait::until_ok("a backup of the successor", PATIENCE, || tool(folder.path(), &backup))?;
     ensure!(!warnings.contains("lacks"), "{warnings}");
     let manifest = std::fs::read_to_string(folder.path().join("backup/anonymous/backup.json"))?;
-    ensure!(serde_json::from_str::<Value>(&manifest)?["cluster"] == site.cluster_id(OLD)?, "{manifest}");
+    let status = site.cluster.data_of(OLD, "/api/v1/status/cluster")?;
+    ensure!(serde_json::from_str::<Value>(&manifest)?["cluster"] == status["cluster"], "{manifest}");
     Ok(())
 }
 
