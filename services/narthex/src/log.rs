@@ -66,6 +66,7 @@ const OWN_CRATES: &[&str] = &[
     "scraper",
     "server",
     "store",
+    "takeover",
     "tenant_access",
     "writer",
 ];
