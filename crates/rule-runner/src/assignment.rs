@@ -21,7 +21,7 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::commits::{CommitOutcome, Commits, Evaluation, Propose};
 use crate::gaps::Recorders;
 use crate::grid::{GRID_KEY, Grid};
-use crate::group_loop::Term;
+use crate::group_loop::{MISSED_ALERTS_MAX, Term};
 use crate::outages::Outages;
 use crate::runner::{AssignedGroup, GroupKey, Runner, key_of};
 
@@ -189,13 +189,15 @@ impl ClusterGroups {
         // The time is above the sequence number of any owner, and of an earlier attempt.
         let commits =
             Commits::start_after(now.0.unsigned_abs(), self.ruler.replica.clone(), self.ruler.propose.clone());
+        // Evaluations that were made up would find no scrapes, and raise alerts about that. After a long stop, the owners
+        // need its length.
+        let at = if now.is_past(alive_at, MISSED_ALERTS_MAX) { alive_at.0 } else { now.0 };
         let groups = self.ruler.rule_groups.borrow().clone();
         let committing = FuturesUnordered::new();
         for (id, definition) in &defined.groups {
             let Some(group) = groups.group(*id) else { return false };
             let changes = definition.stored_keys().filter_map(|key| by_rule.remove(&key)).flatten().collect();
             let tenant = definition.tenant.clone();
-            let at = alive_at.0;
             committing.push(commits.commit(Evaluation {
                 tenant,
                 group: *id,

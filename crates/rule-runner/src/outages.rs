@@ -13,6 +13,8 @@ use crate::gaps::Gaps;
 const LEASE: DurationMs = DurationMs::secs(10);
 /// How long a stop of the last scraper counts as an outage. It may be gone for good; the map keeps failed ones as long.
 const STOP_MAX: DurationMs = DurationMs::hours(1);
+/// How long a single process counts as stopped before the map shows its takeover. That gives the longest wait for scrapes.
+const TAKEOVER_LEAD: DurationMs = DurationMs::secs(20);
 
 /// Follows the cluster map.
 #[derive(Default)]
@@ -49,9 +51,9 @@ impl Outages {
             gaps.add_outage(Gap::closed(now - LEASE, now));
         }
         let is_unscraped = self.scrapers.is_empty() && (!failed.is_empty() || is_last_stopped);
-        // The single process has stopped, and the cluster takes no samples yet.
-        let is_taking_over = map.features().contains(Feature::Takeover) && map.unplaced().next().is_some();
-        if is_unscraped || is_taking_over || loses_scrapes || is_current && membership::lacks_quorum(map) {
+        if map.features().contains(Feature::Takeover) && map.unplaced().next().is_some() {
+            gaps.add_outage(Gap::open(now - TAKEOVER_LEAD));
+        } else if is_unscraped || loses_scrapes || is_current && membership::lacks_quorum(map) {
             gaps.add_outage(Gap::open(now - LEASE));
         } else {
             gaps.end_outage(now);

@@ -19,7 +19,7 @@ const PROBLEM: &str = "NarthexTakeover";
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const BUCKET_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// Attempts before the takeover is listed as waiting. An ordinary one takes fewer.
-const QUIET_ATTEMPTS: u32 = 30;
+const QUIET_ATTEMPTS: u32 = 15;
 /// The cluster takes no samples while it waits for the alerts, so they are given up after so many attempts.
 const ALERT_ATTEMPTS_MAX: u32 = 120;
 
@@ -56,7 +56,8 @@ impl Takeover {
                 debug!(reason, "the takeover waits");
                 if attempt >= QUIET_ATTEMPTS {
                     let description = format!("The takeover of the single process waits: {reason}.");
-                    let advice = "Start all listed nodes with the flags of that process, and the same bucket.";
+                    let advice =
+                        "Start the listed nodes, and no others, with the flags of that process and one bucket.";
                     let problem = Problem::warning(PROBLEM, "", description, advice);
                     node.health.report(problem, clock::now(), DurationMs::mins(5));
                 }

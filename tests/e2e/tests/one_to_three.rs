@@ -327,6 +327,7 @@ fn a_takeover_of_tenants_can_be_killed_at_each_step_and_changes_no_old_file() ->
     EMPTY.iter().try_for_each(|name| site.cluster.launch(name))?;
     let ledger = Ledger::start(&site).until_served_by(&site, OLD)?;
     site.cluster.kill(OLD)?;
+    let killed = now_ms();
     let files = site.old_files()?;
 
     let kill_when = |site: &mut Site, step: &str, is_reached: &dyn Fn(&Site) -> bool| -> Result<()> {
@@ -354,12 +355,17 @@ fn a_takeover_of_tenants_can_be_killed_at_each_step_and_changes_no_old_file() ->
         });
         kill_when(&mut site, step, &|_| is_reached.load(Ordering::SeqCst))?;
     }
+    let stopped_ms = now_ms() - killed;
     kill_when(&mut site, "the record", &|_| node.join("takeover.json").exists())?;
 
     site.cluster.start(OLD)?;
     let ledger = ledger.until_served_by(&site, EMPTY[0])?;
     let found = [alert_starts(&mut site.client(OLD), 2)?, alert_starts(&mut of_tenant(&site, OLD), 1)?];
     ensure!(found == starts, "the alerts started at {found:?}, not at {starts:?}");
+    // The first evaluation of the cluster can have a time that is one interval before its start.
+    let made_up = format!("ALERTS[{}ms]", stopped_ms - 2000);
+    let made_up = api::query(&mut site.client(OLD), &made_up, killed + stopped_ms - 2000)?;
+    ensure!(made_up.answer.is_empty(), "rules were evaluated for the time without scrapes: {made_up:?}");
     check_recorded(&mut site.client(EMPTY[1]), &recorded.answers)?;
     let page = site.cluster.until_says(OLD, "You can delete its folders")?;
     ensure!(!page.contains("NarthexClusterNotAdopted"), "{page}");
