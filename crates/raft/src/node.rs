@@ -550,6 +550,8 @@ fn config() -> openraft::Config {
         purge_batch_size: 256,
         replication_lag_threshold: SNAPSHOT_EVERY + KEPT_BEHIND_SNAPSHOT,
         enable_pre_vote: Some(true),
+        // A voter may return on an old copy of its directory. Without this, the leader never sends it the entries again.
+        allow_log_reversion: Some(true),
         quorum_loss_probe_interval: Some(SILENCE_MS),
         ..openraft::Config::default()
     }

@@ -580,3 +580,33 @@ async fn a_leader_reaches_a_follower_at_the_address_that_it_has_logged() {
     group.wait_for_node(moved, "x").await;
     group.stop_all().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_voter_that_returns_on_an_old_copy_of_its_directory_catches_up() {
+    let mut group = Group::initialized(&THREE, &THREE).await;
+    group.commit(&THREE, create_cluster()).await;
+    let leader = group.leader(&THREE).await;
+    let follower = group.others(&leader)[0];
+    let dir = group.dir(follower);
+    let copy = dir.with_file_name("copy");
+    group.commit(&THREE, join("before")).await;
+    group.wait_for_node(follower, "before").await;
+    group.stop(follower).await;
+    assert!(std::process::Command::new("cp").arg("-a").args([&dir, &copy]).status().unwrap().success());
+    group.open(follower).await;
+    for name in ["lost", "last"] {
+        group.commit(&THREE, join(name)).await;
+        group.wait_for_node(follower, name).await;
+    }
+    group.stop(follower).await;
+    std::fs::remove_dir_all(&dir).unwrap();
+    std::fs::rename(&copy, &dir).unwrap();
+    let leader = group.leader(&group.others(follower)).await;
+    group.open(follower).await;
+    group.commit(&THREE, join("after")).await;
+    // A leader that has stopped gets no command.
+    for name in [follower, &leader] {
+        group.wait_for_node(name, "after").await;
+    }
+    group.stop_all().await;
+}
