@@ -163,7 +163,9 @@ impl Binding {
             let Some(Verdict::Wrong { lacks, .. }) = state.verdict else {
                 return state.local.problem(&state.record, &binding.0.storage);
             };
-            let other = state.announced.map(|announced| announced.node).filter(|node| !node.is_empty());
+            // If this directory is bound to the announced bucket, the leader may name this very node.
+            let announced = state.announced.filter(|announced| announced.mark != state.record.mark);
+            let other = announced.map(|announced| announced.node).filter(|node| !node.is_empty());
             let other = other.map(|node| format!(", which node {node} has")).unwrap_or_default();
             let description = format!(
                 "The bucket is not the one with this cluster's history{other}: it lacks {lacks}. This node neither reads nor \

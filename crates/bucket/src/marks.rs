@@ -152,11 +152,11 @@ impl Bucket {
     }
 
     /// Moves a finished block from a local folder into the bucket. Returns false if the bucket is not on the same file
-    /// system; then it has to be uploaded.
+    /// system, or is mirrored; then it has to be uploaded.
     #[inline(never)]
     pub fn move_in<'a>(&'a self, folder: &'a Path, ulid: Ulid) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
-            let Some(root) = self.folder() else { return Ok(false) };
+            let Some(root) = self.folder().filter(|_| !self.is_mirrored()) else { return Ok(false) };
             let from = folder.to_owned();
             let to = root.join(ulid.to_string());
             let root = root.to_owned();

@@ -23,7 +23,7 @@ use ulid::Ulid;
 
 use super::{Announcement, Binding, BucketMark, ManifestId, Record, State, Verdict, accepted, mark_key};
 use crate::store::fail;
-use crate::{Blocks, Bucket, Error, sources};
+use crate::{Blocks, Bucket, Error, sources, tenant_of, written_by};
 
 const FOLDER: &str = "bucket";
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -261,7 +261,7 @@ async fn copy_history(local: &Bucket, to: &Bucket, cluster: &str) -> Result<(), 
     names.try_for_each_concurrent(COPIES_AT_ONCE, |ulid| copy_block(local, to, ulid)).await?;
     let notes = futures::stream::iter(list(local, "closed").await?).map(Ok);
     notes.try_for_each_concurrent(COPIES_AT_ONCE, |note| copy_note(local, to, cluster, note.location)).await?;
-    delete_emptied_copies(local, to, cluster).await
+    delete_outdated_copies(local, to, cluster).await
 }
 
 async fn list(bucket: &Bucket, folder: &str) -> Result<Vec<ObjectMeta>, Error> {
@@ -292,26 +292,35 @@ async fn copy_note(local: &Bucket, to: &Bucket, cluster: &str, key: Key) -> Resu
     copy_file(local, to, &key).await
 }
 
-/// Deletes what an earlier move has copied of blocks that the compactor has removed since, because all of their samples were
-/// deleted. No newer block hides these copies, and the deletion may be forgotten.
-async fn delete_emptied_copies(local: &Bucket, to: &Bucket, cluster: &str) -> Result<(), Error> {
+/// Deletes what an earlier move has left of blocks that the local bucket has rewritten or emptied since. These copies may have
+/// samples of a deletion that is forgotten, and a merged one would hide the local blocks.
+async fn delete_outdated_copies(local: &Bucket, to: &Bucket, cluster: &str) -> Result<(), Error> {
     let notes = list(local, &format!("closed/{cluster}/emptied")).await?;
     let emptied: BTreeSet<Ulid> =
         notes.iter().filter_map(|note| note.location.filename()?.strip_suffix(".json")?.parse().ok()).collect();
-    if emptied.is_empty() {
-        return Ok(());
-    }
     let kept = local.names().await?;
+    // The sources of the local blocks, each with its tenant.
+    let mut held = BTreeSet::new();
+    for ulid in &kept {
+        let Some(meta) = readable_meta(local, *ulid).await? else { continue };
+        held.extend(sources(&meta).iter().map(|source| (tenant_of(&meta).to_owned(), *source)));
+    }
     for ulid in &to.names().await? - &kept {
-        let meta = match to.read_json::<BlockMeta>(&Key::from(format!("{ulid}/meta.json"))).await {
-            Err(Error::Json { .. }) => None,
-            read => read?,
-        };
-        if meta.is_some_and(|meta| sources(&meta).iter().all(|source| emptied.contains(source))) {
+        let Some(meta) = readable_meta(to, ulid).await? else { continue };
+        let is_own = written_by(&meta) == Some(cluster);
+        let is_held = |source: Ulid| is_own && held.contains(&(tenant_of(&meta).to_owned(), source));
+        if sources(&meta).iter().all(|source| emptied.contains(source) || is_held(*source)) {
             to.delete(ulid).await?;
         }
     }
     Ok(())
+}
+
+async fn readable_meta(bucket: &Bucket, ulid: Ulid) -> Result<Option<BlockMeta>, Error> {
+    match bucket.read_json(&Key::from(format!("{ulid}/meta.json"))).await {
+        Err(Error::Json { .. }) => Ok(None),
+        read => read,
+    }
 }
 
 /// Uploads a file, reads it back and compares.

@@ -186,3 +186,52 @@ async fn a_second_move_brings_no_block_back_whose_samples_were_deleted_after_the
     let (store, _) = site.move_to("store", 3).await;
     assert_eq!(store.names().await.unwrap(), [2, 3].map(Ulid).into());
 }
+
+/// A folder with a block that `cluster` has merged from the blocks 1 and 2.
+fn merged(ulid: u128, cluster: &str) -> tempfile::TempDir {
+    let block = tempfile::tempdir().unwrap();
+    let meta = serde_json::json!({
+        "ulid": Ulid(ulid).to_string(), "minTime": 1, "maxTime": 3, "version": 1,
+        "compaction": {"level": 2, "sources": ([1, 2].map(|source| Ulid(source).to_string()))},
+        "thanos": {"source": "narthex", "extensions": crate::merged_by(cluster, &[], &[])},
+    });
+    std::fs::write(block.path().join("meta.json"), meta.to_string()).unwrap();
+    block
+}
+
+#[tokio::test]
+async fn a_second_move_deletes_a_merged_block_that_only_the_object_store_has() {
+    let site = Site::new();
+    let (local, _) = site.start("data/bucket", None).await;
+    for start in [1, 2] {
+        site.close(&local, start).await;
+    }
+    let (store, _) = site.move_to("store", 2).await;
+    assert!(!store.move_in(merged(7, CLUSTER).path(), Ulid(7)).await.unwrap(), "the local bucket must get it too");
+    // As after a crash between the two uploads.
+    site.bucket("store").upload(merged(8, CLUSTER).path(), Ulid(8)).await.unwrap();
+    site.bucket("store").upload(merged(9, "other").path(), Ulid(9)).await.unwrap();
+    let (local, _) = site.start("data/bucket", Some(2)).await;
+    local.note_emptied(CLUSTER, Ulid(1)).await.unwrap();
+    local.delete(Ulid(1)).await.unwrap();
+    local.check_binding().await.unwrap();
+    let (store, _) = site.move_to("store", 2).await;
+    assert_eq!(store.names().await.unwrap(), [2, 9].map(Ulid).into());
+}
+
+#[tokio::test]
+async fn a_node_with_a_wrong_bucket_does_not_name_itself_as_one_with_the_right_one() {
+    let site = Site::new();
+    let (first, _) = site.start("first", None).await;
+    first.check_binding().await.unwrap();
+    let mark = first.binding().unwrap().bound_to().map(|(mark, _)| mark);
+    let announced = Announcement { cluster: CLUSTER.to_owned(), mark, newest: None, node: "a".to_owned() };
+    for (storage, is_named) in [("data", false), ("new", true)] {
+        let announced = announced.clone();
+        let binding = Binding::open(&site.path(storage), move || Some(announced.clone())).unwrap();
+        site.bucket("empty").with_binding(&binding).check_binding().await.unwrap_err();
+        let health = health::Registry::default();
+        binding.report_to(&health);
+        assert_eq!(format!("{:?}", health.own(TimestampMs(0))).contains("which node a has"), is_named, "{storage}");
+    }
+}
