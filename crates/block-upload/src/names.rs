@@ -1,13 +1,14 @@
 //! The names of uploaded blocks in the bucket.
 //!
 //! All tenants share one set of names, and readers skip a block if another one lists its sources. So a client must
-//! choose neither: both are hashes of the tenant and of what the client has sent.
+//! choose neither. The sources are hashes of the tenant and of what the client has sent, so a block is known again by them.
+//! The name is random: after a deletion, an expiry or a loss, caches and backups may have other samples under an earlier one.
 
 use std::collections::{BTreeSet, HashSet};
 
 use block::BlockMeta;
 use bucket::{Blocks, sources};
-use model::{TenantId, TimestampMs};
+use model::TenantId;
 use sha2::{Digest, Sha256};
 use ulid::Ulid;
 
@@ -36,13 +37,9 @@ impl Held {
         Held { tenant: tenant.clone(), names, is_full: metas.len() >= BLOCKS_MAX || source_count >= SOURCES_MAX }
     }
 
-    pub(crate) fn stored_name(&self, name: Ulid) -> Ulid {
-        self.derive("", name)
-    }
-
     /// Whether the tenant has a block that was written or uploaded under this name.
     pub(crate) fn has_name(&self, name: Ulid) -> bool {
-        self.names.contains(&name) || self.names.contains(&self.stored_name(name))
+        self.names.contains(&name) || self.names.contains(&self.derive("", name))
     }
 
     /// Whether the tenant has this block, or all blocks that it was merged from.
@@ -50,19 +47,11 @@ impl Held {
         self.has_name(meta.ulid) || self.new_sources(meta).is_empty()
     }
 
-    /// The sources of the stored block. It lists none of another block, so it supersedes none.
-    pub(crate) fn stored_sources(&self, meta: &BlockMeta) -> Vec<Ulid> {
+    /// The sources of the block that is stored as `name`. It lists none of another block, so it supersedes none.
+    pub(crate) fn stored_sources(&self, meta: &BlockMeta, name: Ulid) -> Vec<Ulid> {
         let mut sources = self.new_sources(meta);
-        sources.insert(self.stored_name(meta.ulid));
+        sources.extend([self.derive("", meta.ulid), name]);
         sources.into_iter().collect()
-    }
-
-    /// For a block whose name has belonged to deleted samples, which caches and backups may still have under that name.
-    /// The name stays among the sources, so the block is known by it.
-    pub(crate) fn rename(&self, stored: &mut BlockMeta, now: TimestampMs) {
-        stored.ulid = self.derive(&now.0.to_string(), stored.ulid);
-        stored.compaction.sources.push(stored.ulid);
-        stored.compaction.sources.sort_unstable();
     }
 
     fn new_sources(&self, meta: &BlockMeta) -> BTreeSet<Ulid> {

@@ -11,6 +11,7 @@ use block::{Block, BlockMeta, Compaction, LocalBlock, ThanosFile, ThanosMeta, Ve
 use bucket::{BegunUpload, Owner};
 use model::{DurationMs, TenantId, TimestampMs};
 use tracing::info;
+use ulid::Ulid;
 
 use crate::Uploads;
 use crate::error::Error;
@@ -44,20 +45,12 @@ impl Uploads {
         let blocks = &self.options.blocks;
         let bucket = blocks.bucket();
         let held = Held::of(blocks, tenant);
-        let name = held.stored_name(upload.meta.ulid);
-        if !held.has(&upload.meta) && !bucket.has(name).await? {
+        if !held.has(&upload.meta) {
             // Other uploads may have taken the room since this one began.
             self.check_retention(tenant, upload).await?;
-            let mut meta = stored_meta(upload, &verified, &held, tenant, &cluster, now);
-            if bucket.is_emptied(&cluster, name).await? {
-                held.rename(&mut meta, now);
-            }
+            let meta = stored_meta(upload, &verified, &held, tenant, &cluster, now);
             let name = meta.ulid;
             write_meta(&upload.folder(), &meta)?;
-            // The rest of an interrupted deletion would have the block deleted again.
-            if bucket.deletion_mark(name).await?.is_some() {
-                bucket.delete(name).await?;
-            }
             bucket.begin_upload(&cluster, name, &BegunUpload { holder: HOLDER.to_owned(), begun: now.0 }).await?;
             bucket.adopt(&upload.folder(), name).await?;
             bucket.end_upload(&cluster, name).await?;
@@ -96,6 +89,7 @@ fn stored_meta(
     now: TimestampMs,
 ) -> BlockMeta {
     let sent = &upload.meta;
+    let name = Ulid::from_parts(sent.ulid.timestamp_ms(), Ulid::new().random());
     let imported_at = upload.as_of.map_or(now, |as_of| as_of.min(now));
     let thanos = ThanosMeta {
         version: 1,
@@ -107,12 +101,12 @@ fn stored_meta(
     };
     let compaction = Compaction {
         level: sent.compaction.level.clamp(1, LEVEL_MAX),
-        sources: held.stored_sources(sent),
+        sources: held.stored_sources(sent, name),
         hints: sent.compaction.hints.iter().filter(|hint| *hint == "from-out-of-order").take(1).cloned().collect(),
         ..Compaction::default()
     };
     BlockMeta {
-        ulid: held.stored_name(sent.ulid),
+        ulid: name,
         min_time: sent.min_time,
         // The retention of all tenants counts back from the newest block.
         max_time: if sent.max_time > now.0 { verified.last_sample.0 + 1 } else { sent.max_time },

@@ -201,14 +201,12 @@ fn an_upload_that_overlaps_a_stored_block_or_lists_its_sources_does_not_replace_
 }
 
 #[test]
-fn a_block_gets_a_new_name_if_a_deletion_has_emptied_the_earlier_one() {
+fn a_block_that_is_uploaded_again_after_it_has_left_the_bucket_gets_a_new_name() {
     let rig = Rig::new();
     let meta = rig.block(1, 3, NOW - HOUR);
     rig.upload("a", &meta).unwrap();
     let first = rig.stored()[0].clone();
-    let blocks = &rig.uploads.options.blocks;
-    rig.runtime.block_on(blocks.bucket().note_emptied("ours", first.ulid)).unwrap();
-    rig.runtime.block_on(blocks.delete(first.ulid)).unwrap();
+    rig.runtime.block_on(rig.uploads.options.blocks.delete(first.ulid)).unwrap();
     assert_eq!([(); 2].map(|()| rig.upload("a", &meta).unwrap()), [Uploaded::Stored, Uploaded::Held]);
     let [second] = &rig.stored()[..] else { panic!("not one block") };
     assert_ne!(second.ulid, first.ulid);
