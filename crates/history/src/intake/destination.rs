@@ -64,6 +64,8 @@ struct Shortfall {
     samples: u64,
     /// Those of series that `retention_by_series` has removed.
     expired: u64,
+    /// Not among `samples`: the server has got another value for their time since the plan.
+    other_value: u64,
     example: String,
 }
 
@@ -270,6 +272,7 @@ impl<'a> Destination<'a> {
             let counts = compare(chunks, &[], &stored.chunks(&labels)?, stored.range)?.counts;
             let absent = counts.missing + counts.interleaved;
             short.samples += absent;
+            short.other_value += counts.other_value;
             if counts.held + counts.other_value == 0
                 && self.retention.removes_series(range)
                 && !self.by_series.keeps(&labels, self.retention.now - range.maxt)
@@ -283,13 +286,14 @@ impl<'a> Destination<'a> {
     }
 
     fn settle(&mut self, block: &Indexed, uploaded: Uploaded, short: &Shortfall, progress: &Progress) {
-        let Shortfall { samples, expired, example } = short;
-        self.account.confirmed += block.samples - samples;
+        let Shortfall { samples, expired, other_value, example } = short;
+        self.account.confirmed += block.samples - samples - other_value;
         let (counted, why) = match uploaded {
             Uploaded::Held => (&mut self.account.held, "They were imported before; --again brings back deleted ones"),
             Uploaded::Stored => (&mut self.account.stored, "They have expired, or no store has listed them yet"),
         };
-        *counted -= samples;
+        *counted -= samples + other_value;
+        self.account.leave_out(Reason::OtherValue, *other_value);
         self.account.leave_out(Reason::Expired, *expired);
         let missing = samples - expired;
         if missing > 0 {

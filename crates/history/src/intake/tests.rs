@@ -29,6 +29,8 @@ struct Server {
     by_series: SeriesRetentions,
     /// A metric that vanishes from each uploaded block.
     removed: Option<&'static str>,
+    /// What others write during an upload.
+    arriving: Values,
 }
 
 impl Stored for &Server {
@@ -48,6 +50,7 @@ impl Server {
         }
         let block = Part { folder: folder.to_owned(), meta: meta.clone(), _guard: Rc::new(()) }.open().unwrap();
         let mut values = self.values.borrow_mut();
+        values.extend(self.arriving.clone());
         for series in block.postings(&[]).unwrap() {
             let (labels, chunks) = block.read_series(series).unwrap();
             for (at, value) in chunks.iter().flat_map(|chunk| decode(chunk).unwrap()) {
@@ -192,4 +195,12 @@ fn a_series_that_vanishes_is_a_failure_unless_the_retention_explains_it() {
         let account = server.take(&two_series(), Options::default(), KnownName::Deleted).unwrap();
         assert_eq!((account.left_out, account.failures), ([(reason, 1)].into(), failures));
     }
+}
+
+#[test]
+fn another_value_that_the_server_returns_after_the_upload_is_not_confirmed() {
+    let server = Server { arriving: Values::from([((series("a", ""), 0), 2.0)]), ..Server::default() };
+    let account = server.take(&two_series(), Options::default(), KnownName::Deleted).unwrap();
+    assert_eq!((account.stored, account.confirmed, account.failures), (1, 1, 0));
+    assert_eq!(account.left_out, [(Reason::OtherValue, 1)].into());
 }
