@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use block::{BlockMeta, Compaction};
 use bucket::{ServerRetention, StoredDeletion, StoredRuleGroup, TenantBlock, TenantContents, superseded};
-use model::{TimestampMs, date};
+use model::{DurationMs, TimestampMs, date};
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 
@@ -14,6 +14,8 @@ use crate::backup::files::{self, Files};
 pub(crate) const VERSION: u32 = 1;
 /// Bounds the manifest where groups are renamed all the time. It is twice what a cluster can store.
 const ABSENT_GROUPS_MAX: usize = 4000;
+/// Ordinary expiry is some hours late, because it counts back from the newest block.
+const EXPIRY_LAG_MAX: DurationMs = DurationMs::hours(24);
 
 /// The file `backup.json`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -30,7 +32,7 @@ pub(crate) struct Manifest {
     /// The latest first.
     #[serde(default)]
     pub(crate) absent_rule_groups: Vec<AbsentGroup>,
-    /// That of the server at the last run. `None` if it is unknown, because an earlier version took part.
+    /// That of the server at the last run. `None` if an earlier version took part, or if it may be a mistake.
     pub(crate) retention: Option<ServerRetention>,
     /// The names of the blocks that the last run has dropped, and may have failed to delete. `None` after a run of an
     /// earlier version, which has dropped all that it does not list.
@@ -159,6 +161,7 @@ impl Manifest {
         // Remote read has left out what was deleted.
         blocks.extend(recent.into_iter().map(|meta| SavedBlock::new(Kind::Recent, meta, BTreeSet::new())));
         blocks.sort_by_key(|block| (block.meta.min_time, block.meta.ulid));
+        let retention = contents.retention.filter(|retention| !has_overdue(&blocks, retention, contents.time));
         let seen = self.deletions.into_iter().chain(contents.deletions.into_values().flatten());
         let deletions: BTreeMap<String, StoredDeletion> =
             seen.map(|deletion| (deletion.id.clone(), deletion)).collect();
@@ -169,7 +172,7 @@ impl Manifest {
             deletions: deletions.into_values().collect(),
             rule_groups: contents.rule_groups,
             absent_rule_groups,
-            retention: contents.retention,
+            retention,
             ..self
         }
     }
@@ -253,6 +256,13 @@ fn has_expired(server: &TenantContents, meta: &BlockMeta) -> bool {
         is_old || retention.retention_bytes.is_some()
     });
     is_due && server.expired_before.is_some_and(|before| meta.max_time <= before)
+}
+
+/// Whether a block is long past the retention, and has not expired. A restore must not leave it out with a mere warning.
+fn has_overdue(blocks: &[SavedBlock], retention: &ServerRetention, now_ms: i64) -> bool {
+    let Some(retention_ms) = retention.retention_ms else { return false };
+    let limit = now_ms.saturating_sub(retention_ms).saturating_sub(EXPIRY_LAG_MAX.0);
+    blocks.iter().any(|block| !block.is_removal_recorded && block.meta.max_time <= limit)
 }
 
 pub(crate) fn overlaps(meta: &BlockMeta, mint: i64, maxt: i64) -> bool {

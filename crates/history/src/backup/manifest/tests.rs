@@ -169,3 +169,19 @@ fn an_expiry_from_before_a_longer_retention_prunes_nothing_that_the_server_would
         check_next(contents, &[(1, Kept), (2, Kept), (3, Kept)], pruned);
     }
 }
+
+#[test]
+fn a_retention_is_not_recorded_while_blocks_are_long_past_it_and_have_not_expired() {
+    let day = DurationMs::hours(24).0;
+    let retention = Some(ServerRetention { retention_ms: Some(day), ..ServerRetention::default() });
+    let listed = [meta(1, 0, 2, &[])];
+    for (time, blocks, expired_before, expected) in [
+        (2 * day, &listed[..], None, retention),
+        (3 * day, &listed, None, None),
+        (3 * day, &[], None, None),
+        (3 * day, &[], Some(6), retention),
+    ] {
+        let contents = TenantContents { time, retention, expired_before, ..server("a", 6, blocks) };
+        assert_eq!(first().next(contents, Vec::new(), Vanished::Keep).retention, expected, "{time} {expired_before:?}");
+    }
+}
