@@ -83,8 +83,9 @@ impl<'a> Reader<'a> {
     /// Reads the series that match any of `selectors`, each once. Without selectors it reads all.
     pub fn new(connection: &'a Connection, view: View, mut selectors: Vec<Vec<Matcher>>) -> Reader<'a> {
         if selectors.is_empty() {
-            let named = Matcher::new(model::METRIC_NAME, model::MatchOp::NotEqual, "").expect("it has no pattern");
-            selectors.push(vec![named]);
+            let other = if view == View::Victoria { victoria::UNUSED_NAME } else { "" };
+            let all = Matcher::new(model::METRIC_NAME, model::MatchOp::NotEqual, other).expect("it has no pattern");
+            selectors.push(vec![all]);
         }
         let slices = match view {
             View::Served | View::Victoria => Slices::by_time(),

@@ -308,7 +308,9 @@ fn a_victoria_metrics_is_read_within_each_limit_and_without_its_invalid_series()
     let tool = Tool::new()?;
     let time = format!("{}\n", now_ms() - 2 * DAY_S * 1000);
     let text = [minutes(12, 0, 1000).as_bytes(), b"m{i=\"caf\xe9\"} 1.5 ", time.as_bytes()].concat();
-    let (mut unlimited, _) = victoria(&tool, &program, &[], &text)?;
+    let (mut unlimited, address) = victoria(&tool, &program, &[], &text)?;
+    let nameless = format!(r#"{{"metric":{{"job":"nameless"}},"values":[1],"timestamps":[{}]}}"#, time.trim_end());
+    Client::new(&address, PATIENCE).request("POST", "/api/v1/import", &[], nameless.as_bytes())?.success("import")?;
     // It has the samples only in memory.
     unlimited.signal(Signal::Term)?;
     unlimited.exit(PATIENCE)?;
@@ -317,7 +319,8 @@ fn a_victoria_metrics_is_read_within_each_limit_and_without_its_invalid_series()
         let (mut source, address) = victoria(&tool, &program, &flags, b"")?;
         let mut server = tool.server(limit, &[])?;
         let import = format!("import --url={} --from=http://{address}", server.setup.address());
-        tool.check(&import, 1, &["FAILED: left out the series", "caf", "2880 of the 2880 samples"]).context(limit)?;
+        let said = ["FAILED: left out the series", "caf", "has no metric name", "2880 of the 2880 samples"];
+        tool.check(&import, 1, &said).context(limit)?;
         ensure!(server.number(COUNT, now_ms())? == 2880.0, "{limit}");
         source.kill()?;
     }

@@ -13,6 +13,8 @@ use crate::{Connection, Error, RawSeries, Response};
 const SAMPLES_PER_LINE_MAX: usize = 10_000;
 /// Room for that many samples, and for their labels.
 const LINE_BYTES_MAX: usize = 16 << 20;
+/// Only a selector that excludes a name also selects the series without one.
+pub(super) const UNUSED_NAME: &str = "narthex_import_probe";
 /// The server rounds times.
 pub(super) const MARGIN: DurationMs = DurationMs::secs(1);
 
@@ -51,16 +53,21 @@ pub(super) fn read<E>(
             if !line.ends_with(b"\n") && line.len() <= LINE_BYTES_MAX {
                 continue;
             }
-            if let Some((labels, mut samples)) = parse(&line) {
-                samples.retain(|(at, _)| (range.mint.0..range.maxt.0).contains(at));
-                let count = samples.len() as u64;
-                let chunks = encode(samples);
-                unread.duplicates += count - sample_count(&chunks);
-                each(RawSeries { labels, chunks })?;
-            } else if let Some(name) = series_of(&line) {
-                unread.add_series(format!("{name}: its labels or values are invalid, or not UTF-8"));
-            } else {
-                break 'body;
+            match parse(&line) {
+                Some((labels, _)) if labels.metric_name().is_none() => {
+                    unread.add_series(format!("{}: it has no metric name", shown(labels.to_string().as_bytes())));
+                }
+                Some((labels, mut samples)) => {
+                    samples.retain(|(at, _)| (range.mint.0..range.maxt.0).contains(at));
+                    let count = samples.len() as u64;
+                    let chunks = encode(samples);
+                    unread.duplicates += count - sample_count(&chunks);
+                    each(RawSeries { labels, chunks })?;
+                }
+                None => {
+                    let Some(name) = series_of(&line) else { break 'body };
+                    unread.add_series(format!("{name}: its labels or values are invalid, or not UTF-8"));
+                }
             }
             line.clear();
         }
