@@ -4,4 +4,5 @@ mod faults;
 mod rules;
 mod scenarios;
 #[cfg(target_os = "linux")]
-mod slow_leader;
+mod slow_disks;
+mod slow_links;

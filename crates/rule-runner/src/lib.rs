@@ -9,6 +9,7 @@
 //! [`Manager`] connects all of this with the sources of rules (`sources.rs`) and the Alertmanagers.
 
 mod alert_log;
+mod alert_thread;
 mod assignment;
 mod blind;
 mod commits;
@@ -36,7 +37,7 @@ mod stored_groups;
 pub use alert_log::{AlertLog, AlertLogError, CommitError, SavedStates};
 pub use assignment::{ClusterGroups, ClusterRuler, ControlPlane};
 pub use commits::{Propose, ProposeError};
-pub use manager::{AlertState, Components, Manager, Options};
+pub use manager::{AlertState, Components, Manager, OpenError, Options};
 pub use runner::{Dependencies, Runner, SendAlerts, Settings, StorageOf};
 pub use storage::{EvaluatorStorage, QueryOptions, Storage, StorageError};
 pub use stored_groups::check_stored_interval;

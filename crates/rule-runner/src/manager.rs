@@ -23,10 +23,12 @@ use promql::ParseOptions;
 use role_api::{AlertmanagerUrls, RulerStatus};
 use rules::{LoadOptions, TimeNs};
 use tenants::{Pause, Tenants};
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tracing::{error, info};
 use writer::Writer;
 
+use crate::alert_thread::AlertThread;
 use crate::problem_alerts::ProblemAlerts;
 use crate::problems;
 use crate::sources::{self, LoadError, Sources};
@@ -41,6 +43,8 @@ pub struct Manager {
     runner: Runner,
     notifier: Arc<Notifier>,
     problems: ProblemAlerts,
+    /// Runs `problems`, and the requests to the Alertmanagers of `prometheus.yml`.
+    alert_thread: AlertThread,
     parse: ParseOptions,
     /// Parses rules, so that large files keep no thread from its sockets.
     pool: ComputePool,
@@ -53,6 +57,14 @@ pub struct Manager {
     not_loaded: Mutex<Vec<Problem>>,
     /// `None` before the first configuration. Held while groups are replaced, also across awaits.
     configured: tokio::sync::Mutex<Option<ConfiguredRules>>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    #[error(transparent)]
+    Log(#[from] AlertLogError),
+    #[error("start the thread that sends alerts")]
+    Thread(#[source] std::io::Error),
 }
 
 /// The rules of the current configuration and of monitoring objects.
@@ -94,7 +106,7 @@ pub struct Components<'a> {
 
 impl Manager {
     /// Opens the state of alerts. The first configuration starts the evaluation.
-    pub fn open(options: Options, components: Components<'_>) -> Result<Arc<Manager>, AlertLogError> {
+    pub fn open(options: Options, components: Components<'_>) -> Result<Arc<Manager>, OpenError> {
         let Options { settings, notifier, queries, sends_problems } = options;
         let Components { state, active_config, evaluator, writer, stored, tenants, discovery, process } = components;
         let clock = match &state {
@@ -152,6 +164,7 @@ impl Manager {
             runner,
             notifier,
             problems,
+            alert_thread: AlertThread::start().map_err(OpenError::Thread)?,
             parse,
             pool,
             cluster,
@@ -313,7 +326,9 @@ impl Manager {
                 Some(cluster) => cluster.run(&self.runner, stopped.clone()).await,
             }
         };
-        tokio::join!(evaluate, self.follow_changes(stopped.clone()), self.problems.run(stopped.clone()));
+        let problems = self.alert_thread.runtime.spawn(self.problems.clone().run(Handle::current(), stopped.clone()));
+        let ((), (), sent) = tokio::join!(evaluate, self.follow_changes(stopped.clone()), problems);
+        sent.expect("sending problems does not panic");
     }
 
     /// Ends evaluations, then sends the alerts that wait. [`Manager::run`] must have ended.
@@ -342,7 +357,10 @@ impl Reloader for Manager {
             async move {
                 Arc::make_mut(&mut rules.sources).set_objects(objects);
                 let mut configured = self.configured.lock().await;
-                self.notifier.commit(alerting);
+                {
+                    let _entered = self.alert_thread.runtime.enter();
+                    self.notifier.commit(alerting);
+                }
                 Report { objects: self.load_groups(configured.insert(rules)).await, ..Report::default() }
             }
             .boxed()

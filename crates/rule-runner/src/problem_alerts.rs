@@ -1,4 +1,4 @@
-//! Sends the problems of Narthex as alerts. They need no rule, no samples and no leader.
+//! Sends the problems of Narthex as alerts. They need no rule, no samples, no leader and no disk.
 //!
 //! Each ruler sends all problems that it knows, with the same labels, so an Alertmanager notifies once.
 
@@ -6,15 +6,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use health::{ListedProblem, Registry, Severity};
+use health::{ListedProblem, Problem, Registry, Severity};
 use membership::{ClusterClock, NO_LEADER};
 use model::{DurationMs, Labels, TimestampMs};
 use notifier::Notifier;
 use rules::{Notification, TimeNs};
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The process has stalled if a task waits for this many checks. Unlike time, they do not pass while it is suspended.
+const STALLED_AFTER_CHECKS: u32 = 5;
 /// How long a critical problem must last. A cluster forms in less, and so does a stopped node start again.
 const CRITICAL_AFTER: DurationMs = DurationMs::secs(30);
 /// How long a warning must last. An ingester restarts in less.
@@ -26,6 +29,7 @@ const RESEND_INTERVAL: DurationMs = DurationMs::mins(1);
 const VALIDITY: DurationMs = DurationMs::mins(4);
 
 /// Logs serious problems, and sends them to the Alertmanagers.
+#[derive(Clone)]
 pub(crate) struct ProblemAlerts {
     pub(crate) health: Registry,
     /// `None` if the user wants no such alerts.
@@ -35,12 +39,21 @@ pub(crate) struct ProblemAlerts {
 }
 
 impl ProblemAlerts {
-    pub(crate) async fn run(&self, mut stopped: watch::Receiver<bool>) {
-        let mut firing =
-            FiringProblems { alerts: BTreeMap::new(), link: format!("{}/status", self.external_url).into() };
+    /// Runs on another runtime than `shared`, which it watches.
+    pub(crate) async fn run(self, shared: Handle, mut stopped: watch::Receiver<bool>) {
+        let mut firing = FiringProblems { link: format!("{}/status", self.external_url).into(), ..Default::default() };
+        let mut probe = shared.spawn(async {});
+        let mut waited = 0;
         loop {
-            // By a clock that is behind, an alert would arrive as one that has ended.
             let wall = self.clock.wall();
+            waited += 1;
+            if probe.is_finished() {
+                probe = shared.spawn(async {});
+                waited = 0;
+            } else if waited >= STALLED_AFTER_CHECKS {
+                self.health.report(stalled(), wall, DurationMs::secs(10));
+            }
+            // By a clock that is behind, an alert would arrive as one that has ended.
             let offset = self.clock.offset().unwrap_or(DurationMs::ZERO);
             let list = self
                 .health
@@ -51,6 +64,10 @@ impl ProblemAlerts {
             if let Some(notifier) = self.notifier.as_ref().filter(|_| !due.is_empty()) {
                 notifier.send(due);
             }
+            for change in firing.changes.drain(..) {
+                // The log may be on the disk that hangs.
+                drop(shared.spawn_blocking(move || change.log()));
+            }
             tokio::select! {
                 // Cancel-safe because both only wait.
                 () = tokio::time::sleep(CHECK_INTERVAL) => {}
@@ -60,9 +77,35 @@ impl ProblemAlerts {
     }
 }
 
+fn stalled() -> Problem {
+    let description = "The process has stalled: it answers no request, stores no sample and evaluates no rule.";
+    Problem::critical("NarthexProcessStalled", "", description, "Check whether one of its disks hangs.")
+}
+
+#[derive(Default)]
 struct FiringProblems {
     alerts: BTreeMap<Labels, Alert>,
     link: Arc<str>,
+    /// Not logged yet.
+    changes: Vec<Change>,
+}
+
+enum Change {
+    Fired(ListedProblem),
+    Ended(ListedProblem),
+}
+
+impl Change {
+    fn log(self) {
+        match self {
+            Change::Fired(ListedProblem { problem, node, .. }) => {
+                warn!(name = problem.name, node, description = problem.description, "a problem lasts");
+            }
+            Change::Ended(ListedProblem { problem, node, .. }) => {
+                info!(name = problem.name, subject = problem.subject, node, "a problem has ended");
+            }
+        }
+    }
 }
 
 struct Alert {
@@ -85,8 +128,7 @@ impl FiringProblems {
             }
             let has_ended = has_passed(RESOLVED_AFTER, alert.seen_at, now);
             if has_ended {
-                let ListedProblem { problem, node, .. } = &alert.listed;
-                info!(name = problem.name, subject = problem.subject, node, "a problem has ended");
+                self.changes.push(Change::Ended(alert.listed.clone()));
             }
             if has_ended || has_passed(RESEND_INTERVAL, alert.sent_at, now) {
                 alert.sent_at = now;
@@ -107,9 +149,9 @@ impl FiringProblems {
         if let Some(alert) = self.alerts.get_mut(&labels) {
             (alert.listed, alert.seen_at) = (listed, now);
         } else if now - listed.since >= after {
-            let ListedProblem { problem, node, since, .. } = &listed;
-            warn!(name = problem.name, node, description = problem.description, "a problem lasts");
-            self.alerts.insert(labels, Alert { starts_at: *since, listed, seen_at: now, sent_at: TimestampMs::MIN });
+            self.changes.push(Change::Fired(listed.clone()));
+            self.alerts
+                .insert(labels, Alert { starts_at: listed.since, listed, seen_at: now, sent_at: TimestampMs::MIN });
         }
     }
 }
@@ -151,13 +193,13 @@ impl Alert {
 
 #[cfg(test)]
 mod tests {
-    use health::{Onsets, Problem};
+    use health::Onsets;
 
     use super::*;
 
     /// Each problem is listed for a range of seconds. Returns what is sent within ten minutes: when, and when it ends.
     fn sent(problems: &[(Problem, std::ops::Range<i64>)]) -> Vec<String> {
-        let mut firing = FiringProblems { alerts: BTreeMap::new(), link: "".into() };
+        let mut firing = FiringProblems::default();
         let mut onsets = Onsets::default();
         let mut sent = Vec::new();
         for second in 0..600 {
@@ -184,7 +226,7 @@ mod tests {
 
     #[test]
     fn a_problem_of_several_nodes_is_one_alert_while_they_change() {
-        let mut firing = FiringProblems { alerts: BTreeMap::new(), link: "".into() };
+        let mut firing = FiringProblems::default();
         let mut update = |nodes: &[&str], second: i64| {
             let on = |node: &&str| ListedProblem {
                 problem: critical("NarthexSeriesRefused"),

@@ -1,0 +1,20 @@
+//! The thread that sends alerts. Tokio's shared threads make short calls to the disk, and one that hangs can stop them all.
+
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::oneshot;
+
+/// A runtime with one thread, whose tasks must not use the disk. Dropping it ends them.
+pub(crate) struct AlertThread {
+    pub(crate) runtime: Handle,
+    _stop: oneshot::Sender<()>,
+}
+
+impl AlertThread {
+    pub(crate) fn start() -> std::io::Result<AlertThread> {
+        let own = Builder::new_current_thread().enable_all().build()?;
+        let runtime = own.handle().clone();
+        let (_stop, stopped) = oneshot::channel();
+        std::thread::Builder::new().name("alerts".to_owned()).spawn(move || own.block_on(stopped))?;
+        Ok(AlertThread { runtime, _stop })
+    }
+}
