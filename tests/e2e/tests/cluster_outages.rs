@@ -5,10 +5,11 @@ use std::net::TcpStream;
 
 use anyhow::{Context, Result, ensure};
 use e2e::cluster::{Cluster, PATIENCE};
+use e2e::narthex::Setup;
 use e2e::process::Signal;
 use e2e::wait;
 use e2e::write::{self, Series};
-use harness::now_ms;
+use harness::{Client, free_address, now_ms};
 
 /// Series with samples of a minute ago, a millisecond apart.
 fn series(name: &str, count: i64, samples: i64) -> Vec<Series> {
@@ -140,6 +141,42 @@ fn losses_of_a_single_replica_are_named_at_once_and_always() -> Result<()> {
     })?;
     let map = cluster.data_of("ruler-1", "/api/v1/status/cluster")?;
     ensure!(map["holes"].as_array().is_some_and(|holes| holes.len() == 1), "{map}");
+    Ok(())
+}
+
+#[test]
+fn a_flag_decides_whether_a_querier_and_a_single_process_answer_without_their_data() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let lenient = cluster.add("querier", "z1")?;
+    cluster.flag(&lenient, "--query.partial-response".to_owned());
+    cluster.start_all()?;
+    cluster.kill("ingester-1")?;
+
+    // It has a sample of the series, and cannot list its blocks.
+    let bucket = folder.path().join("bucket.yml");
+    let keys = "access_key: a, secret_key: b, insecure: true, region: r";
+    std::fs::write(&bucket, format!("type: S3\nconfig: {{bucket: b, endpoint: '{}', {keys}}}", free_address()?))?;
+    let setup = Setup::narthex(&folder.path().join("single"))?.with_flag("--query.partial-response=false");
+    let mut strict = setup.with_flag(&format!("--objstore.config-file={}", bucket.display())).start()?;
+    write::push(&mut strict.client, &series("m", 1, 1))?;
+
+    for (address, query, status) in [
+        (cluster.http("querier-1"), "m", 503),
+        (cluster.http(&lenient), "m", 200),
+        (cluster.http(&lenient), "m&partial_response=false", 503),
+        (&strict.setup.address(), "m[1d]", 503),
+        (&strict.setup.address(), "m[1d]&partial_response=true", 200),
+    ] {
+        let response = Client::new(address, PATIENCE).get(&format!("/api/v1/query?query={query}"))?;
+        let text = String::from_utf8_lossy(&response.body);
+        ensure!(response.status == status && text.contains("warnings") == (status == 200), "{query}: {text}");
+    }
+    for (name, status) in [("querier-1", 503), (&lenient, 200)] {
+        let response = cluster.get(name, "/federate?match[]=m")?;
+        ensure!(response.status == status, "{name}: {} {}", response.status, response.excerpt());
+    }
+    ensure!(strict.client.get("/federate?match[]=m")?.status == 503, "an incomplete federation is answered");
     Ok(())
 }
 

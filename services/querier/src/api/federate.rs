@@ -23,14 +23,13 @@ use model::{
 };
 use process::clock;
 use promql_engine::{QueryError, Reservation};
-use storage::{Chunk, ChunkEncoding, SelectRequest, Series, Shard, WantedLabels, WantedSamples};
-use tenant_access::Caller;
+use storage::{Chunk, ChunkEncoding, Missing, SelectRequest, Series, Shard, WantedLabels, WantedSamples};
 
-use super::admission::account;
 use super::answer::{self, Encoding};
 use super::error::{ApiError, ErrorType};
 use super::form::Form;
-use super::{Api, global, held, method_not_allowed};
+use super::global::View;
+use super::{Api, held, method_not_allowed};
 
 /// The label that names a target. If a series lacks it, the body has it with an empty value, so that the scraping
 /// server does not add its own.
@@ -101,7 +100,7 @@ async fn federate(api: &Api, request: &Parts) -> Response {
     let accept = request.headers.get(header::ACCEPT).and_then(|v| v.to_str().ok()).unwrap_or("");
     let encoding = Encoding::of_request(&request.headers);
     let response = async {
-        let response = respond(api, &form.caller, selectors(api, &form).await?, accept, encoding);
+        let response = respond(api, &form, selectors(api, &form).await?, accept, encoding);
         let late = |_| ApiError::new(ErrorType::Timeout, "federation timed out");
         tokio::time::timeout(api.options.query_timeout, response).await.map_err(late)?
     };
@@ -134,16 +133,21 @@ async fn selectors(api: &Api, form: &Form) -> Result<Vec<Vec<Matcher>>, ApiError
 
 async fn respond(
     api: &Api,
-    caller: &Caller,
+    form: &Form,
     sets: Vec<Vec<Matcher>>,
     accept: &str,
     encoding: Encoding,
 ) -> Result<Response, ApiError> {
     let now = clock::now();
     let mut newest = Vec::new();
-    let memory = api.reservation(caller);
+    let memory = api.reservation(&form.caller);
+    let view = View::in_scope(api, form, Scope::Federation)?;
+    let missing = Missing::new();
     for set in sets {
-        newest.extend(select(api, caller, set, now, &memory).await?);
+        newest.extend(select(api, &view, set, now, &memory, &missing).await?);
+    }
+    if missing.is_outage() && newest.is_empty() {
+        view.check_outage(&missing.temporary())?;
     }
     let (body, escaping, content_type) = match negotiate_protobuf(accept, Escaping::Underscores) {
         Some(escaping) => {
@@ -168,15 +172,16 @@ async fn respond(
 
 async fn select(
     api: &Api,
-    caller: &Caller,
+    view: &View,
     matchers: Vec<Matcher>,
     now: TimestampMs,
     memory: &Reservation,
+    missing: &Missing,
 ) -> Result<Vec<Newest>, ApiError> {
     let mut newest = Vec::new();
     let range = TimeRange::new(TimestampMs(now.0 - api.options.lookback.0), TimestampMs(now.0 + 1));
-    let mut batches = global::store(api, caller, Scope::Federation).select(SelectRequest {
-        tenant: account(caller).clone(),
+    let mut batches = view.store().select(SelectRequest {
+        tenant: view.tenant().clone(),
         range,
         matchers,
         shard: Shard::ALL,
@@ -195,6 +200,8 @@ async fn select(
         memory.keep(found.iter().map(Newest::bytes).sum())?;
         newest.extend(found);
     }
+    batches.copy_missing(missing);
+    view.check(&batches.missing())?;
     Ok(newest)
 }
 

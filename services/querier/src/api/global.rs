@@ -26,7 +26,11 @@ pub(crate) struct View {
 
 impl View {
     pub(crate) fn of(api: &Api, form: &Form) -> Result<View, ApiError> {
-        let global = global_view(api, &form.caller, scope(form)?);
+        View::in_scope(api, form, scope(form)?)
+    }
+
+    pub(crate) fn in_scope(api: &Api, form: &Form, scope: Scope) -> Result<View, ApiError> {
+        let global = global_view(api, &form.caller, scope);
         let store = across::store(api, &form.caller, Arc::new(global.clone()));
         let caller = form.caller.clone();
         let partial_response = match form.get("partial_response") {
