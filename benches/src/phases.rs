@@ -39,7 +39,7 @@ pub(crate) use churn::MEMORY_GROWTH;
 pub(crate) use cluster::{FAILED_WRITES, FILL_RATE, FILLED, WRITER, WRITER_OF_TWO};
 pub use cluster::{groups, replicas};
 pub(crate) use history::names as history_names;
-pub(crate) use history::object_store::{COLD_HOUR_IN_A_ROW, MONTH_MEMORY};
+pub(crate) use history::object_store::{COLD_HOUR_IN_A_ROW, MERGE_IN_A_ROW, MONTH_MEMORY};
 pub(crate) use moving::{BACKUP_COPIES, EXPORT_RATE, IMPORT_CPU, MEMORY_OF_MILLION, MEMORY_OF_YEAR};
 pub(crate) use promql::CANCELLED;
 pub(crate) use recent::{CACHE_HIT, SMALL_QUERY};

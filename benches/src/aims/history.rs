@@ -4,10 +4,10 @@ use super::{Aim, Bound, aim};
 use crate::phases::history_names::{
     ALL_SAMPLES, BYTES, DASHBOARD, DIFFERENT, FIVE_MINUTES, OLD_HOUR, SKELETONS, SLO, YEAR_RATE, YEAR_SUM,
 };
-use crate::phases::{CACHE_HIT, COLD_HOUR_IN_A_ROW, MONTH_MEMORY, Phase, SMALL_QUERY};
+use crate::phases::{CACHE_HIT, COLD_HOUR_IN_A_ROW, MERGE_IN_A_ROW, MONTH_MEMORY, Phase, SMALL_QUERY};
 use crate::system::Kind;
 
-pub(super) const AIMS: [Aim; 21] = [
+pub(super) const AIMS: [Aim; 22] = [
     at_most(Kind::Narthex, DASHBOARD, Some(Kind::VictoriaMetrics), 0.125),
     at_most(Kind::Narthex, FIVE_MINUTES, Some(Kind::VictoriaMetrics), 0.5),
     at_most(Kind::Narthex, SLO, Some(Kind::VictoriaMetrics), 0.25),
@@ -27,6 +27,7 @@ pub(super) const AIMS: [Aim; 21] = [
     Aim { phase: Phase::ObjectStore, ..at_most(Kind::Parquet, COLD_HOUR_IN_A_ROW, None, 25.0) },
     Aim { phase: Phase::ObjectStore, ..at_most(Kind::Narthex, MONTH_MEMORY, None, 512.0) },
     Aim { phase: Phase::ObjectStore, ..at_most(Kind::Parquet, MONTH_MEMORY, None, 512.0) },
+    Aim { phase: Phase::ObjectStore, ..at_most(Kind::Narthex, MERGE_IN_A_ROW, None, 30.0) },
     Aim { phase: Phase::Recent, ..at_most(Kind::Narthex, CACHE_HIT, None, 0.2) },
     // Recording usage must not show.
     Aim { phase: Phase::Recent, ..at_most(Kind::Narthex, SMALL_QUERY, Some(Kind::Baseline), 1.02) },

@@ -133,7 +133,7 @@ impl Run<'_> {
         // It is there only after a run that was interrupted.
         std::fs::remove_dir_all(&blocks).ok();
         std::fs::create_dir_all(&blocks).context("create a folder for blocks")?;
-        samples.write_blocks(&blocks)?;
+        samples.write_blocks(&blocks, BLOCK_MS)?;
         progress(&format!("{} samples written", samples.count()));
         let mut all = Vec::new();
         for system in self.systems {

@@ -1,16 +1,16 @@
 //! Cold queries over a month of merged blocks in an S3 with the latency of a cloud. Each query gets new processes with
-//! empty caches.
+//! empty caches. Also a merge in that S3.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use harness::{Client, free_address};
 use rig::process::{self, Process};
-use s3mock::MockS3;
+use s3mock::{MockS3, Request};
 
-use super::samples::Samples;
+use super::samples::{BLOCK_MS, Samples};
 use super::{COUNTER, HOUR_MS, MONTH_DAYS, NO_CHURN, Query, SETTLED_MS, WINDOW_MS, loading};
 use crate::answer::{ERROR, ask, compare};
 use crate::phases::{Bench, Phase};
@@ -19,7 +19,9 @@ use crate::system::{Kind, Purpose, System};
 
 pub(crate) const COLD_HOUR_IN_A_ROW: &str = "an hour: requests in a row";
 pub(crate) const MONTH_MEMORY: &str = "a month of all samples: VmHWM in MiB";
+pub(crate) const MERGE_IN_A_ROW: &str = "a merge of 16 blocks: requests in a row";
 
+const MERGED_BLOCKS: usize = 16;
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 struct Run<'a> {
@@ -37,11 +39,13 @@ pub(in crate::phases) fn measure(bench: &Bench, number: usize, report: &mut Repo
     let samples = Samples { fleet: &fleet, templates, time: end_ms - MONTH_DAYS * day_ms..end_ms };
     let blocks = bench.work.join("object-store-blocks");
     empty(&blocks)?;
-    samples.write_blocks(&blocks)?;
+    samples.write_blocks(&blocks, BLOCK_MS)?;
     let gateway = System::find(Kind::Gateway, &bench.narthex.binary);
     let mut gateway = gateway.inspect_err(|e| eprintln!("Thanos is left out: {e}")).ok();
     let mut queries = queries(end_ms, day_ms).map(|query| (query, None));
     let mut run = Run { bench, number, report, samples: &samples };
+    let merged = run.merge();
+    run.report.attempt("object-store: a merge", merged);
     for narthex in [Kind::Narthex, Kind::Parquet].map(|kind| bench.narthex.of_kind(kind)) {
         let s3 = MockS3::start()?;
         for block in &loading::load(bench, &narthex, &samples, &blocks)?.folders {
@@ -87,14 +91,14 @@ impl Run<'_> {
         let seconds = began.elapsed().as_secs_f64();
         let answer = reply?.with_series()?;
         let mut requests = s3.take_requests();
-        // A process that has just started sends other requests, too. Steps of the chain with only those do not count.
+        // A process that has just started sends other requests, too.
         requests.retain(|request| !request.header("range").is_empty());
-        let in_a_row = BTreeSet::from_iter(requests.iter().map(|request| request.in_a_row)).len();
         let peak_bytes = processes.iter().map(|process| Ok(process.memory()?.rss_peak)).sum::<Result<u64>>()?;
         for (figure, value, unit) in [
             ("time", seconds, Unit::Seconds),
             ("requests", requests.len() as f64, Unit::Number),
-            ("requests in a row", in_a_row as f64, Unit::Number),
+            ("requests in a row", in_a_row(&requests), Unit::Number),
+            ("MiB read", (requests.iter().filter_map(range_bytes).sum::<u64>() >> 20) as f64, Unit::Number),
             ("VmHWM in MiB", (peak_bytes >> 20) as f64, Unit::Number),
         ] {
             self.report.note(
@@ -113,11 +117,53 @@ impl Run<'_> {
         std::fs::remove_dir_all(&folder).context("remove the caches")
     }
 
+    /// One process uploads the blocks of eight hours. The next merges them, from their `meta.json` to that of the result.
+    fn merge(&mut self) -> Result<()> {
+        let folder = self.bench.work.join("object-store");
+        empty(&folder)?;
+        let system = &self.bench.narthex;
+        let fleet = self.samples.fleet;
+        let s3 = MockS3::start()?;
+        let bucket = bucket_flag(&s3, &folder)?;
+        let command = |flags| {
+            let mut all = system.command(&folder, &free_address()?, fleet, &Purpose { flags, ..Purpose::default() })?;
+            all.args([&bucket, "--memory.limit=512MiB", "--storage.tsdb.retention.time=2y"]);
+            anyhow::Ok(all)
+        };
+        let until_blocks = |count: usize, command| {
+            let mut process = Process::start(command, &folder.join("log"))?;
+            rig::wait::until("the blocks are uploaded", TIMEOUT, || {
+                process.ensure_running()?;
+                Ok((s3.keys().iter().filter(|key| key.ends_with("/meta.json")).count() >= count).then_some(()))
+            })
+        };
+        let upload = command(&[])?;
+        let length_ms = 8 * HOUR_MS;
+        let end_ms = self.samples.time.end;
+        let samples = Samples { fleet, templates: self.samples.templates.clone(), time: end_ms - length_ms..end_ms };
+        samples.write_blocks(&folder.join("storage"), length_ms / MERGED_BLOCKS as i64)?;
+        until_blocks(MERGED_BLOCKS, upload)?;
+        s3.change(|nature| nature.is_distant = true);
+        s3.take_requests();
+        until_blocks(MERGED_BLOCKS + 1, command(&["--objstore.compact"])?)?;
+        let mut requests = s3.take_requests();
+        requests.retain(|request| request.key.starts_with('0'));
+        let sources =
+            BTreeSet::from_iter(requests.iter().filter(|one| range_bytes(one).is_some()).map(|one| &one.key[..26]));
+        ensure!(sources.len() >= MERGED_BLOCKS, "only {} blocks were merged", sources.len());
+        self.report.note(
+            self.number,
+            system,
+            Phase::ObjectStore.id(),
+            MERGE_IN_A_ROW,
+            in_a_row(&requests),
+            Unit::Number,
+        )
+    }
+
     /// Starts a system that answers at `address`, and waits until it has listed the blocks.
     fn start(&self, system: &System, s3: &MockS3, folder: &Path, address: &str) -> Result<Vec<Process>> {
-        let file = folder.join("bucket.yml");
-        std::fs::write(&file, s3.config("region: test"))?;
-        let bucket = format!("--objstore.config-file={}", file.display());
+        let bucket = bucket_flag(s3, folder)?;
         let mut processes = Vec::new();
         let mut start = |command, address: &str| {
             let mut process = Process::start(command, &folder.join(format!("log-{}", processes.len())))?;
@@ -150,6 +196,22 @@ impl Run<'_> {
         })?;
         Ok(processes)
     }
+}
+
+fn bucket_flag(s3: &MockS3, folder: &Path) -> Result<String> {
+    let file = folder.join("bucket.yml");
+    std::fs::write(&file, s3.config("region: test"))?;
+    Ok(format!("--objstore.config-file={}", file.display()))
+}
+
+/// The steps of the longest chain of requests that have one of these.
+fn in_a_row(requests: &[Request]) -> f64 {
+    BTreeSet::from_iter(requests.iter().map(|request| request.in_a_row)).len() as f64
+}
+
+fn range_bytes(request: &Request) -> Option<u64> {
+    let (first, last) = request.header("range").strip_prefix("bytes=")?.split_once('-')?;
+    (last.parse::<u64>().ok()? + 1).checked_sub(first.parse().ok()?)
 }
 
 fn empty(folder: &Path) -> Result<()> {

@@ -27,7 +27,7 @@ const THREADS: usize = 2;
 pub(super) struct Samples<'a> {
     pub(super) fleet: &'a Fleet,
     pub(super) templates: Vec<&'a Template>,
-    /// Both ends are multiples of [`BLOCK_MS`].
+    /// Both ends are multiples of the length of its blocks.
     pub(super) time: Range<i64>,
 }
 
@@ -50,8 +50,8 @@ impl Samples<'_> {
     }
 
     /// The chunks are cut as ingesters cut them.
-    pub(super) fn write_blocks(&self, folder: &Path) -> Result<()> {
-        self.for_each_block(|time, all| {
+    pub(super) fn write_blocks(&self, folder: &Path, length_ms: i64) -> Result<()> {
+        self.for_each_block(length_ms, |time, all| {
             let mut symbols = SymbolsBuilder::new();
             all.iter().try_for_each(|series| symbols.add_labels(&series.labels))?;
             let ulid = Ulid::from_parts(time.end as u64, 1);
@@ -71,7 +71,7 @@ impl Samples<'_> {
     /// Each request has two days of one series. VictoriaMetrics takes that faster than its native format, where it
     /// encodes the labels again for each sample.
     pub(super) fn push(&self, running: &Running<'_>) -> Result<()> {
-        self.for_each_block(|_, all| {
+        self.for_each_block(BLOCK_MS, |_, all| {
             let mut client = running.client();
             all.iter().try_for_each(|series| {
                 let labels =
@@ -82,10 +82,14 @@ impl Samples<'_> {
     }
 
     /// `work` gets the time and the sorted series of each block.
-    fn for_each_block(&self, work: impl Fn(Range<i64>, &[Series<'_>]) -> Result<()> + Sync) -> Result<()> {
+    fn for_each_block(
+        &self,
+        length_ms: i64,
+        work: impl Fn(Range<i64>, &[Series<'_>]) -> Result<()> + Sync,
+    ) -> Result<()> {
         let share = |thread: usize| {
-            let mut starts = self.time.clone().step_by(BLOCK_MS as usize).skip(thread).step_by(THREADS);
-            starts.try_for_each(|start| work(start..start + BLOCK_MS, &self.series(start..start + BLOCK_MS)?))
+            let mut starts = self.time.clone().step_by(length_ms as usize).skip(thread).step_by(THREADS);
+            starts.try_for_each(|start| work(start..start + length_ms, &self.series(start..start + length_ms)?))
         };
         std::thread::scope(|scope| {
             let threads: Vec<_> = (0..THREADS).map(|thread| scope.spawn(move || share(thread))).collect();
