@@ -35,6 +35,8 @@ pub(crate) struct Feeder {
 pub(crate) struct Fed {
     pub(crate) workers: Vec<LeafWorker>,
     pub(crate) missing: Missing,
+    /// Also those that were dropped for their join.
+    pub(crate) selected_series: usize,
     pub(crate) chunk_bytes: u64,
     pub(crate) has_only_floats: bool,
 }
@@ -82,6 +84,7 @@ impl Feeder {
     ) -> Result<Fed, EvaluateError> {
         let mut idle: VecDeque<LeafWorker> = VecDeque::new();
         let mut started = 0;
+        let mut selected_series = 0;
         let mut chunk_bytes = 0;
         let mut has_only_floats = true;
         let mut busy = FuturesUnordered::new();
@@ -110,6 +113,7 @@ impl Feeder {
                 Some(batch) => {
                     let mut batch: SeriesBatch = batch?;
                     self.progress.iter().for_each(|progress| progress.add_series(batch.len()));
+                    selected_series += batch.len();
                     chunk_bytes += bytes_of(&batch) as u64;
                     if self.narrows {
                         worker.narrow(&mut batch)?;
@@ -137,7 +141,7 @@ impl Feeder {
         idle.iter_mut().for_each(LeafWorker::end);
         let missing = Missing::new();
         series.copy_missing(&missing);
-        Ok(Fed { workers: idle.into(), missing, chunk_bytes, has_only_floats })
+        Ok(Fed { workers: idle.into(), missing, selected_series, chunk_bytes, has_only_floats })
     }
 
     /// Pushes a batch in at most `jobs` parts. Each part goes to the end of the pool's queue when the one before is

@@ -30,6 +30,8 @@ pub struct TaskTrace {
     /// `None` if the selector was not divided.
     pub sources: Option<TaskSources>,
     pub series: usize,
+    /// Whether the matchers found any series. A join may drop them all before they count in `series`.
+    pub has_matched: bool,
     pub duration: Duration,
     pub cost: TaskCost,
 }

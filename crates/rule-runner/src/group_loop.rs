@@ -608,7 +608,7 @@ impl GroupLoop {
         let slices = trace.slices();
         self.group.rule_read(rule, at, |matchers| {
             let reads = slices.iter().flat_map(|slice| &slice.tasks).filter(|read| read.matchers == matchers);
-            reads.map(|read| read.series > 0).max()
+            reads.map(|read| read.has_matched).max()
         });
     }
 

@@ -120,6 +120,7 @@ impl Evaluator {
             place: Place::Here { reason: reason.to_owned() },
             sources: None,
             series: fed.workers.iter().map(LeafWorker::series_count).sum(),
+            has_matched: fed.selected_series > 0,
             duration: began.elapsed(),
             cost: TaskCost { cpu: cpu.get(), network_bytes, ..TaskCost::default() },
         };
@@ -165,7 +166,9 @@ impl Evaluator {
             if self.trace.is_some() {
                 let matchers = plan.leaves()[leaf].matchers.clone();
                 let sources = Some(tasks[at].sources());
-                evaluated.tasks.push(TaskTrace { matchers, place: Place::Node(node), sources, series, duration, cost });
+                let place = Place::Node(node);
+                let has_matched = series > 0;
+                evaluated.tasks.push(TaskTrace { matchers, place, sources, series, has_matched, duration, cost });
             }
         }
         evaluated.workers.extend(merged);
@@ -214,12 +217,14 @@ impl Evaluator {
         let Some(cpu) = feeder.cpu else { return Ok(()) };
         for ((task, reason), counted) in declined.into_iter().zip(counts) {
             let network_bytes = counted.1.load(Ordering::Relaxed);
+            let series = usize::try_from(counted.0.load(Ordering::Relaxed)).unwrap_or(usize::MAX);
             let cpu = cpu.get().mul_f64(network_bytes as f64 / fed.chunk_bytes.max(1) as f64);
             evaluated.tasks.push(TaskTrace {
                 matchers: plan.leaves()[leaf].matchers.clone(),
                 place: Place::Here { reason },
                 sources: Some(task.sources()),
-                series: usize::try_from(counted.0.load(Ordering::Relaxed)).unwrap_or(usize::MAX),
+                series,
+                has_matched: series > 0,
                 duration: began.elapsed(),
                 cost: TaskCost { cpu, network_bytes, ..TaskCost::default() },
             });
