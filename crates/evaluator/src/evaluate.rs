@@ -150,7 +150,7 @@ const PARTITIONED_STEP_MAX: DurationMs = DurationMs::mins(1);
 
 /// Interrupts the engine when the future of [`Evaluator::evaluate`] is dropped, for example because a client
 /// disconnected.
-pub(crate) struct CancelOnDrop(pub(crate) Interrupt);
+pub struct CancelOnDrop(pub Interrupt);
 
 impl Drop for CancelOnDrop {
     fn drop(&mut self) {

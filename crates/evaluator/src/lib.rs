@@ -19,7 +19,9 @@ mod trace;
 
 pub use across::{AcrossTenants, NamedTenant};
 pub use active::{ActiveQueries, ActiveQuery};
-pub use evaluate::{EvaluateError, Evaluator, Job, Jobs, Limits, Pushdown, QueryOutcome, Timings, run_in_slot};
+pub use evaluate::{
+    CancelOnDrop, EvaluateError, Evaluator, Job, Jobs, Limits, Pushdown, QueryOutcome, Timings, run_in_slot,
+};
 pub use progress::{CpuTime, Progress};
 pub use query_log::QueryLog;
 pub use shared_reads::SharedReads;

@@ -64,19 +64,23 @@ pub fn load_group(
     text: &str,
     options: &LoadOptions,
 ) -> Result<(GroupDefinition, String), Vec<RuleFileError>> {
-    load_group_within(namespace, text, options, &|_| true)
+    let group = with_checks(options, &|_| true, |checks| parse_rule_group(namespace, text, checks))?;
+    let printed = group.to_yaml();
+    Ok((group_of(namespace, group, options), printed))
 }
 
-/// As [`load_group`], while `reserve` grants the memory of the expressions.
+/// Loads a group while `reserve` grants its memory, and returns `None` after a refusal. A short text can make a large
+/// group, because each rule has its own copy of the group's labels.
 pub fn load_group_within(
     namespace: &str,
     text: &str,
     options: &LoadOptions,
     reserve: Reserve<'_>,
-) -> Result<(GroupDefinition, String), Vec<RuleFileError>> {
-    let group = with_checks(options, reserve, |checks| parse_rule_group(namespace, text, checks))?;
-    let printed = group.to_yaml();
-    Ok((group_of(namespace, group, options), printed))
+) -> Result<Option<GroupDefinition>, Vec<RuleFileError>> {
+    let mut group = with_checks(options, reserve, |checks| parse_rule_group(namespace, text, checks))?;
+    let rules = std::mem::take(&mut group.rules).into_iter().map(|rule| rule_of(&group, &rule, options));
+    let rules: Option<_> = rules.map(|rule| reserve(rule.memory()).then_some(rule)).collect();
+    Ok(rules.map(|rules| GroupDefinition { rules, ..group_of(namespace, group, options) }))
 }
 
 /// Loads a stored group that is no longer valid, so that its rules are listed and fail with `failure`. Their expressions

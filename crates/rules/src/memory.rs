@@ -30,15 +30,22 @@ const URGENT_BYTES_MAX: usize = 1 << 20;
 impl GroupDefinition {
     /// Estimated memory of the loaded group without its alerts. It is held twice: by its source and by its evaluation.
     pub fn memory(&self) -> usize {
-        let of_rule = |rule: &RuleDefinition| {
-            let annotations = rule.alerting().map(|alerting| &alerting.annotations);
-            let texts = rule.name.len() + rule.query.len() + map_bytes(&rule.labels) + annotations.map_or(0, map_bytes);
-            let templates = annotations.filter(|_| self.failure.is_none()).map_or(0, |annotations| {
-                annotations.values().chain(rule.labels.values()).map(|text| template_bytes(text)).sum()
-            });
-            RULE_BYTES + 2 * rule.expr.memory() + 4 * texts + templates
-        };
+        let of_rule = if self.failure.is_none() { RuleDefinition::memory } else { RuleDefinition::memory_unparsed };
         self.rules.iter().map(of_rule).sum()
+    }
+}
+
+impl RuleDefinition {
+    pub(crate) fn memory(&self) -> usize {
+        let templates = self.alerting().into_iter().flat_map(|a| a.annotations.values().chain(self.labels.values()));
+        self.memory_unparsed() + templates.map(|text| template_bytes(text)).sum::<usize>()
+    }
+
+    /// Without parsed templates.
+    fn memory_unparsed(&self) -> usize {
+        let annotations = self.alerting().map_or(0, |alerting| map_bytes(&alerting.annotations));
+        let texts = self.name.len() + self.query.len() + map_bytes(&self.labels) + annotations;
+        RULE_BYTES + 2 * self.expr.memory() + 4 * texts
     }
 }
 

@@ -3,13 +3,14 @@
 //! The transitions are those of [`Alert`]. A live evaluation expands all templates for each element. A preview expands
 //! labels once for a series unless they depend on the value or the time, and annotations once for an episode.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::iter::Peekable;
 use std::sync::Arc;
 
 use limits::Exceeded;
 use model::{DurationMs, FloatHistogram, Labels, METRIC_NAME, MatchOp, TimestampMs};
-use promql_engine::{QueryParams, RangeSeries, Reservation, VectorSample};
+use promql_engine::{Interrupt, QueryError, QueryParams, RangeSeries, Reservation, VectorSample};
 use rule_status::{Alert, AlertState, TimeNs};
 use template::{ExternalUrl, Template};
 
@@ -44,6 +45,7 @@ pub struct PreviewOptions {
     pub episodes_max: usize,
     /// Keeps the returned episodes.
     pub memory: Reservation,
+    pub interrupt: Interrupt,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -57,6 +59,8 @@ pub struct PreviewOutcome {
     /// Number of evaluations that would have failed.
     pub failures: usize,
     pub first_failure: Option<(TimestampMs, RuleError)>,
+    /// Whether a template has called `query`, which fails in a preview.
+    pub has_skipped_queries: bool,
 }
 
 /// A time in which one alert fires without a pause.
@@ -77,6 +81,8 @@ pub struct Episode {
 pub enum PreviewError {
     #[error(transparent)]
     Memory(#[from] Exceeded),
+    #[error(transparent)]
+    Interrupted(#[from] QueryError),
     #[error("the templates of the rule take more than {EVALUATION_STEPS_MAX} steps: shorten the range")]
     TemplateSteps,
 }
@@ -111,15 +117,27 @@ struct Templates {
     /// For slots and episodes.
     bytes: usize,
     memory: Reservation,
+    interrupt: Interrupt,
+    has_skipped_queries: Cell<bool>,
 }
 
 impl Preview {
     /// `rule` is the index of an alerting rule. It starts without alerts, as if it had just been loaded.
     pub fn new(group: Arc<GroupDefinition>, rule: usize, options: PreviewOptions) -> Preview {
-        let PreviewOptions { external_url, query_offset, episodes_max, memory } = options;
+        let PreviewOptions { external_url, query_offset, episodes_max, memory, interrupt } = options;
         let query_offset = group.query_offset.unwrap_or(query_offset);
         Preview {
-            templates: Templates { group, rule, external_url, query_offset, steps: 0, bytes: 0, memory },
+            templates: Templates {
+                group,
+                rule,
+                external_url,
+                query_offset,
+                steps: 0,
+                bytes: 0,
+                memory,
+                interrupt,
+                has_skipped_queries: Cell::new(false),
+            },
             slots: Vec::new(),
             slot_by_labels: HashMap::new(),
             active: Vec::new(),
@@ -153,6 +171,7 @@ impl Preview {
         let mut present: Vec<usize> = Vec::new();
         let mut asked_at = query.start;
         for step in 0..due.len() {
+            self.templates.interrupt.check()?;
             let at = TimeNs::from(asked_at + self.templates.query_offset);
             present.extend(std::mem::take(&mut due[step]));
             for index in &present {
@@ -198,7 +217,7 @@ impl Preview {
                 .keep((ITEM_BYTES + episode.labels.as_packed().len() + texts.sum::<usize>()) as u64)?;
             self.outcome.episodes.push(episode);
         }
-        Ok(self.outcome)
+        Ok(PreviewOutcome { has_skipped_queries: self.templates.has_skipped_queries.get(), ..self.outcome })
     }
 
     fn slot_of(&mut self, element: &VectorSample, at: TimeNs) -> Result<usize, PreviewError> {
@@ -354,7 +373,12 @@ impl Templates {
         element: &VectorSample,
         at: TimeNs,
     ) -> Result<Vec<String>, PreviewError> {
-        let query = |_: &str| Err("a preview evaluates no queries of templates".to_owned());
+        self.interrupt.check()?;
+        let has_skipped_queries = &self.has_skipped_queries;
+        let query = |_: &str| {
+            has_skipped_queries.set(true);
+            Err("a preview evaluates no queries of templates".to_owned())
+        };
         let outside = TemplateContext { external_url: &self.external_url, query: &query, on_expanded: &drop };
         let expansion = Expansion { group: &self.group, rule: self.rule, at, outside };
         let mut texts = Vec::with_capacity(templates.len());

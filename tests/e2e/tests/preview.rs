@@ -9,7 +9,9 @@ use e2e::{released, wait};
 use harness::now_ms;
 use serde_json::Value;
 
-const RULES: &str = "groups: [{name: g, interval: 1s, rules: [{alert: Long, expr: 'queue{a=\"b\"} > 5', for: 3m}]}]";
+const RULES: &str = r#"groups: [{name: g, interval: 1s, rules: [
+    {alert: Long, expr: 'queue{a="b"} > 5', for: 3m},
+    {record: unmatched, expr: 'queue{a="b"} and on (a) other'}]}]"#;
 const METRIC: &str = "narthex_ruler_selector_empty_since_timestamp_seconds";
 
 fn start(cluster: &mut Cluster, folder: &std::path::Path) -> Result<()> {
@@ -41,9 +43,16 @@ fn a_rule_names_its_empty_selector_until_series_come_and_is_compared_with_a_chan
     let now = now_ms() / 1000 * 1000;
     let lengths = [0, 9, 9, 0, 9, 9, 9, 9, 9, 0, 0];
     let samples = (-10..).zip(lengths).map(|(minute, length)| (now + minute * 60_000, f64::from(length))).collect();
+    cluster.write("querier-1", &[Series { samples: vec![(now, 1.0)], ..Series::new("other", &[("a", "c")]) }])?;
     cluster.write("querier-1", &[Series { samples, ..Series::new("queue", &[("a", "b")]) }])?;
     until_empty(&cluster, "querier-1", None)?;
-    ensure!(!cluster.text("ruler-1", "/metrics")?.contains(&format!("{METRIC}{{")));
+    // The series of `other` finds no partner, but its selector matches.
+    wait::until_ok("no selector is empty", PATIENCE, || {
+        let metrics = cluster.text("ruler-1", "/metrics")?;
+        let empty = metrics.lines().find(|line| line.starts_with(METRIC));
+        ensure!(empty.is_none(), "{empty:?}");
+        Ok(())
+    })?;
 
     let changed = folder.path().join("changed.yml");
     std::fs::write(&changed, RULES.replace("3m", "1m"))?;
@@ -52,7 +61,7 @@ fn a_rule_names_its_empty_selector_until_series_come_and_is_compared_with_a_chan
     let output = Command::new(cluster.program()).args(arguments).arg(&changed).output()?;
     ensure!(output.stdout == b"Long: 2 times, now 1; for 5m in all, now 2m\n", "{output:?}");
     ensure!(output.status.code() == Some(3), "{output:?}");
-    ensure!(String::from_utf8_lossy(&output.stderr).contains("queue did not exist yet"), "{output:?}");
+    ensure!(String::from_utf8_lossy(&output.stderr).contains("queue has no samples from the start"), "{output:?}");
     Ok(())
 }
 

@@ -4,7 +4,7 @@ use promql_engine::{Value, promqltest};
 
 use super::*;
 use crate::simulation::{Settings, Simulation};
-use crate::{Group, Health, LoadOptions, load_group};
+use crate::{Group, Health, LoadOptions, load_group, load_group_within};
 
 const FIRST: TimestampMs = TimestampMs(120_000);
 
@@ -14,7 +14,13 @@ fn definition(text: &str) -> Arc<GroupDefinition> {
 
 fn options(episodes_max: usize) -> PreviewOptions {
     let external_url = ExternalUrl::new("");
-    PreviewOptions { external_url, query_offset: DurationMs::ZERO, episodes_max, memory: Reservation::default() }
+    PreviewOptions {
+        external_url,
+        query_offset: DurationMs::ZERO,
+        episodes_max,
+        memory: Reservation::default(),
+        interrupt: Interrupt::default(),
+    }
 }
 
 /// Evaluates the first rule with one range query for each of `counts`.
@@ -156,4 +162,23 @@ fn alerts_and_annotations_count_in_the_memory_of_queries() {
         assert!(matches!(refused, Err(PreviewError::Memory(_))), "{texts}");
         assert_eq!(budget.used_bytes(), 0);
     }
+}
+
+#[test]
+fn a_cancelled_preview_stops_although_no_template_is_expanded() {
+    let options = options(10);
+    options.interrupt.cancel();
+    let stopped =
+        preview(&definition("{name: g, rules: [{alert: A, expr: m < 0}]}"), "load 1m\n  m 1x9", &[5], options);
+    assert!(matches!(stopped, Err(PreviewError::Interrupted(QueryError::Canceled))));
+}
+
+#[test]
+fn the_labels_of_a_group_are_reserved_rule_by_rule() {
+    let text =
+        format!("{{name: g, labels: {{a: {}}}, rules: [{}]}}", "a".repeat(10_000), "{alert: A, expr: m},".repeat(100));
+    let asked_bytes = Cell::new(0);
+    let reserve = |bytes| asked_bytes.replace(asked_bytes.get() + bytes) < 200_000;
+    assert!(load_group_within("n", &text, &LoadOptions::default(), &reserve).unwrap().is_none());
+    assert!(asked_bytes.get() < 300_000, "{asked_bytes:?}");
 }

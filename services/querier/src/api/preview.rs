@@ -5,17 +5,18 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use evaluator::{EvaluateError, Evaluator, Progress, QueryOutcome};
+use ::limits::shortened;
+use evaluator::{CancelOnDrop, EvaluateError, Evaluator, Progress, QueryOutcome};
+use futures::StreamExt;
 use json::{put_labels, put_list, put_number, put_text, put_uint};
-use model::{DurationMs, METRIC_NAME, TimestampMs, date};
-use promql::ast::Expr;
+use model::{DurationMs, METRIC_NAME, Matcher, TimeRange, TimestampMs, date};
 use promql::numbers::format_e;
-use promql::{ParseOptions, parse_expr, quoted};
-use promql_engine::{QueryError, QueryParams, Reservation, Value};
+use promql_engine::{Interrupt, QueryError, QueryParams, Reservation, Value};
 use rules::{
     Episode, ExternalUrl, GroupDefinition, LoadOptions, Preview, PreviewError, PreviewOptions, PreviewOutcome,
     RuleDefinition, RuleError,
 };
+use storage::{SelectError, SelectRequest, Shard, WantedLabels, WantedSamples};
 use tokio::time::Instant;
 
 use super::answer::ApiResult;
@@ -33,8 +34,8 @@ const EVALUATIONS_MAX: i64 = 1_100_000;
 /// Each evaluation that fails costs a query of its own.
 const FAILURES_MAX: usize = 1000;
 const DEFAULT_LIMIT: usize = 1000;
-/// So many times are searched for the first series of a metric.
-const SEARCH_STEPS: i64 = 100;
+/// Each query can name other missing data.
+const MISSING_MAX: usize = 100;
 
 /// One request.
 struct Run<'a> {
@@ -47,7 +48,10 @@ struct Run<'a> {
     first: TimestampMs,
     last: TimestampMs,
     deadline: Instant,
+    progress: Progress,
     memory: Reservation,
+    /// Stops the work on the pool when the request ends.
+    interrupt: CancelOnDrop,
     /// What could not be read.
     missing: BTreeSet<String>,
     has_outage: bool,
@@ -71,19 +75,19 @@ pub(crate) async fn preview(api: &Api, form: &Form) -> ApiResult {
         first,
         last,
         deadline,
+        progress,
         memory: api.reservation(&form.caller),
+        interrupt: CancelOnDrop(Interrupt::default()),
         missing: BTreeSet::new(),
         has_outage: false,
         warnings: BTreeSet::new(),
     };
-    let mut outcomes = Vec::new();
-    for (index, rule) in group.rules.iter().enumerate().filter(|(_, rule)| rule.alerting().is_some()) {
-        let execution = Execution { range: last - first, step: group.interval, origin: form.origin.clone() };
-        let listed = api.queries.run(&form.caller, &rule.query, execution, progress.clone(), run.rule(index, limit));
-        outcomes.push((index, listed.await.ok_or(QueryError::Canceled)??));
-    }
+    // Cancel-safe because it only reads.
+    let outcomes = tokio::time::timeout_at(deadline, run.rules(limit)).await;
+    let outcomes =
+        outcomes.map_err(|_| ApiError::new(ErrorType::Timeout, "the preview timed out: shorten the range"))??;
     let mut warnings = Vec::from_iter(run.missing);
-    if run.has_outage && progress.series_read() == 0 {
+    if run.has_outage && run.progress.series_read() == 0 {
         run.view.check_outage(&warnings)?;
     }
     warnings.extend(run.warnings);
@@ -116,11 +120,10 @@ async fn load(api: &Api, form: &Form) -> Result<GroupDefinition, ApiError> {
         ..LoadOptions::default()
     };
     let loaded = api.parse_parameter(form, move |memory| {
-        let (group, _) = rules::load_group_within("group", &text, &options, &|bytes| memory.grow(bytes))?;
-        memory.grow(group.memory());
-        Ok(group)
+        rules::load_group_within("group", &text, &options, &|bytes| memory.grow(bytes))
     });
-    loaded.await?.map_err(|errors: Vec<rules::RuleFileError>| refused(&errors[0].to_string()))
+    let group = loaded.await?.map_err(|errors| refused(&errors[0].to_string()))?;
+    Ok(group.expect("a refusal of memory replaces the result of the parser"))
 }
 
 /// The first and the last multiple of `interval` from `start` to `end`. So the same past always gives the same episodes.
@@ -132,12 +135,16 @@ fn evaluation_times(form: &Form, interval: DurationMs) -> Result<(TimestampMs, T
         false => Err(ApiError::parameter(name, "the time must be between 1970 and 2262")),
     };
     let start = checked("start", params::time(form, "start")?.millis())?;
-    let end = params::optional_time(form, "end")?.map_or(process::clock::now().0, |end| end.millis());
-    let end = checked("end", end)?;
+    // In the future all series are missing, which would end alerts and fire `absent`.
+    let now = process::clock::now().0;
+    let end = checked("end", params::optional_time(form, "end")?.map_or(now, |end| end.millis().min(now)))?;
     let first = start + (-start).rem_euclid(interval.0);
     let last = end - end % interval.0;
     if last < first {
-        return Err(ApiError::parameter("end", format!("the range has no evaluation at an interval of {interval}")));
+        return Err(ApiError::parameter(
+            "end",
+            format!("the range has no past evaluation at an interval of {interval}"),
+        ));
     }
     if (last - first) / interval.0 >= EVALUATIONS_MAX {
         let problem = format!("the range has more than {EVALUATIONS_MAX} evaluations at an interval of {interval}");
@@ -147,34 +154,58 @@ fn evaluation_times(form: &Form, interval: DurationMs) -> Result<(TimestampMs, T
 }
 
 impl Run<'_> {
+    /// The outcome of each alerting rule, with its index.
+    async fn rules(&mut self, episodes_max: usize) -> Result<Vec<(usize, PreviewOutcome)>, ApiError> {
+        let Run { api, form, .. } = *self;
+        let group = Arc::clone(&self.group);
+        let mut outcomes = Vec::new();
+        for (index, rule) in group.rules.iter().enumerate().filter(|(_, rule)| rule.alerting().is_some()) {
+            let execution =
+                Execution { range: self.last - self.first, step: group.interval, origin: form.origin.clone() };
+            let progress = self.progress.clone();
+            let listed =
+                api.queries.run(&form.caller, &rule.query, execution, progress, self.rule(index, episodes_max));
+            match listed.await.ok_or(QueryError::Canceled)? {
+                Ok(outcome) => outcomes.push((index, outcome)),
+                Err(error) if group.rules.len() == 1 => return Err(error),
+                Err(ApiError { error_type, text }) => {
+                    return Err(ApiError::new(error_type, format!("{}: {text}", shortened(&rule.name))));
+                }
+            }
+        }
+        Ok(outcomes)
+    }
+
     async fn rule(&mut self, index: usize, episodes_max: usize) -> Result<PreviewOutcome, ApiError> {
         let group = Arc::clone(&self.group);
         let rule = &group.rules[index];
         let options = PreviewOptions {
-            external_url: ExternalUrl::new(self.api.options.external_url.trim_end_matches('/')),
+            external_url: ExternalUrl::new(&self.api.options.external_url),
             query_offset: (self.api.options.rule_query_offset)(),
             episodes_max,
             memory: self.memory.clone(),
+            interrupt: self.interrupt.0.clone(),
         };
         let preview = Preview::new(Arc::clone(&group), index, options);
-        let start = preview.query(self.first, 1);
-        usage::record(self.api, self.form, rule.expr.clone(), &start).await?;
+        let first_query = query::query_params(self.api, self.form, preview.query(self.first, 1))?;
+        usage::record(self.api, self.form, rule.expr.clone(), &first_query).await?;
         let preview = self.evaluate_all(rule, preview).await?;
         let outcome = self.api.compute(move || preview.finish()).await??;
         for metric in rule.metric_names() {
-            self.check_existence(metric, start.start).await?;
+            if let Some(warning) = self.check_existence(metric, &first_query).await {
+                self.warnings.insert(warning);
+            }
         }
-        let name = ::limits::shortened(&rule.name);
+        let name = shortened(&rule.name);
         if let Some((at, error)) = &outcome.first_failure {
-            let error = error.to_string();
             self.warnings.insert(format!(
                 "{} evaluations of {name} would have failed, the first at {}: {}",
                 outcome.failures,
                 date::format(*at),
-                ::limits::shortened(&error)
+                shortened(&error.to_string())
             ));
         }
-        if rule.alerting().is_some_and(|alerting| alerting.has_queries(&rule.labels)) {
+        if outcome.has_skipped_queries {
             self.warnings.insert(format!("a preview evaluates no queries in the templates of {name}"));
         }
         Ok(outcome)
@@ -191,87 +222,108 @@ impl Run<'_> {
         while next <= self.last {
             count = count.min(count_max).min(((self.last - next).0 / interval.0).cast_unsigned() + 1);
             let query = preview.query(next, count);
-            match self.evaluate(&rule.expr, &rule.query, query.clone()).await? {
+            let params = query::query_params(self.api, self.form, query.clone())?;
+            let params = QueryParams { text: Arc::clone(&rule.query), ..params };
+            let timeout = self.deadline.saturating_duration_since(Instant::now());
+            match self.evaluator.evaluate(self.view.tenant(), &rule.expr, params, timeout).await {
                 Ok(outcome) => {
+                    self.record_missing(&outcome)?;
                     let evaluate = move || match &outcome.result.value {
                         Value::Matrix(series) => preview.evaluate(&query, series).map(|()| preview),
                         _ => unreachable!("a range query returns a matrix"),
                     };
                     preview = self.api.compute(evaluate).await??;
+                    next = next + DurationMs(interval.0 * count.cast_signed());
+                    count *= 2;
                 }
-                Err(error) if count > 1 => {
-                    count = count.div_ceil(4);
-                    if is_too_large(&error) {
-                        count_max = count;
-                    }
-                    continue;
+                Err(error) if is_too_large(&error) => match count {
+                    1 => return Err(error.into()),
+                    _ => count_max = count.div_ceil(4),
+                },
+                Err(EvaluateError::Query(
+                    error @ (QueryError::NotForRangeQuery { .. } | QueryError::Duration { .. }),
+                )) => {
+                    return Err(ApiError::parameter("group", error));
                 }
-                Err(error) if is_too_large(&error) || failures == FAILURES_MAX => return Err(error.into()),
                 Err(error) => {
-                    failures += 1;
-                    preview.fail(next, RuleError::Query(error.to_string()));
-                    next = next + interval;
-                    continue;
+                    let error = ApiError::from(error);
+                    if error.error_type != ErrorType::Execution {
+                        return Err(error);
+                    } else if count > 1 {
+                        count = count.div_ceil(4);
+                    } else if failures < FAILURES_MAX {
+                        failures += 1;
+                        preview.fail(next, RuleError::Query(error.text));
+                        next = next + interval;
+                    } else {
+                        let at = date::format(next);
+                        let text =
+                            format!("over {FAILURES_MAX} evaluations would have failed, as at {at}: {}", error.text);
+                        return Err(ApiError::new(ErrorType::Execution, text));
+                    }
                 }
             }
-            next = next + DurationMs(interval.0 * count.cast_signed());
-            count *= 2;
         }
         Ok(preview)
     }
 
-    /// The inner error may go away with other steps. The outer one ends the request.
-    async fn evaluate(
-        &mut self,
-        expr: &Expr,
-        text: &Arc<str>,
-        query: QueryParams,
-    ) -> Result<Result<QueryOutcome, QueryError>, ApiError> {
-        let params = QueryParams { text: Arc::clone(text), ..query::query_params(self.api, self.form, query)? };
-        let timeout = self.deadline.saturating_duration_since(Instant::now());
-        let outcome = match self.evaluator.evaluate(self.view.tenant(), expr, params, timeout).await {
-            Err(EvaluateError::Query(error)) if ApiError::from(error.clone()).error_type == ErrorType::Execution => {
-                return Ok(Err(error));
-            }
-            outcome => outcome?,
-        };
-        self.view.check(&outcome.missing)?;
+    fn record_missing(&mut self, outcome: &QueryOutcome) -> Result<(), ApiError> {
         self.has_outage |= outcome.is_outage;
-        self.missing.extend(outcome.missing.iter().cloned());
-        Ok(Ok(outcome))
+        if self.missing.len() < MISSING_MAX {
+            self.missing.extend(outcome.missing.iter().cloned());
+        }
+        self.view.check(&outcome.missing)
     }
 
-    /// Warns if a metric has no series at `start`. A recorded series exists only since its rule was loaded.
-    async fn check_existence(&mut self, metric: &str, start: TimestampMs) -> Result<(), ApiError> {
-        if self.first_found(metric, QueryParams::range(start, start, self.group.interval)).await?.is_some() {
-            return Ok(());
+    /// A warning if the first evaluation finds no samples of the metric. A recorded series exists only since its rule
+    /// was loaded.
+    async fn check_existence(&self, metric: &str, first_query: &QueryParams) -> Option<String> {
+        let QueryParams { start, lookback, .. } = *first_query;
+        if self.may_have_series(metric, start - lookback, start).await {
+            return None;
         }
-        let length = self.last - self.first;
-        let step = DurationMs((length.0 / SEARCH_STEPS).max(1));
-        let end = start + length;
-        let search = QueryParams::range(end - DurationMs(length.0 / step.0 * step.0), end, step);
-        let name = ::limits::shortened(metric);
-        let mut warning = match self.first_found(metric, search).await? {
-            Some(at) => format!("{name} did not exist yet at the start, and was first found at {}", date::format(at)),
-            None => format!("{name} was not found in this range"),
+        let name = shortened(metric);
+        let mut empty_until = start;
+        let mut found_by = start + (self.last - self.first);
+        let mut warning = if empty_until < found_by && self.may_have_series(metric, empty_until, found_by).await {
+            let interval = self.group.interval.0;
+            while (found_by - empty_until).0 > interval {
+                let middle = empty_until + DurationMs((found_by - empty_until).0 / interval / 2 * interval);
+                if self.may_have_series(metric, empty_until, middle).await {
+                    found_by = middle;
+                } else {
+                    empty_until = middle;
+                }
+            }
+            format!("{name} has no samples from the start until {}", date::format(empty_until))
+        } else {
+            format!("{name} has no samples in this range")
         };
         if metric.contains(':') || self.group.rules.iter().any(|r| r.alerting().is_none() && r.name == metric) {
             warning += ": a preview reads only stored series, and evaluates no recording rule";
         }
-        self.warnings.insert(warning);
-        Ok(())
+        Some(warning)
     }
 
-    async fn first_found(&mut self, metric: &str, query: QueryParams) -> Result<Option<TimestampMs>, ApiError> {
-        let text = format!("group({{{METRIC_NAME}={}}})", quoted(metric.as_bytes()));
-        let Ok(expr) = parse_expr(&text, &ParseOptions::STABLE) else { return Ok(None) };
-        let start = query.start;
-        // Only a metric with series can exceed a limit.
-        let Ok(outcome) = self.evaluate(&expr, &text.into(), query).await? else { return Ok(Some(start)) };
-        Ok(match outcome.result.value {
-            Value::Matrix(series) => series.first().and_then(|one| one.points.iter().next()).map(|(at, _)| at),
-            _ => None,
-        })
+    /// False if the metric certainly has no samples later than `after` and up to `until`. Only indexes are read.
+    async fn may_have_series(&self, metric: &str, after: TimestampMs, until: TimestampMs) -> bool {
+        let mut batches = self.view.store().select(SelectRequest {
+            tenant: self.view.tenant().clone(),
+            range: TimeRange { mint: after + DurationMs(1), maxt: until + DurationMs(1) },
+            matchers: vec![Matcher::equal(METRIC_NAME, metric)],
+            shard: Shard::ALL,
+            samples: WantedSamples::None,
+            labels: WantedLabels::All,
+            series_max: self.evaluator.limits().series_max,
+            deadline: Some(self.deadline.into_std()),
+            sources: None,
+        });
+        while let Some(batch) = batches.next().await {
+            if !batch.is_ok_and(|series| series.is_empty()) {
+                return true;
+            }
+        }
+        !batches.missing().is_empty()
     }
 }
 
@@ -279,16 +331,30 @@ impl From<PreviewError> for ApiError {
     fn from(error: PreviewError) -> ApiError {
         match error {
             PreviewError::Memory(exceeded) => exceeded.into(),
+            PreviewError::Interrupted(error) => error.into(),
             PreviewError::TemplateSteps => ApiError::new(ErrorType::Execution, error),
         }
     }
 }
 
-fn is_too_large(error: &QueryError) -> bool {
-    use QueryError::{TooManyBytes, TooManySamples, TooManySamplesOfTenant, TooManySeries, TooMuchMemory};
+/// The preview's own alerts are among the "other queries" that use the memory.
+fn is_too_large(error: &EvaluateError) -> bool {
+    use QueryError::{
+        MemoryExhausted, MemoryInUse, TooManyBytes, TooManySamples, TooManySamplesOfTenant, TooManySeries,
+        TooMuchMemory,
+    };
     matches!(
         error,
-        TooManySamples | TooManySamplesOfTenant { .. } | TooManySeries | TooManyBytes | TooMuchMemory { .. }
+        EvaluateError::Select(SelectError::TooManySeries { .. } | SelectError::Limit(_))
+            | EvaluateError::Query(
+                TooManySamples
+                    | TooManySamplesOfTenant { .. }
+                    | TooManySeries
+                    | TooManyBytes
+                    | TooMuchMemory { .. }
+                    | MemoryInUse { .. }
+                    | MemoryExhausted
+            )
     )
 }
 

@@ -19,7 +19,7 @@ async fn preview(address: SocketAddr, rules: &str, parameters: &str) -> Value {
 
 #[tokio::test]
 async fn a_preview_lists_the_newest_episodes_and_counts_all() {
-    let options = ApiOptions { external_url: "http://n/".to_owned(), ..ApiOptions::default() };
+    let options = ApiOptions { external_url: "http://n".to_owned(), ..ApiOptions::default() };
     let (address, _) = start_with(store(&[r#"m{q="a"} 0 1 2 3 0 0 0 4 0 5 6 7"#]), options).await;
     let rules = "{record: r, expr: m}, {alert: A, expr: m > 0, for: 10s, labels: {l: 'of {{ $labels.q }}'}, \
                  annotations: {t: '{{ $value }} at {{ $externalURL }}'}}";
@@ -54,13 +54,13 @@ async fn failed_evaluations_and_metrics_that_did_not_exist_are_warnings() {
     let stored = store(&[r#"m{q="a"} 1x9"#, r#"d{n="1"} 1x9"#, r#"d{n="2"} _x4 1 1 stale"#, "job:late _x5 1x4"]);
     let (address, _) = start_with(stored, ApiOptions::default()).await;
     let recorded = ": a preview reads only stored series, and evaluates no recording rule";
-    let late =
-        format!("job:late did not exist yet at the start, and was first found at 1970-01-01T00:00:50.4Z{recorded}");
+    let late = format!("job:late has no samples from the start until 1970-01-01T00:00:40Z{recorded}");
     for (rules, firings, warning) in [
         ("{alert: A, expr: m * on () d}", 1, "2 evaluations of A would have failed, the first at 1970-01-01T00:00:40Z"),
         ("{alert: A, expr: 'job:late'}", 1, &late),
-        ("{record: r, expr: m}, {alert: A, expr: r}", 0, &format!("r was not found in this range{recorded}")),
+        ("{record: r, expr: m}, {alert: A, expr: r}", 0, &format!("r has no samples in this range{recorded}")),
         ("{alert: A, expr: m, annotations: {a: '{{ query \"m\" }}'}}", 1, "a preview evaluates no queries"),
+        ("{alert: A, expr: m, annotations: {a: 'a slow query on {{ $labels.q }}'}}", 1, ""),
         // In a rule, `end()` is the time of each evaluation.
         ("{alert: A, expr: 'count(d @ end()) == 2'}", 1, ""),
     ] {
@@ -72,10 +72,18 @@ async fn failed_evaluations_and_metrics_that_did_not_exist_are_warnings() {
 }
 
 #[tokio::test]
+async fn a_metric_with_a_single_sample_is_found_in_a_long_range() {
+    let (address, _) = start_with(store(&["rare _x1234 1"]), ApiOptions::default()).await;
+    let answer = preview(address, "{alert: A, expr: rare}", "start=0&end=1000000").await;
+    assert_eq!(answer["warnings"], json!(["rare has no samples from the start until 1970-01-01T03:25:30Z"]));
+}
+
+#[tokio::test]
 async fn a_rule_that_always_fails_is_refused() {
     let (address, _) = start_with(store(&[r#"d{n="1"} 1"#, r#"d{n="2"} 1"#]), ApiOptions::default()).await;
     let answer = preview(address, "{alert: A, expr: d * on () d}", "start=0&end=10010&lookback_delta=1d").await;
-    assert!(answer["error"].as_str().unwrap().contains("duplicate series"), "{answer}");
+    let error = "over 1000 evaluations would have failed, as at 1970-01-01T02:46:40Z: found duplicate series";
+    assert!(answer["error"].as_str().unwrap().starts_with(error), "{answer}");
 }
 
 #[tokio::test]
@@ -86,13 +94,15 @@ async fn bad_requests_name_their_mistake() {
     let good = "{alert: A, expr: m}";
     for (rules, parameters, error) in [
         ("{alert: A, expr: 'm >'}", "start=0&end=9", "rule 1, \"A\": could not parse expression"),
-        ("{alert: A, expr: 'm[1m]'}", "start=0&end=9", "invalid expression type"),
+        ("{alert: A, expr: 'm[1m]'}", "start=0&end=9", "invalid parameter \"group\": invalid expression type"),
         (&" ".repeat(128 << 10), "start=0&end=9", "more than 131072 bytes"),
         (good, "end=9", "invalid parameter \"start\""),
         (good, "start=-1&end=9", "between 1970 and 2262"),
-        (good, "start=1&end=9", "the range has no evaluation at an interval of 10s"),
+        (good, "start=1&end=9", "the range has no past evaluation at an interval of 10s"),
+        (good, "start=9000000000&end=9000000090", "the range has no past evaluation"),
         (good, "start=0&end=11000000", "more than 1100000 evaluations"),
         (good, "start=0&end=90", "too many samples"),
+        ("{alert: A, expr: n}, {alert: B, expr: m}", "start=0&end=90", "B: query processing would load too many"),
         (good, "start=0&end=90&timeout=0.000001", "timed out"),
     ] {
         let answer = preview(address, rules, parameters).await;

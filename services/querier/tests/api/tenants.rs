@@ -465,3 +465,16 @@ async fn a_query_that_reads_no_series_in_an_outage_fails_unless_partial_response
         }
     }
 }
+
+#[tokio::test]
+async fn a_preview_divides_a_range_with_too_many_series_and_names_missing_data() {
+    let pods = [r#"m{q="a"} 1 1"#, r#"m{q="b"} _x100 1 1"#, r#"m{q="c"} _x200 1 1"#];
+    let stores = Arc::new(Stores::of(&[("lossy", &pods)]));
+    let limits = Limits { series_max: 1, ..Limits::default() };
+    let evaluator = Evaluator::new(stores.clone(), ComputePool::start(1, 64).unwrap(), limits);
+    let router = api(&stores, evaluator.with_tenants(tenants()), ApiOptions::default()).router();
+    let route = "rules/preview?start=0&end=3000&group={name: g, rules: [{alert: A, expr: m}]}";
+    let answer = get(&router, "lossy", route).await;
+    assert_eq!(answer["data"]["rules"][0]["firings"], 3, "{answer}");
+    assert_eq!(answer["warnings"], json!(["a block of lossy"]));
+}
