@@ -5,7 +5,7 @@ use std::io;
 
 use config::rule_files::{Rule, RuleChecks, RuleGroup, RuleKind, parse_rules};
 use model::{DurationMs, TimestampMs};
-use promql::parse_expr;
+use promql::{parse_expr, quoted};
 use rules::LoadOptions;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -55,6 +55,9 @@ struct Preview {
     warnings: Vec<String>,
 }
 
+/// The preview of a loaded rule, if there is one. Its failure is only a warning, because the file may mend that rule.
+type LoadedPreview = Option<Result<Preview, String>>;
+
 impl PreviewRules {
     pub fn run(&self, send: Client<'_>, console: &mut Console<'_>) -> io::Result<Outcome> {
         let groups = match self.read_files() {
@@ -62,35 +65,49 @@ impl PreviewRules {
             Err(problem) => return console.fail(problem),
         };
         let mut warned = BTreeSet::new();
-        let loaded = match self.loaded_groups(send) {
-            Ok((loaded, warnings)) => warn(&warnings, &mut warned, console).map(|()| loaded)?,
+        let (loaded, list_warnings) = match self.loaded_groups(send) {
+            Ok(listed) => listed,
             Err(problem) => return console.fail(format!("list the loaded rules: {problem}")),
         };
+        warn(&list_warnings, &mut warned, console)?;
         let mut outcome = Outcome::Good;
         let mut listed = Vec::new();
-        for (file, group) in &groups {
-            for rule in group.rules.iter().filter(|rule| matches!(rule.kind, RuleKind::Alerting { .. })) {
-                let name = printable(rule.name());
-                let (new, old) = match self.compare(group, rule, &loaded, send) {
-                    Ok(previews) => previews,
-                    Err(problem) => {
-                        outcome = console.fail(format!("{file}: {name}: {}", printable(&problem)))?;
-                        continue;
-                    }
-                };
-                warn(&new.warnings, &mut warned, console)?;
-                if !self.prints_json {
-                    writeln!(console.out, "{name}: {}", summary(&new, old.as_ref()))?;
+        let all = groups.iter().flat_map(|(file, group)| group.rules.iter().map(move |rule| (file, group, rule)));
+        let alerts = all.filter(|(.., rule)| matches!(rule.kind, RuleKind::Alerting { .. }));
+        for (file, group, rule) in alerts.clone() {
+            let is_ambiguous = alerts.clone().filter(|(.., other)| other.name() == rule.name()).count() > 1;
+            let name = printable(&if is_ambiguous { name_with_labels(group, rule) } else { rule.name().to_owned() });
+            let (mut new, old) = match self.compare(group, rule, &loaded, send) {
+                Ok((new, None)) if !list_warnings.is_empty() => {
+                    (new, Some(Err("it may be missing from the server's list".to_owned())))
                 }
-                if let Some(max) = self.firings_max.filter(|max| new.firings > *max) {
-                    writeln!(console.err, "{file}: {name} would have fired more often than --max-firings={max}")?;
-                    outcome = if outcome == Outcome::Failed { outcome } else { Outcome::Lint };
+                Ok(previews) => previews,
+                Err(problem) => {
+                    outcome = console.fail(format!("{file}: {name}: {}", printable(&problem)))?;
+                    continue;
                 }
-                let old = old.map(|old| json!({"firings": old.firings, "firingSeconds": old.firing_seconds}));
-                listed.push(
+            };
+            let of_loaded = match &old {
+                Some(Ok(old)) => Vec::from_iter(old.warnings.iter().filter(|w| !new.warnings.contains(w))),
+                Some(Err(problem)) => vec![problem],
+                None => Vec::new(),
+            };
+            new.warnings.extend(of_loaded.into_iter().map(|text| format!("the loaded rule {name}: {text}")));
+            warn(&new.warnings, &mut warned, console)?;
+            if !self.prints_json {
+                writeln!(console.out, "{name}: {}", summary(&new, old.as_ref()))?;
+            }
+            if let Some(max) = self.firings_max.filter(|max| new.firings > *max) {
+                writeln!(console.err, "{file}: {name} would have fired more often than --max-firings={max}")?;
+                outcome = if outcome == Outcome::Failed { outcome } else { Outcome::Lint };
+            }
+            let old = old.map(|old| match old {
+                Ok(old) => json!({"firings": old.firings, "firingSeconds": old.firing_seconds}),
+                Err(problem) => json!({"error": problem}),
+            });
+            listed.push(
                     json!({"file": file, "group": group.name, "preview": new.json, "loaded": old, "warnings": new.warnings}),
                 );
-            }
         }
         if self.prints_json {
             writeln!(console.out, "{}", Value::Array(listed))?;
@@ -126,7 +143,7 @@ impl PreviewRules {
         rule: &Rule,
         loaded: &[LoadedGroup],
         send: Client<'_>,
-    ) -> Result<(Preview, Option<Preview>), String> {
+    ) -> Result<(Preview, LoadedPreview), String> {
         let labels = group.labels_of(rule);
         let alone = |rule, interval, limit| RuleGroup {
             name: group.name.clone(),
@@ -146,9 +163,8 @@ impl PreviewRules {
         let old = old.to_rule();
         let is_unchanged = self.without_annotations(new_rule) == old && new.interval == interval;
         let old = match is_unchanged && group.limit == old_group.limit {
-            true => new.clone(),
-            false => (self.preview(&alone(old, Some(interval), old_group.limit), send))
-                .map_err(|problem| format!("the loaded rule: {problem}"))?,
+            true => Ok(new.clone()),
+            false => self.preview(&alone(old, Some(interval), old_group.limit), send),
         };
         Ok((new, Some(old)))
     }
@@ -165,7 +181,10 @@ impl PreviewRules {
     /// Each rule has a request of its own, and so the whole timeout of a query.
     fn preview(&self, group: &RuleGroup, send: Client<'_>) -> Result<Preview, String> {
         let [start, end] = [self.start, self.end].map(|time| query::shown(query::seconds(time.0)));
-        let fields: Fields = vec![("group", group.to_yaml()), ("start", start), ("end", end)];
+        let mut fields: Fields = vec![("group", group.to_yaml()), ("start", start), ("end", end)];
+        if !self.prints_json {
+            fields.push(("limit", "1".to_owned()));
+        }
         let answered = query::post(&self.url, "/api/v1/rules/preview", &fields, send);
         let (data, warnings) =
             answered.map_err(|problem| match problem.starts_with("client_error: client error: 404") {
@@ -196,6 +215,11 @@ impl LoadedRule {
     }
 }
 
+fn name_with_labels(group: &RuleGroup, rule: &Rule) -> String {
+    let labels = group.labels_of(rule).into_iter().map(|(name, value)| format!("{name}={}", quoted(value.as_bytes())));
+    format!("{}{{{}}}", rule.name(), Vec::from_iter(labels).join(", "))
+}
+
 /// Prints the warnings that are not in `warned` yet.
 fn warn(warnings: &[String], warned: &mut BTreeSet<String>, console: &mut Console<'_>) -> io::Result<()> {
     let mut new = warnings.iter().filter(|warning| warned.insert((*warning).clone()));
@@ -203,20 +227,20 @@ fn warn(warnings: &[String], warned: &mut BTreeSet<String>, console: &mut Consol
 }
 
 /// `14 times, now 3; for 3h in all, now 20m`
-fn summary(new: &Preview, old: Option<&Preview>) -> String {
+fn summary(new: &Preview, old: Option<&Result<Preview, String>>) -> String {
     let times = match new.firings {
         0 => "never".to_owned(),
         1 => "once".to_owned(),
         count => format!("{count} times"),
     };
-    let length = duration(new.firing_seconds);
-    match old {
-        None if new.firings == 0 => format!("{times}, not loaded"),
-        None => format!("{times}, not loaded; for {length} in all"),
-        Some(old) if new.firings == 0 => format!("{times}, now {}", old.firings),
-        Some(old) => {
-            format!("{times}, now {}; for {length} in all, now {}", old.firings, duration(old.firing_seconds))
-        }
+    let (old_times, old_length) = match old {
+        None => ("not loaded".to_owned(), String::new()),
+        Some(Err(_)) => ("now unknown".to_owned(), String::new()),
+        Some(Ok(old)) => (format!("now {}", old.firings), format!(", now {}", duration(old.firing_seconds))),
+    };
+    match new.firings {
+        0 => format!("{times}, {old_times}"),
+        _ => format!("{times}, {old_times}; for {} in all{old_length}", duration(new.firing_seconds)),
     }
 }
 

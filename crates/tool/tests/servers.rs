@@ -194,3 +194,42 @@ fn a_preview_compares_each_alert_with_the_loaded_rule_of_its_name() {
     let (outcome, _, err) = run(|c| preview(false, None).run(&older, c));
     assert!(outcome == Outcome::Failed && err.contains("the server has no previews"), "{err}");
 }
+
+#[test]
+fn a_preview_shows_a_rule_whose_loaded_version_fails_and_tells_rules_of_one_name_apart() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("r.yml");
+    let rules = "[{alert: A, expr: mended, labels: {s: page}}, {alert: A, expr: mended, labels: {s: mail}}, \
+                 {alert: B, expr: mended}]";
+    std::fs::write(&file, format!("groups: [{{name: g, rules: {rules}}}]")).unwrap();
+    let loaded = |query, s| json!({"name": "A", "query": query, "duration": 0, "keepFiringFor": 0, "labels": {"s": s}});
+    let group =
+        json!({"name": "g", "interval": 60, "limit": 0, "rules": [loaded("broken", "page"), loaded("gone", "mail")]});
+    let server = |call: &Call| {
+        let never = json!({"interval": 60, "rules": [{"firings": 0, "firingSeconds": 0}]});
+        let (status, body) = match &call.form {
+            None => (200, json!({"data": {"groups": [group]}, "warnings": ["a ruler is down"]})),
+            Some(form) if form.contains("broken") => {
+                (422, json!({"status": "error", "errorType": "execution", "error": "duplicates"}))
+            }
+            Some(form) if form.contains("gone") => (200, json!({"data": never, "warnings": ["no samples"]})),
+            Some(_) => (200, json!({"data": never})),
+        };
+        Ok(Reply { status, body: body.to_string().into() })
+    };
+    let preview = PreviewRules {
+        url: "a:1".into(),
+        files: vec![file.to_str().unwrap().into()],
+        load: LoadOptions::default(),
+        start: TimestampMs(0),
+        end: TimestampMs(1000),
+        prints_json: false,
+        firings_max: None,
+    };
+    let out = "A{s=\"page\"}: never, now unknown\nA{s=\"mail\"}: never, now 0\nB: never, now unknown\n";
+    let err = "warning: a ruler is down\n\
+               warning: the loaded rule A{s=\"page\"}: execution: duplicates\n\
+               warning: the loaded rule A{s=\"mail\"}: no samples\n\
+               warning: the loaded rule B: it may be missing from the server's list\n";
+    assert_eq!(run(|c| preview.run(&server, c)), (Outcome::Good, out.to_owned(), err.to_owned()));
+}
