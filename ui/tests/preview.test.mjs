@@ -30,6 +30,8 @@ async function start() {
   const nowMs = Math.floor(Date.now() / 1000) * 1000;
   const labels = { __name__: 'queue_length', queue: 'orders' };
   const samples = lengths.map((length, minute) => [labels, length, nowMs - (63 - minute) * 60e3]);
+  samples.push([{ __name__: 'orders_open' }, 1, nowMs - 600e3], [{ __name__: 'orders_opened' }, 1, nowMs]);
+  samples.push([{ __name__: 'orders_open_max' }, 1, nowMs - 600e3]);
   assert.ok((await remoteWrite(narthex.api, samples)).ok);
   await until(async () => {
     await remoteWrite(narthex.api, [[{ __name__: 'heartbeat' }, 1]]);
@@ -58,7 +60,7 @@ check('tries a query as an alert, follows its changes, and copies the rule', asy
   await page.locator('.cm-content').fill('queue_lenght > 5');
   await page.getByRole('button', { name: 'Run' }).click();
   await see(page, 'It would not have fired in this time.');
-  await see(page, 'queue_lenght was not found in this range');
+  await see(page, 'queue_lenght has no samples in this range');
 });
 
 check(
@@ -68,8 +70,14 @@ check(
     await page.getByRole('row', { name: /LongQueue/ }).click();
     const link = new URL(await page.getByRole('link', { name: 'Try as an alert' }).getAttribute('href'), url);
     assert.equal(link.searchParams.get('g0.range_input'), '3h');
+    let requestCount = 0;
+    page.on('request', (request) => (requestCount += request.url().endsWith('rules/preview')));
+    // The graph comes well after the table, which is empty.
+    await page.route('**/query_range', (route) => setTimeout(() => route.continue(), 500));
     await page.goto(link.href);
+    await seeGraph(page);
     await see(page, /It would have fired 3 times/);
+    assert.equal(requestCount, 1);
     await page.getByLabel('Episodes', { exact: true }).getByText('orders').first().click();
     await see(page, 'orders has <b>9</b>');
     assert.equal(await isWiderThanScreen(page), false);
@@ -89,14 +97,21 @@ check('lists the rules that read nothing, first those that used to, with the nea
   await seeGraph(page);
 });
 
+check('suggests the new name of a metric that has ended', async (page, { url }) => {
+  await page.goto(url + queryPath('orders_open', { range_input: '1m' }));
+  await page.getByRole('button', { name: 'Use orders_opened' }).waitFor();
+  assert.equal(await page.getByRole('button', { name: /^Use / }).count(), 1);
+});
+
 check(
-  'keeps the labels of an alert within its row on a phone',
+  'keeps the labels of an alert within its row, and all views on the screen of a phone',
   async (page, { url }) => {
     await page.goto(`${url}rules?search=ManyLabels`);
     await page.getByRole('row', { name: /ManyLabels/ }).click();
     const row = page.getByRole('treegrid', { name: 'Alerts' }).locator('.body .row');
     const [outer, inner] = [await row.boundingBox(), await row.locator('.labels').boundingBox()];
     assert.ok(inner.y >= outer.y && inner.y + inner.height <= outer.y + outer.height, JSON.stringify([outer, inner]));
+    assert.ok(await page.locator('.choice').evaluate((choice) => choice.scrollWidth <= choice.clientWidth));
   },
   PHONE,
 );

@@ -157,7 +157,8 @@ function AnswerView(props: PanelViewProps & { answer: Answer; isWhole: boolean }
   if (other)
     return <OtherResult data={other} expression={answer.expression} onAsk={(expression) => onPanel({ expression })} />;
   if (!table) return null;
-  const preview = panel.alert && (
+  // The graph may move the preview, which would then ask again.
+  const preview = panel.alert && (panel.view !== 'graph' || table.range) && (
     <AlertPreview answer={answer} draft={panel.alert} onDraft={(alert) => onPanel({ alert })} />
   );
   if (table.metrics.length) {

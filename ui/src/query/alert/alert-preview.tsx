@@ -6,6 +6,7 @@ import { Note } from '../../components/note';
 import { formatDuration, formatElapsed, parseDuration } from '../../format/duration';
 import { formatInteger } from '../../format/number';
 import type { Answer } from '../answer/answer';
+import { readableWarning } from '../problem';
 import { durationOf, groupYaml, ruleYaml, type AlertDraft } from './alert-draft';
 import { Timeline } from './timeline';
 
@@ -46,7 +47,7 @@ export function AlertPreview({ answer: { expression, start, end }, draft, onDraf
       {error && <Note tone="bad">{error.message}</Note>}
       {response?.warnings.map((warning) => (
         <Note key={warning} tone="warn">
-          {warning}
+          {readableWarning(warning)}
         </Note>
       ))}
       <div class="alert-fields">

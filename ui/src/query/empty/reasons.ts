@@ -73,24 +73,28 @@ async function reasonOfSelector(question: Question, selector: Selector): Promise
 async function reasonOfMetric(question: Question, { metric, metricText, from }: Selector): Promise<Reason> {
   const { timeMs, signal } = question;
   const newestMs = await newestSample(metricText, timeMs, signal);
+  const similar = similarNames(metric, await loadMetricNames());
+  const use = (name: string) => ({
+    text: `Use ${name}`,
+    expression: replace(question, { from, to: from + metric.length }, name),
+  });
   if (newestMs !== undefined) {
+    // It may have been renamed. If its target is down, its neighbours have no series either.
+    const renamed: Fix[] = [];
+    for (const name of similar) {
+      if (name !== metric && (await countSeries(`{__name__=${quote(name)}}`, timeMs, signal))) renamed.push(use(name));
+    }
     return {
       text: `${metric} has no samples at this time. Its newest sample is ${formatElapsed(timeMs - newestMs)} older.`,
       fixes: [
+        ...renamed,
         { text: 'Go to that time', endMs: newestMs },
         { text: 'Is its target up?', expression: 'up' },
       ],
     };
   }
-  const similar = similarNames(metric, await loadMetricNames());
   if (similar[0] === metric) return { text: `${metric} has no samples in the week before this time.`, fixes: [] };
-  return {
-    text: `There is no metric ${metric}.`,
-    fixes: similar.map((name) => ({
-      text: `Use ${name}`,
-      expression: replace(question, { from, to: from + metric.length }, name),
-    })),
-  };
+  return { text: `There is no metric ${metric}.`, fixes: similar.map(use) };
 }
 
 /** How far back to look for the newest sample, and how closely. */
