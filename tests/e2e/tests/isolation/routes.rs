@@ -149,7 +149,7 @@ fn reads_of(route: &str) -> Option<Vec<Read>> {
         "alerts/episodes" => vec![get("", &["startsAt"])],
         "rules/preview" => vec![get(
             "start=NOW&end=NOW&group=%7Bname:+g,+interval:+1ms,+rules:+[%7Balert:+A,+expr:+sum(equal),+annotations:+\
-             %7Ba:+'%7B%7B$value%7D%7D'%7D%7D]%7D",
+             %7Ba:+'%7B%7Bprintf+%22%25.0f%22+$value%7D%7D'%7D%7D]%7D",
             &["\"VALUE\""],
         )],
         "alertmanagers" => vec![get("", &["alerts-WORD"])],
