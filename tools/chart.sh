@@ -12,4 +12,5 @@ if [ ! "$out" -ef helm ]; then
   rm -f "$out/templates/cluster-without-tls.yaml" # of version 0.4
   cp -r helm/. "$out"
 fi
+rm -rf "$out/files/dashboards"
 cp -r k8s/base/prometheus.yml k8s/cluster/bucket.yml k8s/tls/grpc.yml mixin/alerts.yml mixin/dashboards "$out/files"

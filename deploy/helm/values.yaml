@@ -48,12 +48,12 @@ storeCacheSize: 10GiB
 
 # Where blocks are stored, as text or as a map: docs/guides/storage.md. Each release needs its own bucket or prefix. Without a
 # bucket, one pod keeps its blocks on its volume.
-bucket: ""
+bucket:
 # In the place of `bucket`: a secret of your own with the key bucket.yml. Restart the pods after you change it.
 bucketSecret: ""
 
 retention:
-  # How long samples are kept, such as 90d; 0s is for ever. Empty: 15d, with `cluster` for ever.
+  # How long samples are kept, such as 90d; 0s is for ever. Several pods need at least 2d. Empty: 15d, with `cluster` for ever.
   time: ""
   # The most bytes that are kept, such as 400GB; 0B is no limit. Empty: 80 % of storage, with a bucket no limit.
   size: ""
@@ -62,7 +62,7 @@ retention:
 # docs/guides/parquet.md first: Thanos and promtool cannot read Parquet blocks.
 blockFormat: ""
 
-# Whether `narthex tool import` and `restore` may upload blocks: to the service `narthex` of one pod, otherwise to `compactor`.
+# Whether `narthex tool import` and `restore` may upload blocks: to the service `narthex`, with `cluster` to `compactor`.
 blockUpload: false
 
 # With a schedule, such as "17 * * * *", a CronJob runs `narthex tool backup`. docs/guides/backup.md says how to restore.
@@ -83,8 +83,8 @@ backup:
 
 ## Scraping and rules
 
-# Your own prometheus.yml. Empty: files/prometheus.yml. The next three values add to either.
-config: ""
+# Your own prometheus.yml, as text or as a map. Empty: files/prometheus.yml. The next three values add to either.
+config:
 # Such as {cluster: paris}.
 externalLabels: {}
 # Each is an address, such as alertmanager.monitoring:9093, or an entry of `alerting.alertmanagers`.
@@ -141,7 +141,7 @@ otlp:
 users: false
 
 # The tenants file, as text or as a map: docs/guides/tenants.md.
-tenants: ""
+tenants:
 
 # TLS between pods, unless there is only one.
 tls:
@@ -177,7 +177,8 @@ imagePullSecrets: []
 nodeSelector: {}
 tolerations: []
 affinity: {}
-# Empty: three equal pods need three nodes, rulers and ingesters three zones, and all pods prefer different zones.
+# Adds to the chart's constraints, and replaces those with the same topologyKey. By the chart's, three equal pods need three
+# nodes, rulers and ingesters need three zones, and all other pods prefer different zones.
 topologySpreadConstraints: []
 priorityClassName: ""
 podLabels: {}

@@ -33,7 +33,15 @@
   {{- range $config.scrape_configs -}}
     {{- if not (has .job_name (splitList " " $off)) }}{{ $jobs = append $jobs . }}{{ end -}}
   {{- end -}}
-  {{- $_ := set $config "scrape_configs" (concat $jobs ($values.extraScrapeConfigs | default list)) -}}
+  {{- range $extra := $values.extraScrapeConfigs -}}
+    {{- range $jobs -}}
+      {{- if eq (toString .job_name) (toString $extra.job_name) -}}
+        {{- fail (printf "extraScrapeConfigs adds a second job %v. Rename it, or switch off a default job with defaultJobs" .job_name) -}}
+      {{- end -}}
+    {{- end -}}
+    {{- $jobs = append $jobs $extra -}}
+  {{- end -}}
+  {{- $_ := set $config "scrape_configs" $jobs -}}
 
   {{- with $values.externalLabels -}}
     {{- $global := $config.global | default dict -}}

@@ -43,6 +43,7 @@ metadata:
 {{/* The text of `bucket`. Empty for the placeholder, which version 0.4 had as its default. */}}
 {{- define "narthex.bucket" -}}
 {{- $text := include "narthex.text" .Values.bucket -}}
+{{- if and $text (not (fromYaml $text).type) }}{{ fail "bucket must be YAML with the keys type and config: docs/guides/storage.md" }}{{ end -}}
 {{- if not (deepEqual (fromYaml $text) (.Files.Get "files/bucket.yml" | fromYaml)) }}{{ $text }}{{ end -}}
 {{- end -}}
 

@@ -58,8 +58,19 @@ A pod template with the values of its role. Takes `root`, `role`, and `pod`: the
 {{- $_ := set $spec "serviceAccountName" $values.serviceAccount.name -}}
 {{- $_ := set $spec "securityContext" $values.podSecurityContext -}}
 {{- with $values.extraVolumes }}{{ $_ := set $spec "volumes" (concat $spec.volumes .) }}{{ end -}}
-{{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" "affinity" "topologySpreadConstraints" "priorityClassName" -}}
+{{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" "affinity" "priorityClassName" -}}
 {{- with get $values $key }}{{ $_ := set $spec $key . }}{{ end -}}
+{{- end -}}
+
+{{- /* The chart's constraints keep replicas apart, so each stays unless the values have one with its topologyKey. */ -}}
+{{- with $values.topologySpreadConstraints -}}
+  {{- $spread := . -}}
+  {{- $keys := list -}}
+  {{- range . }}{{ $keys = append $keys .topologyKey }}{{ end -}}
+  {{- range $spec.topologySpreadConstraints -}}
+    {{- if not (has .topologyKey $keys) }}{{ $spread = append $spread . }}{{ end -}}
+  {{- end -}}
+  {{- $_ := set $spec "topologySpreadConstraints" $spread -}}
 {{- end -}}
 
 metadata:
@@ -120,6 +131,8 @@ container:
   env:
   {{- if ne $size "single" }}
   - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+  {{- end }}
+  {{- if eq $size "roles" }}
   - {name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
   {{- end }}
   {{- if and (eq $size "roles") $isStateful }}
@@ -140,6 +153,14 @@ container:
   resources: {{ get $values.resources $role | default dict | toJson }}
   # Services send new requests until they know that the pod ends.
   lifecycle: {preStop: {exec: {command: [sleep, "5"]}}}
+  {{- if eq $size "equal" }}
+  # A pod that takes over the data of the single pod answers nothing until it has copied them. It gets a day.
+  startupProbe:
+    httpGet: {path: /-/healthy, port: http-metrics}
+    periodSeconds: 5
+    timeoutSeconds: 5
+    failureThreshold: 17280
+  {{- end }}
   livenessProbe:
     httpGet: {path: /-/healthy, port: http-metrics}
     periodSeconds: 10

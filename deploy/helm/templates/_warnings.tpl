@@ -40,6 +40,17 @@ WARNING: the value {{ $.path }}{{ $key }} is unknown, and has no effect.
 {{- include "narthex.unknownKeys" (dict "values" ($ofRole).serviceAccount "known" $account "path" (print "roles." $role ".serviceAccount.")) -}}
 {{- end -}}
 
+{{- $roles := include "narthex.roles" . -}}
+{{- range $role := splitList " " (print $scaled " ruler") -}}
+{{- range $key := list "roles" "extraArgs" -}}
+{{- if and (get (index $values $key | default dict) $role) (not (has $role (splitList " " $roles))) }}
+WARNING: the value {{ $key }}.{{ $role }} has no effect, because this size has only these roles: {{ $roles }}.
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- if and $values.cluster (eq (int $values.replicas.all) 3) }}
+WARNING: the value replicas.all has no effect with cluster=true, which means separate roles.
+{{- end -}}
 {{- if and $values.cluster (not $values.bucketSecret) (not (include "narthex.bucket" .)) }}
 WARNING: a cluster needs a bucket, and this one has only the placeholder of files/bucket.yml. Set bucket or bucketSecret.
 {{- end -}}

@@ -37,7 +37,7 @@ container:
   - tool
   - backup
   - --url=http://narthex:9090
-  {{- if ne (include "narthex.size" $root) "single" }}
+  {{- if $root.Values.cluster }}
   - --compactor-url=http://compactor:9090
   {{- end }}
   {{- if $root.Values.users }}

@@ -16,15 +16,13 @@ kind: Service
 spec:
   selector: {{ include "narthex.selector" "distributor" }}
   ports: {{ toJson $ports }}
-{{- end }}
-{{- if ne (include "narthex.size" .) "single" }}
 ---
 # The address for imports and backups. All requests of an upload must reach the same pod.
 apiVersion: v1
 kind: Service
 {{ include "narthex.metadata" (dict "root" . "name" "compactor") }}
 spec:
-  selector: {{ include "narthex.selector" (ternary "compactor" "all" .Values.cluster) }}
+  selector: {{ include "narthex.selector" "compactor" }}
   sessionAffinity: ClientIP
   ports: [{name: http, port: 9090, targetPort: http-metrics}]
 {{- end }}

@@ -35,7 +35,9 @@ impl Chart {
     fn run(&self, program: impl AsRef<Path>, arguments: &[&str]) -> Result<String> {
         let mut command = Command::new(program.as_ref());
         let output = command.args(arguments).current_dir(&self.folder).env("KUBECONFIG", "/dev/null").output()?;
-        ensure!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+        let errors = String::from_utf8_lossy(&output.stderr);
+        // Helm says so of a map whose default is text, although it uses the map.
+        ensure!(output.status.success() && !errors.contains("skipped value"), "{arguments:?}: {errors}");
         Ok(String::from_utf8(output.stdout)?)
     }
 
@@ -186,6 +188,9 @@ fn wrong_values_are_refused() -> Result<()> {
     let cases = [
         (json!({"retention": {"period": "1y"}}), "period"),
         (json!({"retention": {"time": "1 year"}}), "retention/time"),
+        (json!({"retention": null}), "missing property 'retention'"),
+        (json!({"bucket": "s3://history"}), "bucket must be YAML"),
+        (json!({"extraScrapeConfigs": [{"job_name": "pods"}]}), "a second job pods"),
         (json!({"storage": "much"}), "storage must be a size"),
         (json!({"blockFormat": "csv"}), "blockFormat"),
         (json!({"replicas": {"all": 2}}), "replicas/all"),
@@ -213,11 +218,15 @@ fn the_notes_warn_of_unknown_values() -> Result<()> {
     );
 
     let notes = chart.notes(&json!({
-        "cluster": true, "persistence": {"size": "1Ti"}, "ingress": {"hosts": []}, "replicas": {"ruler": 5},
+        "cluster": true, "persistence": {"size": "1Ti"}, "ingress": {"hosts": []}, "replicas": {"ruler": 5, "all": 3},
+        "extraArgs": {"all": ["--log.level=debug"]},
         "roles": {"stores": {}, "querier": {"replicas": 3}}, "rules": {"shop.yml": "groups: []"},
     }))?;
     for key in ["persistence", "ingress.hosts", "replicas.ruler", "roles.stores", "roles.querier.replicas"] {
         assert!(notes.contains(&format!("WARNING: the value {key} is unknown")), "{key}: {notes}");
+    }
+    for key in ["replicas.all", "extraArgs.all"] {
+        assert!(notes.contains(&format!("WARNING: the value {key} has no effect")), "{key}: {notes}");
     }
     assert!(notes.contains("a cluster needs a bucket") && notes.contains("rules.shop.yml is not read"), "{notes}");
     Ok(())
@@ -266,7 +275,7 @@ fn values_become_flags_that_their_roles_accept() -> Result<()> {
             ["http-metrics", "otlp"]
         );
         assert_eq!(objects["Ingress/narthex"]["spec"]["rules"][0]["host"], "a.example");
-        assert_eq!(with_flag(objects, "--compactor-url") == "backup", objects.contains_key("Service/compactor"));
+        assert_eq!(with_flag(objects, "--compactor-url") == "backup", objects == &roles);
         for pod in pods(objects).values() {
             // An unknown flag before `--help` is an error.
             let line = arguments(pod).join(" ").replace("$(", "").replace(')', "") + " --help";
@@ -350,6 +359,32 @@ fn an_upgrade_to_three_pods_changes_no_immutable_field() -> Result<()> {
     assert_eq!(with_flag(&three, "--cluster.control-plane=narthex-0:9095,narthex-1:9095,narthex-2:9095"), "narthex");
     assert!((0..3).all(|n| three[&format!("Service/narthex-{n}")]["spec"]["publishNotReadyAddresses"] == true));
     assert!(three.contains_key("Secret/node-tls") && three.contains_key("PodDisruptionBudget/narthex"));
+    Ok(())
+}
+
+#[test]
+fn a_long_takeover_is_not_killed_by_the_liveness_probe() -> Result<()> {
+    let Some(chart) = Chart::new()? else { return Ok(()) };
+    let objects = chart.render(&json!({"replicas": {"all": 3}, "bucket": BUCKET}))?;
+    let probe = &pods(&objects)["narthex"]["spec"]["containers"][0]["startupProbe"];
+    let number = |key| probe[key].as_u64().unwrap_or_default();
+    assert_eq!(number("periodSeconds") * number("failureThreshold"), 24 * 3600);
+    Ok(())
+}
+
+#[test]
+fn equal_pods_need_three_nodes_unless_a_constraint_for_nodes_says_otherwise() -> Result<()> {
+    let Some(chart) = Chart::new()? else { return Ok(()) };
+    let node = "kubernetes.io/hostname";
+    for (key, expected) in [("topology.kubernetes.io/zone", "DoNotSchedule"), (node, "ScheduleAnyway")] {
+        let own = json!({"topologyKey": key, "whenUnsatisfiable": "ScheduleAnyway"});
+        let values = json!({"replicas": {"all": 3}, "bucket": BUCKET, "topologySpreadConstraints": [own]});
+        let objects = chart.render(&values)?;
+        let constraints = items(&pods(&objects)["narthex"]["spec"]["topologySpreadConstraints"]);
+        assert!(constraints.len() == 2 && constraints[0] == own, "{constraints:?}");
+        let of_nodes = constraints.iter().find(|constraint| constraint["topologyKey"] == node).unwrap();
+        assert_eq!(of_nodes["whenUnsatisfiable"], expected);
+    }
     Ok(())
 }
 
@@ -446,11 +481,10 @@ fn the_usual_values_reach_all_pods_and_those_of_a_role_only_its_own() -> Result<
         let word = if owner == "store" { "own" } else { "every" };
         let spec = &pod["spec"];
         let container = &spec["containers"][0];
-        for key in
-            "imagePullSecrets nodeSelector tolerations affinity topologySpreadConstraints priorityClassName".split(' ')
-        {
+        for key in ["imagePullSecrets", "nodeSelector", "tolerations", "affinity", "priorityClassName"] {
             assert_eq!(spec[key], usual(word)[key], "{key} of {owner}");
         }
+        assert_eq!(spec["topologySpreadConstraints"][0]["topologyKey"], word);
         assert_eq!(pod["metadata"]["labels"]["team"], word);
         assert!(text_of(&pod["metadata"]["labels"]["app.kubernetes.io/name"]).starts_with("narthex"));
         assert_eq!(pod["metadata"]["annotations"]["a"], word);
