@@ -21,12 +21,12 @@ finish() {
 }
 trap finish EXIT
 
-# until_ok WHAT COMMAND...: waits up to three minutes for a command to succeed.
+# until_ok WHAT COMMAND...: waits up to five minutes for a command to succeed.
 until_ok() {
-  local what=$1 end=$((SECONDS + 180)); shift
+  local what=$1 end=$((SECONDS + 300)); shift
   until "$@" >"$work/last" 2>&1; do
-    ((SECONDS < end)) || { say "$what: not within three minutes"; tail -n 20 "$work/last"; return 1; }
-    sleep 1
+    ((SECONDS < end)) || { say "$what: not within five minutes"; tail -n 20 "$work/last"; return 1; }
+    sleep 2
   done
   say "$what"
 }

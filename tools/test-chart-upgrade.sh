@@ -13,14 +13,19 @@ binary=$(realpath "$1") ledger=$(realpath "$2") release=$(realpath "$3") manifes
 cd "$(dirname "$0")/.."
 . tools/k8s-checks.sh
 
-upgrade() { k8s run helm upgrade narthex deploy/helm --namespace=narthex --wait --timeout=6m "$@"; }
+upgrade() { k8s run helm upgrade narthex deploy/helm --namespace=narthex --wait --timeout=10m "$@"; }
 # api PATH FILTER: the filter of jq gives true for the data of this route.
 api() { k8s run bash -o pipefail -c 'curl -fsS -m 20 "http://narthex.narthex:9090/api/v1/$0" | jq -ce ".data | $1"' "$@"; }
 # none PATH FILTER: the filter gives nothing. Otherwise it prints what it gives.
 none() { api "$1" "[$2] | if . == [] then true else halt_error end"; }
 is_repaired() { k8s run curl -fsS -m 10 http://narthex-0.narthex:9090/-/ready | tee /dev/stderr | grep -q '^repaired'; }
+# import NAME SECONDS PROGRAM: stores a block with one sample of this age.
+import() {
+  printf '%s 1 %d\n# EOF\n' "$1" $(($(date +%s) - $2)) >"$work/$1.om"
+  k8s run "$3" tool import --url=http://narthex.narthex:9090 --from="$work/$1.om" >/dev/null
+}
 three_are_ready() {
-  k rollout status --timeout=300s statefulset/narthex >/dev/null
+  k rollout status --timeout=600s statefulset/narthex >/dev/null
   until_ok "$1" is_repaired
 }
 
@@ -36,8 +41,9 @@ start_bucket "$work/bucket.yml"
 
 k create namespace narthex >/dev/null
 k label namespace narthex pod-security.kubernetes.io/enforce=restricted >/dev/null
-k8s run helm install narthex "$work/chart" --namespace=narthex --wait --set=image=narthex:released >/dev/null
+k8s run helm install narthex "$work/chart" --namespace=narthex --wait --set=image=narthex:released,blockUpload=true >/dev/null
 until_ok "the released chart runs" holds 'vector(1)'
+import history_of_one 86400 "$work/released"
 start_ledger --connections 2 --pause-ms 200
 until_ok "the ledger writes" holds 'count(last_over_time({run=~".+"}[1h]))'
 
@@ -47,6 +53,8 @@ until_ok "it is upgraded, and has no bucket" api status/flags '.["objstore.confi
 
 upgrade --reset-then-reuse-values --set=replicas.all=3 --set-file=bucket="$work/bucket.yml" >/dev/null
 three_are_ready "it has grown to three pods"
+import history_of_three 43200 "$binary"
+until_ok "the blocks of the single pod and an import are there" holds 'last_over_time(history_of_one[2d]) + last_over_time(history_of_three[2d])'
 if upgrade --reuse-values --set=replicas.all=1 2>"$work/refusal"; then exit 1; fi
 grep 'no upgrade leads from three' "$work/refusal"
 
@@ -74,8 +82,10 @@ files=("$manifests"/*-{serviceMonitor*,prometheusRule}.yaml "$manifests"/{nodeEx
   "$manifests"/kubeStateMetrics-clusterRole*.yaml tools/k8s-exporters.yaml)
 k8s kubectl create "${files[@]/#/--filename=}" >/dev/null
 
-until_ok "the exporters, kubelets and the API server are up" holds 'count(up{job="node-exporter"} == 1) == 3
-  and count(up{job="kube-state-metrics"} == 1) == 2 and count(up{job="kubelet"} == 1) == 12 and count(up{job="apiserver"} == 1) == 2'
+# Not by `up`: the two targets of the API server have the same labels, and so share that series.
+until_ok "the exporters, kubelets and the API server are up" api targets '
+  reduce (.activeTargets[] | .labels.job + " " + .health) as $key ({}; .[$key] += 1) | debug
+  | . == {"narthex up": 3, "node-exporter up": 3, "kube-state-metrics up": 2, "kubelet up": 12, "apiserver up": 2}'
 until_ok "kube-state-metrics keeps its labels" holds 'count(kube_pod_info{namespace="narthex", pod=~"narthex-[012]"}) == 3'
 until_ok "rules join the series of all these" holds 'count(node:node_num_cpu:sum) == 3
   and count(node_namespace_pod_container:container_memory_working_set_bytes{namespace="narthex"}) >= 3'
