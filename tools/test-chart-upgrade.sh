@@ -51,7 +51,9 @@ until_ok "the ledger writes" holds 'count(last_over_time({run=~".+"}[1h]))'
 upgrade --reuse-values --set=image=narthex:test
 until_ok "it is upgraded, and has no bucket" api status/flags '.["objstore.config-file"] // "" | . == ""'
 
-upgrade --reset-then-reuse-values --set=replicas.all=3 --set-file=bucket="$work/bucket.yml" >/dev/null
+upgrade --reset-then-reuse-values --set-file=bucket="$work/bucket.yml" >/dev/null
+until_ok "it has moved its blocks to a bucket" shows status/problems 'are in the object store'
+upgrade --reset-then-reuse-values --set=replicas.all=3 >/dev/null
 three_are_ready "it has grown to three pods"
 import history_of_three 43200 "$binary"
 until_ok "the blocks of the single pod and an import are there" holds 'last_over_time(history_of_one[2d]) + last_over_time(history_of_three[2d])'
