@@ -16,6 +16,7 @@ spec:
         image: node-exporter:test
         command: [narthex, --web.config.file=/tls/web.yml]
         ports: [{name: https, containerPort: 9100}]
+        resources: {requests: {cpu: 100m}}
         volumeMounts: [{name: tls, mountPath: /tls}]
       volumes: [{name: tls, secret: {secretName: tls}}]
 ---
@@ -33,6 +34,7 @@ spec:
     image: kube-state-metrics:test
     command: [narthex, --port=8443, --telemetry-port=9443, --tls-config=/tls/web.yml]
     ports: [{name: https-main, containerPort: 8443}, {name: https-self, containerPort: 9443}]
+    resources: {requests: {cpu: 100m}}
     volumeMounts: [{name: tls, mountPath: /tls}]
   volumes: [{name: tls, secret: {secretName: tls}}]
 ---
