@@ -103,7 +103,7 @@ until_ok "a backup is made" k wait job/backup --for=condition=Complete --timeout
 until_ok "most rules are evaluated" none rules ".groups[] | select(.interval <= 60 and .lastEvaluation < \"$since\") | .name"
 until_ok "all rules are evaluated" none rules ".groups[] | select(.lastEvaluation < \"$since\") | .name"
 none rules '.groups[].rules[] | select(.health != "ok") | {name, health, lastError}'
-holds 'sum(prometheus_rule_evaluation_failures_total{rule_group!~".*narthex.rules.*"}) == 0'
+until_ok "no evaluation has failed" holds 'sum(prometheus_rule_evaluation_failures_total{rule_group!~".*narthex.rules.*"}) == 0'
 none targets '.activeTargets | group_by(.scrapeUrl)[] | select(length > 1) | map(.scrapePool)'
 none notifications '.[] | select(.text | contains("makes no"))'
 say "no rule of $(api rules '[.groups[].rules[]] | length') fails, and no target of $(api targets '.activeTargets | length') is doubled"
