@@ -94,7 +94,9 @@ impl Evaluator {
     }
 
     fn feeder(&self) -> Feeder {
-        let cpu = self.trace.as_ref().map(|_| CpuTime::default());
+        // Rules are traced only for their selectors, and reading the CPU clock is a system call.
+        let is_timed = self.trace.is_some() && self.memory.purpose() != limits::Purpose::Rules;
+        let cpu = is_timed.then(CpuTime::default);
         Feeder {
             pool: self.pool.clone(),
             progress: self.progress.clone(),
@@ -115,16 +117,17 @@ impl Evaluator {
         let feeder = Feeder { narrows: true, ..self.feeder() };
         let fed = feeder.feed(plan, leaf, series).await?;
         let network_bytes = if self.store.has_tasks() { fed.chunk_bytes } else { 0 };
-        let trace = |cpu: CpuTime| TaskTrace {
+        let cpu = feeder.cpu.as_ref().map_or(Duration::ZERO, CpuTime::get);
+        let trace = |_| TaskTrace {
             matchers: plan.leaves()[leaf].matchers.clone(),
             place: Place::Here { reason: reason.to_owned() },
             sources: None,
             series: fed.workers.iter().map(LeafWorker::series_count).sum(),
             has_matched: fed.selected_series > 0,
             duration: began.elapsed(),
-            cost: TaskCost { cpu: cpu.get(), network_bytes, ..TaskCost::default() },
+            cost: TaskCost { cpu, network_bytes, ..TaskCost::default() },
         };
-        let tasks = feeder.cpu.map(trace).into_iter().collect();
+        let tasks = self.trace.iter().map(trace).collect();
         Ok(EvaluatedLeaf { workers: fed.workers, missing: fed.missing, tasks, has_only_floats: fed.has_only_floats })
     }
 
@@ -214,11 +217,14 @@ impl Evaluator {
         let fed = feeder.feed(plan, leaf, Selection::merged(selections)).await?;
         evaluated.workers.extend(fed.workers);
         evaluated.missing.add_all(&fed.missing);
-        let Some(cpu) = feeder.cpu else { return Ok(()) };
+        if self.trace.is_none() {
+            return Ok(());
+        }
+        let cpu = feeder.cpu.as_ref().map_or(Duration::ZERO, CpuTime::get);
         for ((task, reason), counted) in declined.into_iter().zip(counts) {
             let network_bytes = counted.1.load(Ordering::Relaxed);
             let series = usize::try_from(counted.0.load(Ordering::Relaxed)).unwrap_or(usize::MAX);
-            let cpu = cpu.get().mul_f64(network_bytes as f64 / fed.chunk_bytes.max(1) as f64);
+            let cpu = cpu.mul_f64(network_bytes as f64 / fed.chunk_bytes.max(1) as f64);
             evaluated.tasks.push(TaskTrace {
                 matchers: plan.leaves()[leaf].matchers.clone(),
                 place: Place::Here { reason },
