@@ -60,6 +60,7 @@ const OWN_CRATES: &[&str] = &[
     "prometheus_import",
     "querier",
     "raft",
+    "relay",
     "remote_write_sender",
     "rule_runner",
     "ruler",
