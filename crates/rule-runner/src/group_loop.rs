@@ -117,6 +117,8 @@ pub(crate) struct GroupLoop {
     delay: i64,
     /// What the templates of the current evaluation may still take.
     template_steps_left: usize,
+    /// Whether the previous owner has written the samples of the current evaluation.
+    is_repeating: bool,
     pace: Pace,
     blind: BlindGroup,
     gaps: GroupGaps,
@@ -188,6 +190,7 @@ impl GroupLoop {
             stop,
             delay: 0,
             template_steps_left: 0,
+            is_repeating: false,
         }
     }
 
@@ -327,8 +330,9 @@ impl GroupLoop {
         let interval = self.group.definition().interval;
         let started = self.shared.now();
         let oldest = started - self.shared.catch_up_max() + interval;
-        // Recording rules first repeat the last evaluation. That writes the same samples again, and shows which series
-        // have to end when they vanish. The clock of the previous owner may be ahead.
+        // Recording rules first repeat the last evaluation. That shows which series have to end when they vanish. It
+        // writes nothing: a rule that reads itself or a later rule would get other values than the first time.
+        // The clock of the previous owner may be ahead.
         let mut at = schedule.last(last.max(oldest).min(started + interval));
         let mut evaluated = 0_u64;
         let mut missed = 0;
@@ -337,9 +341,11 @@ impl GroupLoop {
             let scope = Scope { alerts: at > last && !started.is_past(at, MISSED_ALERTS_MAX), notifies: at >= newest };
             let began = self.shared.now();
             // The first time is before the last evaluation if the group had another interval.
+            self.is_repeating = at == last;
             if *self.stop.borrow() || at >= last && !self.evaluate(Slot { at, missed }, scope).await {
                 return None;
             }
+            self.is_repeating = false;
             self.record_pace(at, began);
             if self.grid().after(at, interval) > started || at >= newest {
                 self.delay = if at > newest { 0 } else { self.shared.now().since(started) };
@@ -645,7 +651,7 @@ impl GroupLoop {
         for selector in self.shared_selectors.iter().filter(is_changed) {
             self.shared_reads.forget(&selector.matchers);
         }
-        if writes.iter().all(|write| write.samples.is_empty() && write.ended.is_empty()) {
+        if self.is_repeating || writes.iter().all(|write| write.samples.is_empty() && write.ended.is_empty()) {
             writes.into_iter().for_each(|write| self.group.written(write, Vec::new()));
             return;
         }

@@ -552,3 +552,22 @@ async fn a_ruler_that_is_cut_off_from_the_storage_gives_up_its_groups_even_to_on
         compare("alerts", 1, &alerts, &simulated.sent.lock().unwrap());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_next_owner_adds_no_sample_to_the_last_evaluation() {
+    let rules = "[{record: late, expr: early}, {record: early, expr: 'vector(1)'}]";
+    let text = format!("groups: [{{name: g, interval: 1m, rules: {rules}}}]");
+    let simulated = SimulatedCluster::with(1, SERIES, load("r.yml", &text, &LoadOptions::default()).unwrap().groups);
+    let first_owner = start(&simulated, "a");
+    while simulated.written.lock().unwrap().is_empty() {
+        sleep(Duration::from_secs(1)).await;
+    }
+    sleep(Duration::from_secs(5)).await;
+    let first_evaluation = simulated.written.lock().unwrap().clone();
+    drop(first_owner);
+    let _next_owner = start(&simulated, "a");
+    sleep(Duration::from_secs(30)).await;
+    assert_eq!(*simulated.written.lock().unwrap(), first_evaluation);
+    sleep(Duration::from_secs(30)).await;
+    assert_eq!(simulated.written.lock().unwrap().len(), 3);
+}
