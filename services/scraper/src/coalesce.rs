@@ -144,7 +144,7 @@ pub(crate) async fn write(shared: &Shared, scrapes: &[Scrape], deadline: Instant
     for attempt in 1..=WRITE_ATTEMPTS_MAX {
         let epoch = shared.writer.epoch();
         // Cancel-safe because a write that timed out is not reported as stored.
-        let write = shared.writer.write(&first.tenant, &source, process::clock::now());
+        let write = shared.writer.write(&first.tenant, &source, (shared.clock)());
         match tokio::time::timeout_at(deadline, write).await {
             Ok(Ok(outcome)) => {
                 shared.metrics.writes.inc();

@@ -22,7 +22,7 @@ pub(crate) async fn run(ended: Arc<ScrapeLoop>, last: Option<TimestampMs>) {
     let interval = ended.schedule.interval();
     let stale_at = last + interval;
     let due = stale_at + interval + model::DurationMs(interval.0 / 10);
-    tokio::time::sleep((due - process::clock::now()).to_std()).await;
+    tokio::time::sleep((due - (ended.shared.clock)()).to_std()).await;
     // The target may have come back or changed, and now belong to another scraper.
     if ended.shared.remote_targets.has(&ended.tenant, &ended.target.labels) {
         return;

@@ -217,7 +217,7 @@ impl Pool {
     /// while.
     fn hand_over(&mut self, running: RunningTarget) {
         let scrape_loop = &running.scrape_loop;
-        let last = self.shared.overlap.last_tick_max(process::clock::now(), scrape_loop.schedule.interval());
+        let last = self.shared.overlap.last_tick_max((self.shared.clock)(), scrape_loop.schedule.interval());
         scrape_loop.stop.send_replace(Stop::After(last));
         self.shared.metrics.handed_over_targets.inc();
         self.handed_over.insert(scrape_loop.target.hash, running);

@@ -47,6 +47,7 @@ const MIXED_LISTED_MIN: DurationMs = DurationMs::mins(1);
 /// State that all loops of a scraper share.
 pub(crate) struct Shared {
     pub(crate) writer: Arc<Writer>,
+    pub(crate) clock: process::clock::Clock,
     pub(crate) owners: JobOwners,
     pub(crate) metrics: ScraperMetrics,
     pub(crate) loops: Loops,
@@ -187,18 +188,18 @@ impl ScrapeLoop {
         let mut expected_bytes = 0;
         let intervals = self.shared.metrics.intervals(&self.schedule.interval().to_string());
         loop {
-            let now = process::clock::now();
+            let now = (self.shared.clock)();
             let tick = self.schedule.next(last, now);
             tokio::select! {
                 biased;
                 // Cancel-safe because only time and a flag are awaited.
                 _ = stop.wait_for(|stop| stop.ends_before(tick)) => return last,
-                is_time = sleep_until(tick, process::clock::now) => if !is_time { continue },
+                is_time = sleep_until(tick, &*self.shared.clock) => if !is_time { continue },
             }
             if let Some(last) = last_started.replace(Instant::now()) {
                 intervals.observe(last.elapsed().as_secs_f64());
             }
-            let started = process::clock::now();
+            let started = (self.shared.clock)();
             let tick = self.schedule.actual_tick(tick, started);
             self.count_missed(last, tick);
             let at = self.schedule.timestamp(tick, started);
@@ -343,7 +344,7 @@ impl ScrapeLoop {
             debug!(target = %self.shown_url(), %problem, "fallback format used");
         }
         let format = choice.format;
-        let admission = self.shared.writer.admission(process::clock::now());
+        let admission = self.shared.writer.admission((self.shared.clock)());
         let is_large = response.bytes.len() > INLINE_BODY_BYTES_MAX;
         let work = {
             let this = self.clone();

@@ -166,6 +166,7 @@ impl Scraper {
         metrics.sharing_scrapers.set(i64::try_from(share.scrapers()).unwrap_or(i64::MAX));
         let shared = Shared {
             writer,
+            clock: process.clock.clone(),
             owners: JobOwners::new(process_settings.tenants.clone(), map),
             metrics,
             loops: Loops::default(),

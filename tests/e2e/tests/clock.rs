@@ -13,7 +13,7 @@ use harness::now_ms;
 const HOUR: i64 = 3600;
 
 /// Sets the clock of processes that use this file, in seconds ahead of the machine's clock.
-fn set_ahead(file: &Path, seconds: i64) -> Result<()> {
+pub(crate) fn set_ahead(file: &Path, seconds: i64) -> Result<()> {
     // Atomically: the process reads the file whenever it reads the clock.
     let unfinished = file.with_extension("new");
     std::fs::write(&unfinished, format!("{seconds:+}"))?;

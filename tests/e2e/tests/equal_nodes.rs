@@ -9,10 +9,11 @@ use e2e::alertmanager::Alertmanager;
 use e2e::cluster::{Cluster, PATIENCE};
 use e2e::fake_server::{self, Page};
 use e2e::write::{self, Series};
-use e2e::{process, wait};
+use e2e::{peer, process, wait};
 use harness::{Client, free_address, now_ms};
 use rig::node::control_plane_flag;
 
+use crate::clock::set_ahead;
 use crate::cluster_tls::{Authority, write_files};
 
 const NODES: [&str; 3] = ["all-1", "all-2", "all-3"];
@@ -319,4 +320,28 @@ fn name_and_zone_are_those_of_the_host_and_stay_with_the_directory_and_a_bucket_
     let (name, zone, _) = start_unnamed(&mut cluster)?;
     ensure!(name == "all-1" && zone == "host.all-1", "{name} in {zone}");
     Ok(())
+}
+
+#[test]
+fn a_node_whose_clock_jumps_ahead_scrapes_by_the_time_of_the_others() -> Result<()> {
+    let Some(library) = peer::find("LIBFAKETIME")? else { return Ok(()) };
+    let folder = tempfile::tempdir()?;
+    let (mut cluster, _alertmanager) = monitoring(folder.path())?;
+    let clock = folder.path().join("clock-offset");
+    set_ahead(&clock, 0)?;
+    let mut command = process::command(cluster.program());
+    command.args(cluster.node("all-3").arguments(cluster.control_plane())).args(&cluster.flags);
+    command.env("LD_PRELOAD", &library).env("FAKETIME_TIMESTAMP_FILE", &clock);
+    command.env("FAKETIME_NO_CACHE", "1").env("DONT_FAKE_MONOTONIC", "1");
+    cluster.launch_command("all-3", command)?;
+    cluster.launch("all-1")?;
+    cluster.launch("all-2")?;
+    NODES.iter().try_for_each(|name| cluster.until_repaired(name))?;
+    until_scraped(&cluster, "all-1")?;
+
+    set_ahead(&clock, 6 * 3600)?;
+    cluster.until_says("all-1", "NarthexClockWrong")?;
+    // A node that has just joined shares its targets with their last scraper.
+    (0..3).try_for_each(|_| until_scraped(&cluster, "all-1"))?;
+    cluster.until_number("all-1", "absent_over_time(x[6h] offset -7h)", 1.0)
 }

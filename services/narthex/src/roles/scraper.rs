@@ -49,7 +49,10 @@ pub(super) async fn add(node: &mut Node, flags: &ScraperFlags) -> anyhow::Result
     let sharing = ShareInputs { me: node.own.replica.node.clone(), map: node.map.clone() };
     let settings = node.scraper_settings(&flags.kubernetes).await?;
     let limits = scraper_limits(&node.process.memory);
-    let scraper = Scraper::of_cluster(node.writer(), settings, limits, &node.process, sharing);
+    // A clock that is ahead would put samples into the future, and then destinations of remote write refuse the present.
+    let clock = node.clock.clone();
+    let process = process::Process { clock: Arc::new(move || clock.now()), ..node.process.clone() };
+    let scraper = Scraper::of_cluster(node.writer(), settings, limits, &process, sharing);
     let scraper = Arc::new(scraper.context("start the scraper")?);
     node.reload(|reloaders| reloaders.with("scrape_configs", scraper.clone()));
     node.parts.services.add_service(ScraperService::server(node.own.clone(), scraper.clone()));
