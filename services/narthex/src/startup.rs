@@ -41,9 +41,21 @@ pub(crate) fn block_on(work: impl Future<Output = anyhow::Result<()>>) -> anyhow
         .build()
         .context("start runtime")?;
     let result = runtime.block_on(work);
-    // A write that still waits for replicas blocks a thread, but its client is gone.
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        if !is_cancellation(panic.payload()) {
+            report(panic);
+        }
+    }));
+    // A write that still waits for replicas blocks a thread, but its client is gone. So does a read of the bucket.
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     result
+}
+
+/// When a runtime shuts down, Tokio unwinds the blocking threads that wait for its timers. That is no fault.
+fn is_cancellation(payload: &dyn std::any::Any) -> bool {
+    let text = payload.downcast_ref::<String>().map(String::as_str).or(payload.downcast_ref::<&str>().copied());
+    text.is_some_and(|text| text.contains("it is being shutdown"))
 }
 
 /// Bound addresses of HTTP. Connections wait until they are served.
@@ -201,5 +213,21 @@ pub(crate) async fn stop_signal() -> anyhow::Result<()> {
         // Cancel-safe because both only wait.
         interrupted = tokio::signal::ctrl_c() => Ok(interrupted?),
         _ = terminate.recv() => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_thread_that_waits_for_a_timer_at_the_shutdown_counts_as_cancelled() {
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let handle = runtime.handle().clone();
+        let waiting =
+            std::thread::spawn(move || handle.block_on(async { tokio::time::sleep(Duration::from_hours(1)).await }));
+        drop(runtime);
+        assert!(is_cancellation(&*waiting.join().unwrap_err()));
+        assert!(!is_cancellation(&"index out of bounds"));
     }
 }
