@@ -1,14 +1,14 @@
 //! Divides samples into requests so that a sample that the store refuses costs no others.
 //!
 //! Prometheus refuses a whole request with 400 if one sample is older than the newest of its series, or than an hour.
-//! Samples that are likely to be refused get requests of their own. Any other refused request is sorted by time and
+//! Samples that are likely to be refused get requests of their own. Any other refused request is sorted as in the log and
 //! halved, until the refused samples are alone.
 //!
 //! Halving a request of which nothing is accepted takes two requests per sample, so a [`Budget`] limits it. Without
-//! budget, one series of the request's newest sample is tried first. If the store takes nothing of it, the older
-//! samples count as refused, too.
+//! budget, two series are tried first: that of the request's newest sample, and that of the sample that was logged last. If
+//! the store takes nothing of them, the other samples count as refused, too.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
 use crate::shard::QueueEntry;
@@ -157,31 +157,34 @@ impl Parts {
 
     /// The store has refused a part as a whole. Returns the samples that are not tried again.
     pub(crate) fn refused(&mut self, part: Part, budget: &mut Budget, now: Duration) -> Vec<QueueEntry> {
-        let Part { kind, mut samples, .. } = part;
+        let Part { kind, samples, .. } = part;
         if kind == Kind::Late || samples.iter().filter(|waiting| !waiting.is_exemplar()).count() < 2 {
             return samples;
         }
         let has_budget = budget.take(now);
         if !has_budget {
             // The newest sample of a probe decides about the whole request, so it is tried alone if need be.
-            let ends_probe = self.parts.front().is_some_and(|next| next.kind == Kind::AfterProbe);
+            let is_other_series = |next: &Part| next.samples[0].tag.key != samples[0].tag.key;
+            let ends_probe = kind == Kind::Probe && self.parts.front().is_some_and(is_other_series);
             let may_stay_whole = samples.len() <= UNSPLIT_SAMPLES_MAX && !ends_probe;
             if self.splits_without_budget >= SPLITS_WITHOUT_BUDGET_MAX && may_stay_whole {
                 return samples;
             }
             self.splits_without_budget += 1;
         }
-        // Stable, so that exemplars stay behind their samples.
-        samples.sort_by_key(|waiting| waiting.tag.at);
-        let newest = samples.last().map(|waiting| waiting.tag.key);
+        let samples = in_log_order(samples);
+        let newest = samples.iter().max_by_key(|waiting| waiting.tag.at).map(|waiting| waiting.tag.key);
         if has_budget || samples.iter().all(|waiting| Some(waiting.tag.key) == newest) {
             let (older, newer) = halves(samples);
             self.push_front(kind, newer);
             self.push_front(kind, older);
         } else {
-            let (probe, others) = samples.into_iter().partition(|waiting| Some(waiting.tag.key) == newest);
+            let last_logged = samples.last().map(|waiting| waiting.tag.key);
+            let (probe, others): (_, Vec<_>) = samples.into_iter().partition(|waiting| Some(waiting.tag.key) == newest);
+            let (lagging, others) = others.into_iter().partition(|waiting| Some(waiting.tag.key) == last_logged);
             self.is_probe_accepted = false;
             self.push_front(Kind::AfterProbe, others);
+            self.push_front(Kind::Probe, lagging);
             self.push_front(Kind::Probe, probe);
         }
         Vec::new()
@@ -192,6 +195,22 @@ impl Parts {
             self.parts.push_front(Part { kind, samples, is_repeated: true });
         }
     }
+}
+
+/// Sorts by record and then by time, and keeps the order of each series. An earlier sender has stopped at a place in the log,
+/// so what it has sent comes first, even if the timestamps of other series lag.
+fn in_log_order(samples: Vec<QueueEntry>) -> Vec<QueueEntry> {
+    let mut next_positions = HashMap::new();
+    let mut placed = Vec::with_capacity(samples.len());
+    for waiting in samples.into_iter().rev() {
+        let position = next_positions.entry(waiting.tag.key).or_insert(waiting.tag.position);
+        *position = waiting.tag.position.min(*position);
+        placed.push((*position, waiting));
+    }
+    placed.reverse();
+    // Stable, so that exemplars stay behind their samples.
+    placed.sort_by_key(|(position, waiting)| (*position, waiting.tag.at));
+    placed.into_iter().map(|(_, waiting)| waiting).collect()
 }
 
 /// Cuts in front of the middle sample, so never between a sample and its exemplar.

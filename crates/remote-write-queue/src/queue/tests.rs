@@ -277,6 +277,26 @@ fn repeated_history_costs_few_of_the_newer_samples_in_its_request() {
     assert!(store.requests.len() < 15_000, "{}", store.requests.len());
 }
 
+#[test]
+fn a_new_sender_without_budget_loses_no_samples_whose_timestamps_lag() {
+    const ROUNDS: i64 = 160;
+    for (series, sent_rounds) in [(60, 150), (60, 141), (200, 155), (200, 152), (500, 158)] {
+        let time = |key: u64, round: i64| if key < 6 { round - 80 } else { round };
+        let mut queue = queue("");
+        let newest = (0..series).map(|key| (key, time(key, sent_rounds))).collect();
+        let mut store = StrictStore { newest, ..StrictStore::default() };
+        for round in 1..=ROUNDS {
+            let items = |keys: std::ops::Range<u64>| keys.map(|key| item(key, time(key, round))).collect();
+            push(&mut queue, at(0), 2 * round.cast_unsigned() - 1, items(0..6));
+            push(&mut queue, at(0), 2 * round.cast_unsigned(), items(6..series));
+        }
+        queue.flush();
+        store.serve(&mut queue, at(0));
+        assert_eq!(store.stored as u64, series * (ROUNDS - sent_rounds).cast_unsigned(), "{series} {sent_rounds}");
+        assert!(store.requests.len() < 12_000, "{}", store.requests.len());
+    }
+}
+
 /// Sends 20 rounds of 2,000 series to a store that takes a sample twice, but no older one, and never takes 20 of the
 /// series. One more is refused for ten rounds. Returns the number of requests in each round.
 fn check_refused_series(keeps_valid_samples: bool, message: &str) -> Vec<usize> {
