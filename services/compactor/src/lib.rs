@@ -47,7 +47,7 @@ pub use copies::remove_deleted;
 pub use metrics::{BackupMetrics, Metrics};
 pub use policy::{BlockLocation, RetentionTooShort};
 pub use progress::{CurrentMerge, DamagedBlock, FormatReport, Progress, ProgressReport};
-pub use sharing::{chores_owner, task_owner, wait_for_cluster, wake_for_parquet};
+pub use sharing::{chores_owner, task_owner, wait_for_cluster, wake_on_changes};
 pub use state::{ControlPlane, ControlPlaneError, StateKeeper};
 
 #[cfg(test)]

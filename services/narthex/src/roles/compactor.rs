@@ -7,7 +7,7 @@ use clap::{Arg, Args};
 use cluster::{Command, NewRuleGroup, Role};
 use compactor::{
     BackupSource, Compactor, Config, ControlPlane, ControlPlaneError, Metrics, OwnRetention, Policy, Progress,
-    RetentionAgreement, StateKeeper, task_owner, wait_for_cluster, wake_for_parquet,
+    RetentionAgreement, StateKeeper, task_owner, wait_for_cluster, wake_on_changes,
 };
 use config::ByteSize;
 use deletions::Deletions;
@@ -174,7 +174,7 @@ pub(super) fn add(node: &mut Node, flags: &CompactorFlags) -> anyhow::Result<()>
         let wall_clock = Arc::new(process::clock::now);
         let keeper = StateKeeper::new(blocks.clone(), cluster.to_string(), map.clone(), rulers, wall_clock);
         keeper.report_to(&health);
-        tokio::spawn(wake_for_parquet(map.clone(), wake.clone()));
+        tokio::spawn(wake_on_changes(map.clone(), wake.clone()));
         let config = Config {
             blocks: blocks.clone(),
             scratch,
