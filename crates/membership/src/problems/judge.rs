@@ -55,7 +55,11 @@ fn sentence<'a>(shortcomings: impl Iterator<Item = &'a Shortcoming>) -> String {
 
 fn incomplete(short: &[Shortcoming]) -> Option<Problem> {
     let reasons = sentence(short.iter().filter(|one| one.group().is_none() && one.endangers()));
-    let advice = "Start more ingesters, in as many zones as the replication factor.";
+    let advice = if short.iter().any(|one| matches!(one, Shortcoming::TooFewZones { .. })) {
+        "Start ingesters in other zones. Nodes on one machine each need their own --cluster.zone."
+    } else {
+        "Start more ingesters, in as many zones as the replication factor."
+    };
     let description = format!("The cluster is not complete: {reasons}.");
     (!reasons.is_empty()).then(|| Problem::critical("NarthexClusterIncomplete", "", description, advice))
 }
