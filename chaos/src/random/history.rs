@@ -324,6 +324,9 @@ pub struct Pair {
     pub stored_ms: Vec<i64>,
     /// The owners that the status has shown, one after the other.
     pub owners: Vec<String>,
+    /// The start and end of each restart of a writer that is no fault of the schedule.
+    #[serde(default)]
+    pub restarts_ms: Vec<(i64, i64)>,
     /// The samples in the end, by labels. `None` without a complete answer.
     pub end: Option<BTreeMap<String, Vec<(i64, f64)>>>,
 }

@@ -296,9 +296,11 @@ impl Nodes<'_> {
     /// A compactor has a round every minute, and one when it starts. Nodes with all roles restart one after the other.
     pub(super) fn restart_compactors(&mut self) -> Result<()> {
         for name in self.names(Role::Compactor) {
+            let began_ms = now_ms();
             self.stop(&name)?;
             self.switch_on(&name);
             if self.run.equal_nodes.is_some() {
+                self.recorder.lock().pair.restarts_ms.push((began_ms, now_ms()));
                 self.wait_for("a restart", |nodes| Ok(nodes.nodes[&name].state == State::On))?;
                 self.wait_until_recovered()?;
             }

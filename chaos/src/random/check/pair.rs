@@ -18,8 +18,10 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
     };
     let present: BTreeSet<i64> = samples.iter().map(|sample| sample.0).collect();
     let is_excused = |at_ms: i64| {
-        let is_near = |fault: &&Fault| fault.began_ms - MARGIN_MS <= at_ms && at_ms - MARGIN_MS <= fault.ended_ms;
-        history.faults.iter().filter(is_near).any(delays_news)
+        let faults = history.faults.iter().filter(|fault| delays_news(fault));
+        let mut times =
+            faults.map(|fault| (fault.began_ms, fault.ended_ms)).chain(history.pair.restarts_ms.iter().copied());
+        times.any(|(began_ms, ended_ms)| began_ms - MARGIN_MS <= at_ms && at_ms - MARGIN_MS <= ended_ms)
     };
     let steps = || samples.windows(2).map(|two| (two[0], two[1])).filter(|(_, next)| !is_excused(next.0));
     let copies = steps().filter(|(one, next)| next.0 - one.0 < PAIR_STEP_MS);

@@ -137,6 +137,7 @@ fn correct() -> History {
         pair: Pair {
             stored_ms: vec![at(60), at(61)],
             owners: vec!["a".to_owned(), "b".to_owned()],
+            restarts_ms: Vec::new(),
             end: Some([("{}".to_owned(), vec![(at(60), 1.0), (at(61), 2.0), (at(62) + 500, 3.0)])].into()),
         },
         format_switches: 0,
@@ -422,6 +423,10 @@ fn a_second_copy_a_reset_and_a_lost_sample_of_the_pair_are_found() {
     check("", "", |h| {
         second_copy(h);
         h.faults.push(fault(Kind::Kill, &["distributor-1"], &[], (61, 62)));
+    });
+    check("", "", |h| {
+        second_copy(h);
+        h.pair.restarts_ms.push((at(61), at(62)));
     });
     check("pair", "1 samples are a counter reset", |h| pair_samples(h)[2].1 = 0.0);
     check("pair", "1 samples are lost", |h| pair_samples(h).retain(|sample| sample.0 != at(61)));
