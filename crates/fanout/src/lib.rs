@@ -18,6 +18,7 @@
 mod cardinality;
 mod cluster;
 mod divide;
+mod dropped;
 mod extras;
 mod few;
 mod gather;

@@ -7,10 +7,11 @@ use model::{TenantId, TimeRange};
 use replication::Entry;
 use replication::manifest::BlockName;
 use replication::replica::ReadReply;
-use role_api::{Answer, LabelRequest, Member, Store};
+use role_api::{Answer, LabelRequest, Member, SelectReply, Store};
 use storage::{SelectError, SelectRequest, SeriesBatch};
 
 use crate::cluster::Shared;
+use crate::dropped::without_dropped;
 
 /// The reply of a replica, and the replies of the peers for which it answers, too.
 pub(crate) type Replies = (ReadReply, Vec<(ReplicaId, ReadReply)>);
@@ -66,7 +67,12 @@ impl Request for Select {
     fn send_to_member(&self, member: &dyn Member, entry: Entry, alone: bool) -> Answer<(Replies, Self::Part)> {
         let request = self.0.clone();
         let answer = if alone { member.select_alone(entry, request) } else { member.select(entry, request) };
-        answer.map_ok(|selected| ((selected.reply, selected.vouched), selected.series)).boxed()
+        let samples = self.0.samples;
+        let split = move |SelectReply { reply, vouched, series }| {
+            let series = without_dropped(series, &reply, samples);
+            ((reply, vouched), series)
+        };
+        answer.map_ok(split).boxed()
     }
 
     fn send_to_store(&self, store: &dyn Store, blocks: Vec<BlockName>) -> Answer<(Vec<BlockName>, Self::Part)> {

@@ -2,6 +2,7 @@
 //! reported as missing.
 
 mod down;
+mod dropped;
 mod fake_cluster;
 mod latency;
 mod outdated_map;

@@ -123,6 +123,8 @@ pub(crate) struct FakeCluster {
     pub(crate) control: State,
     /// Whether ranges are closed and dropped while requests are in progress.
     pub(crate) moves: bool,
+    /// Whether members still return the samples of dropped ranges.
+    pub(crate) returns_dropped: bool,
     pub(crate) next_block: BlockName,
     pub(crate) calls: BTreeMap<String, usize>,
 }
@@ -186,6 +188,7 @@ impl FakeCluster {
             stores: BTreeMap::new(),
             control: State::default(),
             moves: false,
+            returns_dropped: false,
             next_block: 1,
             calls: BTreeMap::new(),
         };
@@ -473,6 +476,7 @@ fn current_reply(
 ) -> (ReadReply, Vec<SeriesBatch>) {
     let mut fake_cluster = fake.fake_cluster.lock();
     fake_cluster.advance(id, replica);
+    let returns_dropped = fake_cluster.returns_dropped;
     let group = fake_cluster.groups.get_mut(&id).unwrap();
     let generation = entry.newest().number;
     if group.entry.newest().number > generation {
@@ -486,7 +490,7 @@ fn current_reply(
         dropped: named.map(|number| (start_of(number), name(number))).collect(),
         watermark: start_of(member.watermark),
     };
-    (reply, batches(&member.held, range, |ts| number_of(ts) >= member.dropped))
+    (reply, batches(&member.held, range, |ts| returns_dropped || number_of(ts) >= member.dropped))
 }
 
 /// The replies of the members that vouch for `replica`, which then holds their samples as well. Sometimes none answers
