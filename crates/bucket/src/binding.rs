@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use disk::{Disk, RealDisk};
 use futures::future::BoxFuture;
 use health::Problem;
 use model::{DurationMs, TimeRange, TimestampMs};
@@ -187,7 +188,7 @@ impl Binding {
             let mut saved = inner.saved.lock();
             let record = inner.state.lock().record.clone();
             if *saved != record {
-                data_dir::write_durably(&inner.storage, &inner.storage.join(FILE), &serde_json::to_string(&record)?)?;
+                RealDisk.replace(&inner.storage.join(FILE), &serde_json::to_vec(&record)?)?;
                 *saved = record;
             }
             Ok(())

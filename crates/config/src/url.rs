@@ -3,6 +3,9 @@
 use std::fmt;
 use std::net::Ipv6Addr;
 
+use model::percent::{IN_PATH, RESERVED, without};
+use percent_encoding::{AsciiSet, percent_encode};
+
 use crate::go;
 use crate::secrets::{IN_URL, without_possible_secrets, without_secrets};
 use crate::yaml::record::Paths;
@@ -340,30 +343,23 @@ fn check_port(port: &str) -> Result<(), String> {
 
 /// Whether Go percent-encodes this byte.
 fn needs_escape(b: u8, part: Part) -> bool {
-    if b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.' | b'~') {
-        return false;
+    percent_encode(&[b], escaped_in(part)).next().is_some_and(|written| written.len() > 1)
+}
+
+fn escaped_in(part: Part) -> &'static AsciiSet {
+    match part {
+        Part::Host | Part::Zone => const { &without(RESERVED, b"!$&'()*+,;=:[]<>\"") },
+        Part::Path => &IN_PATH,
+        Part::User => const { &without(RESERVED, b"$&+,;=") },
+        Part::Fragment => const { &without(RESERVED, b"$&+,/:;=?@!()*") },
     }
-    let plain: &[u8] = match part {
-        Part::Host | Part::Zone => b"!$&'()*+,;=:[]<>\"",
-        Part::Path => b"$&+,/:;=@",
-        Part::User => b"$&+,;=",
-        Part::Fragment => b"$&+,/:;=?@!()*",
-    };
-    !plain.contains(&b)
 }
 
 fn escape(bytes: &[u8], part: Part) -> String {
-    let mut out = String::with_capacity(bytes.len());
-    for b in bytes {
-        if needs_escape(*b, part) {
-            out.push_str(&format!("%{b:02X}"));
-        } else {
-            out.push(char::from(*b));
-        }
-    }
-    out
+    percent_encode(bytes, escaped_in(part)).collect()
 }
 
+/// Has Go's rules for escapes in hosts and zones, and reports the first fault of any kind.
 fn unescape(text: &str, part: Part) -> Result<Vec<u8>, String> {
     let bytes = text.as_bytes();
     let mut out = Vec::with_capacity(bytes.len());

@@ -10,7 +10,7 @@ pub mod unsynced;
 use std::io;
 use std::path::{Path, PathBuf};
 
-pub use lock::{DataDir, write_durably};
+pub use lock::DataDir;
 pub use owner::{NODE_FOLDER, claim_for_cluster, claim_for_node, claim_for_role};
 pub use quarantine::{quarantine, retire};
 pub use settled_time::SettledTime;

@@ -1,10 +1,10 @@
 //! The lock of the data directory, and its incarnation, a random number that is created with it.
 
 use std::fs::{self, File, TryLockError};
-use std::io::Write;
 use std::path::Path;
 
 use cluster::Incarnation;
+use disk::{Disk, RealDisk};
 
 use crate::Error;
 
@@ -43,21 +43,11 @@ fn incarnation(path: &Path) -> Result<Incarnation, Error> {
             // The directory may be new. Its parent may be unreadable, but then this user has not created it.
             drop(File::open(path.join("..")).and_then(|parent| parent.sync_all()));
             let new = Incarnation(rand::random());
-            write_durably(path, &file, &format!("{:016x}\n", new.0)).map_err(Error::io("write", &file))?;
+            RealDisk.replace(&file, format!("{:016x}\n", new.0).as_bytes()).map_err(Error::io("write", &file))?;
             Ok(new)
         }
         Err(e) => Err(e).map_err(Error::io("read", &file)),
     }
-}
-
-/// Replaces a small file atomically.
-pub fn write_durably(folder: &Path, file: &Path, text: &str) -> std::io::Result<()> {
-    let unfinished = file.with_extension("tmp");
-    let mut f = File::create(&unfinished)?;
-    f.write_all(text.as_bytes())?;
-    f.sync_all()?;
-    fs::rename(&unfinished, file)?;
-    File::open(folder)?.sync_all()
 }
 
 fn has_entries(folder: &Path) -> Result<bool, Error> {

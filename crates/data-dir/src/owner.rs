@@ -4,8 +4,9 @@
 use std::path::{Path, PathBuf};
 
 use cluster::ClusterId;
+use disk::{Disk, RealDisk};
 
-use crate::{Error, write_durably};
+use crate::Error;
 
 /// Has the subcommand, and after a space the cluster of the samples.
 const FILE: &str = "owner";
@@ -79,7 +80,7 @@ fn read(storage: &Path) -> Result<(String, String), Error> {
 
 fn write(storage: &Path, line: &str) -> Result<(), Error> {
     let file = storage.join(FILE);
-    write_durably(storage, &file, &format!("{line}\n")).map_err(Error::io("write", &file))
+    RealDisk.replace(&file, format!("{line}\n").as_bytes()).map_err(Error::io("write", &file))
 }
 
 #[cfg(test)]

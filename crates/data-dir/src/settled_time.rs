@@ -108,6 +108,7 @@ impl SettledTime {
         }
     }
 
+    /// Unlike [`disk::Disk::replace`], it does not sync: the times of the log stand in for a lost file.
     fn write(&self) -> std::io::Result<()> {
         let unfinished = self.file.with_extension("tmp");
         std::fs::write(&unfinished, format!("{}\n", self.now()))?;

@@ -9,7 +9,9 @@ use std::io;
 use std::path::Path;
 use std::process::Command;
 
-use crate::{Error, write_durably};
+use disk::{Disk, RealDisk};
+
+use crate::Error;
 
 const FILE: &str = "unsynced";
 
@@ -48,7 +50,7 @@ pub fn may_be_lost(storage: &Path, boot_id: &str) -> Result<bool, Error> {
 /// To be called before the log is opened.
 pub fn mark(storage: &Path, boot_id: &str) -> Result<(), Error> {
     let path = storage.join(FILE);
-    write_durably(storage, &path, &format!("{boot_id}\n")).map_err(Error::io("write", &path))
+    RealDisk.replace(&path, format!("{boot_id}\n").as_bytes()).map_err(Error::io("write", &path))
 }
 
 /// To be called when the log is synced or the directory is in quarantine.

@@ -1,46 +1,28 @@
 //! Queries of URLs.
 
-use std::fmt::Write;
+use model::percent::escape;
 
 /// `?a=b&c=d`, escaped; nothing if there are no pairs.
 pub(crate) fn query<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
     let mut out = String::new();
     for (name, value) in pairs {
         out.push(if out.is_empty() { '?' } else { '&' });
-        escape(name, &mut out);
+        out.push_str(&escape(name));
         out.push('=');
-        escape(value, &mut out);
+        out.push_str(&escape(value));
     }
     out
 }
 
 /// A path of several parts, escaped.
 pub(crate) fn path(text: &str) -> String {
-    let mut out = String::new();
-    for (at, part) in text.split('/').enumerate() {
-        if at > 0 {
-            out.push('/');
-        }
-        escape(part, &mut out);
-    }
-    out
+    Vec::from_iter(text.split('/').map(escape)).join("/")
 }
 
 /// Splits a URL before its path. The second part is empty or starts with a slash.
 pub(crate) fn split_at_path(url: &str) -> (&str, &str) {
     let host = url.find("://").map_or(0, |scheme_end| scheme_end + 3);
     url.split_at(url[host..].find('/').map_or(url.len(), |length| host + length))
-}
-
-/// Escapes everything that has a meaning somewhere in a URL.
-fn escape(text: &str, out: &mut String) {
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte) {
-            out.push(char::from(byte));
-        } else {
-            write!(out, "%{byte:02X}").expect("a String takes every write");
-        }
-    }
 }
 
 #[cfg(test)]

@@ -43,7 +43,17 @@ pub trait Disk: Send + Sync + 'static {
     /// all its synced files.
     fn create_dir_durably(&self, path: &Path) -> io::Result<()> {
         self.create_dir_all(path)?;
-        self.sync_dir(path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new(".")))
+        self.sync_dir(folder_of(path))
+    }
+
+    /// Replaces a small file, so that a crash leaves the old or the new one. It is durable when this returns.
+    fn replace(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
+        let unfinished = path.with_added_extension("tmp");
+        let file = self.create(&unfinished)?;
+        file.write_at(bytes, 0)?;
+        file.sync()?;
+        self.rename(&unfinished, path)?;
+        self.sync_dir(folder_of(path))
     }
 
     /// Gives the contents of a finished file a second name, which must not exist. They are durable under that name
@@ -94,6 +104,10 @@ pub trait File: Send + Sync {
     fn drop_resident(&self) -> io::Result<()> {
         Ok(())
     }
+}
+
+fn folder_of(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 /// Copies and syncs a file.

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use config::url::Url;
 use hyper::Uri;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use crate::connect::ConnectError;
 
@@ -12,6 +13,9 @@ const THIS_MACHINE: &str = "127.0.0.1";
 
 /// Prefix of an IPv6 zone in the user part of a [`Uri`].
 const ZONE: &str = "zone=";
+
+/// The bytes of a query that hyper rejects. Go sends them unchanged.
+const REJECTED_IN_QUERY: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>');
 
 /// Converts a URL for hyper: the host in ASCII, the query escaped, without user and password. Hyper's URLs have no IPv6
 /// zone, so the zone goes into the user part, where [`host`] finds it. Errors have the text of Go's client.
@@ -32,22 +36,10 @@ pub(crate) fn uri_of(url: &Url) -> Result<Uri, String> {
     };
     let port = url.port().map(|port| format!(":{port}")).unwrap_or_default();
     let path = if url.path().is_empty() { "/" } else { url.path() };
-    let query = url.query().map(|query| format!("?{}", escaped(query))).unwrap_or_default();
+    let query =
+        url.query().map(|query| format!("?{}", utf8_percent_encode(query, REJECTED_IN_QUERY))).unwrap_or_default();
     let text = format!("{}://{zone}{host}{port}{path}{query}", url.scheme());
     text.parse().map_err(|_| format!("{host:?} is not a valid host name"))
-}
-
-/// Escapes the bytes of a query that hyper rejects. Go sends them unchanged.
-fn escaped(query: &str) -> String {
-    let mut out = String::with_capacity(query.len());
-    for byte in query.bytes() {
-        if byte.is_ascii_graphic() && !matches!(byte, b'"' | b'<' | b'>') {
-            out.push(char::from(byte));
-        } else {
-            out.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    out
 }
 
 /// The host to resolve, without brackets and with its zone.

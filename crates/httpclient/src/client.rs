@@ -20,6 +20,7 @@ use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::capture_connection;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
+use percent_encoding::{AsciiSet, percent_encode};
 use tower::util::BoxCloneSyncService;
 
 use crate::address::{host_and_port, uri_of};
@@ -530,8 +531,7 @@ fn go_name(method: &Method) -> String {
 
 /// A `Location`. As in Go, bytes that are not UTF-8 are escaped one by one.
 pub(crate) fn as_utf8(location: &[u8]) -> Cow<'_, str> {
-    let escaped = |byte: &u8| if byte.is_ascii() { char::from(*byte).to_string() } else { format!("%{byte:02X}") };
-    std::str::from_utf8(location).map_or_else(|_| location.iter().map(escaped).collect(), Cow::Borrowed)
+    std::str::from_utf8(location).map_or_else(|_| percent_encode(location, &AsciiSet::EMPTY).into(), Cow::Borrowed)
 }
 
 /// Standard base64 with padding.

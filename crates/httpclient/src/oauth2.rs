@@ -9,6 +9,7 @@ use config::http_client::{OAuth2, OAuth2Token};
 use futures::future::BoxFuture;
 use hyper::Method;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
+use model::percent::{escape_query, unescape_query};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -104,12 +105,12 @@ impl Tokens {
         match credentials {
             Credentials::InBody => form.extend([("client_id", client_id.as_str()), ("client_secret", secret)]),
             Credentials::InHeader => {
-                let pair = format!("{}:{}", form_encoded(client_id), form_encoded(secret));
+                let pair = format!("{}:{}", escape_query(client_id), escape_query(secret));
                 let basic = format!("Basic {}", base64(pair.as_bytes()));
                 headers.insert(AUTHORIZATION, sensitive(&basic)?);
             }
         }
-        let pairs = form.iter().map(|(name, value)| format!("{}={}", form_encoded(name), form_encoded(value)));
+        let pairs = form.iter().map(|(name, value)| format!("{}={}", escape_query(name), escape_query(value)));
         let body = pairs.collect::<Vec<_>>().join("&");
         let response = self.client.send(Method::POST, token_url, &headers, Bytes::from(body)).await;
         let response = response.map_err(|e| e.to_string())?;
@@ -157,25 +158,8 @@ fn sensitive(text: &str) -> Result<HeaderValue, String> {
     Ok(value)
 }
 
-/// Encodes a part of a form.
-fn form_encoded(text: &str) -> String {
-    let encode = |byte: u8| match byte {
-        b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => char::from(byte).to_string(),
-        b' ' => "+".to_owned(),
-        _ => format!("%{byte:02X}"),
-    };
-    text.bytes().map(encode).collect()
-}
-
 fn form_decoded(text: &str) -> Option<String> {
-    let text = text.replace('+', " ");
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        bytes.push(u8::from_str_radix(part.get(..2)?, 16).ok()?);
-        bytes.extend_from_slice(&part.as_bytes()[2..]);
-    }
-    String::from_utf8(bytes).ok()
+    String::from_utf8(unescape_query(text.as_bytes()).ok()?).ok()
 }
 
 #[cfg(test)]

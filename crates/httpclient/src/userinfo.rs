@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use percent_encoding::percent_decode_str;
+
 use crate::client::base64;
 
 /// The position of user and password, without the `@` after them.
@@ -27,27 +29,8 @@ pub fn without_password(url: &str) -> String {
 /// Creates the header for basic authentication from `user:password` or a user.
 pub(crate) fn basic(user: &str) -> String {
     let (name, password) = user.split_once(':').unwrap_or((user, ""));
-    let text = [percent_decoded(name), percent_decoded(password)].join(&b':');
+    let text = [name, password].map(|part| Vec::from_iter(percent_decode_str(part))).join(&b':');
     format!("Basic {}", base64(&text))
-}
-
-fn percent_decoded(text: &str) -> Vec<u8> {
-    let mut out = Vec::new();
-    let mut rest = text.as_bytes();
-    while let Some((first, behind)) = rest.split_first() {
-        let hex = behind.get(..2).and_then(|h| u8::from_str_radix(str::from_utf8(h).ok()?, 16).ok());
-        match (first, hex) {
-            (b'%', Some(byte)) => {
-                out.push(byte);
-                rest = &behind[2..];
-            }
-            _ => {
-                out.push(*first);
-                rest = behind;
-            }
-        }
-    }
-    out
 }
 
 #[cfg(test)]

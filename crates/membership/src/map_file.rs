@@ -4,12 +4,13 @@
 //! control plane was known to have the map (8 bytes, milliseconds since the epoch), and the map in the layout of
 //! `cluster`. The file is replaced by renaming, so it is always complete.
 
-use std::fs::{self, File};
-use std::io::{self, Read as _, Write as _};
+use std::fs::File;
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use cluster::ClusterMap;
 use cluster::codec::{DecodeError, Decoder, Encoder};
+use disk::{Disk, RealDisk};
 use model::TimestampMs;
 
 use crate::serve::MAP_BYTES_MAX;
@@ -71,18 +72,9 @@ impl MapFile {
 
     /// Replaces the map. It is durable when this returns.
     pub fn save(&self, map: &ClusterMap, as_of: TimestampMs) -> Result<(), MapFileError> {
-        self.replace(&encode(map, as_of)).map_err(|source| MapFileError::Io { path: self.0.clone(), source })
-    }
-
-    fn replace(&self, bytes: &[u8]) -> io::Result<()> {
-        let unfinished = self.0.with_extension("tmp");
-        let mut file = File::create(&unfinished)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        drop(file);
-        fs::rename(&unfinished, &self.0)?;
-        let folder = self.0.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        File::open(folder)?.sync_all()
+        RealDisk
+            .replace(&self.0, &encode(map, as_of))
+            .map_err(|source| MapFileError::Io { path: self.0.clone(), source })
     }
 }
 
@@ -112,6 +104,8 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<(ClusterMap, TimestampMs), Box<dyn 
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use crate::held::tests::map;
 

@@ -1,4 +1,5 @@
-//! Times as Go writes and reads a `time.Time` in UTC: RFC 3339, with no more decimals than needed.
+//! The Gregorian calendar, and times as Go writes and reads a `time.Time` in UTC: RFC 3339, with no more decimals than
+//! needed.
 //!
 //! Source of the arithmetic: Howard Hinnant, "chrono-Compatible Low-Level Date Algorithms".
 
@@ -9,19 +10,66 @@ const DAY_MS: i64 = 86_400_000;
 /// A time that Go never set.
 pub const NEVER: &str = "0001-01-01T00:00:00Z";
 
+/// Days from 0000-03-01 to 1970-01-01. The arithmetic starts years in March, so that the leap day is their last day.
+const EPOCH_DAYS: i64 = 719_468;
+
+/// A day of the calendar.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Date {
+    /// The year before 1 is 0.
+    pub year: i64,
+    /// From 1 to 12.
+    pub month: i64,
+    /// From 1.
+    pub day: i64,
+}
+
+impl Date {
+    /// The date this many days after 1970-01-01.
+    pub fn of_days(days: i64) -> Date {
+        let era = (days + EPOCH_DAYS).div_euclid(146_097);
+        let of_era = (days + EPOCH_DAYS).rem_euclid(146_097);
+        let year_of_era = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
+        let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
+        let since_march = (5 * of_year + 2) / 153;
+        let day = of_year - (153 * since_march + 2) / 5 + 1;
+        let month = (since_march + 2) % 12 + 1;
+        Date { year: year_of_era + era * 400 + i64::from(month <= 2), month, day }
+    }
+
+    /// Days since 1970-01-01. Saturates for years that no timestamp reaches.
+    pub fn days(self) -> i64 {
+        let year = self.year.saturating_sub(i64::from(self.month <= 2));
+        let leap_days = year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);
+        let of_year = (153 * ((self.month + 9) % 12) + 2) / 5 + self.day - 1;
+        year.saturating_mul(365).saturating_add(leap_days + of_year - EPOCH_DAYS)
+    }
+
+    /// 28 to 31.
+    pub fn days_in_month(self) -> i64 {
+        match self.month {
+            2 if self.year % 4 == 0 && (self.year % 100 != 0 || self.year % 400 == 0) => 29,
+            2 => 28,
+            4 | 6 | 9 | 11 => 30,
+            _ => 31,
+        }
+    }
+
+    /// From 1.
+    pub fn day_of_year(self) -> i64 {
+        self.days() - Date { month: 1, day: 1, ..self }.days() + 1
+    }
+
+    /// 0 is Sunday.
+    pub fn day_of_week(self) -> i64 {
+        (self.days() + 4).rem_euclid(7)
+    }
+}
+
 /// `2023-11-14T22:20:00.25Z`
 pub fn format(at: TimestampMs) -> String {
-    let days = at.0.div_euclid(DAY_MS);
+    let Date { year, month, day } = Date::of_days(at.0.div_euclid(DAY_MS));
     let of_day = at.0.rem_euclid(DAY_MS);
-    let since = days + 719_468;
-    let era = since.div_euclid(146_097);
-    let of_era = since.rem_euclid(146_097);
-    let year_of_era = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * month + 2) / 5 + 1;
-    let month = if month < 10 { month + 3 } else { month - 9 };
-    let year = year_of_era + era * 400 + i64::from(month <= 2);
     let hour = of_day / 3_600_000;
     let minute = of_day / 60_000 % 60;
     let second = of_day / 1000 % 60;
@@ -74,11 +122,7 @@ pub fn parse(text: &str) -> Option<TimestampMs> {
         }
         _ => return None,
     };
-    let shifted = if month <= 2 { year - 1 } else { year };
-    let era = shifted.div_euclid(400);
-    let of_era = shifted.rem_euclid(400);
-    let of_year = (153 * (if month > 2 { month - 3 } else { month + 9 }) + 2) / 5 + day - 1;
-    let days = era * 146_097 + of_era * 365 + of_era / 4 - of_era / 100 + of_year - 719_468;
+    let days = Date { year, month, day }.days();
     Some(TimestampMs(days * DAY_MS + hour * 3_600_000 + minute * 60_000 + second * 1000 + ms))
 }
 

@@ -9,6 +9,7 @@ pub mod date;
 mod exemplar;
 #[doc(hidden)]
 pub mod fuzzing;
+mod go_bool;
 pub mod go_math;
 mod histogram;
 mod histogram_resolution;
@@ -19,6 +20,7 @@ mod label_order;
 mod labels;
 mod matcher;
 mod metadata;
+pub mod percent;
 pub mod quote;
 mod sample;
 mod sample_value;
@@ -26,6 +28,7 @@ pub mod scrape_protocol;
 mod time;
 
 pub use exemplar::{Exemplar, ExemplarSeries};
+pub use go_bool::parse_bool;
 pub use histogram::{
     Bucket, CombineOutcome, CounterResetHint, FloatHistogram, HistogramSum, MixedSchemas, Span, kahan, spans_match,
 };

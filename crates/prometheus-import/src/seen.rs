@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::Path;
 
-use data_dir::{Error as DirError, write_durably};
+use data_dir::Error as DirError;
+use disk::{Disk, RealDisk};
 use ulid::Ulid;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -72,7 +73,7 @@ impl ImportRecord {
         }
         let file = storage.join(FILE);
         let text: String = lines.into_iter().map(|line| line + "\n").collect();
-        write_durably(storage, &file, &text).map_err(DirError::io("write", &file))
+        RealDisk.replace(&file, text.as_bytes()).map_err(DirError::io("write", &file))
     }
 
     /// Forgets the blocks whose folders are gone, so that they are imported if they return. One that only cannot be

@@ -74,7 +74,7 @@ fn position(start: usize, query: &str) -> String {
 /// Formats whole seconds like Go's `time.RFC3339` in UTC.
 fn rfc3339(ms: i64) -> String {
     let seconds = ms / 1000;
-    let date = super::time::Date::of_unix(seconds);
+    let date = super::time::date_of(seconds);
     let of_day = seconds.rem_euclid(86_400);
     format!(
         "{:04}-{:02}-{:02}T{:02}:{:02}:{:02}Z",

@@ -1,16 +1,6 @@
 //! Calendar functions, in UTC.
 
-/// A day of the Gregorian calendar.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Date {
-    pub(crate) year: i64,
-    /// From 1.
-    pub(crate) month: i64,
-    /// From 1.
-    pub(crate) day: i64,
-    /// Days since 1970-01-01.
-    epoch_day: i64,
-}
+use model::date::Date;
 
 const DAY: u64 = 86_400;
 
@@ -22,44 +12,9 @@ fn absolute(seconds: i64) -> u64 {
     seconds.wrapping_add(UNIX_TO_ABSOLUTE).cast_unsigned()
 }
 
-impl Date {
-    /// The date of a Unix timestamp in seconds. Source: Howard Hinnant, "chrono-Compatible Low-Level Date
-    /// Algorithms", `civil_from_days`.
-    pub(crate) fn of_unix(seconds: i64) -> Date {
-        let epoch_day = (absolute(seconds) / DAY).cast_signed() - UNIX_TO_ABSOLUTE / DAY.cast_signed();
-        let z = epoch_day + 719_468;
-        let era = z.div_euclid(146_097);
-        let doe = z.rem_euclid(146_097);
-        let yoe = (doe - doe / 1460 + doe / 36_524 - doe / 146_096) / 365;
-        let doy = doe - (365 * yoe + yoe / 4 - yoe / 100);
-        let mp = (5 * doy + 2) / 153;
-        let day = doy - (153 * mp + 2) / 5 + 1;
-        let month = if mp < 10 { mp + 3 } else { mp - 9 };
-        let year = yoe + era * 400 + i64::from(month <= 2);
-        Date { year, month, day, epoch_day }
-    }
-
-    fn is_leap(self) -> bool {
-        self.year % 4 == 0 && (self.year % 100 != 0 || self.year % 400 == 0)
-    }
-
-    fn days_in_month(self) -> i64 {
-        match self.month {
-            2 => 28 + i64::from(self.is_leap()),
-            4 | 6 | 9 | 11 => 30,
-            _ => 31,
-        }
-    }
-
-    fn day_of_year(self) -> i64 {
-        const BEFORE: [i64; 12] = [0, 31, 59, 90, 120, 151, 181, 212, 243, 273, 304, 334];
-        let month = usize::try_from(self.month - 1).expect("months are 1 to 12");
-        BEFORE[month] + self.day + i64::from(self.month > 2 && self.is_leap())
-    }
-
-    fn day_of_week(self) -> i64 {
-        (self.epoch_day + 4).rem_euclid(7)
-    }
+/// The date of a Unix timestamp in seconds.
+pub(crate) fn date_of(seconds: i64) -> Date {
+    Date::of_days((absolute(seconds) / DAY).cast_signed() - UNIX_TO_ABSOLUTE / DAY.cast_signed())
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,7 +48,7 @@ impl TimeFn {
     #[expect(clippy::cast_precision_loss, reason = "calendar fields are small")]
     pub(crate) fn apply(self, seconds: f64) -> f64 {
         let seconds = to_i64(seconds);
-        let date = Date::of_unix(seconds);
+        let date = date_of(seconds);
         let of_day = (absolute(seconds) % DAY).cast_signed();
         let field = match self {
             TimeFn::Minute => of_day / 60 % 60,

@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use protowire::Malformed;
 
 use crate::error::{DecodeError, at_most};
@@ -82,21 +83,11 @@ pub fn take_frame<'a>(body: &mut &'a [u8]) -> Result<(bool, &'a [u8]), DecodeErr
 
 /// A text as `grpc-message` has it: all but printable ASCII is percent-encoded.
 pub fn escape(text: &str) -> String {
-    let is_plain = |byte: u8| (b' '..=b'~').contains(&byte) && byte != b'%';
-    text.bytes()
-        .map(|byte| if is_plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") })
-        .collect()
+    const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
+    utf8_percent_encode(text, ESCAPED).collect()
 }
 
 /// Keeps what is not a valid escape.
 pub fn unescape(header: &str) -> String {
-    let mut bytes = Vec::new();
-    let mut at = 0;
-    while let Some(byte) = header.as_bytes().get(at) {
-        let digits = header.get(at + 1..at + 3).filter(|_| *byte == b'%');
-        let escaped = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        bytes.push(escaped.unwrap_or(*byte));
-        at += if escaped.is_some() { 3 } else { 1 };
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
+    percent_decode_str(header).decode_utf8_lossy().into_owned()
 }

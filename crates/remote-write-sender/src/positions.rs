@@ -78,7 +78,6 @@ struct State {
 }
 
 const FILE: &str = "remote_write.json";
-const NEW_FILE: &str = "remote_write.json.tmp";
 
 impl Positions {
     /// Reads the file in `folder`, if it exists. Fails if it cannot be read or is damaged.
@@ -141,7 +140,7 @@ impl Positions {
             }
             Content { entries: state.entries.clone() }
         };
-        let written = self.write(&serde_json::to_vec(&content)?);
+        let written = self.disk.replace(&self.folder.join(FILE), &serde_json::to_vec(&content)?);
         let mut state = self.state.lock();
         state.has_changed |= written.is_err();
         state.failures_in_a_row = if written.is_err() { state.failures_in_a_row + 1 } else { 0 };
@@ -150,16 +149,6 @@ impl Positions {
 
     pub(crate) fn failures_in_a_row(&self) -> u64 {
         self.state.lock().failures_in_a_row
-    }
-
-    /// Replaces the file, so that a crash leaves the old or the new one.
-    fn write(&self, bytes: &[u8]) -> std::io::Result<()> {
-        let new = self.folder.join(NEW_FILE);
-        let file = self.disk.create(&new)?;
-        file.write_at(bytes, 0)?;
-        file.sync()?;
-        self.disk.rename(&new, &self.folder.join(FILE))?;
-        self.disk.sync_dir(&self.folder)
     }
 }
 

@@ -1,9 +1,9 @@
 //! Turns alerts into notifications.
 
-use std::fmt::Write;
 use std::sync::Arc;
 
 use model::DurationMs;
+use model::percent::escape_query;
 use rule_status::{Alert, AlertState, Notification, TimeNs};
 
 use crate::GroupStatus;
@@ -55,21 +55,6 @@ impl SendSettings<'_> {
     }
 
     fn generator_url(&self, query: &str) -> Arc<str> {
-        let mut url = format!("{}/graph?g0.expr=", self.external_url);
-        escape_query(query, &mut url);
-        url.push_str("&g0.tab=1");
-        url.into()
-    }
-}
-
-/// Escapes a text for the query of a URL, like Go's `url.QueryEscape`.
-fn escape_query(text: &str, out: &mut String) {
-    for b in text.bytes() {
-        match b {
-            b' ' => out.push('+'),
-            b'-' | b'_' | b'.' | b'~' => out.push(char::from(b)),
-            b if b.is_ascii_alphanumeric() => out.push(char::from(b)),
-            b => write!(out, "%{b:02X}").expect("a String takes every write"),
-        }
+        format!("{}/graph?g0.expr={}&g0.tab=1", self.external_url, escape_query(query)).into()
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bucket::Adoption;
 use cluster::{ClusterMap, Command, Features, NewRuleGroup, NodeId, NodeState, Role, Roles, names};
+use disk::{Disk, RealDisk};
 use health::Problem;
 use membership::CallError;
 use model::DurationMs;
@@ -111,7 +112,7 @@ impl Takeover {
         self.bucket.set_adoption(&self.record.cluster, &adoption).await?;
         let file = record_file(&self.storage);
         let text = serde_json::to_string(&self.record).expect("it has only texts");
-        let written = data_dir::write_durably(&self.storage.join(data_dir::NODE_FOLDER), &file, &text);
+        let written = RealDisk.replace(&file, text.as_bytes());
         Ok(written.map_err(data_dir::Error::io("write", &file))?)
     }
 

@@ -1,6 +1,7 @@
 //! Requests to a scraper: a path below `/api/v1/` and a query, as in the HTTP API.
 
 use model::TenantId;
+use model::percent::{escape, unescape_query};
 
 /// The targets that a request for targets returns.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,11 +88,11 @@ impl Question {
         match self {
             Question::Targets(wanted) if wanted.scrape_pool.is_empty() => format!("state={}", wanted.state()),
             Question::Targets(wanted) => {
-                format!("state={}&scrapePool={}", wanted.state(), escaped(&wanted.scrape_pool))
+                format!("state={}&scrapePool={}", wanted.state(), escape(&wanted.scrape_pool))
             }
             Question::ScrapePools | Question::Metadata(None) => String::new(),
-            Question::Metadata(Some(family)) => format!("metric={}", escaped(family)),
-            Question::RelabelRules(pool) => format!("scrapePool={}&labels=%7B%7D", escaped(pool)),
+            Question::Metadata(Some(family)) => format!("metric={}", escape(family)),
+            Question::RelabelRules(pool) => format!("scrapePool={}&labels=%7B%7D", escape(pool)),
         }
     }
 
@@ -144,30 +145,6 @@ pub fn split_tenants(query: &str) -> Result<(Vec<TenantId>, &str), UnknownQuesti
     Ok((names.split('|').map(TenantId::new).collect::<Option<_>>().ok_or(UnknownQuestion::Query)?, query))
 }
 
-fn escaped(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte) {
-            out.push(char::from(byte));
-        } else {
-            out.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    out
-}
-
 fn unescaped(text: &str) -> Option<String> {
-    let mut out = Vec::with_capacity(text.len());
-    let mut bytes = text.bytes();
-    while let Some(byte) = bytes.next() {
-        out.push(match byte {
-            b'%' => {
-                let mut digit = || bytes.next().and_then(|b| char::from(b).to_digit(16));
-                u8::try_from(digit()? << 4 | digit()?).ok()?
-            }
-            b'+' => b' ',
-            b => b,
-        });
-    }
-    String::from_utf8(out).ok()
+    String::from_utf8(unescape_query(text.as_bytes()).ok()?).ok()
 }

@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use model::{Labels, SampleValue, TimestampMs};
+use percent_encoding::percent_decode_str;
 
 /// The labels of an alert, or external labels.
 #[derive(Clone, Debug, PartialEq)]
@@ -113,7 +114,7 @@ impl ExternalUrl {
             }
             _ => before_query,
         };
-        ExternalUrl { text: url.to_owned(), path: unescape(after_scheme) }
+        ExternalUrl { text: url.to_owned(), path: percent_decode_str(after_scheme).decode_utf8_lossy().into_owned() }
     }
 
     /// The complete URL.
@@ -125,27 +126,6 @@ impl ExternalUrl {
     pub fn path(&self) -> &str {
         &self.path
     }
-}
-
-/// Decodes escapes such as `%20`. Invalid escapes do not change.
-fn unescape(path: &str) -> String {
-    let mut out = Vec::with_capacity(path.len());
-    let mut rest = path.as_bytes();
-    while let [first, after @ ..] = rest {
-        let digits = after.get(..2).filter(|digits| *first == b'%' && digits.iter().all(u8::is_ascii_hexdigit));
-        let hex = digits.and_then(|digits| std::str::from_utf8(digits).ok());
-        match hex.and_then(|hex| u8::from_str_radix(hex, 16).ok()) {
-            Some(byte) => {
-                out.push(byte);
-                rest = &after[2..];
-            }
-            None => {
-                out.push(*first);
-                rest = after;
-            }
-        }
-    }
-    String::from_utf8_lossy(&out).into_owned()
 }
 
 #[cfg(test)]

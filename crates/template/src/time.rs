@@ -2,6 +2,8 @@
 
 use std::fmt::Write;
 
+use model::date::Date;
+
 /// Nanoseconds per second.
 pub(crate) const SECOND: i64 = 1_000_000_000;
 
@@ -13,16 +15,6 @@ pub(crate) struct Time {
     /// Seconds since the Unix epoch.
     seconds: i64,
     nanos: u32,
-}
-
-/// A date of the calendar.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Date {
-    pub(crate) year: i64,
-    /// Counted from 1.
-    pub(crate) month: i64,
-    /// Counted from 1.
-    pub(crate) day: i64,
 }
 
 pub(crate) const MONTHS: [&str; 12] = [
@@ -102,25 +94,16 @@ impl Time {
 
     /// 0 is Sunday.
     pub(crate) fn weekday(self) -> i64 {
-        (self.days() + 4).rem_euclid(7)
+        self.date().day_of_week()
     }
 
     pub(crate) fn date(self) -> Date {
-        // Years start in March here, so that the leap day is the last day.
-        let days = self.days() + 719_468;
-        let era = days.div_euclid(146_097);
-        let day = days.rem_euclid(146_097);
-        let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
-        let day_of_year = day - (365 * year + year / 4 - year / 100);
-        let month = (5 * day_of_year + 2) / 153;
-        let day = day_of_year - (153 * month + 2) / 5 + 1;
-        let month = if month < 10 { month + 3 } else { month - 9 };
-        Date { year: era * 400 + year + i64::from(month <= 2), month, day }
+        Date::of_days(self.days())
     }
 
     /// Counted from 1.
     pub(crate) fn day_of_year(self) -> i64 {
-        self.days() - days_until(self.date().year, 1) + 1
+        self.date().day_of_year()
     }
 
     /// Adds years, months and days. A day that does not exist in the month becomes one of the next month.
@@ -128,7 +111,8 @@ impl Time {
         let date = self.date();
         let months = (date.month - 1).saturating_add(months);
         let year = date.year.saturating_add(years).saturating_add(months.div_euclid(12));
-        let days = days_until(year, months.rem_euclid(12) + 1).saturating_add(date.day - 1).saturating_add(days);
+        let first = Date { year, month: months.rem_euclid(12) + 1, day: 1 };
+        let days = first.days().saturating_add(date.day - 1).saturating_add(days);
         let seconds = days.saturating_mul(DAY_SECONDS).saturating_add(self.seconds.rem_euclid(DAY_SECONDS));
         Time { seconds, nanos: self.nanos }
     }
@@ -212,13 +196,6 @@ impl Time {
 
 /// Seconds from 1 January of year 1 to the Unix epoch.
 const SECONDS_TO_1970: i64 = 62_135_596_800;
-
-/// Days from the Unix epoch to the first day of a month.
-fn days_until(year: i64, month: i64) -> i64 {
-    let (year, month) = if month <= 2 { (year.saturating_sub(1), month + 9) } else { (year, month - 3) };
-    let leaps = year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);
-    year.saturating_mul(365).saturating_add(leaps + (153 * month + 2) / 5 - 719_468)
-}
 
 /// A placeholder in a layout.
 #[derive(Clone, Copy, Debug)]

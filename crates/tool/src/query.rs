@@ -4,10 +4,10 @@ pub mod analyze;
 mod answer;
 pub(crate) mod print;
 
-use std::fmt::Write;
 use std::io;
 
 use model::TimestampMs;
+use model::percent::{escape, escape_query};
 use promql::numbers::{ApiTime, format_f, parse_time};
 use promql::quoted;
 use serde_json::Value;
@@ -153,7 +153,7 @@ impl Question {
             Question::Instant { .. } => "/api/v1/query".to_owned(),
             Question::Range { .. } => "/api/v1/query_range".to_owned(),
             Question::Series { .. } => "/api/v1/series".to_owned(),
-            Question::Labels { name, .. } => format!("/api/v1/label/{}/values", escaped(name).replace('+', "%20")),
+            Question::Labels { name, .. } => format!("/api/v1/label/{}/values", escape(name)),
         }
     }
 
@@ -218,19 +218,8 @@ pub(crate) fn shown(time: ApiTime) -> String {
 
 fn form(fields: &Fields) -> String {
     let fields: Vec<String> =
-        fields.iter().map(|(name, value)| format!("{}={}", escaped(name), escaped(value))).collect();
+        fields.iter().map(|(name, value)| format!("{}={}", escape_query(name), escape_query(value))).collect();
     fields.join("&")
-}
-
-pub(crate) fn escaped(text: &str) -> String {
-    text.bytes().fold(String::new(), |mut out, b| {
-        match b {
-            b' ' => out.push('+'),
-            b if b.is_ascii_alphanumeric() || b"-_.~".contains(&b) => out.push(char::from(b)),
-            b => write!(out, "%{b:02X}").expect("a String takes every write"),
-        }
-        out
-    })
 }
 
 #[cfg(test)]

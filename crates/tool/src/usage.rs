@@ -57,7 +57,7 @@ impl Request<'_> {
         let labels = self.labels.iter().map(|label| ("label", Some(label.as_str())));
         for (name, value) in [("since", since.as_deref()), ("metric", self.metric)].into_iter().chain(labels) {
             if let Some(value) = value {
-                path += &format!("&{name}={}", crate::query::escaped(value));
+                path += &format!("&{name}={}", model::percent::escape_query(value));
             }
         }
         path

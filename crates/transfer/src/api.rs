@@ -39,5 +39,5 @@ pub(crate) fn match_query(matchers: &[Matcher]) -> String {
         format!("{name}{}{}", matcher.op().as_str(), Value::from(matcher.value()))
     };
     let selector = format!("{{{}}}", Vec::from_iter(matchers.iter().map(text)).join(","));
-    format!("match%5B%5D={}", String::from_iter(form_urlencoded::byte_serialize(selector.as_bytes())))
+    format!("match%5B%5D={}", model::percent::escape_query(selector))
 }

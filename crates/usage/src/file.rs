@@ -9,7 +9,6 @@ use crate::Table;
 use crate::exchange::encode;
 
 const FILE: &str = "usage.json";
-const UNFINISHED: &str = "usage.json.tmp";
 
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
@@ -35,10 +34,6 @@ impl Table {
     /// Replaces the file in `folder` atomically.
     pub fn save(&self, disk: &dyn Disk, folder: &Path) -> Result<(), FileError> {
         let page = self.0.lock().page(0, usize::MAX);
-        let file = disk.create(&folder.join(UNFINISHED))?;
-        file.write_at(&encode(&page), 0)?;
-        file.sync()?;
-        disk.rename(&folder.join(UNFINISHED), &folder.join(FILE))?;
-        Ok(disk.sync_dir(folder)?)
+        Ok(disk.replace(&folder.join(FILE), &encode(&page))?)
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{ClusterMap, NodeState, Role};
+use disk::{Disk, RealDisk};
 use health::Problem;
 use limits::Mark;
 use model::{DurationMs, TimestampMs};
@@ -112,8 +113,7 @@ fn takes_writes(map: &ClusterMap) -> bool {
 
 fn save(file: PathBuf, text: String) -> JoinHandle<()> {
     tokio::task::spawn_blocking(move || {
-        let unfinished = file.with_extension("tmp");
-        if let Err(error) = std::fs::write(&unfinished, text).and_then(|()| std::fs::rename(&unfinished, &file)) {
+        if let Err(error) = RealDisk.replace(&file, text.as_bytes()) {
             warn!(%error, file = %file.display(), "write outages failed: after a restart, their backlog may be refused");
         }
     })

@@ -226,22 +226,13 @@ fn histogram_choice(builder: &LabelsBuilder, job: &ScrapeConfig) -> Result<Histo
         if value.is_empty() {
             return Ok(of_job);
         }
-        go_bool(value).ok_or_else(|| TargetError::Switch { what, value: value.to_owned() })
+        model::parse_bool(value.as_bytes()).ok_or_else(|| TargetError::Switch { what, value: value.to_owned() })
     };
     Ok(HistogramChoice {
         to_custom_buckets: switch(0, job.convert_classic_histograms_to_nhcb)?,
         classic_too: switch(1, job.always_scrape_classic_histograms)?,
         native: switch(2, job.scrape_native_histograms)?,
     })
-}
-
-/// Source: `strconv.ParseBool`.
-fn go_bool(text: &str) -> Option<bool> {
-    match text {
-        "1" | "t" | "T" | "TRUE" | "true" | "True" => Some(true),
-        "0" | "f" | "F" | "FALSE" | "false" | "False" => Some(false),
-        _ => None,
-    }
 }
 
 fn url_of(labels: &Labels, params: &BTreeMap<String, Vec<String>>) -> String {

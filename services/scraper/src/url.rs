@@ -1,7 +1,9 @@
 //! Writes the URLs of targets like Go's `net/url`.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
+
+use model::percent::{IN_PATH, escape_query};
+use percent_encoding::utf8_percent_encode;
 
 /// `scheme://host/path?query`.
 pub(crate) fn build(scheme: &str, host: &str, path: &str, params: &BTreeMap<String, Vec<String>>) -> String {
@@ -16,37 +18,18 @@ pub(crate) fn build(scheme: &str, host: &str, path: &str, params: &BTreeMap<Stri
     if !path.is_empty() && !path.starts_with('/') {
         out.push('/');
     }
-    escape(path, &mut out, |b| b"-_.~$&+,/:;=@".contains(&b));
+    out.extend(utf8_percent_encode(path, &IN_PATH));
     let mut separator = '?';
     for (name, values) in params {
         for value in values {
             out.push(separator);
             separator = '&';
-            escape_query(name, &mut out);
+            out.push_str(&escape_query(name));
             out.push('=');
-            escape_query(value, &mut out);
+            out.push_str(&escape_query(value));
         }
     }
     out
-}
-
-fn escape_query(text: &str, out: &mut String) {
-    for (i, part) in text.split(' ').enumerate() {
-        if i > 0 {
-            out.push('+');
-        }
-        escape(part, out, |b| b"-_.~".contains(&b));
-    }
-}
-
-fn escape(text: &str, out: &mut String, is_plain: impl Fn(u8) -> bool) {
-    for b in text.bytes() {
-        if b.is_ascii_alphanumeric() || is_plain(b) {
-            out.push(char::from(b));
-        } else {
-            write!(out, "%{b:02X}").expect("a String takes every write");
-        }
-    }
 }
 
 #[cfg(test)]

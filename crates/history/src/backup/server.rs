@@ -148,8 +148,7 @@ impl Server {
 
     pub(crate) fn set_rule_group(&self, group: &StoredRuleGroup) -> Result<(), Error> {
         let StoredRuleGroup { namespace, name, definition, .. } = group.clone();
-        // A plus sign is a space only in forms.
-        let escaped = form_urlencoded::byte_serialize(namespace.as_bytes()).collect::<String>().replace('+', "%20");
+        let escaped = model::percent::escape(&namespace);
         let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/yaml"))]);
         let sent = self.queries.send(Method::POST, &format!("/config/v1/rules/{escaped}"), headers, definition.into());
         sent.map(drop).map_err(|source| Error::RuleGroup { namespace, name, source: Box::new(source) })

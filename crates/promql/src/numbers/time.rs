@@ -1,5 +1,7 @@
 //! Timestamps as parameters of the HTTP API: seconds since the epoch, or RFC 3339 as Go accepts it.
 
+use model::date::Date;
+
 /// A time as in Go's `time.Time`. As Prometheus: inputs that are no valid time (`NaN`, `Inf`, 1e20) give the result
 /// of a float conversion on amd64.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,13 +89,14 @@ fn parse_rfc3339(text: &[u8]) -> Option<ApiTime> {
     let second = take(&mut rest, 2)?;
     let nanos = take_fraction(&mut rest);
     let offset = take_zone(&mut rest)?;
+    let date = Date { year, month, day };
     let valid = (1..=12).contains(&month)
-        && (1..=days_in_month(year, month)).contains(&day)
+        && (1..=date.days_in_month()).contains(&day)
         && hour < 24
         && minute < 60
         && second < 60
         && rest.is_empty();
-    let seconds = days_since_epoch(year, month, day) * 86_400 + hour * 3600 + minute * 60 + second - offset;
+    let seconds = date.days() * 86_400 + hour * 3600 + minute * 60 + second - offset;
     valid.then_some(ApiTime { seconds, nanos })
 }
 
@@ -124,23 +127,4 @@ fn take_zone(text: &mut &[u8]) -> Option<i64> {
     expect(text, b':')?;
     let minutes = take(text, 2)?;
     (hours <= 24 && minutes <= 60).then_some(sign * (hours * 3600 + minutes * 60))
-}
-
-fn days_in_month(year: i64, month: i64) -> i64 {
-    match month {
-        2 if year % 4 == 0 && (year % 100 != 0 || year % 400 == 0) => 29,
-        2 => 28,
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
-    }
-}
-
-/// Days since 1970-01-01 in the Gregorian calendar. Source: Howard Hinnant, "chrono-Compatible Low-Level Date
-/// Algorithms".
-fn days_since_epoch(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let era = year.div_euclid(400);
-    let year_of_era = year.rem_euclid(400);
-    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    era * 146_097 + year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year - 719_468
 }

@@ -41,14 +41,5 @@ pub(super) fn js(text: &[u8]) -> Vec<u8> {
 
 /// Escapes like Go's `url.QueryEscape`.
 pub(super) fn url_query(text: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(text.len());
-    for byte in text {
-        match byte {
-            b' ' => out.push(b'+'),
-            b'-' | b'_' | b'.' | b'~' => out.push(*byte),
-            byte if byte.is_ascii_alphanumeric() => out.push(*byte),
-            byte => out.extend(format!("%{byte:02X}").bytes()),
-        }
-    }
-    out
+    model::percent::escape_query(text).into_bytes()
 }

@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 
 use deletions::{DeletedRange, DeletedSeries};
+use disk::{Disk, RealDisk};
 use health::Problem;
 use model::{DurationMs, TenantId, TimestampMs};
 use replication::manifest::{BlockName, Manifest};
@@ -30,7 +31,7 @@ impl Closer {
         }
         // After the seal, only this note shows that the manifest came first.
         std::fs::create_dir_all(&self.scratch).map_err(failed)?;
-        data_dir::write_durably(&self.scratch, &self.uncovered_note(start), "").map_err(failed)?;
+        RealDisk.replace(&self.uncovered_note(start), b"").map_err(failed)?;
         // The range is closed already, so the clock has no say.
         self.ingester.seal_at(None, start, DurationMs::ZERO, end_of(end_of(start))).await?;
         let uploaded = self.cut(closing, start, Purpose::Further).await?;

@@ -49,11 +49,12 @@ pub(crate) async fn clean_tombstones(api: &Api, _form: &Form) -> ApiResult {
 /// `admin/tsdb/snapshot`
 pub(crate) async fn snapshot(api: &Api, form: &Form) -> ApiResult {
     let administration = enabled(api)?;
-    // The texts that Go's `strconv.ParseBool` reads.
-    let head = match form.get("skip_head") {
-        b"" | b"0" | b"f" | b"F" | b"false" | b"FALSE" | b"False" => SnapshotHead::Include,
-        b"1" | b"t" | b"T" | b"true" | b"TRUE" | b"True" => SnapshotHead::Skip,
-        text => {
+    let text = form.get("skip_head");
+    let head = match model::parse_bool(text) {
+        Some(true) => SnapshotHead::Skip,
+        Some(false) => SnapshotHead::Include,
+        None if text.is_empty() => SnapshotHead::Include,
+        None => {
             let problem = format!(
                 "unable to parse boolean \"skip_head\" argument: strconv.ParseBool: parsing {}: invalid syntax",
                 promql::quoted(text)

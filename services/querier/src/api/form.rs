@@ -11,6 +11,7 @@ use axum::http::request::Parts;
 use axum::http::{Extensions, HeaderValue, Method, header};
 use bytes::Bytes;
 use futures::stream;
+use model::percent::unescape_query;
 use server::BodyError;
 use tenant_access::Caller;
 
@@ -209,43 +210,8 @@ fn parse_pair(pair: &[u8]) -> Result<(Vec<u8>, Vec<u8>), String> {
         Some(at) => (&pair[..at], &pair[at + 1..]),
         None => (pair, &[][..]),
     };
-    Ok((unescape(name, Plus::IsSpace)?, unescape(value, Plus::IsSpace)?))
-}
-
-/// The meaning of `+`.
-#[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Plus {
-    /// In queries and forms.
-    IsSpace,
-    /// In paths.
-    IsPlus,
-}
-
-/// Decodes `%xx`.
-pub(crate) fn unescape(text: &[u8], plus: Plus) -> Result<Vec<u8>, String> {
-    let mut out = Vec::with_capacity(text.len());
-    let mut rest = text;
-    while let Some((first, after)) = rest.split_first() {
-        rest = after;
-        match first {
-            b'%' => {
-                let digits = after.get(..2).and_then(|d| Some(hex(d[0])? << 4 | hex(d[1])?));
-                let Some(byte) = digits else {
-                    let bad = &[b"%", &after[..after.len().min(2)]].concat();
-                    return Err(format!("invalid URL escape {}", promql::quoted(bad)));
-                };
-                out.push(byte);
-                rest = &after[2..];
-            }
-            b'+' if plus == Plus::IsSpace => out.push(b' '),
-            b => out.push(*b),
-        }
-    }
-    Ok(out)
-}
-
-fn hex(digit: u8) -> Option<u8> {
-    char::from(digit).to_digit(16).and_then(|d| u8::try_from(d).ok())
+    let unescape = |text| unescape_query(text).map_err(|e| e.to_string());
+    Ok((unescape(name)?, unescape(value)?))
 }
 
 #[cfg(test)]

@@ -100,9 +100,9 @@ fn named(missing: &[String]) -> String {
 /// A switch in the syntax of Go's `ParseBool` that is on by default.
 pub(crate) fn is_on(form: &Form, name: &str) -> Result<bool, ApiError> {
     match form.get(name) {
-        b"" | b"1" | b"t" | b"T" | b"true" | b"True" | b"TRUE" => Ok(true),
-        b"0" | b"f" | b"F" | b"false" | b"False" | b"FALSE" => Ok(false),
-        other => Err(ApiError::parameter(name, format!("{} is neither true nor false", params::quoted(other)))),
+        b"" => Ok(true),
+        text => model::parse_bool(text)
+            .ok_or_else(|| ApiError::parameter(name, format!("{} is neither true nor false", params::quoted(text)))),
     }
 }
 

@@ -66,7 +66,7 @@ impl Filter {
             let problem = format!("not supported value {}", promql::quoted(kind.as_bytes()));
             return Err(ApiError::parameter("type", problem));
         }
-        let without_alerts = go_bool(&url("exclude_alerts"))?;
+        let without_alerts = parse_exclude_alerts(&url("exclude_alerts"))?;
         let group_limit = group_limit(&url("group_limit"))?;
         let token = url("group_next_token");
         if !token.is_empty() && group_limit.is_none() {
@@ -101,13 +101,12 @@ impl Filter {
     }
 }
 
-/// Source: `strconv.ParseBool`.
-fn go_bool(text: &str) -> Result<bool, ApiError> {
-    match text {
-        "1" | "t" | "T" | "TRUE" | "true" | "True" => Ok(true),
-        "" | "0" | "f" | "F" | "FALSE" | "false" | "False" => Ok(false),
-        other => {
-            let quoted = promql::quoted(other.as_bytes());
+fn parse_exclude_alerts(text: &str) -> Result<bool, ApiError> {
+    match model::parse_bool(text.as_bytes()) {
+        Some(value) => Ok(value),
+        None if text.is_empty() => Ok(false),
+        None => {
+            let quoted = promql::quoted(text.as_bytes());
             let problem =
                 format!("error converting exclude_alerts: strconv.ParseBool: parsing {quoted}: invalid syntax");
             Err(ApiError::parameter("exclude_alerts", problem))

@@ -11,7 +11,7 @@ use super::Api;
 use super::admission::account;
 use super::answer::ApiResult;
 use super::error::ApiError;
-use super::form::{Form, Plus, unescape};
+use super::form::Form;
 use super::global::View;
 use super::held;
 use super::params;
@@ -142,7 +142,7 @@ pub(crate) async fn names(api: &Api, form: &Form) -> ApiResult {
 pub(crate) async fn values(api: &Api, form: &Form) -> ApiResult {
     // The path is `/api/v1/label/<name>/values`.
     let written = form.path().split('/').nth(4).unwrap_or("");
-    let decoded = unescape(written.as_bytes(), Plus::IsPlus).unwrap_or_else(|_| written.as_bytes().to_vec());
+    let decoded = model::percent::unescape(written.as_bytes()).unwrap_or_else(|_| written.as_bytes().to_vec());
     let refused = |name: &[u8]| ApiError::bad_data(format!("invalid label name: {}", promql::quoted(name)));
     let Ok(name) = std::str::from_utf8(&decoded) else { return Err(refused(&decoded)) };
     let name = params::unescape_label_name(name);
