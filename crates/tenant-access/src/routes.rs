@@ -43,7 +43,9 @@ fn below_api(path: &str) -> Option<Route> {
     let right = match path {
         "status/tenants" => return Some(Route::Tenants),
         "status/limits" | "status/pairs" | "status/queries" => return Some(Route::Overview),
-        "status/buildinfo" | "status/walreplay" | "features" => return Some(Route::Needs(Need::Nothing)),
+        "status/buildinfo" | "status/walreplay" | "features" | "openapi.yaml" => {
+            return Some(Route::Needs(Need::Nothing));
+        }
         "write" | "otlp/v1/metrics" => Write,
         "query" | "query_range" | "query_exemplars" | "explain" | "format_query" | "parse_query" => Read,
         "series" | "labels" | "metadata" | "read" | "status/tsdb" | "status/tsdb/blocks" | "status/usage" => Read,

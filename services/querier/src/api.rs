@@ -1,7 +1,6 @@
 //! Prometheus' HTTP API over a `Queryable`: routes, methods and headers. The modules below implement the endpoints.
 //!
-//! The distributor serves writes (`/api/v1/write`). Not implemented, and answered with `not_found`: the OpenAPI
-//! description.
+//! The distributor serves writes (`/api/v1/write`).
 
 mod across;
 mod admin;
@@ -19,6 +18,7 @@ mod global;
 mod held;
 mod limits;
 mod live_notifications;
+mod openapi;
 mod origin;
 mod params;
 mod patterns;
@@ -262,6 +262,7 @@ impl Api {
             .merge(federate::routes(self))
             .merge(read::routes(self))
             .merge(live_notifications::routes(self))
+            .merge(openapi::routes(self))
             .merge(self.series_routes())
             .merge(self.status_routes())
             .merge(self.admin_routes())
@@ -334,7 +335,6 @@ impl Api {
             .route("/api/v1/search/label_values", search())
             // Where the distributor is merged in, its route handles POST. The middleware is the same.
             .route("/api/v1/write", self.route(&[Method::POST], Middleware::All, missing!("remote write in this role")))
-            .route("/api/v1/openapi.yaml", self.get(missing!("an OpenAPI description")))
     }
 
     fn get(self: &Arc<Api>, endpoint: Endpoint) -> MethodRouter {

@@ -48,8 +48,7 @@ use tokio::net::TcpListener;
 
 /// Paths whose answers may differ, with the number of cases and the reason. A case that does not differ needs no entry, so
 /// an implemented feature lowers a count.
-const EXCEPTIONS: [(&str, usize, &str); 4] = [
-    ("/api/v1/openapi.yaml", 1, "not built yet"),
+const EXCEPTIONS: [(&str, usize, &str); 3] = [
     ("/api/v1/otlp/v1/metrics", 1, "the listener names the flag, not this router"),
     ("/api/v1/status/flags", 1, "the flags are Prometheus' own"),
     ("/api/v1/features", 1, "what is on differs between systems"),
@@ -251,15 +250,15 @@ async fn the_lifecycle_api_must_be_enabled() {
 async fn missing_endpoints_say_so_and_requests_are_counted() {
     let (address, _) = start(MemoryStore::default()).await;
     get(address, "/api/v1/label/a/values").await;
-    let answer = get(address, "/api/v1/openapi.yaml").await;
+    let answer = client::send(address, "POST", "/api/v1/write", &[], b"").await;
     let expected =
-        r#"{"status":"error","errorType":"not_found","error":"Narthex does not have an OpenAPI description yet"}"#;
+        r#"{"status":"error","errorType":"not_found","error":"Narthex does not have remote write in this role yet"}"#;
     assert_eq!((answer.status, answer.text().as_str()), (404, expected));
     let metrics = get(address, "/metrics").await.text();
     for line in [
-        "prometheus_http_requests_total{code=\"404\",handler=\"/api/v1/openapi.yaml\"} 1",
+        "prometheus_http_requests_total{code=\"404\",handler=\"/api/v1/write\"} 1",
         "prometheus_http_requests_total{code=\"200\",handler=\"/api/v1/label/:name/values\"} 1",
-        "prometheus_http_request_duration_seconds_count{handler=\"/api/v1/openapi.yaml\"} 1",
+        "prometheus_http_request_duration_seconds_count{handler=\"/api/v1/write\"} 1",
     ] {
         assert!(metrics.lines().any(|l| l == line), "{line} in {metrics}");
     }

@@ -54,6 +54,7 @@ mod native;
 mod object_store;
 mod one_address;
 mod one_to_three;
+mod openapi;
 mod otlp;
 mod overload;
 mod own_status;

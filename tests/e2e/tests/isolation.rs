@@ -4,7 +4,7 @@
 //! routes, and `routes.rs` must have requests for each. `walk.rs` sends them, and searches every response.
 
 mod messages;
-mod routes;
+pub(crate) mod routes;
 mod store_api;
 mod surroundings;
 mod tenant;

@@ -11,7 +11,7 @@ use super::answer::{Answer, ApiResult};
 type Features = BTreeMap<String, BTreeMap<String, bool>>;
 
 /// Features of the API and the language. The names are Prometheus'.
-fn own_features(api: &Api) -> [(&'static str, &'static str, bool); 32] {
+fn own_features(api: &Api) -> [(&'static str, &'static str, bool); 33] {
     let parse = &api.options.parse;
     let engine = &api.options.engine;
     [
@@ -19,6 +19,7 @@ fn own_features(api: &Api) -> [(&'static str, &'static str, bool); 32] {
         ("api", "exclude_alerts", true),
         ("api", "label_values_match", true),
         ("api", "lifecycle", api.options.lifecycle_enabled),
+        ("api", "openapi_3.1", true),
         ("api", "query_stats", true),
         ("api", "query_warnings", true),
         ("api", "search", false),

@@ -42,7 +42,7 @@ pub(super) struct Read {
 }
 
 /// The addresses of the web page, which are all answered with the same file.
-pub(super) const PAGE: [&str; 16] = [
+pub(crate) const PAGE: [&str; 16] = [
     "/",
     "/alertmanager-discovery",
     "/alerts",
@@ -99,8 +99,9 @@ fn check_of_api(route: &str) -> Option<Check> {
         "backup/complete" => Check::Backup("POST", &[]),
         "backup/blocks/{block}" | "backup/blocks/{block}/{*path}" | "backup/emptied/{block}" => Check::BackupOfBlock,
         "format_query" | "parse_query" | "features" | "status/buildinfo" | "status/walreplay" => Check::NoData,
+        "openapi.yaml" => Check::NoData,
         // These answer that they are not implemented.
-        "search/metric_names" | "search/label_names" | "search/label_values" | "openapi.yaml" => Check::NoData,
+        "search/metric_names" | "search/label_names" | "search/label_values" => Check::NoData,
         _ => Check::Reads(reads_of(route)?),
     })
 }
