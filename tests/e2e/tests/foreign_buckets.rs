@@ -134,7 +134,7 @@ fn one_process_and_a_cluster_read_buckets_of_thanos_and_mimir_beside_their_own_s
 }
 
 /// Starts a part of Thanos, and returns the address of its HTTP server.
-fn start_thanos(thanos: &Path, folder: &Path, part: &str, flags: &[&str]) -> Result<(Process, String)> {
+pub(crate) fn start_thanos(thanos: &Path, folder: &Path, part: &str, flags: &[&str]) -> Result<(Process, String)> {
     let mut command = process::command(thanos);
     let address = free_address()?;
     command.arg(part).arg(format!("--http-address={address}")).args(flags).current_dir(folder);

@@ -8,12 +8,15 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use e2e::api::{Answer, Labels, Range};
+use e2e::cluster::PATIENCE;
 use e2e::compare::{self, Order};
 use e2e::narthex::{Server, Setup};
 use e2e::process::Signal;
 use e2e::write::{self, Series};
-use e2e::{peer, wait};
-use harness::{Random, now_ms, seed};
+use e2e::{api, peer, wait};
+use harness::{Client, Random, free_address, now_ms, seed};
+
+use crate::foreign_buckets::start_thanos;
 
 /// With this configuration, Narthex accepts old samples. With [`NO_WINDOW`], it closes their ranges.
 const LONG_WINDOW: &str = "storage:\n  tsdb:\n    out_of_order_time_window: 4y\n";
@@ -384,7 +387,7 @@ fn blocks_older_than_the_retention_are_deleted() -> Result<()> {
 #[test]
 fn thanos_finds_no_fault_in_blocks_of_all_lengths() -> Result<()> {
     const DAY_MS: i64 = 24 * HOUR_MS;
-    let Some(thanos) = harness::variable("NARTHEX_THANOS") else {
+    let Some(thanos) = harness::variable("NARTHEX_THANOS").map(PathBuf::from) else {
         harness::skip("Thanos (NARTHEX_THANOS)");
         return Ok(());
     };
@@ -410,15 +413,34 @@ fn thanos_finds_no_fault_in_blocks_of_all_lengths() -> Result<()> {
         let is_merged = blocks(&setup.data())?.iter().any(|block| (block.mint, block.maxt) == (from_ms, until_ms));
         Ok(is_merged.then(|| server.process.plain_log()))
     })?;
-    ensure!(log.matches("blocks merged").count() == 24 + 4 + 1, "{log}");
+    // Merging begins while ranges are still being closed, so the number of merges depends on timing.
+    for length_ms in [8 * HOUR_MS, 2 * DAY_MS, 8 * DAY_MS] {
+        let range = format!("mint={from_ms} maxt={} ", from_ms + length_ms);
+        ensure!(log.lines().any(|line| line.contains("blocks merged") && line.contains(&range)), "{range}: {log}");
+    }
     let store = format!("{{type: FILESYSTEM, config: {{directory: {:?}}}}}", setup.data().join("bucket"));
-    let mut verify = Command::new(thanos);
+    let mut verify = Command::new(&thanos);
     verify.args(["tools", "bucket", "verify", "--objstore.config", &store]);
     verify.args(["--issues=overlapped_blocks", "--issues=index_known_issues", "--issues=duplicated_compaction"]);
     let found = verify.output()?;
     let text = String::from_utf8_lossy(&found.stderr);
     ensure!(found.status.success() && text.contains("verify task completed"), "{text}");
     ensure!(!text.contains("level=warn") && !text.contains("level=error"), "{text}");
+
+    let [of_store, of_query] = [free_address()?, free_address()?];
+    let flags = ["--objstore.config", &store, "--grpc-address", &of_store];
+    let _gateway = start_thanos(&thanos, folder.path(), "store", &flags)?;
+    let flags = ["--endpoint", &of_store, "--grpc-address", &of_query];
+    let (_querier, http) = start_thanos(&thanos, folder.path(), "query", &flags)?;
+    let mut client = Client::new(&http, PATIENCE);
+    wait::until_ok("Thanos returns the written samples", PATIENCE, || {
+        for (n, written) in series.iter().enumerate() {
+            let expr = format!("merged{{n='{n}',tenant_id='anonymous'}}[9d]");
+            let answer = api::query(&mut client, &expr, until_ms)?.answer;
+            ensure!(matches!(answer.series(), [read] if read.samples == written.samples), "{expr} differs");
+        }
+        Ok(())
+    })?;
     server.stop()
 }
 
