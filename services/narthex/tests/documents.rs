@@ -182,7 +182,7 @@ fn links_between_documents_lead_to_pages_and_headings_that_exist() {
 /// Words are counted as by `wc -w`.
 #[test]
 fn the_manual_is_short() {
-    const WORDS_MAX: usize = 25_000;
+    const WORDS_MAX: usize = 20_000;
     let mut pages = BTreeMap::new();
     for folder in ["start", "guides", "operate"] {
         read_files(&Path::new(ROOT).join("docs").join(folder), "md", &mut pages);
