@@ -132,6 +132,7 @@ fn queries_on_all_nodes_starve_neither_raft_nor_heartbeats_nor_writes() -> Resul
     const HEAVY: &str = "sum(max_over_time(vector(time())[30d:1s]))";
     let folder = tempfile::tempdir()?;
     let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
+    cluster.flags.push(format!("--query.max-concurrency={CLIENTS}"));
     cluster.start_all()?;
     NODES.iter().try_for_each(|name| cluster.until_repaired(name))?;
     cluster.write("all-1", &Vec::from_iter((0..200).flat_map(sample)))?;

@@ -41,7 +41,11 @@ async fn a_node_with_all_roles_asks_one_peer_for_all_selectors_of_a_request() {
             let query = LabelQuery { tenant: TenantId::anonymous(), range: RECENT, matcher_sets: vec![] };
             cluster.label_values("n", query).await.unwrap();
         };
-        ReadScope::run(Reads::OfRequest, futures::future::join(futures::future::join_all(selectors), labels)).await;
+        ReadScope::run(
+            Reads::OfRequest,
+            futures::future::join(futures::stream::iter(selectors).buffered(5).count(), labels),
+        )
+        .await;
         assert_eq!(take_calls(&fake), "1 changes g0m1, 1 labels g0m1, 5 select g0m1");
     }
 }

@@ -251,7 +251,7 @@ async fn small_selections_that_begin_together_share_one_call() {
             let labelled = found.iter().filter(|series| series.labels.get("job").is_some()).count();
             assert_eq!(labelled, whole, "each gets its own response");
         };
-        futures::future::join_all((0..count).map(|number| select(number % 3))).await;
+        futures::stream::iter(0..count).map(|number| select(number % 3)).buffered(count).count().await;
         let calls = |method| node.calls.lock().iter().filter(|called| *called == method).count();
         assert_eq!((calls("SelectMany"), calls("Select")), expected, "{count} of {chunk_bytes} bytes");
     }
