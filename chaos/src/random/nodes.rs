@@ -14,7 +14,7 @@ use rig::node::{Node, control_plane_flag, zone_in_turn, zone_of_host};
 use rig::process::{self, Process, Signal};
 use serde_json::Value;
 
-use super::check::answers::{CACHE_HITS, REMOTE_TASKS};
+use super::check::answers::{CACHE_HITS, REMOTE_TASKS, SUMMARY_HITS};
 use super::check::overload::REJECTED_SAMPLES;
 use super::check::sending::FAILED_SAMPLES;
 use super::formats::Format;
@@ -27,7 +27,7 @@ use crate::owner::Owners;
 use crate::proxy::{Mode, TcpProxy};
 
 /// The counters that checkers read.
-const COUNTERS: [&str; 4] = [FAILED_SAMPLES, REJECTED_SAMPLES, CACHE_HITS, REMOTE_TASKS];
+const COUNTERS: [&str; 5] = [FAILED_SAMPLES, REJECTED_SAMPLES, CACHE_HITS, SUMMARY_HITS, REMOTE_TASKS];
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 const RESTART_DELAY_MS: i64 = 1000;

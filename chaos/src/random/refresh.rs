@@ -1,4 +1,4 @@
-//! Panels of a dashboard. Each is answered with tasks and the result cache, between two answers without them.
+//! Panels of a dashboard. Each is answered with tasks, the result cache and summaries, between two answers without them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,8 +17,8 @@ const EXPRESSIONS: [&str; 2] =
 const SUM_OF_FRACTIONS: &str = "sum_over_time(K[W])";
 const SUM_ULPS_MAX: u64 = 2;
 
-/// `K` is the metric without the series that is deleted in parts.
-pub(super) const PANELS: [(Stream, &str); 10] = [
+/// `K` is the metric without the series that is deleted in parts. A panel with `L` has one step with a long window.
+pub(super) const PANELS: [(Stream, &str); 14] = [
     (Stream::Live, EXPRESSIONS[0]),
     (Stream::Late, EXPRESSIONS[0]),
     (Stream::Unordered, EXPRESSIONS[1]),
@@ -29,6 +29,10 @@ pub(super) const PANELS: [(Stream, &str); 10] = [
     (Stream::Dense, "max by (i) (rate(K[31m]))"),
     (Stream::Dense, "max by (i) (max_over_time(K[W]) * count_over_time(K[W]) - K)"),
     (Stream::Dense, "increase(M[W])"),
+    (Stream::Unordered, "sum(sum_over_time(M[L]))"),
+    (Stream::Old, "sum by (i) (count_over_time(M[L])) * on (i) max_over_time(M[L])"),
+    (Stream::Dense, "increase(K[L])"),
+    (Stream::Dense, "count_over_time(M[L])"),
 ];
 
 /// Fails if a query fails or warns, as it may during a fault.
@@ -41,14 +45,21 @@ pub(super) fn refresh(querier: &(String, String), panel: (Stream, &str), timeout
         Stream::Dense => ((RETENTION_DAYS - 1) * DAY_MS, (1 + sent_ms / 1000 % 3) * HOUR_MS / 2),
         _ => (HOUR_MS, 15_000),
     };
-    let end_ms = sent_ms / step_ms * step_ms;
-    let window_ms = 2 * step_ms;
-    let range = Range { start_ms: end_ms - length_ms, end_ms, step_ms };
+    let is_long = panel.1.contains('L');
+    let end_ms = if is_long { sent_ms } else { sent_ms / step_ms * step_ms };
+    let window_ms = if is_long { length_ms.max(3 * HOUR_MS) } else { 2 * step_ms };
+    let range = Range { start_ms: if is_long { end_ms } else { end_ms - length_ms }, end_ms, step_ms };
     let expression = panel.1.replace('K', &format!("M{{i!=\"{}\"}}", SERIES - 1));
-    let expression = expression.replace('W', &format!("{window_ms}ms")).replace('M', stream.metric());
+    let expression = expression.replace(['W', 'L'], &format!("{window_ms}ms")).replace('M', stream.metric());
     let mut client = Client::new(&querier.1, timeout);
     let before = points(api::plain_query_range(&mut client, &expression, &range)?)?;
     let mut answers = vec![points(api::query_range_with_tasks(&mut client, &expression, &range)?)?];
+    if is_long {
+        // The second evaluation records summaries, and the third uses them.
+        for _ in 0..2 {
+            answers.push(points(api::query_range(&mut client, &expression, &range)?)?);
+        }
+    }
     // The cache has old steps nearly always, and would hide how they are computed.
     let mut uncached = Client::new(&querier.1, timeout).with_header("Cache-Control", "no-store");
     if stream == Stream::Dense {

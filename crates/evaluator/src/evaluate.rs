@@ -3,6 +3,7 @@
 mod leaf;
 mod run;
 mod slot;
+mod summaries;
 mod tenancy;
 
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use tokio::time::Instant;
 use crate::metrics::QueryMetrics;
 use crate::{ActiveQueries, Progress, QueryLog, SharedReads, Trace};
 pub use slot::{Job, Jobs, run_in_slot};
+use summaries::SummaryCache;
 
 /// How much of a query may run on the nodes that hold its series.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -78,6 +80,8 @@ pub enum EvaluateError {
 #[derive(Clone)]
 pub struct Evaluator {
     store: Arc<dyn Queryable>,
+    /// The store below `store`, if that shares reads between rules.
+    unshared: Option<Arc<dyn Queryable>>,
     pool: ComputePool,
     limits: Limits,
     tenants: Tenants,
@@ -94,6 +98,9 @@ pub struct Evaluator {
     pushdown: Pushdown,
     trace: Option<Trace>,
     rule_usage: Option<usage::Table>,
+    summaries: Option<Arc<SummaryCache>>,
+    /// A query that decodes fewer samples gets no summaries. With 0, all get them.
+    summary_samples_min: u64,
 }
 
 /// Duration of each phase of a query.
@@ -180,6 +187,7 @@ impl Evaluator {
         let tenants = Tenants::default();
         Evaluator {
             store,
+            unshared: None,
             pool,
             limits,
             running: FairSemaphore::new(limits.concurrency_max, tenants.clone()),
@@ -194,6 +202,8 @@ impl Evaluator {
             pushdown: Pushdown::default(),
             trace: None,
             rule_usage: None,
+            summaries: None,
+            summary_samples_min: crate::result_cache::Options::default().samples_min,
         }
     }
 
@@ -214,12 +224,12 @@ impl Evaluator {
 
     /// The same evaluator, with the same limits for all, over another store.
     pub fn over(&self, store: Arc<dyn Queryable>) -> Evaluator {
-        Evaluator { store, ..self.clone() }
+        Evaluator { store, unshared: None, ..self.clone() }
     }
 
     /// The same evaluator, with the same limits for all, that reads each selector of `reads` once.
     pub fn sharing(&self, reads: &Arc<SharedReads>) -> Evaluator {
-        self.over(reads.over(Arc::clone(&self.store)))
+        Evaluator { unshared: Some(Arc::clone(&self.store)), ..self.over(reads.over(Arc::clone(&self.store))) }
     }
 
     /// The same evaluator, with the same limits for all, that counts what it reads in `progress`.
@@ -249,6 +259,21 @@ impl Evaluator {
     /// Lets all queries share a budget of memory.
     pub fn with_memory(self, budget: Budget) -> Evaluator {
         Evaluator { memory: budget, ..self }
+    }
+
+    /// Keeps summaries of the long windows of repeated queries, within their budget of `memory`.
+    pub fn with_summaries(self, memory: &limits::Memory) -> Evaluator {
+        Evaluator { summaries: Some(Arc::new(SummaryCache::new(memory))), ..self }
+    }
+
+    /// Keeps no summaries for a query that decodes fewer samples. With 0, size does not matter.
+    pub fn with_summary_samples_min(self, summary_samples_min: u64) -> Evaluator {
+        Evaluator { summary_samples_min, ..self }
+    }
+
+    /// The same evaluator, with the same limits for all, that neither uses nor keeps summaries.
+    pub fn without_summaries(&self) -> Evaluator {
+        Evaluator { summaries: None, ..self.clone() }
     }
 
     /// For rules: they have their own budget, of which other queries cannot take all, and their own queue for tasks.
@@ -284,9 +309,12 @@ impl Evaluator {
         &self.memory
     }
 
-    /// Counts and logs queries together with those of `other`, whose metrics are registered.
+    /// Counts and logs queries together with those of `other`, whose metrics are registered. Shares its memory and
+    /// its summaries.
     pub fn with_metrics_of(self, other: &Evaluator) -> Evaluator {
-        Evaluator { metrics: other.metrics.clone(), log: other.log.clone(), ..self }.with_memory(other.memory().clone())
+        let summaries = other.summaries.clone();
+        Evaluator { metrics: other.metrics.clone(), log: other.log.clone(), summaries, ..self }
+            .with_memory(other.memory().clone())
     }
 
     /// The compute pool.

@@ -35,6 +35,8 @@ pub(crate) struct QueryMetrics {
     /// Queries that run or wait.
     pub(crate) queries: Gauge,
     samples: Counter,
+    pub(crate) summary_hits: Counter,
+    pub(crate) summary_recordings: Counter,
     summaries: SummaryFamily,
     histograms: Family<SliceLabel, Histogram>,
     queue: SliceDuration,
@@ -57,7 +59,17 @@ impl Default for QueryMetrics {
         let evaluation = of("inner_eval");
         let queries = Gauge::default();
         let samples = Counter::default();
-        QueryMetrics { queries, samples, summaries, histograms, queue, preparation, evaluation }
+        QueryMetrics {
+            queries,
+            samples,
+            summary_hits: Counter::default(),
+            summary_recordings: Counter::default(),
+            summaries,
+            histograms,
+            queue,
+            preparation,
+            evaluation,
+        }
     }
 }
 
@@ -73,6 +85,10 @@ impl QueryMetrics {
             r.register("prometheus_engine_queries_concurrent_max", help, concurrency_max);
             let help = "The total number of samples loaded by all queries";
             r.register("prometheus_engine_query_samples", help, self.samples.clone());
+            let help = "Selectors whose old samples came from summaries";
+            r.register("narthex_querier_summary_hits", help, self.summary_hits.clone());
+            let help = "Selectors that were read in full to record summaries";
+            r.register("narthex_querier_summary_recordings", help, self.summary_recordings.clone());
             let name = "prometheus_engine_query_duration_histogram_seconds";
             r.register(name, "Query timings", self.histograms.clone());
         });

@@ -47,6 +47,8 @@ pub enum Purpose {
     /// Parsed queries and selectors, with their compiled regular expressions.
     Patterns,
     CachedResults,
+    /// Summaries of the long windows of repeated queries and rules.
+    Summaries,
     /// Open blocks of foreign buckets.
     ForeignBlocks,
     /// What queries and rules have read of blocks, and not yet evaluated. As a part of `Queries`, the reads of a query
@@ -158,7 +160,7 @@ impl MemoryPlan {
             Purpose::KnownSeries | Purpose::Definitions => &[Distributor, Querier, Ruler, Scraper],
             Purpose::Scrapes => &[Scraper],
             Purpose::Queries => &[Ingester, Querier, Store],
-            Purpose::ReadBodies | Purpose::Patterns | Purpose::ForeignBlocks => &[Querier, Ruler],
+            Purpose::ReadBodies | Purpose::Patterns | Purpose::Summaries | Purpose::ForeignBlocks => &[Querier, Ruler],
             Purpose::CachedResults => &[Querier],
             Purpose::BlockReads => &[Querier, Ruler, Store],
             Purpose::Merges => &[Compactor],
@@ -204,7 +206,7 @@ impl Part {
             Purpose::Queries | Purpose::BlockReads => queries,
             Purpose::ReadBodies => one_in(8).clamp(32 * MIB, 512 * MIB),
             Purpose::Patterns => one_in(8).max(64 * MIB),
-            Purpose::CachedResults => one_in(if has_series { 32 } else { 16 }).min(256 * MIB),
+            Purpose::CachedResults | Purpose::Summaries => one_in(if has_series { 32 } else { 16 }).min(256 * MIB),
             Purpose::ForeignBlocks => one_in(8).min(1024 * MIB),
             Purpose::Merges => one_in(if has_series { 8 } else { 2 }).min(512 * MIB),
             Purpose::Rules => percent(90),
@@ -246,7 +248,7 @@ impl Part {
 
 impl Purpose {
     /// In the order of their declaration.
-    pub const ALL: [Purpose; 26] = [
+    pub const ALL: [Purpose; 27] = [
         Purpose::Series,
         Purpose::Metadata,
         Purpose::Exemplars,
@@ -264,6 +266,7 @@ impl Purpose {
         Purpose::ReadBodies,
         Purpose::Patterns,
         Purpose::CachedResults,
+        Purpose::Summaries,
         Purpose::ForeignBlocks,
         Purpose::BlockReads,
         Purpose::Merges,
@@ -316,6 +319,7 @@ impl Purpose {
             Purpose::ReadBodies => "read_bodies",
             Purpose::Patterns => "patterns",
             Purpose::CachedResults => "cached_results",
+            Purpose::Summaries => "summaries",
             Purpose::ForeignBlocks => "foreign_blocks",
             Purpose::BlockReads => "block_reads",
             Purpose::Merges => "merges",

@@ -3,7 +3,7 @@
 mod histograms;
 mod skeletons;
 
-use chunkenc::{HistogramSamples, OmittedSums};
+use chunkenc::{HistogramSamples, Omitted, OmittedSums};
 use model::{TimeRange, TimestampMs, join_values};
 use storage::{Chunk, ChunkEncoding, Series, StepWindows};
 
@@ -107,6 +107,25 @@ impl DecodedSeries {
         self.to = if are_all_before { self.ts.len() } else { before(range.maxt).max(self.from) };
         self.find_nans(ticker)?;
         Ok(decoded)
+    }
+
+    /// Extends the range by the earlier samples of a summary.
+    pub(crate) fn prepend(&mut self, samples: Samples<'_>, omitted: Option<Omitted>) -> Result<(), QueryError> {
+        if !self.hists.ts.is_empty() {
+            return Err(QueryError::Skeleton);
+        }
+        self.ts.splice(..self.from, samples.ts.iter().copied());
+        self.values.splice(..self.from, samples.values.iter().copied());
+        if self.has_markers {
+            self.clean_ts.splice(..0, samples.ts.iter().copied());
+            self.clean_values.splice(..0, samples.values.iter().copied());
+        }
+        // No function that reads summaries reads these.
+        self.starts.clear();
+        self.to = self.to - self.from + samples.ts.len();
+        self.from = 0;
+        self.skeletons.add_summary(samples.ts.len(), omitted);
+        Ok(())
     }
 
     /// Removes samples outside of the range, to keep the rest in memory.

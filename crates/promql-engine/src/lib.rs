@@ -63,6 +63,7 @@ mod splice;
 mod starts;
 mod step_local;
 mod steps;
+mod summaries;
 mod task;
 mod time;
 mod window;
@@ -71,7 +72,7 @@ mod wire;
 mod work;
 mod worker;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use model::{DurationMs, Matcher, TimeRange, TimestampMs};
 use promql::ast::Expr;
@@ -88,6 +89,7 @@ pub use skeletons::Shortcuts;
 pub use slices::{Slices, can_slice};
 pub use splice::splice;
 pub use steps::StepStats;
+pub use summaries::Summaries;
 pub use task::{RESULT_BYTES_MAX, plan_task};
 pub use wire::TaskError;
 pub use worker::LeafWorker;
@@ -214,6 +216,8 @@ pub(crate) struct PlanState {
     params: QueryParams,
     planned: PlanTree,
     budget: Budget,
+    /// For each leaf. Set before its first worker starts.
+    summaries: Vec<OnceLock<summaries::SummaryMode>>,
 }
 
 impl PlanState {
@@ -243,7 +247,8 @@ pub fn is_quick_to_plan(expr: &Expr, params: &QueryParams) -> bool {
 pub fn plan(expr: &Expr, params: QueryParams) -> Result<Plan, QueryError> {
     let planned = plan::plan(expr, &params)?;
     let budget = Budget::new(&params);
-    Ok(Plan { state: Arc::new(PlanState { params, planned, budget }) })
+    let summaries = planned.leaves.iter().map(|_| OnceLock::new()).collect();
+    Ok(Plan { state: Arc::new(PlanState { params, planned, budget, summaries }) })
 }
 
 impl Plan {

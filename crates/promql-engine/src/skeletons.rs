@@ -92,7 +92,7 @@ pub(crate) fn needs_sums(source: &Source) -> bool {
 }
 
 /// `None` if the source also depends on samples outside of its windows.
-fn all_windows(source: &Source, grid: Grid, params: &QueryParams) -> Option<StepWindows> {
+pub(crate) fn all_windows(source: &Source, grid: Grid, params: &QueryParams) -> Option<StepWindows> {
     let (end, width, skeletons) = match source {
         Source::Instant { end, lookback } | Source::Timestamp { end, lookback } => {
             (*end, *lookback, SkeletonUse::Newest)

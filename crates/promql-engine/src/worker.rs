@@ -308,7 +308,10 @@ impl LeafWorker {
     fn push_one(&mut self, plan: &PlanState, series: &Series) -> Result<(), QueryError> {
         check_type(plan, &series.labels)?;
         let pipelines = &plan.planned.leaf_plans[self.leaf].pipelines;
-        let decoded = self.decoded.fill(series, &self.wanted, &mut self.ticker)?;
+        let decoded = match plan.summaries[self.leaf].get() {
+            None => self.decoded.fill(series, &self.wanted, &mut self.ticker)?,
+            Some(mode) => mode.fill(&mut self.decoded, series, &self.wanted, &mut self.ticker)?,
+        };
         let Diagnostics { annotations, stats, steps } = &mut self.diagnostics;
         stats.samples_decoded += decoded as u64;
         self.decoded.skeletons().count(stats);

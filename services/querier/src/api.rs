@@ -243,7 +243,7 @@ impl Api {
         let cache = ResultCache::new(options.cache, &sources.process.memory);
         sources.process.metrics.register(|registry| cache.register(registry));
         Api {
-            evaluator,
+            evaluator: evaluator.with_summary_samples_min(options.cache.samples_min),
             cache,
             sources,
             options,

@@ -4,13 +4,14 @@ use super::Violation;
 use crate::random::history::{Comparison, Deletion, Difference, History, Refresh, Write, time_of_day};
 
 pub const CACHE_HITS: &str = "narthex_querier_cache_hits_total";
+pub const SUMMARY_HITS: &str = "narthex_querier_summary_hits_total";
 pub const REMOTE_TASKS: &str = "narthex_querier_fanout_remote_tasks_total";
 
 /// Sums are rounded differently, depending on their order.
 const RELATIVE_ERROR_MAX: f64 = 1e-9;
 
 /// Expressions over the samples that went through the faults have the results that Prometheus computes. Tasks, the
-/// result cache, skeletons and Parquet blocks take part, and change no answer.
+/// result cache, summaries, skeletons and Parquet blocks take part, and change no answer.
 pub(super) fn check(history: &History) -> Vec<Violation> {
     let comparisons = history.end.iter().flat_map(|end| &end.comparisons);
     let check = |one: &Comparison| Some(Violation::broken(format!("{}: {}", one.expression, difference(one)?)));
@@ -26,7 +27,7 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
         if history.is_recent && history.parquet_reads == 0 {
             violations.push(Violation::pending("no store has read a Parquet block".to_owned()));
         }
-        let unused = [CACHE_HITS, REMOTE_TASKS].into_iter().filter(|name| history.counter(name) == 0.0);
+        let unused = [CACHE_HITS, SUMMARY_HITS, REMOTE_TASKS].into_iter().filter(|name| history.counter(name) == 0.0);
         violations.extend(unused.map(|name| Violation::pending(format!("{name} is 0 on every node"))));
     }
     violations

@@ -1,7 +1,7 @@
 //! Each test puts one fault into the history of a correct run. Exactly the checkers of its promises must fail.
 
 use super::alerts::{NEVER, PERIODIC, SCRAPED, STEADY};
-use super::answers::{CACHE_HITS, REMOTE_TASKS};
+use super::answers::{CACHE_HITS, REMOTE_TASKS, SUMMARY_HITS};
 use super::overload::REJECTED_SAMPLES;
 use super::sending::FAILED_SAMPLES;
 use super::tenants::LIMITED;
@@ -127,9 +127,15 @@ fn correct() -> History {
             readiness("ingester-1", 220, "ready\n"),
             readiness("querier-1", 220, "ingester-2 and ingester-3 are down"),
         ],
-        counters: [(FAILED_SAMPLES, 12.0), (REJECTED_SAMPLES, 1.0), (CACHE_HITS, 1.0), (REMOTE_TASKS, 1.0)]
-            .map(|(name, count)| (name.to_owned(), count))
-            .into(),
+        counters: [
+            (FAILED_SAMPLES, 12.0),
+            (REJECTED_SAMPLES, 1.0),
+            (CACHE_HITS, 1.0),
+            (SUMMARY_HITS, 1.0),
+            (REMOTE_TASKS, 1.0),
+        ]
+        .map(|(name, count)| (name.to_owned(), count))
+        .into(),
         tenants: [("red".to_owned(), correct_tenant())].into(),
         refusals: vec![Refusal { tenant: LIMITED.to_owned(), status: 400, message: "max_series is 100".to_owned() }],
         broken_reloads: 1,
@@ -225,7 +231,7 @@ fn an_answer_that_tasks_or_the_cache_change_is_found() {
     check("same answers", "without tasks and cache None", |h| h.refreshes[0].sent_ms += 10);
     check("same answers", "without tasks and cache", |h| h.refreshes[0].differences[0].at_ms = at(35));
     check("same answers", "no answer was compared", |h| h.refreshes.clear());
-    for counter in [CACHE_HITS, REMOTE_TASKS] {
+    for counter in [CACHE_HITS, SUMMARY_HITS, REMOTE_TASKS] {
         check("same answers", counter, |h| _ = h.counters.remove(counter));
     }
 }

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
-use promql_engine::{LeafWorker, Plan, QueryError, RESULT_BYTES_MAX, Reservation, TaskError};
+use promql_engine::{Leaf, LeafWorker, Plan, QueryError, RESULT_BYTES_MAX, Reservation, TaskError};
 use storage::{DividedSelection, Missing, SelectError, Selection, Size, Task, TaskCost, TaskResult, Work};
 use tokio::time::Instant;
 
 use super::run::{Run, Stop};
+use super::summaries::SummaryRun;
 use super::{EvaluateError, Evaluator, Pushdown};
 use crate::feed::{Feeder, bytes_of, request_of};
 use crate::{CpuTime, Place, TaskTrace};
@@ -48,11 +49,16 @@ impl Evaluator {
         run: Run<'_>,
         plan: &Arc<Plan>,
         leaf: usize,
+        summaries: Option<&SummaryRun<'_>>,
     ) -> Result<EvaluatedLeaf, Stop> {
         let wanted = &plan.leaves()[leaf];
         let began = Instant::now();
         let deadline = Some((run.deadline + SELECT_GRACE).into_std());
-        let request = request_of(wanted, run.tenant, self.limits.series_max, deadline);
+        let request_for = |wanted: &Leaf| request_of(wanted, run.tenant, self.limits.series_max, deadline);
+        if let Some(series) = summaries.and_then(|all| self.select_with_summaries(all, plan, leaf, request_for)) {
+            return Ok(self.run_whole(plan, leaf, series, "this node keeps summaries of the windows", began).await?);
+        }
+        let request = request_for(wanted);
         let is_large = self.pushdown == Pushdown::Always || run.large == Some(&wanted.matchers[..]);
         let size = if is_large { Size::Large } else { Size::Unknown };
         let divided = match self.why_no_tasks(plan, leaf) {

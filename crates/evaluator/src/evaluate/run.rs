@@ -169,7 +169,9 @@ impl Evaluator {
     }
 
     async fn run(&self, run: Run<'_>, plan: Arc<Plan>) -> Result<RunOutput, Stop> {
-        let leaves = futures::stream::iter(0..plan.leaves().len()).map(|leaf| self.evaluate_leaf(run, &plan, leaf));
+        let summaries = self.prepare_summaries(run, &plan).await;
+        let evaluate_leaf = |leaf| self.evaluate_leaf(run, &plan, leaf, summaries.as_ref());
+        let leaves = futures::stream::iter(0..plan.leaves().len()).map(evaluate_leaf);
         let leaves: Vec<EvaluatedLeaf> = leaves.buffered(CONCURRENT_LEAVES_MAX).try_collect().await?;
         // Joins that wait for their series also decode them.
         let buffers_series = (0..leaves.len()).any(|leaf| plan.buffers_series(leaf));
@@ -201,8 +203,11 @@ impl Evaluator {
         let result = if effort_ns <= INLINE_EFFORT_MAX_NS {
             self.pool.run_here(|| plan.finish(workers)).ok_or(EvaluateError::Panicked)??
         } else {
-            self.finish(plan, workers).await?
+            self.finish(Arc::clone(&plan), workers).await?
         };
+        if let Some(summaries) = summaries.filter(|_| missing.to_vec().is_empty()) {
+            self.keep_summaries(summaries, &plan, &result.stats);
+        }
         Ok((result, missing))
     }
 

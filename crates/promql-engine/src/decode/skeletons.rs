@@ -35,6 +35,12 @@ impl DecodedSkeletons {
         self.kept == 0
     }
 
+    /// A summary counts like a skeleton with one cell.
+    pub(super) fn add_summary(&mut self, kept: usize, omitted: Option<Omitted>) {
+        self.kept += kept;
+        self.omitted.extend(omitted);
+    }
+
     /// Appends the kept samples, and returns their number.
     pub(super) fn append(
         &mut self,

@@ -42,7 +42,7 @@ pub(crate) struct ApiFlags {
     /// Memory for results of range queries; 0 switches the cache off. By default 256MiB, or less if memory is small.
     #[arg(long = "query.cache-size", value_name = "SIZE", value_parser = byte_size)]
     pub(crate) cache_size: Option<ByteSize>,
-    /// A range query that reads fewer samples is not cached.
+    /// A query that reads fewer samples is not cached, and gets no summaries.
     #[arg(long = "query.cache-min-samples", value_name = "N", default_value_t = evaluator::result_cache::Options::default().samples_min)]
     pub(crate) cache_min_samples: u64,
     /// Whether a query that lacks data is answered with a warning (true) or fails (false). By default it fails only if
@@ -128,8 +128,10 @@ impl QueryFlags {
         let limits = evaluator::Limits { concurrency_max: self.query_max_concurrency, ..evaluator::Limits::default() };
         let active_config = active_config.clone();
         let log = QueryLog::new(move || active_config.config().global.query_log_file.as_ref().map(Into::into));
-        let evaluator =
-            Evaluator::new(store, pool, limits).with_memory(memory.budget(Purpose::Queries)).with_query_log(log);
+        let evaluator = Evaluator::new(store, pool, limits)
+            .with_memory(memory.budget(Purpose::Queries))
+            .with_query_log(log)
+            .with_summaries(memory);
         let opened = std::fs::create_dir_all(folder).and_then(|()| ActiveQueries::open(folder, limits.concurrency_max));
         let (active, unfinished) = match opened {
             Ok(opened) => opened,

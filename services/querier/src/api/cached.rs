@@ -1,4 +1,4 @@
-//! Decides which requests go through the result cache.
+//! Decides which requests go through the result cache, and use summaries.
 
 use axum::http::{HeaderMap, header};
 use evaluator::result_cache::{Query, Reuse};
@@ -26,6 +26,7 @@ pub(crate) async fn evaluate(
     let is_unwanted = form.no_store || form.caller.tenants().len() > 1;
     if is_unwanted || !form.get("stats").is_empty() || is_switched_off("pushdown") || is_switched_off("dedup") {
         let Query { tenant, expr, params, timeout } = query;
+        let evaluator = evaluator.without_summaries();
         return Ok((evaluator.evaluate(tenant, expr, params, timeout).await?, Reuse::Bypassed));
     }
     api.cache.evaluate(evaluator, query).await
