@@ -194,8 +194,7 @@ fn points(outcome: &QueryOutcome) -> BTreeMap<(String, i64), f64> {
     match &outcome.result.value {
         Value::Vector { samples, .. } => {
             for sample in samples {
-                let SampleValue::Float(v) = sample.value else { panic!("no float") };
-                points.insert((sample.labels.to_string(), 0), v);
+                points.insert((sample.labels.to_string(), 0), sample.value);
             }
         }
         Value::Matrix(series) => {
