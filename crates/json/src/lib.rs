@@ -3,6 +3,8 @@
 //! That library escapes labels only where JSON requires it. It escapes all other texts so that they can be part of
 //! HTML. Numbers in query results have their own formats ([`put_value`], [`put_timestamp`]).
 
+use std::ops::Range;
+
 use model::{Labels, TimestampMs};
 use promql::numbers;
 use serde_json::Value;
@@ -28,6 +30,10 @@ pub fn put_text(out: &mut Vec<u8>, text: &str) {
 /// `special` selects it.
 fn put_escaped(out: &mut Vec<u8>, text: &str, special: impl Fn(u8) -> bool) {
     let bytes = text.as_bytes();
+    // Without an early exit, this loop compiles to SIMD instructions.
+    if !bytes.iter().fold(false, |any, b| any | special(*b)) {
+        return out.extend_from_slice(bytes);
+    }
     let mut from = 0;
     while let Some(n) = bytes[from..].iter().position(|b| special(*b)) {
         let at = from + n;
@@ -94,18 +100,46 @@ pub fn put_int(out: &mut Vec<u8>, n: i64) {
     put_uint(out, n.unsigned_abs());
 }
 
-pub fn put_uint(out: &mut Vec<u8>, mut n: u64) {
-    let mut digits = [0u8; 20];
-    let mut at = digits.len();
-    loop {
-        at -= 1;
-        digits[at] = b'0' + u8::try_from(n % 10).expect("a digit");
-        n /= 10;
-        if n == 0 {
-            break;
-        }
+pub fn put_uint(out: &mut Vec<u8>, n: u64) {
+    const EIGHT_DIGITS: u64 = 100_000_000;
+    let digits = eight_digits(n % EIGHT_DIGITS);
+    let mut zeros = 0;
+    if n < EIGHT_DIGITS {
+        zeros = (digits.trailing_zeros() / 8).min(7) as usize;
+    } else {
+        put_uint(out, n / EIGHT_DIGITS);
     }
-    out.extend_from_slice(&digits[at..]);
+    // A copy of a fixed length needs no call.
+    out.extend_from_slice(&((digits | u64::from_le_bytes([b'0'; 8])) >> (8 * zeros)).to_le_bytes());
+    out.truncate(out.len() - zeros);
+}
+
+/// The digits of a number below 10^8, one in each byte, the first in the lowest. All parts of the word are divided at
+/// once, by a multiplication with 2^20 / 100 and with 2^10 / 10.
+fn eight_digits(n: u64) -> u64 {
+    let fours = (n / 10_000) | ((n % 10_000) << 32);
+    let hundreds = ((fours * 10_486) >> 20) & 0x7f_0000_007f;
+    let twos = hundreds | ((fours - hundreds * 100) << 16);
+    let tens = ((twos * 103) >> 10) & 0x000f_000f_000f_000f;
+    tens | ((twos - tens * 10) << 8)
+}
+
+/// Writes `[[time,"value"],…]`.
+pub fn put_points(out: &mut Vec<u8>, points: impl Iterator<Item = (TimestampMs, f64)>) {
+    // The bits of the last value, and its place in `out`. Most values repeat the one before.
+    let mut last: Option<(u64, Range<usize>)> = None;
+    put_list(out, b"[]", points, |out, (at, value)| {
+        out.push(b'[');
+        put_timestamp(out, at);
+        out.push(b',');
+        let start = out.len();
+        match last.take() {
+            Some((bits, text)) if bits == value.to_bits() => out.extend_from_within(text),
+            _ => put_value(out, value),
+        }
+        last = Some((value.to_bits(), start..out.len()));
+        out.push(b']');
+    });
 }
 
 /// Writes a timestamp in seconds, like [`numbers::json_timestamp`].
@@ -128,9 +162,10 @@ pub fn put_timestamp(out: &mut Vec<u8>, at: TimestampMs) {
 pub fn put_value(out: &mut Vec<u8>, f: f64) {
     let negative_zero = f == 0.0 && f.is_sign_negative();
     out.push(b'"');
-    if f.abs() < WHOLE_MAX && f.fract() == 0.0 && !negative_zero {
-        #[expect(clippy::cast_possible_truncation, reason = "whole and below 1e15")]
-        put_int(out, f as i64);
+    #[expect(clippy::cast_possible_truncation, reason = "compared with the float below")]
+    let whole = f as i64;
+    if f.abs() < WHOLE_MAX && whole as f64 == f && !negative_zero {
+        put_int(out, whole);
     } else if !put_short_decimal(out, f) {
         out.pop();
         out.extend_from_slice(numbers::json_float(f).as_bytes());
@@ -142,12 +177,21 @@ pub fn put_value(out: &mut Vec<u8>, f: f64) {
 /// Writes a number without an exponent. Returns false, and writes nothing, if the number is too large or too small for
 /// that.
 fn put_short_decimal(out: &mut Vec<u8>, f: f64) -> bool {
-    // In this range, `zmij` uses no exponent and the same digits as Go: the fewest, and among those the nearest.
-    if !(1e-4..WHOLE_MAX).contains(&f.abs()) {
+    // In this range, `zmij` uses the same digits as Go: the fewest, and among those the nearest.
+    if !(1e-6..WHOLE_MAX).contains(&f.abs()) {
         return false;
     }
-    let mut digits = zmij::Buffer::new();
-    out.extend_from_slice(digits.format_finite(f).as_bytes());
+    let mut buffer = zmij::Buffer::new();
+    let text = buffer.format_finite(f).as_bytes();
+    match text {
+        // Go writes these numbers without an exponent, too.
+        [digits @ .., b'e', b'-', exponent] => {
+            out.extend_from_slice(if f < 0.0 { b"-0." } else { b"0." });
+            out.extend((b'1'..*exponent).map(|_| b'0'));
+            out.extend(digits.iter().filter(|byte| byte.is_ascii_digit()));
+        }
+        _ => out.extend_from_slice(text),
+    }
     true
 }
 

@@ -34,7 +34,8 @@ fn values_are_written_as_numbers_writes_them() {
     let any: Vec<f64> = (0..20_000).map(|_| f64::from_bits(random.bits())).collect();
     let common: Vec<f64> = any.iter().map(|f| (f.to_bits() % 1_000_000_007) as f64 / 1000.0).collect();
     let many: Vec<f64> = any.iter().map(|f| (f.to_bits() >> 11) as f64 / 9_007_199_254_740_992.0 * 1e6).collect();
-    for f in special.into_iter().chain(limits).chain(any).chain(common).chain(many) {
+    let small: Vec<f64> = common.iter().chain(&many).map(|f| f / -1e10).chain([1e-5, 2e-6]).collect();
+    for f in special.into_iter().chain(limits).chain(any).chain(common).chain(many).chain(small) {
         assert_eq!(written(|out| put_value(out, f)), numbers::json_float(f), "{f:e}");
     }
 }
@@ -65,4 +66,19 @@ fn dates_are_those_of_go() {
     ] {
         assert_eq!(written(|out| put_date(out, TimestampMs(ms))), format!("\"{expected}\""));
     }
+}
+
+#[test]
+fn whole_numbers_have_their_digits() {
+    let edges = (0..20).flat_map(|power| [10u64.pow(power) - 1, 10u64.pow(power)]);
+    let halves = (0..10_000).flat_map(|n| [n, n * 10_000, n * 100_010_001]);
+    for n in edges.chain(halves).chain([u64::MAX]) {
+        assert_eq!(written(|out| put_uint(out, n)), n.to_string());
+    }
+}
+
+#[test]
+fn repeated_values_are_written_like_the_first() {
+    let points = (0..).step_by(1500).map(TimestampMs).zip([0.5, 0.5, 0.5, 0.0, -0.0]);
+    assert_eq!(written(|out| put_points(out, points)), r#"[[0,"0.5"],[1.500,"0.5"],[3,"0.5"],[4.500,"0"],[6,"-0"]]"#);
 }
