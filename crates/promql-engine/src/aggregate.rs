@@ -13,7 +13,7 @@ mod topk;
 mod wire;
 
 pub(crate) use count_values::CountValues;
-pub(crate) use group::{Grouper, put_labels};
+pub(crate) use group::{Grouper, put_labels, selected_labels};
 pub(crate) use presence::{Absence, Single};
 pub(crate) use topk::{TopK, heap_order};
 
@@ -460,7 +460,7 @@ impl Aggregator {
         let Aggregator { n, grouper, groups, .. } = other;
         for (group, totals) in grouper.into_groups().into_iter().zip(groups) {
             ticker.tick(n)?;
-            let at = self.grouper.adopt(group);
+            let at = self.grouper.adopt(&group);
             if at == self.groups.len() {
                 self.groups.push(totals);
             } else {
@@ -504,7 +504,7 @@ impl Aggregator {
         for (group, totals) in grouper.into_groups().into_iter().zip(groups) {
             let mut values = totals.columns.finish(op, param, n, ticker)?;
             let hists = totals.hists.finish(&mut values, &mut Notes { annotations, pos });
-            let mut key = Key::new(group.labels);
+            let mut key = Key::new(group);
             let is_due = totals.name_drop.is_due;
             (key.drop_name, key.was_dropped) = (is_due && delayed, is_due);
             rows.push(Row { key, values, hists });

@@ -7,10 +7,10 @@ mod fill;
 use fill::{Fills, MatchedSteps, Pair};
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
-use model::{Labels, LabelsBuilder};
+use model::{Labels, LabelsWriter};
 use promql::ast::{BinaryOp, Cardinality, VectorMatching};
 
-use super::aggregate::Grouper;
+use super::aggregate::{Grouper, selected_labels};
 use super::annotations::Annotations;
 use super::column::{ABSENT, any_present, is_absent};
 use super::elements::{self, Element, Operand};
@@ -277,8 +277,14 @@ impl Sides {
             join.ticker.tick(1)?;
             *rows_per_group.entry(*group).or_default() += 1;
         }
-        let mut work =
-            JoinOutput { keep, column: vec![ABSENT; node.grid.count], notes: Vec::new(), cost: 0, out: Vec::new() };
+        let mut work = JoinOutput {
+            keep,
+            labels: ResultLabels::new(node, join.delayed),
+            column: vec![ABSENT; node.grid.count],
+            notes: Vec::new(),
+            cost: 0,
+            out: Vec::new(),
+        };
         let fills = Fills::of(self, node, join.ticker)?;
         let mut matched_steps = MatchedSteps::default();
         for pair in fills.pairs(self) {
@@ -313,7 +319,7 @@ impl Sides {
         #[cfg(test)]
         super::work::note(|work| work.pairs += 1);
         join.ticker.tick(node.grid.count)?;
-        let labels = result_labels(&many.key.labels, &one.key.labels, node, join.delayed);
+        let labels = work.labels.of(&many.key.labels, &one.key.labels);
         let (lhs, rhs) = if self.swapped { (one, many) } else { (many, one) };
         let mut hists = Hists::default();
         let mut matched = Vec::new();
@@ -342,6 +348,7 @@ impl Sides {
 /// Output and buffers of a join.
 struct JoinOutput {
     keep: Keep,
+    labels: ResultLabels,
     /// Values of the current pair.
     column: Vec<f64>,
     /// The last annotations of each step. As Prometheus: it reports only these.
@@ -442,21 +449,51 @@ fn match_labels(labels: &Labels, matching: &VectorMatching) -> Labels {
     labels.without(&names)
 }
 
-/// The labels of a result.
-fn result_labels(many: &Labels, one: &Labels, node: &BinaryNode, delayed: bool) -> Labels {
-    let matching = &node.matching;
-    let drops_metadata = math::is_arithmetic(node.op) || (node.return_bool && !delayed);
-    let is_one_to_one = matching.cardinality == Cardinality::OneToOne;
-    let kept = many.retain(|name| {
-        let is_matched = || matching.labels.iter().any(|matched| matched == name) == matching.on;
-        !(drops_metadata && METADATA_LABELS.contains(&name)) && (!is_one_to_one || is_matched())
-    });
-    if matching.include.is_empty() {
-        return kept;
+/// Makes the labels of a join's results. All lists are sorted.
+struct ResultLabels {
+    /// Whether `names` are those that the "many" side loses, or those that it keeps.
+    without: bool,
+    names: Vec<String>,
+    /// Labels that come from the "one" side.
+    included: Vec<String>,
+}
+
+impl ResultLabels {
+    fn new(node: &BinaryNode, delayed: bool) -> ResultLabels {
+        let matching = &node.matching;
+        let drops_metadata = math::is_arithmetic(node.op) || (node.return_bool && !delayed);
+        let metadata = if drops_metadata { &METADATA_LABELS[..] } else { &[] };
+        let is_one_to_one = matching.cardinality == Cardinality::OneToOne;
+        let without = !(is_one_to_one && matching.on);
+        let mut names = if is_one_to_one { matching.labels.clone() } else { Vec::new() };
+        if without {
+            names.extend(metadata.iter().map(|name| (*name).to_owned()));
+        } else {
+            names.retain(|name| !metadata.contains(&name.as_str()));
+        }
+        ResultLabels { without, names: sorted(&names), included: sorted(&matching.include) }
     }
-    let mut builder = LabelsBuilder::from_labels(&kept);
-    for name in &matching.include {
-        builder.set(name, one.get(name).unwrap_or(""));
+
+    fn of(&self, many: &Labels, one: &Labels) -> Labels {
+        let kept = selected_labels(many, self.without, &self.names);
+        if self.included.is_empty() {
+            return kept;
+        }
+        let mut all = LabelsWriter::default();
+        let mut included = self.included.iter().peekable();
+        // The writer skips empty values.
+        let include = |all: &mut LabelsWriter, name: &String| all.push(name, one.get(name).unwrap_or(""));
+        for label in &kept {
+            while let Some(name) = included.next_if(|name| name.as_str() < label.name) {
+                include(&mut all, name);
+            }
+            if included.peek().is_none_or(|name| *name != label.name) {
+                all.push(label.name, label.value);
+            }
+        }
+        for name in included {
+            include(&mut all, name);
+        }
+        all.to_labels()
     }
-    builder.build()
 }

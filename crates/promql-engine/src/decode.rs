@@ -22,6 +22,9 @@ use skeletons::DecodedSkeletons;
 /// time.
 const TOGETHER_BYTES_MAX: usize = 4096;
 
+/// Maximum number of samples for which the buffers are sized in advance.
+const RESERVED_MAX: usize = 16_384;
+
 /// What the pipelines of a leaf need of each series.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wanted {
@@ -69,6 +72,13 @@ impl DecodedSeries {
         self.values.clear();
         self.hists.clear();
         self.starts.clear();
+        // Growing step by step would copy the buffers several times for a query of one series.
+        let xor_chunks = series.chunks.iter().filter(|chunk| chunk.encoding == ChunkEncoding::Xor);
+        if self.ts.capacity() == 0 {
+            let expected = xor_chunks.map(|chunk| usize::from(chunk.sample_count())).sum::<usize>().min(RESERVED_MAX);
+            self.ts.reserve(expected);
+            self.values.reserve(expected);
+        }
         let mut in_order = true;
         let mut chunks = series.chunks.iter().filter(|chunk| wanted.has(chunk));
         loop {

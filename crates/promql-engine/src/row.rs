@@ -3,6 +3,7 @@
 use hashbrown::HashMap;
 use model::{Labels, METRIC_NAME, SeriesId};
 
+use super::aggregate::selected_labels;
 use super::column::is_absent;
 use super::error::QueryError;
 use super::hists::{Hists, NO_HISTS, View};
@@ -15,8 +16,7 @@ pub(crate) const METADATA_LABELS: [&str; 3] = [METRIC_NAME, "__type__", "__unit_
 
 /// Removes [`METADATA_LABELS`].
 pub(crate) fn strip_metadata(labels: &Labels) -> Labels {
-    let has_any = labels.iter().any(|l| METADATA_LABELS.contains(&l.name));
-    if has_any { labels.without(&METADATA_LABELS) } else { labels.clone() }
+    selected_labels(labels, true, &METADATA_LABELS)
 }
 
 /// The labels of a row. The metric name is only marked as dropped here, and removed when the labels are needed. With

@@ -1,17 +1,14 @@
 //! Finds the group of a row.
 
-use hashbrown::HashMap;
-use model::{Labels, METRIC_NAME};
+use std::cmp::Ordering;
+use std::hash::BuildHasher;
+use std::ops::Range;
+
+use hashbrown::{DefaultHashBuilder, HashTable};
+use model::{Labels, METRIC_NAME, PackedLabels};
 
 use crate::node::Groups;
 use crate::row::{Key, METADATA_LABELS};
-
-/// A group: its labels, and the key by which it is found.
-#[derive(Clone, Debug)]
-pub(crate) struct Group {
-    pub(crate) labels: Labels,
-    id: Box<[u8]>,
-}
 
 /// Maps rows to groups. It only allocates for a new group.
 #[derive(Debug)]
@@ -22,37 +19,66 @@ pub(crate) struct Grouper {
     /// The same for rows whose metric name was dropped.
     names_if_dropped: Vec<String>,
     delayed: bool,
-    index: HashMap<Box<[u8]>, usize>,
-    groups: Vec<Group>,
+    /// The hash of each group's labels, and its number.
+    index: HashTable<(u64, usize)>,
+    hasher: DefaultHashBuilder,
+    groups: Vec<Labels>,
     scratch: Vec<u8>,
 }
 
-fn put(out: &mut Vec<u8>, text: &str) {
-    out.extend_from_slice(&u32::try_from(text.len()).unwrap_or(u32::MAX).to_le_bytes());
-    out.extend_from_slice(text.as_bytes());
+/// Appends the packed labels that `names` selects, or excludes if `without`. `names` must be sorted.
+#[inline]
+pub(crate) fn put_labels(out: &mut Vec<u8>, labels: &Labels, without: bool, names: &[impl AsRef<str>]) {
+    let mut names = names.iter().map(|name| name.as_ref().as_bytes()).peekable();
+    let packed = labels.as_packed();
+    // Adjacent labels are copied together.
+    let mut wanted = 0..0;
+    let mut at = 0;
+    while at < packed.len() && names.peek().is_some() {
+        let name = text_at(packed, at);
+        let end = text_at(packed, name.end).end;
+        let name = &packed[name];
+        // Most names differ in the first byte, which saves a call of `memcmp`.
+        let mut is_listed = false;
+        while let Some(next) = names.peek().filter(|next| next.first() <= name.first() && !is_listed) {
+            match if next.first() < name.first() { Ordering::Less } else { (*next).cmp(name) } {
+                Ordering::Greater => break,
+                order => is_listed = order.is_eq(),
+            }
+            names.next();
+        }
+        if is_listed == without {
+            if !wanted.is_empty() {
+                out.extend_from_slice(&packed[wanted]);
+            }
+            wanted = end..end;
+        }
+        wanted.end = end;
+        at = end;
+    }
+    out.extend_from_slice(&packed[wanted.start..if without { packed.len() } else { wanted.end }]);
 }
 
-/// Appends the labels that `names` selects, or excludes if `without`, such that equal labels give equal bytes.
-/// `names` must be sorted.
+/// The place of the name or value whose length starts at `at` of packed labels.
 #[inline]
-pub(crate) fn put_labels(out: &mut Vec<u8>, labels: &Labels, without: bool, names: &[String]) {
-    if !without && names.is_empty() {
-        return;
-    }
-    let mut rest = names.iter().peekable();
-    for label in labels {
-        // Most names differ in the first byte, which saves a call of `memcmp`.
-        let first = label.name.as_bytes().first();
-        while rest.next_if(|name| name.as_bytes().first() <= first && name.as_str() < label.name).is_some() {}
-        let listed = rest.next_if(|name| name.as_bytes().first() == first && name.as_str() == label.name).is_some();
-        if listed != without {
-            put(out, label.name);
-            put(out, label.value);
+fn text_at(packed: &[u8], mut at: usize) -> Range<usize> {
+    let mut len = 0;
+    let mut shift = 0;
+    loop {
+        len |= usize::from(packed[at] & 0x7f) << shift;
+        at += 1;
+        if packed[at - 1] < 0x80 {
+            return at..at + len;
         }
-        if !without && rest.peek().is_none() {
-            break;
-        }
+        shift += 7;
     }
+}
+
+/// Like [`Labels::only`], or [`Labels::without`], but faster.
+pub(crate) fn selected_labels(labels: &Labels, without: bool, names: &[impl AsRef<str>]) -> Labels {
+    let mut packed = Vec::with_capacity(labels.as_packed().len());
+    put_labels(&mut packed, labels, without, names);
+    if packed.len() == labels.as_packed().len() { labels.clone() } else { PackedLabels::trusted(&packed).to_labels() }
 }
 
 impl Grouper {
@@ -74,7 +100,8 @@ impl Grouper {
             names,
             names_if_dropped,
             delayed,
-            index: HashMap::new(),
+            index: HashTable::new(),
+            hasher: DefaultHashBuilder::default(),
             groups: Vec::new(),
             scratch: Vec::new(),
         }
@@ -91,51 +118,66 @@ impl Grouper {
 
     /// The labels of a row's group.
     pub(crate) fn labels(&self, key: &Key) -> Labels {
-        let names = self.names_for(key);
-        if self.without { key.labels.without(names) } else { key.labels.only(names) }
+        selected_labels(&key.labels, self.without, self.names_for(key))
     }
 
     /// The number of a row's group. Groups are numbered in the order in which they appear.
     pub(crate) fn find(&mut self, key: &Key) -> usize {
         #[cfg(test)]
         crate::work::note(|work| work.group_keys += 1);
-        let mut id = std::mem::take(&mut self.scratch);
-        id.clear();
-        put_labels(&mut id, &key.labels, self.without, self.names_for(key));
-        let at = match self.index.get(id.as_slice()) {
-            Some(at) => *at,
-            None => {
-                let labels = self.labels(key);
-                self.insert(Group { labels, id: id.as_slice().into() })
-            }
-        };
-        self.scratch = id;
-        at
-    }
-
-    fn insert(&mut self, group: Group) -> usize {
-        let at = self.groups.len();
-        self.index.insert(group.id.clone(), at);
-        self.groups.push(group);
-        at
-    }
-
-    /// The number of a group that another grouper found.
-    pub(crate) fn adopt(&mut self, group: Group) -> usize {
-        match self.index.get(&group.id) {
-            Some(at) => *at,
-            None => self.insert(group),
+        if self.has_one_group() && !self.groups.is_empty() {
+            return 0;
         }
+        let mut packed = std::mem::take(&mut self.scratch);
+        packed.clear();
+        put_labels(&mut packed, &key.labels, self.without, self.names_for(key));
+        let is_whole = packed.len() == key.labels.as_packed().len();
+        let labels = || if is_whole { key.labels.clone() } else { PackedLabels::trusted(&packed).to_labels() };
+        let at = self.find_or_add(&packed, labels);
+        self.scratch = packed;
+        at
     }
 
-    /// The number of the group with these labels.
-    pub(crate) fn adopt_labels(&mut self, labels: Labels) -> usize {
-        let mut id = Vec::new();
-        put_labels(&mut id, &labels, true, &[]);
-        self.adopt(Group { labels, id: id.into() })
+    /// The number of the group with these labels, which another grouper found.
+    pub(crate) fn adopt(&mut self, labels: &Labels) -> usize {
+        self.find_or_add(labels.as_packed(), || labels.clone())
     }
 
-    pub(crate) fn into_groups(self) -> Vec<Group> {
+    fn find_or_add(&mut self, packed: &[u8], labels: impl FnOnce() -> Labels) -> usize {
+        let hash = self.hasher.hash_one(packed);
+        let is_same = |(known, at): &(u64, usize)| *known == hash && self.groups[*at].as_packed() == packed;
+        if let Some((_, at)) = self.index.find(hash, is_same) {
+            return *at;
+        }
+        let at = self.groups.len();
+        self.index.insert_unique(hash, (hash, at), |(hash, _)| *hash);
+        self.groups.push(labels());
+        at
+    }
+
+    /// The labels of each group.
+    pub(crate) fn into_groups(self) -> Vec<Labels> {
         self.groups
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::{btree_map, btree_set};
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn selected_labels_are_those_of_the_model(
+            pairs in btree_map("[abc]{1,2}", "x{1,3}|y{126,130}", 0..8),
+            names in btree_set("[abc]{0,2}", 0..6),
+        ) {
+            let labels = Labels::from_pairs(pairs.iter().map(|(name, value)| (&**name, &**value))).unwrap();
+            let names = Vec::from_iter(names);
+            prop_assert_eq!(selected_labels(&labels, false, &names), labels.only(&names));
+            prop_assert_eq!(selected_labels(&labels, true, &names), labels.without(&names));
+        }
     }
 }

@@ -12,7 +12,7 @@ use promql::ast::{AggregateOp, Pos};
 
 use super::Grouper;
 use crate::annotations::Annotations;
-use crate::column::{ABSENT, is_absent};
+use crate::column::{ABSENT, count_present, is_absent};
 use crate::error::QueryError;
 use crate::hists::{Hists, NO_HISTS, View};
 use crate::limits::{Tally, Ticker, column_cost};
@@ -60,6 +60,11 @@ pub(crate) struct TopK {
     /// For each group and step the value on top if the heap is full, else NaN. Most values are worse and can be
     /// skipped without reading the heap.
     tops: Vec<Vec<f64>>,
+    /// The row of each group that has only one so far. It needs no heaps. Joins use `topk(1, …)` to remove duplicates,
+    /// which are rare.
+    lone: Vec<Option<Row>>,
+    /// Whether `k` is positive at all steps.
+    selects_always: bool,
     rows: Vec<Candidate>,
     free: Vec<u32>,
 }
@@ -83,17 +88,20 @@ fn held_by_heaps(n: usize) -> usize {
 
 impl TopK {
     pub(crate) fn new(op: AggregateOp, pos: Pos, groups: &Groups, k: &Scalar, delayed: bool, n: usize) -> TopK {
+        let k = counts(k, n);
         TopK {
             op,
             kept: Some(Vec::new()),
             in_order: false,
-            k: counts(k, n),
+            selects_always: !k.contains(&0),
+            k,
             pos,
             ignored: false,
             grouper: Grouper::new(groups, delayed),
             delayed,
             heaps: Vec::new(),
             tops: Vec::new(),
+            lone: Vec::new(),
             rows: Vec::new(),
             free: Vec::new(),
         }
@@ -127,15 +135,33 @@ impl TopK {
 
     fn add_best(&mut self, key: &Key, column: View<'_>, tally: &mut Tally<'_>) -> Result<(), QueryError> {
         let group = self.grouper.find(key);
-        if group == self.heaps.len() {
-            tally.hold(held_by_heaps(self.k.len()))?;
-            self.heaps.push(vec![Vec::new(); self.k.len()]);
-            self.tops.push(vec![f64::NAN; self.k.len()]);
-        }
         let mut key = key.clone();
         if !self.delayed {
             key.apply_name_drop();
         }
+        if group == self.heaps.len() {
+            tally.hold(held_by_heaps(self.k.len()))?;
+            self.heaps.push(Vec::new());
+            self.tops.push(Vec::new());
+            if self.selects_always && column.hists.is_empty() {
+                self.lone.push(Some(Row::of_floats(key, column.values.into())));
+                return tally.hold(count_present(column.values));
+            }
+            self.lone.push(None);
+        }
+        if self.heaps[group].is_empty() {
+            self.heaps[group] = vec![Vec::new(); self.k.len()];
+            self.tops[group] = vec![f64::NAN; self.k.len()];
+        }
+        if let Some(first) = self.lone[group].take() {
+            // Its values are held already.
+            self.offer_row(group, first.key.clone(), first.view())?;
+        }
+        tally.hold(self.offer_row(group, key, column)?)
+    }
+
+    /// Returns by how many entries the heaps of the group grew.
+    fn offer_row(&mut self, group: usize, key: Key, column: View<'_>) -> Result<usize, QueryError> {
         let candidate = Candidate { key, hists: column.hists.clone(), used: 0 };
         let row = match self.free.pop() {
             Some(row) => {
@@ -166,7 +192,7 @@ impl TopK {
         if self.rows[row as usize].used == 0 {
             self.free.push(row);
         }
-        tally.hold(held)
+        Ok(held)
     }
 
     /// Adds `entry` if it is among the best. Returns true if the heap grew.
@@ -311,14 +337,19 @@ impl TopK {
         if let Some(kept) = self.kept.take() {
             return self.finish_kept(kept, ticker);
         }
-        let TopK { op, k, grouper, heaps, rows, .. } = self;
+        let TopK { op, k, grouper, heaps, lone, rows, .. } = self;
         let n = k.len();
         let mut values: Vec<Option<(Box<[f64]>, Hists)>> = Vec::new();
         values.resize_with(rows.len(), || None);
         let mut order = Vec::new();
-        let mut groups: Vec<_> = grouper.into_groups().into_iter().zip(heaps).collect();
-        sort_by_labels(&mut groups, ticker, |(group, _)| &group.labels)?;
-        for (_, group) in groups {
+        let mut selected = Vec::new();
+        let mut groups: Vec<_> = grouper.into_groups().into_iter().zip(heaps).zip(lone).collect();
+        sort_by_labels(&mut groups, ticker, |((labels, _), _)| labels)?;
+        for ((_, group), lone) in groups {
+            if let Some(row) = lone.filter(|row| row.view().any()) {
+                ticker.tick(n)?;
+                selected.push(row);
+            }
             for (i, mut heap) in group.into_iter().enumerate().rev() {
                 sort_by(&mut heap, ticker, |a, b| rank(op, a, b, &rows))?;
                 for entry in heap {
@@ -334,12 +365,13 @@ impl TopK {
                     }
                 }
             }
+            let row_of = |at: usize| {
+                let (values, hists) = values[at].take()?;
+                Some(Row { key: rows[at].key.clone(), values, hists })
+            };
+            selected.extend(order.drain(..).filter_map(row_of));
         }
-        let row_of = |at: usize| {
-            let (values, hists) = values[at].take()?;
-            Some(Row { key: rows[at].key.clone(), values, hists })
-        };
-        Ok(order.into_iter().filter_map(row_of).collect())
+        Ok(selected)
     }
 }
 

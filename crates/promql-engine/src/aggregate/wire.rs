@@ -18,7 +18,7 @@ impl Aggregator {
         }
         out.index(self.groups.len());
         for (group, Totals { columns, hists, name_drop }) in self.grouper.into_groups().iter().zip(&self.groups) {
-            out.labels(&group.labels);
+            out.labels(group);
             columns.put(out);
             hists.put(out);
             out.index(name_drop.at.map_or(0, |at| at + 1));
@@ -36,7 +36,7 @@ impl Aggregator {
         for _ in 0..from.length()? {
             let labels = from.labels()?;
             tally.budget.hold_row(&labels)?;
-            if self.grouper.adopt_labels(labels) != self.groups.len() {
+            if self.grouper.adopt(&labels) != self.groups.len() {
                 return Err(TaskError::Malformed("group"));
             }
             let columns = Columns::get(from, self.op, self.n, tally)?;
