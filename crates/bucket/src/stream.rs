@@ -6,11 +6,12 @@
 //! the batches, which shrinks as the number of streams grows.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use block::{Block, MatchedSeries, ReadError, ReadMemory};
 use futures::StreamExt;
 use futures::stream::BoxStream;
-use storage::{Merge, SelectError, SelectRequest, SeriesBatch, SourceError};
+use storage::{Chunk, Merge, RecentReads, SelectError, SelectRequest, SeriesBatch, SourceError};
 use tokio::sync::oneshot;
 
 use crate::BytesRead;
@@ -28,23 +29,31 @@ const BATCHES_PER_STREAM: usize = 5;
 /// With smaller batches, thousands of streams would take a request for each series.
 const BATCH_BYTES_MIN: usize = 64 << 10;
 
+/// A read of a mapped block is repeated on the calling thread if at most so many series match, and their chunks have at
+/// most this size.
+const SMALL_READ_SERIES_MAX: usize = 128;
+const SMALL_READ_BYTES_MAX: usize = 256 << 10;
+
 /// Limits that all streams of a process share.
 pub struct Readers {
     threads: Arc<Threads>,
     /// Each stream holds a clone, which counts it.
     streams: Arc<()>,
     bytes: Option<BytesRead>,
+    /// Small reads of mapped blocks.
+    recent: Arc<RecentReads>,
 }
 
 impl Readers {
     /// Allows `threads_max` reads at the same time; there may be more streams.
     pub fn new(threads_max: usize) -> Readers {
-        Readers { threads: Threads::new(threads_max), streams: Arc::default(), bytes: None }
+        Readers { threads: Threads::new(threads_max), streams: Arc::default(), bytes: None, recent: Arc::default() }
     }
 
     /// The same threads and limits. What they read for the result is added to `bytes`.
     pub fn counting(&self, bytes: BytesRead) -> Arc<Readers> {
-        Arc::new(Readers { threads: self.threads.clone(), streams: self.streams.clone(), bytes: Some(bytes) })
+        let recent = self.recent.clone();
+        Arc::new(Readers { threads: self.threads.clone(), streams: self.streams.clone(), bytes: Some(bytes), recent })
     }
 
     /// Runs `work` on one of the threads. It is not started if the receiver is dropped before.
@@ -78,21 +87,55 @@ struct BlockRead {
 }
 
 impl BlockRead {
-    /// Starts to read the next batch on a thread that may block.
-    fn begin(&self, from: Result<MatchedSeries, SelectRequest>) -> oneshot::Receiver<Step> {
+    /// Starts to read the first batch. `known` is the result of [`known_small`].
+    fn begin(&self, request: SelectRequest, known: Option<MatchedSeries>) -> oneshot::Receiver<Step> {
         let block = self.block.clone();
         let readers = self.readers.clone();
         let failed = self.failed.clone();
-        self.readers.run(move || {
-            let mut matched = match from {
-                Ok(matched) => matched,
-                Err(request) => block.find_matching(&request).map_err(|e| failed(e))?,
+        let is_here = known.is_some();
+        let read = move || {
+            let matched = known.map_or_else(|| block.find_matching(&request), Ok).map_err(|e| failed(e))?;
+            let step = next_step(&block, &readers, matched).map_err(|e| failed(e))?;
+            let is_small = |(batch, matched): &(SeriesBatch, MatchedSeries)| {
+                let bytes: usize = batch.iter().flat_map(|series| &series.chunks).map(Chunk::effort_bytes).sum();
+                matched.is_at_end() && bytes <= SMALL_READ_BYTES_MAX
             };
-            matched.limit_batch(readers.batch_bytes(block.read_memory()));
-            let batch = block.next_batch(&mut matched).map_err(|e| failed(e))?;
-            Ok(batch.map(|batch| (batch, matched)))
-        })
+            if block.is_mapped() && step.as_ref().is_none_or(is_small) {
+                readers.recent.note(block.meta().ulid.0, &request, Instant::now());
+            }
+            Ok(step)
+        };
+        if !is_here {
+            return self.readers.run(read);
+        }
+        let (sender, receiver) = oneshot::channel();
+        drop(sender.send(read()));
+        receiver
     }
+
+    /// Starts to read the next batch on a thread that may block.
+    fn proceed(&self, matched: MatchedSeries) -> oneshot::Receiver<Step> {
+        let block = self.block.clone();
+        let readers = self.readers.clone();
+        let failed = self.failed.clone();
+        self.readers.run(move || next_step(&block, &readers, matched).map_err(|e| failed(e)))
+    }
+}
+
+fn next_step(
+    block: &Block,
+    readers: &Readers,
+    mut matched: MatchedSeries,
+) -> Result<Option<(SeriesBatch, MatchedSeries)>, ReadError> {
+    matched.limit_batch(readers.batch_bytes(block.read_memory()));
+    Ok(block.next_batch(&mut matched)?.map(|batch| (batch, matched)))
+}
+
+/// The series of a small read that was done a moment ago. They can be read on the calling thread.
+fn known_small(block: &Block, request: &SelectRequest, readers: &Readers, now: Instant) -> Option<MatchedSeries> {
+    let is_recent = block.is_mapped() && readers.recent.has(block.meta().ulid.0, request, now);
+    let matched = is_recent.then(|| block.known_matching(request))??;
+    (matched.series_count() <= SMALL_READ_SERIES_MAX).then_some(matched)
 }
 
 /// The series of `block`, sorted by id. `failed` handles read errors.
@@ -102,14 +145,16 @@ pub fn stream_block(
     readers: Arc<Readers>,
     failed: OnFailure,
 ) -> BoxStream<'static, Result<SeriesBatch, SelectError>> {
-    if block.lacks(&request.matchers) {
+    let now = Instant::now();
+    let known = known_small(&block, &request, &readers, now);
+    if known.is_none() && block.lacks(&request.matchers) {
         return futures::stream::empty().boxed();
     }
     if request.samples.windows().is_some() {
-        block.retry_skeletons(std::time::Instant::now());
+        block.retry_skeletons(now);
     }
     let reading = BlockRead { block, _stream: readers.expect_stream(), readers, failed, _finished: None };
-    let first = reading.begin(Err(request));
+    let first = reading.begin(request, known);
     futures::stream::unfold((reading, Some(first)), |(reading, step)| async move {
         match step?.await {
             // At the end, no thread is started only to find nothing.
@@ -117,7 +162,7 @@ pub fn stream_block(
                 Some((Ok(batch), (BlockRead { _finished: Some(matched), ..reading }, None)))
             }
             Ok(Ok(Some((batch, matched)))) => {
-                let next = reading.begin(Ok(matched));
+                let next = reading.proceed(matched);
                 Some((Ok(batch), (reading, Some(next))))
             }
             Ok(Ok(None)) => None,

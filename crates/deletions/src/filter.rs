@@ -134,6 +134,10 @@ impl Queryable for WithoutDeleted {
         Selection::merged([left].into_iter().chain(self.imports.iter().map(spared)))
     }
 
+    fn has_only_plain_floats(&self, request: &SelectRequest) -> bool {
+        self.store.has_only_plain_floats(request)
+    }
+
     fn has_tasks(&self) -> bool {
         self.store.has_tasks()
     }

@@ -20,6 +20,7 @@ use storage::{Queryable, SelectError};
 use tenants::{FairSemaphore, Tenants};
 use tokio::time::Instant;
 
+use crate::inline::InlineBudget;
 use crate::metrics::QueryMetrics;
 use crate::{ActiveQueries, Progress, QueryLog, SharedReads, Trace};
 pub use slot::{Job, Jobs, run_in_slot};
@@ -90,6 +91,7 @@ pub struct Evaluator {
     running: FairSemaphore,
     /// Each query has its own.
     jobs: Jobs,
+    inline: InlineBudget,
     metrics: QueryMetrics,
     active: Option<ActiveQueries>,
     memory: Budget,
@@ -194,6 +196,7 @@ impl Evaluator {
             tenants,
             across: None,
             jobs: Jobs::default(),
+            inline: InlineBudget::default(),
             metrics: QueryMetrics::default(),
             active: None,
             memory: Budget::default(),
@@ -346,7 +349,7 @@ impl Evaluator {
         let narrows_joins = matches!(self.pushdown, Pushdown::Sliced | Pushdown::Always);
         let params = QueryParams { is_divisible, names_functions, shortcuts, narrows_joins, memory, ..params };
         let params = self.within_tenant_limits(tenant, params);
-        let of_query = Evaluator { jobs: Jobs::default(), ..self.clone() };
+        let of_query = Evaluator { jobs: Jobs::default(), inline: self.inline.for_next_query(), ..self.clone() };
         let outcome = of_query.evaluate_in_turn(tenant, expr, params.clone(), timeout).await;
         let outcome = outcome.map_err(|error| self.naming_tenant_limit(tenant, &params, error));
         self.log_query(tenant, &params, &outcome);

@@ -12,11 +12,8 @@ use promql_engine::{Leaf, LeafWorker, Plan, QueryError};
 use storage::{Missing, SelectRequest, Selection, Series, SeriesBatch, Shard};
 
 use crate::evaluate::Jobs;
+use crate::inline::InlineBudget;
 use crate::{CpuTime, EvaluateError, Progress};
-
-/// Work that takes less time than this runs on the calling thread, because handing it to the pool takes as long.
-/// Threads that serve sockets may be busy for this long.
-pub(crate) const INLINE_EFFORT_MAX_NS: usize = 250_000;
 
 /// A batch of series is divided into jobs of about this estimated effort, so that queries take turns on the threads.
 /// The estimate is rather too high. One series is never divided.
@@ -27,6 +24,7 @@ pub(crate) struct Feeder {
     pub(crate) progress: Option<Progress>,
     pub(crate) cpu: Option<CpuTime>,
     pub(crate) jobs: Jobs,
+    pub(crate) inline: InlineBudget,
     /// Drops series that find no match in their join. Only for a selection with all series of the leaf.
     pub(crate) narrows: bool,
 }
@@ -123,7 +121,8 @@ impl Feeder {
                     has_only_floats &= chunks().all(|chunk| chunk.encoding.has_floats());
                     let effort_ns = plan.effort_ns(batch.len(), bytes);
                     let closer_ns = if has_only_floats { plan.float_effort_ns(batch.len(), bytes) } else { effort_ns };
-                    if batch.is_empty() || plan.buffers_series(leaf) || closer_ns <= INLINE_EFFORT_MAX_NS {
+                    let is_free = batch.is_empty() || plan.buffers_series(leaf);
+                    if let Some(_turn) = self.inline.admit(if is_free { 0 } else { closer_ns }) {
                         idle.push_back(returned(self.pool.run_here(self.timed(|| push(worker, batch))))?);
                     } else {
                         busy.push(self.push_in_jobs(worker, batch, effort_ns.div_ceil(JOB_EFFORT_MAX_NS)));

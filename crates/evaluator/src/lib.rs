@@ -9,6 +9,7 @@ mod across;
 mod active;
 mod evaluate;
 mod feed;
+mod inline;
 mod metrics;
 mod progress;
 mod query_log;

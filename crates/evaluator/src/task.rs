@@ -50,8 +50,14 @@ impl PlannedTask {
         progress: Progress,
         cpu: CpuTime,
     ) -> Result<PlannedTask, TaskRefusal> {
-        let feeder =
-            Feeder { pool, progress: Some(progress), cpu: Some(cpu), jobs: Default::default(), narrows: false };
+        let feeder = Feeder {
+            pool,
+            progress: Some(progress),
+            cpu: Some(cpu),
+            jobs: Default::default(),
+            inline: Default::default(),
+            narrows: false,
+        };
         let interrupt = Interrupt::default();
         let cancel = CancelOnDrop(interrupt.clone());
         let planned = feeder.pool.run(feeder.timed(move || plan_task(&query, memory, interrupt))).await;

@@ -302,6 +302,10 @@ impl Queryable for GlobalView {
         tenant.is_anonymous() && has_sources() || !self.replica_labels(tenant).is_empty()
     }
 
+    fn has_only_plain_floats(&self, request: &SelectRequest) -> bool {
+        self.plan_select(request).is_none() && self.own.has_only_plain_floats(request)
+    }
+
     fn has_tasks(&self) -> bool {
         self.own.has_tasks()
     }

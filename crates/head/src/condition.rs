@@ -1,7 +1,7 @@
 //! The matchers of one selection, prepared once for the indexes of all partitions.
 
 use foldhash::HashMap;
-use model::{MatchOp, Matcher};
+use model::{METRIC_NAME, MatchOp, Matcher};
 
 use crate::work;
 
@@ -20,7 +20,8 @@ pub(crate) struct Condition<'a> {
 }
 
 impl<'a> Condition<'a> {
-    /// Orders the conditions by the number of values that they require. The others come last.
+    /// Orders the conditions by the number of values that they require. The others come last. Among equals the metric
+    /// name comes first, because it usually has the fewest series.
     pub(crate) fn all(matchers: &'a [Matcher]) -> Vec<Condition<'a>> {
         let new = |matcher: &'a Matcher| Condition {
             matcher,
@@ -30,7 +31,8 @@ impl<'a> Condition<'a> {
         };
         let accepts_all = |m: &Matcher| m.op() == MatchOp::Regex && m.regexp().is_some_and(|re| re.matches_all());
         let mut all: Vec<Condition<'a>> = matchers.iter().filter(|m| !accepts_all(m)).map(new).collect();
-        all.sort_by_key(|condition| condition.required().map_or(usize::MAX, |values| values.len()));
+        let count = |condition: &Condition<'_>| condition.required().map_or(usize::MAX, |values| values.len());
+        all.sort_by_key(|condition| (count(condition), condition.matcher.name() != METRIC_NAME));
         all
     }
 

@@ -69,6 +69,8 @@ pub struct Head {
     /// Metadata that was not stored because its tenant has too much.
     pub(crate) dropped_metadata: AtomicU64,
     pub(crate) has_room: std::sync::OnceLock<crate::select::HasRoom>,
+    pub(crate) matches: crate::matches::MatchCache,
+    pub(crate) recent_reads: storage::RecentReads,
 }
 
 /// Positions of a batch's series, found by [`Head::check`], so that applying the batch does not search again.

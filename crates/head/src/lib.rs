@@ -15,6 +15,7 @@ pub mod fuzzing;
 mod head;
 mod held_ranges;
 mod label_order;
+mod matches;
 mod metadata;
 mod open_chunks;
 mod partition;

@@ -1,6 +1,7 @@
 //! A partition of a tenant: its series, indexed by id and by labels.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use batch::FloatColumn;
 use hashbrown::HashTable;
@@ -31,6 +32,8 @@ pub(crate) struct Partition {
     /// adjacent to the previous one.
     next: Vec<SeriesRef>,
     postings: Postings,
+    /// The metric names of the series with [`MemSeries::had_histograms`].
+    histogram_metrics: foldhash::HashSet<Box<str>>,
     /// Whatever changes samples must note them here, or reset this.
     held: HeldRanges,
     /// Incremented when series get new numbers.
@@ -51,6 +54,14 @@ pub(crate) struct RemovedCounts {
 pub(crate) struct Bounds {
     epoch: u64,
     series_count: u32,
+}
+
+impl Bounds {
+    /// The series that the partition has got since `earlier`. `None` if that is not earlier, or series got new numbers.
+    pub(crate) fn added_since(self, earlier: Bounds) -> Option<Range<SeriesRef>> {
+        let is_continued = self.epoch == earlier.epoch && self.series_count >= earlier.series_count;
+        is_continued.then_some(earlier.series_count..self.series_count)
+    }
 }
 
 /// A selected series, and the part of it that the reader may see.
@@ -180,8 +191,25 @@ impl Partition {
         self.ids.push(id);
         let ids = &self.ids;
         self.by_id.insert_unique(hash(id), r, |r| hash(ids[*r as usize]));
+        if series.had_histograms {
+            self.histogram_metrics.insert(self.postings.metric_name(r).into());
+        }
         self.series.push(series);
         self.open_chunks.push(open_chunk);
+    }
+
+    /// Records that a series has histograms. `None` if there is no such series.
+    pub(crate) fn note_histograms(&mut self, r: SeriesRef) -> Option<()> {
+        if !std::mem::replace(&mut self.series.get_mut(r as usize)?.had_histograms, true) {
+            self.histogram_metrics.insert(self.postings.metric_name(r).into());
+        }
+        Some(())
+    }
+
+    /// Whether no series of the metric, or no series at all, has histograms, a type or a unit.
+    pub(crate) fn has_only_plain_floats(&self, metric: Option<&str>) -> bool {
+        metric.map_or(self.histogram_metrics.is_empty(), |metric| !self.histogram_metrics.contains(metric))
+            && ["__type__", "__unit__"].iter().all(|name| self.postings.find_name(name).is_none())
     }
 
     /// Appends samples to series `id`. `hint` is its expected position. Returns false if the series is unknown.
@@ -216,6 +244,9 @@ impl Partition {
         let r = if at_hint { Some(hint) } else { self.find(id) };
         let Some(r) = r else { return Ok(false) };
         self.held.note_sample(t);
+        if !matches!(value, SampleValue::Float(_)) {
+            self.note_histograms(r);
+        }
         self.series[r as usize].append_value(t, value, &mut self.open_chunks.appender(r), files)?;
         Ok(true)
     }
@@ -240,8 +271,19 @@ impl Partition {
         Some(refs)
     }
 
-    /// Returns the part of `refs` that is visible now, sorted by id. `None` if series got new numbers since `bounds`.
-    pub(crate) fn visible(&self, refs: &[SeriesRef], bounds: Bounds) -> Option<Vec<SelectedSeries>> {
+    /// The same for the series that were added after `earlier`.
+    pub(crate) fn select_added(
+        &self,
+        conditions: &mut [Condition<'_>],
+        earlier: Bounds,
+        bounds: Bounds,
+    ) -> Option<Vec<SeriesRef>> {
+        let added = bounds.added_since(earlier).filter(|_| self.epoch == bounds.epoch)?;
+        Some(self.postings.select_among(added, conditions))
+    }
+
+    /// Returns the part of `refs` that is visible now. `None` if series got new numbers since `bounds`.
+    pub(crate) fn visible(&self, refs: &[SeriesRef], bounds: Bounds) -> Option<impl Iterator<Item = SelectedSeries>> {
         if self.epoch != bounds.epoch {
             return None;
         }
@@ -249,7 +291,7 @@ impl Partition {
             let s = &self.series[*r as usize];
             SelectedSeries { id: self.ids[*r as usize], r: *r, visible: s.visible() }
         };
-        Some(refs.iter().map(selected).collect())
+        Some(refs.iter().map(selected))
     }
 
     /// Finds a selected series, which may have moved. `None` if it was removed.

@@ -2,9 +2,8 @@
 
 mod search;
 
-use std::collections::BTreeMap;
-
-use model::{Label, Labels, LabelsWriter, PackedLabels};
+use foldhash::HashMap;
+use model::{Labels, LabelsWriter, METRIC_NAME, PackedLabels};
 
 use crate::symbols::{Symbol, Symbols, part, reserve_eighth};
 use crate::work;
@@ -48,7 +47,7 @@ pub(crate) struct Postings {
     /// The series of each symbol.
     lists: Vec<List>,
     /// The symbols of each label name.
-    names: BTreeMap<Box<str>, Vec<Symbol>>,
+    names: HashMap<Box<str>, Vec<Symbol>>,
     /// For each symbol, the first symbol with the same name. It stands for the name.
     name_of: Vec<Symbol>,
     /// The labels of all series, one series after the other.
@@ -105,12 +104,13 @@ impl Postings {
         part(&self.series_symbols, &self.series_ends, r)
     }
 
-    pub(crate) fn labels_of(&self, r: SeriesRef) -> impl Iterator<Item = Label<'_>> {
-        self.symbols_of(r).iter().map(|symbol| self.symbols.label(*symbol))
+    /// Empty if the series has none.
+    pub(crate) fn metric_name(&self, r: SeriesRef) -> &str {
+        self.find_name(METRIC_NAME).and_then(|name| self.value_of(r, name)).unwrap_or("")
     }
 
     /// The symbol that stands for a label name. `None` if no series has the label.
-    fn find_name(&self, name: &str) -> Option<Symbol> {
+    pub(crate) fn find_name(&self, name: &str) -> Option<Symbol> {
         self.names.get(name).map(|symbols| symbols[0])
     }
 
@@ -153,7 +153,7 @@ impl Postings {
         own.eq(labels.split().map(PackedLabels::as_bytes))
     }
 
-    /// Label names, sorted.
+    /// Label names, unordered.
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
         self.names.keys().map(|n| &**n)
     }
@@ -237,7 +237,12 @@ mod tests {
             let expected: Vec<u32> = (0..series.len() as u32).filter(matches).collect();
             let mut conditions = Condition::all(&matchers);
             prop_assert_eq!(&index.select(&mut conditions), &expected);
-            prop_assert!(index.at_most(&conditions).is_none_or(|most| most >= expected.len()));
+            prop_assert!(index.at_most(&conditions, 2).is_none_or(|most| most >= expected.len()));
+
+            let mut names = BTreeSet::new();
+            index.find_label_names(&mut conditions, &mut names).unwrap();
+            let labels = expected.iter().flat_map(|r| &series[*r as usize]);
+            prop_assert_eq!(names, labels.map(|label| label.name.to_owned()).collect());
 
             let counts = |r: SeriesRef| !r.is_multiple_of(3);
             let mut found = BTreeSet::new();

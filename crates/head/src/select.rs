@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use model::{DurationMs, TimeRange, TimestampMs};
+use foldhash::HashSet;
+use model::{DurationMs, METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange, TimestampMs};
 use storage::{
-    Chunk, ChunkEncoding, LabelQuery, SelectError, SelectRequest, Series, SeriesBatch, WantedLabels, WantedSamples,
-    chain,
+    Chunk, ChunkEncoding, LabelQuery, RecentReads, SelectError, SelectRequest, Series, SeriesBatch, WantedLabels,
+    WantedSamples, chain,
 };
 
 use crate::Error;
@@ -17,10 +18,11 @@ use crate::chunk_files::{ChunkData, ChunkFiles, SealedChunk};
 use crate::condition::Condition;
 use crate::head::Head;
 use crate::label_order::sorted_by_labels;
+use crate::matches::{self, Matches};
 use crate::partition::{Bounds, Partition, SelectedSeries};
 use crate::postings::{SeriesRef, ValueSet};
 use crate::series::{CHUNK_ALIGN_MS, MemSeries, Visible, encode_sorted};
-use crate::tenant::Tenant;
+use crate::tenant::{Index, Tenant};
 
 /// Maximum number of series per batch. A batch copies some hundred KiB of open chunks and holds a lock for less than
 /// a millisecond.
@@ -30,9 +32,17 @@ const BATCH_SERIES: usize = 512;
 /// early, and few series are enough to use all threads.
 const BATCH_SERIES_FIRST: usize = 64;
 
+/// Sizes the buffer of the first batch.
+const USUAL_OPEN_BYTES: usize = 128;
+/// A batch keeps unused memory up to this size, because shrinking costs as much as reading several series.
+const UNUSED_BYTES_MAX: usize = 16 << 10;
+
 /// Maximum number of sealed chunks per batch. With a long range each series has many, and up to seven batches exist
 /// at once.
 const BATCH_CHUNKS: usize = 1536;
+
+/// If a tenant has got more series since a selector was searched, searching again is cheaper than checking them all.
+const ADDED_SERIES_MAX: usize = 4096;
 
 /// A list of series, or of label names or values, up to this size is never refused.
 const LIST_BYTES_FREE: usize = 1 << 20;
@@ -102,19 +112,43 @@ impl Head {
     }
 
     /// Whether at most `few` series can match, estimated from the index only.
-    pub fn selects_few(&self, request: &SelectRequest, few: usize) -> bool {
-        let Some(tenant) = self.tenant(&request.tenant) else { return true };
+    pub fn selects_few(&self, tenant: &TenantId, matchers: &[Matcher], few: usize) -> bool {
+        let Some(tenant) = self.tenant(tenant) else { return true };
         let mut left = Some(few);
-        let conditions = Condition::all(&request.matchers);
+        let conditions = Condition::all(matchers);
         tenant.indexes().all(|index| {
-            let at_most = index.postings().at_most(&conditions);
+            let at_most = index.postings().at_most(&conditions, few / self.limits.partition_count as usize);
             left = left.zip(at_most).and_then(|(left, count)| left.checked_sub(count));
             left.is_some()
         })
     }
 
+    /// Whether the cache has at most `few` series for the request, and few series were added since.
+    pub fn knows_few(&self, request: &SelectRequest, few: usize) -> bool {
+        let Some(tenant) = self.tenant(&request.tenant) else { return true };
+        let bounds: Vec<Bounds> = tenant.indexes().map(|index| index.bounds()).collect();
+        self.known_matches(&tenant, &request.series_key(), &bounds).is_some_and(|known| known.series_count() <= few)
+    }
+
+    fn known_matches(&self, tenant: &Arc<Tenant>, key: &[u8], bounds: &[Bounds]) -> Option<Arc<Matches>> {
+        let known = self.matches.get(tenant, key)?;
+        (known.added_until(bounds)? <= ADDED_SERIES_MAX).then_some(known)
+    }
+
+    /// See [`storage::Queryable::has_only_plain_floats`].
+    pub fn has_only_plain_floats(&self, request: &SelectRequest) -> bool {
+        let name = request.matchers.iter().find(|m| m.name() == METRIC_NAME && m.op() == MatchOp::Equal);
+        let is_plain = |index: Index<'_>| index.has_only_plain_floats(name.map(Matcher::value));
+        self.tenant(&request.tenant).is_none_or(|tenant| tenant.indexes().all(is_plain))
+    }
+
+    /// The selections that have read sealed chunks lately. Readers record them, because the head has no clock.
+    pub fn recent_reads(&self) -> &RecentReads {
+        &self.recent_reads
+    }
+
     /// The partitions in which a series of the tenant may have samples in the range.
-    pub fn partitions(&self, tenant: &model::TenantId, range: TimeRange) -> storage::PartitionSet {
+    pub fn partitions(&self, tenant: &TenantId, range: TimeRange) -> storage::PartitionSet {
         let tenant = self.tenant(tenant).filter(|_| self.overlaps(range));
         let is_within = |bounds: Option<(i64, i64)>| bounds.is_some_and(|(mint, maxt)| overlaps(mint, maxt, range));
         let mut held = BTreeSet::new();
@@ -128,7 +162,7 @@ impl Head {
 
     fn resolve(
         &self,
-        tenant: &Tenant,
+        tenant: &Arc<Tenant>,
         request: &SelectRequest,
         order: Order,
     ) -> Result<VecDeque<(u32, SelectedSeries)>, SelectError> {
@@ -162,7 +196,7 @@ impl Head {
     /// Returns `None` if series got new numbers meanwhile.
     fn try_resolve(
         &self,
-        tenant: &Tenant,
+        tenant: &Arc<Tenant>,
         partitions: &[u32],
         request: &SelectRequest,
         order: Order,
@@ -174,30 +208,18 @@ impl Head {
         let partitions = if is_shared { &[0] } else { partitions };
         let bounds: Vec<Bounds> = partitions.iter().map(|p| partition(p).bounds()).collect();
         drop(gate);
-        let mut refs = Vec::with_capacity(partitions.len());
-        let mut count = 0;
-        let mut conditions = Condition::all(&request.matchers);
-        for (p, bounds) in partitions.iter().zip(&bounds) {
-            let index = partition(p);
-            let Some(mut matched) = index.select(&mut conditions, *bounds) else { return Ok(None) };
-            if is_shared {
-                matched.retain(|r| request.shard.contains(index.ids()[*r as usize]));
-            }
-            count += matched.len();
-            if count > request.series_max {
-                return Err(SelectError::TooManySeries { limit: request.series_max });
-            }
-            refs.push(matched);
-        }
+        let Some(matches) = self.find_matches(tenant, partitions, &bounds, request)? else { return Ok(None) };
+        let count = matches.series_count();
         let mut found = Vec::with_capacity(count);
         let gate = self.gate.lock();
         let bytes = count * size_of::<(u32, SelectedSeries)>();
         if order == Order::Id && bytes > LIST_BYTES_FREE && self.has_room.get().is_some_and(|has| !has(bytes)) {
             return Err(SelectError::Unavailable(format!("memory for {count} series (--memory.limit)")));
         }
-        for ((p, bounds), refs) in partitions.iter().zip(&bounds).zip(&refs) {
-            let Some(visible) = partition(p).visible(refs, *bounds) else { return Ok(None) };
-            found.extend(visible.into_iter().map(|s| (*p, s)));
+        for (p, (bounds, refs)) in partitions.iter().zip(matches.indexes()).filter(|(_, (_, refs))| !refs.is_empty()) {
+            let index = partition(p);
+            let Some(visible) = index.visible(refs, bounds) else { return Ok(None) };
+            found.extend(visible.map(|s| (*p, s)));
         }
         drop(gate);
         if is_shared {
@@ -206,6 +228,47 @@ impl Head {
             found.sort_by_key(|(p, _)| *p);
         }
         Ok(Some(found))
+    }
+
+    /// The matching series that existed at `bounds`. `None` if series got new numbers since.
+    fn find_matches(
+        &self,
+        tenant: &Arc<Tenant>,
+        partitions: &[u32],
+        bounds: &[Bounds],
+        request: &SelectRequest,
+    ) -> Result<Option<Arc<Matches>>, SelectError> {
+        let within_limit = |matches: &Matches| matches.series_count() <= request.series_max;
+        let key = request.series_key();
+        let known = self.known_matches(tenant, &key, bounds);
+        if known.as_ref().is_some_and(|known| known.added_until(bounds) == Some(0) && within_limit(known)) {
+            return Ok(known);
+        }
+        let mut earlier = known.iter().flat_map(|known| known.indexes());
+        let mut matches = Matches::new(tenant, bounds.len());
+        let mut conditions = Condition::all(&request.matchers);
+        for (p, bounds) in partitions.iter().zip(bounds) {
+            let index = tenant.lock(*p);
+            let found = match earlier.next() {
+                Some((then, refs)) => {
+                    index.select_added(&mut conditions, then, *bounds).map(|new| [refs, &new].concat())
+                }
+                None => index.select(&mut conditions, *bounds),
+            };
+            let Some(mut found) = found else { return Ok(None) };
+            if index.scope.is_shared() {
+                found.retain(|r| request.shard.contains(index.ids()[*r as usize]));
+            }
+            matches.push(*bounds, &found);
+            if !within_limit(&matches) {
+                return Err(SelectError::TooManySeries { limit: request.series_max });
+            }
+        }
+        let matches = Arc::new(matches);
+        if matches.series_count() <= matches::SERIES_MAX {
+            self.matches.insert(key, matches.clone());
+        }
+        Ok(Some(matches))
     }
 
     fn overlaps(&self, range: TimeRange) -> bool {
@@ -221,8 +284,7 @@ impl Head {
             if conditions.is_empty() {
                 return postings.names().try_for_each(|name| names.add(name));
             }
-            let refs = postings.select(conditions);
-            refs.into_iter().flat_map(|r| postings.labels_of(r)).try_for_each(|label| names.add(label.name))
+            postings.find_label_names(conditions, names)
         })
     }
 
@@ -243,7 +305,7 @@ impl Head {
         let Some(tenant) = self.tenant(&query.tenant).filter(|_| self.overlaps(query.range)) else {
             return Ok(Vec::new());
         };
-        let mut texts = Texts { found: BTreeSet::new(), unchecked_bytes: 0, has_room: self.has_room.get() };
+        let mut texts = Texts { found: HashSet::default(), unchecked_bytes: 0, has_room: self.has_room.get() };
         let all_series = [Vec::new()];
         let sets = if query.matcher_sets.is_empty() { &all_series[..] } else { &query.matcher_sets };
         for set in sets {
@@ -252,7 +314,9 @@ impl Head {
                 f(&partition, &mut conditions, &mut texts)?;
             }
         }
-        Ok(texts.found.into_iter().collect())
+        let mut sorted: Vec<String> = texts.found.into_iter().collect();
+        sorted.sort_unstable();
+        Ok(sorted)
     }
 
     /// Returns the start of each time range of `length` in which a chunk of any tenant may have samples. Ranges are
@@ -270,7 +334,7 @@ impl Head {
 
 /// Distinct label names or values. They grow only while the process has room.
 struct Texts<'a> {
-    found: BTreeSet<String>,
+    found: HashSet<String>,
     unchecked_bytes: usize,
     has_room: Option<&'a HasRoom>,
 }
@@ -285,12 +349,12 @@ impl ValueSet for Texts<'_> {
             return Ok(());
         }
         self.found.insert(text.to_owned());
-        // Nodes of the tree are half full.
+        // The table may be half full.
         self.unchecked_bytes += 2 * size_of::<String>() + text.len();
         if self.unchecked_bytes > LIST_BYTES_FREE {
             self.unchecked_bytes = 0;
             let count = self.found.len();
-            if self.has_room.is_some_and(|has| !has(LIST_BYTES_FREE + count * size_of::<String>())) {
+            if self.has_room.is_some_and(|has| !has(LIST_BYTES_FREE + 3 * count * size_of::<String>())) {
                 return Err(SelectError::Unavailable(format!("memory for over {count} labels (--memory.limit)")));
             }
         }
@@ -344,16 +408,24 @@ impl Selection {
         self.series.len()
     }
 
-    /// Whether sealed chunks must be read, which may require disk access.
-    pub fn reads_files(&self) -> bool {
-        let Some(tenant) = self.tenant.as_ref().filter(|_| self.samples != WantedSamples::None) else { return false };
-        self.series.iter().any(|(p, selected)| {
-            let partition = tenant.lock(*p);
-            let is_sealed = |s: &MemSeries| s.sealed.last().is_some_and(|c| c.maxt() >= self.range.mint.0);
-            let reads =
-                |s: &MemSeries| self.newest(s, selected.visible).is_none() && (s.rare.is_some() || is_sealed(s));
-            partition.selected(selected).is_some_and(reads)
-        })
+    /// About how many sealed chunks must be read, which may require disk access.
+    pub fn sealed_chunks(&self) -> usize {
+        let Some(tenant) = self.tenant.as_ref().filter(|_| self.samples != WantedSamples::None) else { return 0 };
+        let of_series = |s: &MemSeries| {
+            let late = s.rare.as_ref().map_or(0, |rare| rare.chunks.len());
+            let since_start = s.sealed.iter().rev().take_while(|c| c.maxt() >= self.range.mint.0);
+            late + since_start.filter(|c| c.mint() < self.range.maxt.0).count()
+        };
+        let (front, back) = self.series.as_slices();
+        let mut count = 0;
+        for run in front.chunk_by(|a, b| a.0 == b.0).chain(back.chunk_by(|a, b| a.0 == b.0)) {
+            let partition = tenant.lock(run[0].0);
+            for (_, selected) in run {
+                let series = partition.selected(selected).filter(|s| self.newest(s, selected.visible).is_none());
+                count += series.map_or(0, of_series);
+            }
+        }
+        count
     }
 
     /// Returns the next series, or `None` at the end. A batch is never empty.
@@ -366,9 +438,12 @@ impl Selection {
             self.batch_series = (2 * self.batch_series).min(BATCH_SERIES);
             let mut gathered = BatchBuffer::default();
             gathered.series.reserve_exact(n);
-            gathered.data.reserve(self.batch_bytes);
+            let sealed_each = if self.samples == WantedSamples::Newest { 0 } else { 3 };
+            gathered.sealed.reserve(n * sealed_each);
+            gathered.parts.reserve(n * (sealed_each + 1));
+            gathered.data.reserve(if self.batch_bytes == 0 { n * USUAL_OPEN_BYTES } else { self.batch_bytes });
             let mut at = 0;
-            let mut packed = Vec::new();
+            let mut packed = Vec::with_capacity(512);
             while at < n && gathered.sealed.len() < BATCH_CHUNKS {
                 let p = self.series[at].0;
                 let partition = tenant.lock(p);
@@ -545,7 +620,9 @@ impl BatchBuffer {
         }
         *batch_bytes = data.len() + data.len() / 8;
         // Some queries keep all batches until the last one has arrived.
-        data.shrink_to_fit();
+        if data.capacity() - data.len() > UNUSED_BYTES_MAX {
+            data.shrink_to_fit();
+        }
         let data = Bytes::from(data);
         for of_series in parts.chunk_by(|(a, _), (b, _)| a == b) {
             let chunks = &mut series[of_series[0].0].chunks;

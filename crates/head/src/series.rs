@@ -29,6 +29,8 @@ pub(crate) struct MemSeries {
     /// Set by the garbage collector. The next sample must come with the definition again, otherwise the series is
     /// removed.
     pub(crate) retiring: bool,
+    /// Whether a chunk may have histograms. Set by [`crate::partition::Partition::note_histograms`].
+    pub(crate) had_histograms: bool,
     pub(crate) rare: Option<Box<Rare>>,
 }
 

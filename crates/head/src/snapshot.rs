@@ -6,14 +6,15 @@
 //!   0 begin     = position u64 · partition_count u32 · extra_len u32 · extra · mint i64 · maxt i64
 //!                 · file_count u32 · (chunk file u32 · maxt i64)* · covered u64 · flags u8
 //!                 (older snapshots lack the last one or two)
-//!   1 partition = tenant · partition u32 · applied u64 · series_count u32 · series* · open histograms
+//!   1 partition = tenant · partition u32 · applied u64 · series_count u32 · series* · histograms
 //!   2 metadata  = tenant · count u32 · (type u8 · name · help · unit)*
 //!   3 exemplars = tenant · count u32 · (id u128 · labels · timestamp i64 · value f64 · labels)*
 //!   4 end       = frame_count u32 · file_count u32 · (chunk file u32 · maxt i64)*   (no files in older snapshots)
 //! series    = id u128 · labels · dropped u32 · sealed_count u32 · sealed chunk * · open chunk · late_count u32
 //!             · (sealed chunk of late samples)* · late_sample_count u32 · (timestamp i64 · value f64)*
-//! open histograms = nothing (if there are none, and in older snapshots)
+//! histograms = nothing (if there are none, and in older snapshots)
 //!             | count u32 · (place of the series u32 · encoding u8 · open chunk)*
+//!               · (place of a series that had histograms, but has no open chunk of them u32)*   (none in older snapshots)
 //! tenant, labels, name, help, unit, open chunk = len u32 · bytes
 //! ```
 //!
@@ -264,7 +265,9 @@ fn put_series(out: &mut Vec<u8>, partition: &Partition, refs: impl Iterator<Item
 fn put_open_histograms(out: &mut Vec<u8>, partition: &Partition, refs: impl Iterator<Item = u32> + Clone) {
     let all = || refs.clone().enumerate().filter_map(|(place, r)| Some((place, partition.get(r).open_histograms()?)));
     let count = all().count();
-    if count == 0 {
+    let has_earlier = |s: &MemSeries| s.had_histograms && s.open_histograms().is_none();
+    let earlier: Vec<_> = refs.clone().enumerate().filter(|(_, r)| has_earlier(partition.get(*r))).collect();
+    if count == 0 && earlier.is_empty() {
         return;
     }
     put_count(out, count);
@@ -273,6 +276,7 @@ fn put_open_histograms(out: &mut Vec<u8>, partition: &Partition, refs: impl Iter
         out.push(if open.encoding() == ChunkEncoding::FloatHistogram { 3 } else { 2 });
         put_bytes(out, open.bytes());
     }
+    earlier.into_iter().for_each(|(place, _)| put_count(out, place));
 }
 
 fn put_metadata(out: &mut Vec<u8>, tenant: &TenantId, metadata: &BTreeMap<String, Metadata>) {
@@ -368,6 +372,8 @@ fn empty_head(disk: Arc<dyn Disk>, snapshots: SnapshotFiles, limits: Limits, fil
         metadata_budget: std::sync::OnceLock::new(),
         dropped_metadata: AtomicU64::new(0),
         has_room: std::sync::OnceLock::new(),
+        matches: crate::matches::MatchCache::default(),
+        recent_reads: storage::RecentReads::default(),
     }
 }
 
@@ -689,6 +695,10 @@ fn read_open_histograms(f: &mut Fields<'_>, partition: &mut Partition, first: u3
         };
         let open = OpenHistograms::from_bytes(encoding, f.bytes()?)?;
         partition.series_at(place)?.rare.get_or_insert_default().open = Some(open);
+        partition.note_histograms(place)?;
+    }
+    while !f.0.is_empty() {
+        partition.note_histograms(first.checked_add(f.u32()?)?)?;
     }
     Some(())
 }

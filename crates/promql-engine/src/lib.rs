@@ -268,6 +268,11 @@ impl Plan {
         self.state.planned.leaf_plans[leaf].buffered_for.is_some()
     }
 
+    /// Series of the leaf that do not satisfy these matchers can find no match in their join. See [`LeafWorker::narrow`].
+    pub fn narrowed_by(&self, leaf: usize) -> &[model::Matcher] {
+        &self.state.planned.leaf_plans[leaf].narrowed_by
+    }
+
     /// Creates a worker for leaf number `leaf`.
     pub fn worker(&self, leaf: usize) -> LeafWorker {
         LeafWorker::buffering(Arc::clone(&self.state), leaf)

@@ -23,8 +23,8 @@ pub use histogram_text::{format_histogram, histogram_json, test_expression};
 pub use parse_error::{ParseError, ParseErrors};
 pub use parser::{
     CombineHistograms, DEPTH_MAX, MetricDesc, ParseOptions, REGEXP_BYTES_MAX, Reserve, SequenceValue, SeriesDesc, Sign,
-    parse_expr, parse_expr_within, parse_metric, parse_selector, parse_selectors, parse_selectors_within,
-    parse_series_desc, parse_stored_selector,
+    has_only_kept_patterns, parse_expr, parse_expr_within, parse_metric, parse_selector, parse_selectors,
+    parse_selectors_within, parse_series_desc, parse_stored_selector,
 };
 pub use prettier::pretty;
 pub use quote::quoted;

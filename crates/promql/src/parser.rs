@@ -30,6 +30,7 @@ use crate::quote;
 use crate::token::{self, Kind, Token};
 
 pub use labels::MetricDesc;
+pub use patterns::has_only_kept_patterns;
 pub use series::{CombineHistograms, SequenceValue, SeriesDesc, Sign};
 
 /// Memory limit in bytes for the automata of all matchers in an expression, and again for those of `label_replace`.

@@ -13,6 +13,7 @@ mod cause;
 pub mod chunks;
 mod merge;
 mod partition_set;
+mod recent_reads;
 mod revision;
 mod seen_blocks;
 mod select;
@@ -30,6 +31,7 @@ pub use blocks::{ForeignBlocks, ForeignCause, ImportedBlock, ImportedBlocks};
 pub use cause::chain;
 pub use merge::{Merge, SourceError};
 pub use partition_set::{PARTITION_WORDS, PartitionSet};
+pub use recent_reads::RecentReads;
 pub use revision::{HeadChanges, LogMark, Part, Revision, RevisionRequest};
 pub use seen_blocks::SeenBlocks;
 pub use select::{

@@ -275,6 +275,29 @@ pub struct SelectRequest {
     pub sources: Option<Sources>,
 }
 
+impl SelectRequest {
+    /// Equal for requests that select the same series, whatever their range is. It has the texts of the matchers, because
+    /// compiled regular expressions may take megabytes.
+    pub fn series_key(&self) -> Vec<u8> {
+        let tenant = self.tenant.as_str();
+        let bytes = |m: &Matcher| 1 + 2 * size_of::<usize>() + m.name().len() + m.value().len();
+        let mut key = Vec::with_capacity(16 + tenant.len() + self.matchers.iter().map(bytes).sum::<usize>());
+        let put = |key: &mut Vec<u8>, text: &str| {
+            key.extend_from_slice(&text.len().to_le_bytes());
+            key.extend_from_slice(text.as_bytes());
+        };
+        key.extend_from_slice(&self.shard.index.to_le_bytes());
+        key.extend_from_slice(&self.shard.count.to_le_bytes());
+        put(&mut key, tenant);
+        for matcher in &self.matchers {
+            key.push(matcher.op() as u8);
+            put(&mut key, matcher.name());
+            put(&mut key, matcher.value());
+        }
+        key
+    }
+}
+
 /// A request for names or values of labels.
 #[derive(Clone, Debug)]
 pub struct LabelQuery {
@@ -488,6 +511,12 @@ pub trait Queryable: Send + Sync + 'static {
     /// Whether the samples of a tenant may depend on the function that reads them. Queries then say which it is
     /// ([`WantedSamples::For`]), and read a selector once for each.
     fn depends_on_function(&self, _tenant: &TenantId) -> bool {
+        false
+    }
+
+    /// Whether the store knows, without reading them, that no series of the request has histograms or one of the labels
+    /// `__type__` and `__unit__`. A join may then leave out the series that can find no match.
+    fn has_only_plain_floats(&self, _request: &SelectRequest) -> bool {
         false
     }
 

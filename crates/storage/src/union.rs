@@ -1,6 +1,5 @@
 //! Combines several stores into one: the head and its blocks, or the replicas of a group.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -25,14 +24,17 @@ impl Union {
         answers: Vec<BoxFuture<'static, Result<LabelQueryAnswer, SelectError>>>,
     ) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
         async move {
-            let mut values = BTreeSet::new();
+            let mut values = Vec::new();
             let mut warnings = Vec::new();
             for answer in answers {
                 let answer = answer.await?;
                 values.extend(answer.values);
                 warnings.extend(answer.warnings);
             }
-            Ok(LabelQueryAnswer { values: values.into_iter().collect(), warnings })
+            // This sort merges sorted runs.
+            values.sort();
+            values.dedup();
+            Ok(LabelQueryAnswer { values, warnings })
         }
         .boxed()
     }
@@ -78,6 +80,10 @@ impl Queryable for Union {
             Some(all)
         }
         .boxed()
+    }
+
+    fn has_only_plain_floats(&self, request: &SelectRequest) -> bool {
+        self.stores.iter().all(|store| store.has_only_plain_floats(request))
     }
 
     fn has_tasks(&self) -> bool {

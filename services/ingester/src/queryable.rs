@@ -1,6 +1,7 @@
 //! Implements `storage::Queryable` for the ingester, with the samples in the head.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
@@ -17,51 +18,55 @@ use crate::changes::head_changes;
 /// Number of batches that are read before the caller requests them.
 const READ_AHEAD: usize = 2;
 
-/// If at most this many series can match, they are selected on the calling thread. Waking another thread would take
-/// longer.
-const INLINE_SELECT_MAX: usize = 1024;
-/// Up to this many series are also read on the calling thread, unless that needs the disk.
-const INLINE_READ_MAX: usize = 256;
+/// If at most this many series can match, they are searched on the calling thread. That takes up to half a millisecond.
+const INLINE_SELECT_MAX: usize = 8192;
+/// Up to this many series, with this many sealed chunks, are also read on the calling thread, unless that may need the
+/// disk.
+const INLINE_READ_MAX: usize = 2048;
+const INLINE_CHUNKS_MAX: usize = 6144;
 
 /// Selects series of the head. The response contains at least everything that was visible at the call.
 pub(crate) fn select(head: Arc<Head>, request: SelectRequest) -> BoxStream<'static, Result<SeriesBatch, SelectError>> {
-    let found = head.selects_few(&request, INLINE_SELECT_MAX).then(|| head.select(&request, Order::Id));
-    let is_few = |found: &head::Selection| found.series_count() <= INLINE_READ_MAX && !found.reads_files();
-    if found.as_ref().is_some_and(|found| found.as_ref().is_ok_and(is_few)) {
-        let mut batches = Vec::new();
-        read(found, &head, &request, |item| {
-            batches.push(item);
-            true
-        });
-        return futures::stream::iter(batches).boxed();
+    let is_few = head.knows_few(&request, INLINE_SELECT_MAX)
+        || head.selects_few(&request.tenant, &request.matchers, INLINE_SELECT_MAX);
+    let found = is_few.then(|| head.select(&request, Order::Id));
+    let is_small = |found: &head::Selection| found.series_count() <= INLINE_READ_MAX;
+    let chunks = found.iter().flatten().find(|found| is_small(found)).map(head::Selection::sealed_chunks);
+    let note = move |head: &Head, request: &SelectRequest| {
+        if chunks.is_some_and(|chunks| (1..=INLINE_CHUNKS_MAX).contains(&chunks)) {
+            head.recent_reads().note(0, request, Instant::now());
+        }
+    };
+    let is_in_memory =
+        |chunks| chunks == 0 || chunks <= INLINE_CHUNKS_MAX && head.recent_reads().has(0, &request, Instant::now());
+    if chunks.is_some_and(is_in_memory) {
+        note(&head, &request);
+        return futures::stream::iter(found.into_iter().flat_map(batches)).boxed();
     }
     let (sender, receiver) = mpsc::channel(READ_AHEAD);
     // Selecting many series takes CPU time and locks, so it must not run on a thread of the async runtime. If the
     // reader goes away, the channel closes.
-    tokio::task::spawn_blocking(move || read(found, &head, &request, |item| sender.blocking_send(item).is_ok()));
+    tokio::task::spawn_blocking(move || {
+        let found = found.unwrap_or_else(|| head.select(&request, Order::Id));
+        if batches(found).all(|item| sender.blocking_send(item).is_ok()) {
+            note(&head, &request);
+        }
+    });
     futures::stream::unfold(receiver, |mut r| async move { r.recv().await.map(|item| (item, r)) }).boxed()
 }
 
-/// Passes batches of `found`, or of a new selection, to `send`, until it returns false. An error is the last item.
-fn read(
-    found: Option<Result<head::Selection, SelectError>>,
-    head: &Arc<Head>,
-    request: &SelectRequest,
-    mut send: impl FnMut(Result<SeriesBatch, SelectError>) -> bool,
-) {
-    let mut selection = match found.unwrap_or_else(|| head.select(request, Order::Id)) {
-        Ok(selection) => selection,
-        Err(e) => {
-            send(Err(e));
-            return;
-        }
-    };
-    while let Some(item) = selection.next_batch().transpose() {
-        let failed = item.is_err();
-        if !send(item) || failed {
-            return;
-        }
-    }
+/// Reads a batch at each call. An error is the last item.
+fn batches(found: Result<head::Selection, SelectError>) -> impl Iterator<Item = Result<SeriesBatch, SelectError>> {
+    let mut rest = Some(found);
+    std::iter::from_fn(move || {
+        let mut selection = match rest.take()? {
+            Ok(selection) => selection,
+            Err(e) => return Some(Err(e)),
+        };
+        let item = selection.next_batch().transpose()?;
+        rest = item.is_ok().then_some(Ok(selection));
+        Some(item)
+    })
 }
 
 impl Queryable for Ingester {
@@ -75,17 +80,17 @@ impl Queryable for Ingester {
         futures::future::ready(self.lost(request.range).is_empty().then_some(revision)).boxed()
     }
 
+    fn has_only_plain_floats(&self, request: &SelectRequest) -> bool {
+        self.head().has_only_plain_floats(request)
+    }
+
     fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
-        let head = self.head().clone();
-        let lost = self.lost(query.range);
-        blocking(lost, move || head.label_names(&query))
+        self.labels(query, |head, query| head.label_names(query))
     }
 
     fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
-        let head = self.head().clone();
         let name = name.to_owned();
-        let lost = self.lost(query.range);
-        blocking(lost, move || head.label_values(&name, &query))
+        self.labels(query, move |head, query| head.label_values(&name, query))
     }
 }
 
@@ -106,17 +111,25 @@ impl Ingester {
             |hole: TimeRange| format!("samples {hole} were lost when the log was damaged, or with an earlier cluster");
         self.holes().into_iter().filter(|hole| hole.overlaps(&range)).map(describe).collect()
     }
-}
 
-fn blocking(
-    warnings: Vec<String>,
-    f: impl FnOnce() -> Result<Vec<String>, SelectError> + Send + 'static,
-) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
-    async move {
-        match tokio::task::spawn_blocking(f).await {
-            Ok(values) => Ok(LabelQueryAnswer { values: values?, warnings }),
-            Err(e) => Err(SelectError::Unavailable(e.to_string())),
+    /// Runs `list`, on a thread that may block unless the query has one selector with few series.
+    fn labels(
+        &self,
+        query: LabelQuery,
+        list: impl FnOnce(&Head, &LabelQuery) -> Result<Vec<String>, SelectError> + Send + 'static,
+    ) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+        let head = self.head().clone();
+        let warnings = self.lost(query.range);
+        async move {
+            let values = match &query.matcher_sets[..] {
+                [matchers] if head.selects_few(&query.tenant, matchers, INLINE_SELECT_MAX) => list(&head, &query),
+                _ => {
+                    let listed = tokio::task::spawn_blocking(move || list(&head, &query)).await;
+                    listed.map_err(|e| SelectError::Unavailable(e.to_string()))?
+                }
+            };
+            Ok(LabelQueryAnswer { values: values?, warnings })
         }
+        .boxed()
     }
-    .boxed()
 }

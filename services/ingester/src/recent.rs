@@ -65,6 +65,10 @@ impl Queryable for Recent {
         self.ingester.revision(request)
     }
 
+    fn has_only_plain_floats(&self, request: &SelectRequest) -> bool {
+        self.ingester.has_only_plain_floats(request)
+    }
+
     fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
         self.ingester.label_names(query)
     }

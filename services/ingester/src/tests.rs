@@ -428,3 +428,40 @@ proptest! {
         prop_assert!(write(&writer, vec![]).now_or_never().unwrap().is_ok());
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn few_series_need_no_other_thread_unless_their_sealed_chunks_may_be_on_disk() {
+    let (ingester, writer) = open(&SimDisk::new());
+    let old = NOW.0 - 3_600_000;
+    write(&writer, (0..500).flat_map(|n| [(n, old, 1.0), (n, NOW.0, 2.0)]).collect()).await.unwrap();
+    let matchers = vec![Matcher::equal("__name__", "m")];
+    let request = |from| SelectRequest {
+        tenant: TenantId::anonymous(),
+        range: TimeRange::new(TimestampMs(from), TimestampMs(NOW.0 + 1)),
+        matchers: matchers.clone(),
+        shard: Shard::ALL,
+        samples: WantedSamples::All,
+        labels: WantedLabels::All,
+        series_max: 500,
+        deadline: None,
+        sources: None,
+    };
+    // Without a runtime, asking for a thread panics.
+    let without_runtime =
+        |work: &(dyn Fn() -> usize + std::marker::Sync)| std::thread::scope(|s| s.spawn(work).join().ok());
+    let count = |from| {
+        let batches = ingester.select(request(from)).collect::<Vec<_>>().now_or_never().unwrap();
+        batches.into_iter().map(|batch| batch.unwrap().len()).sum::<usize>()
+    };
+    assert_eq!([NOW.0, old].map(|from| without_runtime(&|| count(from))), [Some(500), None]);
+    ingester.select(request(old)).count().await;
+    assert_eq!(without_runtime(&|| count(old - 1000)), Some(500));
+
+    let query = storage::LabelQuery {
+        tenant: TenantId::anonymous(),
+        range: request(old).range,
+        matcher_sets: vec![matchers.clone()],
+    };
+    let values = || ingester.label_values("n", query.clone()).now_or_never().unwrap().unwrap().values.len();
+    assert_eq!(without_runtime(&values), Some(500));
+}

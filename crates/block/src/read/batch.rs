@@ -135,8 +135,7 @@ impl<'a> BatchBuilder<'a> {
         let windows = request.samples.windows();
         let is_in_window = |chunk: &ChunkMeta| windows.is_none_or(|windows| windows.overlap(chunk.mint, chunk.maxt));
         // The index does not say which chunks have histograms, and those are all needed.
-        let stats = &block.meta.stats;
-        let may_skip = stats.num_samples > 0 && stats.num_float_samples == stats.num_samples;
+        let may_skip = block.has_only_floats();
         let is_wanted = |chunk: &ChunkMeta| {
             chunk.overlaps(&request.range)
                 && !is_gone(chunk)

@@ -3,10 +3,9 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use model::{MatchOp, TenantId};
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
-use storage::{SelectRequest, Shard};
+use storage::SelectRequest;
 use ulid::Ulid;
 
 use super::select::MatchingSeries;
@@ -24,11 +23,8 @@ pub struct MatchCache(Mutex<Cache<Key, Arc<[MatchingSeries]>, Bytes>>);
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Key {
     block: Ulid,
-    /// Series ids depend on the tenant.
-    tenant: TenantId,
-    shard: Shard,
-    /// The strings, because compiled regular expressions may take megabytes.
-    matchers: Vec<(String, MatchOp, String)>,
+    /// [`SelectRequest::series_key`]
+    series: Vec<u8>,
 }
 
 #[derive(Clone)]
@@ -36,15 +32,13 @@ struct Bytes;
 
 impl Weighter<Key, Arc<[MatchingSeries]>> for Bytes {
     fn weight(&self, key: &Key, found: &Arc<[MatchingSeries]>) -> u64 {
-        let texts: usize = key.matchers.iter().map(|(name, _, value)| name.len() + value.len()).sum();
-        (KEY_BYTES + texts + size_of_val(&**found)) as u64
+        (KEY_BYTES + key.series.capacity() + size_of_val(&**found)) as u64
     }
 }
 
 impl Key {
     fn new(block: Ulid, request: &SelectRequest) -> Key {
-        let matchers = request.matchers.iter().map(|m| (m.name().to_owned(), m.op(), m.value().to_owned()));
-        Key { block, tenant: request.tenant.clone(), shard: request.shard, matchers: matchers.collect() }
+        Key { block, series: request.series_key() }
     }
 }
 

@@ -45,6 +45,7 @@ impl MatchingSeries {
 
 /// The series that satisfy the matchers of a request, and how many of them were returned.
 pub struct MatchedSeries {
+    /// Without its matchers.
     request: SelectRequest,
     /// Sorted by id.
     found: Arc<[MatchingSeries]>,
@@ -62,6 +63,11 @@ pub struct MatchedSeries {
 }
 
 impl MatchedSeries {
+    /// Also those without samples in the range.
+    pub fn series_count(&self) -> usize {
+        self.found.len()
+    }
+
     /// Whether all series were processed.
     pub fn is_at_end(&self) -> bool {
         self.processed == self.found.len()
@@ -99,26 +105,55 @@ impl Block {
         matchers.iter().filter(wants).any(|matcher| self.symbols.find(matcher.value()).is_none())
     }
 
+    /// See [`storage::Queryable::has_only_plain_floats`]. Needs no reads.
+    pub fn has_only_plain_floats(&self) -> bool {
+        self.has_only_floats() && ["__type__", "__unit__"].iter().all(|name| self.table.extent(name).0 == 0)
+    }
+
+    /// False also if `meta.json` does not say.
+    pub(super) fn has_only_floats(&self) -> bool {
+        let stats = &self.meta.stats;
+        stats.num_samples > 0 && stats.num_float_samples == stats.num_samples
+    }
+
+    /// Whether the block is on a local disk, and is read without a request.
+    pub fn is_mapped(&self) -> bool {
+        self.index.is_mapped()
+    }
+
     /// Finds the series that satisfy the matchers, whether they have samples in the range or not.
     pub fn find_matching(&self, request: &SelectRequest) -> Result<MatchedSeries, ReadError> {
-        let known = self.matches.as_ref().and_then(|matches| matches.get(self.meta.ulid, request));
-        let (found, entries) = match known {
-            Some(found) => (found, None),
-            None => with_refetch(&*self.source, || self.find(request))?,
-        };
-        let request = request.clone();
-        let batch_series = self.sizes.batch_series_first;
-        let batch_bytes_max = (self.memory.bytes_max() / 4).min(BATCH_BYTES_MAX);
-        Ok(MatchedSeries {
-            request,
+        if let Some(known) = self.known_matching(request) {
+            return Ok(known);
+        }
+        let (found, entries) = with_refetch(&*self.source, || self.find(request))?;
+        Ok(MatchedSeries { entries, ..self.matched(request, found) })
+    }
+
+    /// The same if the cache of matches has them. Needs no reads.
+    pub fn known_matching(&self, request: &SelectRequest) -> Option<MatchedSeries> {
+        let found = self.matches.as_ref()?.get(self.meta.ulid, request)?;
+        Some(self.matched(request, found))
+    }
+
+    fn matched(&self, request: &SelectRequest, found: Arc<[MatchingSeries]>) -> MatchedSeries {
+        let SelectRequest { tenant, labels, sources, .. } = request;
+        MatchedSeries {
+            request: SelectRequest {
+                tenant: tenant.clone(),
+                matchers: Vec::new(),
+                labels: labels.clone(),
+                sources: sources.clone(),
+                ..*request
+            },
             found,
-            entries,
+            entries: None,
             processed: 0,
             returned: 0,
-            batch_series,
-            batch_bytes_max,
+            batch_series: self.sizes.batch_series_first,
+            batch_bytes_max: (self.memory.bytes_max() / 4).min(BATCH_BYTES_MAX),
             memory: [None, None],
-        })
+        }
     }
 
     /// Checks each candidate. Also returns their index entries if there are few.

@@ -183,3 +183,23 @@ async fn too_many_series_and_too_large_a_series_are_refused_before_any_chunk_is_
         assert!(error.contains(expected) && counts.bytes < 20_000, "{error}: {counts:?}");
     }
 }
+
+#[tokio::test]
+async fn a_small_read_of_a_local_block_is_repeated_without_a_thread() {
+    for (series, hours, needs_thread) in [(128, 2, false), (129, 2, true), (3, HOURS, true)] {
+        let written = LongBlock::write(series, &chunks(hours, SAMPLES_PER_HOUR), Format::Prometheus);
+        let source = Arc::new(LocalBlock::new(written.folder.path().join(Ulid(1).to_string())));
+        let block = Arc::new(Block::open(source).unwrap().with_matches(Arc::default()));
+        assert!(block.has_only_plain_floats());
+        let readers = Arc::new(Readers::new(1));
+        let failed = Arc::new(|e: block::ReadError| e.into_select_error("b"));
+        let read = || stream_block(block.clone(), everything(series), readers.clone(), failed.clone());
+        read().count().await;
+
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        let _busy = readers.run(move || released.recv());
+        let first = futures::FutureExt::now_or_never(read().next()).map(|batch| batch.unwrap().unwrap().len());
+        assert_eq!(first, (!needs_thread).then_some(series), "{series} series");
+        drop(release);
+    }
+}

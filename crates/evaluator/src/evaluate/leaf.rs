@@ -58,7 +58,11 @@ impl Evaluator {
         if let Some(series) = summaries.and_then(|all| self.select_with_summaries(all, plan, leaf, request_for)) {
             return Ok(self.run_whole(plan, leaf, series, "this node keeps summaries of the windows", began).await?);
         }
-        let request = request_for(wanted);
+        let mut request = request_for(wanted);
+        // A trace says whether the selector as it is written has series.
+        if !plan.narrowed_by(leaf).is_empty() && self.trace.is_none() && self.store.has_only_plain_floats(&request) {
+            request.matchers.extend_from_slice(plan.narrowed_by(leaf));
+        }
         let is_large = self.pushdown == Pushdown::Always || run.large == Some(&wanted.matchers[..]);
         let size = if is_large { Size::Large } else { Size::Unknown };
         let divided = match self.why_no_tasks(plan, leaf) {
@@ -108,6 +112,7 @@ impl Evaluator {
             progress: self.progress.clone(),
             cpu,
             jobs: self.jobs.clone(),
+            inline: self.inline.clone(),
             narrows: false,
         }
     }

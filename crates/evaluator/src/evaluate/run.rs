@@ -14,7 +14,6 @@ use tokio::time::Instant;
 
 use super::leaf::EvaluatedLeaf;
 use super::{EvaluateError, Evaluator, Pushdown};
-use crate::feed::INLINE_EFFORT_MAX_NS;
 
 /// Selectors of one query that are read at the same time.
 const CONCURRENT_LEAVES_MAX: usize = 4;
@@ -200,7 +199,7 @@ impl Evaluator {
         } else {
             plan.effort_ns(series_count, bytes)
         };
-        let result = if effort_ns <= INLINE_EFFORT_MAX_NS {
+        let result = if let Some(_turn) = self.inline.admit(effort_ns) {
             self.pool.run_here(|| plan.finish(workers)).ok_or(EvaluateError::Panicked)??
         } else {
             self.finish(Arc::clone(&plan), workers).await?

@@ -84,9 +84,15 @@ impl<F: Fn() -> Selection + Send + Sync + 'static> Queryable for FakeStore<F> {
     }
 }
 
+/// As if another thread did larger work itself. Until it ends, all such work goes to the pool.
+fn take_turn(evaluator: &Evaluator) -> crate::inline::Turn<'_> {
+    evaluator.inline.admit(1_000_000).unwrap()
+}
+
 /// Number of series that the engine counts for a query over this store.
 async fn series_of(store: impl Queryable) -> u64 {
     let evaluator = Evaluator::new(Arc::new(store), ComputePool::start(THREADS, 64).unwrap(), Limits::default());
+    let _turn = take_turn(&evaluator);
     let expr = parse_expr("sum(sum_over_time(x[1d]))", &ParseOptions::ALL).unwrap();
     let params = QueryParams::instant(TimestampMs(SAMPLES * 1000));
     let evaluated = evaluator.evaluate(&TenantId::anonymous(), &expr, params, TIMEOUT).await;
@@ -141,6 +147,7 @@ async fn all_threads_share_the_join_of_two_selectors() {
         batches.boxed().into()
     });
     let evaluator = Evaluator::new(Arc::new(store), ComputePool::start(THREADS, 64).unwrap(), Limits::default());
+    let _turn = take_turn(&evaluator);
     let expr = parse_expr("count(x == on (n) y)", &ParseOptions::ALL).unwrap();
     let params = QueryParams::range(TimestampMs(0), TimestampMs((STEPS - 1) * 1000), DurationMs::secs(1));
     let began = Instant::now();
@@ -189,6 +196,7 @@ async fn a_query_holds_its_slot_while_it_computes_and_not_while_a_store_is_silen
     });
     let pool = ComputePool::start(1, 64).unwrap();
     let evaluator = Evaluator::new(Arc::new(store), pool.clone(), Limits { concurrency_max: 1, ..Limits::default() });
+    let _turn = take_turn(&evaluator);
     let evaluate = |text: &str, timeout| {
         let evaluator = evaluator.clone();
         let expr = parse_expr(text, &ParseOptions::ALL).unwrap();
@@ -226,9 +234,10 @@ async fn matchers_cross_joins_unless_the_request_wants_statistics_or_the_plain_p
 }
 
 #[tokio::test]
-async fn a_panel_of_few_series_needs_no_thread_of_the_pool() {
-    let store =
-        FakeStore(|| stream::iter([Ok((0..8).flat_map(|number| batch(number, 240, || ())).collect())]).boxed().into());
+async fn a_usual_panel_needs_no_thread_of_the_pool() {
+    let store = FakeStore(|| {
+        stream::iter([Ok((0..100).flat_map(|number| batch(number, 240, || ())).collect())]).boxed().into()
+    });
     let pool = ComputePool::start(1, 64).unwrap();
     let evaluator = Evaluator::new(Arc::new(store), pool.clone(), Limits::default());
     let (release, released) = tokio::sync::oneshot::channel::<()>();
@@ -246,4 +255,42 @@ async fn a_panel_of_few_series_needs_no_thread_of_the_pool() {
         );
     }
     drop(release);
+}
+
+/// Records the number of matchers of each selection.
+struct PlainStore {
+    is_plain: bool,
+    selected: Mutex<Vec<usize>>,
+}
+
+impl Queryable for PlainStore {
+    fn select(&self, request: SelectRequest) -> Selection {
+        self.selected.lock().unwrap().push(request.matchers.len());
+        stream::empty().boxed().into()
+    }
+
+    fn has_only_plain_floats(&self, _: &SelectRequest) -> bool {
+        self.is_plain
+    }
+
+    fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+        unreachable!()
+    }
+
+    fn label_values(&self, _: &str, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+        unreachable!()
+    }
+}
+
+#[tokio::test]
+async fn a_store_of_plain_floats_gets_the_matchers_that_cross_a_join() {
+    let expr = parse_expr("x{n='0'} and y", &ParseOptions::ALL).unwrap();
+    for (is_plain, is_traced, matcher_counts) in [(true, false, [2, 2]), (false, false, [2, 1]), (true, true, [2, 1])] {
+        let store = Arc::new(PlainStore { is_plain, selected: Mutex::default() });
+        let evaluator = Evaluator::new(store.clone(), ComputePool::start(1, 64).unwrap(), Limits::default());
+        let evaluator = if is_traced { evaluator.tracing(Trace::default()) } else { evaluator };
+        let params = QueryParams::instant(TimestampMs(0));
+        evaluator.evaluate(&TenantId::anonymous(), &expr, params, TIMEOUT).await.unwrap();
+        assert_eq!(*store.selected.lock().unwrap(), matcher_counts);
+    }
 }

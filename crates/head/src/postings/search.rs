@@ -1,6 +1,8 @@
 //! Searches the index. The most selective condition gives the candidates, and the others are checked for those only.
 //! So the work does not depend on the series that this condition excludes.
 
+use std::ops::Range;
+
 use model::{LabelsWriter, MatchOp};
 use storage::SelectError;
 
@@ -11,6 +13,9 @@ use crate::work;
 
 /// A list up to this many times as long as the candidates is read whole. That is faster than reading their labels.
 const MERGED_RATIO_MAX: usize = 16;
+
+/// So few candidates are checked without looking for a more selective condition.
+const FEW_CANDIDATES: usize = 4;
 
 /// [`Postings::at_most`] looks up at most this many values of a condition, because it runs on threads that serve sockets.
 const ESTIMATED_VALUES_MAX: usize = 32;
@@ -28,6 +33,17 @@ struct Candidates<'a> {
     count: usize,
 }
 
+/// How one index checks a condition for a series. A symbol is `None` if no series has it.
+#[derive(Clone, Copy)]
+enum Check {
+    /// `name="value"`
+    Has(Option<Symbol>),
+    /// `name!="value"`
+    Lacks(Option<Symbol>),
+    /// By the value of the label with this name.
+    Value(Option<Symbol>),
+}
+
 impl Postings {
     /// Returns the series that satisfy all conditions, ascending.
     pub(crate) fn select(&self, conditions: &mut [Condition<'_>]) -> Vec<SeriesRef> {
@@ -35,14 +51,51 @@ impl Postings {
         self.filter(candidates, conditions)
     }
 
-    /// An upper bound for the number of matching series; `None` if no condition requires one of a few values.
-    pub(crate) fn at_most(&self, conditions: &[Condition<'_>]) -> Option<usize> {
+    /// The same among a few series, by their labels.
+    pub(crate) fn select_among(&self, refs: Range<SeriesRef>, conditions: &mut [Condition<'_>]) -> Vec<SeriesRef> {
+        let mut result: Vec<SeriesRef> = refs.collect();
         let mut buffer = LabelsWriter::default();
-        let count = |condition: &Condition<'_>| {
-            let values = condition.required().filter(|values| values.len() <= ESTIMATED_VALUES_MAX)?;
-            Some(values.map(|value| self.list(condition.matcher.name(), value, &mut buffer).len()).sum())
-        };
-        conditions.iter().filter_map(count).min()
+        for condition in conditions {
+            if !result.is_empty() {
+                let check = self.check_of(condition, &mut buffer);
+                result.retain(|r| self.satisfies(*r, check, condition));
+            }
+        }
+        result
+    }
+
+    /// An upper bound for the number of matching series; `None` if no condition requires one of a few values. The search
+    /// for a lower bound ends at `enough`.
+    pub(crate) fn at_most(&self, conditions: &[Condition<'_>], enough: usize) -> Option<usize> {
+        let mut buffer = LabelsWriter::default();
+        let mut least = None;
+        for condition in conditions {
+            let Some(values) = condition.required().filter(|values| values.len() <= ESTIMATED_VALUES_MAX) else {
+                break;
+            };
+            let count: usize = values.map(|value| self.list(condition.matcher.name(), value, &mut buffer).len()).sum();
+            least = Some(count.min(least.unwrap_or(count)));
+            if count <= enough {
+                break;
+            }
+        }
+        least
+    }
+
+    /// Adds the label names of the series that satisfy all conditions to `found`.
+    pub(crate) fn find_label_names(
+        &self,
+        conditions: &mut [Condition<'_>],
+        found: &mut impl ValueSet,
+    ) -> Result<(), SelectError> {
+        let mut is_seen = vec![false; self.symbols.len()];
+        for symbol in self.select(conditions).into_iter().flat_map(|r| self.symbols_of(r)) {
+            let name = self.name_of[*symbol as usize];
+            if !std::mem::replace(&mut is_seen[name as usize], true) {
+                found.add(self.symbols.label(name).name)?;
+            }
+        }
+        Ok(())
     }
 
     /// Adds the values of the label `name` to `found`, of the series that satisfy all conditions and `counts`.
@@ -55,6 +108,9 @@ impl Postings {
     ) -> Result<(), SelectError> {
         let Some(name_symbol) = self.find_name(name) else { return Ok(()) };
         let candidates = self.candidates(conditions);
+        if candidates.count == 0 {
+            return Ok(());
+        }
         if self.probe_values(name, conditions, &counts, candidates.count, found)? {
             return Ok(());
         }
@@ -75,14 +131,15 @@ impl Postings {
         let lists = self.lists_of(name);
         // The first series of each value is paid in advance.
         let Some(mut spare) = budget.checked_sub(lists.len()) else { return Ok(false) };
-        let names: Vec<Option<Symbol>> = conditions.iter().map(|c| self.find_name(c.matcher.name())).collect();
+        let mut buffer = LabelsWriter::default();
+        let checks: Vec<Check> = conditions.iter().map(|condition| self.check_of(condition, &mut buffer)).collect();
         for (value, list) in lists {
             if found.has(value) {
                 continue;
             }
             let tried = &list[list.len().saturating_sub(spare + 1)..];
             let matches = |r: &SeriesRef| {
-                conditions.iter_mut().zip(&names).all(|(c, name)| self.satisfies(*r, *name, c)) && counts(*r)
+                conditions.iter_mut().zip(&checks).all(|(c, check)| self.satisfies(*r, *check, c)) && counts(*r)
             };
             match tried.iter().rev().position(matches) {
                 Some(misses) => {
@@ -118,7 +175,7 @@ impl Postings {
             if count < best.count || best.source.is_none() {
                 best = Candidates { source: Some((at, lists)), count };
             }
-            if count == 0 {
+            if count <= FEW_CANDIDATES {
                 break;
             }
         }
@@ -139,24 +196,43 @@ impl Postings {
             if result.is_empty() {
                 break;
             }
-            let matcher = condition.matcher;
-            let is_one_value = matcher.op() == MatchOp::Equal && !condition.matches_empty;
-            match is_one_value.then(|| self.list(matcher.name(), matcher.value(), &mut buffer)) {
-                Some(list) if list.len() < MERGED_RATIO_MAX * result.len() => intersect(&mut result, list),
-                _ => {
-                    let name = self.find_name(matcher.name());
-                    result.retain(|r| self.satisfies(*r, name, condition));
-                }
+            let check = self.check_of(condition, &mut buffer);
+            let list = match check {
+                Check::Has(symbol) => Some(symbol.map_or(&[][..], |symbol| self.lists[symbol as usize].as_slice())),
+                Check::Lacks(_) | Check::Value(_) => None,
+            };
+            match list.filter(|list| list.len() < MERGED_RATIO_MAX * result.len()) {
+                Some(list) => intersect(&mut result, list),
+                None => result.retain(|r| self.satisfies(*r, check, condition)),
             }
         }
         result
     }
 
-    /// `name` is what [`Postings::find_name`] returns for the label of the condition.
-    fn satisfies(&self, r: SeriesRef, name: Option<Symbol>, condition: &mut Condition<'_>) -> bool {
-        match name.and_then(|name| self.value_of(r, name)) {
-            Some(value) => condition.accepts(value),
-            None => condition.matches_empty,
+    fn check_of(&self, condition: &Condition<'_>, buffer: &mut LabelsWriter) -> Check {
+        let name = condition.matcher.name();
+        let value = condition.matcher.value();
+        match condition.matcher.op() {
+            MatchOp::Equal if !value.is_empty() => Check::Has(self.symbols.find(name, value, buffer)),
+            MatchOp::NotEqual if !value.is_empty() => Check::Lacks(self.symbols.find(name, value, buffer)),
+            MatchOp::Equal | MatchOp::NotEqual | MatchOp::Regex | MatchOp::NotRegex => {
+                Check::Value(self.find_name(name))
+            }
+        }
+    }
+
+    fn satisfies(&self, r: SeriesRef, check: Check, condition: &mut Condition<'_>) -> bool {
+        let has = |symbol: Symbol| {
+            work::note(|work| work.visits += 1);
+            self.symbols_of(r).contains(&symbol)
+        };
+        match check {
+            Check::Has(symbol) => symbol.is_some_and(has),
+            Check::Lacks(symbol) => !symbol.is_some_and(has),
+            Check::Value(name) => match name.and_then(|name| self.value_of(r, name)) {
+                Some(value) => condition.accepts(value),
+                None => condition.matches_empty,
+            },
         }
     }
 }

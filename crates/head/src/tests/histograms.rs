@@ -217,3 +217,30 @@ fn histograms_share_chunks_and_repeats_have_no_effect() {
     assert_eq!(head.collect_garbage(TimestampMs(9_000_000)), 0);
     assert_eq!(head.collect_garbage(TimestampMs(9_000_000)), 1);
 }
+
+#[test]
+fn the_head_knows_which_metrics_had_histograms_also_after_a_restart() {
+    let disk = SimDisk::new();
+    let (head, _) = open(&disk);
+    let histogram = SampleValue::Histogram(Histogram::default().into());
+    let float = SampleValue::Float(1.0);
+    let first = [("open", &histogram), ("sealed", &histogram), ("late", &float), ("floats", &float)];
+    apply(&head, 1, &batch_of(&first.map(|(name, value)| (labels(name, 0), 10, value.clone()))));
+    apply(&head, 2, &batch_of(&[(labels("sealed", 0), 20, float.clone()), (labels("late", 0), 5, histogram)]));
+    let is_plain = |head: &Head, label: &str, value: &str| {
+        head.has_only_plain_floats(&SelectRequest { matchers: vec![Matcher::equal(label, value)], ..request() })
+    };
+    let check = |head: &Head| {
+        let verdicts = ["open", "sealed", "late", "floats"].map(|name| is_plain(head, "__name__", name));
+        assert_eq!((verdicts, is_plain(head, "instance", "0")), ([false, false, false, true], false));
+    };
+    check(&head);
+    head.write_snapshot(0, Vec::new).unwrap();
+    let (head, position) = open(&disk);
+    assert_eq!(position, 2);
+    check(&head);
+
+    let with_unit = Labels::from_pairs([("__name__", "floats"), ("__unit__", "bytes")]).unwrap();
+    apply(&head, 3, &batch_of(&[(with_unit, 10, float)]));
+    assert!(!is_plain(&head, "__name__", "floats"));
+}

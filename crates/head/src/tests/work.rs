@@ -92,6 +92,28 @@ fn partitions_share_what_a_pattern_matches() {
     assert_eq!((found.len(), work.pattern_runs), (21, 2));
 }
 
+#[test]
+fn a_repeated_selector_checks_only_the_series_that_were_added() {
+    let head = head_with(3000);
+    let matchers = vec![Matcher::equal("namespace", "n0"), matcher("pod", MatchOp::Regex, "web-.+|db-900[0-9]")];
+    let count_and_visits = || {
+        let (found, work) = work::of(|| read(&head, matchers.clone(), ALL_TIME));
+        (found.len(), work.visits)
+    };
+    let (count, first_visits) = count_and_visits();
+    assert!(count == 32 && first_visits > 1000);
+    assert_eq!(count_and_visits(), (32, 0));
+
+    let added: Vec<Labels> = (9008..9012).map(series).collect();
+    apply(&head, 2, &batch_of(&added.iter().map(|labels| (labels, 2 * HOUR.0, 1.0)).collect::<Vec<_>>()));
+    let (count, visits) = count_and_visits();
+    assert!(count == 33 && visits <= 6, "{count}, {visits}");
+
+    // The second round removes the old series, and gives the others new numbers.
+    (0..2).for_each(|_| drop(head.collect_garbage(TimestampMs(HOUR.0))));
+    assert_eq!(count_and_visits().0, 1);
+}
+
 const HOUR: DurationMs = DurationMs::hours(1);
 
 #[test]

@@ -170,8 +170,10 @@ impl ValueStream {
 
 /// Bodies up to this size are compressed on the calling thread.
 const INLINE_BYTES_MAX: usize = 16 << 10;
-/// Results with up to this many samples are written and compressed on the calling thread.
-const SAMPLES_INLINE_MAX: usize = 500;
+/// Results with up to this many samples are written on the calling thread, which takes up to half a millisecond.
+const PLAIN_SAMPLES_INLINE_MAX: usize = 10_000;
+/// The same if they are also compressed.
+const COMPRESSED_SAMPLES_INLINE_MAX: usize = 2_000;
 
 /// The JSON response, compressed as requested. The caller sets all headers but status, content type and encoding.
 pub(crate) async fn respond(result: ApiResult, encoding: Encoding, pool: &ComputePool) -> Response {
@@ -208,8 +210,10 @@ pub(crate) fn respond_short(result: Result<Vec<u8>, ApiError>) -> Response {
 /// A body that fits into one piece has a length. Larger ones are streamed, and each piece is created when the one
 /// before was sent.
 async fn stream_result(mut outgoing: ValueStream, pool: ComputePool) -> Option<Body> {
-    // Writing a small result takes less time than waking another thread.
-    let is_small = outgoing.result.has_at_most(SAMPLES_INLINE_MAX);
+    let is_small = outgoing.result.has_at_most(match outgoing.compressor {
+        Compressor::Identity => PLAIN_SAMPLES_INLINE_MAX,
+        Compressor::Gzip(_) | Compressor::Deflate(_) => COMPRESSED_SAMPLES_INLINE_MAX,
+    });
     let step = |mut outgoing: ValueStream| move || (outgoing.next(), outgoing);
     let first = step(outgoing);
     let (first, rest) = if is_small { pool.run_here(first) } else { pool.run(first).await }?;
@@ -222,7 +226,7 @@ async fn stream_result(mut outgoing: ValueStream, pool: ComputePool) -> Option<B
         let pool = pool.clone();
         async move {
             let outgoing = outgoing.filter(|o| o.more == More::Follows)?;
-            match pool.run(step(outgoing)).await {
+            match if is_small { pool.run_here(step(outgoing)) } else { pool.run(step(outgoing)).await } {
                 Some((Ok(bytes), outgoing)) => Some((Ok(bytes), Some(outgoing))),
                 Some((Err(e), _)) => Some((Err(e), None)),
                 None => Some((Err(std::io::Error::other("writing the result panicked")), None)),

@@ -136,8 +136,9 @@ pub(crate) async fn selectors(
     if texts.is_empty() {
         return Ok(Vec::new());
     }
-    let sets =
-        api.parse_parameter(form, move |memory| promql::parse_selectors_within(texts, &|bytes| memory.grow(bytes)));
+    let sets = api.parse_promql(form, "match[]", move |memory| {
+        promql::parse_selectors_within(texts, &|bytes| memory.grow(bytes))
+    });
     sets.await?.map_err(|e| refused(e.to_string()))
 }
 

@@ -13,6 +13,8 @@ use super::form::{COPIES, Form};
 
 /// Memory is reserved in steps of this size. The first is free, so that usual queries work while the budget is full.
 const STEP_BYTES: usize = 64 << 10;
+/// Longer PromQL is parsed on the pool.
+const QUICK_TEXT_BYTES_MAX: usize = 4 << 10;
 
 /// The memory of what a parser builds.
 pub(super) struct ParserMemory {
@@ -50,19 +52,31 @@ impl Api {
         caller: &Caller,
         parser: impl FnOnce(&ParserMemory) -> T + Send + 'static,
     ) -> Result<(T, Reservation), ApiError> {
-        let budget = self.sources.process.memory.budget(Purpose::Patterns).of_tenant(account(caller));
-        let parse = move || {
-            let memory = ParserMemory::new(&budget);
-            let parsed = parser(&memory);
-            memory.reservation.into_inner().map(|reservation| (parsed, reservation))
-        };
-        self.parse(caller, parse).await?.map_err(|exceeded| {
-            let kind = if exceeded.is_transient() { ErrorType::Overloaded } else { ErrorType::BadData };
-            ApiError::new(kind, format!("the request and its regular expressions are too large: {exceeded}"))
-        })
+        let budget = self.parser_budget(caller);
+        self.parse(caller, move || run_reserving(&budget, parser)).await?
     }
 
-    /// The same for parameters of `form`, which keeps the reservation.
+    /// The same for the PromQL in the parameters `name`. It runs on the calling thread if it is quick.
+    pub(super) async fn parse_promql<T: Send + 'static>(
+        &self,
+        form: &Form,
+        name: &str,
+        parser: impl FnOnce(&ParserMemory) -> T + Send + 'static,
+    ) -> Result<T, ApiError> {
+        if !is_quick_to_parse(form, name) {
+            return self.parse_parameter(form, parser).await;
+        }
+        let parse = || run_reserving(&self.parser_budget(&form.caller), parser);
+        let (parsed, reservation) = self.evaluator.pool().run_here(parse).ok_or_else(super::panicked)??;
+        form.reservations.lock().push(reservation);
+        Ok(parsed)
+    }
+
+    fn parser_budget(&self, caller: &Caller) -> Budget {
+        self.sources.process.memory.budget(Purpose::Patterns).of_tenant(account(caller))
+    }
+
+    /// Like [`Api::parse_reserved`], for parameters of `form`, which keeps the reservation.
     pub(super) async fn parse_parameter<T: Send + 'static>(
         &self,
         form: &Form,
@@ -71,5 +85,34 @@ impl Api {
         let (parsed, reservation) = self.parse_reserved(&form.caller, parser).await?;
         form.reservations.lock().push(reservation);
         Ok(parsed)
+    }
+}
+
+fn run_reserving<T>(budget: &Budget, parser: impl FnOnce(&ParserMemory) -> T) -> Result<(T, Reservation), ApiError> {
+    let memory = ParserMemory::new(budget);
+    let parsed = parser(&memory);
+    memory.reservation.into_inner().map(|reservation| (parsed, reservation)).map_err(|exceeded| {
+        let kind = if exceeded.is_transient() { ErrorType::Overloaded } else { ErrorType::BadData };
+        ApiError::new(kind, format!("the request and its regular expressions are too large: {exceeded}"))
+    })
+}
+
+/// Whether parsing takes about as long as waking another thread, or less.
+fn is_quick_to_parse(form: &Form, name: &str) -> bool {
+    form.all(name).map(<[u8]>::len).sum::<usize>() <= QUICK_TEXT_BYTES_MAX
+        && form.all(name).all(promql::has_only_kept_patterns)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_queries_and_new_patterns_are_parsed_on_the_pool() {
+        let is_quick = |text: &str| is_quick_to_parse(&Form::parse("/", &format!("query={text}"), None), "query");
+        let with_pattern = r#"x{a=~"only.*here"}"#;
+        assert_eq!([r#"x{a!="b"}"#, with_pattern, &"x - ".repeat(2000)].map(is_quick), [true, false, false]);
+        promql::parse_selector(with_pattern).unwrap();
+        assert!(is_quick(with_pattern));
     }
 }

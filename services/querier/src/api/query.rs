@@ -25,25 +25,16 @@ const ANNOTATIONS_MAX: usize = 10;
 /// A token can become an object of JSON, or a line with the deepest indentation.
 const PRINTED_TOKEN_BYTES: usize = 4 * promql::DEPTH_MAX;
 
-/// A longer query is parsed on the pool.
-const QUICK_QUERY_BYTES_MAX: usize = 256;
-
 pub(crate) const TRUNCATED: &str = "results truncated due to limit";
 
 pub(crate) async fn parse_query(api: &Api, form: &Form) -> Result<Expr, ApiError> {
-    let text = form.get("query");
-    if is_quick_to_parse(text) {
-        let parsed = api.evaluator.pool().run_here(|| promql::parse_expr_within(text, &api.options.parse, &|_| true));
-        return parsed.ok_or_else(super::panicked)?.map_err(|e| ApiError::parameter("query", e));
-    }
-    // The cache and the evaluator copy the tree.
-    with_query(api, form, size_of::<Expr>(), |expr| expr).await?.map_err(|e| ApiError::parameter("query", e))
-}
-
-/// Whether parsing takes less time than waking another thread, and too little memory to count. Regular expressions
-/// of matchers are compiled.
-fn is_quick_to_parse(text: &[u8]) -> bool {
-    text.len() <= QUICK_QUERY_BYTES_MAX && !text.contains(&b'~')
+    let text = form.get("query").to_vec();
+    let options = api.options.parse;
+    let parsed = api.parse_promql(form, "query", move |memory| {
+        // The cache and the evaluator copy the tree.
+        promql::parse_expr_within(&text, &options, &|bytes| memory.grow(bytes + size_of::<Expr>()))
+    });
+    parsed.await?.map_err(|e| ApiError::parameter("query", e))
 }
 
 /// Parses the parameter `query` and calls `then`, both on the pool. `then` may take `token_bytes` for each token.
@@ -324,14 +315,5 @@ fn selectors(expr: &Expr, found: &mut Vec<Vec<Matcher>>) {
         ExprKind::Subquery(s) => selectors(&s.expr, found),
         ExprKind::Paren(inner) | ExprKind::Unary(_, inner) => selectors(inner, found),
         ExprKind::Number(_) | ExprKind::String(_) => {}
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn long_queries_and_regular_expressions_are_parsed_on_the_pool() {
-        let queries = [r#"sum(rate(x{a!="b"}[5m]))"#, r#"x{a=~"b"}"#, r#"x{a!~"b"}"#, &"x + ".repeat(100)];
-        assert_eq!(queries.map(|text| super::is_quick_to_parse(text.as_bytes())), [true, false, false, false]);
     }
 }

@@ -3,8 +3,8 @@
 
 use std::vec;
 
-use json::{put_labels, put_list, put_number, put_text, put_timestamp, put_value};
-use model::{FloatHistogram, TimestampMs};
+use json::{put_labels, put_list, put_number, put_points, put_text, put_timestamp, put_value};
+use model::{FloatHistogram, Labels, TimestampMs};
 use promql::histogram_json;
 use promql::numbers;
 use promql_engine::{RangeSeries, Reservation, Value, VectorSample};
@@ -107,6 +107,7 @@ impl ResultJson {
         if self.position == Position::Done {
             return true;
         }
+        out.reserve(self.elements.usual_bytes().min(PIECE_BYTES));
         out.append(&mut self.head);
         while out.len() < PIECE_BYTES {
             let start = out.len();
@@ -127,6 +128,20 @@ impl ResultJson {
 }
 
 impl Elements {
+    /// The size of the JSON if all series are like the first.
+    fn usual_bytes(&self) -> usize {
+        const POINT_BYTES: usize = 32;
+        let labels_bytes = |labels: &Labels| 2 * labels.as_packed().len() + 4 * POINT_BYTES;
+        let (count, first_bytes) = match self {
+            Elements::None => (0, None),
+            Elements::Matrix(all) => {
+                (all.len(), all.as_slice().first().map(|s| labels_bytes(&s.labels) + POINT_BYTES * s.points.len()))
+            }
+            Elements::Vector(_, all) => (all.len(), all.as_slice().first().map(|s| labels_bytes(&s.labels))),
+        };
+        count.saturating_mul(first_bytes.unwrap_or(0))
+    }
+
     /// Writes one element. Returns false if none is left.
     fn write_next(&mut self, out: &mut Vec<u8>) -> bool {
         match self {
@@ -149,7 +164,7 @@ fn put_series(out: &mut Vec<u8>, series: &RangeSeries) {
     let mut points = series.points.iter().peekable();
     if points.peek().is_some() {
         out.extend_from_slice(b",\"values\":");
-        put_list(out, b"[]", points, |out, (at, value)| put_point(out, at, value));
+        put_points(out, points);
     }
     let mut histograms = series.points.histograms().peekable();
     if histograms.peek().is_some() {

@@ -17,6 +17,9 @@ use super::held;
 use super::params;
 use super::query::TRUNCATED;
 
+/// A list up to this size in memory is sorted and written on the calling thread.
+const INLINE_LIST_BYTES_MAX: u64 = 256 << 10;
+
 pub(crate) async fn series(api: &Api, form: &Form) -> ApiResult {
     if let Some(problem) = form.problem() {
         return Err(ApiError::bad_data(format!("error parsing form values: {problem}")));
@@ -43,10 +46,10 @@ pub(crate) async fn series(api: &Api, form: &Form) -> ApiResult {
     if missing.is_outage() && found.series.is_empty() {
         view.check_outage(&missing.temporary())?;
     }
+    let SelectedSeries { series: mut found, bytes, memory } = found;
     let sort = move || {
-        let SelectedSeries { series: mut found, bytes, memory } = found;
         memory.keep(bytes)?;
-        found.sort_unstable();
+        model::sort_by_labels(&mut found, |labels| labels);
         found.dedup();
         let truncated = limit.is_some_and(|limit| found.len() > limit);
         found.truncate(limit.unwrap_or(usize::MAX));
@@ -56,7 +59,11 @@ pub(crate) async fn series(api: &Api, form: &Form) -> ApiResult {
         }
         held::list(&found, &warnings, memory, put_labels)
     };
-    api.compute(sort).await?
+    write_list(api, bytes, sort).await
+}
+
+async fn write_list(api: &Api, bytes: u64, write: impl FnOnce() -> ApiResult + Send + 'static) -> ApiResult {
+    if bytes <= INLINE_LIST_BYTES_MAX { write() } else { api.compute(write).await? }
 }
 
 /// The series that were selected so far.
@@ -182,6 +189,7 @@ async fn texts(
         warnings.push(TRUNCATED.to_owned());
     }
     let memory = api.reservation(&form.caller);
-    memory.keep(values.iter().map(|value| held::text_bytes(value)).sum())?;
-    api.compute(move || held::list(values.iter().map(String::as_str), &warnings, memory, put_text)).await?
+    let bytes = values.iter().map(|value| held::text_bytes(value)).sum();
+    memory.keep(bytes)?;
+    write_list(api, bytes, move || held::list(values.iter().map(String::as_str), &warnings, memory, put_text)).await
 }

@@ -1,0 +1,67 @@
+//! Decides which work runs on the calling thread instead of the pool.
+//!
+//! Handing work over wakes two threads and moves its data to another core. That doubles the cost of a usual panel. But
+//! the calling thread also serves sockets, so only one such thread at a time does more than a little.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+/// Work with a lower estimate always runs on the calling thread.
+const LITTLE_EFFORT_MAX_NS: usize = 250_000;
+/// The estimates of all larger work that one query may do there. It takes a third to a half of this time.
+const QUERY_EFFORT_MAX_NS: usize = 8_000_000;
+
+/// Clones belong to the same query.
+#[derive(Clone, Default)]
+pub(crate) struct InlineBudget {
+    spent_ns: Arc<AtomicUsize>,
+    /// Whether a thread does larger work. All queries of an evaluator share it.
+    is_taken: Arc<AtomicBool>,
+}
+
+/// Must be held during the work.
+pub(crate) struct Turn<'a>(Option<&'a AtomicBool>);
+
+impl InlineBudget {
+    pub(crate) fn for_next_query(&self) -> InlineBudget {
+        InlineBudget { spent_ns: Arc::default(), is_taken: self.is_taken.clone() }
+    }
+
+    /// `None` if the work belongs on the pool.
+    pub(crate) fn admit(&self, effort_ns: usize) -> Option<Turn<'_>> {
+        if effort_ns <= LITTLE_EFFORT_MAX_NS {
+            return Some(Turn(None));
+        }
+        let spent_ns = self.spent_ns.load(Ordering::Relaxed).saturating_add(effort_ns);
+        if spent_ns > QUERY_EFFORT_MAX_NS || self.is_taken.swap(true, Ordering::Relaxed) {
+            return None;
+        }
+        self.spent_ns.store(spent_ns, Ordering::Relaxed);
+        Some(Turn(Some(&self.is_taken)))
+    }
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        if let Some(is_taken) = self.0 {
+            is_taken.store(false, Ordering::Relaxed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn larger_work_is_limited_for_each_query_and_to_one_thread() {
+        let half = QUERY_EFFORT_MAX_NS / 2;
+        let first = InlineBudget::default();
+        let second = first.for_next_query();
+        let turn = first.admit(half).unwrap();
+        assert!(second.admit(half).is_none() && second.admit(LITTLE_EFFORT_MAX_NS).is_some());
+        drop(turn);
+        assert_eq!([half, half, LITTLE_EFFORT_MAX_NS].map(|ns| first.admit(ns).is_some()), [true, false, true]);
+        assert!(second.admit(half).is_some());
+    }
+}
