@@ -3,7 +3,7 @@
 mod histograms;
 mod skeletons;
 
-use chunkenc::{HistogramSamples, OmittedSums};
+use chunkenc::{HistogramSamples, Omitted, OmittedSums};
 use model::{TimeRange, TimestampMs, join_values};
 use storage::{Chunk, ChunkEncoding, Series, StepWindows};
 
@@ -21,6 +21,9 @@ use skeletons::DecodedSkeletons;
 /// Chunks are decoded together up to this size. A sample takes at least two bits, so cancellation is still noticed in
 /// time.
 const TOGETHER_BYTES_MAX: usize = 4096;
+
+/// Maximum number of samples for which the buffers are sized in advance.
+const RESERVED_MAX: usize = 16_384;
 
 /// What the pipelines of a leaf need of each series.
 #[derive(Clone, Copy, Debug)]
@@ -69,6 +72,13 @@ impl DecodedSeries {
         self.values.clear();
         self.hists.clear();
         self.starts.clear();
+        // Growing step by step would copy the buffers several times for a query of one series.
+        let xor_chunks = series.chunks.iter().filter(|chunk| chunk.encoding == ChunkEncoding::Xor);
+        if self.ts.capacity() == 0 {
+            let expected = xor_chunks.map(|chunk| usize::from(chunk.sample_count())).sum::<usize>().min(RESERVED_MAX);
+            self.ts.reserve(expected);
+            self.values.reserve(expected);
+        }
         let mut in_order = true;
         let mut chunks = series.chunks.iter().filter(|chunk| wanted.has(chunk));
         loop {
@@ -107,6 +117,25 @@ impl DecodedSeries {
         self.to = if are_all_before { self.ts.len() } else { before(range.maxt).max(self.from) };
         self.find_nans(ticker)?;
         Ok(decoded)
+    }
+
+    /// Extends the range by the earlier samples of a summary.
+    pub(crate) fn prepend(&mut self, samples: Samples<'_>, omitted: Option<Omitted>) -> Result<(), QueryError> {
+        if !self.hists.ts.is_empty() {
+            return Err(QueryError::Skeleton);
+        }
+        self.ts.splice(..self.from, samples.ts.iter().copied());
+        self.values.splice(..self.from, samples.values.iter().copied());
+        if self.has_markers {
+            self.clean_ts.splice(..0, samples.ts.iter().copied());
+            self.clean_values.splice(..0, samples.values.iter().copied());
+        }
+        // No function that reads summaries reads these.
+        self.starts.clear();
+        self.to = self.to - self.from + samples.ts.len();
+        self.from = 0;
+        self.skeletons.add_summary(samples.ts.len(), omitted);
+        Ok(())
     }
 
     /// Removes samples outside of the range, to keep the rest in memory.

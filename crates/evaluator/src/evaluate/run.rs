@@ -14,7 +14,6 @@ use tokio::time::Instant;
 
 use super::leaf::EvaluatedLeaf;
 use super::{EvaluateError, Evaluator, Pushdown};
-use crate::feed::INLINE_EFFORT_MAX_NS;
 
 /// Selectors of one query that are read at the same time.
 const CONCURRENT_LEAVES_MAX: usize = 4;
@@ -169,7 +168,9 @@ impl Evaluator {
     }
 
     async fn run(&self, run: Run<'_>, plan: Arc<Plan>) -> Result<RunOutput, Stop> {
-        let leaves = futures::stream::iter(0..plan.leaves().len()).map(|leaf| self.evaluate_leaf(run, &plan, leaf));
+        let summaries = self.prepare_summaries(run, &plan).await;
+        let evaluate_leaf = |leaf| self.evaluate_leaf(run, &plan, leaf, summaries.as_ref());
+        let leaves = futures::stream::iter(0..plan.leaves().len()).map(evaluate_leaf);
         let leaves: Vec<EvaluatedLeaf> = leaves.buffered(CONCURRENT_LEAVES_MAX).try_collect().await?;
         // Joins that wait for their series also decode them.
         let buffers_series = (0..leaves.len()).any(|leaf| plan.buffers_series(leaf));
@@ -198,11 +199,14 @@ impl Evaluator {
         } else {
             plan.effort_ns(series_count, bytes)
         };
-        let result = if effort_ns <= INLINE_EFFORT_MAX_NS {
+        let result = if let Some(_turn) = self.inline.admit(effort_ns) {
             self.pool.run_here(|| plan.finish(workers)).ok_or(EvaluateError::Panicked)??
         } else {
-            self.finish(plan, workers).await?
+            self.finish(Arc::clone(&plan), workers).await?
         };
+        if let Some(summaries) = summaries.filter(|_| missing.to_vec().is_empty()) {
+            self.keep_summaries(summaries, &plan, &result.stats);
+        }
         Ok((result, missing))
     }
 
