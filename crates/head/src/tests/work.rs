@@ -110,7 +110,7 @@ fn a_repeated_selector_checks_only_the_series_that_were_added() {
     assert!(count == 33 && visits <= 6, "{count}, {visits}");
 
     // The second round removes the old series, and gives the others new numbers.
-    (0..2).for_each(|_| drop(head.collect_garbage(TimestampMs(HOUR.0))));
+    assert_eq!([0, 1].map(|_| head.collect_garbage(TimestampMs(HOUR.0))), [0, 3064]);
     assert_eq!(count_and_visits().0, 1);
 }
 
