@@ -157,7 +157,11 @@ impl Rules {
         let plain = evaluate(&self.evaluator.with_pushdown(Pushdown::Off), text, params.clone()).await;
         let context = format!("{text} at {}", params.end.0);
         assert_eq!((found.warnings(), found.infos()), (plain.warnings(), plain.infos()), "{context}");
-        assert_eq!(found.result.stats.total_queryable_samples, plain.result.stats.total_queryable_samples, "{context}");
+        // The statistics of a narrowed join lack the dropped series.
+        if !text.contains("on (i)") {
+            let [found_samples, plain_samples] = [&found, &plain].map(|of| of.result.stats.total_queryable_samples);
+            assert_eq!(found_samples, plain_samples, "{context}");
+        }
         let ulps_max = if text.starts_with("sum_over_time") || text.starts_with("avg_over_time") { 2 } else { 0 };
         let [found_points, plain_points] = [&found, &plain].map(points);
         assert!(found_points.keys().eq(plain_points.keys()), "{context}: {found_points:?}, not {plain_points:?}");
