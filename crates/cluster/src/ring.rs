@@ -116,7 +116,7 @@ impl<T: PointOwner> Ring<T> {
         let mut seen = BTreeSet::new();
         let mut steps = 0..self.points.len();
         std::iter::from_fn(move || {
-            for _ in steps.by_ref() {
+            while seen.len() < self.owners.len() && steps.next().is_some() {
                 let point = self.points.get(&at)?;
                 at = point.at.wrapping_add(1);
                 if seen.insert(point.owner) {
