@@ -1,25 +1,46 @@
-//! A gRPC connection whose calls carry the id of the current request.
+//! A gRPC connection whose calls carry the id of the current request, and show whether the peer answers.
 
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 use request_id::RequestId;
+use tokio::time::Instant;
 use tonic::body::Body;
-use tonic::codegen::Service;
 use tonic::codegen::http::{HeaderValue, Request, Response};
-use tracing::instrument::{Instrument, Instrumented};
+use tonic::codegen::{BoxFuture, Service};
+use tracing::Instrument;
 
 /// Wraps tonic's channel. A call outside of a request, such as a heartbeat, gets an id and a span of its own. Clones
 /// share the connection.
 #[derive(Clone, Debug)]
-pub struct Channel(pub(crate) tonic::transport::Channel);
+pub struct Channel {
+    pub(crate) connection: tonic::transport::Channel,
+    pub(crate) contact: SharedContact,
+}
+
+/// What the calls of this process have shown of a peer.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Contact {
+    /// When it last began an answer that was no error.
+    pub answered: Option<Instant>,
+    /// The first call since then.
+    pub waits_since: Option<Instant>,
+}
+
+/// Shared by all connections to an address. No other lock is taken while it is held.
+pub(crate) type SharedContact = Arc<Mutex<Contact>>;
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 impl Service<Request<Body>> for Channel {
     type Response = Response<Body>;
     type Error = tonic::transport::Error;
-    type Future = Instrumented<<tonic::transport::Channel as Service<Request<Body>>>::Future>;
+    type Future = BoxFuture<Self::Response, Self::Error>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        Service::poll_ready(&mut self.0, cx)
+        Service::poll_ready(&mut self.connection, cx)
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
@@ -33,6 +54,16 @@ impl Service<Request<Body>> for Channel {
         };
         let value = HeaderValue::from_str(id.as_str()).expect("ids are valid header values");
         request.headers_mut().insert(request_id::HEADER, value);
-        self.0.call(request).instrument(span)
+        let contact = self.contact.clone();
+        lock(&contact).waits_since.get_or_insert_with(Instant::now);
+        let call = self.connection.call(request).instrument(span);
+        Box::pin(async move {
+            let response = call.await?;
+            // Only an error has its status among the headers.
+            if !response.headers().contains_key("grpc-status") {
+                *lock(&contact) = Contact { answered: Some(Instant::now()), waits_since: None };
+            }
+            Ok(response)
+        })
     }
 }

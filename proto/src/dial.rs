@@ -1,16 +1,19 @@
 //! Connects to other nodes. All settings of these connections are here.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use tokio::runtime::Handle;
 use tonic::transport::Endpoint;
 
-use crate::{Channel, ClientTls};
+use crate::channel::{SharedContact, lock};
+use crate::{Channel, ClientTls, Contact};
 
 /// For TCP and TLS together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Ping a connection that was silent for the first duration, and close it if no answer comes within the second. So a
-/// node that was cut off is reachable soon after the network is back.
+/// Ping a connection with open calls that was silent for the first duration, and close it if no answer comes within the
+/// second. So a node that was cut off is reachable soon after the network is back.
 const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(3));
 /// Flow control window of a stream, in bytes. HTTP/2's default of 64 KiB slows down large messages.
 const STREAM_WINDOW: u32 = 1 << 20;
@@ -23,10 +26,14 @@ const FRAME_BYTES_MAX: u32 = 256 << 10;
 /// Calls that may queue for a connection.
 const WAITING_MAX: usize = 128;
 
-/// Opens connections to other nodes.
+/// Opens connections to other nodes. Clones share what their calls have shown.
 #[derive(Clone, Default)]
 pub struct Dialer {
     tls: Option<Arc<dyn Fn() -> ClientTls + Send + Sync>>,
+    /// By address. Locked before a contact.
+    contacts: Arc<Mutex<BTreeMap<String, SharedContact>>>,
+    /// Without one, a connection belongs to the runtime that dials.
+    runtime: Option<Handle>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -45,7 +52,17 @@ impl Dialer {
 
     /// Asks `current` for the certificates whenever a connection is opened. Open connections stay.
     pub fn renewing(current: impl Fn() -> ClientTls + Send + Sync + 'static) -> Dialer {
-        Dialer { tls: Some(Arc::new(current)) }
+        Dialer { tls: Some(Arc::new(current)), ..Dialer::default() }
+    }
+
+    /// The same dialer, whose connections are served by the threads of `runtime`.
+    pub fn on(&self, runtime: Handle) -> Dialer {
+        Dialer { runtime: Some(runtime), ..self.clone() }
+    }
+
+    /// What calls to an address have shown.
+    pub fn contact(&self, address: &str) -> Contact {
+        lock(&self.contacts).get(address).map(|contact| *lock(contact)).unwrap_or_default()
     }
 
     /// Returns a connection to `host:port`, which is opened by the first call and again after a loss. A call fails at
@@ -60,14 +77,24 @@ impl Dialer {
             .tcp_nodelay(true)
             .http2_keep_alive_interval(KEEP_ALIVE.0)
             .keep_alive_timeout(KEEP_ALIVE.1)
-            .keep_alive_while_idle(true)
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
             .max_frame_size(FRAME_BYTES_MAX)
             .buffer_size(WAITING_MAX);
-        let Some(current) = self.tls.clone() else { return Ok(Channel(endpoint.connect_lazy())) };
+        let contact = self.shared_contact(address);
+        let _on_its_runtime = self.runtime.as_ref().map(Handle::enter);
+        let Some(current) = self.tls.clone() else {
+            return Ok(Channel { connection: endpoint.connect_lazy(), contact });
+        };
         let origin = Endpoint::from_shared(format!("https://{address}")).map_err(fail)?.uri().clone();
         let connector = tower::service_fn(move |to| current().connect(to));
-        Ok(Channel(endpoint.origin(origin).connect_with_connector_lazy(connector)))
+        Ok(Channel { connection: endpoint.origin(origin).connect_with_connector_lazy(connector), contact })
+    }
+
+    /// Also forgets the addresses without connections.
+    fn shared_contact(&self, address: &str) -> SharedContact {
+        let mut contacts = lock(&self.contacts);
+        contacts.retain(|_, contact| Arc::strong_count(contact) > 1);
+        contacts.entry(address.to_owned()).or_default().clone()
     }
 }

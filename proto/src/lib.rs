@@ -12,7 +12,7 @@ mod frame;
 pub mod fuzzing;
 mod tls;
 
-pub use channel::Channel;
+pub use channel::{Channel, Contact};
 pub use dial::{DialError, Dialer};
 pub use frame::{FrameError, LEADER_HEADER, SMALL_BYTES_MAX, open, seal};
 pub use tls::ClientTls;

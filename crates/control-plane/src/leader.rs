@@ -28,6 +28,8 @@ use crate::restoration::{EarlierMaps, NotRestored, Report};
 const TICK: Duration = Duration::from_millis(500);
 /// Time for a majority to confirm the leader.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
+/// No other leader can be elected so soon after a majority has answered this one.
+const ANSWER_AGE_MAX: Duration = Duration::from_secs(1);
 /// Time to commit a command. A command that times out may still be committed.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A slow leader hands over at most this often, because the disks of the others may be as slow.
@@ -240,7 +242,9 @@ impl Leader {
             *self.state.lock() = None;
             return Ok(());
         }
-        self.confirm().await?;
+        if !self.confirm_by_heartbeats(metrics.term) {
+            self.confirm().await?;
+        }
         if let Err(error) = self.node.finish_voter_change().await {
             tracing::debug!(%error, "a change of voters is not finished yet");
         }
@@ -544,6 +548,19 @@ impl Leader {
         let now = self.now();
         LeaderState::confirm(&mut self.state.lock(), metrics.term, &map, self.times, now);
         Ok(())
+    }
+
+    /// Like [`Leader::confirm`] without a call, if this term was confirmed before and a majority has just answered Raft's
+    /// heartbeats. Returns whether that is so.
+    fn confirm_by_heartbeats(&self, term: u64) -> bool {
+        let is_answered = self.node.map_age().is_some_and(|age| age < ANSWER_AGE_MAX);
+        let now = self.now();
+        let mut state = self.state.lock();
+        let is_current =
+            |state: &&mut LeaderState| state.term == term && now.saturating_sub(state.confirmed) < ANSWER_AGE_MAX;
+        let Some(state) = state.as_mut().filter(is_current).filter(|_| is_answered) else { return false };
+        state.confirmed = now;
+        true
     }
 
     /// Commits a command. When this returns, the map has its effect. Returns the rule groups that the ruler which has

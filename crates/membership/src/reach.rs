@@ -8,6 +8,7 @@ mod probe;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use cluster::{ClusterMap, Group, Member, Node, NodeId, NodeState, Role};
 use health::{Problem, Registry, Severity};
@@ -20,12 +21,11 @@ use crate::problems::REPORT_AGE_MAX;
 
 /// A node is unreachable after this many failed probes in a row.
 const UNREACHABLE_AFTER: u32 = 3;
-/// It is a problem after this many. That takes longer than a lease, so that a dead node is only listed as down.
-const LISTED_AFTER: u32 = 8;
+/// It is a problem this long after the first of them. That is longer than a lease, so that a dead node is only listed
+/// as down.
+const LISTED_AFTER: Duration = Duration::from_secs(11);
 /// Limit of the nodes that a problem names.
 const NAMES_MAX: usize = 8;
-
-const _: () = assert!(probe::INTERVAL.as_secs() * (LISTED_AFTER as u64 - 1) > 10, "longer than a lease");
 
 /// What a node does, and so which nodes it needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,9 +95,9 @@ struct State {
 /// Failed probes in a row.
 #[derive(Clone, Copy, Default)]
 struct Failures {
-    all: u32,
-    /// Those since the node is up.
-    while_up: u32,
+    count: u32,
+    /// The first of them since the node is up.
+    first_while_up: Option<Instant>,
 }
 
 impl Reach {
@@ -173,14 +173,14 @@ impl Reach {
     }
 
     /// Records a round of probes of the nodes of `map`.
-    fn record(&self, map: &ClusterMap, failed: Vec<NodeId>) {
+    fn record(&self, map: &ClusterMap, failed: Vec<NodeId>, began: Instant) {
         let mut state = self.0.state.lock();
         state.rounds = state.rounds.saturating_add(1);
         let before = std::mem::take(&mut state.failures);
         for id in failed {
-            let Failures { all, while_up } = before.get(&id).copied().unwrap_or_default();
-            let while_up = if is_up(map, &id) { while_up.saturating_add(1) } else { 0 };
-            state.failures.insert(id, Failures { all: all.saturating_add(1), while_up });
+            let Failures { count, first_while_up } = before.get(&id).copied().unwrap_or_default();
+            let first_while_up = is_up(map, &id).then(|| first_while_up.unwrap_or(began));
+            state.failures.insert(id, Failures { count: count.saturating_add(1), first_while_up });
         }
     }
 
@@ -212,7 +212,9 @@ impl Reach {
         let map = self.map();
         let report = self.report();
         let state = self.0.state.lock();
-        let is_listed = |id: &NodeId| state.failures.get(id).is_some_and(|failures| failures.while_up >= LISTED_AFTER);
+        let fails_since = |id: &NodeId| state.failures.get(id)?.first_while_up;
+        let is_listed =
+            |id: &NodeId| !state.reaches(id) && fails_since(id).is_some_and(|at| at.elapsed() >= LISTED_AFTER);
         let listed =
             self.probed(&map).filter(|(id, node)| is_listed(id) && is_up(&map, id) && self.needs(&map, id, node));
         let mut names: Vec<String> = listed.map(|(id, node)| format!("{id} at {}", node.address)).collect();
@@ -242,7 +244,7 @@ impl Reach {
 
 impl State {
     fn reaches(&self, node: &NodeId) -> bool {
-        self.failures.get(node).is_none_or(|failures| failures.all < UNREACHABLE_AFTER)
+        self.failures.get(node).is_none_or(|failures| failures.count < UNREACHABLE_AFTER)
     }
 
     fn standby(&self) -> Option<&v1::Standby> {

@@ -29,7 +29,10 @@ const PREFIXES: [&str; 2] = ["/prometheus/config/v1/rules", "/config/v1/rules"];
 const BODY_BYTES_MAX: usize = 128 << 10;
 /// How long a ruler may take before the next one is asked. It may have to wait for an election.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
-const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(2);
+/// Rulers forget a querier after ten seconds.
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(4);
+/// Also the pause after an announcement that no ruler has answered.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The rules API of a cluster.
 pub struct ClusterRulesApi {
@@ -60,12 +63,13 @@ impl ClusterRulesApi {
             let rulers = self.rulers.rulers().unwrap_or_default();
             // Cancel-safe because another announcement follows.
             let calls: Vec<_> =
-                rulers.iter().map(|(_, ruler)| timeout(ANNOUNCE_INTERVAL, ruler.announce(url.clone()))).collect();
+                rulers.iter().map(|(_, ruler)| timeout(ANNOUNCE_TIMEOUT, ruler.announce(url.clone()))).collect();
             let replies: Vec<_> = stream::iter(calls).buffer_unordered(CONCURRENT_REQUESTS_MAX).collect().await;
-            if let Some(is_enabled) = replies.into_iter().flatten().flatten().max() {
+            let is_enabled = replies.into_iter().flatten().flatten().max();
+            if let Some(is_enabled) = is_enabled {
                 self.is_enabled.store(is_enabled, Ordering::Relaxed);
             }
-            tokio::time::sleep(ANNOUNCE_INTERVAL).await;
+            tokio::time::sleep(if is_enabled.is_some() { ANNOUNCE_INTERVAL } else { ANNOUNCE_TIMEOUT }).await;
         }
     }
 

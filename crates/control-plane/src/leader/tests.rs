@@ -20,6 +20,7 @@ struct FakeNetwork {
     nodes: BTreeMap<String, Arc<Node>>,
     /// The address that is disconnected in both directions.
     cut: Option<String>,
+    calls: usize,
 }
 
 struct FakeTransport {
@@ -35,7 +36,8 @@ impl Transport for FakeTransport {
         request: Bytes,
         _: Duration,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
-        let network = self.network.lock();
+        let mut network = self.network.lock();
+        network.calls += 1;
         let cut = network.cut.as_ref().is_some_and(|cut| *cut == self.own || *cut == peer.address);
         let node = network.nodes.get(&peer.address).filter(|_| !cut).cloned();
         let peer = peer.clone();
@@ -124,6 +126,20 @@ async fn three_rulers(dirs: &TempDir, network: &Arc<Mutex<FakeNetwork>>) -> Vec<
     let voters: Vec<Peer> = rulers.iter().map(|ruler| ruler.node.peer()).collect();
     rulers[0].node.initialize(&voters).await.unwrap();
     rulers
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn checks_of_an_idle_cluster_send_no_calls_besides_the_heartbeats_of_raft() {
+    let dirs = TempDir::new().unwrap();
+    let network = Arc::new(Mutex::new(FakeNetwork::default()));
+    let leader = wait_for_leader(&three_rulers(&dirs, &network).await).await;
+    leader.check_cluster().await.unwrap();
+    let calls = network.lock().calls;
+    for _ in 0..200 {
+        leader.check_cluster().await.unwrap();
+    }
+    let calls = network.lock().calls - calls;
+    assert!(calls < 100, "{calls} calls");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

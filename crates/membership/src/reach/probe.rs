@@ -1,34 +1,56 @@
 //! Probes other nodes. A probe asks for the age of their cluster map, which every role of every version serves.
+//!
+//! Any answered call counts as a probe. Of the nodes that are merely quiet, a round probes a fixed number, so the probes
+//! of a healthy cluster grow with its nodes and not with their square.
 
 use std::collections::BTreeMap;
 use std::sync::Weak;
 use std::time::Duration;
 
-use cluster::{Address, ClusterMap};
+use cluster::{Address, ClusterMap, Node, NodeId, NodeState};
 use futures::StreamExt;
 use proto::v1::WatchRequest;
 use proto::v1::cluster_map_client::ClusterMapClient;
-use proto::{Channel, Dialer, SMALL_BYTES_MAX};
-use tokio::time::MissedTickBehavior;
+use proto::{Channel, Contact, Dialer, SMALL_BYTES_MAX};
+use tokio::time::Instant;
 use tonic::Code;
 
-use super::{Reach, Shared};
+use super::{Reach, Shared, UNREACHABLE_AFTER};
 
-/// Time from one round of probes to the next, and the timeout of each probe.
+/// The least time from one round of probes to the next, and the timeout of each probe.
 pub(super) const INTERVAL: Duration = Duration::from_secs(2);
+/// A node is probed when it has answered nothing for this long.
+pub(super) const QUIET_MAX: Duration = Duration::from_secs(5);
+/// Quiet nodes that a round probes. Each node that has just begun to fail adds as many to the next round.
+pub(super) const QUIET_PROBES_MAX: usize = 16;
+
+/// What to do next.
+pub(super) enum Next<'a> {
+    Probe(Vec<(&'a NodeId, &'a Node)>),
+    WaitUntil(Instant),
+}
 
 /// Probes until the last [`Reach`] is dropped.
 pub(super) async fn run(shared: Weak<Shared>, cluster: String, dialer: Dialer) {
-    let mut rounds = tokio::time::interval(INTERVAL);
-    rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // Only connections that have answered the last round. Others may hang for longer than the network is away.
+    // Only connections that have answered their last probe. Others may hang for longer than the network is away.
     let mut channels: BTreeMap<Address, Channel> = BTreeMap::new();
+    let mut next = Instant::now();
     loop {
-        rounds.tick().await;
+        tokio::time::sleep_until(next).await;
         let Some(reach) = shared.upgrade().map(Reach) else { return };
         let map = reach.map();
+        let began = Instant::now();
+        let due = match reach.next(&map, |node| dialer.contact(node.address.as_str()), began) {
+            Next::Probe(due) => due,
+            Next::WaitUntil(at) => {
+                next = at;
+                continue;
+            }
+        };
+        let mut before = std::mem::take(&mut channels);
+        channels.extend(reach.probed(&map).filter_map(|(_, node)| before.remove_entry(&node.address)));
         let mut probes = Vec::new();
-        for (id, node) in reach.probed(&map) {
+        for (id, node) in due {
             let id = id.clone();
             let address = node.address.clone();
             let channel = channels.remove(&address).or_else(|| dialer.dial(address.as_str(), INTERVAL).ok());
@@ -36,7 +58,6 @@ pub(super) async fn run(shared: Weak<Shared>, cluster: String, dialer: Dialer) {
             probes.push(async move { (id, address, probe(channel, cluster).await) });
         }
         let results: Vec<_> = futures::stream::iter(probes).buffer_unordered(ClusterMap::NODES_MAX).collect().await;
-        channels.clear();
         let mut failed = Vec::new();
         for (id, address, answered) in results {
             match answered {
@@ -44,7 +65,41 @@ pub(super) async fn run(shared: Weak<Shared>, cluster: String, dialer: Dialer) {
                 None => failed.push(id),
             }
         }
-        reach.record(&map, failed);
+        reach.record(&map, failed, began);
+        next = began + INTERVAL;
+    }
+}
+
+impl Reach {
+    /// Chooses the nodes of the next round: all suspects, and those that have been quiet for longest.
+    pub(super) fn next<'a>(
+        &'a self,
+        map: &'a ClusterMap,
+        contact_of: impl Fn(&Node) -> Contact,
+        now: Instant,
+    ) -> Next<'a> {
+        let contacts: Vec<_> = self.probed(map).map(|(id, node)| (id, node, contact_of(node))).collect();
+        let state = self.0.state.lock();
+        let mut due = Vec::new();
+        let mut quiet = Vec::new();
+        let mut first_deadline = now + QUIET_MAX;
+        for (id, node, contact) in contacts {
+            let deadline = contact.answered.map_or(now, |at| at + QUIET_MAX);
+            let is_late = contact.waits_since.is_some_and(|since| since + INTERVAL <= now);
+            if is_late || state.failures.contains_key(id) || node.state != NodeState::Up && deadline <= now {
+                due.push((id, node));
+            } else if deadline < now + INTERVAL {
+                quiet.push((contact.answered, id, node));
+            }
+            first_deadline = first_deadline.min(deadline);
+        }
+        if due.is_empty() && first_deadline > now && state.rounds >= UNREACHABLE_AFTER {
+            return Next::WaitUntil(first_deadline);
+        }
+        let new_failures = state.failures.values().filter(|failures| failures.count == 1).count();
+        quiet.sort_by_key(|(answered, ..)| *answered);
+        due.extend(quiet.into_iter().take(QUIET_PROBES_MAX * (1 + new_failures)).map(|(_, id, node)| (id, node)));
+        Next::Probe(due)
     }
 }
 

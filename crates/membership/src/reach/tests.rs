@@ -1,14 +1,17 @@
 //! What a node concludes from its probes.
 
-use std::time::Duration;
-
 use cluster::{Address, ClusterId, Command, Incarnation, Roles, Zone, next_growth};
+use proto::Contact;
 use server::{Limits, Server};
 
+use super::probe::Next;
 use super::*;
 use crate::{HeldMap, MapService};
 
 const NODES: &str = "ingester1 ingester2 ingester3 ingester4 ruler1 querier1 querier2 scraper1 store1 distributor1";
+
+/// Rounds of probes after which a node is listed.
+const LONG: u32 = 7;
 
 fn id(name: &str) -> NodeId {
     NodeId::new(name).unwrap()
@@ -42,16 +45,20 @@ fn map(nodes: &str, down: &str) -> watch::Receiver<Arc<ClusterMap>> {
 
 fn probe_rounds(reach: &Reach, cut: &str, rounds: u32) {
     let map = reach.map();
-    for _ in 0..rounds {
+    for round in 0..rounds {
         let probed = reach.probed(&map).map(|(id, _)| id.clone());
-        reach.record(&map, probed.filter(|id| cut.contains(id.as_str())).collect());
+        reach.record(
+            &map,
+            probed.filter(|id| cut.contains(id.as_str())).collect(),
+            Instant::now() - probe::INTERVAL * (rounds - 1 - round),
+        );
     }
 }
 
 /// The node `own` after it has long been cut off from the nodes in `cut`.
 fn cut_off(own: &str, cut: &str, down: &str) -> Reach {
     let reach = Reach::new(id(own), Job::Of(role(own)), map(NODES, down));
-    probe_rounds(&reach, cut, LISTED_AFTER);
+    probe_rounds(&reach, cut, LONG);
     reach
 }
 
@@ -93,9 +100,9 @@ fn every_role_names_the_nodes_that_it_needs_and_cannot_reach() {
 
 #[test]
 fn a_problem_names_eight_nodes_and_counts_the_others() {
-    let stores = (0..10).map(|n| format!("store{n}")).collect::<Vec<_>>().join(" ");
+    let stores = stores(10);
     let reach = Reach::new(id("store"), Job::Of(Role::Store), map(&stores, ""));
-    probe_rounds(&reach, &stores, LISTED_AFTER);
+    probe_rounds(&reach, &stores, LONG);
     assert!(listed(&reach).ends_with("store6, store7, and 2 more."), "{}", listed(&reach));
 }
 
@@ -132,11 +139,80 @@ async fn a_querier_is_not_ready_only_if_another_does_better() {
     assert_eq!(cut_off("distributor1", NODES, "").not_ready_reason(), None, "it is the only one");
 }
 
+/// Runs the probes of `reach` for some seconds. Nodes in `cut` answer nothing, and those in `busy` get other calls.
+/// Returns the number of probes.
+async fn run_probes(
+    reach: &Reach,
+    contacts: &mut BTreeMap<Zone, Contact>,
+    cut: &str,
+    busy: &str,
+    seconds: u64,
+) -> usize {
+    let map = reach.map();
+    let is_in = |names: &str, id: &NodeId| names.split(' ').any(|name| name == id.as_str());
+    let call = |contacts: &mut BTreeMap<Zone, Contact>, id: &NodeId, node: &Node| {
+        let contact = contacts.entry(node.zone.clone()).or_default();
+        contact.waits_since.get_or_insert_with(Instant::now);
+        if !is_in(cut, id) {
+            *contact = Contact { answered: Some(Instant::now()), waits_since: None };
+        }
+    };
+    let mut probes = 0;
+    let mut next = Instant::now();
+    for _ in 0..seconds {
+        let now = Instant::now();
+        map.nodes().filter(|(id, _)| is_in(busy, id)).for_each(|(id, node)| call(contacts, id, node));
+        match reach.next(&map, |node| contacts.get(&node.zone).copied().unwrap_or_default(), now) {
+            _ if now < next => {}
+            Next::WaitUntil(at) => next = at,
+            Next::Probe(due) => {
+                probes += due.len();
+                due.iter().for_each(|(id, node)| call(contacts, id, node));
+                reach.record(&map, due.iter().map(|(id, _)| (*id).clone()).filter(|id| is_in(cut, id)).collect(), now);
+                next = now + probe::INTERVAL;
+            }
+        }
+        tokio::time::advance(Duration::from_secs(1)).await;
+    }
+    probes
+}
+
+fn stores(count: usize) -> String {
+    (0..count).map(|n| format!("store{n}")).collect::<Vec<_>>().join(" ")
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_sends_a_bounded_number_of_probes_and_none_where_calls_are_answered() {
+    for (nodes, busy, expected) in [(9, 0, 117), (9, 6, 39), (9, 9, 0), (100, 0, 480), (200, 0, 480)] {
+        let reach = Reach::new(id("store"), Job::Of(Role::Store), map(&stores(nodes), ""));
+        let probes = run_probes(&reach, &mut BTreeMap::new(), "", &stores(busy), 60).await;
+        assert_eq!(probes, expected, "in a minute, with {nodes} other nodes of which {busy} are busy");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broken_link_is_listed_later_than_a_lease_ends_and_within_sixteen_seconds() {
+    // Any link of a small cluster; in a large one a link with work, and a node that is cut off from all.
+    for (nodes, cut, busy) in [(16, "store7", ""), (200, "store77", "store77"), (200, &*stores(200), "")] {
+        for phase in 0..5 {
+            let reach = Reach::new(id("store"), Job::Of(Role::Store), map(&stores(nodes), ""));
+            let contacts = &mut BTreeMap::new();
+            run_probes(&reach, contacts, "", busy, 30 + phase).await;
+            let mut later = run_probes(&reach, contacts, cut, busy, 10).await;
+            assert_eq!(listed(&reach), "");
+            later += run_probes(&reach, contacts, cut, busy, 6).await;
+            assert!(listed(&reach).contains("cannot reach store"), "{nodes} nodes, phase {phase}, {later} probes");
+            assert!(cut.split(' ').all(|name| !reach.0.state.lock().reaches(&id(name))));
+        }
+    }
+}
+
 #[tokio::test]
 async fn probes_find_a_node_that_serves_the_map() {
     let address = harness::free_address().unwrap();
     let (_publish, map) = watch::channel(Arc::new(crate::held::tests::map_at(2, &address)));
-    let reach = Reach::start("c", id("own"), Job::Voter, map, Dialer::default(), &Registry::default());
+    let dialer = Dialer::default();
+    let reach = Reach::start("c", id("own"), Job::Voter, map, dialer.clone(), &Registry::default());
     let wait_for_failures = async |count| {
         while reach.0.state.lock().failures.len() != count {
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -148,5 +224,7 @@ async fn probes_find_a_node_that_serves_the_map() {
     let routes = tonic::service::Routes::new(MapService::server("c", Arc::new(HeldMap::default()), stop.clone()));
     let server = Server::bind(&address, None, Limits::default()).await.unwrap();
     drop(tokio::spawn(server.serve(routes.into_axum_router(), stop)));
+    assert!(dialer.contact(&address).answered.is_none());
     tokio::time::timeout(patience, wait_for_failures(0)).await.unwrap();
+    assert!(dialer.contact(&address).answered.is_some());
 }
