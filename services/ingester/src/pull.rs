@@ -14,6 +14,7 @@ use replication::fill::Filler;
 use replication::latency::Latencies;
 use replication::puller::{Bodies, PullRequest, Puller, Step};
 use replication::range::range_of;
+use replication::replica::ListReply;
 use replication::{Position, State};
 use role_api::{Answer, FetchRequest, Member, Members, Unanswered};
 use storage::SelectError;
@@ -29,6 +30,9 @@ use crate::ingester::log_failed;
 
 /// A replica that has not pulled a peer's log for this long is behind.
 const PULL_AGE_MAX: DurationMs = DurationMs::secs(10);
+
+/// While nothing is logged and no pull fails, the pause between pulls is this many times as long.
+const IDLE_FACTOR: u32 = 3;
 
 /// How often a pull is started while a task waits for it.
 const AWAITED_INTERVAL: Duration = Duration::from_millis(20);
@@ -271,6 +275,7 @@ impl Ingester {
                 let id = done.map_or_else(|e| e.id(), |(id, ())| id);
                 running.retain(|_, task| *task != id);
             }
+            let position = self.shared.lock().core.appended_position();
             let (peers, to_pull) = self.peers_to_pull();
             self.pulls.set_peers(&peers);
             for peer in to_pull {
@@ -285,10 +290,18 @@ impl Ingester {
             }
             tokio::select! {
                 // Cancel-safe because all futures only wait.
-                () = tokio::time::sleep(limits.interval) => {}
+                () = self.pause_pulls(limits.interval, position) => {}
                 () = self.pulls.soon.notified() => {}
                 _ = stop.wait_for(|stopped| *stopped) => return,
             }
+        }
+    }
+
+    /// Waits for the next pulls. `position` is the end of the log before the last ones.
+    async fn pause_pulls(&self, interval: Duration, position: Position) {
+        tokio::time::sleep(interval).await;
+        if self.peers().values().all(|peer| peer.is_held(self.now())) {
+            self.shared.until_appended(position, interval * (IDLE_FACTOR - 1)).await;
         }
     }
 
@@ -393,14 +406,19 @@ impl Ingester {
         let listed = within(limits.timeout, member.list(self.replica.clone(), entry, from));
         let listed = self.pulls.measured(peer, listed).await;
         let reply = listed.inspect_err(|_| self.failed(peer, id))?;
-        // Cancel-safe because it only waits.
-        tokio::time::timeout(limits.delay, self.pulls.hurry.notified()).await.ok();
+        if !matches!(&reply, ListReply::Listed { items, .. } if items.is_empty()) {
+            // Cancel-safe because it only waits.
+            tokio::time::timeout(limits.delay, self.pulls.hurry.notified()).await.ok();
+        }
         let mut step = self.step(|puller, core| puller.listed(core, peer, id, reply));
         while let Some((id, request)) = step {
             step =
                 self.fetch_missing(&member, peer, id, request, limits).await.inspect_err(|_| self.failed(peer, id))?;
         }
-        self.settled().await?;
+        let is_unsynced = |group: &crate::group::Group| group.core.synced_position() < group.core.appended_position();
+        if is_unsynced(&self.shared.lock()) {
+            self.settled().await?;
+        }
         let group = self.shared.lock();
         Ok(group.puller.behind(&group.core, peer).is_none_or(|behind| behind == 0))
     }
@@ -475,7 +493,9 @@ impl Ingester {
         let group = &mut *group;
         let step = step(&mut group.puller, &mut group.core);
         group.log(step.effects);
-        self.shared.wake.notify_one();
+        if !group.to_log.is_empty() {
+            self.shared.wake.notify_one();
+        }
         step.request
     }
 

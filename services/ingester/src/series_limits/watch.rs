@@ -17,6 +17,8 @@ use crate::Ingester;
 use crate::pull::PullError;
 
 const INTERVAL: Duration = Duration::from_millis(250);
+/// How often deletions are looked for. While nothing is written, the memory is watched as seldom.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Longer than a batch takes from the check of its series to the queue of the log.
 const CHECK_TO_LOG_TIME: Duration = Duration::from_secs(2);
 
@@ -82,6 +84,7 @@ impl Ingester {
         let mut series = memory.budget(Purpose::Series).reservation();
         let mut has_dropped_metadata = false;
         loop {
+            let position = self.shared.lock().core.appended_position();
             series.force(self.head().size().bytes as usize);
             let exhausted = exhausted(memory);
             match (self.admission.is_exhausted.swap(exhausted.is_some(), Ordering::Relaxed), exhausted) {
@@ -93,6 +96,9 @@ impl Ingester {
                 warn!("too many metric families, or too long help texts: further metadata is not stored; samples are");
             }
             tokio::time::sleep(INTERVAL).await;
+            if exhausted.is_none() {
+                self.shared.until_appended(position, IDLE_INTERVAL - INTERVAL).await;
+            }
         }
     }
 
@@ -100,7 +106,7 @@ impl Ingester {
         let mut done = HashSet::new();
         let mut seen = None;
         loop {
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(IDLE_INTERVAL).await;
             // A member that is new, or was behind, may have got deleted series since.
             let follows_peers = self.peers().values().all(|peer| peer.was_pulled_lately(self.now()));
             let stopped_pulls = self.admission.stopped_pulls.load(Ordering::Relaxed);

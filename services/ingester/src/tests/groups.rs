@@ -427,6 +427,23 @@ async fn a_replica_gets_a_missed_write_about_a_second_later() {
     panic!("{durations:?}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_idle_member_pulls_every_three_seconds_and_every_second_from_a_peer_that_fails() {
+    let mut group = TestGroup::new();
+    group.node(0).settled().await.unwrap();
+    group.pull_within(0, PullLimits::default());
+    let lists_in = async |seconds| {
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        group.network.lists.swap(0, std::sync::atomic::Ordering::SeqCst)
+    };
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    lists_in(3).await;
+    assert_eq!(lists_in(30).await, 2 * 10);
+    group.network.faults.lock().insert((0, 1), Fault::Cut);
+    lists_in(6).await;
+    assert_eq!(lists_in(30).await, 2 * 30);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn members_notice_a_peer_whose_disk_is_full() {
     let mut group = TestGroup::new();

@@ -142,6 +142,8 @@ pub(super) struct Network {
     pub(super) faults: Mutex<BTreeMap<(usize, usize), Fault>>,
     /// Counts the selects between nodes, of which copies consist.
     pub(super) selects: AtomicUsize,
+    /// Counts the lists, with which pulls begin.
+    pub(super) lists: AtomicUsize,
 }
 
 pub(super) struct TestGroup {
@@ -416,6 +418,7 @@ impl Member for Link {
         self.call(move |node| node.push(entry, batch))
     }
     fn list(&self, puller: ReplicaId, entry: Entry, after: Position) -> Answer<ListReply> {
+        self.network.lists.fetch_add(1, Ordering::SeqCst);
         self.call(move |node| node.list(puller, entry, after))
     }
     fn fetch(&self, fetch: FetchRequest) -> Answer<Option<FetchReply>> {
