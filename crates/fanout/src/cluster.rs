@@ -8,11 +8,11 @@ use std::time::Duration;
 use cluster::{ClusterMap, Group, MapVersion, NodeId, NodeState, Replica as ReplicaId, Ring};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use model::{DurationMs, TimestampMs};
+use model::{DurationMs, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use replication::latency::Latencies;
 use replication::live_members;
-use role_api::{LabelRequest, Members, Stores};
+use role_api::{LabelRequest, Members, ReadScope, Stores, groups_to_read};
 use storage::{LabelQuery, LabelQueryAnswer, Queryable, SelectError, SelectRequest, Selection};
 use storage::{Revision, RevisionRequest, SeenBlocks};
 use tokio::sync::watch;
@@ -69,6 +69,10 @@ const VERY_SLOW: u32 = 3;
 
 /// How many unresponsive replicas are remembered.
 const UNRESPONSIVE_MAX: usize = 1024;
+
+/// A node that holds all recent samples reads ranges up to this length from its own store. Longer ones are worth the
+/// cores and caches of the other nodes.
+const OWN_RANGE_MAX: DurationMs = DurationMs::hours(7 * 24);
 
 /// Points per store on the hash ring of blocks. The shares of stores then differ by about ten percent, and building a
 /// ring of ten stores takes a fraction of a millisecond.
@@ -209,6 +213,13 @@ impl Shared {
         self.map.borrow().clone()
     }
 
+    /// This node, if it reads a range as a single process would: it has all roles, and is a member of the only group.
+    pub(crate) fn node_with_all(&self, range: TimeRange) -> Option<NodeId> {
+        let own = self.members.own().filter(|_| range.maxt.0.saturating_sub(range.mint.0) <= OWN_RANGE_MAX.0)?;
+        let map = self.map();
+        groups_to_read(&map).all(|group| group.newest().position(&own).is_some()).then_some(own.node)
+    }
+
     /// The newest map, if possible at least this version. Once a version has not arrived in time, no query waits for it
     /// again: without a control plane that can take long.
     pub(crate) async fn wait_for_map(&self, version: MapVersion) -> Arc<ClusterMap> {
@@ -224,7 +235,7 @@ impl Shared {
         self.map()
     }
 
-    /// The members of a group in the order in which to query them: rotated for each query, then slow ones, then those
+    /// The members of a group in the order in which to query them: this node, rotated for each query, then slow ones, then those
     /// that are being filled, then unresponsive ones, then those that are down, then those in `avoid`.
     pub(crate) fn preferred(&self, group: &Group, avoid: &[ReplicaId]) -> Vec<ReplicaId> {
         self.preferring(group, avoid, |_| false)
@@ -237,7 +248,9 @@ impl Shared {
         avoid: &[ReplicaId],
         wanted: impl Fn(&ReplicaId) -> bool,
     ) -> Vec<ReplicaId> {
-        self.order(group, avoid, self.turn.fetch_add(1, Ordering::Relaxed), wanted)
+        let next_turn = || self.turn.fetch_add(1, Ordering::Relaxed);
+        let turn = ReadScope::current().map_or_else(next_turn, |scope| *scope.turn.get_or_init(next_turn));
+        self.order(group, avoid, turn, wanted)
     }
 
     pub(crate) fn preferred_in_turn(&self, group: &Group, avoid: &[ReplicaId], turn: usize) -> Vec<ReplicaId> {
@@ -263,8 +276,8 @@ impl Shared {
         // A quorum of filled members of the newest generation is also a quorum of all earlier ones.
         let is_full = |id: &ReplicaId| group.newest().members.iter().any(|m| m.replica == *id && m.filled);
         members.sort_by_cached_key(|id| {
-            let slowness = slow.get(&id.node).copied().unwrap_or(0);
-            let is_first = wanted(id) && slowness < VERY_SLOW;
+            let slowness = slow.get(&id.node).copied();
+            let is_first = wanted(id) && slowness < Some(VERY_SLOW);
             (!is_first, avoid.contains(id), is_down(&map, &id.node), is_unresponsive(id), !is_full(id), slowness)
         });
         members

@@ -24,7 +24,7 @@ use crate::few::select_if_few;
 use crate::gather::{AnswerSources, gather};
 use crate::missing::is_outage;
 use crate::placement::{Placement, day_of};
-use crate::request::{Replies, Request};
+use crate::request::{Call, Replies, Request};
 use crate::stream::{self, ChosenSources};
 use crate::task::{ClusterTask, DroppedRanges};
 
@@ -32,6 +32,9 @@ use crate::task::{ClusterTask, DroppedRanges};
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) async fn divide(shared: Arc<Shared>, request: SelectRequest, size: Size) -> DividedSelection {
+    if size == Size::Unknown && shared.node_with_all(request.range).is_some() {
+        return DividedSelection::Whole { series: stream::select(shared, request), reason: "this node has all series" };
+    }
     if size == Size::Unknown
         && let Some(series) = select_if_few(&shared, &request).await
     {
@@ -65,6 +68,8 @@ type HeadReply = Option<(ReadReply, PartitionSet)>;
 impl Request for Survey {
     type Part = HeadReply;
 
+    const READS_DATA: bool = false;
+
     fn tenant(&self) -> &TenantId {
         &self.tenant
     }
@@ -73,7 +78,7 @@ impl Request for Survey {
         self.range
     }
 
-    fn send_to_member(&self, member: &dyn Member, entry: Entry, _: bool) -> Answer<(Replies, HeadReply)> {
+    fn send_to_member(&self, member: &dyn Member, entry: Entry, _: Call) -> Answer<(Replies, HeadReply)> {
         let answer = member.partitions(entry, self.tenant.clone(), self.range);
         let is_unknown = self.is_unknown.clone();
         async move {

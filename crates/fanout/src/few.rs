@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 
 use crate::cluster::Shared;
 use crate::gather::gather;
-use crate::request::{Replies, Request, Select};
+use crate::request::{Call, Replies, Request, Select};
 use crate::stream::{SeriesStream, select_gathered};
 
 /// Up to this many series over [`FEW_RANGE`], fetching chunks costs less than the two further round trips of tasks. With a
@@ -81,12 +81,12 @@ impl Request for Probe {
         self.select.range()
     }
 
-    fn asks_one_replica(&self, shared: &Shared) -> bool {
-        self.select.asks_one_replica(shared)
+    fn first_call(&self, shared: &Shared) -> Call {
+        self.select.first_call(shared)
     }
 
-    fn send_to_member(&self, member: &dyn Member, entry: Entry, alone: bool) -> Answer<(Replies, SeriesStream)> {
-        let answer = self.select.send_to_member(member, entry, alone);
+    fn send_to_member(&self, member: &dyn Member, entry: Entry, call: Call) -> Answer<(Replies, SeriesStream)> {
+        let answer = self.select.send_to_member(member, entry, call);
         let has_many = self.has_many.clone();
         async move {
             let (replies, series) = answer.await?;

@@ -239,6 +239,9 @@ impl<Q: Request> SourceCollector<'_, Q> {
         let to_read: BTreeSet<BlockName> = wanted.difference(streaming).copied().collect();
         let outlines = self.shared.outlines.get(self.shared, &self.clients, &to_read).await;
         self.clients.place(self.request.tenant(), &outlines);
+        if let Some(own) = self.shared.node_with_all(self.request.range()).filter(|_| Q::READS_DATA) {
+            self.clients.placement = to_read.iter().map(|block| (*block, own.clone())).collect();
+        }
         let served = read_blocks(self.shared, &self.clients, self.request, &to_read, &Failures::new()).await;
         for block in wanted.difference(&served.unserved) {
             readers.iter_mut().for_each(|reader| reader.block_read(*block));

@@ -32,9 +32,19 @@ impl Shared {
         })
     }
 
-    /// See [`Latencies::slow`].
+    /// See [`Latencies::slow`]; a node that is not listed comes first. If this node is a candidate, it may take twice as
+    /// long, and the others are listed with 0 at least: calls to it need no network.
     pub(crate) fn slow<'a>(&self, candidates: impl Iterator<Item = &'a NodeId> + Clone) -> BTreeMap<NodeId, u32> {
-        self.latencies.lock().slow(candidates, Instant::now().into_std())
+        let mut slow = self.latencies.lock().slow(candidates.clone(), Instant::now().into_std());
+        if let Some(own) = self.members.own().filter(|own| candidates.clone().any(|node| *node == own.node))
+            && slow.get(&own.node).is_none_or(|doublings| *doublings <= 1)
+        {
+            for node in candidates {
+                slow.entry(node.clone()).or_default();
+            }
+            slow.remove(&own.node);
+        }
+        slow
     }
 
     /// When others are asked besides this node. A node without an estimate is as far as the quickest of its zone.

@@ -2,7 +2,7 @@
 //!
 //! 1. `members.rs` queries one replica of each group that can answer for a quorum, or else a quorum, as for small
 //!    selections (`small.rs`). If replicas are slow, it sends the request to others as well (hedging).
-//!    `replication::reader` decides which replies count.
+//!    `replication::reader` decides which replies count. Peers vouch once for all reads of a query (`barrier.rs`).
 //! 2. `stores.rs` queries the stores for blocks with samples that the replicas no longer hold.
 //! 3. `gather.rs` collects the first reply of each source. These replies contain everything needed to know whether the
 //!    answer is complete.
@@ -15,6 +15,7 @@
 //!
 //! This crate holds no data and starts no task. Dropping an answer cancels all its requests.
 
+mod barrier;
 mod cardinality;
 mod cluster;
 mod divide;

@@ -1,9 +1,10 @@
 //! Queries the replicas of one group until a quorum has answered.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::Replica as ReplicaId;
+use cluster::{GroupId, Replica as ReplicaId};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
@@ -11,12 +12,13 @@ use model::{DurationMs, TimestampMs};
 use replication::reader::{Ask, Reader, Timing as ReaderTiming};
 use replication::replica::ReadReply;
 use replication::{Entry, Rules};
-use role_api::Unanswered;
+use role_api::{ReadScope, Unanswered};
 use tokio::time::Instant;
 use tracing::debug;
 
+use crate::barrier;
 use crate::cluster::Shared;
-use crate::request::{Replies, Request};
+use crate::request::{Call, Replies, Request};
 
 /// Pause between two attempts to read a new group.
 const NEW_GROUP_PAUSE: Duration = Duration::from_millis(200);
@@ -35,6 +37,10 @@ type Reply<P> = (ReplicaId, Result<(Replies, P), Unanswered>);
 struct Requests<'a, Q: Request> {
     shared: &'a Shared,
     request: &'a Q,
+    /// How a replica is asked for its own samples.
+    call: Call,
+    /// Set if the replica that answers for its group does so behind a barrier.
+    scope: Option<Arc<ReadScope>>,
     calls: FuturesUnordered<BoxFuture<'static, Reply<Q::Part>>>,
     /// At the current generation.
     asked: Vec<ReplicaId>,
@@ -52,7 +58,13 @@ impl<Q: Request> Requests<'_, Q> {
             }
             let call = match self.shared.members.member(&to) {
                 Some(member) => {
-                    let call = self.request.send_to_member(&*member, entry, alone);
+                    let call = match (&self.scope, alone) {
+                        (_, false) => self.request.send_to_member(&*member, entry, self.call),
+                        (None, true) => self.request.send_to_member(&*member, entry, Call::Alone),
+                        (Some(scope), true) => {
+                            barrier::send_behind(scope, (&to, member), entry, self.request.clone(), self.call)
+                        }
+                    };
                     self.shared.measured(&to.node, call).map(move |answer| (to, answer)).boxed()
                 }
                 None => {
@@ -61,6 +73,14 @@ impl<Q: Request> Requests<'_, Q> {
                 }
             };
             self.calls.push(call);
+        }
+    }
+
+    /// Makes later reads ask this replica last.
+    fn avoid(&self, replica: &ReplicaId, group: GroupId) {
+        self.shared.mark_unresponsive(replica);
+        if let Some(scope) = &self.scope {
+            barrier::forget(scope, group);
         }
     }
 
@@ -89,10 +109,18 @@ pub(crate) async fn query_group<Q: Request>(
     // The reader counts time from the start of the query.
     let mut reader = Reader::new(entry.clone(), request.range(), timing, TimestampMs(0), Rules::ALL);
     let mut parts: Vec<(ReplicaId, Q::Part)> = Vec::new();
-    let mut requests =
-        Requests { shared, request, calls: FuturesUnordered::new(), asked: Vec::new(), asked_alone: None };
-    let preferred = shared.preferring(&entry, avoid, |replica| request.prefers(replica));
-    let is_alone = request.asks_one_replica(shared);
+    let scope = ReadScope::current().filter(|_| Q::READS_DATA && avoid.is_empty());
+    let behind = scope.as_ref().and_then(|scope| barrier::replica_behind_barrier(scope, &entry, request.range()));
+    let is_wanted = |replica: &ReplicaId| request.prefers(replica) || behind.as_ref() == Some(replica);
+    let preferred = shared.preferring(&entry, avoid, is_wanted);
+    let scope = scope.filter(|scope| {
+        preferred.first().is_some_and(|first| barrier::pays(shared, scope, &entry, request.range(), first))
+    });
+    let first_call = request.first_call(shared);
+    let is_alone = scope.is_some() || first_call == Call::Alone;
+    let call = if first_call == Call::Small { Call::Small } else { Call::Plain };
+    let calls = FuturesUnordered::new();
+    let mut requests = Requests { shared, request, call, scope, calls, asked: Vec::new(), asked_alone: None };
     requests.send(if is_alone { reader.begin_alone(&preferred) } else { reader.begin(&preferred) });
     let hedge_after = requests.asked.iter().map(|to| shared.hedge_after(&to.node)).max().unwrap_or_default();
     let mut hedge_timer: Pin<Box<tokio::time::Sleep>> = Box::pin(tokio::time::sleep_until(began + hedge_after));
@@ -106,6 +134,8 @@ pub(crate) async fn query_group<Q: Request>(
             }
         }
         tokio::select! {
+            // A reply from this process needs no timer.
+            biased;
             Some((from, answer)) = requests.calls.next() => match answer {
                 Ok(((ReadReply::Stale(newer), _), _)) => {
                     match reader.learn(&newer) {
@@ -128,7 +158,7 @@ pub(crate) async fn query_group<Q: Request>(
                     if is_short {
                         // Its peers did not vouch for it: it is cut off or far behind. Avoid it for a while, since this
                         // costs a round trip.
-                        shared.mark_unresponsive(&from);
+                        requests.avoid(&from, entry.id());
                     }
                     if counts {
                         parts.push((from, part));
@@ -139,12 +169,15 @@ pub(crate) async fn query_group<Q: Request>(
                 }
                 Err(Unanswered(reason)) => {
                     debug!(replica = %from, error = reason, "replica did not answer a read");
-                    shared.mark_unresponsive(&from);
+                    requests.avoid(&from, entry.id());
                     requests.hedge(&mut reader);
                 }
             },
             () = &mut hedge_timer, if !hedge_due => {
                 hedge_due = true;
+                if let Some(scope) = &requests.scope {
+                    barrier::forget(scope, entry.id());
+                }
                 if !is_alone && !parts.is_empty() {
                     // Two of three such reads would wait for the same replica.
                     let has_answered = |replica: &&ReplicaId| parts.iter().any(|(from, _)| from == *replica);

@@ -15,18 +15,33 @@ use crate::cluster::Shared;
 /// The reply of a replica, and the replies of the peers for which it answers, too.
 pub(crate) type Replies = (ReadReply, Vec<(ReplicaId, ReadReply)>);
 
+/// How a replica is asked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Call {
+    /// For its own samples.
+    Plain,
+    /// The same, for an answer that is probably small.
+    Small,
+    /// For the samples of its group.
+    Alone,
+}
+
 /// A read request.
 pub(crate) trait Request: Clone + Send + Sync + 'static {
     /// The data that one replica or store returns.
     type Part: Send + 'static;
 
+    /// Whether the parts are the answer. Otherwise they describe the replicas and blocks.
+    const READS_DATA: bool = true;
+
     fn tenant(&self) -> &TenantId;
 
     fn range(&self) -> TimeRange;
 
-    /// Whether one replica may answer for its group, which costs it a request to a peer. Worth it if answers are large.
-    fn asks_one_replica(&self, _shared: &Shared) -> bool {
-        false
+    /// How to ask the first replicas. One that answers for its group sends a request to a peer, which is worth it if
+    /// answers are large.
+    fn first_call(&self, _shared: &Shared) -> Call {
+        Call::Plain
     }
 
     /// Whether to ask this replica before the others.
@@ -34,7 +49,7 @@ pub(crate) trait Request: Clone + Send + Sync + 'static {
         false
     }
 
-    fn send_to_member(&self, member: &dyn Member, entry: Entry, alone: bool) -> Answer<(Replies, Self::Part)>;
+    fn send_to_member(&self, member: &dyn Member, entry: Entry, call: Call) -> Answer<(Replies, Self::Part)>;
 
     /// Returns which of the blocks the store serves, and their data.
     fn send_to_store(&self, store: &dyn Store, blocks: Vec<BlockName>) -> Answer<(Vec<BlockName>, Self::Part)>;
@@ -59,13 +74,17 @@ impl Request for Select {
         self.0.range
     }
 
-    fn asks_one_replica(&self, shared: &Shared) -> bool {
-        !shared.small.contains(&self.0)
+    fn first_call(&self, shared: &Shared) -> Call {
+        if shared.small.contains(&self.0) { Call::Small } else { Call::Alone }
     }
 
-    fn send_to_member(&self, member: &dyn Member, entry: Entry, alone: bool) -> Answer<(Replies, Self::Part)> {
+    fn send_to_member(&self, member: &dyn Member, entry: Entry, call: Call) -> Answer<(Replies, Self::Part)> {
         let request = self.0.clone();
-        let answer = if alone { member.select_alone(entry, request) } else { member.select(entry, request) };
+        let answer = match call {
+            Call::Plain => member.select(entry, request),
+            Call::Small => member.select_small(entry, request),
+            Call::Alone => member.select_alone(entry, request),
+        };
         answer.map_ok(|selected| ((selected.reply, selected.vouched), selected.series)).boxed()
     }
 
@@ -85,7 +104,7 @@ impl Request for Labels {
         self.0.query.range
     }
 
-    fn send_to_member(&self, member: &dyn Member, entry: Entry, _: bool) -> Answer<(Replies, Self::Part)> {
+    fn send_to_member(&self, member: &dyn Member, entry: Entry, _: Call) -> Answer<(Replies, Self::Part)> {
         member.labels(entry, self.0.clone()).map_ok(|labelled| ((labelled.reply, Vec::new()), labelled.values)).boxed()
     }
 

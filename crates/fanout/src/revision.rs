@@ -14,13 +14,14 @@ use model::{DurationMs, TenantId, TimeRange, TimestampMs};
 use replication::manifest::BlockName;
 use replication::reader::{Reader, Timing};
 use replication::{Entry, Rules};
-use role_api::{Answer, ChangesReply, ChangesRequest, Member, Store};
+use role_api::{Answer, ChangesReply, ChangesRequest, Member, ReadScope, Store};
 use storage::{Revision, RevisionRequest};
 use tokio::sync::Notify;
 
+use crate::barrier;
 use crate::cluster::Shared;
 use crate::gather::{BlockList, gather};
-use crate::request::{Replies, Request};
+use crate::request::{Call, Replies, Request};
 use crate::stores::StoreClients;
 
 /// If validation takes longer, the query runs without the cache. It is less than a read waits for a missing source.
@@ -53,6 +54,7 @@ async fn of_all_groups(shared: &Shared, changes: &Changes) -> Option<Revision> {
     let mut replies: Vec<(GroupId, ReplicaId, (Entry, ChangesReply))> =
         gathered.members.into_iter().filter_map(|(group, from, part)| Some((group, from, part?))).collect();
     replies.sort_by_key(|(group, ..)| *group);
+    let mut passed = Vec::new();
     for of_group in replies.chunk_by(|a, b| a.0 == b.0) {
         let (_, _, (entry, _)) = &of_group[0];
         let members = &entry.newest().members;
@@ -68,12 +70,18 @@ async fn of_all_groups(shared: &Shared, changes: &Changes) -> Option<Revision> {
             };
             if is_vouched_for(entry, *range, member, &reply) {
                 revision.add_head(reply.head, entry.newest().number.0);
+                passed.push(barrier::passed(member, entry, *range, reply.vouched));
                 count += 1;
             }
         }
         if count * 2 <= members.len() {
             return None;
         }
+    }
+    if let Some(scope) = ReadScope::current() {
+        let own = shared.members.own();
+        passed.sort_by_key(|barrier| own.as_ref() == Some(&barrier.replica));
+        barrier::on_revision(&scope, &revision.marks, passed);
     }
     Some(revision)
 }
@@ -98,6 +106,8 @@ impl Request for Changes {
     /// Stores have no part.
     type Part = Option<(Entry, ChangesReply)>;
 
+    const READS_DATA: bool = false;
+
     fn tenant(&self) -> &TenantId {
         &self.request.tenant
     }
@@ -110,7 +120,7 @@ impl Request for Changes {
         self.request.since.iter().any(|mark| mark.replica == replica.incarnation.0)
     }
 
-    fn send_to_member(&self, member: &dyn Member, entry: Entry, _: bool) -> Answer<(Replies, Self::Part)> {
+    fn send_to_member(&self, member: &dyn Member, entry: Entry, _: Call) -> Answer<(Replies, Self::Part)> {
         let answer = member.changes(entry.clone(), self.request.clone());
         let unsupported = self.unsupported.clone();
         async move {

@@ -1,6 +1,7 @@
 //! Compares the fan-out with a naive model: every sample that was acknowledged before the query is in the answer, or
 //! reported as missing.
 
+mod barrier;
 mod down;
 mod fake_cluster;
 mod latency;

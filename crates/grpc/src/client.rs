@@ -3,6 +3,7 @@
 mod member;
 mod ruler;
 mod scraper;
+mod small_selects;
 mod store;
 mod tasks;
 mod usage;
@@ -136,7 +137,9 @@ impl Link {
     ) -> Result<R, Unanswered> {
         let read = async {
             let called = tokio::time::timeout(timeout, call).await.map_err(|_| ReadError::Late)?;
-            let payload = proto::open(called?.into_inner().frame, MESSAGE_BYTES_MAX)?;
+            let response = called?;
+            self.newest_map.record(response.metadata());
+            let payload = proto::open(response.into_inner().frame, MESSAGE_BYTES_MAX)?;
             Ok::<R, ReadError>(decode(&payload)?)
         };
         read.await.map_err(|error| self.unanswered(&error))
@@ -179,7 +182,15 @@ impl Link {
             let called = tokio::time::timeout_at(deadline, call).await.map_err(|_| ReadError::Late)?;
             let response = called?;
             self.newest_map.record(response.metadata());
-            let mut messages = Messages { stream: response.into_inner(), deadline };
+            Ok(Messages::Stream { stream: Box::new(response.into_inner()), deadline })
+        };
+        let messages = opened.await.map_err(|error: ReadError| self.unanswered(&error))?;
+        self.read_head(messages).await
+    }
+
+    /// Returns the head of a response and the rest.
+    async fn read_head<H: Record>(self: Arc<Link>, mut messages: Messages) -> Result<(H, ResponseReader), Unanswered> {
+        let opened = async {
             let head = messages.next().await?;
             match message_stream::read(&head)? {
                 Message::Head(from) => Ok((message_stream::finished(from)?, messages)),
@@ -195,15 +206,18 @@ impl Link {
 }
 
 /// The messages of a response.
-struct Messages {
-    stream: Streaming<PeerReply>,
-    deadline: Instant,
+enum Messages {
+    Stream { stream: Box<Streaming<PeerReply>>, deadline: Instant },
+    Received(std::vec::IntoIter<Bytes>),
 }
 
 impl Messages {
     /// Cancel-safe because it only waits.
     async fn next(&mut self) -> Result<Bytes, ReadError> {
-        let next = tokio::time::timeout_at(self.deadline, self.stream.message()).await;
+        let next = match self {
+            Messages::Stream { stream, deadline } => tokio::time::timeout_at(*deadline, stream.message()).await,
+            Messages::Received(messages) => return messages.next().ok_or(ReadError::Cut),
+        };
         let reply = next.map_err(|_| ReadError::Late)??.ok_or(ReadError::Cut)?;
         Ok(proto::open(reply.frame, MESSAGE_BYTES_MAX)?)
     }

@@ -165,6 +165,10 @@ impl Members for Connections {
         Some(member)
     }
 
+    fn own(&self) -> Option<Replica> {
+        self.pool.lock().own.as_ref().filter(|(_, roles)| roles.member.is_some()).map(|(replica, _)| replica.clone())
+    }
+
     fn task_node(&self, replica: &Replica) -> Option<Arc<dyn TaskNode>> {
         let map = self.map.borrow().clone();
         let nodes = vec![(replica.node.clone(), replica.incarnation)];

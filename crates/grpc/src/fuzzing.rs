@@ -36,6 +36,7 @@ pub fn fuzz_questions(bytes: &[u8]) {
     one_encoding::<SendingStatus>(bytes);
     one_encoding::<Entry>(bytes);
     one_encoding::<(Entry, SelectRequest)>(bytes);
+    one_encoding::<(Entry, Vec<SelectRequest>)>(bytes);
     one_encoding::<(Entry, TimeRange, Position)>(bytes);
     one_encoding::<(Entry, role_api::ChangesRequest)>(bytes);
     one_encoding::<(Entry, LabelRequest)>(bytes);
@@ -56,6 +57,7 @@ pub fn fuzz_answers(bytes: &[u8]) {
     one_encoding::<ListReply>(bytes);
     one_encoding::<SealReply>(bytes);
     one_encoding::<ReadReply>(bytes);
+    one_encoding::<Vec<Vec<Bytes>>>(bytes);
     one_encoding::<Voucher>(bytes);
     one_encoding::<role_api::ChangesReply>(bytes);
     one_encoding::<SnapshotReply>(bytes);

@@ -35,6 +35,9 @@ use std::time::Duration;
 /// larger.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 4 << 20;
 
+/// Maximum number of selections in one call.
+pub(crate) const SELECTIONS_MAX: usize = 16;
+
 /// Limits for calls to other nodes.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {

@@ -26,7 +26,7 @@ use model::{SeriesId, TenantId, TimeRange, TimestampMs};
 use crate::message_stream::finished;
 
 /// A longer message is never quick to decode.
-const QUICK_BYTES_MAX: usize = 1024;
+const QUICK_BYTES_MAX: usize = 2000;
 
 /// Version of all messages in this crate.
 pub(crate) const VERSION: u8 = 1;

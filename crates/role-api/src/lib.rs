@@ -10,6 +10,7 @@
 mod evaluating;
 mod limits;
 mod member;
+mod read_scope;
 mod scraping;
 mod sending;
 mod store;
@@ -25,6 +26,7 @@ pub use member::{
     SelectReply, SnapshotReply, groups_to_read, new_groups,
 };
 pub use member::{ChangesReply, ChangesRequest};
+pub use read_scope::{Barrier, Barriers, ReadScope, Reads, Vouched};
 pub use scraping::{ScrapingNode, ScrapingNodes};
 pub use sending::{SendingStatus, SentProgress};
 pub use store::{BlockOutline, Index, IndexEntry, ManifestReply, Store, StoreLabels, StoreSeries, Stores};

@@ -138,6 +138,11 @@ pub trait Member: Send + Sync + 'static {
     /// Returns series with their chunks.
     fn select(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply>;
 
+    /// Like `select`, for a selection that is probably small. It may share a call with others.
+    fn select_small(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply> {
+        self.select(entry, request)
+    }
+
     /// Like `select`, but the reply counts for a quorum if enough members vouch for this replica in time
     /// ([`replication::alone`]).
     fn select_alone(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply>;
@@ -198,6 +203,11 @@ pub trait Member: Send + Sync + 'static {
 pub trait Members: Send + Sync + 'static {
     /// The member, if its address is known. Another incarnation may answer at that address; the call then fails.
     fn member(&self, replica: &ReplicaId) -> Option<Arc<dyn Member>>;
+
+    /// The ingester of this process, if it has one.
+    fn own(&self) -> Option<ReplicaId> {
+        None
+    }
 
     /// The member as a node that runs tasks, if its address is known.
     fn task_node(&self, _replica: &ReplicaId) -> Option<Arc<dyn TaskNode>> {

@@ -15,6 +15,7 @@ use model::{DurationMs, Labels, TenantId, TimestampMs};
 use parking_lot::Mutex;
 use promql::{parse_expr, quoted};
 use promql_engine::Value;
+use role_api::{ReadScope, Reads};
 use rules::{
     AlertChange, EVALUATION_STEPS_MAX, ForState, Group, GroupDefinition, GroupStatus, RuleDefinition, RuleResult,
     Schedule, SharedSelector, Slot, TimeNs, Timing, Write,
@@ -387,6 +388,10 @@ impl GroupLoop {
 
     /// Evaluates the rules in `scope`. Returns false if another ruler evaluates the group.
     async fn evaluate(&mut self, slot: Slot, scope: Scope) -> bool {
+        ReadScope::run(Reads::OfRuleGroup, self.evaluate_rules(slot, scope)).await
+    }
+
+    async fn evaluate_rules(&mut self, slot: Slot, scope: Scope) -> bool {
         self.metrics.iterations.inc_by(slot.missed + 1);
         self.metrics.missed.inc_by(slot.missed);
         if slot.missed > 0 {
@@ -659,6 +664,8 @@ impl GroupLoop {
             Ok(()) => self.retries.run(|| self.storage.write(&writes)).await,
             Err(error) => Err(error),
         };
+        // Later rules read what was written.
+        ReadScope::renew();
         match written {
             Ok(refused) => {
                 for (write, refused) in writes.into_iter().zip(refused) {

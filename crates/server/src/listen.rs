@@ -52,11 +52,25 @@ pub struct Limits {
     pub read_timeout: Duration,
     /// How long open requests may continue after the stop signal.
     pub drain_timeout: Duration,
+    /// Requests that an HTTP/2 client may cancel before they are read. Beyond it, its connection is closed.
+    pub cancelled_requests_max: usize,
+}
+
+impl Limits {
+    /// For the gRPC port. Nodes cancel many calls to a busy node, and its writes share their connection.
+    pub fn between_nodes() -> Limits {
+        Limits { connections_max: 4096, cancelled_requests_max: 4096, ..Limits::default() }
+    }
 }
 
 impl Default for Limits {
     fn default() -> Limits {
-        Limits { connections_max: 512, read_timeout: Duration::from_secs(30), drain_timeout: Duration::from_secs(10) }
+        Limits {
+            connections_max: 512,
+            read_timeout: Duration::from_secs(30),
+            drain_timeout: Duration::from_secs(10),
+            cancelled_requests_max: 20,
+        }
     }
 }
 
@@ -258,6 +272,7 @@ impl Connection {
     ) {
         let peer = self.peer;
         let read_timeout = self.settings.limits.read_timeout;
+        let cancelled_requests_max = self.settings.limits.cancelled_requests_max;
         let slot = self.slot.clone();
         let service = service_fn(move |mut request: hyper::Request<Incoming>| {
             request.extensions_mut().insert(ConnectInfo(peer));
@@ -270,6 +285,7 @@ impl Connection {
             .http2()
             .timer(TokioTimer::new())
             .max_frame_size(FRAME_BYTES_MAX)
+            .max_pending_accept_reset_streams(cancelled_requests_max)
             .keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_TIMEOUT);
         let stream = TokioIo::new(EscapedStream::new(stream, read_timeout));

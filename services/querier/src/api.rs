@@ -368,7 +368,10 @@ impl Api {
         let compressed = middleware == Middleware::All;
         let encoding = if compressed { Encoding::of_request(&parts.headers) } else { Encoding::Identity };
         let result = match self.read_form(&parts, body).await {
-            Ok(form) => endpoint(self, &form).await.and_then(|answer| held::count(self, &form.caller, answer)),
+            Ok(form) => {
+                let answer = role_api::ReadScope::run(role_api::Reads::OfRequest, endpoint(self, &form)).await;
+                answer.and_then(|answer| held::count(self, &form.caller, answer))
+            }
             Err(error) => Err(error),
         };
         if let Err(ApiError { error_type: ErrorType::Internal, text }) = &result {

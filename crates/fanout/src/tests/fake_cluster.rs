@@ -125,6 +125,8 @@ pub(crate) struct FakeCluster {
     pub(crate) moves: bool,
     pub(crate) next_block: BlockName,
     pub(crate) calls: BTreeMap<String, usize>,
+    /// The member that runs in the process of the reader.
+    pub(crate) own: Option<ReplicaId>,
 }
 
 /// The cluster as the fan-out sees it.
@@ -188,6 +190,7 @@ impl FakeCluster {
             moves: false,
             next_block: 1,
             calls: BTreeMap::new(),
+            own: None,
         };
         let cluster = ClusterId(7);
         let partition_count = 4;
@@ -630,6 +633,10 @@ impl Members for Fake {
             fake_cluster.groups.iter().find_map(|(id, group)| Some((*id, group.members.get(replica)?)))?;
         let known = member.fault != Fault::Unknown;
         known.then(|| Arc::new(FakeMember { fake: self.clone(), group, id: replica.clone() }) as Arc<dyn Member>)
+    }
+
+    fn own(&self) -> Option<ReplicaId> {
+        self.fake_cluster.lock().own.clone()
     }
 
     fn newest_map(&self) -> Option<Arc<MapSummary>> {

@@ -19,7 +19,8 @@ use role_api::{
 use role_api::{ChangesReply, ChangesRequest};
 use storage::{PartitionSet, SelectRequest};
 
-use super::Link;
+use super::small_selects::SmallSelects;
+use super::{Link, Messages};
 use crate::MESSAGE_BYTES_MAX;
 use crate::entries::{NamedEntry, SentEntry};
 use crate::record::{PushResponse, ReadReplies, merge_neighbours};
@@ -31,11 +32,16 @@ pub(crate) struct RemoteMember(Arc<Remote>);
 struct Remote {
     link: Arc<Link>,
     sent_entry: SentEntry,
+    small_selects: SmallSelects,
 }
 
 impl RemoteMember {
     pub(crate) fn new(link: Arc<Link>) -> RemoteMember {
-        RemoteMember(Arc::new(Remote { link, sent_entry: SentEntry::default() }))
+        RemoteMember(Arc::new(Remote {
+            link,
+            sent_entry: SentEntry::default(),
+            small_selects: SmallSelects::default(),
+        }))
     }
 
     fn link(&self) -> Arc<Link> {
@@ -46,7 +52,7 @@ impl RemoteMember {
 /// Counts of series and chunks, and the time range of their samples.
 type CardinalityHead = ((u64, u64), Option<(TimestampMs, TimestampMs)>);
 
-fn client(link: &Link) -> IngesterClient<Channel> {
+pub(super) fn client(link: &Link) -> IngesterClient<Channel> {
     IngesterClient::new(link.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 
@@ -143,6 +149,18 @@ impl Member for RemoteMember {
             let request = link.framed(&(entry, request), timeout);
             let mut client = client(&link);
             let (reply, reading) = link.stream::<ReadReply>(timeout, client.select(request)).await?;
+            Ok(SelectReply { reply, vouched: Vec::new(), series: reading.series() })
+        })
+    }
+
+    fn select_small(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply> {
+        let this = self.clone();
+        Box::pin(async move {
+            let messages = this.0.small_selects.send(&this.0.link, &entry, &request).await?;
+            if messages.is_empty() {
+                return this.select(entry, request).await;
+            }
+            let (reply, reading) = this.link().read_head(Messages::Received(messages.into_iter())).await?;
             Ok(SelectReply { reply, vouched: Vec::new(), series: reading.series() })
         })
     }

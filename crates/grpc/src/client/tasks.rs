@@ -24,7 +24,9 @@ impl TaskNode for RemoteTaskNode {
             let deadline = Instant::now() + timeout;
             let mut client = TasksClient::new(link.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
             let reason = match client.run(link.framed(&request, timeout)).await {
-                Ok(response) => return task_messages(Messages { stream: response.into_inner(), deadline }),
+                Ok(response) => {
+                    return task_messages(Messages::Stream { stream: Box::new(response.into_inner()), deadline });
+                }
                 Err(status) if status.code() == Code::Unimplemented => "its version runs no tasks".to_owned(),
                 Err(status) => ReadError::from(status).to_string(),
             };

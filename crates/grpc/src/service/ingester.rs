@@ -4,13 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use batch::{BATCH_BYTES_MAX, Batch};
+use bytes::Bytes;
 use cluster::{ClusterMap, Replica};
+use futures::StreamExt;
 use model::{Matcher, TenantId, TimeRange, TimestampMs};
 use proto::v1::ingester_server::{Ingester, IngesterServer};
 use proto::v1::{PeerReply, PeerRequest, PushRequest};
 use replication::replica::PushReply;
 use replication::{Entry, Position};
-use role_api::{ChangesRequest, FetchRequest, LabelRequest, Member, SelectReply, SendingStatus};
+use role_api::{Answer, ChangesRequest, FetchRequest, LabelRequest, Member, SelectReply, SendingStatus};
 use storage::SelectRequest;
 use tokio::sync::{Semaphore, watch};
 use tonic::{Request, Response, Status};
@@ -19,13 +21,18 @@ use super::{Gate, OVERHEAD_BYTES, Own, ReplyStream, deadline, reply, within};
 use crate::entries::{EntryName, ReceivedEntries};
 use crate::message_stream::{messages, series_messages};
 use crate::record::{PushResponse, ReadReplies, encode, split_large};
-use crate::{MESSAGE_BYTES_MAX, map_header};
+use crate::{MESSAGE_BYTES_MAX, SELECTIONS_MAX, map_header};
 
 /// Maximum length of all batches that the member is processing. Further pushes are rejected as overload.
 const PUSH_BYTES_MAX: usize = 128 << 20;
 
 /// Number of label values per item.
 const VALUES_PER_ITEM: usize = 100;
+
+/// Maximum length of the response to a selection that shares a call with others.
+const SMALL_RESPONSE_BYTES_MAX: usize = 128 << 10;
+
+const _: () = assert!(SELECTIONS_MAX * SMALL_RESPONSE_BYTES_MAX <= MESSAGE_BYTES_MAX / 2);
 
 /// Serves a [`Member`].
 pub struct IngesterService {
@@ -72,7 +79,7 @@ impl IngesterService {
     }
 
     /// Names this node's cluster map in the answer to a read.
-    fn with_map(&self, mut response: Response<ReplyStream>) -> Response<ReplyStream> {
+    fn with_map<T>(&self, mut response: Response<T>) -> Response<T> {
         if let Some(map) = self.map.as_ref().map(|map| map.borrow().clone()) {
             map_header::write(&map, response.metadata_mut());
         }
@@ -103,6 +110,23 @@ impl IngesterService {
         }
         within(deadline, self.member.push(entry, batch)).await.map(PushResponse::Replied)
     }
+}
+
+/// The messages of a response. Empty if it is large or the member refuses: the caller then sends a call of its own.
+async fn small_response(member: &dyn Member, entry: Entry, request: SelectRequest) -> Vec<Bytes> {
+    let labels = request.labels.clone();
+    let Ok(SelectReply { reply, series, .. }) = member.select(entry, request).await else { return Vec::new() };
+    let mut messages = std::pin::pin!(series_messages(&reply, series, labels));
+    let mut response = Vec::new();
+    let mut bytes = 0;
+    while let Some(message) = messages.next().await {
+        bytes += message.len();
+        if bytes > SMALL_RESPONSE_BYTES_MAX {
+            return Vec::new();
+        }
+        response.push(message);
+    }
+    response
 }
 
 #[tonic::async_trait]
@@ -162,6 +186,22 @@ impl Ingester for IngesterService {
         Ok(self.with_map(call.stream(series_messages(&reply, series, labels))))
     }
 
+    async fn select_many(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
+        let (call, (entry, requests)) = self.gate.admit_matchers::<(Entry, Vec<SelectRequest>)>(request).await?;
+        if requests.len() > SELECTIONS_MAX {
+            return Err(Status::invalid_argument(format!("a call has at most {SELECTIONS_MAX} selections")));
+        }
+        let member = self.member.clone();
+        let responses: Answer<Vec<Vec<Bytes>>> = Box::pin(async move {
+            let mut responses = Vec::new();
+            for request in requests {
+                responses.push(small_response(&*member, entry.clone(), request).await);
+            }
+            Ok(responses)
+        });
+        Ok(self.with_map(call.unary(responses).await?))
+    }
+
     async fn select_alone(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
         let (call, (entry, request)) = self.gate.admit_matchers::<(Entry, SelectRequest)>(request).await?;
         let labels = request.labels.clone();
@@ -172,7 +212,7 @@ impl Ingester for IngesterService {
 
     async fn vouch(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
         let (call, (entry, range, after)) = self.gate.admit::<(Entry, TimeRange, Position)>(request)?;
-        call.unary(self.member.vouch(entry, range, after)).await
+        Ok(self.with_map(call.unary(self.member.vouch(entry, range, after)).await?))
     }
 
     async fn changes(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {

@@ -222,3 +222,50 @@ async fn the_status_of_remote_write_arrives_unchanged() {
     let status = role_api::SendingStatus { member: own, steady_since: Some(TimestampMs(3)), abstains: true, entries };
     assert_eq!(member.sending(status.clone()).await, Ok(Some(status)));
 }
+
+#[tokio::test]
+async fn small_selections_that_begin_together_share_one_call() {
+    // Selections, the size of their chunk, whether the replica is older, and the calls `SelectMany` and `Select`.
+    for (count, chunk_bytes, is_older, expected) in [
+        (5, 100, false, (1, 0)),
+        (1, 100, false, (0, 1)),
+        (20, 100, false, (2, 0)),
+        (3, 200_000, false, (1, 3)),
+        (3, 100, true, (1, 3)),
+    ] {
+        let sent = series(1, &[&[chunk_bytes], &[7]]);
+        let fake = Arc::new(Fake::default());
+        *fake.series.lock() = vec![Ok(sent.clone())];
+        let node = TestNode::plain(&fake);
+        if is_older {
+            node.unknown.lock().push("SelectMany");
+        }
+        let (member, entry) = member_at(&node.address, Limits::default());
+        let select = async |whole| {
+            let labels = storage::WantedLabels::Named { names: Vec::new(), whole };
+            let request = storage::SelectRequest { labels, ..select_request() };
+            let selected = member.select_small(entry.clone(), request).await.unwrap();
+            let found = selected.series.map(Result::unwrap).concat().await;
+            assert_eq!(selected.reply, held());
+            assert!(found.iter().map(|series| &series.chunks).eq(sent.iter().map(|series| &series.chunks)));
+            let labelled = found.iter().filter(|series| series.labels.get("job").is_some()).count();
+            assert_eq!(labelled, whole, "each gets its own response");
+        };
+        futures::stream::iter(0..count).map(|number| select(number % 3)).buffered(count).count().await;
+        let calls = |method| node.calls.lock().iter().filter(|called| *called == method).count();
+        assert_eq!((calls("SelectMany"), calls("Select")), expected, "{count} of {chunk_bytes} bytes");
+    }
+}
+
+#[tokio::test]
+async fn a_voucher_names_the_cluster_map_of_its_member() {
+    use role_api::Members;
+
+    let (map, _) = group_of_a("127.0.0.1:1");
+    let of_member = tokio::sync::watch::channel(map.clone()).1;
+    let node = TestNode::start(&replica("a", 1), &Arc::default(), None, None, Some(of_member));
+    let (own_map, entry) = group_of_a(&node.address);
+    let (connections, _map) = connections(own_map, Limits::default());
+    connections.member(&replica("a", 1)).unwrap().vouch(entry, select_request().range, 0).await.unwrap();
+    assert_eq!(connections.newest_map().unwrap().version, map.version());
+}

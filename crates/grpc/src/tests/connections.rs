@@ -153,3 +153,38 @@ async fn new_connections_use_renewed_certificates_and_open_ones_stay() {
     server.reload();
     assert!(server.rejection().is_some() && works(&dial()).await, "a key that does not fit is not used");
 }
+
+#[tokio::test]
+async fn a_connection_between_nodes_survives_many_calls_that_are_cancelled_before_they_are_read() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    // Types of HTTP/2 frames.
+    const HEADERS: u8 = 1;
+    const RESET: u8 = 3;
+    const SETTINGS: u8 = 4;
+    const GO_AWAY: u8 = 7;
+    let frame = |kind: u8, flags: u8, stream: u8, payload: &[u8]| {
+        [&[0, 0, payload.len() as u8, kind, flags, 0, 0, 0, stream], payload].concat()
+    };
+    // `GET http /` from the static table, with the end of the headers and of the stream.
+    let request = |stream| frame(HEADERS, 5, stream, &[0x82, 0x86, 0x84]);
+    let mut sent = [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &frame(SETTINGS, 0, 0, &[])].concat();
+    for stream in (1..200).step_by(2) {
+        sent.extend(request(stream));
+        sent.extend(frame(RESET, 0, stream, &[0, 0, 0, 8]));
+    }
+    sent.extend(request(201));
+    for (limits, expected) in [(server::Limits::between_nodes(), HEADERS), (server::Limits::default(), GO_AWAY)] {
+        let server = server::Server::bind("127.0.0.1:0", None, limits).await.unwrap();
+        let mut socket = tokio::net::TcpStream::connect(server.address().unwrap()).await.unwrap();
+        socket.write_all(&sent).await.unwrap();
+        let (_running, stop) = tokio::sync::watch::channel(false);
+        drop(tokio::spawn(server.serve(axum::Router::new(), stop)));
+        let mut head = [0; 9];
+        while head[3] != GO_AWAY && (head[3], head[8]) != (HEADERS, 201) {
+            socket.read_exact(&mut head).await.unwrap();
+            socket.read_exact(&mut vec![0; usize::from(u16::from_be_bytes([head[1], head[2]]))]).await.unwrap();
+        }
+        assert_eq!(head[3], expected);
+    }
+}

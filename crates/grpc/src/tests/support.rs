@@ -431,6 +431,10 @@ impl ScrapingNode for Fake {
 pub(super) struct TestNode {
     pub(super) address: String,
     pub(super) refused: RefusedBatches,
+    /// The methods that were called.
+    pub(super) calls: Arc<Mutex<Vec<String>>>,
+    /// Methods that it does not know, like an older version.
+    pub(super) unknown: Arc<Mutex<Vec<&'static str>>>,
     runtime: Option<Runtime>,
     _stop: watch::Sender<bool>,
 }
@@ -451,7 +455,20 @@ impl TestNode {
         routes.add_service(IngesterService::server(own.clone(), fake.clone(), map, refused.clone()));
         routes.add_service(StoreService::server(own.clone(), fake.clone()));
         routes.add_service(ScraperService::server(own, fake.clone()));
-        let router = routes.routes().into_axum_router();
+        let calls = Arc::<Mutex<Vec<String>>>::default();
+        let unknown = Arc::<Mutex<Vec<&str>>>::default();
+        let record = {
+            let calls = calls.clone();
+            let unknown = unknown.clone();
+            move |request: axum::extract::Request| {
+                let method = request.uri().path().rsplit('/').next().unwrap().to_owned();
+                let is_unknown = unknown.lock().contains(&&*method);
+                calls.lock().push(method);
+                let refusal = || tonic::Status::unimplemented("").into_http::<axum::body::Body>();
+                std::future::ready(if is_unknown { Err(refusal()) } else { Ok(request) })
+            }
+        };
+        let router = routes.routes().into_axum_router().layer(axum::middleware::map_request(record));
         let (stop, stopped) = watch::channel(false);
         let (sender, receiver) = std::sync::mpsc::channel();
         let address = address.unwrap_or("127.0.0.1:0").to_owned();
@@ -467,7 +484,7 @@ impl TestNode {
             server.serve(router, stopped).await;
         });
         let address = receiver.recv_timeout(TIMEOUT).unwrap();
-        TestNode { address, refused, runtime: Some(runtime), _stop: stop }
+        TestNode { address, refused, calls, unknown, runtime: Some(runtime), _stop: stop }
     }
 
     pub(super) fn plain(fake: &Arc<Fake>) -> TestNode {

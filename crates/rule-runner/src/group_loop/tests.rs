@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use process::Process;
 use promql::ast::Expr;
 use promql_engine::Value;
+use role_api::ReadScope;
 use rules::{GroupDefinition, Health, LoadOptions, RejectedSample, TimeNs, Write, load};
 use tenants::{Tenant, TenantLimits, Tenants, TenantsFile};
 
@@ -20,6 +21,8 @@ use crate::{Dependencies, Runner, SavedStates, Settings, Storage, StorageError};
 struct SlowStorage {
     running: Arc<Mutex<usize>>,
     seen: Arc<Mutex<Vec<(String, usize)>>>,
+    /// For each query, whether it would share the barriers of an earlier one.
+    shares: Arc<Mutex<Vec<bool>>>,
 }
 
 impl Storage for SlowStorage {
@@ -32,6 +35,8 @@ impl Storage for SlowStorage {
     ) -> BoxFuture<'a, Result<Value, StorageError>> {
         let text = text.to_string();
         async move {
+            let mark = |scope: Arc<ReadScope>| std::mem::replace(&mut scope.barriers.lock().has_revision, true);
+            self.shares.lock().push(ReadScope::current().is_some_and(mark));
             *self.running.lock() += 1;
             self.seen.lock().push((text, *self.running.lock()));
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -76,6 +81,7 @@ async fn evaluate(concurrent_rules_max: usize) -> Vec<(String, usize)> {
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
     runner.stop().await;
+    assert_eq!(*storage.shares.lock(), [false, true, true, false], "the last rule reads what the group has written");
     storage.seen.lock().clone()
 }
 

@@ -1,0 +1,86 @@
+//! The reads of one request, or of one evaluation of a rule group.
+//!
+//! They must contain what was acknowledged before the scope began. A replica for which peers have vouched since then
+//! holds all of that, so it answers every selector without asking them again. The scope belongs to the task, because
+//! the stores between a query and the cluster know nothing of it. A read outside of a scope asks for its own quorum.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use cluster::{GroupId, Replica as ReplicaId};
+use futures::future::{BoxFuture, Shared};
+use model::TimeRange;
+use parking_lot::Mutex;
+use replication::Entry;
+use replication::replica::ReadReply;
+use tokio::time::Instant;
+
+tokio::task_local! {
+    static CURRENT: Arc<ReadScope>;
+}
+
+/// Who reads in a scope.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reads {
+    /// Its selectors are read at the same time.
+    OfRequest,
+    /// Its rules are evaluated one after another.
+    OfRuleGroup,
+}
+
+/// What the reads of a scope share.
+pub struct ReadScope {
+    /// Who reads.
+    pub reads: Reads,
+    /// Selects the replicas that all its reads ask first.
+    pub turn: OnceLock<usize>,
+    /// No other lock is taken while it is held.
+    pub barriers: Mutex<Barriers>,
+}
+
+/// The barriers of a scope.
+#[derive(Default)]
+pub struct Barriers {
+    /// At most one for each group.
+    pub by_group: BTreeMap<GroupId, Barrier>,
+    /// Whether the scope has taken a revision.
+    pub has_revision: bool,
+}
+
+/// A request that a replica catch up with a quorum of its group.
+#[derive(Clone)]
+pub struct Barrier {
+    /// The replica that was asked.
+    pub replica: ReplicaId,
+    /// The group as it was asked.
+    pub entry: Entry,
+    /// The time range for which the peers name their dropped ranges.
+    pub range: TimeRange,
+    /// When the replica was asked.
+    pub asked: Instant,
+    /// `None` if the replica has not answered.
+    pub vouched: Shared<BoxFuture<'static, Option<Vouched>>>,
+}
+
+/// The replies of the members that have vouched for a replica.
+pub type Vouched = Vec<(ReplicaId, ReadReply)>;
+
+impl ReadScope {
+    /// Runs `work` in a new scope.
+    pub fn run<F: Future>(reads: Reads, work: F) -> impl Future<Output = F::Output> {
+        CURRENT.scope(Arc::new(ReadScope { reads, turn: OnceLock::new(), barriers: Mutex::default() }), work)
+    }
+
+    /// The scope of the running task.
+    pub fn current() -> Option<Arc<ReadScope>> {
+        CURRENT.try_with(Arc::clone).ok()
+    }
+
+    /// Makes later reads of the running task contain everything that is acknowledged now. To be called after a write,
+    /// while no read is in progress.
+    pub fn renew() {
+        if let Some(scope) = ReadScope::current() {
+            *scope.barriers.lock() = Barriers::default();
+        }
+    }
+}
