@@ -41,7 +41,7 @@ use tracing::{error, info, warn};
 
 use crate::flags::{ConfigFlags, FlagValues, NodeFlags, VoterFlags, reload_together};
 use crate::route_log::log_routes;
-use crate::startup::{CloseListeners, RunningProcess, block_on, listen_http, stop_signal};
+use crate::startup::{CloseListeners, RunningProcess, block_on, listen_http, own_threads, stop_signal};
 use crate::startup_router::StartupRouter;
 use crate::status::{CompactorReports, config_routes, problem_routes, process_routes};
 use status_routes::StatusRoutes;
@@ -51,8 +51,6 @@ use status_routes::StatusRoutes;
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(20);
 /// For telling the control plane that a node leaves. If that fails, the node's lease expires.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Open connections from other nodes.
-const GRPC_CONNECTIONS_MAX: usize = 4096;
 /// The roles of `narthex ruler`.
 const RULER: Roles = Roles::one(Role::Ruler);
 
@@ -255,8 +253,8 @@ struct Host {
     identity: Identity,
     caller: Caller,
     noticed: ShortcomingTimes,
-    /// For gRPC and heartbeats. Those of a ruler run on the threads of its voter.
-    threads: Handle,
+    /// The thread for heartbeats, probes and the cluster map.
+    membership: Handle,
 }
 
 /// Reads what a user can get wrong, then listens, starts the voter and follows the cluster map.
@@ -299,16 +297,22 @@ async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
         ruler = Some(Ruler::start(config, own.clone(), &mut services, &process).await?);
     }
     let voter = ruler.as_ref().map(|ruler| &ruler.control_plane);
-    let (held, follower, threads): (Arc<dyn MapSource>, _, _) = match voter {
-        Some(voter) if *roles == RULER => (voter.map_source(), None, voter.node().threads()),
+    let membership = own_threads("membership", 1)?;
+    let membership_dialer = dialer.on(membership.clone());
+    let (held, follower): (Arc<dyn MapSource>, _) = match voter {
+        Some(voter) if *roles == RULER => (voter.map_source(), None),
         _ => {
-            let listed = &cluster.control_plane;
-            let mut follower =
-                Follower::start(&own.cluster, name.clone(), listed, dialer.clone(), file, clock::now).await;
+            let of = own.cluster.clone();
+            let own_name = name.clone();
+            let listed = cluster.control_plane.clone();
+            let dialer = membership_dialer.clone();
+            let start = async move { Follower::start(&of, own_name, &listed, dialer, file, clock::now).await };
+            let mut follower = membership.spawn(start).await?;
             if let Some(voter) = voter {
+                let _membership = membership.enter();
                 follower.follow_voter(voter.map_source());
             }
-            (follower.held(), Some(follower), Handle::current())
+            (follower.held(), Some(follower))
         }
     };
     access.follow_map(held.map());
@@ -318,10 +322,14 @@ async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
     let mut running = RunningProcess::new(data, CloseListeners::AfterWindDown);
     services.add_service(MapService::server(&own.cluster, held.clone(), running.listeners_closed.clone()));
     let grpc = Arc::default();
+    let threads = grpc_threads(*roles, ruler.as_ref())?;
     let listener = threads.spawn(listen_grpc(grpc_listen, server_tls)).await??;
-    let reach = {
+    {
         let _threads = threads.enter();
         running.serve(listener, before_roles(services, Arc::clone(&grpc)));
+    }
+    let reach = {
+        let _membership = membership.enter();
         Reach::start(&own.cluster, name, setup.job(), held.map(), dialer.clone(), &process.health)
     };
     let replay = ReplayProgress::default();
@@ -332,7 +340,7 @@ async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
     };
     running.serve_http(http, router);
 
-    let caller = Caller::new(dialer.clone(), &cluster.control_plane, held.map());
+    let caller = Caller::new(membership_dialer, &cluster.control_plane, held.map());
     let node = Node {
         roles: *roles,
         flags: flags.clone(),
@@ -358,7 +366,7 @@ async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
         shared: shared::Shared::default(),
         parts: Parts::default(),
     };
-    Ok((node, Host { running, http: startup_router, grpc, follower, identity, caller, noticed, threads }))
+    Ok((node, Host { running, http: startup_router, grpc, follower, identity, caller, noticed, membership }))
 }
 
 fn voter_config(setup: &Setup, flags: &VoterFlags, identity: &Identity, dialer: Dialer) -> control_plane::Config {
@@ -380,9 +388,17 @@ fn voter_config(setup: &Setup, flags: &VoterFlags, identity: &Identity, dialer: 
     }
 }
 
+/// The threads that serve the gRPC port. Raft's messages arrive there, so a voter evaluates no queries on them.
+fn grpc_threads(roles: Roles, ruler: Option<&Ruler>) -> anyhow::Result<Handle> {
+    match ruler {
+        None => Ok(Handle::current()),
+        Some(ruler) if roles == RULER => Ok(ruler.control_plane.node().threads()),
+        Some(_) => own_threads("grpc", std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2))),
+    }
+}
+
 async fn listen_grpc(address: String, tls: Option<Arc<rustls::ServerConfig>>) -> anyhow::Result<Server> {
-    let limits = server::Limits { connections_max: GRPC_CONNECTIONS_MAX, ..server::Limits::default() };
-    let listener = Server::bind(&address, tls, limits).await?;
+    let listener = Server::bind(&address, tls, server::Limits::between_nodes()).await?;
     info!(address = %listener.address()?, "listening for gRPC");
     Ok(listener)
 }
@@ -434,7 +450,7 @@ fn join(node: &mut Node, host: &mut Host, setup: &Setup) -> Presence {
         status
     });
     let presence = {
-        let _threads = host.threads.enter();
+        let _membership = host.membership.enter();
         Presence::start_with_status(host.identity.clone(), host.caller.clone(), status, node.clock.clone())
     };
     node.replication.get_or_init(|| presence.replication());

@@ -52,6 +52,18 @@ pub(crate) fn block_on(work: impl Future<Output = anyhow::Result<()>>) -> anyhow
     result
 }
 
+/// Starts threads for work that must not queue behind queries. They end with the process.
+pub(crate) fn own_threads(name: &str, count: usize) -> anyhow::Result<tokio::runtime::Handle> {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(count)
+        .thread_name(name)
+        .thread_stack_size(process::STACK_BYTES)
+        .enable_all()
+        .build()
+        .with_context(|| format!("start the threads for {name}"))?;
+    Ok(Box::leak(Box::new(runtime)).handle().clone())
+}
+
 /// When a runtime shuts down, Tokio unwinds the blocking threads that wait for its timers. That is no fault.
 fn is_cancellation(payload: &dyn std::any::Any) -> bool {
     let text = payload.downcast_ref::<String>().map(String::as_str).or(payload.downcast_ref::<&str>().copied());

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use e2e::alertmanager::Alertmanager;
@@ -102,7 +103,7 @@ fn three_nodes_do_all_work_and_a_rolling_restart_fails_no_write() -> Result<()> 
                     let status = write::post(&mut client, &write::body(&sample(written)))?;
                     ensure!(status == 204, "status {status} from {other} while {name} restarts");
                     written += 1;
-                    std::thread::sleep(std::time::Duration::from_millis(50));
+                    std::thread::sleep(Duration::from_millis(50));
                 }
                 Ok(())
             });
@@ -122,6 +123,55 @@ fn three_nodes_do_all_work_and_a_rolling_restart_fails_no_write() -> Result<()> 
     NODES.iter().try_for_each(|name| cluster.until_number(name, COUNT, written as f64))?;
     until_scraped(&cluster, "all-2")?;
     ensure!(alert_starts(&alertmanager) == 1, "{:?}", alertmanager.alerts());
+    Ok(())
+}
+
+#[test]
+fn queries_on_all_nodes_starve_neither_raft_nor_heartbeats() -> Result<()> {
+    const CLIENTS: usize = 150;
+    const HEAVY: &str = "sum(max_over_time(vector(time())[30d:1s]))";
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
+    cluster.flags.push(format!("--query.max-concurrency={CLIENTS}"));
+    cluster.start_all()?;
+    NODES.iter().try_for_each(|name| cluster.until_repaired(name))?;
+    cluster.write("all-1", &Vec::from_iter((0..200).flat_map(sample)))?;
+    // Each of its selectors is so little work that it is done on the thread that serves the request.
+    let many = Vec::from_iter((1..=200).map(|n| format!("count(written{{n!=\"{n}\"}})"))).join(" + ");
+    let state = |name| {
+        let version = cluster.data_of(name, "/api/v1/status/cluster")?["version"].as_u64().context("no version")?;
+        anyhow::Ok((cluster.metric(name, "narthex_ruler_raft_term")?, version))
+    };
+    let before = wait::until("a map that stays", PATIENCE, || {
+        let before = state("all-1")?;
+        std::thread::sleep(Duration::from_secs(1));
+        Ok((state("all-1")? == before).then_some(before))
+    })?;
+    // Longer than an election, and than a lease.
+    let end = Instant::now() + Duration::from_secs(12);
+    std::thread::scope(|scope| {
+        for (number, name) in (0..CLIENTS).flat_map(|number| NODES.map(|name| (number, name))) {
+            let address = cluster.http(name).to_owned();
+            let query = if number % 50 == 0 { HEAVY } else { &many };
+            scope.spawn(move || {
+                while let Some(left) = end.checked_duration_since(Instant::now()) {
+                    // Queries may be refused or late.
+                    drop(Client::new(&address, left).post_form("/api/v1/query", &[("query", query)]));
+                }
+            });
+        }
+        while Instant::now() < end {
+            std::thread::sleep(Duration::from_secs(1));
+            cluster.write("all-2", &sample(0))?;
+        }
+        Ok(())
+    })?;
+    for name in NODES {
+        ensure!(!cluster.log(name).contains("no ruler answers"), "{name} has missed the leader");
+        ensure!(!cluster.log(name).contains("pending-accept"), "{name} has closed a connection for cancelled calls");
+    }
+    let after = state("all-1")?;
+    ensure!(after == before, "the term and the version of the map were {before:?}, and are {after:?}");
     Ok(())
 }
 
