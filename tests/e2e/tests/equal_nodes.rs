@@ -164,7 +164,7 @@ fn queries_on_all_nodes_starve_neither_raft_nor_heartbeats() -> Result<()> {
             std::thread::sleep(Duration::from_secs(1));
             cluster.write("all-2", &sample(0))?;
         }
-        Ok(())
+        anyhow::Ok(())
     })?;
     for name in NODES {
         ensure!(!cluster.log(name).contains("no ruler answers"), "{name} has missed the leader");
