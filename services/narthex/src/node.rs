@@ -51,8 +51,6 @@ use status_routes::StatusRoutes;
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(20);
 /// For telling the control plane that a node leaves. If that fails, the node's lease expires.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Open connections from other nodes.
-const GRPC_CONNECTIONS_MAX: usize = 4096;
 /// The roles of `narthex ruler`.
 const RULER: Roles = Roles::one(Role::Ruler);
 
@@ -400,8 +398,7 @@ fn grpc_threads(roles: Roles, ruler: Option<&Ruler>) -> anyhow::Result<Handle> {
 }
 
 async fn listen_grpc(address: String, tls: Option<Arc<rustls::ServerConfig>>) -> anyhow::Result<Server> {
-    let limits = server::Limits { connections_max: GRPC_CONNECTIONS_MAX, ..server::Limits::default() };
-    let listener = Server::bind(&address, tls, limits).await?;
+    let listener = Server::bind(&address, tls, server::Limits::between_nodes()).await?;
     info!(address = %listener.address()?, "listening for gRPC");
     Ok(listener)
 }

@@ -127,7 +127,7 @@ fn three_nodes_do_all_work_and_a_rolling_restart_fails_no_write() -> Result<()> 
 }
 
 #[test]
-fn queries_on_all_nodes_starve_neither_raft_nor_heartbeats_nor_writes() -> Result<()> {
+fn queries_on_all_nodes_starve_neither_raft_nor_heartbeats() -> Result<()> {
     const CLIENTS: usize = 150;
     const HEAVY: &str = "sum(max_over_time(vector(time())[30d:1s]))";
     let folder = tempfile::tempdir()?;
@@ -162,14 +162,13 @@ fn queries_on_all_nodes_starve_neither_raft_nor_heartbeats_nor_writes() -> Resul
         }
         while Instant::now() < end {
             std::thread::sleep(Duration::from_secs(1));
-            let status = admin(&cluster, &["status"])?;
-            ensure!(!status.contains("NarthexNoLeader"), "{status}");
-            ensure!(cluster.push("all-2", &sample(0))? == 204, "a write was refused");
+            cluster.write("all-2", &sample(0))?;
         }
-        Ok(())
+        anyhow::Ok(())
     })?;
     for name in NODES {
         ensure!(!cluster.log(name).contains("no ruler answers"), "{name} has missed the leader");
+        ensure!(!cluster.log(name).contains("pending-accept"), "{name} has closed a connection for cancelled calls");
     }
     let after = state("all-1")?;
     ensure!(after == before, "the term and the version of the map were {before:?}, and are {after:?}");

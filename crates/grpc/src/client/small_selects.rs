@@ -41,6 +41,8 @@ impl SmallSelects {
         request: &SelectRequest,
     ) -> Result<Vec<Bytes>, Unanswered> {
         let (responses, at) = self.add(link, entry, request);
+        // Meanwhile the task begins its other selections. The first poll of the responses sends the call.
+        tokio::task::yield_now().await;
         Ok(responses.await?.get(at).cloned().unwrap_or_default())
     }
 
@@ -66,8 +68,6 @@ impl SmallSelects {
 }
 
 async fn call(link: Arc<Link>, entry: Entry, requests: Requests) -> Responses {
-    // Meanwhile the task begins its other selections.
-    tokio::task::yield_now().await;
     let Some(requests) = requests.lock().take().filter(|requests| requests.len() > 1) else {
         return Ok(Arc::default());
     };

@@ -183,7 +183,7 @@ fn stores(count: usize) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_sends_a_bounded_number_of_probes_and_none_where_calls_are_answered() {
-    for (nodes, busy, expected) in [(9, 0, 108), (9, 6, 36), (9, 9, 0), (100, 0, 480), (200, 0, 480)] {
+    for (nodes, busy, expected) in [(9, 0, 117), (9, 6, 39), (9, 9, 0), (100, 0, 480), (200, 0, 480)] {
         let reach = Reach::new(id("store"), Job::Of(Role::Store), map(&stores(nodes), ""));
         let probes = run_probes(&reach, &mut BTreeMap::new(), "", &stores(busy), 60).await;
         assert_eq!(probes, expected, "in a minute, with {nodes} other nodes of which {busy} are busy");

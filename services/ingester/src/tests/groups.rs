@@ -430,6 +430,7 @@ async fn a_replica_gets_a_missed_write_about_a_second_later() {
 #[tokio::test(start_paused = true)]
 async fn an_idle_member_pulls_every_three_seconds_and_every_second_from_a_peer_that_fails() {
     let mut group = TestGroup::new();
+    group.node(0).settled().await.unwrap();
     group.pull_within(0, PullLimits::default());
     let lists_in = async |seconds| {
         tokio::time::sleep(Duration::from_secs(seconds)).await;
