@@ -39,7 +39,8 @@ impl Windows<'_> {
             let start = extent(first).start;
             return visit(entries, start, self.file.read(start, self.end - start)?);
         }
-        let bytes_max = (self.memory.bytes_max() / 2).clamp(ROUND_BYTES_MIN, ROUND_BYTES_MAX);
+        // The rest stays for batches and other reads.
+        let bytes_max = (self.memory.bytes_max() / 4 * 3).clamp(ROUND_BYTES_MIN, ROUND_BYTES_MAX);
         let mut rest = entries;
         while !rest.is_empty() {
             let mut allowance = self.memory.allowance(ROUND_BYTES_MIN, bytes_max);
