@@ -174,7 +174,7 @@ bench-check: ## check all aims for speed; three hours
 	$(MAKE) bench-check-promql
 
 # Three runs of a smaller size, judged by the median. About an hour.
-PHASES := write1,query,restart,write10,scrape,blocks,rules,window,tenants,moving
+PHASES := write1,query,dashboards,restart,write10,scrape,blocks,rules,window,tenants,moving
 bench-check-process: setup
 	tools/peers.sh prometheus victoria-metrics >/dev/null
 	cargo build --release --quiet -p narthex -p benches

@@ -1,9 +1,9 @@
 //! The aims that `--check` checks: ratios to a peer in the same run, and bounds for figures of Narthex alone.
 
 use crate::phases::{
-    BACKUP_COPIES, CANCELLED, CPU_GROWTH, CPU_OF_MANY, CPU_OF_RULES, CPU_WITH_RULES, CPU_WITH_TENANTS, EXPORT_RATE,
-    FAILED_WRITES, FILL_RATE, FILLED, IMPORT_CPU, MEMORY_GROWTH, MEMORY_OF_MANY, MEMORY_OF_MILLION, MEMORY_OF_YEAR,
-    Phase, WRITER, WRITER_OF_TWO,
+    ALL_PANELS, BACKUP_COPIES, CANCELLED, CPU_GROWTH, CPU_OF_MANY, CPU_OF_RULES, CPU_WITH_RULES, CPU_WITH_TENANTS,
+    DIFFERENT_PANELS, EXPORT_RATE, FAILED_WRITES, FILL_RATE, FILLED, IMPORT_CPU, MEMORY_GROWTH, MEMORY_OF_MANY,
+    MEMORY_OF_MILLION, MEMORY_OF_YEAR, Phase, WRITER, WRITER_OF_TWO,
 };
 use crate::report::Report;
 use crate::system::{Kind, System};
@@ -29,7 +29,7 @@ struct Aim {
     bound: Bound,
 }
 
-const AIMS: [Aim; 42] = [
+const AIMS: [Aim; 44] = [
     aim(Phase::Write1, "samples per CPU-second", Some(Kind::VictoriaMetrics), Bound::AtLeast(1.0)),
     aim(Phase::Write1, "samples per CPU-second", Some(Kind::Prometheus), Bound::AtLeast(5.0)),
     aim(Phase::Write10, "samples per CPU-second", Some(Kind::VictoriaMetrics), Bound::AtLeast(1.0)),
@@ -41,6 +41,8 @@ const AIMS: [Aim; 42] = [
     aim(Phase::Rules, CPU_OF_RULES, Some(Kind::Prometheus), Bound::AtMost(1.0)),
     aim(Phase::Window, "VmRSS, long history to short", None, Bound::AtMost(1.3)),
     aim(Phase::Query, "answers that differ from Prometheus'", None, Bound::AtMost(0.0)),
+    aim(Phase::Dashboards, ALL_PANELS, Some(Kind::VictoriaMetrics), Bound::AtMost(0.4)),
+    aim(Phase::Dashboards, DIFFERENT_PANELS, None, Bound::AtMost(0.0)),
     aim(Phase::Sizes, CPU_GROWTH, None, Bound::AtMost(1.3)),
     aim(Phase::Sizes, "10 million series: written to disk per sample", None, Bound::AtMost(80.0)),
     aim(Phase::Sizes, "10 million series: RssAnon per series", None, Bound::AtMost(450.0)),

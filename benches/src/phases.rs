@@ -20,6 +20,7 @@ mod blocks;
 mod churn;
 mod cluster;
 mod cpu;
+mod dashboards;
 mod forward;
 mod history;
 mod moving;
@@ -38,6 +39,7 @@ mod writing;
 pub(crate) use churn::MEMORY_GROWTH;
 pub(crate) use cluster::{FAILED_WRITES, FILL_RATE, FILLED, WRITER, WRITER_OF_TWO};
 pub use cluster::{groups, replicas};
+pub(crate) use dashboards::{ALL_PANELS, DIFFERENT as DIFFERENT_PANELS};
 pub(crate) use history::names as history_names;
 pub(crate) use history::object_store::{COLD_HOUR_IN_A_ROW, MERGE_IN_A_ROW, MONTH_MEMORY};
 pub(crate) use moving::{BACKUP_COPIES, EXPORT_RATE, IMPORT_CPU, MEMORY_OF_MILLION, MEMORY_OF_YEAR};
@@ -60,6 +62,8 @@ pub enum Phase {
     Write1,
     /// Queries for the samples of `Write1`.
     Query,
+    /// Panels like those of Kubernetes dashboards.
+    Dashboards,
     /// Restart after kill -9 with the samples of `Write1`.
     Restart,
     /// Remote write with ten samples per series and request.
@@ -111,9 +115,10 @@ pub enum Phase {
 }
 
 impl Phase {
-    pub const ALL: [Phase; 27] = [
+    pub const ALL: [Phase; 28] = [
         Phase::Write1,
         Phase::Query,
+        Phase::Dashboards,
         Phase::Restart,
         Phase::Write10,
         Phase::Scrape,
@@ -160,6 +165,7 @@ impl Phase {
         match self {
             Phase::Write1 => "write1",
             Phase::Query => "query",
+            Phase::Dashboards => "dashboards",
             Phase::Restart => "restart",
             Phase::Write10 => "write10",
             Phase::Scrape => "scrape",
@@ -273,6 +279,9 @@ impl Bench {
         let wants = |phase| phases.contains(&phase);
         if wants(Phase::Write1) || wants(Phase::Query) || wants(Phase::Restart) {
             writing::measure(self, run, phases, report)?;
+        }
+        if wants(Phase::Dashboards) {
+            dashboards::measure(self, run, report)?;
         }
         if wants(Phase::Write10) {
             let history = History::recent(self.scale.minutes);

@@ -21,6 +21,8 @@ pub struct Scale {
     pub warm_up_scrapes: u64,
     /// Seconds of scraping that are measured.
     pub scrape_s: u64,
+    /// Nodes of the phase `dashboards`, each with 12,700 series.
+    pub dashboard_nodes: usize,
     /// Targets of the phase `blocks`.
     pub blocks_targets: usize,
     /// Minutes of history for the phase `blocks`. Prometheus writes its first block after three hours.
@@ -52,7 +54,7 @@ pub struct Scale {
     pub groups_sizes: Vec<GroupsSize>,
     /// Repeats of each of its queries, of which the mean counts.
     pub groups_repeats: usize,
-    /// How long the phases `history` and `replicas` repeat each query.
+    /// How long the phases `dashboards`, `history` and `replicas` repeat each query.
     pub repeat_time: Duration,
     /// Targets of the month in the phase `history`, each with 100 counters.
     pub month_targets: usize,
@@ -78,6 +80,7 @@ impl std::str::FromStr for Scale {
                 settle_s: 1,
                 warm_up_scrapes: 2,
                 scrape_s: 15,
+                dashboard_nodes: 2,
                 blocks_targets: 1,
                 blocks_minutes: 7 * 60,
                 window_targets: 2,
@@ -107,6 +110,7 @@ impl std::str::FromStr for Scale {
                 settle_s: 11,
                 warm_up_scrapes: 4,
                 scrape_s: 60,
+                dashboard_nodes: 10,
                 blocks_targets: 4,
                 blocks_minutes: 8 * 60,
                 window_targets: 10,
@@ -136,6 +140,7 @@ impl std::str::FromStr for Scale {
                 settle_s: 11,
                 warm_up_scrapes: 6,
                 scrape_s: 120,
+                dashboard_nodes: 10,
                 blocks_targets: 10,
                 blocks_minutes: 10 * 60,
                 window_targets: 50,

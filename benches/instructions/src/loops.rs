@@ -13,6 +13,8 @@ use promql_engine::{QueryParams, plan};
 use regexp::Regexp;
 use storage::{Chunk, ChunkEncoding, Series};
 
+use crate::panels::{self, PODS, POINTS};
+
 const INTERVAL_MS: i64 = 15_000;
 /// Samples of each series: one hour.
 const SAMPLES: u64 = 240;
@@ -54,7 +56,7 @@ const QUERIES: [&str; 6] = [
 
 impl Loop {
     /// All loops, in the order of the printed table.
-    pub(crate) const ALL: [Loop; 13] = [
+    pub(crate) const ALL: [Loop; 17] = [
         Loop { name: "decode-xor", unit: "per sample", units: CHUNKS * CHUNK_SAMPLES, run: decode },
         Loop { name: "rate", unit: "per series and step", units: RATE_SERIES * SAMPLES, run: rate },
         Loop { name: "max-over-time", unit: "per series and step", units: RATE_SERIES * SAMPLES, run: max_over_time },
@@ -69,6 +71,10 @@ impl Loop {
             run: histogram_quantile,
         },
         Loop { name: "group-left", unit: "per series and step", units: JOIN_SERIES * SAMPLES, run: group_left },
+        Loop { name: "select-one", unit: "per selector", units: PODS, run: panels::select_one },
+        Loop { name: "select-many", unit: "per series", units: PODS, run: panels::select_many },
+        Loop { name: "join-pods", unit: "per pod", units: PODS, run: panels::join_pods },
+        Loop { name: "write-points", unit: "per point", units: POINTS, run: panels::write_points },
         Loop { name: "parse-query", unit: "per query", units: QUERIES.len() as u64, run: parse_queries },
         Loop { name: "match-values", unit: "per value", units: VALUES, run: match_values },
         Loop { name: "parse-batch", unit: "per sample", units: BATCH_SAMPLES, run: parse_batch },
@@ -98,7 +104,7 @@ impl Numbers {
 }
 
 /// A series of one hour: a counter with integer values and occasional resets.
-fn counter(labels: &[(&str, &str)], seed: u64) -> Series {
+pub(crate) fn counter(labels: &[(&str, &str)], seed: u64) -> Series {
     let labels = Labels::from_pairs(labels.iter().copied()).expect("names are unique");
     let mut numbers = Numbers::of(seed);
     let mut value = 0u64;
@@ -132,7 +138,7 @@ fn counters(metric: &str, count: u64) -> Vec<Series> {
 }
 
 /// Evaluates a query with this number of steps, once per round.
-fn evaluate(text: &str, series: &[Series], steps: u64, rounds: u64) {
+pub(crate) fn evaluate(text: &str, series: &[Series], steps: u64, rounds: u64) {
     let query = parse_expr(text, &ParseOptions::ALL).expect("the query parses");
     let step = DurationMs(SAMPLES as i64 * INTERVAL_MS / steps as i64);
     let end = TimestampMs(SAMPLES as i64 * INTERVAL_MS - 1);

@@ -10,6 +10,7 @@
 
 mod kept;
 mod loops;
+mod panels;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -130,7 +131,10 @@ mod tests {
             assert!(one.units > 0 && !one.name.contains(char::is_whitespace));
         }
         // Loops that are fast without optimisation. The other loops differ only in size.
-        for name in ["decode-xor", "parse-query", "match-values", "parse-batch", "cached-body"] {
+        let panels = ["select-one", "select-many", "join-pods", "write-points"];
+        for name in
+            ["decode-xor", "parse-query", "match-values", "parse-batch", "cached-body"].into_iter().chain(panels)
+        {
             (Loop::find(name).unwrap().run)(1);
         }
     }

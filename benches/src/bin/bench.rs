@@ -20,7 +20,7 @@ struct Arguments {
     /// The size: small (some minutes, for a quick trial), medium, full (the published figures).
     #[arg(long, default_value = "full")]
     scale: Scale,
-    /// Only these phases: write1, query, restart, write10, scrape, blocks, rules, forward, otlp, window, sizes,
+    /// Only these phases: write1, query, dashboards, restart, write10, scrape, blocks, rules, forward, otlp, window, sizes,
     /// churn, tenants, moving, promql, promql-blocks, history, object-store, recent, cluster, cluster500, cluster12,
     /// fill, away, growth, groups, replicas.
     #[arg(long, value_delimiter = ',')]
