@@ -1,7 +1,9 @@
 //! Compares the fan-out with a naive model: every sample that was acknowledged before the query is in the answer, or
 //! reported as missing.
 
+mod barrier;
 mod down;
+mod dropped;
 mod fake_cluster;
 mod latency;
 mod outdated_map;

@@ -123,8 +123,12 @@ pub(crate) struct FakeCluster {
     pub(crate) control: State,
     /// Whether ranges are closed and dropped while requests are in progress.
     pub(crate) moves: bool,
+    /// Whether members still return the samples of dropped ranges.
+    pub(crate) returns_dropped: bool,
     pub(crate) next_block: BlockName,
     pub(crate) calls: BTreeMap<String, usize>,
+    /// The member that runs in the process of the reader.
+    pub(crate) own: Option<ReplicaId>,
 }
 
 /// The cluster as the fan-out sees it.
@@ -186,8 +190,10 @@ impl FakeCluster {
             stores: BTreeMap::new(),
             control: State::default(),
             moves: false,
+            returns_dropped: false,
             next_block: 1,
             calls: BTreeMap::new(),
+            own: None,
         };
         let cluster = ClusterId(7);
         let partition_count = 4;
@@ -473,6 +479,7 @@ fn current_reply(
 ) -> (ReadReply, Vec<SeriesBatch>) {
     let mut fake_cluster = fake.fake_cluster.lock();
     fake_cluster.advance(id, replica);
+    let returns_dropped = fake_cluster.returns_dropped;
     let group = fake_cluster.groups.get_mut(&id).unwrap();
     let generation = entry.newest().number;
     if group.entry.newest().number > generation {
@@ -486,7 +493,7 @@ fn current_reply(
         dropped: named.map(|number| (start_of(number), name(number))).collect(),
         watermark: start_of(member.watermark),
     };
-    (reply, batches(&member.held, range, |ts| number_of(ts) >= member.dropped))
+    (reply, batches(&member.held, range, |ts| returns_dropped || number_of(ts) >= member.dropped))
 }
 
 /// The replies of the members that vouch for `replica`, which then holds their samples as well. Sometimes none answers
@@ -630,6 +637,10 @@ impl Members for Fake {
             fake_cluster.groups.iter().find_map(|(id, group)| Some((*id, group.members.get(replica)?)))?;
         let known = member.fault != Fault::Unknown;
         known.then(|| Arc::new(FakeMember { fake: self.clone(), group, id: replica.clone() }) as Arc<dyn Member>)
+    }
+
+    fn own(&self) -> Option<ReplicaId> {
+        self.fake_cluster.lock().own.clone()
     }
 
     fn newest_map(&self) -> Option<Arc<MapSummary>> {
