@@ -322,6 +322,19 @@ impl Partition {
         std::hint::black_box((counts, labels, bytes));
     }
 
+    /// Prefetches the texts of all labels of these series, after [`Partition::fetch`].
+    pub(crate) fn fetch_labels<'a>(&self, selected: impl Iterator<Item = &'a SelectedSeries>) {
+        let mut sum = 0;
+        for r in selected.filter_map(|s| self.position(s)) {
+            for symbol in self.postings.symbols_of(r) {
+                if let [first, .., last] = self.postings.symbols().bytes(*symbol) {
+                    sum ^= first ^ last;
+                }
+            }
+        }
+        std::hint::black_box(sum);
+    }
+
     /// Drops chunks that end before `t`. An empty series is only marked and removed by the next call, if no sample
     /// has come by then. A batch without its definition may still be on its way to the log.
     pub(crate) fn collect_garbage(&mut self, t: i64, mut on_removed: impl FnMut(SeriesId, PackedLabels<'_>)) -> usize {

@@ -448,7 +448,10 @@ impl Selection {
                 let p = self.series[at].0;
                 let partition = tenant.lock(p);
                 let run = self.series.range(at..n).take_while(|s| s.0 == p).map(|(_, selected)| selected);
-                partition.fetch(run, matches!(self.samples, WantedSamples::All | WantedSamples::Windows(_)));
+                partition.fetch(run.clone(), matches!(self.samples, WantedSamples::All | WantedSamples::Windows(_)));
+                if self.labels.of(self.returned).is_none() {
+                    partition.fetch_labels(run);
+                }
                 let postings = partition.postings();
                 let mut name_symbols = None;
                 while at < n && self.series[at].0 == p && gathered.sealed.len() < BATCH_CHUNKS {
@@ -511,6 +514,10 @@ impl Selection {
             }
             return newest >= range.mint.0;
         }
+        let is_within = |newest: i64| range.contains(TimestampMs(newest));
+        if self.samples == WantedSamples::None && newest_in_open_chunk(s, v).is_some_and(is_within) {
+            return true;
+        }
         let mut seal = |c: &SealedChunk, first: Option<u16>| {
             if overlaps(c.mint(), c.maxt(), range) {
                 let place = Place::Sealed(sealed.len(), first);
@@ -520,7 +527,9 @@ impl Selection {
             }
         };
         let then_sealed = usize::try_from(v.sealed.saturating_sub(s.dropped)).unwrap_or(usize::MAX).min(s.sealed.len());
-        s.sealed[..then_sealed].iter().for_each(|c| seal(c, None));
+        // Most ranges begin in one of the last chunks.
+        let first = s.sealed[..then_sealed].iter().rposition(|c| c.maxt() < range.mint.0).map_or(0, |at| at + 1);
+        s.sealed[first..then_sealed].iter().for_each(|c| seal(c, None));
         let sealed_since = s.dropped as usize + s.sealed.len() > v.sealed as usize;
         if v.open_samples > 0 && sealed_since {
             let at = (v.sealed as usize).checked_sub(s.dropped as usize);

@@ -43,6 +43,7 @@ use crate::flags::{ConfigFlags, FlagValues, NodeFlags, VoterFlags, reload_togeth
 use crate::route_log::log_routes;
 use crate::startup::{CloseListeners, RunningProcess, block_on, listen_http, own_threads, stop_signal};
 use crate::startup_router::StartupRouter;
+use crate::startup_router::prepared;
 use crate::status::{CompactorReports, config_routes, problem_routes, process_routes};
 use status_routes::StatusRoutes;
 
@@ -481,7 +482,7 @@ fn join(node: &mut Node, host: &mut Host, setup: &Setup) -> Presence {
     let router = std::mem::take(&mut node.parts.router);
     log_routes(&router);
     let problems = problem_routes(&node.process, &node.flags.web.given);
-    host.http.set_routes(status_routes.router().merge(problems).fallback_service(router));
+    host.http.set_routes(status_routes.router().merge(problems).fallback_service(prepared(router)));
     presence
 }
 

@@ -29,14 +29,14 @@ impl StartupRouter {
     /// Passes all requests to `router` from now on. Later calls have no effect.
     pub(crate) fn set_routes(&self, router: Router) {
         log_routes(&router);
-        drop(self.routes.set(router));
+        drop(self.routes.set(prepared(router)));
     }
 
     /// The router for the listener.
     pub(crate) fn router(&self) -> Router {
         let startup = self.clone();
         let others = Router::new().fallback(move |request: Request| startup.clone().answer(request));
-        web_ui::in_front_of(others, &self.page_title)
+        prepared(web_ui::in_front_of(prepared(others), &self.page_title))
     }
 
     async fn answer(self, request: Request) -> Response {
@@ -50,6 +50,11 @@ impl StartupRouter {
             }
         }
     }
+}
+
+/// Makes the services of all routes now. Otherwise axum makes that of a route, with all its layers, for each request.
+pub(crate) fn prepared(router: Router) -> Router {
+    router.with_state(())
 }
 
 /// The response of `status/walreplay`, in MiB of log. Prometheus counts segments.

@@ -10,6 +10,9 @@ use model::{Labels, METRIC_NAME, PackedLabels};
 use crate::node::Groups;
 use crate::row::{Key, METADATA_LABELS};
 
+/// Sizes the buffer for the labels of a group.
+const USUAL_GROUP_BYTES: usize = 256;
+
 /// Maps rows to groups. It only allocates for a new group.
 #[derive(Debug)]
 pub(crate) struct Grouper {
@@ -103,7 +106,7 @@ impl Grouper {
             index: HashTable::new(),
             hasher: DefaultHashBuilder::default(),
             groups: Vec::new(),
-            scratch: Vec::new(),
+            scratch: Vec::with_capacity(USUAL_GROUP_BYTES),
         }
     }
 
