@@ -139,6 +139,9 @@ impl VoterAdmission {
                 Err(reason)
             }
             Ok(Bootstrap::WrongList(why)) => Err(format!("--cluster.control-plane is wrong: {why}")),
+            Ok(Bootstrap::SameName { name, addresses: [first, second] }) => Err(format!(
+                "the nodes at {first} and {second} are both named {name}: give one another --cluster.node-id"
+            )),
             Err(error) => Err(error.to_string()),
         }
     }

@@ -36,6 +36,8 @@ pub enum Bootstrap {
     },
     /// The list of first voters does not contain this node, or contains one twice.
     WrongList(&'static str),
+    /// Two voters have one name.
+    SameName { name: String, addresses: [String; 2] },
 }
 
 #[derive(Debug)]
@@ -91,12 +93,16 @@ impl Node {
 /// What the voter `own` has to do if all these voters are empty.
 fn decide(peers: &[Peer], own: VoterId) -> Bootstrap {
     let ids: std::collections::BTreeSet<VoterId> = peers.iter().map(|peer| peer.id).collect();
-    let names: std::collections::BTreeSet<&str> = peers.iter().map(|peer| peer.name.as_str()).collect();
     if ids.len() != peers.len() {
         return Bootstrap::WrongList("two addresses belong to the same ruler");
     }
-    if names.len() != peers.len() {
-        return Bootstrap::WrongList("two rulers have the same node id");
+    for (at, peer) in peers.iter().enumerate() {
+        if let Some(first) = peers[..at].iter().find(|first| first.name == peer.name) {
+            return Bootstrap::SameName {
+                name: peer.name.clone(),
+                addresses: [first.address.clone(), peer.address.clone()],
+            };
+        }
     }
     if !ids.contains(&own) {
         return Bootstrap::WrongList("no address belongs to this ruler");
@@ -135,7 +141,8 @@ mod tests {
         assert_eq!(decide(&three, VoterId(1)), Bootstrap::WrongList("no address belongs to this ruler"));
         let twice = [peer(3, "b"), peer(3, "b"), peer(9, "c")];
         assert_eq!(decide(&twice, VoterId(3)), Bootstrap::WrongList("two addresses belong to the same ruler"));
-        let same = [peer(3, "b"), peer(4, "b")];
-        assert_eq!(decide(&same, VoterId(3)), Bootstrap::WrongList("two rulers have the same node id"));
+        let same = [peer(3, "b"), peer(9, "c"), Peer { address: "d:1".into(), ..peer(4, "b") }];
+        let addresses = ["b:1", "d:1"].map(str::to_owned);
+        assert_eq!(decide(&same, VoterId(9)), Bootstrap::SameName { name: "b".into(), addresses });
     }
 }
