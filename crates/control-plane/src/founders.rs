@@ -100,7 +100,7 @@ pub(crate) fn judge(
     if !failures.is_empty() {
         return Err(format!(
             "{this} waits for an answer from {}: start all nodes, with copies of one --grpc.config.file and its \
-             certificate",
+             certificate. If a node runs, check its --grpc.listen-address and --grpc.advertise-address",
             failures.join(" and ")
         ));
     }
@@ -153,6 +153,7 @@ mod tests {
             Err("a at a:1, has the same name as the node at b:1"),
         );
         check('a', Err("refused"), Err("a at a:1, waits for an answer from b:1 (refused)"));
+        check('a', Err("refused"), Err("--grpc.advertise-address"));
         check('d', Ok(empty('b', "abc")), Err("waits until the nodes of"));
         assert!(judge(&peer('a'), &list("a"), 3, &[Ok(empty('a', "a"))]).unwrap_err().contains("list at least 3"));
     }
