@@ -225,7 +225,7 @@ fn scrape(state: &mut State, random: &mut Random, at: i64) {
         Some(if scrape % 331 < 4 { odd[(scrape / 331) as usize % odd.len()] } else { (scrape % 662) as f64 }),
         // These end and begin while the windows move.
         (at < START - 90 * MINUTE).then_some(scrape as f64),
-        (at < START - 7 * HOUR || at > START + 20 * MINUTE).then_some(scrape as f64),
+        (!(START - 7 * HOUR..=START + 20 * MINUTE).contains(&at)).then_some(scrape as f64),
         random.one_in(150).then_some(scrape as f64),
     ];
     for (series, value) in (0..).zip(values) {
