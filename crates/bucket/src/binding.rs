@@ -304,7 +304,7 @@ impl State {
 }
 
 impl Record {
-    /// Only a directory without samples changes its cluster: see [`data_dir::claim_for_cluster`].
+    /// Only a directory without samples changes its cluster: see `data_dir::claim_for_cluster`.
     fn set_cluster(&mut self, cluster: &str) {
         if self.cluster != cluster {
             *self = Record { cluster: cluster.to_owned(), ..Record::default() };

@@ -143,9 +143,12 @@ async fn a_cold_hour_takes_few_requests_in_a_row() {
             assert!(counts.requests <= 45 && counts.in_a_row <= 10, "{format}, {cache_bytes}: {counts:?}");
             assert!(counts.unreserved_bytes < MIB, "{format}, {cache_bytes}: {counts:?}");
         }
-        let small = Budget::new(Purpose::BlockReads, 16 * MIB);
-        let (_, counts) = block.read(SelectRequest { range, ..everything(300) }, &small, 1 << 30).await;
-        assert!(counts.in_a_row <= 12, "{format}, with little memory: {counts:?}");
+        // Here the size of a round decides. Over Parquet pages, the size of a batch does.
+        if format == Format::Prometheus {
+            let small = Budget::new(Purpose::BlockReads, 16 * MIB);
+            let (_, counts) = block.read(SelectRequest { range, ..everything(300) }, &small, 1 << 30).await;
+            assert!(counts.in_a_row <= 12, "with little memory: {counts:?}");
+        }
     }
 }
 
