@@ -39,17 +39,20 @@ fn head() -> Arc<Head> {
     let partition_count = limits.partition_count;
     let (head, _) = Head::open(Arc::new(SimDisk::new()), Path::new("/data"), limits).expect("the disk is empty");
     let tenant = TenantId::anonymous();
-    let mut builder = BatchBuilder::new();
-    for n in 0..METRICS * PODS {
-        let labels = labels_of(&format!("m{}", n % METRICS), n / METRICS);
-        let id = SeriesId::compute(&tenant, &labels, &mut Vec::new());
-        builder.define(id.partition(partition_count), id, labels.as_packed());
-        builder.push(id.partition(partition_count), id, 1, 1.0);
+    for metric in 0..METRICS {
+        let mut builder = BatchBuilder::new();
+        for pod in 0..PODS {
+            let labels = labels_of(&format!("m{metric}"), pod);
+            let id = SeriesId::compute(&tenant, &labels, &mut Vec::new());
+            builder.define(id.partition(partition_count), id, labels.as_packed());
+            builder.push(id.partition(partition_count), id, 1, 1.0);
+        }
+        let seq = metric + 1;
+        let mut bytes = Vec::new();
+        builder.finish(BatchHeader { group: 1, generation: 1, writer: 1, seq }, &tenant, &mut bytes);
+        let batch = Batch::parse(bytes.into()).expect("the batch is good");
+        head.apply(seq, &batch, &head.check(&batch).expect("it defines its series")).expect("the disk has room");
     }
-    let mut bytes = Vec::new();
-    builder.finish(BatchHeader { group: 1, generation: 1, writer: 1, seq: 1 }, &tenant, &mut bytes);
-    let batch = Batch::parse(bytes.into()).expect("the batch is good");
-    head.apply(1, &batch, &head.check(&batch).expect("it defines its series")).expect("the disk has room");
     Arc::new(head)
 }
 
