@@ -215,6 +215,8 @@ async fn a_node_that_finds_no_control_plane_says_nothing_about_the_cluster() {
     let http = flags.web.listen_addresses[0].clone();
     let (stop, stop_signal) = oneshot::channel();
     let checks = async {
+        // It answers once the routes are set. Until then, `/-/ready` gives no reason.
+        wait_for_status(&http, "/metrics", 200).await;
         let ready = wait_for_status(&http, "/-/ready", 503).await;
         assert!(ready.contains("\nno address of --cluster.control-plane has sent the cluster map yet\n"), "{ready}");
         assert!(!ready.contains("the cluster does not exist yet"), "{ready}");
