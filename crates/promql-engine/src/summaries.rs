@@ -242,7 +242,7 @@ impl Recording {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Summaries>> {
-        // A query whose worker has panicked has no result, so nobody takes its summaries.
+        // If a worker panics, the query fails and the evaluator discards its summaries.
         self.summaries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

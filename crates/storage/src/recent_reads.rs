@@ -36,7 +36,7 @@ impl Default for RecentReads {
 }
 
 impl RecentReads {
-    /// Records that `request` has read all its series. `source` tells apart the blocks that share this value.
+    /// Records that `request` has read all its series. `source` is the id of the block, or 0 for the head.
     pub fn note(&self, source: u128, request: &SelectRequest, now: Instant) {
         let key = self.key(source, request);
         self.reads.lock().insert(key, (request.range, now));

@@ -125,7 +125,7 @@ impl SummaryCache {
 }
 
 impl Evaluator {
-    /// Tells the plan which leaves use or record summaries. `None` if the evaluation has nothing to do with them.
+    /// Marks the leaves of the plan that use or record summaries. `None` if this evaluation does neither.
     pub(super) async fn prepare_summaries(&self, run: Run<'_>, plan: &Plan) -> Option<SummaryRun<'_>> {
         let cache = self.summaries.as_deref()?;
         let count = plan.leaves().len();
