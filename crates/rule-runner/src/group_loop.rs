@@ -303,7 +303,6 @@ impl GroupLoop {
     /// Whether this ruler still evaluates the group. If the group was never evaluated, commits that it counts as
     /// evaluated at `start`. So the next owner makes up the first evaluation, if this ruler fails before.
     async fn confirm(&mut self, start: TimeNs) -> bool {
-        let began = self.shared.now();
         let Some(term) = &mut self.term else { return true };
         if term.evaluated_at == RuleGroup::NEVER {
             term.evaluated_at = start.0;
@@ -313,8 +312,19 @@ impl GroupLoop {
         let changes = Vec::new();
         let nothing =
             Evaluation { tenant: self.tenant.clone(), group: term.group, term: term.number, at, before, changes };
-        let committed = term.commits.commit(nothing).await;
+        let commits = term.commits.clone();
+        self.commit(&commits, nothing).await
+    }
+
+    /// Returns false if another ruler evaluates the group.
+    async fn commit(&mut self, commits: &Commits, evaluation: Evaluation) -> bool {
+        let began = self.shared.now();
+        let committed = commits.commit(evaluation).await;
         self.add_delay(began);
+        if committed == CommitOutcome::NotYet {
+            // If the group skipped for that, the next owner would make the evaluations up, and give alerts a second start.
+            self.pace.excuse(self.shared.now().to_ms() - began.to_ms());
+        }
         committed != CommitOutcome::Superseded
     }
 
@@ -476,10 +486,8 @@ impl GroupLoop {
             before,
             changes,
         };
-        let started = self.shared.now();
-        let committed = term.commits.commit(evaluation).await;
-        self.add_delay(started);
-        if committed == CommitOutcome::Superseded {
+        let commits = term.commits.clone();
+        if !self.commit(&commits, evaluation).await {
             let GroupDefinition { file, name, .. } = &**self.group.definition();
             info!(tenant = named(&self.tenant), file, group = name, "another ruler evaluates this rule group");
             return false;

@@ -27,6 +27,7 @@ pub(crate) struct Pace {
     definition: Arc<GroupDefinition>,
     /// Of the last evaluations since the group was on time, with their commits.
     durations: VecDeque<DurationMs>,
+    excused: DurationMs,
     problem: Arc<GroupProblem>,
 }
 
@@ -38,7 +39,7 @@ impl LateGroups {
             groups.retain(|group| group.strong_count() > 0);
         }
         groups.push(Arc::downgrade(&problem));
-        Pace { definition, durations: VecDeque::new(), problem }
+        Pace { definition, durations: VecDeque::new(), excused: DurationMs::ZERO, problem }
     }
 
     pub(crate) fn problems(&self) -> Vec<Problem> {
@@ -54,7 +55,7 @@ impl Pace {
         if self.durations.len() == EVALUATIONS {
             self.durations.pop_front();
         }
-        self.durations.push_back(now.to_ms() - began.to_ms());
+        self.durations.push_back(now.to_ms() - (began.to_ms() + std::mem::take(&mut self.excused)));
         if lag < interval {
             self.durations.clear();
         }
@@ -63,6 +64,11 @@ impl Pace {
         } else {
             now.is_past(at + interval, LAG_MAX).then(|| group_catches_up(&self.definition, lag))
         };
+    }
+
+    /// Leaves a wait out of the duration of the current evaluation.
+    pub(crate) fn excuse(&mut self, wait: DurationMs) {
+        self.excused.0 += wait.0;
     }
 
     /// Ends the problem, because another one names the cause.

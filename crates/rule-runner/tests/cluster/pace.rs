@@ -102,3 +102,17 @@ async fn an_owner_that_counts_as_down_goes_on_if_no_other_ruler_has_its_group() 
     let sent = alerts_without_leader(&["a"]).await;
     assert!(sent.last().unwrap().0 > 100, "{sent:#?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn waiting_in_vain_for_a_leader_makes_no_group_skip() {
+    let alert = r#"{alert: A, expr: 'count_values("at", vector(time()))'}"#;
+    let text = format!("groups: [{{name: g, interval: 1s, rules: [{alert}, {{record: r, expr: 'vector(1)'}}]}}]");
+    let simulated = SimulatedCluster::with(1, SERIES, load("r.yml", &text, &LoadOptions::default()).unwrap().groups);
+    let _ruler = start(&simulated, "a");
+    sleep(Duration::from_secs(20)).await;
+    *simulated.has_leader.lock().unwrap() = false;
+    sleep(Duration::from_secs(60)).await;
+    let mut evaluated = evaluated(&simulated);
+    evaluated.dedup();
+    assert!(evaluated.len() > 70 && evaluated.windows(2).all(|pair| pair[1] - pair[0] == 1), "{evaluated:?}");
+}
