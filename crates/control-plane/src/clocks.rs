@@ -68,10 +68,10 @@ fn compare(reports: &BTreeMap<NodeId, (Instant, Option<i64>)>, map: &ClusterMap)
     Comparison { is_pending: false, agreed_offset_ms: Some(agreed), wrong_rulers }
 }
 
-/// The median, if most clocks are close to it. Fewer than three clocks cannot outvote one.
+/// The median, if most clocks are close to it. A single clock agrees with nothing.
 fn agreed(mut offsets_ms: Vec<i64>) -> Option<i64> {
     offsets_ms.sort_unstable();
-    let median = *offsets_ms.get(offsets_ms.len() / 2).filter(|_| offsets_ms.len() >= 3)?;
+    let median = *offsets_ms.get(offsets_ms.len() / 2).filter(|_| offsets_ms.len() >= 2)?;
     let close = offsets_ms.iter().filter(|offset| !differs(**offset, median)).count();
     (2 * close > offsets_ms.len()).then_some(median)
 }
@@ -88,6 +88,8 @@ mod tests {
     fn a_majority_of_clocks_decides_the_time() {
         for (offsets_ms, expected) in [
             (vec![], None),
+            (vec![0], None),
+            (vec![0, 5], Some(5)),
             (vec![0, 600_000], None),
             (vec![600_000, 5, 0], Some(5)),
             (vec![-600_000, 5, 0, 9], Some(5)),

@@ -81,7 +81,9 @@ impl ClusterClock {
         let time = TimestampMs(time_ms);
         let agreement =
             (time_ms > 0).then(|| Agreement { at: Instant::now(), time, was_off: differ(self.wall(), time) });
-        *self.state.lock() = State { is_compared: true, agreement, wrong_rulers };
+        let mut state = self.state.lock();
+        // Without a majority of clocks, the last agreement is the best that is known.
+        *state = State { is_compared: true, agreement: agreement.or(state.agreement), wrong_rulers };
     }
 
     /// The time of the cluster, if `wall` is off.
@@ -115,6 +117,10 @@ mod tests {
         tokio::time::advance(Duration::from_secs(1)).await;
         *wall.lock() = TimestampMs(1_621_000);
         assert_eq!((clock.now().0, clock.offset()), (1_021_000, Some(DurationMs::mins(10))));
+
+        // One of three nodes fails, so that no majority is left.
+        clock.on_reply(Some(Clocks::default()), Instant::now());
+        assert_eq!(clock.now().0, 1_021_000);
 
         // All clocks have jumped.
         clock.on_reply(Some(Clocks { time_ms: 1_621_000, ..Clocks::default() }), Instant::now());

@@ -389,8 +389,11 @@ fn a_node_whose_clock_jumps_ahead_scrapes_by_the_time_of_the_others() -> Result<
     NODES.iter().try_for_each(|name| cluster.until_repaired(name))?;
     until_scraped(&cluster, "all-1")?;
 
+    // This shows that the leader has compared the clocks. Before that, a node has only its own.
+    set_ahead(&clock, -60)?;
+    cluster.until_says("all-1", "behind those of the other nodes")?;
     set_ahead(&clock, 6 * 3600)?;
-    cluster.until_says("all-1", "NarthexClockWrong")?;
+    cluster.until_says("all-1", "ahead of those of the other nodes")?;
     // A node that has just joined shares its targets with their last scraper.
     (0..3).try_for_each(|_| until_scraped(&cluster, "all-1"))?;
     cluster.until_number("all-1", "absent_over_time(x[6h] offset -7h)", 1.0)
