@@ -81,9 +81,11 @@ impl ClusterClock {
         let time = TimestampMs(time_ms);
         let agreement =
             (time_ms > 0).then(|| Agreement { at: Instant::now(), time, was_off: differ(self.wall(), time) });
+        let is_off = self.offset().is_some();
         let mut state = self.state.lock();
         // Without a majority of clocks, the last agreement is the best that is known.
-        *state = State { is_compared: true, agreement: agreement.or(state.agreement), wrong_rulers };
+        let last = state.agreement.map(|last| Agreement { was_off: last.was_off || is_off, ..last });
+        *state = State { is_compared: true, agreement: agreement.or(last), wrong_rulers };
     }
 
     /// The time of the cluster, if `wall` is off.
@@ -120,10 +122,12 @@ mod tests {
 
         // One of three nodes fails, so that no majority is left.
         clock.on_reply(Some(Clocks::default()), Instant::now());
-        assert_eq!(clock.now().0, 1_021_000);
+        tokio::time::advance(2 * AGREEMENT_AGE_MAX).await;
+        *wall.lock() = TimestampMs(2_221_000);
+        assert_eq!(clock.now().0, 1_621_000);
 
         // All clocks have jumped.
-        clock.on_reply(Some(Clocks { time_ms: 1_621_000, ..Clocks::default() }), Instant::now());
+        clock.on_reply(Some(Clocks { time_ms: 2_221_000, ..Clocks::default() }), Instant::now());
         assert_eq!(clock.offset(), None);
     }
 }
