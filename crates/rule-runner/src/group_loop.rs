@@ -322,8 +322,7 @@ impl GroupLoop {
         let committed = commits.commit(evaluation).await;
         self.add_delay(began);
         if committed == CommitOutcome::NotYet {
-            // If the group skipped for that, the next owner would make the evaluations up, and give alerts a second start.
-            self.pace.excuse(self.shared.now().to_ms() - began.to_ms());
+            self.pace.add_commit_wait(self.shared.now().to_ms() - began.to_ms());
         }
         committed != CommitOutcome::Superseded
     }

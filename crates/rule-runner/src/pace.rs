@@ -27,7 +27,8 @@ pub(crate) struct Pace {
     definition: Arc<GroupDefinition>,
     /// Of the last evaluations since the group was on time, with their commits.
     durations: VecDeque<DurationMs>,
-    excused: DurationMs,
+    /// How long the current evaluation has waited for commits that did not succeed.
+    commit_wait: DurationMs,
     problem: Arc<GroupProblem>,
 }
 
@@ -39,7 +40,7 @@ impl LateGroups {
             groups.retain(|group| group.strong_count() > 0);
         }
         groups.push(Arc::downgrade(&problem));
-        Pace { definition, durations: VecDeque::new(), excused: DurationMs::ZERO, problem }
+        Pace { definition, durations: VecDeque::new(), commit_wait: DurationMs::ZERO, problem }
     }
 
     pub(crate) fn problems(&self) -> Vec<Problem> {
@@ -55,7 +56,8 @@ impl Pace {
         if self.durations.len() == EVALUATIONS {
             self.durations.pop_front();
         }
-        self.durations.push_back(now.to_ms() - (began.to_ms() + std::mem::take(&mut self.excused)));
+        let began = began.to_ms() + std::mem::take(&mut self.commit_wait);
+        self.durations.push_back((now.to_ms() - began).max(DurationMs::ZERO));
         if lag < interval {
             self.durations.clear();
         }
@@ -66,9 +68,10 @@ impl Pace {
         };
     }
 
-    /// Leaves a wait out of the duration of the current evaluation.
-    pub(crate) fn excuse(&mut self, wait: DurationMs) {
-        self.excused.0 += wait.0;
+    /// Leaves the wait for a commit that did not succeed out of the duration of the current evaluation. Otherwise the
+    /// group would skip evaluations, which the next owner makes up, and alerts would get a second start.
+    pub(crate) fn add_commit_wait(&mut self, wait: DurationMs) {
+        self.commit_wait.0 += wait.0;
     }
 
     /// Ends the problem, because another one names the cause.
