@@ -51,17 +51,24 @@ impl Owners {
     }
 }
 
+/// Whether the kernel finds the socket that listens at `address`. If not, no connection would have an owner.
+pub fn is_supported(address: SocketAddr) -> bool {
+    matches!(address, SocketAddr::V4(address) if inode(address, address).is_some())
+}
+
 /// The inode of the socket with these addresses, while a process has it open.
 fn inode(local: SocketAddrV4, remote: SocketAddrV4) -> Option<u32> {
-    let any = u32::MAX.to_ne_bytes();
+    let any_state = u32::MAX.to_ne_bytes();
     let header = [&REQUEST_BYTES.to_ne_bytes()[..], &SOCK_DIAG_BY_FAMILY.to_ne_bytes(), &NLM_F_REQUEST.to_ne_bytes()];
-    let [sequence_and_port, padding, interface] = [8, 12, 4].map(|bytes| vec![0; bytes]);
-    let [states, cookie] = [any.to_vec(), any.repeat(2)];
+    let sequence_and_port = [0; 8];
+    let padding = [0; 12];
+    let interface = [0; 4];
+    let any_cookie = any_state.repeat(2);
     let request = [
         &header.concat()[..],
         &sequence_and_port,
         &[AF_INET, IPPROTO_TCP, 0, 0],
-        &states,
+        &any_state,
         &local.port().to_be_bytes(),
         &remote.port().to_be_bytes(),
         &local.ip().octets(),
@@ -69,7 +76,7 @@ fn inode(local: SocketAddrV4, remote: SocketAddrV4) -> Option<u32> {
         &remote.ip().octets(),
         &padding,
         &interface,
-        &cookie,
+        &any_cookie,
     ];
     let mut kernel = Socket::new(AF_NETLINK.into(), Type::DGRAM, Some(NETLINK_SOCK_DIAG.into())).ok()?;
     kernel.send(&request.concat()).ok()?;

@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
-use crate::owner::Owners;
+use crate::owner::{self, Owners};
 use crate::serve::Connections;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -88,6 +88,7 @@ impl TcpProxy {
     pub fn start(upstream: &str, owners: Arc<Owners>) -> Result<TcpProxy> {
         let listener = TcpListener::bind(("127.0.0.1", harness::free_port()?)).context("listen on 127.0.0.1")?;
         let address = listener.local_addr().context("the address that it listens on")?;
+        ensure!(owner::is_supported(address), "the kernel lacks sock_diag for TCP; try: modprobe tcp_diag");
         let state = Arc::new(State { address, mode: AtomicU8::new(Mode::Pass as u8), cut: Mutex::default(), owners });
         let connections = Connections::new();
         let upstream = upstream.to_string();
