@@ -70,7 +70,7 @@ pub enum OpenError {
     },
     /// The content is not what was written. Restore the directory from a copy. If other voters are alive, it can also
     /// be emptied, and the node joins as a new voter.
-    #[error("raft directory {dir} is damaged")]
+    #[error("raft directory {dir} is damaged (in a cluster, replace this ruler; otherwise restore a copy of it)")]
     Damaged {
         dir: PathBuf,
         #[source]

@@ -4,6 +4,9 @@ use tempfile::TempDir;
 
 use super::*;
 
+const DAMAGED: &str =
+    "raft directory DIR/raft is damaged (in a cluster, replace this ruler; otherwise restore a copy of it)";
+
 impl Db {
     pub(crate) fn write(&self, fill: impl FnOnce(&mut Batch)) -> io::Result<()> {
         self.apply(&Batch::of(fill))
@@ -79,11 +82,11 @@ fn a_directory_without_its_files_is_damage_and_no_fresh_start() {
         let items = fs::read_dir(dir.path().join("raft/db")).unwrap().map(|item| item.unwrap().path());
         let gone: Vec<_> = items.filter(|path| path.to_string_lossy().contains(missing)).collect();
         gone.iter().for_each(|path| fs::remove_file(path).unwrap());
-        check_refused(&dir, "raft directory DIR/raft is damaged");
+        check_refused(&dir, DAMAGED);
     }
     let dir = TempDir::new().unwrap();
     fs::create_dir_all(dir.path().join("raft/db")).unwrap();
-    check_refused(&dir, "raft directory DIR/raft is damaged");
+    check_refused(&dir, DAMAGED);
 }
 
 #[test]
@@ -125,7 +128,7 @@ fn a_flipped_bit_before_the_end_is_damage_and_a_torn_end_is_not() {
     let mut flipped = fs::read(wal).unwrap();
     flipped[5000] ^= 1;
     fs::write(wal, flipped).unwrap();
-    check_refused(&dir, "raft directory DIR/raft is damaged");
+    check_refused(&dir, DAMAGED);
 }
 
 #[test]
