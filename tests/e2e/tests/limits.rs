@@ -30,7 +30,7 @@ fn a_query_ends_at_the_limits_of_the_flags() -> Result<()> {
         ("--memory.limit=134217728", "vector(1)[60d:1s]", "MiB that queries may take of --memory.limit"),
         ("--query.timeout=2m", &joined, "label_join makes labels of more than 1048576 bytes"),
         ("--query.timeout=2m", &replaced, "invalid regular expression in label_replace()"),
-        ("--query.timeout=200ms", SLOW, "query timed out in expression evaluation"),
+        ("--query.timeout=2s", SLOW, "query timed out in expression evaluation"),
     ] {
         let folder = tempfile::tempdir()?;
         let mut server = Setup::narthex(folder.path())?.with_flag(flag).start()?;
