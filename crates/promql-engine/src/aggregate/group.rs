@@ -81,7 +81,21 @@ fn text_at(packed: &[u8], mut at: usize) -> Range<usize> {
 pub(crate) fn selected_labels(labels: &Labels, without: bool, names: &[impl AsRef<str>]) -> Labels {
     let mut packed = Vec::with_capacity(labels.as_packed().len());
     put_labels(&mut packed, labels, without, names);
-    if packed.len() == labels.as_packed().len() { labels.clone() } else { PackedLabels::trusted(&packed).to_labels() }
+    unpack(&packed, labels)
+}
+
+/// Unpacks a part of `labels`.
+#[inline]
+fn unpack(part: &[u8], labels: &Labels) -> Labels {
+    match part {
+        _ if part.len() == labels.as_packed().len() => labels.clone(),
+        // Packed labels have names, but `histogram_quantiles` can make a label without one.
+        [0, ..] => {
+            let rest = PackedLabels::trusted(&part[text_at(part, 1).end..]);
+            labels.retain(|name| name.is_empty() || rest.iter().any(|label| label.name == name))
+        }
+        _ => PackedLabels::trusted(part).to_labels(),
+    }
 }
 
 impl Grouper {
@@ -134,9 +148,7 @@ impl Grouper {
         let mut packed = std::mem::take(&mut self.scratch);
         packed.clear();
         put_labels(&mut packed, &key.labels, self.without, self.names_for(key));
-        let is_whole = packed.len() == key.labels.as_packed().len();
-        let labels = || if is_whole { key.labels.clone() } else { PackedLabels::trusted(&packed).to_labels() };
-        let at = self.find_or_add(&packed, labels);
+        let at = self.find_or_add(&packed, || unpack(&packed, &key.labels));
         self.scratch = packed;
         at
     }
@@ -179,8 +191,10 @@ mod tests {
         ) {
             let labels = Labels::from_pairs(pairs.iter().map(|(name, value)| (&**name, &**value))).unwrap();
             let names = Vec::from_iter(names);
-            prop_assert_eq!(selected_labels(&labels, false, &names), labels.only(&names));
-            prop_assert_eq!(selected_labels(&labels, true, &names), labels.without(&names));
+            for labels in [model::LabelsBuilder::from_labels(&labels).set("", "0.5").build(), labels] {
+                prop_assert_eq!(selected_labels(&labels, false, &names), labels.only(&names));
+                prop_assert_eq!(selected_labels(&labels, true, &names), labels.without(&names));
+            }
         }
     }
 }
