@@ -475,6 +475,8 @@ async fn simulate(seed: u64, faults: bool) -> Arc<SimulatedCluster> {
                 *simulated.has_leader.lock().unwrap() = true;
             }
         }
+        // A fault lasts until the rulers have committed again. One that restarts before cannot tell it from an outage.
+        sleep(Duration::from_secs(1)).await;
     }
     sleep(RUN.saturating_sub(simulated.began.elapsed())).await;
     simulated
