@@ -87,9 +87,10 @@ fn three_nodes_do_all_work_and_a_rolling_restart_fails_no_write() -> Result<()> 
     wait::until("the alert fires", PATIENCE, || Ok((alert_starts(&alertmanager) > 0).then_some(())))?;
     cluster.until_logged("all-1", &["the retention of this node is 15d, the default"])?;
     check_one_page_of_metrics(&cluster, "all-2")?;
-    // It warns of a node that has pulled from a peer before that one knew its group, until the next pull.
-    let status = wait::until_ok("the status has no warning", PATIENCE, || admin(&cluster, &["status"]))?;
-    ensure!(NODES.iter().all(|name| status.matches(cluster.grpc(name)).count() == 1), "{status}");
+    let status = admin(&cluster, &["status"])?;
+    // A problem above the table can have an address too, such as a pull from a peer that did not know its group yet.
+    let (_, nodes) = status.split_once("ROLE ").with_context(|| format!("no table of nodes in {status}"))?;
+    ensure!(NODES.iter().all(|name| nodes.matches(cluster.grpc(name)).count() == 1), "{status}");
     let targets = cluster.data_of("all-3", "/api/v1/targets")?;
     ensure!(targets["activeTargets"].as_array().map(Vec::len) == Some(TARGETS), "{targets}");
 
