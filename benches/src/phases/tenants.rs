@@ -86,8 +86,8 @@ impl Mode {
              max_exemplars: 1000\n  max_metadata: 1000\n  ha_pairs: {{enabled: {has_pairs}}}\n{rules}tenants:\n"
         );
         for tenant in 0..tenants {
-            let hash = Sha256::digest(token(tenant));
-            writeln!(file, "  team-{tenant}: {{tokens: [{{name: bench, sha256: '{hash:x}', rights: [read, write]}}]}}")
+            let hash = harness::hex(&Sha256::digest(token(tenant)));
+            writeln!(file, "  team-{tenant}: {{tokens: [{{name: bench, sha256: '{hash}', rights: [read, write]}}]}}")
                 .expect("a string");
         }
         (self != Mode::WithoutTenants).then_some(file)

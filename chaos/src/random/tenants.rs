@@ -64,6 +64,6 @@ fn settings(programs: &Programs) -> Value {
 }
 
 fn entry(name: &str) -> Value {
-    let hash = format!("{:x}", Sha256::digest(format!("token-of-{name}")));
+    let hash = harness::hex(&Sha256::digest(format!("token-of-{name}")));
     json!({ "tokens": [{ "name": "chaos", "sha256": hash, "rights": ["read", "write"] }] })
 }

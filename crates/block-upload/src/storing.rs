@@ -89,7 +89,7 @@ fn stored_meta(
     now: TimestampMs,
 ) -> BlockMeta {
     let sent = &upload.meta;
-    let name = Ulid::from_parts(sent.ulid.timestamp_ms(), Ulid::new().random());
+    let name = Ulid::from_parts(sent.ulid.timestamp_ms(), Ulid::generate().random());
     let imported_at = upload.as_of.map_or(now, |as_of| as_of.min(now));
     let thanos = ThanosMeta {
         version: 1,

@@ -299,7 +299,7 @@ impl State {
         if let Some(Verdict::Wrong { since, .. }) = self.verdict {
             return Verdict::Wrong { lacks, since };
         }
-        Verdict::Wrong { lacks, since: TimestampMs(Ulid::new().timestamp_ms().cast_signed()) }
+        Verdict::Wrong { lacks, since: TimestampMs(Ulid::generate().timestamp_ms().cast_signed()) }
     }
 }
 
@@ -324,7 +324,7 @@ impl Verdict {
 
 impl BucketMark {
     fn new(accepted: i64) -> BucketMark {
-        BucketMark { id: Ulid::new().to_string(), accepted }
+        BucketMark { id: Ulid::generate().to_string(), accepted }
     }
 }
 

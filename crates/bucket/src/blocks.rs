@@ -40,8 +40,6 @@ const SMALL_BLOCKS_MAX: usize = 1000;
 const OPEN_BYTES_MAX: u64 = 1 << 30;
 /// Minimum weight of an open block. Each block maps some files, and the kernel allows a process 65,530 mappings.
 const OPEN_BLOCK_BYTES_MIN: u64 = 1 << 16;
-/// Estimated weight of an open block; sizes the hash table of the cache.
-const OPEN_BLOCK_BYTES: u64 = 1 << 20;
 /// Locks that prevent two tasks from opening the same block. Far more than blocks are opened at the same time.
 const OPENING_LOCKS: usize = 1024;
 /// How long a query without a deadline waits for a block to be opened.
@@ -97,7 +95,7 @@ impl quick_cache::Weighter<Ulid, Arc<Block>> for HeldBytes {
 impl Blocks {
     /// Serves no blocks before the first [`Blocks::refresh`].
     pub fn new(bucket: Bucket) -> Blocks {
-        let open = Open::with_weighter((OPEN_BYTES_MAX / OPEN_BLOCK_BYTES) as usize, OPEN_BYTES_MAX, HeldBytes);
+        let open = Open::with_weighter(OPEN_BYTES_MAX, HeldBytes);
         Blocks(Arc::new(Inner {
             bucket,
             known: RwLock::default(),

@@ -223,7 +223,7 @@ impl Bucket {
             if !self.is_remote() {
                 return;
             }
-            let notice = PutPayload::from(format!("{{\"change\": \"{}\"}}\n", Ulid::new()));
+            let notice = PutPayload::from(format!("{{\"change\": \"{}\"}}\n", Ulid::generate()));
             if let Err(e) = self.objects().put(&Key::from(NOTICE), notice).await {
                 warn!(
                     key = NOTICE,
@@ -264,7 +264,7 @@ impl Bucket {
 
 /// The time in the name that a block would get now.
 fn now_ms() -> u64 {
-    Ulid::new().timestamp_ms()
+    Ulid::generate().timestamp_ms()
 }
 
 fn list_failed(source: object_store::Error) -> Error {

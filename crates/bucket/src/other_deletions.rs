@@ -89,7 +89,7 @@ impl OtherDeletions {
 
     /// Returns whether the deletions have changed.
     fn apply(&self, cluster: &str, state: ClusterState) -> bool {
-        let is_lost = !state.is_fresh(created(Ulid::new()));
+        let is_lost = !state.is_fresh(created(Ulid::generate()));
         let is_same = match self.current().0.get(cluster) {
             Some(known) => known.stored == state.deletions && known.is_lost == is_lost,
             None => state.deletions.is_empty(),

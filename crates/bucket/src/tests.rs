@@ -134,7 +134,7 @@ impl ObjectStore for RecordingStore {
 /// A block with one sample `m{n="…"}` in the two hours from `mint`, in a folder of its own.
 fn cut(mint: i64, n: &str, tenant: &str) -> (TempDir, PathBuf, Ulid) {
     let folder = tempfile::tempdir().unwrap();
-    let ulid = Ulid::new();
+    let ulid = Ulid::generate();
     let labels = Labels::from_pairs([("__name__", "m"), ("n", n)]).unwrap();
     let mut symbols = SymbolsBuilder::default();
     symbols.add_labels(&labels).unwrap();
@@ -265,7 +265,7 @@ impl Objects for InMemory {
 async fn check_bucket(bucket: &Bucket) {
     // Manifests: the first to create one decides. Creating the same one again succeeds, since the first response may
     // have been lost.
-    let ours = manifest(0, &[Ulid::new()]);
+    let ours = manifest(0, &[Ulid::generate()]);
     let theirs = manifest(0, &[]);
     assert_eq!(bucket.manifest("c", 1, 0).await.unwrap(), None);
     assert_eq!(bucket.create_manifest(&ours).await.unwrap(), CreateOutcome::Ours);
@@ -299,7 +299,7 @@ async fn only_one_of_two_concurrent_creations_of_a_manifest_succeeds() {
     let folder = tempfile::tempdir().unwrap();
     for bucket in [Bucket::local(folder.path()).unwrap(), Bucket::of_store(RecordingStore::new())] {
         for start in (0..50).map(|n| n * HOURS_2) {
-            let both = [manifest(start, &[Ulid::new()]), manifest(start, &[Ulid::new()])];
+            let both = [manifest(start, &[Ulid::generate()]), manifest(start, &[Ulid::generate()])];
             let create = |m: Manifest| {
                 let bucket = bucket.clone();
                 tokio::spawn(async move { bucket.create_manifest(&m).await.unwrap() })
@@ -669,7 +669,7 @@ async fn s3_satisfies_the_contract() {
 /// Uploads a file that is longer than a part.
 async fn check_upload_in_parts(bucket: &Bucket, part_bytes: u64) {
     let folder = tempfile::tempdir().unwrap();
-    let ulid = Ulid::new();
+    let ulid = Ulid::generate();
     let long = vec![7; part_bytes as usize + 5];
     std::fs::write(folder.path().join("index"), &long).unwrap();
     assert_eq!(bucket.upload(folder.path(), ulid).await.unwrap(), long.len() as u64);

@@ -55,7 +55,7 @@ fn write(folder: &Path, cluster: &str, series: u32, start: i64) -> Result<(), Fa
     all.iter().try_for_each(|labels| symbols.add_labels(labels))?;
     let range = TimeRange::new(TimestampMs(start), TimestampMs(start + BLOCK_MS));
     let disk = Arc::new(LocalDirectory);
-    let ulid = Ulid::new();
+    let ulid = Ulid::generate();
     let limits = WriterLimits::default();
     let mut writer = block::Writer::create(disk, folder, ulid, range, symbols.finish(), limits)?;
     for (number, labels) in (0i64..).zip(&all) {
@@ -108,7 +108,7 @@ fn merge(folder: &Path, scratch: &Path) -> Result<(), Failure> {
     let deleted = |_: usize, _: &Labels| Vec::new();
     let merge = Merge {
         blocks: &blocks,
-        ulid: Ulid::new(),
+        ulid: Ulid::generate(),
         folder: scratch,
         format: block::Format::Prometheus,
         extensions,

@@ -34,7 +34,7 @@ fn histogram(count: u64) -> SampleValue {
 
 /// Writes a block of 2 hours and opens it.
 fn write(folder: &Path, start: i64, series: &[(&str, Vec<(i64, SampleValue)>)]) -> Arc<Block> {
-    let ulid = Ulid::new();
+    let ulid = Ulid::generate();
     let mut symbols = SymbolsBuilder::default();
     series.iter().for_each(|(n, _)| symbols.add_labels(&labels(n)).unwrap());
     let range = TimeRange::new(TimestampMs(start), TimestampMs(start + HOURS_2));
@@ -81,7 +81,7 @@ fn merge(
 ) -> Result<Option<BlockMeta>, MergeError> {
     let extensions = serde_json::json!({"narthex": {"cluster": "c"}});
     let progress = &|_| ControlFlow::Continue(());
-    Merge { blocks, ulid: Ulid::new(), folder, format: Format::Prometheus, extensions, deleted, progress }.run()
+    Merge { blocks, ulid: Ulid::generate(), folder, format: Format::Prometheus, extensions, deleted, progress }.run()
 }
 
 fn nothing(_: usize, _: &Labels) -> Vec<TimeRange> {
@@ -168,7 +168,7 @@ fn a_merge_can_be_stopped() {
     let extensions = serde_json::Value::Null;
     let merge = Merge {
         blocks: &blocks,
-        ulid: Ulid::new(),
+        ulid: Ulid::generate(),
         folder: folder.path(),
         format: Format::Prometheus,
         extensions,

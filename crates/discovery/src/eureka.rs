@@ -112,8 +112,8 @@ impl<'a> Elements<'a> {
                 Event::Start(tag) => {
                     let span = reader.read_to_end(tag.name())?;
                     elements.push(Element {
-                        name: String::from_utf8_lossy(tag.local_name().as_ref()).into_owned(),
-                        is_enabled: tag.try_get_attribute("enabled")?.is_some_and(|flag| *flag.value == *b"true"),
+                        name: tag.local_name().as_ref().to_owned(),
+                        is_enabled: tag.try_get_attribute("enabled")?.is_some_and(|flag| flag.value == "true"),
                         content: xml.get(span.start as usize..span.end as usize).unwrap_or_default(),
                     });
                 }

@@ -16,8 +16,6 @@ const BYTES_MAX: usize = 8 << 20;
 pub(crate) const SERIES_MAX: usize = 65_536;
 /// Memory of an entry without its key and its lists.
 const ENTRY_BYTES: usize = 256;
-/// Sizes the hash table.
-const USUAL_ENTRY_BYTES: usize = 2 << 10;
 
 /// By [`storage::SelectRequest::series_key`]. The lock is held for one look-up or insertion.
 pub(crate) struct MatchCache(Mutex<Cache<Vec<u8>, Arc<Matches>, ByBytes>>);
@@ -43,7 +41,7 @@ impl quick_cache::Weighter<Vec<u8>, Arc<Matches>> for ByBytes {
 
 impl Default for MatchCache {
     fn default() -> MatchCache {
-        MatchCache(Mutex::new(Cache::with_weighter(BYTES_MAX / USUAL_ENTRY_BYTES, BYTES_MAX as u64, ByBytes)))
+        MatchCache(Mutex::new(Cache::with_weighter(BYTES_MAX as u64, ByBytes)))
     }
 }
 

@@ -100,7 +100,7 @@ impl Rig {
 
     fn run(&self) -> Result<Summary, String> {
         self.store.lock().unwrap().asked.clear();
-        self.export.run(&self.connection, &mut Ulid::new).map_err(|e| e.to_string())
+        self.export.run(&self.connection, &mut Ulid::generate).map_err(|e| e.to_string())
     }
 
     fn files(&self) -> Vec<String> {

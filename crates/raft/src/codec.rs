@@ -193,12 +193,15 @@ pub(crate) fn get_append_response(d: &mut Decoder<'_>) -> Result<AppendResponse,
 pub(crate) fn put_vote_request(e: &mut Encoder, request: &VoteRequest) {
     put_vote(e, &request.vote);
     put_optional_log_id(e, request.last_log_id.as_ref());
-    e.bool(request.leadership_transfer);
+    e.bool(request.leadership_transfer_from.is_some());
 }
 
-pub(crate) fn get_vote_request(d: &mut Decoder<'_>) -> Result<VoteRequest, DecodeError> {
+/// A request only says that a leader has handed over, not which one. That is the leader of the term before it, so
+/// it counts only while `own`, the receiver's vote, is of that term.
+pub(crate) fn get_vote_request(d: &mut Decoder<'_>, own: Vote) -> Result<VoteRequest, DecodeError> {
     let mut request = VoteRequest::new(get_vote(d)?, get_optional_log_id(d)?);
-    request.leadership_transfer = d.bool("leadership transfer")?;
+    let is_next_term = own.leader_id.term.checked_add(1) == Some(request.vote.leader_id.term);
+    request.leadership_transfer_from = (d.bool("leadership transfer")? && is_next_term).then_some(own);
     Ok(request)
 }
 

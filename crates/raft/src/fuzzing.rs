@@ -37,7 +37,7 @@ pub fn fuzz_message(bytes: &[u8]) {
         assert_eq!(again, bytes, "a request has one encoding");
     }
     if let Ok((_, mut d)) = codec::open_request(bytes) {
-        ignore(codec::get_vote_request(&mut d));
+        ignore(codec::get_vote_request(&mut d, crate::types::Vote::new_committed(1, 1)));
     }
     if let Ok((_, mut d)) = codec::open_request(bytes) {
         ignore(codec::get_snapshot_request(&mut d));

@@ -7,10 +7,12 @@ use bytes::Bytes;
 use cluster::codec::{DecodeError, Decoder, Encoder};
 use futures::future::{Either, select};
 use openraft::OptionalSend;
+use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{
     Infallible, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Timeout, Unreachable,
 };
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
+use openraft::raft::AppendError;
 
 use crate::codec;
 use crate::moved::MovedVoters;
@@ -18,8 +20,8 @@ use crate::node::HandleError;
 use crate::store::DiskStatus;
 use crate::transport::{Call, Peer, Transport, TransportError, VoterId};
 use crate::types::{
-    AppendRequest, AppendResponse, Raft, Snapshot, SnapshotResponse, TransferRequest, TransferResponse, TypeConfig,
-    Vote, VoteRequest, VoteResponse, VoterRecord,
+    AppendRequest, AppendResponse, AppendResult, LogId, Raft, Snapshot, SnapshotResponse, TransferRequest,
+    TransferResponse, TypeConfig, Vote, VoteRequest, VoteResponse, VoterRecord,
 };
 
 type RpcError = RPCError<TypeConfig>;
@@ -117,9 +119,18 @@ impl Link {
 impl RaftNetworkV2<TypeConfig> for Link {
     type SnapshotData = Bytes;
 
-    async fn append_entries(&mut self, rpc: AppendRequest, option: RPCOption) -> Result<AppendResponse, RpcError> {
+    async fn append_entries(&mut self, rpc: AppendRequest, option: RPCOption) -> Result<AppendResult, RpcError> {
         let put = |e: &mut Encoder| codec::put_append_request(e, &rpc);
-        self.call(self.append, &option, put, codec::get_append_response).await
+        let get = |d: &mut Decoder<'_>| match codec::get_append_response(d)? {
+            AppendResponse::Success => Ok(Ok(last_log_id(&rpc))),
+            AppendResponse::PartialSuccess(accepted) => Ok(Ok(accepted)),
+            AppendResponse::Conflict => {
+                let log_id = rpc.prev_log_id.ok_or(DecodeError::Rule { rule: "the first entry has no conflict" })?;
+                Ok(Err(AppendError::Conflict { log_id, hint: None }))
+            }
+            AppendResponse::HigherVote(vote) => Ok(Err(AppendError::HigherVote(vote))),
+        };
+        self.call(self.append, &option, put, get).await
     }
 
     async fn vote(&mut self, rpc: VoteRequest, option: RPCOption) -> Result<VoteResponse, RpcError> {
@@ -173,21 +184,28 @@ pub(crate) async fn handle_request(
     if target != own.0 {
         return Err(HandleError::OtherVoter { meant: VoterId(target), own });
     }
+    let get_vote_request = |d: &mut Decoder<'_>| codec::get_vote_request(d, raft.metrics().borrow_watched().vote);
     let mut from_leader = false;
     let bytes = match call {
         Call::AppendEntries | Call::Heartbeat => {
             let request = decode_all(d, codec::get_append_request)?;
-            let reply = raft.append_entries(request).await.map_err(stopped)?;
+            let last = last_log_id(&request);
+            let reply = match raft.append_entries(request).await.map_err(stopped)? {
+                Ok(accepted) if accepted == last => AppendResponse::Success,
+                Ok(accepted) => AppendResponse::PartialSuccess(accepted),
+                Err(AppendError::Conflict { .. }) => AppendResponse::Conflict,
+                Err(AppendError::HigherVote(vote)) => AppendResponse::HigherVote(vote),
+            };
             from_leader = !matches!(reply, AppendResponse::HigherVote(_));
             codec::encode_reply(|e| codec::put_append_response(e, &reply))
         }
         Call::Vote => {
-            let request = decode_all(d, codec::get_vote_request)?;
+            let request = decode_all(d, get_vote_request)?;
             let reply = raft.vote(request).await.map_err(stopped)?;
             codec::encode_reply(|e| codec::put_vote_response(e, &reply))
         }
         Call::PreVote => {
-            let request = decode_all(d, codec::get_vote_request)?;
+            let request = decode_all(d, get_vote_request)?;
             let reply = raft.pre_vote(request).await.map_err(stopped)?;
             codec::encode_reply(|e| codec::put_vote_response(e, &reply))
         }
@@ -205,6 +223,10 @@ pub(crate) async fn handle_request(
         }
     };
     Ok(Reply { bytes, from_leader })
+}
+
+fn last_log_id(request: &AppendRequest) -> Option<LogId> {
+    request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
 }
 
 fn decode_all<T>(

@@ -242,19 +242,23 @@ impl Node {
             let raft = threads.spawn(async move {
                 let raft = Raft::new(id.0, config, network, log, machine).await?;
                 // The metrics are empty until openraft's own task has started. It answers only then.
-                raft.is_initialized().await?;
+                raft.is_initialized().await.map_err(RaftError::Fatal)?;
                 Ok(raft)
             });
             let raft = match raft.await.map_err(|e| start(e.into()))? {
                 Ok(raft) => raft,
-                Err(fatal) => {
+                Err(error) => {
                     let newer = store.db().await.ok().and_then(|db| machine::newer_record(&db));
                     store.stop_waiting();
                     drop(store);
                     close(runtime, flush_thread).await;
-                    return Err(match (fatal, newer) {
-                        (Fatal::StorageError(_), Some(source)) => OpenError::Newer { dir: options.dir, source },
-                        (Fatal::StorageError(e), None) => OpenError::Damaged { dir: options.dir, source: e.into() },
+                    return Err(match (error, newer) {
+                        (RaftError::Fatal(Fatal::StorageError(_)), Some(source)) => {
+                            OpenError::Newer { dir: options.dir, source }
+                        }
+                        (RaftError::Fatal(Fatal::StorageError(e)), None) => {
+                            OpenError::Damaged { dir: options.dir, source: e.into() }
+                        }
                         (other, _) => start(other.into()),
                     });
                 }
@@ -315,7 +319,7 @@ impl Node {
                 Err(RaftError::APIError(RaftInitializeError::NotInMembers(_))) => {
                     Err(InitializeError::NotAVoter(self.id))
                 }
-                Err(RaftError::Fatal(fatal)) => Err(InitializeError::Stopped(fatal.into())),
+                Err(other) => Err(InitializeError::Stopped(other.into())),
             }
         })
     }
@@ -449,7 +453,10 @@ impl Node {
             initialized: metrics.last_log_index.is_some() || metrics.purged.is_some(),
             is_first_voter: is_first_membership && membership.voter_ids().any(|id| id == self.id.0),
             voters: membership.voter_ids().filter_map(|id| Some(peer(id, membership.get_node(&id)?))).collect(),
-            learners: membership.learner_ids().filter_map(|id| Some(peer(id, membership.get_node(&id)?))).collect(),
+            learners: membership
+                .non_write_voter_ids()
+                .filter_map(|id| Some(peer(id, membership.get_node(&id)?)))
+                .collect(),
             last_log: metrics.last_log_index,
             committed: metrics.local_committed.map(|id| id.index),
             last_applied: metrics.last_applied.map(|id| id.index),

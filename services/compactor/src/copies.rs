@@ -37,7 +37,7 @@ pub fn remove_deleted(folder: &Path, cluster: &str, deletions: &[DeletedRange]) 
         let merge = Merge {
             format: block.meta().format(),
             blocks: &[Arc::new(block)],
-            ulid: Ulid::new(),
+            ulid: Ulid::generate(),
             folder,
             extensions: applied.extensions.clone(),
             deleted: &|block, labels| applied.ranges(block, labels),

@@ -195,7 +195,7 @@ impl Compactor {
                 shown.add_series(written);
                 if is_stopped.load(Ordering::Relaxed) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             };
-            let ulid = Ulid::new();
+            let ulid = Ulid::generate();
             let mut extensions = applied.extensions.clone();
             if format == Format::Parquet {
                 bucket::note_prometheus_bytes(&mut extensions, metas.iter().map(|meta| &**meta));

@@ -132,7 +132,7 @@ impl Place {
 
     async fn put_with(&mut self, bucket: &Bucket, hour: i64, group: u32, extensions: serde_json::Value) -> Ulid {
         let start = hour * HOUR;
-        let ulid = Ulid::new();
+        let ulid = Ulid::generate();
         let own = format!("of group {group}");
         let series = ["both", &own].map(|n| (n, Labels::from_pairs([("__name__", "m"), ("n", n)]).unwrap()));
         let mut symbols = SymbolsBuilder::default();
@@ -379,7 +379,7 @@ async fn marks_of_thanos_and_blocks_of_others_are_respected() {
 async fn a_block_is_kept_if_the_merged_one_is_gone() {
     let mut place = Place::new();
     let ulid = place.put(cut(0, 0)).await;
-    let details = format!("narthex {CLUSTER}: merged into {}", Ulid::new());
+    let details = format!("narthex {CLUSTER}: merged into {}", Ulid::generate());
     place.bucket().mark_for_deletion(ulid, details, 0).await.unwrap();
     place.compact(policy()).await;
     assert_eq!(place.names().await, [ulid]);

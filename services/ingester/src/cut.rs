@@ -71,7 +71,7 @@ impl Ingester {
             let partition_count = self.partition_count;
             let extensions = serde_json::json!({});
             Cut { head: self.head(), tenant: &tenant, range, skip_damaged: false, partition_count, extensions }
-                .write(folder, Ulid::new())?;
+                .write(folder, Ulid::generate())?;
         }
         Ok(())
     }

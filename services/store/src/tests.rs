@@ -65,7 +65,7 @@ impl TestBucket {
 
     /// A block of `count` series with four chunks each.
     async fn cut(&self, count: i64, cut: Cut) -> Ulid {
-        let ulid = Ulid::new();
+        let ulid = Ulid::generate();
         let label = |n: i64| {
             let number = format!("{n:05}");
             let half = if n % 2 == 0 { "even" } else { "odd" };

@@ -149,7 +149,7 @@ fn bad_input_ends_an_import_with_its_cause_and_the_next_run_continues() -> Resul
     let tool = Tool::new()?;
     let token = |name: &str, rights: &str| -> Result<String> {
         fs::write(tool.path(name), name)?;
-        Ok(format!("{{sha256: {:x}, rights: [{rights}]}}", Sha256::digest(name)))
+        Ok(format!("{{sha256: {}, rights: [{rights}]}}", harness::hex(&Sha256::digest(name))))
     };
     let tokens = [token("both", "read, upload")?, token("reader", "read")?, token("uploader", "upload")?].join(", ");
     let of_b = token("of-b", "read, upload")?;

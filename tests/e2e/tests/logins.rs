@@ -9,6 +9,7 @@ use anyhow::Result;
 use e2e::fake_server::{self, Page};
 use e2e::narthex::Setup;
 use e2e::wait;
+use harness::hex;
 use sha2::{Digest, Sha256};
 
 const SECRET: &str = "secret";
@@ -17,10 +18,6 @@ fn hmac(key: &[u8], text: &str) -> Vec<u8> {
     let padded = |with: u8| (0..64).map(|at| key.get(at).unwrap_or(&0) ^ with).collect::<Vec<u8>>();
     let inner = Sha256::new().chain_update(padded(0x36)).chain_update(text).finalize();
     Sha256::new().chain_update(padded(0x5c)).chain_update(inner).finalize().to_vec()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Region and service of a request whose signature is right. The head is in lower case. Source: "Create a signed AWS

@@ -19,3 +19,8 @@ pub use http::{Client, Response, percent};
 pub use ports::{free_address, free_port};
 pub use random::{Random, seed};
 pub use skip::skip;
+
+/// Two lower-case digits for each byte.
+pub fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}

@@ -14,8 +14,6 @@ use super::select::MatchingSeries;
 const BYTES_MAX: usize = 64 << 20;
 /// Fixed size of an entry, without its series and strings.
 const KEY_BYTES: usize = 256;
-/// Estimated size of an entry; determines the initial capacity.
-const ENTRY_BYTES: usize = 16 << 10;
 
 /// Maps matchers to series. The least useful entries are evicted.
 pub struct MatchCache(Mutex<Cache<Key, Arc<[MatchingSeries]>, Bytes>>);
@@ -51,7 +49,7 @@ impl Default for MatchCache {
 impl MatchCache {
     /// A cache of `bytes_max` bytes.
     pub(crate) fn new(bytes_max: usize) -> MatchCache {
-        MatchCache(Mutex::new(Cache::with_weighter(bytes_max / ENTRY_BYTES, bytes_max as u64, Bytes)))
+        MatchCache(Mutex::new(Cache::with_weighter(bytes_max as u64, Bytes)))
     }
 
     fn cache(&self) -> MutexGuard<'_, Cache<Key, Arc<[MatchingSeries]>, Bytes>> {

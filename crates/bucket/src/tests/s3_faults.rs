@@ -46,7 +46,7 @@ async fn a_small_block_takes_three_requests() {
 async fn after_a_conflict_creating_a_manifest_is_retried() {
     let mock = MockS3::start().unwrap();
     let bucket = bucket(&mock, "");
-    let ours = manifest(0, &[Ulid::new()]);
+    let ours = manifest(0, &[Ulid::generate()]);
     let theirs = manifest(0, &[]);
     mock.doom(Trouble::Conflict, 2, |request| request.method == "PUT");
     assert_eq!(bucket.create_manifest(&ours).await.unwrap(), CreateOutcome::Ours);
@@ -205,7 +205,7 @@ async fn one_process_creates_each_manifest_once_without_conditional_writes() {
     for conditions in [Conditions::Refused(501), Conditions::Refused(400), Conditions::Ignored] {
         let mock = MockS3::start().unwrap();
         mock.change(|nature| nature.conditions = conditions);
-        let first = manifest(0, &[Ulid::new()]);
+        let first = manifest(0, &[Ulid::generate()]);
         if conditions != Conditions::Ignored {
             let error = storage::chain(&bucket(&mock, "").create_manifest(&first).await.unwrap_err());
             assert!(error.contains("no conditional writes"), "replicas could overwrite each other: {error}");

@@ -11,7 +11,7 @@ use hyper::Request;
 use parking_lot::Mutex;
 use reqsign::aws::{Credential, IMDSv2RegionProvider, RequestSigner};
 use reqsign::time::Timestamp;
-use reqsign::{Context, SignRequest, SigningCredential};
+use reqsign::{Context, RustCryptoProvider, SignRequest, SigningCredential};
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -122,10 +122,12 @@ impl Credentials {
         body: &[u8],
     ) -> Result<HeaderMap, Error> {
         let credential = self.current(region).await?;
-        let request = Request::post(url).header("x-amz-content-sha256", reqsign::hash::hex_sha256(body)).body(());
+        let hash = reqsign::hash::hex_sha256(&RustCryptoProvider, body)?;
+        let request = Request::post(url).header("x-amz-content-sha256", hash).body(());
         let (mut head, ()) = request.map_err(|e| reqsign::Error::request_invalid(format!("{url}: {e}")))?.into_parts();
         head.headers.extend(headers);
-        RequestSigner::new(service, region).sign_request(&Context::new(), &mut head, Some(&credential), None).await?;
+        let context = Context::new().with_crypto(RustCryptoProvider);
+        RequestSigner::new(service, region).sign_request(&context, &mut head, Some(&credential), None).await?;
         // The client sends the same value, in the way of its HTTP version.
         head.headers.remove(HOST);
         Ok(head.headers)

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use config::HttpClientConfig;
 use httpclient::{Client, EnvironmentProxy, UnsupportedOption};
 use hyper::{Request, Response};
-use reqsign::{CommandExecute, CommandOutput, Context, Error, FileRead, HttpSend, Result};
+use reqsign::{CommandExecute, CommandOutput, Context, Error, FileRead, HttpSend, Result, RustCryptoProvider};
 
 use crate::aws::Environment;
 
@@ -46,7 +46,11 @@ impl Transport {
     }
 
     pub(crate) fn context(&self) -> Context {
-        Context::new().with_file_read(self.clone()).with_http_send(self.clone()).with_command_execute(self.clone())
+        Context::new()
+            .with_crypto(RustCryptoProvider)
+            .with_file_read(self.clone())
+            .with_http_send(self.clone())
+            .with_command_execute(self.clone())
     }
 }
 

@@ -20,7 +20,8 @@ fn go_on(_: u64) -> ControlFlow<()> {
 
 fn merged(folder: &Path, blocks: &[Arc<Block>], format: Format) -> Arc<Block> {
     let extensions = serde_json::Value::Null;
-    let merge = Merge { blocks, ulid: Ulid::new(), folder, format, extensions, deleted: &nothing, progress: &go_on };
+    let merge =
+        Merge { blocks, ulid: Ulid::generate(), folder, format, extensions, deleted: &nothing, progress: &go_on };
     let meta = merge.run().unwrap().unwrap();
     assert_eq!(meta.format(), format);
     open(folder, meta.ulid)
@@ -156,7 +157,8 @@ fn deleted_samples_are_cut_out_of_rows() {
     for format in [Format::Parquet, Format::Prometheus] {
         let extensions = serde_json::Value::Null;
         let deleted = &|_, _: &Labels| vec![range];
-        let merge = Merge { blocks: &blocks, ulid: Ulid::new(), folder, format, extensions, deleted, progress: &go_on };
+        let merge =
+            Merge { blocks: &blocks, ulid: Ulid::generate(), folder, format, extensions, deleted, progress: &go_on };
         assert!(bits(&open(folder, merge.run().unwrap().unwrap().ulid)) == expected);
     }
 }
@@ -185,7 +187,7 @@ fn a_block_that_fails_its_check_is_removed() {
     let names: Vec<String> = (0..1100).map(|n| format!("{n:04}")).collect();
     let series: Vec<(&str, Series)> = names.iter().map(|n| (n.as_str(), vec![(1, float(1.0))])).collect();
     let blocks = [write(folder, 0, &[series, vec![("last", vec![(1, float(f64::NAN))])]].concat())];
-    let ulid = Ulid::new();
+    let ulid = Ulid::generate();
     let floats = folder.join(ulid.to_string()).join(BlockFile::Pages(PageKind::Floats, 1).to_string());
     let progress = &|_| {
         if floats.exists() {

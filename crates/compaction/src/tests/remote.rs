@@ -58,7 +58,7 @@ fn a_merge_of_16_blocks_reads_them_side_by_side_within_its_memory() {
     };
     let merge = Merge {
         blocks: &crate::read_each(&side_by_side, &written, open_remote).unwrap(),
-        ulid: Ulid::new(),
+        ulid: Ulid::generate(),
         folder,
         format: Format::Prometheus,
         extensions: serde_json::Value::Null,

@@ -21,8 +21,6 @@ use crate::result_cache::reads::Reads;
 
 /// One result takes at most one of this many parts of the cache.
 const ENTRY_SHARE_MAX: u64 = 8;
-/// Estimated size of an entry; sizes the hash table.
-const USUAL_ENTRY_BYTES: u64 = 64 << 10;
 /// Smaller results are copied on the calling thread, because handing them to the pool takes as long.
 const INLINE_BYTES_MAX: u64 = 128 << 10;
 /// Validation may take one of this many parts of a query's timeout.
@@ -119,8 +117,7 @@ type Outcome = Result<(QueryOutcome, Reuse), EvaluateError>;
 
 impl ResultCache {
     pub fn new(options: Options, memory: &limits::Memory) -> ResultCache {
-        let expected = usize::try_from(options.bytes_max / USUAL_ENTRY_BYTES).unwrap_or(usize::MAX).clamp(16, 1 << 16);
-        let entries = Mutex::new(Cache::with_weighter(expected, options.bytes_max, ByBytes));
+        let entries = Mutex::new(Cache::with_weighter(options.bytes_max, ByBytes));
         let memory = Mutex::new(memory.budget(limits::Purpose::CachedResults).reservation());
         ResultCache { options, entries, memory, admission: CachePolicy::new(), metrics: Metrics::default() }
     }

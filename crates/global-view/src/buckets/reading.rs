@@ -22,8 +22,6 @@ const THREADS_MAX: usize = 64;
 const THREADS_OF_SELECTOR_MAX: usize = 16;
 /// Minimum weight of an open block. A local one maps some files, and the kernel allows a process 65,530 mappings.
 const OPEN_BLOCK_BYTES_MIN: u64 = 1 << 17;
-/// Sizes the hash table of the open blocks.
-const OPEN_BLOCKS_EXPECTED: usize = 1024;
 
 /// A block that a query reads.
 #[derive(Clone)]
@@ -68,7 +66,7 @@ impl quick_cache::Weighter<(String, Ulid), Arc<Block>> for HeldBytes {
 impl Reader {
     pub(crate) fn new(memory: &Memory) -> Reader {
         let open_bytes_max = memory.plan().bytes_max(Purpose::ForeignBlocks) as u64;
-        let open = quick_cache::unsync::Cache::with_weighter(OPEN_BLOCKS_EXPECTED, open_bytes_max, HeldBytes);
+        let open = quick_cache::unsync::Cache::with_weighter(open_bytes_max, HeldBytes);
         let memory = Mutex::new(memory.budget(Purpose::ForeignBlocks).reservation());
         Reader { threads: Readers::new(THREADS_MAX), open: Mutex::new(open), memory }
     }

@@ -50,7 +50,7 @@ impl Setup {
         let series: BTreeMap<Labels, &[i64]> =
             series.iter().map(|(stored, seconds)| (named(stored), *seconds)).collect();
         let folder = self.0.path().join(folder);
-        let ulid = Ulid::new();
+        let ulid = Ulid::generate();
         let mut symbols = SymbolsBuilder::default();
         std::fs::create_dir_all(&folder).unwrap();
         series.keys().for_each(|labels| symbols.add_labels(labels).unwrap());

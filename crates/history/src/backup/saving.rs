@@ -325,7 +325,7 @@ impl Run<'_> {
         let scratch = self.store.scratch()?;
         let mut metas = Vec::new();
         for day in transfer::days(range) {
-            let mut builder = BlockBuilder::new(scratch.path(), Ulid::new())?;
+            let mut builder = BlockBuilder::new(scratch.path(), Ulid::generate())?;
             reader.read(day, &mut progress, |series| builder.add(series))?;
             let Some(meta) = builder.finish()? else { continue };
             let folder = scratch.path().join(meta.ulid.to_string());

@@ -141,7 +141,7 @@ impl TenantBackup<'_> {
 
     /// Returns the name of the new run. An earlier one that is still running fails before it changes the manifest.
     pub(crate) fn begin_run(&self) -> Result<String, Error> {
-        let run = Ulid::new().to_string();
+        let run = Ulid::generate().to_string();
         self.runtime.block_on(self.bucket.set_backup_file(BackupFile::Run, &run))?;
         Ok(run)
     }

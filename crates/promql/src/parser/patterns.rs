@@ -19,8 +19,6 @@ const AUTOMATON_BYTES_MIN: usize = 2 << 10;
 /// An automaton may grow by 2 MiB for each thread that uses it. So each weighs as much as the largest pattern, and at
 /// most this many are kept.
 const AUTOMATA_MAX: usize = 32;
-/// Sizes the hash table.
-const USUAL_PATTERNS: usize = 1024;
 
 pub(super) static PATTERNS: LazyLock<Patterns> = LazyLock::new(Patterns::new);
 
@@ -65,7 +63,7 @@ pub fn has_only_kept_patterns(text: &[u8]) -> bool {
 
 impl Patterns {
     fn new() -> Patterns {
-        Patterns(Mutex::new(Cache::with_weighter(USUAL_PATTERNS, (AUTOMATA_MAX * PATTERN_BYTES_MAX) as u64, Weight)))
+        Patterns(Mutex::new(Cache::with_weighter((AUTOMATA_MAX * PATTERN_BYTES_MAX) as u64, Weight)))
     }
 
     /// Like [`Matcher::new`].

@@ -298,7 +298,7 @@ async fn snapshots_replace_the_log_and_a_restart_reads_them() {
         let names: Vec<_> = (0..900).map(|i| join(&format!("n{}", i + 20 * round))).collect();
         let raft = node.raft.clone();
         let write = async move {
-            let outcomes = raft.client_write_many(names).await.unwrap();
+            let outcomes = raft.client_write_many(names, Default::default()).await.unwrap();
             futures::StreamExt::count(outcomes).await
         };
         assert_eq!(node.on_own_threads(write).await.unwrap(), 900);

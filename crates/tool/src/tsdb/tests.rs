@@ -196,7 +196,7 @@ fn dump_says_that_it_leaves_out_the_log_of_either_program() {
 fn convert(from: &Path, to: &Path, format: block::Format) -> (Outcome, String) {
     let conversion =
         convert::Conversion { from: from.to_owned(), to: to.to_owned(), format, now: model::TimestampMs(0) };
-    said(|console| convert::run(&conversion, &mut Ulid::new, console))
+    said(|console| convert::run(&conversion, &mut Ulid::generate, console))
 }
 
 #[test]

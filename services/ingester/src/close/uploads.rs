@@ -120,7 +120,7 @@ impl Attempt<'_> {
     async fn cut(&self, tenant: TenantId) -> Result<UploadedRange, CloseError> {
         let Attempt { closer, range, skip_damaged, .. } = *self;
         let permit = self.cuts.acquire().await.expect("it is never closed");
-        let ulid = Ulid::new();
+        let ulid = Ulid::generate();
         let head = closer.ingester.head().clone();
         let owner = tenant.clone();
         let scratch = self.folder.to_owned();

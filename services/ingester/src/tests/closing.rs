@@ -540,7 +540,7 @@ async fn a_range_whose_block_was_deleted_is_kept_with_an_error() {
     let closers = Closers::new().await;
     closers.group.set_clock(closers.due(0));
     let first = *closers.written.keys().next().unwrap();
-    let gone = ManifestBlock { ulid: ulid::Ulid::new().to_string(), tenant: "anonymous".to_owned(), bytes: 1 };
+    let gone = ManifestBlock { ulid: ulid::Ulid::generate().to_string(), tenant: "anonymous".to_owned(), bytes: 1 };
     closers.put_manifest(first, 7, vec![gone], Vec::new()).await;
     for _ in 0..2 {
         let error = closers.closers[0].run().await;
@@ -575,7 +575,7 @@ async fn a_range_whose_blocks_were_merged_or_have_expired_is_dropped() {
 
 /// Copies a block as one that was merged from it.
 async fn put_merged(objects: &Arc<InMemory>, from: ulid::Ulid) {
-    let to = ulid::Ulid::new();
+    let to = ulid::Ulid::generate();
     for file in ["chunks/000001", "index", "tombstones"] {
         objects.copy(&Key::from(format!("{from}/{file}")), &Key::from(format!("{to}/{file}"))).await.unwrap();
     }
@@ -594,7 +594,7 @@ async fn a_failed_attempt_leaves_only_markers() {
     let first = closers.written.keys().next().unwrap();
     let scratch = closers.scratch.path().join("0").join(first.0.to_string());
     // Left by a cutter that was killed.
-    let unfinished = scratch.join(format!("{}.tmp-for-creation", ulid::Ulid::new()));
+    let unfinished = scratch.join(format!("{}.tmp-for-creation", ulid::Ulid::generate()));
     std::fs::create_dir_all(unfinished.join("chunks")).unwrap();
     for _ in 0..2 {
         // At first, the closer waits for pulls.

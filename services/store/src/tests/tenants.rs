@@ -35,11 +35,11 @@ async fn with_tenants_the_index_names_no_block_of_another() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_block_has_expired_only_by_the_retention_of_its_tenant() {
     let place = TestBucket::new();
-    let lost = Ulid::new();
+    let lost = Ulid::generate();
     let block =
         |ulid: Ulid, tenant: &str| ManifestBlock { ulid: ulid.to_string(), tenant: tenant.to_owned(), bytes: 1 };
     let cluster = CLUSTER.to_owned();
-    let blocks = vec![block(lost, "b"), block(Ulid::new(), "a")];
+    let blocks = vec![block(lost, "b"), block(Ulid::generate(), "a")];
     let holes = vec!["b".to_owned()];
     let manifest = Manifest { cluster, group: 3, generation: 1, start: 0, end: HOURS_2, sealed: vec![], blocks, holes };
     place.bucket.create_manifest(&manifest).await.unwrap();

@@ -78,7 +78,10 @@ impl Tenant {
     pub(super) fn tokens(&self) -> String {
         let entry = |name: &str, lacking: &str| {
             let rights = Vec::from_iter(RIGHTS.into_iter().filter(|right| *right != lacking)).join(", ");
-            format!("{{name: {name}, sha256: '{:x}', rights: [{rights}]}}", Sha256::digest(self.token(name)))
+            format!(
+                "{{name: {name}, sha256: '{}', rights: [{rights}]}}",
+                harness::hex(&Sha256::digest(self.token(name)))
+            )
         };
         let partial = RIGHTS.map(|right| entry(&format!("no-{right}"), right));
         format!("[{}, {}]", entry("all", ""), partial.join(", "))

@@ -72,7 +72,8 @@ fn write_block(folder: &Path, start_ms: i64, format: Format) -> Result<()> {
     all.iter().try_for_each(|labels| symbols.add_labels(labels))?;
     let range = TimeRange::new(TimestampMs(start_ms), TimestampMs(start_ms + BLOCK_MS));
     let disk = Arc::new(LocalDirectory);
-    let writer = Writer::create(disk, folder, ulid::Ulid::new(), range, symbols.finish(), WriterLimits::default())?;
+    let writer =
+        Writer::create(disk, folder, ulid::Ulid::generate(), range, symbols.finish(), WriterLimits::default())?;
     let mut writer = writer.with_format(format);
     all.iter().try_for_each(|labels| writer.add_series(labels, &chunks))?;
     writer.finish(Origin::default())?;
