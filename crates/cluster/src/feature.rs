@@ -41,10 +41,12 @@ pub enum Feature {
     RetentionBySeries = 13,
     /// The map records when the cluster got the data of a single process.
     Takeover = 14,
+    /// Batches in messages and in the log, snapshots of the head, and Parquet blocks have their compact formats.
+    CompactFormats = 15,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 13] = [
+    pub const ALL: [Feature; 14] = [
         Feature::NodeVersions,
         Feature::Rules,
         Feature::Compaction,
@@ -58,6 +60,7 @@ impl Feature {
         Feature::ParquetBlocks,
         Feature::RetentionBySeries,
         Feature::Takeover,
+        Feature::CompactFormats,
     ];
 
     /// The name in API responses and messages.
@@ -76,6 +79,7 @@ impl Feature {
             Feature::ParquetBlocks => "parquet-blocks",
             Feature::RetentionBySeries => "retention-by-series",
             Feature::Takeover => "takeover",
+            Feature::CompactFormats => "compact-formats",
         }
     }
 

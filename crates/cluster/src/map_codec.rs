@@ -69,7 +69,7 @@ impl ClusterMap {
                 e.count(part().count());
                 part().for_each(|deletion| put_deletion(e, deletion));
             }
-            Feature::MemberReplacement | Feature::SeriesLimits => {}
+            Feature::MemberReplacement | Feature::SeriesLimits | Feature::CompactFormats => {}
             Feature::Tenants | Feature::ParquetBlocks | Feature::RetentionBySeries => {}
             Feature::HaPairs => self.pairs.encode(e),
             Feature::Takeover => {
@@ -114,7 +114,7 @@ impl ClusterMap {
                     self.deletions.insert(deletion.id, deletion);
                 }
             }
-            Feature::MemberReplacement | Feature::SeriesLimits => {}
+            Feature::MemberReplacement | Feature::SeriesLimits | Feature::CompactFormats => {}
             Feature::Tenants | Feature::ParquetBlocks | Feature::RetentionBySeries => {}
             Feature::HaPairs => self.pairs = crate::Pairs::decode(d)?.into(),
             Feature::Takeover => {

@@ -25,6 +25,8 @@ pub enum Sync {
 pub type Clock = Arc<dyn Fn() -> TimestampMs + Send + std::marker::Sync>;
 /// Returns how old samples may be. A reload of the configuration can change it.
 pub type Window = Arc<dyn Fn() -> DurationMs + Send + std::marker::Sync>;
+/// Returns whether the feature `compact-formats` is enabled. Once it is, it stays so.
+pub type IsCompact = Arc<dyn Fn() -> bool + Send + std::marker::Sync>;
 
 #[derive(Clone)]
 pub struct Config {
@@ -40,6 +42,7 @@ pub struct Config {
     pub clock: Clock,
     pub window: Window,
     pub sync: Sync,
+    pub is_compact: IsCompact,
     /// Number of partitions of the cluster.
     pub partition_count: u32,
     /// Maximum number of exemplars per tenant.
@@ -73,6 +76,7 @@ impl Config {
             clock: Arc::new(|| TimestampMs::MIN),
             window: Arc::new(|| DurationMs::hours(1)),
             sync: Sync::EveryCommit,
+            is_compact: Arc::new(|| true),
             partition_count: 16,
             exemplars_max: 100_000,
             snapshot_after_bytes: 128 << 20,

@@ -67,7 +67,7 @@ impl EndedLog<'_> {
             storage: &self.storage,
             replica: group.newest().members[0].replica.clone(),
             entry: Arc::new(group.clone()),
-            partition_count: self.map.partition_count(),
+            map: watch::channel(self.map.clone()).1,
             wal_sync: Sync::EveryCommit,
             series_max: None,
             tenants: Tenants::default(),

@@ -43,7 +43,7 @@ mod upkeep;
 mod waiting;
 
 pub use close::{CloseError, Closer, NoMembers, RecordLoss};
-pub use config::{Clock, Config, Sync, Window};
+pub use config::{Clock, Config, IsCompact, Sync, Window};
 pub use copy::CopyStatus;
 pub use cut::CutError;
 pub use fill::ReportFilled;

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::Replica;
+use cluster::{ClusterMap, Feature, Replica};
 use data_dir::SettledTime;
 use process::Process;
 use replication::Entry;
@@ -23,7 +23,7 @@ pub struct StartOptions<'a> {
     pub storage: &'a Path,
     pub replica: Replica,
     pub entry: Entry,
-    pub partition_count: u32,
+    pub map: watch::Receiver<Arc<ClusterMap>>,
     pub wal_sync: Sync,
     pub series_max: Option<u64>,
     pub tenants: tenants::Tenants,
@@ -54,6 +54,8 @@ pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError
     if options.storage.join("log").is_dir() && !options.storage.join(head::SNAPSHOTS_FOLDER).is_dir() {
         head::inherit_directory(&*defaults.disk, options.storage)?;
     }
+    let map = options.map;
+    let partition_count = map.borrow().partition_count();
     let time = options.time;
     // After a long stop, the settled clock continues from its time before.
     let stopped_at = time.now();
@@ -65,9 +67,10 @@ pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError
         clock: Arc::new(move || time.now()),
         window: Arc::new(move || window.borrow().storage.window()),
         sync: options.wal_sync,
+        is_compact: Arc::new(move || map.borrow().features().contains(Feature::CompactFormats)),
         series_max: options.series_max,
         tenants: options.tenants,
-        partition_count: options.partition_count,
+        partition_count,
         progress: options.progress,
         ..defaults
     };

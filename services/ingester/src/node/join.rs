@@ -84,7 +84,7 @@ impl Context {
             storage,
             replica: self.config.replica.clone(),
             entry,
-            partition_count: map.partition_count(),
+            map: self.config.map.clone(),
             wal_sync: self.config.wal_sync,
             series_max: self.config.series_max,
             tenants: self.config.tenants.clone(),

@@ -23,8 +23,8 @@ pub(crate) struct VoterFlags {
     /// Ingesters to wait for before partitions are placed over them. Read at the cluster's birth only.
     #[arg(long = "cluster.bootstrap-ingesters", value_name = "N", default_value_t = 3)]
     pub(crate) bootstrap_ingesters: u32,
-    /// After an upgrade, how long all nodes must have run the new version before the cluster uses what older ones do
-    /// not read. Until then nodes can go back.
+    /// After an upgrade, how long all nodes must have run the new version before they write what older versions do not
+    /// read. Until then they can go back.
     #[arg(long = "cluster.downgrade-window", value_name = "DURATION", default_value = "1h", value_parser = duration)]
     pub(crate) downgrade_window: Duration,
     /// After how long without a sign of life an ingester is lost, and replaced by a spare. Set it higher before long

@@ -18,6 +18,9 @@ use crate::roles::ingester::MemberFlags;
 /// An agent deletes old samples. In a folder of its own it never finds those of a server or of Prometheus.
 const AGENT_FOLDER: &str = "narthex-agent";
 
+/// A single process and an agent have this flag of a cluster too.
+const DOWNGRADE_WINDOW: &str = "cluster.downgrade-window";
+
 /// The beginnings of the flags that are about queries, rules or history.
 const SERVER_ONLY: [&str; 14] = [
     "alertmanager.",
@@ -112,7 +115,7 @@ fn only_in_cluster(flag: Arg) -> Arg {
     let name = flag.get_long().unwrap_or_default();
     let is_of_cluster =
         ["cluster.", "grpc.", "compactor.", "wal.retention"].iter().any(|start| name.starts_with(start));
-    if is_of_cluster && !["cluster.control-plane", "compactor.format"].contains(&name) {
+    if is_of_cluster && !["cluster.control-plane", DOWNGRADE_WINDOW, "compactor.format"].contains(&name) {
         flag.requires("control_plane")
     } else {
         flag
@@ -141,6 +144,7 @@ impl AllFlags {
         let given = &self.web.given;
         let without_effect = given.without_effect.iter().map(|flag| flag.name.as_str());
         let names = given.names.iter().map(String::as_str).chain(without_effect);
+        let names = names.filter(|name| *name != DOWNGRADE_WINDOW);
         let refused = names.filter(|name| SERVER_ONLY.iter().any(|start| name.starts_with(start)));
         let mut refused: Vec<String> = refused.map(|name| format!("\"--{name}\"")).collect();
         refused.sort();

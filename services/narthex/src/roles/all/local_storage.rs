@@ -273,6 +273,11 @@ impl LocalStorage {
             tokio::spawn(compactor.run(stopped.clone())),
             tokio::spawn(moved_in.run(self.retention.clone(), stopped.clone())),
             tokio::spawn(self.time.clone().keep(stopped.clone())),
+            tokio::spawn(single::compact_after(
+                self.control_plane.clone(),
+                flags.voter.downgrade_window,
+                stopped.clone(),
+            )),
         ];
         if let Some(keeper) = self.state_keeper.take() {
             self.tasks.push(tokio::spawn(keeper.run(self.compact.clone(), stopped.clone())));
@@ -357,7 +362,7 @@ async fn start_ingester(
         storage: &inputs.flags.storage.path,
         replica: single::replica(inputs.incarnation),
         entry: Arc::new(group),
-        partition_count: single::PARTITION_COUNT,
+        map: control_plane.map(),
         wal_sync: inputs.flags.wal.sync(),
         series_max: inputs.flags.series.series_max(),
         tenants: inputs.access.tenants().clone(),
