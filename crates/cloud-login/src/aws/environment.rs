@@ -101,6 +101,8 @@ impl Environment {
     pub(crate) fn variables(&self, region: Option<&str>) -> StaticEnv {
         let mut envs = self.0.clone();
         let region = self.0.get("AWS_DEFAULT_REGION").map(String::as_str).or(region);
+        // The transport sends requests for STS to a custom endpoint. One in a profile is usually meant for S3 only.
+        envs.insert("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS".to_owned(), "true".to_owned());
         let defaults = [("AWS_ROLE_SESSION_NAME", "narthex"), ("AWS_STS_REGIONAL_ENDPOINTS", "regional")];
         for (name, value) in defaults.into_iter().chain(region.map(|region| ("AWS_REGION", region))) {
             envs.entry(name.to_owned()).or_insert_with(|| value.to_owned());
