@@ -113,5 +113,6 @@ async fn a_directory_held_by_another_process_is_refused_by_name() {
     child.kill().unwrap();
     child.wait().unwrap();
     assert_eq!(error.to_string(), format!("raft directory {} is in use by another process", dir.path().display()));
-    open(dir.path()).await.unwrap();
+    // A process that exits while RocksDB closes crashes.
+    open(dir.path()).await.unwrap().shutdown().await;
 }
