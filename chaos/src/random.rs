@@ -38,6 +38,8 @@ use workload::Workload;
 #[derive(Clone, Debug)]
 pub struct Programs {
     pub narthex: PathBuf,
+    /// An earlier version with the same flags, which every second node runs for the first half of the rounds.
+    pub earlier: Option<PathBuf>,
     /// Whether it has skeletons, Parquet blocks and `retention_by_series`, which came in one version.
     pub is_recent: bool,
     pub has_removal_delay: bool,
@@ -49,12 +51,14 @@ pub struct Programs {
 
 impl Programs {
     /// Finds the other programs as the end-to-end tests do.
-    pub fn find(narthex: &Path) -> Result<Programs> {
+    pub fn find(narthex: &Path, earlier: Option<&Path>) -> Result<Programs> {
         let peer = |name| harness::peer::find(name)?.with_context(|| format!("{name} is missing: run tools/peers.sh"));
-        let narthex = narthex.canonicalize().with_context(|| format!("find {}", narthex.display()))?;
+        let absolute = |path: &Path| path.canonicalize().with_context(|| format!("find {}", path.display()));
+        let narthex = absolute(narthex)?;
         let help = bucket::output(rig::process::command(&narthex).args(["compactor", "--help"]))?;
         Ok(Programs {
             narthex,
+            earlier: earlier.map(absolute).transpose()?,
             is_recent: help.contains("--compactor.format"),
             has_removal_delay: help.contains("--storage.removal-delay"),
             prometheus: peer("PROMETHEUS")?,
@@ -112,6 +116,9 @@ impl Run {
 
         let mut nemesis = Nemesis::new(self, &mut nodes, &surroundings, recorder);
         for (number, steps) in self.rounds.iter().enumerate() {
+            if self.programs.earlier.is_some() && number == self.rounds.len() / 2 {
+                nemesis.upgrade().context("the upgrade")?;
+            }
             config::narrow_window(&self.folder, &surroundings, number)?;
             nemesis.reload_tenants(number)?;
             nemesis.perform(number, steps).with_context(|| format!("round {}", number + 1))?;

@@ -49,6 +49,9 @@ struct Arguments {
     /// The program under test; otherwise `narthex` beside this program.
     #[arg(long)]
     program: Option<PathBuf>,
+    /// An earlier `narthex`, which every second node runs until the middle of the run. Then these nodes are upgraded.
+    #[arg(long, value_name = "PROGRAM")]
+    earlier: Option<PathBuf>,
     /// Folder for data and logs. Each seed has a folder in it, which is emptied first, and kept if the run fails.
     #[arg(long)]
     work: Option<PathBuf>,
@@ -71,7 +74,8 @@ fn main() -> Result<ExitCode> {
         print!("{violations}");
         return Ok(if violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE });
     }
-    let programs = Programs::find(&arguments.program.clone().map_or_else(|| built_binary("narthex"), Ok)?)?;
+    let program = arguments.program.clone().map_or_else(|| built_binary("narthex"), Ok)?;
+    let programs = Programs::find(&program, arguments.earlier.as_deref())?;
     let work = match &arguments.work {
         Some(work) => std::path::absolute(work)?,
         None => machine::cache_folder()?.join("narthex-chaos"),

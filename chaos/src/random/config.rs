@@ -29,7 +29,7 @@ pub(super) fn flags(role: Role) -> Vec<String> {
     let flags = match role {
         Role::Ruler => format!(
             "--config.file=prometheus.yml {reload} --cluster.replace-after=15s --cluster.move-after=5s \
-             --rules.alert.resend-delay={RESEND_DELAY_MS}ms"
+             --cluster.downgrade-window=0s --rules.alert.resend-delay={RESEND_DELAY_MS}ms"
         ),
         Role::Store => String::new(),
         Role::Compactor => {

@@ -61,6 +61,12 @@ impl<'a, 'run> Nemesis<'a, 'run> {
         self.nodes.reload_tenants(&file(&self.run.programs))
     }
 
+    pub(super) fn upgrade(&mut self) -> Result<()> {
+        self.log("upgrade the nodes of the earlier program")?;
+        self.nodes.upgrade()?;
+        self.log("the new features are enabled")
+    }
+
     pub(super) fn perform(&mut self, round: usize, steps: &[Step]) -> Result<()> {
         self.nodes.wait_for("the groups", |nodes| nodes.groups().map(|groups| self.groups = groups).map(|()| true))?;
         // A fault that comes alone may need a cluster in which all else works.

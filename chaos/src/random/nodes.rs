@@ -1,13 +1,14 @@
 //! The processes of the cluster, and their supervisor, which starts again what has ended.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use e2e::features;
 use harness::{Client, now_ms};
 use rig::cluster::metric_values;
 use rig::node::{Node, control_plane_flag, zone_in_turn, zone_of_host};
@@ -18,7 +19,7 @@ use super::check::answers::{CACHE_HITS, REMOTE_TASKS, SUMMARY_HITS};
 use super::check::overload::REJECTED_SAMPLES;
 use super::check::sending::FAILED_SAMPLES;
 use super::formats::Format;
-use super::history::{ALL_ROLES, Exit, Readiness, Recorder};
+use super::history::{ALL_ROLES, Exit, Fault, Readiness, Recorder};
 use super::schedule::{Kind, Role};
 use super::surroundings::Surroundings;
 use super::workload::Fronts;
@@ -59,6 +60,8 @@ struct Member {
     state: State,
     start_after_ms: i64,
     is_drained: bool,
+    /// The earlier program, until the node is upgraded.
+    earlier: Option<PathBuf>,
 }
 
 pub(super) struct Nodes<'a> {
@@ -69,6 +72,8 @@ pub(super) struct Nodes<'a> {
     nodes: BTreeMap<String, Member>,
     /// Among nodes with all roles: those that have a vote.
     voters: Vec<String>,
+    /// For every second node that is added from now on.
+    earlier: Option<PathBuf>,
     /// For compactors that start from now on. `None` if the program has no such flag.
     pub(super) format: Option<Format>,
 }
@@ -87,7 +92,9 @@ impl<'a> Nodes<'a> {
         }
         let format = run.programs.is_recent.then_some(Format::Parquet);
         let owners = surroundings.owners.clone();
-        let mut nodes = Nodes { run, host, recorder, owners, nodes: BTreeMap::new(), voters: Vec::new(), format };
+        let earlier = run.programs.earlier.clone();
+        let mut nodes =
+            Nodes { run, host, recorder, owners, nodes: BTreeMap::new(), voters: Vec::new(), earlier, format };
         if let Some(count) = run.equal_nodes {
             for _ in 0..count {
                 nodes.add(Role::Ingester, String::new(), &[])?;
@@ -142,7 +149,9 @@ impl<'a> Nodes<'a> {
             flags,
         };
         let state = State::On;
-        let node = Member { role, description, proxy, process: None, state, start_after_ms: 0, is_drained: false };
+        let earlier = self.earlier.clone().filter(|_| self.nodes.len().is_multiple_of(2));
+        let node =
+            Member { role, description, proxy, process: None, state, start_after_ms: 0, is_drained: false, earlier };
         self.nodes.insert(name.clone(), node);
         self.shift_clock(&name, 0)?;
         Ok(name)
@@ -245,7 +254,8 @@ impl<'a> Nodes<'a> {
         // Other roles may get the cluster map from ingesters.
         let seeds: &[Role] =
             if is_equal || node.role == Role::Ruler { &[Role::Ruler] } else { &[Role::Ruler, Role::Ingester] };
-        command.arg(&self.run.programs.narthex).args(node.description.arguments(&self.control_plane(seeds)));
+        let program = node.earlier.as_ref().unwrap_or(&self.run.programs.narthex);
+        command.arg(program).args(node.description.arguments(&self.control_plane(seeds)));
         command.args(self.format.filter(|_| is_equal || node.role == Role::Compactor).map(Format::flag));
         let process = Process::start(command, &self.run.folder.join(format!("{name}.log")))?;
         self.owners.set(name, process.id());
@@ -296,16 +306,40 @@ impl Nodes<'_> {
     /// A compactor has a round every minute, and one when it starts. Nodes with all roles restart one after the other.
     pub(super) fn restart_compactors(&mut self) -> Result<()> {
         for name in self.names(Role::Compactor) {
-            let began_ms = now_ms();
-            self.stop(&name)?;
-            self.switch_on(&name);
             if self.run.equal_nodes.is_some() {
-                self.recorder.lock().pair.restarts_ms.push((began_ms, now_ms()));
-                self.wait_for("a restart", |nodes| Ok(nodes.nodes[&name].state == State::On))?;
-                self.wait_until_recovered()?;
+                self.restart(&name)?;
+            } else {
+                self.stop(&name)?;
+                self.switch_on(&name);
             }
         }
         Ok(())
+    }
+
+    /// Restarts the nodes of the earlier program with the new one, and waits for the features of that.
+    pub(super) fn upgrade(&mut self) -> Result<()> {
+        ensure!(!self.pending_features()?.is_empty(), "the earlier program has all features");
+        self.earlier = None;
+        for name in Vec::from_iter(self.nodes.keys().cloned()) {
+            let node = self.node(&name);
+            if node.earlier.take().is_some() && node.state != State::Lost {
+                let began_ms = now_ms();
+                self.restart(&name)?;
+                let fault =
+                    Fault { kind: Kind::Stop, nodes: vec![name], peers: Vec::new(), began_ms, ended_ms: now_ms() };
+                self.recorder.lock().faults.push(fault);
+            }
+        }
+        self.wait_for("the new features", |nodes| Ok(nodes.pending_features()?.is_empty()))
+    }
+
+    fn restart(&mut self, name: &str) -> Result<()> {
+        let began_ms = now_ms();
+        self.stop(name)?;
+        self.switch_on(name);
+        self.recorder.lock().pair.restarts_ms.push((began_ms, now_ms()));
+        self.wait_for("a restart", |nodes| Ok(nodes.nodes[name].state == State::On))?;
+        self.wait_until_recovered()
     }
 
     pub(super) fn signal(&self, name: &str, signal: Signal) -> Result<()> {
@@ -439,6 +473,16 @@ impl Nodes<'_> {
         let ask = |name: &String| rig::api::get(&mut self.client(name), "/api/v1/status/cluster");
         let answers = self.names(Role::Querier).iter().map(ask).collect::<Result<Vec<_>>>()?;
         answers.into_iter().max_by_key(|status| status["version"].as_u64()).context("no querier")
+    }
+
+    /// The features of the new program that a cluster enables by itself, and has not yet.
+    fn pending_features(&self) -> Result<Vec<String>> {
+        let mut pending = BTreeSet::new();
+        for name in self.names(Role::Querier) {
+            let status = rig::api::get(&mut self.client(&name), "/api/v1/status/cluster")?;
+            pending.extend(features::listed(&status).difference(&features::enabled(&status)).cloned());
+        }
+        Ok(pending.into_iter().filter(|feature| !features::ON_REQUEST.contains(&feature.as_str())).collect())
     }
 
     /// Whether a feature is enabled in the map of each node from which others get theirs.
