@@ -269,6 +269,45 @@ fn check_way_back(released: &Released) -> Result<()> {
 }
 
 #[test]
+fn after_the_downgrade_window_a_released_version_refuses_the_directory_and_harms_nothing() -> Result<()> {
+    const NO_WAY_BACK: &str = "earlier versions cannot open this directory any more";
+    let Some(released) = released::newest()? else { return Ok(()) };
+    let folder = tempfile::tempdir()?;
+    let now = now_ms();
+    let current = Setup::narthex(folder.path())?;
+    let earlier = current.clone().run_by(&released.unpack_program(folder.path())?);
+    let push = |server: &mut Server, when: &str| {
+        write::push(&mut server.client, &[Series::new("orders", &[("when", when)]).with_sample(now, 1.0)])
+    };
+    let mut server = earlier.start()?;
+    push(&mut server, "before")?;
+    server.stop()?;
+
+    let mut server = current.clone().with_flag("--cluster.downgrade-window=1s").start()?;
+    push(&mut server, "meanwhile")?;
+    wait::until("the window has passed", PATIENCE, || Ok(server.process.log().contains(NO_WAY_BACK).then_some(())))?;
+    push(&mut server, "after")?;
+    server.kill()?;
+
+    let mut refused = earlier.launch()?;
+    ensure!(!refused.exit(PATIENCE)?.success(), "{}", refused.log_tail());
+    let mut server = current.start()?;
+    ensure!(server.number("count(orders)", now)? == 3.0);
+    server.stop()
+}
+
+#[test]
+fn a_new_directory_has_no_downgrade_window() -> Result<()> {
+    let Some(released) = released::newest()? else { return Ok(()) };
+    let folder = tempfile::tempdir()?;
+    let current = Setup::narthex(folder.path())?;
+    current.start()?.stop()?;
+    let mut refused = current.run_by(&released.unpack_program(folder.path())?).launch()?;
+    ensure!(!refused.exit(PATIENCE)?.success(), "{}", refused.log_tail());
+    Ok(())
+}
+
+#[test]
 fn a_released_node_joins_only_if_it_can_read_messages_of_the_others() -> Result<()> {
     for released in released::all()? {
         let folder = tempfile::tempdir()?;

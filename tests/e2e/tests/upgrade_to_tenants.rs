@@ -110,13 +110,15 @@ fn while_tenants_are_off_the_header_is_ignored_and_a_released_version_takes_the_
     let setup = Setup::narthex(folder.path())?.with_flag("--web.enable-rules-api");
     let address = setup.address();
     let tenant = Some("team-a");
-    let server = setup.clone().with_flag(&tenants_flag(folder.path(), false)?).start()?;
+    let earlier = setup.clone().run_by(&released.unpack_program(folder.path())?);
+    earlier.start()?.stop()?;
+    let server = setup.with_flag(&tenants_flag(folder.path(), false)?).start()?;
     until_pushed(&address, tenant, "orders")?;
     let group = b"name: kept\nrules: [{alert: Never, expr: vector(0) > 1}]\n";
     send(&address, tenant, "POST", "/config/v1/rules/shop", group)?.success("store a rule group")?;
     server.stop()?;
 
-    let server = setup.run_by(&released.unpack_program(folder.path())?).start()?;
+    let server = earlier.start()?;
     check_metrics(&address, None, &["orders"])?;
     send(&address, None, "GET", "/config/v1/rules/shop/kept", &[])?.success("read the rule group")?;
     server.stop()
