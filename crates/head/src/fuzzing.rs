@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use batch::{Batch, BatchBuilder, BatchHeader};
-use disk::{Disk, SimDisk};
+use disk::{Disk, File, SimDisk};
 use model::{DurationMs, PartitionId, SeriesId, TenantId, TimeRange, TimestampMs};
 use storage::{ChunkEncoding, LabelQuery, SelectRequest, Shard, WantedLabels, WantedSamples};
 
@@ -13,13 +13,13 @@ use crate::Error;
 use crate::chunk_files::{ChunkFiles, SealedChunk};
 use crate::head::{Head, Limits};
 use crate::select::Order;
-use crate::snapshot;
+use crate::snapshot::{self, SnapshotFormat};
 
 const LIMITS: Limits = Limits { partition_count: 4, exemplars_max: 8, metadata_families_max: 8 };
 const ALL: TimeRange = TimeRange { mint: TimestampMs::MIN, maxt: TimestampMs::MAX };
 
 /// Fuzzes a snapshot, as it is and with valid checksums. If it loads, the head must answer queries, accept samples,
-/// and be the same after another snapshot.
+/// and be the same after another snapshot of either format.
 pub fn fuzz_snapshot(bytes: &[u8]) {
     load(bytes);
     load(&snapshot::with_valid_checksums(bytes.to_vec()));
@@ -45,12 +45,25 @@ fn load(bytes: &[u8]) {
     }
     let appended = everything(&head);
     assert_eq!(appended.len(), results.len());
-    head.write_snapshot(0, Vec::new).expect("the disk works");
-    let (again, recovered) = open(&disk, folder);
-    assert_eq!(recovered.damaged.iter().filter(|d| !d.contains("00000007")).count(), 0, "{:?}", recovered.damaged);
-    assert_eq!(everything(&again), appended, "a snapshot has the same content as the head");
-    again.collect_garbage(TimestampMs(1));
-    everything(&again);
+    // A plain snapshot may join the indexes of a tenant, which moves a series that is in a foreign partition.
+    let is_divided_by_id = head.all_series().iter().all(|(_, p, id)| id.partition(LIMITS.partition_count) == *p);
+    for format in [SnapshotFormat::Plain, SnapshotFormat::Compact] {
+        if format == SnapshotFormat::Plain && !is_divided_by_id {
+            continue;
+        }
+        head.write_snapshot(format, 0, Vec::new).expect("the disk works");
+        let (again, recovered) = open(&disk, folder);
+        assert_eq!(recovered.damaged, [] as [String; 0]);
+        assert_eq!(everything(&again), appended, "a snapshot has the same content as the head");
+        assert_eq!(again.size(), head.size());
+        again.collect_garbage(TimestampMs(1));
+        everything(&again);
+    }
+}
+
+/// The bytes of a valid snapshot without compression, which would hide its fields from a fuzzer.
+pub fn decompressed_snapshot(file: &dyn File) -> Vec<u8> {
+    snapshot::decompressed(file)
 }
 
 fn put(disk: &SimDisk, path: &str, bytes: &[u8]) {

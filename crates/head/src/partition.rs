@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use batch::FloatColumn;
 use hashbrown::HashTable;
+use hashbrown::hash_table::Entry;
 use model::{DurationMs, Matcher, PackedLabels, SampleValue, SeriesId, TimeRange, TimestampMs};
 
 use crate::Error;
@@ -166,6 +167,30 @@ impl Partition {
                 true
             }
         }
+    }
+
+    /// Joins what a snapshot has of the same series. `None` if two of them have the same id.
+    pub(crate) fn restore(
+        ids: Vec<SeriesId>,
+        next: Vec<SeriesRef>,
+        postings: Postings,
+        series: Vec<MemSeries>,
+        open_chunks: OpenChunks,
+    ) -> Option<Partition> {
+        let mut by_id = HashTable::with_capacity(ids.len());
+        for (r, id) in (0..).zip(&ids) {
+            let id_of = |r: &SeriesRef| ids[*r as usize];
+            let Entry::Vacant(entry) = by_id.entry(hash(*id), |r| id_of(r) == *id, |r| hash(id_of(r))) else {
+                return None;
+            };
+            entry.insert(r);
+        }
+        Some(Partition { by_id, ids, series, open_chunks, next, postings, ..Partition::default() })
+    }
+
+    /// For each series, the one that is expected after it.
+    pub(crate) fn next(&self) -> &[SeriesRef] {
+        &self.next
     }
 
     /// Makes room for exactly this many more series.

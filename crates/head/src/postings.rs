@@ -57,6 +57,55 @@ pub(crate) struct Postings {
 }
 
 impl Postings {
+    /// Builds the index of series whose labels are symbols already. `series_ends` ascend to the end of
+    /// `series_symbols`. `None` if a symbol is unknown or unused, or the names of a series do not ascend.
+    pub(crate) fn restore(symbols: Symbols, series_symbols: Vec<Symbol>, series_ends: Vec<usize>) -> Option<Postings> {
+        let mut lengths = vec![0; symbols.len()];
+        for symbol in &series_symbols {
+            *lengths.get_mut(*symbol as usize)? += 1;
+        }
+        let mut index = Postings { symbols, series_symbols, series_ends, ..Postings::default() };
+        index.lists.reserve_exact(lengths.len());
+        index.name_of.reserve_exact(lengths.len());
+        for (symbol, length) in (0..).zip(lengths) {
+            let list = match length {
+                0 => return None,
+                1 => List::One([0]),
+                _ => List::Many(Vec::with_capacity(length)),
+            };
+            index.add_symbol(symbol, list);
+        }
+        let ranks = index.name_ranks();
+        for r in (0..).take(index.series_ends.len()) {
+            let mut rank_before = 0;
+            for symbol in part(&index.series_symbols, &index.series_ends, r) {
+                let rank = ranks[*symbol as usize];
+                if rank <= rank_before {
+                    return None;
+                }
+                rank_before = rank;
+                match &mut index.lists[*symbol as usize] {
+                    List::One(one) => *one = [r],
+                    List::Many(many) => many.push(r),
+                }
+            }
+        }
+        Some(index)
+    }
+
+    /// For each symbol, the place of its name among the sorted names, from 1.
+    fn name_ranks(&self) -> Vec<u32> {
+        let mut names: Vec<_> = self.names.iter().collect();
+        names.sort_unstable_by_key(|(name, _)| *name);
+        let mut ranks = vec![0; self.symbols.len()];
+        for (rank, (_, symbols)) in (1..).zip(names) {
+            for symbol in symbols {
+                ranks[*symbol as usize] = rank;
+            }
+        }
+        ranks
+    }
+
     /// Adds a series, which gets the next number.
     pub(crate) fn add(&mut self, labels: PackedLabels<'_>) -> SeriesRef {
         let r = SeriesRef::try_from(self.series_ends.len()).expect("fewer than 2^32 series in a partition");
@@ -68,7 +117,7 @@ impl Postings {
             let symbol = same.unwrap_or_else(|| self.symbols.intern(label));
             match self.lists.get_mut(symbol as usize) {
                 Some(list) => list.push(r),
-                None => self.add_symbol(symbol, r),
+                None => self.add_symbol(symbol, List::One([r])),
             }
             reserve_eighth(&mut self.series_symbols, 1);
             self.series_symbols.push(symbol);
@@ -78,9 +127,9 @@ impl Postings {
         r
     }
 
-    fn add_symbol(&mut self, symbol: Symbol, first: SeriesRef) {
+    fn add_symbol(&mut self, symbol: Symbol, list: List) {
         reserve_eighth(&mut self.lists, 1);
-        self.lists.push(List::One([first]));
+        self.lists.push(list);
         let name = self.symbols.label(symbol).name;
         reserve_eighth(&mut self.name_of, 1);
         match self.names.get_mut(name) {
@@ -97,6 +146,16 @@ impl Postings {
 
     pub(crate) fn symbols(&self) -> &Symbols {
         &self.symbols
+    }
+
+    /// The labels of all series, one series after the other.
+    pub(crate) fn series_symbols(&self) -> &[Symbol] {
+        &self.series_symbols
+    }
+
+    /// The symbol that stands for the name of a label.
+    pub(crate) fn name_of(&self, symbol: Symbol) -> Symbol {
+        self.name_of[symbol as usize]
     }
 
     /// The labels of a series, in the order of their names.

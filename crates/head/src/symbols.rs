@@ -4,6 +4,7 @@
 
 use std::hash::BuildHasher;
 
+use chunkenc::cursor::Cursor;
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 use model::{Label, LabelsWriter, PackedLabels};
@@ -21,6 +22,32 @@ pub(crate) struct Symbols {
 }
 
 impl Symbols {
+    /// The reverse of [`Symbols::all_bytes`]. `None` unless `bytes` are `count` valid and distinct labels.
+    pub(crate) fn restore(count: usize, bytes: &[u8]) -> Option<Symbols> {
+        // A label takes at least four bytes.
+        let room = count.min(bytes.len() / 4);
+        let mut symbols = Symbols {
+            bytes: Vec::with_capacity(bytes.len()),
+            ends: Vec::with_capacity(room),
+            by_bytes: HashTable::with_capacity(room),
+        };
+        let mut cursor = Cursor::new(bytes);
+        for number in 0..count {
+            let start = cursor.rest;
+            cursor.text().and_then(|_name| cursor.text())?;
+            let label = PackedLabels::check(&start[..start.len() - cursor.rest.len()])?;
+            if symbols.intern(label) as usize != number {
+                return None;
+            }
+        }
+        cursor.rest.is_empty().then_some(symbols)
+    }
+
+    /// The packed labels, in the order of their symbols.
+    pub(crate) fn all_bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.ends.len()
     }

@@ -1,3 +1,4 @@
+mod formats;
 mod histograms;
 mod snapshots;
 mod tenants;
@@ -15,6 +16,7 @@ use model::{Labels, Matcher, SeriesId, TenantId, TimeRange, TimestampMs, join_va
 use proptest::prelude::*;
 use storage::{LabelQuery, SelectRequest, Shard, WantedLabels, WantedSamples};
 
+use crate::SnapshotFormat::{self, Compact, Plain};
 use crate::{Head, Limits, Order};
 
 const HEADER: BatchHeader = BatchHeader { group: 1, generation: 1, writer: 1, seq: 1 };
@@ -215,13 +217,23 @@ fn series_without_samples_are_removed_by_the_second_collection() {
 
 #[test]
 fn damaged_snapshots_are_skipped() {
+    check_damage(Plain, Plain);
+    check_damage(Plain, Compact);
+    check_damage(Compact, Compact);
+}
+
+fn check_damage(older: SnapshotFormat, newer: SnapshotFormat) {
     let disk = SimDisk::new();
     let (head, _) = open(&disk);
     let l = labels("up", 1);
     apply(&head, 1, &batch_of(&[(&l, 1000, 1.0)]));
-    head.write_snapshot(0, || b"one".to_vec()).unwrap();
+    head.write_snapshot(older, 0, || b"one".to_vec()).unwrap();
     apply(&head, 2, &batch_of(&[(&l, 2000, 2.0)]));
-    assert_eq!(head.write_snapshot(0, || b"two".to_vec()).unwrap(), 1, "the log is needed from the older one on");
+    assert_eq!(
+        head.write_snapshot(newer, 0, || b"two".to_vec()).unwrap(),
+        1,
+        "the log is needed from the older one on"
+    );
     let newest = Path::new("/data/chunks/snapshots").join(format!("{:020}", 2));
     use disk::Disk;
     let file = disk.open(&newest).unwrap();
@@ -271,7 +283,7 @@ fn label_values_leave_out_series_that_ended_before_the_range() {
 #[derive(Clone, Debug)]
 enum Step {
     Append(Vec<(u32, i64, u8)>),
-    Snapshot,
+    Snapshot(SnapshotFormat),
     /// Simulates power loss. The log, here a list of batches, restores what the snapshot lacks.
     Restart,
 }
@@ -280,7 +292,7 @@ fn step() -> impl Strategy<Value = Step> {
     let sample = (0u32..4, prop_oneof![0i64..40, 100i64..140, 0i64..100_000], 0u8..4);
     prop_oneof![
         8 => proptest::collection::vec(sample, 1..40).prop_map(Step::Append),
-        1 => Just(Step::Snapshot),
+        1 => prop_oneof![Just(Plain), Just(Compact)].prop_map(Step::Snapshot),
         1 => Just(Step::Restart),
     ]
 }
@@ -313,8 +325,8 @@ proptest! {
                         samples.insert(t, joined.to_bits());
                     }
                 }
-                Step::Snapshot => {
-                    head.write_snapshot(0, Vec::new).unwrap();
+                Step::Snapshot(format) => {
+                    head.write_snapshot(*format, 0, Vec::new).unwrap();
                 }
                 Step::Restart => {
                     now = now.after_power_loss();
@@ -392,7 +404,7 @@ fn series_share_their_labels_also_after_a_restart_and_a_collection() {
     let samples: Vec<_> = (0..).zip(&series).map(|(n, labels)| (labels, if n < 1000 { 2 } else { 1 }, 1.0)).collect();
     apply(&head, 1, &batch_of(&samples));
     assert!(stored_labels(&head) <= 16 * 200, "{}", stored_labels(&head));
-    head.write_snapshot(7, Vec::new).unwrap();
+    head.write_snapshot(Compact, 7, Vec::new).unwrap();
     let (after, recovered) = Head::open(Arc::new(disk.clone()), Path::new("/data"), Limits::default()).unwrap();
     assert_eq!((stored_labels(&after), after.size(), recovered.covered), (stored_labels(&head), head.size(), 7));
     assert_eq!([(); 2].map(|()| after.collect_garbage(TimestampMs(2))), [0, 9000]);

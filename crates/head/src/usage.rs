@@ -16,6 +16,8 @@ use model::{Labels, METRIC_NAME, Matcher, PackedLabels, PartitionId, SeriesId, T
 use crate::Head;
 use crate::condition::Condition;
 use crate::partition::Partition;
+use crate::postings::SeriesRef;
+use crate::tenant::Index;
 
 /// A series without its labels: its entries in the partition, a full open chunk, references to six hours of sealed
 /// chunks, and its id in a writer.
@@ -31,7 +33,11 @@ pub struct Size {
 impl Size {
     /// Labels count twice, which covers a series that shares none of them: each has its entries in the index.
     pub fn of_series(packed_labels: &[u8]) -> Size {
-        Size { series: 1, bytes: SERIES_BYTES + 2 * packed_labels.len() as u64 }
+        Size::with_label_bytes(packed_labels.len())
+    }
+
+    fn with_label_bytes(bytes: usize) -> Size {
+        Size { series: 1, bytes: SERIES_BYTES + 2 * bytes as u64 }
     }
 }
 
@@ -106,13 +112,43 @@ impl Usage {
         let size = Size::of_series(labels.as_bytes());
         self.total += size;
         self.count(partition.0 as usize, 1);
-        self.add_by_key(labels);
+        self.add_by_key(labels, size);
     }
 
-    fn add_by_key(&mut self, labels: PackedLabels<'_>) {
+    /// Like [`Usage::add`] for each series, but reads the text of labels only once for each job and metric.
+    pub(crate) fn add_index(&mut self, index: &Index<'_>) {
+        let postings = index.postings();
+        let job_name = postings.find_name("job");
+        let metric_name = postings.find_name(METRIC_NAME);
+        // One series of each job and metric, and the size of all.
+        let mut groups: HashMap<_, (SeriesRef, Size), FixedState> = HashMap::default();
+        for (r, id) in (0..).zip(index.ids()) {
+            let mut job = None;
+            let mut metric = None;
+            let mut label_bytes = 0;
+            for symbol in postings.symbols_of(r) {
+                label_bytes += postings.symbols().bytes(*symbol).len();
+                let name = Some(postings.name_of(*symbol));
+                if name == job_name {
+                    job = Some(*symbol);
+                } else if name == metric_name {
+                    metric = Some(*symbol);
+                }
+            }
+            groups.entry((job, metric)).or_insert((r, Size::default())).1 += Size::with_label_bytes(label_bytes);
+            self.count(index.scope.partition_of(*id).0 as usize, 1);
+        }
+        let mut buffer = Vec::new();
+        for (r, size) in groups.into_values() {
+            self.total += size;
+            self.add_by_key(postings.pack(r, &mut buffer), size);
+        }
+    }
+
+    fn add_by_key(&mut self, labels: PackedLabels<'_>, size: Size) {
         let Some(by_key) = &mut self.by_key else { return };
         for key in UsageKey::of_job_and_metric(labels) {
-            *by_key.entry(key).or_default() += Size::of_series(labels.as_bytes());
+            *by_key.entry(key).or_default() += size;
         }
     }
 
@@ -121,7 +157,10 @@ impl Usage {
         if self.by_key.is_none() {
             self.by_key = Some(HashMap::default());
             let mut buffer = Vec::new();
-            (0..).zip(all.ids()).for_each(|(r, _)| self.add_by_key(all.postings().pack(r, &mut buffer)));
+            for r in (0..).take(all.ids().len()) {
+                let labels = all.postings().pack(r, &mut buffer);
+                self.add_by_key(labels, Size::of_series(labels.as_bytes()));
+            }
         }
     }
 

@@ -47,8 +47,8 @@ pub struct Config {
     pub partition_count: u32,
     /// Maximum number of exemplars per tenant.
     pub exemplars_max: usize,
-    /// A snapshot is due after this many bytes of log, which a restart has to replay. A snapshot of 200,000 series is
-    /// half as large as the default.
+    /// A snapshot is due after this many bytes of decoded log, which a restart has to replay. A plain snapshot of
+    /// 200,000 series is half as large as the default. Compact snapshots wait for four times as many.
     pub snapshot_after_bytes: usize,
     /// Maximum size of the log, which is kept for snapshots and for peers that have not pulled all of it. Further
     /// batches are rejected, and writers retry them.

@@ -54,7 +54,10 @@ pub fn fuzz_replay(bytes: &[u8]) {
     assert_eq!((opened.recovery.records, opened.recovery.last), (records, records));
     let state = opened.core.durable().clone();
     let tenants = opened.head.tenants();
-    opened.head.write_snapshot(0, || records::encode_state(&state)).expect("the disk works");
+    opened
+        .head
+        .write_snapshot(head::SnapshotFormat::Compact, 0, || records::encode_state(&state))
+        .expect("the disk works");
     drop(opened);
     let Some(again) = open() else { return };
     assert_eq!(again.recovery.damaged_snapshots, [] as [String; 0]);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use batch::Batch;
 use cluster::{ClosedRanges, ClusterMap, DecodeError, GroupId, Replica as ReplicaId};
-use head::Head;
+use head::{Head, SnapshotFormat};
 use limits::Purpose;
 use model::{DurationMs, TimeRange, TimestampMs};
 use parking_lot::{Condvar, Mutex, RwLock};
@@ -18,7 +18,7 @@ use storage::chain;
 use tokio::sync::{oneshot, watch};
 
 use crate::bodies::Bodies;
-use crate::config::{Clock, Config, Window};
+use crate::config::{Clock, Config, IsCompact, Window};
 use crate::copy::CopyStatus;
 use crate::group::{Core, Group, InFlight, Waiter};
 use crate::outages::Outages;
@@ -38,6 +38,10 @@ const SNAPSHOT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A snapshot that is written because of the time is at most this many times the log since the last one.
 const TIMED_SNAPSHOT_PER_LOG: u64 = 4;
+
+/// Compact snapshots wait this many times as long. With a compact log they would otherwise be a third of all writes to
+/// the disk.
+const COMPACT_INTERVAL_FACTOR: u32 = 4;
 
 /// Longer than a batch takes from its acceptance to its acknowledgement.
 const ARRIVAL_TIME: DurationMs = DurationMs::mins(1);
@@ -110,6 +114,7 @@ pub struct Ingester {
     pub(crate) uploading: WaitTimer,
     recovery: Recovery,
     snapshot_after_bytes: usize,
+    is_compact: IsCompact,
     conflicts: AtomicU64,
     pub(crate) failed_snapshots: AtomicU64,
     /// Held while a snapshot is written, so that there is one at a time.
@@ -173,7 +178,7 @@ impl Ingester {
             changes: crate::changes::Changes::new(),
             wake: Condvar::new(),
             in_flight: config.memory.budget(Purpose::Batches),
-            logged_bytes: AtomicUsize::new(0),
+            logged_bytes: AtomicUsize::new(opened.recovery.replayed_bytes),
             snapshot_position: Mutex::new(0),
             unapplied: AtomicUsize::new(0),
             applied: AtomicU64::new(0),
@@ -214,6 +219,7 @@ impl Ingester {
             uploading: WaitTimer::default(),
             recovery: opened.recovery,
             snapshot_after_bytes: config.snapshot_after_bytes,
+            is_compact: config.is_compact,
             conflicts: AtomicU64::new(0),
             failed_snapshots: AtomicU64::new(0),
             snapshot: Mutex::default(),
@@ -376,14 +382,19 @@ impl Ingester {
         self.pipeline.write().stop();
     }
 
-    /// Whether the log has grown by the size of the last snapshot. So snapshots cost no more than the log, and a
-    /// restart reads no more log than snapshot. Any growth is enough while a full log waits for snapshots.
+    /// Whether the decoded log has grown by the size of the last snapshot. So a restart of a large head spends about as
+    /// long on the log as on the snapshot. Any growth is enough while a full log waits for snapshots.
     pub fn snapshot_is_due(&self) -> bool {
         let logged = self.shared.logged_bytes.load(Ordering::Relaxed);
+        let least = (self.snapshot_after_bytes as u64).saturating_mul(self.interval_factor().into());
         // The log has to hold two intervals, and what arrives while a snapshot is written.
-        let proportional = self.shared.head.snapshot_bytes().min(self.shared.log_bytes_max / 4);
+        let proportional = self.shared.head.snapshot_bytes().max(least).min(self.shared.log_bytes_max / 4);
         let has_grown = logged >= self.snapshot_after_bytes && logged as u64 >= proportional;
         has_grown || (logged > 0 && self.log_waits_for_snapshots())
+    }
+
+    fn interval_factor(&self) -> u32 {
+        if (self.is_compact)() { COMPACT_INTERVAL_FACTOR } else { 1 }
     }
 
     fn is_log_full(&self) -> bool {
@@ -426,7 +437,8 @@ impl Ingester {
         // The state may be newer than the samples. A restart replays the log from the samples' position, and an older
         // record never sets the state back.
         let durable = || records::encode_state(self.shared.lock().core.durable());
-        let older = self.shared.head.write_snapshot(covered, durable)?;
+        let format = if (self.is_compact)() { SnapshotFormat::Compact } else { SnapshotFormat::Plain };
+        let older = self.shared.head.write_snapshot(format, covered, durable)?;
         self.shared.logged_bytes.fetch_sub(logged, Ordering::Relaxed);
         *self.shared.snapshot_position.lock() = older;
         self.shared.request_truncation();
@@ -602,7 +614,7 @@ impl Ingester {
                 () = tokio::time::sleep(pause) => {}
                 _ = stop.wait_for(|stopped| *stopped) => return,
             }
-            let timed = last.elapsed() >= interval && self.snapshot_is_useful();
+            let timed = last.elapsed() >= interval * self.interval_factor() && self.snapshot_is_useful();
             if !timed && !self.snapshot_is_due() {
                 continue;
             }

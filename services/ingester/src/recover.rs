@@ -35,6 +35,8 @@ const QUEUED_BYTES_MAX: usize = 2 * batch::BATCH_BYTES_MAX;
 pub struct Recovery {
     /// Number of records read from the log.
     pub records: u64,
+    /// Decoded size of the batches after the snapshot.
+    pub replayed_bytes: usize,
     /// Position of the loaded snapshot.
     pub snapshot: u64,
     /// Position of the last record in the log.
@@ -282,6 +284,7 @@ impl Replayer<'_> {
         if position <= self.snapshot {
             return;
         }
+        self.recovery.replayed_bytes += batch.bytes().len();
         self.head.note_bounds(&batch);
         let state = self.core.state().filter(|s| batch.time_bounds().is_some_and(|(mint, _)| mint < s.sealed_before.0));
         let state = state.map(|state| Arc::new(state.clone()));

@@ -15,7 +15,7 @@ use tracing::{error, info, warn};
 use crate::series_limits::warn_while_replaying;
 use crate::{Config, Ingester, OpenError, ReplayProgress, Sync, metrics};
 
-/// The time after which a head snapshot is written although the log is short.
+/// The time after which a head snapshot is written although the log is short. Compact snapshots wait four times as long.
 pub const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(15 * 60);
 
 /// What a process decides about its ingester.

@@ -8,6 +8,7 @@ mod histograms;
 mod log_reader;
 mod owners;
 mod series_limits;
+mod snapshots;
 mod tenant_limits;
 mod test_group;
 mod waiting;

@@ -571,7 +571,7 @@ fn heads() -> anyhow::Result<()> {
         let (mut head, _) = open()?;
         for (position, bytes) in (1..).zip(&batches) {
             if name == "lost_chunk_file" && position == 3 {
-                head.write_snapshot(0, Vec::new)?;
+                head.write_snapshot(head::SnapshotFormat::Plain, 0, Vec::new)?;
                 (head, _) = open()?;
             }
             let batch = Batch::parse(bytes.clone().into())?;
@@ -581,8 +581,12 @@ fn heads() -> anyhow::Result<()> {
         // The target calls the snapshot by this position.
         head.replayed(7);
         disk.list(Path::new("/head/chunks/snapshots"))?.iter().try_for_each(|older| disk.remove(older))?;
-        head.write_snapshot(0, || b"extra".to_vec())?;
+        head.write_snapshot(head::SnapshotFormat::Plain, 0, || b"extra".to_vec())?;
         put_with_damage("head_snapshot", name, &only_file(&disk, "/head/chunks/snapshots")?)?;
+        head.write_snapshot(head::SnapshotFormat::Compact, 0, || b"extra".to_vec())?;
+        put("head_snapshot", &format!("{name}_compact"), &only_file(&disk, "/head/chunks/snapshots")?)?;
+        let file = disk.open(Path::new("/head/chunks/snapshots/00000000000000000007"))?;
+        put("head_snapshot", &format!("{name}_fields"), &head::fuzzing::decompressed_snapshot(&*file))?;
     }
     Ok(())
 }

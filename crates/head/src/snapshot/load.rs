@@ -9,11 +9,12 @@ use chunkenc::XorState;
 use disk::{Disk, File};
 use parking_lot::{Mutex, RwLock};
 
-use super::frames::{Damage, Fields, frame_at, header_at};
+use super::frames::{Damage, Fields, FrameBuffers, frame_at, header_at};
+use super::index::read_index;
 use super::metadata::{read_exemplars, read_metadata};
 use super::partitions::read_partition;
 use super::series::ReadOpen;
-use super::{HAS_ENCODER_STATES, MAGIC, RecoveredState, is_of_another_version, kind};
+use super::{HAS_ENCODER_STATES, MAGIC_BYTES, RecoveredState, is_of_another_version, is_of_known_version, kind};
 use crate::Error;
 use crate::chunk_files::{ChunkFiles, FILES_MAX};
 use crate::head::{Head, Limits};
@@ -29,7 +30,7 @@ pub(crate) fn open(disk: Arc<dyn Disk>, folder: &Path, limits: Limits) -> Result
     // to.
     for (_, path) in snapshots.list()?.into_iter().chain(snapshots.list_earlier()?) {
         let file = disk.open(&path).map_err(Error::io("open", &path))?;
-        if file.bytes(0, MAGIC.len()).is_ok_and(|start| is_of_another_version(&start)) {
+        if file.bytes(0, MAGIC_BYTES).is_ok_and(|start| is_of_another_version(&start)) {
             return Err(Error::Version { path });
         }
     }
@@ -89,11 +90,11 @@ fn load(
 ) -> Result<Result<(Head, RecoveredState), Damage>, Error> {
     let file = disk.open(path).map_err(Error::io("open", path))?;
     // The read also fails if the file is shorter than the magic.
-    if !file.bytes(0, MAGIC.len()).is_ok_and(|start| start[..] == MAGIC[..]) {
+    if !file.bytes(0, MAGIC_BYTES).is_ok_and(|start| is_of_known_version(&start)) {
         return Ok(Err("it is not a snapshot of this version"));
     }
-    let mut buffer = Vec::new();
-    let begin = match frame_at(&*file, MAGIC.len() as u64, &mut buffer) {
+    let mut buffers = FrameBuffers::default();
+    let begin = match frame_at(&*file, MAGIC_BYTES as u64, &mut buffers) {
         Ok((kind::BEGIN, body)) => body,
         Ok(_) => return Ok(Err("its first frame is missing")),
         Err(what) => return Ok(Err(what)),
@@ -127,9 +128,9 @@ fn load(
 fn load_frames(head: &Head, file: &dyn File, starts: &[u64], read_open: ReadOpen) -> Result<(), Damage> {
     let next = AtomicUsize::new(0);
     let load = || {
-        let mut buffer = Vec::new();
+        let mut buffers = FrameBuffers::default();
         while let Some(start) = starts.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let (kind, body) = frame_at(file, *start, &mut buffer)?;
+            let (kind, body) = frame_at(file, *start, &mut buffers)?;
             read_frame(head, kind, body, read_open).ok_or("a frame is malformed")?;
         }
         Ok(())
@@ -151,13 +152,13 @@ struct Contents {
 /// Checks that the last frame exists and has the correct count. Reads only headers before it.
 fn list_frames(file: &dyn File) -> Result<Contents, Damage> {
     let end = file.len().map_err(|_| "its length cannot be read")?;
-    let mut at = MAGIC.len() as u64;
+    let mut at = MAGIC_BYTES as u64;
     let mut starts = Vec::new();
     while at < end {
         let (len, _, kind) = header_at(file, at)?;
         if kind == kind::END {
-            let mut buffer = Vec::new();
-            let mut fields = Fields(frame_at(file, at, &mut buffer)?.1);
+            let mut buffers = FrameBuffers::default();
+            let mut fields = Fields(frame_at(file, at, &mut buffers)?.1);
             if fields.u32().map(|count| count as usize) != Some(starts.len()) {
                 return Err("frames are missing");
             }
@@ -216,6 +217,7 @@ fn read_frame(head: &Head, kind: u8, body: &[u8], read_open: ReadOpen) -> Option
     let tenant = head.tenant_or_new(&f.tenant()?);
     match kind {
         kind::PARTITION => read_partition(&mut f, head, &tenant, read_open),
+        kind::INDEX => read_index(&mut f, head, &tenant),
         kind::METADATA => read_metadata(&mut f, &tenant),
         kind::EXEMPLARS => read_exemplars(&mut f, &tenant, head.limits.exemplars_max),
         _ => None,

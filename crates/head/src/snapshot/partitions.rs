@@ -101,7 +101,7 @@ fn read_series(
     }
     let mut buffer = Vec::new();
     for _ in 0..count {
-        let id = f.id()?;
+        let id = f.id().filter(|id| partition.find(*id).is_none())?;
         let labels = f.packed()?;
         let (s, open_chunk) = read_samples(f, read_open, &mut buffer)?;
         usage.add(partition.scope.partition_of(id), labels);

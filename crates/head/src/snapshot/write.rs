@@ -7,14 +7,19 @@ use model::TimestampMs;
 
 use super::frames::{Writer, put_bytes, put_count};
 use super::metadata::{put_exemplars, put_metadata};
-use super::{HAS_ENCODER_STATES, MAGIC, kind};
+use super::{HAS_ENCODER_STATES, SnapshotFormat, kind};
 use crate::{Error, Head};
 
 impl Head {
     /// Writes a snapshot of everything applied so far, and deletes all but the newest two. Calls `extra` while no
     /// batch is applied. Returns the position from which the log is needed, whichever of the kept snapshots a restart
     /// can use. `covered` is returned in [`RecoveredState`].
-    pub fn write_snapshot(&self, covered: u64, extra: impl FnOnce() -> Vec<u8>) -> Result<u64, Error> {
+    pub fn write_snapshot(
+        &self,
+        format: SnapshotFormat,
+        covered: u64,
+        extra: impl FnOnce() -> Vec<u8>,
+    ) -> Result<u64, Error> {
         let (position, extra) = {
             let gate = self.gate.lock();
             (*gate, extra())
@@ -30,7 +35,7 @@ impl Head {
         let path = self.snapshots.path(position);
         let unfinished = path.with_extension("tmp");
         let file = self.disk.create(&unfinished).map_err(Error::io("create", &unfinished))?;
-        let mut w = Writer { file, path: unfinished.clone(), at: 0, frames: 0 };
+        let mut w = Writer { file, path: unfinished.clone(), at: 0, frames: 0, format, compressed: Vec::new() };
         let mut finish = || {
             self.write_frames(&mut w, position, covered, &extra)?;
             self.files.sync()?;
@@ -50,8 +55,7 @@ impl Head {
     }
 
     fn write_frames(&self, w: &mut Writer, position: u64, covered: u64, extra: &[u8]) -> Result<(), Error> {
-        w.file.write_at(MAGIC, 0).map_err(Error::io("write", &w.path))?;
-        w.at = MAGIC.len() as u64;
+        w.write(w.format.magic())?;
         let mut body = Vec::new();
         body.extend_from_slice(&position.to_le_bytes());
         body.extend_from_slice(&self.limits.partition_count.to_le_bytes());
@@ -63,7 +67,10 @@ impl Head {
         body.push(HAS_ENCODER_STATES);
         w.frame(kind::BEGIN, &body)?;
         for (id, tenant) in self.all_tenants() {
-            w.partitions(&id, &tenant, self.limits.partition_count, &mut body)?;
+            match w.format {
+                SnapshotFormat::Plain => w.partitions(&id, &tenant, self.limits.partition_count, &mut body)?,
+                SnapshotFormat::Compact => w.indexes(&id, &tenant, &mut body)?,
+            }
             body.clear();
             put_metadata(&mut body, &id, tenant.metadata.lock().by_name());
             w.frame(kind::METADATA, &body)?;

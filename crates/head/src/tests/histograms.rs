@@ -119,7 +119,7 @@ proptest! {
         let mut newest = 0i64;
         for (i, step) in steps.iter().enumerate() {
             let Some(samples) = step else {
-                head.write_snapshot(0, Vec::new).unwrap();
+                head.write_snapshot([Plain, Compact][i % 2], 0, Vec::new).unwrap();
                 disk = disk.after_power_loss();
                 let (again, position) = open(&disk);
                 for (i, batch) in log.iter().enumerate().skip(usize::try_from(position).unwrap()) {
@@ -235,10 +235,12 @@ fn the_head_knows_which_metrics_had_histograms_also_after_a_restart() {
         assert_eq!((verdicts, is_plain(head, "instance", "0")), ([false, false, false, true], false));
     };
     check(&head);
-    head.write_snapshot(0, Vec::new).unwrap();
-    let (head, position) = open(&disk);
-    assert_eq!(position, 2);
-    check(&head);
+    for format in [Plain, Compact] {
+        head.write_snapshot(format, 0, Vec::new).unwrap();
+        let (again, position) = open(&disk);
+        assert_eq!(position, 2);
+        check(&again);
+    }
 
     let with_unit = Labels::from_pairs([("__name__", "floats"), ("__unit__", "bytes")]).unwrap();
     apply(&head, 3, &batch_of(&[(with_unit, 10, float)]));

@@ -99,11 +99,11 @@ fn snapshots_of_another_version_fail_and_keep_their_chunks() {
     let disk = SimDisk::new();
     let (head, _) = open(&disk);
     fill(&head, &labels("up", 1), 130);
-    head.write_snapshot(0, Vec::new).unwrap();
+    head.write_snapshot(Compact, 0, Vec::new).unwrap();
     let snapshot = disk.open(&disk.list(Path::new("/data/chunks/snapshots")).unwrap()[0]).unwrap();
     let chunks = disk.list(Path::new("/data/chunks")).unwrap();
     assert!(!chunks.is_empty());
-    snapshot.write_at(b"NTXSNAP2", 0).unwrap();
+    snapshot.write_at(b"NTXSNAP3", 0).unwrap();
     let opened = Head::open(Arc::new(disk.clone()), Path::new("/data"), Limits::default());
     assert!(matches!(opened, Err(crate::Error::Version { .. })));
     assert_eq!(disk.list(Path::new("/data/chunks")).unwrap(), chunks);
@@ -121,7 +121,7 @@ fn chunks_sealed_while_a_snapshot_is_written_are_kept() {
         let head = head.clone();
         move || fill(&head, &labels("up", 2), 130)
     }));
-    head.write_snapshot(0, Vec::new).unwrap();
+    head.write_snapshot(Compact, 0, Vec::new).unwrap();
     assert!(hook.lock().is_none(), "it was called");
     let (again, position) = open(&disk.after_power_loss());
     assert_eq!(position, 1);
@@ -135,7 +135,7 @@ fn new_chunks_never_replace_those_of_a_lost_file() {
     let disk = SimDisk::new();
     let (head, _) = open(&disk);
     fill(&head, &labels("up", 1), 121);
-    head.write_snapshot(0, Vec::new).unwrap();
+    head.write_snapshot(Compact, 0, Vec::new).unwrap();
     let lost = Path::new("/data/chunks/00000001");
     disk.open(lost).unwrap();
     disk.remove(lost).unwrap();
@@ -159,7 +159,7 @@ fn new_chunks_never_replace_those_of_a_lost_file() {
     // The first chunk after a restart is also at the start of a file.
     fill(&head, &labels("down", 2), 121);
     assert_eq!(error(&head), expected);
-    head.write_snapshot(0, Vec::new).unwrap();
+    head.write_snapshot(Compact, 0, Vec::new).unwrap();
     let (again, _) = open(&disk);
     assert_eq!(error(&again), expected);
     let down = read(&again, vec![Matcher::equal("__name__", "down")], ALL_TIME);

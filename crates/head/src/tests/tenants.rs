@@ -107,10 +107,13 @@ fn a_tenant_that_grows_is_split_under_its_readers_and_writers() {
     assert_eq!(index_count(&head, &a), 16);
     assert!(drain(started) == before);
     assert_eq!(head.apply(head.applied() + 1, &checked, &refs).unwrap(), Default::default());
-    head.write_snapshot(0, Vec::new).unwrap();
-    let (again, _) = open(&disk);
-    assert!(all_of(&again, &a) == all_of(&head, &a));
-    for head in [head, again] {
+    let [plain, compact] = [Plain, Compact].map(|format| {
+        head.write_snapshot(format, 0, Vec::new).unwrap();
+        let (again, _) = open(&disk);
+        assert!(all_of(&again, &a) == all_of(&head, &a));
+        again
+    });
+    for head in [head, plain, compact] {
         assert_eq!([(); 2].map(|()| head.collect_garbage(TimestampMs(2))), [0, SHARED_SERIES_MAX]);
         assert_eq!(head.size_of(&a, UsageKey::of_metric(&labels("up", 0))).series, 100);
     }
@@ -118,6 +121,11 @@ fn a_tenant_that_grows_is_split_under_its_readers_and_writers() {
 
 #[test]
 fn a_small_tenant_is_restored_from_a_snapshot_and_replayed_by_partitions() {
+    check_small_tenant(Plain);
+    check_small_tenant(Compact);
+}
+
+fn check_small_tenant(format: SnapshotFormat) {
     let disk = SimDisk::new();
     let a = named("a");
     let (head, _) = open(&disk);
@@ -131,7 +139,7 @@ fn a_small_tenant_is_restored_from_a_snapshot_and_replayed_by_partitions() {
     for (position, batch) in (1..).zip(&batches) {
         apply(&head, position, batch);
         if position == 3 {
-            head.write_snapshot(0, Vec::new).unwrap();
+            head.write_snapshot(format, 0, Vec::new).unwrap();
         }
     }
     let (again, _) = open(&disk);
