@@ -117,7 +117,7 @@ pub(crate) fn put_floats(out: &mut Vec<u8>, run_count: usize, beyond: usize, par
     parts.iter().for_each(|part| out.extend_from_slice(part));
 }
 
-fn uvarint_len(n: usize) -> usize {
+pub(crate) fn uvarint_len(n: usize) -> usize {
     let bits = (usize::BITS - n.leading_zeros()).max(1);
     bits.div_ceil(7) as usize
 }

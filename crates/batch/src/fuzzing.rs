@@ -1,11 +1,48 @@
 //! Entry points for fuzzing: batches from other nodes and from the log.
 
-use crate::{Batch, BatchBuilder, Column};
+use model::{Metadata, PartitionId, SeriesId, TenantId};
+
+use crate::{Batch, BatchBuilder, BatchHeader, Column, CompactBatch, DefinedSeries, ShortIdBytes};
+
+/// Fuzzes the compact form. Its checksum is verified after all of it is decoded, and `fuzz_batch` covers the rest.
+pub fn fuzz_compact(bytes: &[u8]) {
+    if let Ok(mut compact) = CompactBatch::read(bytes) {
+        drop(compact.complete_numbers(|number| Some(SeriesId(number.into()))));
+    }
+    if let Ok(batch) = Batch::from_message(bytes.to_vec().into(), None) {
+        assert_eq!(batch.bytes().len(), Batch::plain_len(bytes));
+        check_compact_forms(&batch);
+    }
+}
+
+/// Seeds for [`fuzz_compact`]. The streams of a small batch are not compressed, so mutations reach their fields.
+pub fn compact_seeds() -> Vec<(&'static str, Vec<u8>)> {
+    let batch = |count: u32| {
+        let mut builder = BatchBuilder::new();
+        builder.metadata(PartitionId(1), "up", &Metadata::default());
+        for n in 0..count {
+            let value = [1.0, 0.25, 1e9, f64::NAN, f64::from(n) * 99.0][n as usize % 5];
+            builder.push(PartitionId(n % 3), SeriesId(u128::from(n / 4)), i64::from(n / 7 % 3) * 1000, value);
+        }
+        let mut bytes = Vec::new();
+        builder.finish(BatchHeader { group: 0, generation: 1, writer: 2, seq: 3 }, &TenantId::anonymous(), &mut bytes);
+        Batch::parse(bytes.into()).expect("we built it")
+    };
+    let message = |count, bytes| batch(count).to_message(bytes, &mut DefinedSeries::default()).to_vec();
+    let numbers = batch(30).float_ids().into_iter().map(|id| (id, u32::try_from(id.0).ok().filter(|n| n % 3 > 0)));
+    vec![
+        ("full_ids", message(30, ShortIdBytes::FULL)),
+        ("short_ids", message(30, ShortIdBytes::MIN)),
+        ("compressed", message(300, ShortIdBytes::MIN)),
+        ("numbers", batch(30).to_numbered(numbers).expect("it is shorter")),
+    ]
+}
 
 /// Fuzzes batches. An accepted batch must be readable, have the same content after another encoding, and twice that
 /// content when it is joined with itself.
 pub fn fuzz_batch(bytes: &[u8]) {
     let Ok(batch) = Batch::parse(bytes.to_vec().into()) else { return };
+    check_compact_forms(&batch);
     let samples = walk(&batch);
     assert_eq!(samples.len(), batch.sample_count());
     let times = || samples.iter().map(|s| s.3);
@@ -48,6 +85,18 @@ pub fn fuzz_batch(bytes: &[u8]) {
         let twice = Batch::parse(twice.into()).expect("we joined it");
         assert_eq!(twice.sections().len(), batch.sections().len());
         assert_eq!(walk(&twice), samples.iter().flat_map(|one| [one.clone(), one.clone()]).collect::<Vec<_>>());
+    }
+}
+
+fn check_compact_forms(batch: &Batch) {
+    let message = batch.to_message(ShortIdBytes::FULL, &mut DefinedSeries::default());
+    assert_eq!(Batch::from_message(message, None).expect("we encoded it").bytes(), batch.bytes());
+    let ids = batch.float_ids();
+    let numbers = (0..).map(|number| Some(number).filter(|number| number % 5 > 0));
+    if let Some(numbered) = batch.to_numbered(ids.iter().copied().zip(numbers)) {
+        let mut compact = CompactBatch::read(&numbered).expect("we encoded it");
+        let expanded = compact.complete_numbers(|number| Some(ids[number as usize]));
+        assert_eq!(expanded.expect("we encoded it").bytes(), batch.bytes());
     }
 }
 

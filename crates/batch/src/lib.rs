@@ -1,5 +1,5 @@
 //! The batch format, with which writers send samples, replicas log them, and nodes copy them from each other.
-//! Messages and the log use the same layout.
+//! This is the plain form, which all code reads. Messages and the log may have the compact form (`compact.rs`).
 //!
 //! Fixed integers are little-endian; `uvarint` is LEB128, `varint` the same of a zigzag number.
 //!
@@ -26,9 +26,10 @@
 //! A batch is accepted as a whole or not at all. [`Batch::parse`] checks everything that applying it relies on, and
 //! rejects unknown versions and kinds. A batch belongs to one tenant and contains each partition once. Usually a
 //! sample takes 24 bytes, and a section 8 if its samples share one timestamp. Version 1 was never released, so it is
-//! rejected like any other unknown version. This crate does no I/O, no admission and no compression.
+//! rejected like any other unknown version. This crate does no I/O and no admission.
 
 mod build;
+mod compact;
 mod floats;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -39,6 +40,7 @@ mod section;
 mod varint;
 
 pub use build::BatchBuilder;
+pub use compact::{CompactBatch, DefinedSeries, SeriesIndex, ShortIdBytes};
 pub use floats::FloatColumn;
 pub use histogram::{HISTOGRAM_BYTES_MAX, HistogramEntry, HistogramIter, histogram_bytes_max};
 pub use parse::{Batch, ParseError};

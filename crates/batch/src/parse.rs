@@ -1,6 +1,6 @@
 //! Parses batches. Everything is checked at once, so that applying a batch cannot fail halfway.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use model::{PackedLabels, PartitionId, SeriesId, TenantId};
@@ -22,6 +22,9 @@ pub enum ParseError {
     Kind(u8),
     #[error("malformed batch: {0}")]
     Malformed(&'static str),
+    /// The ids that were found for a compact batch do not give its checksum.
+    #[error("the series of a compact batch are not found")]
+    UnknownIds,
 }
 
 /// A checked batch. Clones share memory.
@@ -37,6 +40,8 @@ pub struct Batch {
     mint: i64,
     maxt: i64,
     sample_count: usize,
+    /// The compact form up to its ids, which is the same for all replicas and their logs. `None` if there is none.
+    pub(crate) compact_front: Arc<OnceLock<Option<Box<[u8]>>>>,
 }
 
 /// Position of a section in the bytes of a batch.
@@ -115,6 +120,7 @@ impl Batch {
             maxt: i64::MIN,
             sample_count: 0,
             bytes: bytes.clone(),
+            compact_front: Arc::default(),
         };
         let mut places: Vec<Place> =
             Vec::with_capacity(usize::try_from(section_count.min(64)).expect("it is at most 64"));
@@ -213,12 +219,12 @@ impl Batch {
     }
 }
 
-fn read_header(c: &mut Cursor<'_>) -> Option<(BatchHeader, i64)> {
+pub(crate) fn read_header(c: &mut Cursor<'_>) -> Option<(BatchHeader, i64)> {
     let header = BatchHeader { group: c.u32()?, generation: c.u64()?, writer: c.u64()?, seq: c.u64()? };
     Some((header, i64::from_le_bytes(c.array()?)))
 }
 
-fn read_tenant(c: &mut Cursor<'_>) -> Option<TenantId> {
+pub(crate) fn read_tenant(c: &mut Cursor<'_>) -> Option<TenantId> {
     let len = c.u8()?;
     TenantId::new(std::str::from_utf8(c.take(usize::from(len))?).ok()?)
 }

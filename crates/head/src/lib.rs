@@ -23,6 +23,7 @@ mod postings;
 mod removal;
 mod select;
 mod series;
+mod short_ids;
 mod snapshot;
 mod snapshot_files;
 mod stats;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use batch::FloatColumn;
+use batch::{FloatColumn, ShortIdBytes};
 use hashbrown::HashTable;
 use model::{DurationMs, Matcher, PackedLabels, SampleValue, SeriesId, TimeRange, TimestampMs};
 
@@ -19,7 +19,7 @@ use crate::symbols::reserve_eighth;
 /// The series of one partition of a tenant, or of all partitions of a small tenant. The caller holds its lock.
 #[derive(Default)]
 pub(crate) struct Partition {
-    /// Maps ids to positions in `ids` and `series`. Ids are hashes, so they are not hashed again.
+    /// Maps ids to positions in `ids` and `series`. Short ids find their series here, too.
     by_id: HashTable<SeriesRef>,
     /// Separate from `series`, so that a lookup touches only a fifth of the memory.
     ids: Vec<SeriesId>,
@@ -73,8 +73,8 @@ pub(crate) struct SelectedSeries {
 }
 
 fn hash(id: SeriesId) -> u64 {
-    // The highest bits contain the partition, and are usually equal for all series here.
-    id.0 as u64
+    // The table also needs different high bits.
+    (ShortIdBytes::MIN.shorten(id).0 as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
 impl Partition {
@@ -110,6 +110,24 @@ impl Partition {
             }
             refs.push(found);
             (before, expected) = (Some(found), self.next[found as usize]);
+        }
+    }
+
+    /// Replaces short ids with the ids that they stand for, up to the first unknown one. Among several series, the order
+    /// of the last batches decides.
+    pub(crate) fn complete_ids(&self, ids: &mut [SeriesId], stands_for: impl Fn(SeriesId, SeriesId) -> bool) {
+        let fits = |short: SeriesId, r: SeriesRef| self.ids.get(r as usize).is_some_and(|id| stands_for(short, *id));
+        let mut expected = SeriesRef::MAX;
+        for at in 0..ids.len() {
+            let short = ids[at];
+            if !fits(short, expected) {
+                let is_followed = |r: SeriesRef| ids.get(at + 1).is_some_and(|next| fits(*next, self.next[r as usize]));
+                let candidates = self.by_id.iter_hash(hash(short)).copied().filter(|r| fits(short, *r));
+                let Some(found) = candidates.reduce(|a, b| if is_followed(a) { a } else { b }) else { return };
+                expected = found;
+            }
+            ids[at] = self.ids[expected as usize];
+            expected = self.next[expected as usize];
         }
     }
 

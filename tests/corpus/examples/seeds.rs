@@ -140,6 +140,9 @@ fn whole_builder(from_ms: i64) -> BatchBuilder {
 }
 
 fn batches() -> anyhow::Result<()> {
+    for (name, seed) in batch::fuzzing::compact_seeds() {
+        put("batch_compact", name, &seed)?;
+    }
     put_with_damage("batch", "all_columns", &whole_batch(1000))?;
     put("batch", "nothing", &finish(BatchBuilder::new()))?;
     let (id, labels) = series("up", "x");

@@ -12,6 +12,7 @@ pub type Run = fn(&[u8]);
 pub const TARGETS: &[(&str, Run)] = &[
     ("alerter_log", rule_runner::fuzzing::fuzz_alert_log),
     ("batch", batch::fuzzing::fuzz_batch),
+    ("batch_compact", batch::fuzzing::fuzz_compact),
     ("block_files", block::fuzzing::fuzz_files),
     ("block_header", block::fuzzing::fuzz_header),
     ("block_meta", block::fuzzing::fuzz_meta),

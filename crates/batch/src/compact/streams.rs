@@ -1,0 +1,67 @@
+//! Streams of the compact form. Each has bytes of one kind, so that zstd finds a short code for them.
+
+use std::borrow::Cow;
+
+use zstd::bulk::{Compressor, Decompressor};
+
+use super::take_len;
+use crate::parse::Cursor;
+use crate::varint::put_uvarint;
+
+/// Higher levels save little here.
+const LEVEL: i32 = 1;
+/// A shorter stream is not worth the time of a call.
+const COMPRESSED_BYTES_MIN: usize = 96;
+
+/// Writes a stream that would not shrink.
+pub(super) fn copy(stream: &[u8], out: &mut Vec<u8>) {
+    put_uvarint(out, stream.len() as u64);
+    out.push(0);
+    out.extend_from_slice(stream);
+}
+
+/// Small batches never create its compressor.
+#[derive(Default)]
+pub(super) struct StreamWriter(Option<Compressor<'static>>);
+
+impl StreamWriter {
+    pub(super) fn compress(&mut self, stream: &[u8], out: &mut Vec<u8>) {
+        let Some(frame) = self.frame(stream) else { return copy(stream, out) };
+        put_uvarint(out, stream.len() as u64);
+        put_uvarint(out, frame.len() as u64);
+        out.extend_from_slice(&frame);
+    }
+
+    fn frame(&mut self, stream: &[u8]) -> Option<Vec<u8>> {
+        if stream.len() < COMPRESSED_BYTES_MIN {
+            return None;
+        }
+        if self.0.is_none() {
+            self.0 = Compressor::new(LEVEL).ok();
+        }
+        self.0.as_mut()?.compress(stream).ok().filter(|frame| frame.len() < stream.len())
+    }
+}
+
+pub(super) struct StreamReader {
+    decompressor: Option<Decompressor<'static>>,
+    /// Of each stream.
+    bytes_max: usize,
+}
+
+impl StreamReader {
+    pub(super) fn new(bytes_max: usize) -> StreamReader {
+        StreamReader { decompressor: None, bytes_max }
+    }
+
+    pub(super) fn take<'a>(&mut self, c: &mut Cursor<'a>) -> Option<Cow<'a, [u8]>> {
+        let len = take_len(c).filter(|len| *len <= self.bytes_max)?;
+        let frame = c.sized_by_uvarint()?;
+        if frame.is_empty() {
+            return c.take(len).map(Cow::Borrowed);
+        }
+        let mut stream = Vec::with_capacity(len);
+        self.decompressor.get_or_insert_default().decompress_to_buffer(frame, &mut stream).ok()?;
+        (stream.len() == len).then_some(Cow::Owned(stream))
+    }
+}
