@@ -14,9 +14,9 @@ use role_api::{
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::Limits;
 use crate::client::{Link, RemoteMember, RemoteRuler, RemoteScraper, RemoteStore, RemoteTaskNode, RemoteUsage};
 use crate::map_header::NewestMap;
+use crate::{Limits, Traffic};
 
 /// Maximum number of incarnations of a node that can be called at the same time. After a node lost its data directory,
 /// earlier generations still refer to the old incarnation.
@@ -34,6 +34,7 @@ pub struct Connections {
     /// The lock guards short maps. It is never held across an await, and no other lock is taken while it is held.
     pool: Mutex<Pool>,
     newest_map: Arc<NewestMap>,
+    traffic: Traffic,
 }
 
 #[derive(Default)]
@@ -73,7 +74,11 @@ impl Connections {
         let runtime = Handle::current();
         let pool = Mutex::default();
         let newest_map = Arc::default();
-        Arc::new(Connections { cluster, dialer, limits, map, runtime, pool, newest_map })
+        Arc::new(Connections { cluster, dialer, limits, map, runtime, pool, newest_map, traffic: Traffic::default() })
+    }
+
+    pub fn traffic(&self) -> &Traffic {
+        &self.traffic
     }
 
     /// Changes the roles of `replica`, which is this process.
@@ -157,7 +162,8 @@ impl Members for Connections {
         if let Some(member) = connected.members.get(&replica.incarnation) {
             return Some(member.clone());
         }
-        let member: Arc<dyn Member> = Arc::new(RemoteMember::new(self.link(replica, connected)));
+        let link = self.link(replica, connected);
+        let member: Arc<dyn Member> = Arc::new(RemoteMember::new(link, self.map.clone(), self.traffic.clone()));
         if connected.members.len() >= INCARNATIONS_MAX {
             connected.members.clear();
         }

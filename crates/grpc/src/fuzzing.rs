@@ -82,7 +82,7 @@ pub fn fuzz_messages(bytes: &[u8]) {
     let bytes = &Bytes::copy_from_slice(bytes);
     read_stream::<Bytes>(bytes);
     read_stream::<String>(bytes);
-    read_stream::<batch::Batch>(bytes);
+    read_stream::<Bytes>(bytes);
     read_stream::<ExemplarSeries>(bytes);
     read_stream::<(String, Metadata)>(bytes);
     read_stream::<(String, Vec<(String, u64)>)>(bytes);

@@ -19,12 +19,14 @@ mod message_stream;
 mod metrics;
 mod record;
 mod service;
+mod short_ids;
 #[cfg(test)]
 mod tests;
 pub mod tls;
 mod windows_header;
 
 pub use connections::{Connections, OwnRoles};
+pub use metrics::Traffic;
 pub use service::{
     IngesterService, Own, RefusedBatches, RulesService, ScraperService, StoreService, TasksService, UsageService,
 };

@@ -1,12 +1,32 @@
-//! Metrics of the services.
+//! Metrics of the services and their clients.
 
 use std::fmt;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
-use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
+use prometheus_client::registry::Registry;
 
 use crate::RefusedBatches;
+
+/// The batches that this process exchanges with ingesters of other processes. Clones share the counts.
+#[derive(Clone, Debug, Default)]
+pub struct Traffic {
+    pub(crate) pushed_bytes: Counter,
+    pub(crate) fetched_bytes: Counter,
+    pub(crate) id_misses: Counter,
+}
+
+impl Traffic {
+    pub fn register(&self, registry: &mut Registry) {
+        let help = "Bytes of batches that were sent to ingesters, as they were encoded for the network";
+        registry.register("narthex_replication_pushed_bytes", help, self.pushed_bytes.clone());
+        let help = "Bytes of batches that were fetched from other ingesters, as they were encoded for the network";
+        registry.register("narthex_replication_fetched_bytes", help, self.fetched_bytes.clone());
+        let help = "Pushes and fetches that were repeated with full ids, because short ones did not find their series";
+        registry.register("narthex_replication_short_id_misses", help, self.id_misses.clone());
+    }
+}
 
 impl Collector for RefusedBatches {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {

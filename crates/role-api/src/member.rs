@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use batch::Batch;
+use batch::{Batch, SeriesIndex};
 use cluster::{ClusterMap, Feature, Group, GroupId, MapVersion, NodeState, Replica as ReplicaId};
 use futures::stream::BoxStream;
 use model::{ExemplarSeries, Matcher, Metadata, SeriesId, TenantId, TimeRange, TimestampMs};
@@ -123,6 +123,16 @@ pub trait Member: Send + Sync + 'static {
 
     /// Returns batches of the log; `None` if the log no longer holds the first of them.
     fn fetch(&self, fetch: FetchRequest) -> Answer<Option<FetchReply>>;
+
+    /// Like `fetch`, for a caller that has most of the series in `known`. That saves bytes between nodes.
+    fn fetch_known(&self, fetch: FetchRequest, _known: Arc<dyn SeriesIndex>) -> Answer<Option<FetchReply>> {
+        self.fetch(fetch)
+    }
+
+    /// The series of a member in this process, with which compact batches are read.
+    fn series_index(&self) -> Option<Arc<dyn SeriesIndex>> {
+        None
+    }
 
     /// Returns the state of the replica for a copy of all its samples. Later calls of [`Member::select`] contain
     /// everything that the state stands for, except in ranges that were dropped since. Fails if the replica belongs to

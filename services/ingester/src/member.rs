@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use batch::Batch;
+use batch::{Batch, SeriesIndex};
 use cluster::Replica as ReplicaId;
 use futures::{FutureExt, StreamExt};
 use model::{ExemplarSeries, Matcher, Metadata, TenantId, TimeRange, TimestampMs};
@@ -93,6 +93,10 @@ impl Member for Ingester {
             blocking(move || shared.bodies.fetch(&shared.head, &fetch, synced)).await?
         }
         .boxed()
+    }
+
+    fn series_index(&self) -> Option<Arc<dyn SeriesIndex>> {
+        Some(self.head().clone())
     }
 
     fn snapshot(&self, entry: Entry) -> Answer<SnapshotReply> {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use batch::Batch;
+use batch::{Batch, SeriesIndex};
 use cluster::{ClusterMap, Replica};
 use futures::FutureExt;
 use model::{ExemplarSeries, Matcher, Metadata, TenantId, TimeRange, TimestampMs};
@@ -90,6 +90,10 @@ impl Member for MemberSlot {
 
     fn fetch(&self, fetch: FetchRequest) -> Answer<Option<FetchReply>> {
         self.ingester().map_or_else(not_a_member, |ingester| ingester.fetch(fetch))
+    }
+
+    fn series_index(&self) -> Option<Arc<dyn SeriesIndex>> {
+        self.ingester()?.series_index()
     }
 
     fn snapshot(&self, entry: Entry) -> Answer<SnapshotReply> {

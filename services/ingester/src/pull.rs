@@ -446,7 +446,7 @@ impl Ingester {
         let is_second = !define.is_empty();
         debug!(replica = %peer, positions = positions.len(), define = define.len(), "fetching");
         let fetch = FetchRequest { group: self.group, positions, define: to_define(define) };
-        let Some(fetched) = within(limits.timeout, member.fetch(fetch)).await? else {
+        let Some(fetched) = within(limits.timeout, member.fetch_known(fetch, self.head().clone())).await? else {
             return Err(PullError::Incomplete);
         };
         self.check_room_for(fetched.definitions.iter().chain(&fetched.batches))?;

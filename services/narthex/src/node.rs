@@ -342,13 +342,15 @@ async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
     running.serve_http(http, router);
 
     let caller = Caller::new(membership_dialer, &cluster.control_plane, held.map());
+    let connections = Connections::new(&own.cluster, dialer.clone(), held.map(), grpc::Limits::default());
+    process.metrics.register(|registry| connections.traffic().register(registry));
     let node = Node {
         roles: *roles,
         flags: flags.clone(),
         values: setup.values.clone(),
         map: held.map(),
         had_map,
-        connections: Connections::new(&own.cluster, dialer.clone(), held.map(), grpc::Limits::default()),
+        connections,
         dialer,
         own,
         held,

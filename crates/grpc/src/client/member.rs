@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use batch::Batch;
-use cluster::Replica as ReplicaId;
+use batch::{Batch, DefinedSeries, ParseError, SeriesIndex, ShortIdBytes};
+use bytes::Bytes;
+use cluster::{ClusterMap, Feature, Replica as ReplicaId};
 use model::{ExemplarSeries, Matcher, Metadata, TenantId, TimeRange, TimestampMs};
 use proto::Channel;
 use proto::v1::ingester_client::IngesterClient;
@@ -18,12 +19,14 @@ use role_api::{
 };
 use role_api::{ChangesReply, ChangesRequest};
 use storage::{PartitionSet, SelectRequest};
+use tokio::sync::watch;
 
 use super::small_selects::SmallSelects;
-use super::{Link, Messages};
-use crate::MESSAGE_BYTES_MAX;
+use super::{Link, Messages, ReadError};
 use crate::entries::{NamedEntry, SentEntry};
 use crate::record::{PushResponse, ReadReplies, merge_neighbours};
+use crate::short_ids::{self, PushedIdBytes};
+use crate::{MESSAGE_BYTES_MAX, Traffic};
 
 /// Calls the service `Ingester` of one replica. Clones share their state.
 #[derive(Clone)]
@@ -31,15 +34,21 @@ pub(crate) struct RemoteMember(Arc<Remote>);
 
 struct Remote {
     link: Arc<Link>,
+    map: watch::Receiver<Arc<ClusterMap>>,
+    traffic: Traffic,
     sent_entry: SentEntry,
+    id_bytes: PushedIdBytes,
     small_selects: SmallSelects,
 }
 
 impl RemoteMember {
-    pub(crate) fn new(link: Arc<Link>) -> RemoteMember {
+    pub(crate) fn new(link: Arc<Link>, map: watch::Receiver<Arc<ClusterMap>>, traffic: Traffic) -> RemoteMember {
         RemoteMember(Arc::new(Remote {
             link,
+            map,
+            traffic,
             sent_entry: SentEntry::default(),
+            id_bytes: PushedIdBytes::default(),
             small_selects: SmallSelects::default(),
         }))
     }
@@ -57,27 +66,45 @@ pub(super) fn client(link: &Link) -> IngesterClient<Channel> {
 }
 
 impl Remote {
+    fn is_compact(&self) -> bool {
+        self.map.borrow().features().contains(Feature::CompactFormats)
+    }
+
     async fn push(&self, entry: Entry, batch: Batch) -> Result<PushReply, Unanswered> {
-        let (named, sent_entry) = self.sent_entry.name(&entry);
-        let batch = proto::seal(batch.bytes().clone());
+        let compact = |id_bytes| batch.to_message(id_bytes, &mut DefinedSeries::default());
+        let message = if self.is_compact() { compact(self.id_bytes.get()) } else { batch.bytes().clone() };
+        let mut response = self.push_message(&entry, message).await?;
+        if response == PushResponse::SendFullIds {
+            self.id_bytes.record_miss();
+            self.traffic.id_misses.inc();
+            response = self.push_message(&entry, compact(ShortIdBytes::FULL)).await?;
+        } else {
+            self.id_bytes.record_hit();
+        }
+        match response {
+            PushResponse::Replied(reply) => Ok(reply),
+            PushResponse::SendEntry => {
+                Err(self.link.unanswered(&"the node requests an entry that it has just received"))
+            }
+            PushResponse::SendFullIds => Err(self.link.unanswered(&"the batch does not match its checksum")),
+        }
+    }
+
+    async fn push_message(&self, entry: &Entry, message: Bytes) -> Result<PushResponse, Unanswered> {
+        let (named, sent_entry) = self.sent_entry.name(entry);
+        let batch = proto::seal(message);
         let mut response = self.push_once(&named, !sent_entry, batch.clone()).await?;
         if response == PushResponse::SendEntry && sent_entry {
             // The receiver was restarted or has forgotten the entry.
             self.sent_entry.set_known(named.name, false);
             response = self.push_once(&named, true, batch).await?;
         }
-        match response {
-            PushResponse::Replied(reply) => {
-                self.sent_entry.set_known(named.name, true);
-                Ok(reply)
-            }
-            PushResponse::SendEntry => {
-                Err(self.link.unanswered(&"the node requests an entry that it has just received"))
-            }
-        }
+        self.sent_entry.set_known(named.name, response != PushResponse::SendEntry);
+        Ok(response)
     }
 
     async fn push_once(&self, named: &NamedEntry, with_entry: bool, batch: Frame) -> Result<PushResponse, Unanswered> {
+        self.traffic.pushed_bytes.inc_by(batch.payload.len() as u64);
         let request = PushRequest {
             to: Some(self.link.to.clone()),
             group: named.name.group,
@@ -89,6 +116,53 @@ impl Remote {
         let timeout = self.link.limits.push_timeout;
         let request = self.link.request(request, timeout);
         self.link.unary(timeout, client(&self.link).push(request)).await
+    }
+
+    async fn fetch(
+        &self,
+        fetch: FetchRequest,
+        known: Option<Arc<dyn SeriesIndex>>,
+    ) -> Result<Option<FetchReply>, Unanswered> {
+        let mut reply = self.fetch_once(&fetch, known).await?;
+        if matches!(reply, Err(ParseError::UnknownIds)) {
+            self.traffic.id_misses.inc();
+            reply = self.fetch_once(&fetch, None).await?;
+        }
+        reply.map_err(|error| self.link.unanswered(&format_args!("read answer: {error}")))
+    }
+
+    async fn fetch_once(
+        &self,
+        fetch: &FetchRequest,
+        known: Option<Arc<dyn SeriesIndex>>,
+    ) -> Result<Result<Option<FetchReply>, ParseError>, Unanswered> {
+        let link = &self.link;
+        let timeout = link.limits.stream_timeout;
+        let mut request = link.framed(fetch, timeout);
+        if self.is_compact() {
+            let id_bytes = if known.is_some() { short_ids::FETCHED } else { ShortIdBytes::FULL };
+            short_ids::write_header(id_bytes, request.metadata_mut());
+        }
+        let mut client = client(link);
+        let (batch_count, reading) = link.clone().stream::<Option<usize>>(timeout, client.fetch(request)).await?;
+        let messages: Vec<Bytes> = reading.collect().await?;
+        self.traffic.fetched_bytes.inc_by(messages.iter().map(|message| message.len() as u64).sum());
+        let Some(batch_count) = batch_count else { return Ok(Ok(None)) };
+        if batch_count > messages.len() {
+            return Err(link.unanswered(&"the reply has fewer batches than it announced"));
+        }
+        let bytes_max = link.limits.collected_bytes_max;
+        if messages.iter().map(|message| Batch::plain_len(message)).sum::<usize>() > bytes_max {
+            return Err(link.unanswered(&ReadError::TooLarge { bytes_max }));
+        }
+        // The index takes the locks of the head.
+        let read = move || {
+            let batches = messages.into_iter().map(|message| Batch::from_message(message, known.as_deref()));
+            let mut batches = batches.collect::<Result<Vec<Batch>, ParseError>>()?;
+            let definitions = batches.split_off(batch_count);
+            Ok(Some(FetchReply { batches, definitions }))
+        };
+        tokio::task::spawn_blocking(read).await.map_err(|panicked| link.unanswered(&panicked))
     }
 }
 
@@ -108,20 +182,15 @@ impl Member for RemoteMember {
     }
 
     fn fetch(&self, fetch: FetchRequest) -> Answer<Option<FetchReply>> {
-        let link = self.link();
-        Box::pin(async move {
-            let timeout = link.limits.stream_timeout;
-            let request = link.framed(&fetch, timeout);
-            let mut client = client(&link);
-            let (batch_count, reading) = link.clone().stream::<Option<usize>>(timeout, client.fetch(request)).await?;
-            let mut batches: Vec<Batch> = reading.collect().await?;
-            let Some(batch_count) = batch_count else { return Ok(None) };
-            if batch_count > batches.len() {
-                return Err(link.unanswered(&"the reply has fewer batches than it announced"));
-            }
-            let definitions = batches.split_off(batch_count);
-            Ok(Some(FetchReply { batches, definitions }))
-        })
+        let remote = self.0.clone();
+        Box::pin(async move { remote.fetch(fetch, None).await })
+    }
+
+    fn fetch_known(&self, fetch: FetchRequest, known: Arc<dyn SeriesIndex>) -> Answer<Option<FetchReply>> {
+        let remote = self.0.clone();
+        // A caller that asks for definitions lacks some of the series.
+        let known = fetch.define.is_empty().then_some(known);
+        Box::pin(async move { remote.fetch(fetch, known).await })
     }
 
     fn snapshot(&self, entry: Entry) -> Answer<SnapshotReply> {

@@ -212,7 +212,7 @@ pub fn streams() -> Vec<Vec<Bytes>> {
     let split = vec![one(1, &[large.clone(), chunks[1].clone(), large])];
     let failure = SelectError::Unavailable("gone".into());
     vec![
-        all_of(messages(&held(), vec![batch(1, 20), batch(2, 3)])),
+        all_of(messages(&held(), vec![batch(1, 20).bytes().clone(), batch(2, 3).bytes().clone()])),
         all_of(messages(&true, vec![exemplars])),
         all_of(messages(&true, vec![("up".to_owned(), metadata)])),
         all_of(messages(&((7u64, 8u64), Some((TimestampMs(1), TimestampMs(2)))), vec![counts])),

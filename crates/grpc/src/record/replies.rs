@@ -1,6 +1,5 @@
 //! Responses of members, stores and scrapers.
 
-use batch::Batch;
 use cluster::codec::Encoder;
 use cluster::{DecodeError, Replica};
 use model::{Exemplar, ExemplarSeries, Labels, Metadata, MetricType};
@@ -20,6 +19,8 @@ pub(crate) enum PushResponse {
     Replied(PushReply),
     /// The receiver does not know the named entry. Nothing was done.
     SendEntry,
+    /// The receiver has not found the series of a compact batch. Nothing was done.
+    SendFullIds,
 }
 
 /// The reply of a replica that also answers for others, with the replies of these.
@@ -51,7 +52,12 @@ macro_rules! variants {
     };
 }
 
-variants!(PushResponse, "a response to a push", { 0 => PushResponse::Replied(reply), 1 => PushResponse::SendEntry });
+variants!(PushResponse, "a response to a push", {
+    0 => PushResponse::Replied(reply),
+    1 => PushResponse::SendEntry,
+    // Only to a compact batch, which needs the feature `compact-formats`.
+    2 => PushResponse::SendFullIds,
+});
 
 variants!(PushReply, "a reply to a push", {
     0 => PushReply::Ok(generation),
@@ -161,18 +167,6 @@ impl Record for Exemplar {
         let labels: Labels = Record::get(from)?;
         let bits = from.decoder.u64()?;
         Ok(Exemplar { labels, value: f64::from_bits(bits), timestamp: Record::get(from)? })
-    }
-}
-
-impl Record for Batch {
-    const BYTES_MIN: usize = 4;
-
-    fn put(&self, out: &mut Encoder) {
-        out.bytes(self.bytes());
-    }
-
-    fn get(from: &mut Source<'_>) -> Result<Batch, DecodeError> {
-        Batch::parse(from.shared()?).map_err(|_| DecodeError::Rule { rule: "a batch is well-formed" })
     }
 }
 

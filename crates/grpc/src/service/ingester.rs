@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use batch::{BATCH_BYTES_MAX, Batch};
+use batch::{BATCH_BYTES_MAX, Batch, DefinedSeries, ParseError};
 use bytes::Bytes;
 use cluster::{ClusterMap, Replica};
 use futures::StreamExt;
@@ -21,7 +21,7 @@ use super::{Gate, OVERHEAD_BYTES, Own, ReplyStream, deadline, reply, within};
 use crate::entries::{EntryName, ReceivedEntries};
 use crate::message_stream::{messages, series_messages};
 use crate::record::{PushResponse, ReadReplies, encode, split_large};
-use crate::{MESSAGE_BYTES_MAX, SELECTIONS_MAX, map_header};
+use crate::{MESSAGE_BYTES_MAX, SELECTIONS_MAX, map_header, short_ids};
 
 /// Maximum length of all batches that the member is processing. Further pushes are rejected as overload.
 const PUSH_BYTES_MAX: usize = 128 << 20;
@@ -97,14 +97,18 @@ impl IngesterService {
             None => self.known.find(name),
         };
         let Some(entry) = known else { return Ok(PushResponse::SendEntry) };
-        let weight = u32::try_from(bytes.len()).expect("a batch is far below 4 GiB");
+        let weight = u32::try_from(Batch::plain_len(&bytes)).expect("a batch is far below 4 GiB");
         let Ok(_permit) = self.push_bytes.try_acquire_many(weight) else {
             return Ok(PushResponse::Replied(PushReply::Full { limit_bytes: PUSH_BYTES_MAX }));
         };
-        let batch = Batch::parse(bytes).map_err(|e| {
-            self.refused.0.fetch_add(1, Ordering::Relaxed);
-            Status::invalid_argument(format!("read batch: {e}"))
-        })?;
+        let batch = match Batch::from_message(bytes, self.member.series_index().as_deref()) {
+            Ok(batch) => batch,
+            Err(ParseError::UnknownIds) => return Ok(PushResponse::SendFullIds),
+            Err(e) => {
+                self.refused.0.fetch_add(1, Ordering::Relaxed);
+                return Err(Status::invalid_argument(format!("read batch: {e}")));
+            }
+        };
         if batch.header().group != group {
             return Err(Status::invalid_argument("the batch is for another group than its entry"));
         }
@@ -172,11 +176,17 @@ impl Ingester for IngesterService {
     }
 
     async fn fetch(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
+        let id_bytes = short_ids::read_header(request.metadata());
         let (call, fetch) = self.gate.admit::<FetchRequest>(request)?;
         let fetched = call.wait(self.member.fetch(fetch)).await?;
         let batch_count = fetched.as_ref().map(|fetched| fetched.batches.len());
         let batches = fetched.map(|fetched| [fetched.batches, fetched.definitions].concat()).unwrap_or_default();
-        Ok(call.stream(messages(&batch_count, batches)))
+        let mut defined = DefinedSeries::default();
+        let encoded = batches.iter().map(|batch| match id_bytes {
+            Some(id_bytes) => batch.to_message(id_bytes, &mut defined),
+            None => batch.bytes().clone(),
+        });
+        Ok(call.stream(messages(&batch_count, encoded.collect())))
     }
 
     async fn select(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {

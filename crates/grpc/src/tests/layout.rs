@@ -61,7 +61,7 @@ fn seeds() -> Vec<Bytes> {
         encode(&ManifestReply { start: TimestampMs(1), blocks: vec![1, 2], hole: false }),
         Bytes::from(entry.encode()),
     ];
-    let batches = vec![batch(1, 20), batch(2, 3)];
+    let batches = vec![batch(1, 20).bytes().clone(), batch(2, 3).bytes().clone()];
     seeds.extend(all_of(messages(&held(), batches)));
     seeds.extend(all_of(messages(&true, vec![exemplars(4)])));
     seeds.extend(all_of(messages(&true, metadata().into_iter().collect())));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use batch::{Batch, BatchBuilder, BatchHeader};
+use batch::{Batch, BatchBuilder, BatchHeader, SeriesIndex};
 use bytes::Bytes;
 use cluster::{
     Address, ClusterId, ClusterMap, Command, GenerationNumber, Incarnation, NodeId, NodeState, Outcome, Replica, Role,
@@ -186,6 +186,9 @@ pub(super) struct Fake {
     /// Responses to pushes. Without one, it returns `Ok` at the generation of the entry.
     pub(super) push_replies: Mutex<VecDeque<PushReply>>,
     pub(super) series: Mutex<Batches>,
+    pub(super) index: Option<Arc<dyn SeriesIndex>>,
+    /// The only batch of a fetch.
+    pub(super) logged: Option<Batch>,
     /// If not 0, responses are endless streams of batches of this length, and `sent_batches` counts them.
     pub(super) endless: usize,
     pub(super) sent_batches: Arc<AtomicUsize>,
@@ -255,6 +258,10 @@ impl Member for Fake {
         self.answer("push".into(), reply)
     }
 
+    fn series_index(&self) -> Option<Arc<dyn SeriesIndex>> {
+        self.index.clone()
+    }
+
     fn sending(&self, status: role_api::SendingStatus) -> Answer<Option<role_api::SendingStatus>> {
         self.answer("sending".into(), Some(status))
     }
@@ -276,7 +283,10 @@ impl Member for Fake {
     fn fetch(&self, fetch: FetchRequest) -> Answer<Option<FetchReply>> {
         let there = fetch.positions.first().is_some_and(|first| *first > 0);
         let fetched = there.then(|| FetchReply {
-            batches: (0..9).map(|seq| batch(seq, 5_000)).collect(),
+            batches: match &self.logged {
+                Some(logged) => vec![logged.clone()],
+                None => (0..9).map(|seq| batch(seq, 5_000)).collect(),
+            },
             definitions: vec![batch(100, 0)],
         });
         self.answer(format!("fetch {fetch:?}"), fetched)
