@@ -27,6 +27,8 @@ pub enum Purpose {
     Batches,
     /// Batches that an ingester keeps for its peers.
     NewestBatches,
+    /// The numbers by which the log names series.
+    SeriesNumbers,
     /// The log while a start reads it.
     Replay,
     Writes,
@@ -153,6 +155,7 @@ impl MemoryPlan {
             | Purpose::Exemplars
             | Purpose::Batches
             | Purpose::NewestBatches
+            | Purpose::SeriesNumbers
             | Purpose::Replay => &[Ingester],
             Purpose::Writes | Purpose::HeldWrites | Purpose::Deltas | Purpose::RelabelledSeries => {
                 &[Distributor, Querier]
@@ -196,6 +199,7 @@ impl Part {
             Purpose::Exemplars => one_in(8).max(32 * MIB),
             Purpose::Batches => one_in(16).clamp(4 * MIB, 64 * MIB),
             Purpose::NewestBatches => one_in(32).clamp(4 * MIB, 32 * MIB),
+            Purpose::SeriesNumbers => one_in(32),
             Purpose::Replay => one_in(8).clamp(8 * MIB, 256 * MIB),
             Purpose::Writes | Purpose::Deltas => writes,
             Purpose::HeldWrites => writes / 2,
@@ -248,12 +252,13 @@ impl Part {
 
 impl Purpose {
     /// In the order of their declaration.
-    pub const ALL: [Purpose; 27] = [
+    pub const ALL: [Purpose; 28] = [
         Purpose::Series,
         Purpose::Metadata,
         Purpose::Exemplars,
         Purpose::Batches,
         Purpose::NewestBatches,
+        Purpose::SeriesNumbers,
         Purpose::Replay,
         Purpose::Writes,
         Purpose::HeldWrites,
@@ -307,6 +312,7 @@ impl Purpose {
             Purpose::Exemplars => "exemplars",
             Purpose::Batches => "batches",
             Purpose::NewestBatches => "newest_batches",
+            Purpose::SeriesNumbers => "series_numbers",
             Purpose::Replay => "replay",
             Purpose::Writes => "writes",
             Purpose::HeldWrites => "held_writes",

@@ -133,7 +133,9 @@ impl Takeover {
 }
 
 fn log_end(storage: &Path) -> Option<LogEnd> {
-    let last = fs::read_dir(storage.join("log")).ok()?.flatten().max_by_key(fs::DirEntry::file_name)?;
+    let is_segment = |file: &fs::DirEntry| file.file_name().as_encoded_bytes().iter().all(u8::is_ascii_digit);
+    let segments = fs::read_dir(storage.join("log")).ok()?.flatten().filter(is_segment);
+    let last = segments.max_by_key(fs::DirEntry::file_name)?;
     Some(LogEnd(last.file_name().to_string_lossy().into_owned(), last.metadata().ok()?.len()))
 }
 

@@ -12,9 +12,10 @@ use parking_lot::Mutex;
 use replication::{Position, Record};
 use role_api::{Definitions, FetchReply, FetchRequest, Unanswered};
 use storage::chain;
-use wal::{Lookup, Records};
+use wal::Lookup;
 
-use crate::records;
+use crate::id_tables::{TableFiles, TableReader};
+use crate::{LoggedBatches, records};
 
 /// Maximum size of the batches and definitions in a response, so that it fits into a message between nodes with its
 /// other fields.
@@ -31,6 +32,7 @@ pub(crate) struct Bodies {
     newest_bytes_max: usize,
     /// One reader at a time is enough, because the disk limits the speed.
     log: Mutex<Lookup>,
+    tables: TableFiles,
     /// The writer id in the headers of definition batches.
     writer: u64,
     seq: AtomicU64,
@@ -43,11 +45,11 @@ struct Newest {
 
 impl Bodies {
     /// `writer` must be random, so that two processes never give different batches the same name.
-    pub(crate) fn new(log: Lookup, memory: &Memory, writer: u64) -> Bodies {
+    pub(crate) fn new(log: Lookup, tables: TableFiles, memory: &Memory, writer: u64) -> Bodies {
         let newest_bytes_max = memory.plan().bytes_max(Purpose::NewestBatches);
         let memory = memory.budget(Purpose::NewestBatches).reservation();
         let newest = Mutex::new(Newest { batches: VecDeque::new(), memory });
-        Bodies { newest, newest_bytes_max, log: Mutex::new(log), writer, seq: AtomicU64::new(0) }
+        Bodies { newest, newest_bytes_max, log: Mutex::new(log), tables, writer, seq: AtomicU64::new(0) }
     }
 
     /// Caches newly logged batches, because peers will soon fetch them. Evicts the oldest if the cache is full.
@@ -91,7 +93,7 @@ impl Bodies {
         let positions = &fetch.positions[..synced_count];
         let mut batches = self.read_cache(positions, bytes_max);
         if batches.is_empty() {
-            batches = self.read_log(positions, bytes_max)?;
+            batches = self.read_log(positions, bytes_max).map_err(|e| Unanswered(chain(&e)))?;
         }
         Ok((!batches.is_empty()).then_some(FetchReply { batches, definitions }))
     }
@@ -113,9 +115,26 @@ impl Bodies {
         found
     }
 
-    /// See [`Lookup::read_from`].
-    pub(crate) fn read_from(&self, first: Position, last: Position, bytes_max: usize) -> Result<Records, wal::Error> {
-        self.log.lock().read_from(first, last, bytes_max)
+    /// Like [`Lookup::read_from`], but `bytes_max` limits the decoded batches.
+    pub(crate) fn read_from(
+        &self,
+        first: Position,
+        last: Position,
+        bytes_max: usize,
+    ) -> Result<LoggedBatches, wal::Error> {
+        let read = self.log.lock().read_from(first, last, bytes_max)?;
+        let count = count_within(read.records.iter().map(|(_, payload)| &payload[..]), bytes_max);
+        let next = read.records.get(count).map_or(read.next, |(position, _)| *position);
+        let mut logged = LoggedBatches { batches: Vec::new(), next, lost_records: next.saturating_sub(first.max(1)) };
+        let mut tables = TableReader::new(&self.tables);
+        for (position, payload) in &read.records[..count] {
+            let Ok(record) = records::read(payload, &mut tables)? else { continue };
+            logged.lost_records -= 1;
+            if let Record::Batch(batch) | Record::Part(batch) = record {
+                logged.batches.push((*position, batch));
+            }
+        }
+        Ok(logged)
     }
 
     /// See [`Lookup::bytes_from`].
@@ -123,12 +142,14 @@ impl Bodies {
         self.log.lock().bytes_from(first)
     }
 
-    fn read_log(&self, positions: &[Position], bytes_max: usize) -> Result<Vec<Batch>, Unanswered> {
-        let payloads = self.log.lock().read(positions, bytes_max).map_err(|e| Unanswered(chain(&e)))?;
+    fn read_log(&self, positions: &[Position], bytes_max: usize) -> Result<Vec<Batch>, wal::Error> {
+        let payloads = self.log.lock().read(positions, bytes_max)?;
+        let count = count_within(payloads.iter().map(|payload| &payload[..]), bytes_max);
+        let mut tables = TableReader::new(&self.tables);
         let mut found = Vec::new();
-        for payload in payloads {
+        for payload in &payloads[..count] {
             // The record was a batch when it was listed, and was damaged since.
-            let Ok(Record::Batch(batch)) = records::decode(&payload) else { break };
+            let Ok(Record::Batch(batch)) = records::read(payload, &mut tables)? else { break };
             found.push(Arc::unwrap_or_clone(batch));
         }
         Ok(found)
@@ -162,6 +183,16 @@ impl Bodies {
         builder.finish(header, tenant, &mut bytes);
         Batch::parse(bytes.into()).expect("the builder makes batches")
     }
+}
+
+/// How many of the first records fit into `bytes_max` when they are decoded. The first one always does.
+fn count_within<'a>(payloads: impl Iterator<Item = &'a [u8]>, bytes_max: usize) -> usize {
+    let mut bytes = 0;
+    let fitting = payloads.enumerate().take_while(|(index, payload)| {
+        bytes += records::plain_len(payload);
+        *index == 0 || bytes <= bytes_max
+    });
+    fitting.count()
 }
 
 /// Maximum number of definitions in a request. The caller logs those that fit into the response, and requests the

@@ -21,10 +21,12 @@ use crate::bodies::Bodies;
 use crate::config::{Clock, Config, Window};
 use crate::copy::CopyStatus;
 use crate::group::{Core, Group, InFlight, Waiter};
+use crate::id_tables::{TableFiles, TableWriter};
 use crate::outages::Outages;
 use crate::owners::Owners;
 use crate::pipeline::{Failures, Pipeline, Shared};
 use crate::pull::{PeerStatus, Pulls};
+use crate::record_encoder::RecordEncoder;
 use crate::records::{self, RecordError};
 use crate::recover::{self, Damage, Recovery};
 use crate::series_limits::{SeriesLimiter, Shares};
@@ -166,8 +168,10 @@ impl Ingester {
         let last = opened.log.last();
         let first_within_limit = opened.log.first_within(config.log_bytes_max);
         let lookup = wal::Lookup::new(config.disk.clone(), &config.folder.join("log"));
+        let tables = TableFiles::new(config.disk.clone(), &config.folder.join("log"));
+        tables.keep_for(opened.log.first(), last)?;
         let shared = Arc::new(Shared {
-            bodies: Bodies::new(lookup, &config.memory, rand::random()),
+            bodies: Bodies::new(lookup, tables.clone(), &config.memory, rand::random()),
             head: Arc::new(opened.head),
             group: Mutex::new(Group::new(opened.core, opened.effects, limits.waiting_max)),
             changes: crate::changes::Changes::new(),
@@ -191,7 +195,8 @@ impl Ingester {
             first_within_limit: AtomicU64::new(first_within_limit),
             kept_for_peers_bytes: AtomicU64::new(u64::MAX),
         });
-        let pipeline = Pipeline::start(opened.log, shared.clone(), config.sync)?;
+        let encoder = RecordEncoder::new(config.is_compact.clone(), TableWriter::new(tables, &config.memory));
+        let pipeline = Pipeline::start(opened.log, encoder, shared.clone(), config.sync)?;
         let outages = Arc::<Mutex<Outages>>::default();
         let window: Window = {
             let outages = outages.clone();

@@ -17,6 +17,7 @@ mod fill;
 #[doc(hidden)]
 pub mod fuzzing;
 mod group;
+mod id_tables;
 mod ingester;
 mod last_blocks;
 mod log_reader;
@@ -32,6 +33,7 @@ mod progress;
 mod pull;
 mod queryable;
 mod recent;
+mod record_encoder;
 mod records;
 mod recover;
 mod sample_log;

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use batch::Batch;
-use replication::{Position, Record};
+use replication::Position;
 use tokio::sync::watch;
 
-use crate::{Ingester, records};
+use crate::Ingester;
 
 /// Batches from [`Ingester::read_log`], in the order of the log.
 #[derive(Debug, Default)]
@@ -30,13 +30,7 @@ impl Ingester {
     /// thread.
     pub fn read_log(&self, first: Position, bytes_max: usize) -> Result<LoggedBatches, wal::Error> {
         let last = *self.shared.readable.borrow();
-        let read = self.shared.bodies.read_from(first, last, bytes_max)?;
-        let batches = read.records.iter().filter_map(|(position, payload)| match records::decode(payload) {
-            Ok(Record::Batch(batch) | Record::Part(batch)) => Some((*position, batch)),
-            _ => None,
-        });
-        let lost_records = read.next.saturating_sub(first.max(1)).saturating_sub(read.records.len() as u64);
-        Ok(LoggedBatches { batches: batches.collect(), next: read.next, lost_records })
+        self.shared.bodies.read_from(first, last, bytes_max)
     }
 
     /// Size of the part of the log that holds `first` and everything after it. Blocks the thread.

@@ -22,7 +22,7 @@ use crate::bodies::Bodies;
 use crate::changes::Changes;
 use crate::config::Sync;
 use crate::group::{Completions, Core, Group, LogEntry, Waiter};
-use crate::records;
+use crate::record_encoder::{Payload, RecordEncoder};
 use crate::recover::Damage;
 use crate::waiting::WaitTimer;
 
@@ -58,7 +58,7 @@ pub(crate) struct Shared {
     /// Wakes the log thread.
     pub(crate) wake: Condvar,
     pub(crate) in_flight: limits::Budget,
-    /// Bytes logged since the last snapshot was started.
+    /// Bytes logged since the last snapshot was started, in the plain form.
     pub(crate) logged_bytes: AtomicUsize,
     /// All kept snapshots contain everything up to this position. Set after each snapshot.
     pub(crate) snapshot_position: Mutex<Position>,
@@ -87,7 +87,7 @@ pub(crate) struct Shared {
     pub(crate) log_bytes_max: u64,
     /// The log is within its limit once it starts at this position.
     pub(crate) first_within_limit: AtomicU64,
-    /// Bytes of log that are kept for peers. A peer that lacks older records copies a snapshot.
+    /// Bytes of log, in the plain form, that are kept for peers. A peer that lacks older records copies a snapshot.
     pub(crate) kept_for_peers_bytes: AtomicU64,
 }
 
@@ -172,14 +172,19 @@ pub(crate) struct Pipeline {
 }
 
 impl Pipeline {
-    pub(crate) fn start(log: Log, shared: Arc<Shared>, sync: Sync) -> std::io::Result<Pipeline> {
+    pub(crate) fn start(
+        log: Log,
+        encoder: RecordEncoder,
+        shared: Arc<Shared>,
+        sync: Sync,
+    ) -> std::io::Result<Pipeline> {
         let (commits, to_apply) = sync_channel(APPLY_QUEUE_MAX);
         let spawn =
             |name: &str, f: Box<dyn FnOnce() + Send>| std::thread::Builder::new().name(name.to_owned()).spawn(f);
         let for_log = shared.clone();
         let for_apply = shared.clone();
         let threads = vec![
-            spawn("log", Box::new(move || LogThread::new(log, for_log, sync, commits).run()))?,
+            spawn("log", Box::new(move || LogThread::new(log, encoder, for_log, sync, commits).run()))?,
             spawn("apply", Box::new(move || apply(&for_apply, &to_apply)))?,
         ];
         Ok(Pipeline { shared, threads })
@@ -250,6 +255,7 @@ impl Commit {
 
 struct LogThread {
     log: Log,
+    encoder: RecordEncoder,
     shared: Arc<Shared>,
     sync: Sync,
     last_sync: Instant,
@@ -258,6 +264,8 @@ struct LogThread {
     /// Records taken from the group that are not written and synced yet. They are retried until that succeeds.
     commit: VecDeque<LogEntry>,
     commit_bytes: usize,
+    /// Of the first records of `commit`. A retry writes the same bytes over what a failed write has left in the file.
+    payloads: Vec<Payload>,
     /// Whether the log was truncated beyond the cover of a peer, which has not caught up since.
     has_cut_off_peer: bool,
 }
@@ -271,11 +279,18 @@ enum Work {
 }
 
 impl LogThread {
-    fn new(log: Log, shared: Arc<Shared>, sync: Sync, commits: SyncSender<Commit>) -> LogThread {
+    fn new(
+        log: Log,
+        encoder: RecordEncoder,
+        shared: Arc<Shared>,
+        sync: Sync,
+        commits: SyncSender<Commit>,
+    ) -> LogThread {
         let commit = VecDeque::new();
         let commit_bytes = 0;
         LogThread {
             log,
+            encoder,
             shared,
             sync,
             last_sync: Instant::now(),
@@ -283,6 +298,7 @@ impl LogThread {
             commits,
             commit,
             commit_bytes,
+            payloads: Vec::new(),
             has_cut_off_peer: false,
         }
     }
@@ -375,12 +391,13 @@ impl LogThread {
         if self.log.is_poisoned() {
             return Err(wal::Error::Poisoned);
         }
-        for entry in &self.commit {
-            let (front, rest) = records::encode(&entry.record);
-            let position = self.log.append(&front, rest.map_or(&[], |bytes| &bytes[..]));
+        for entry in self.commit.iter().skip(self.payloads.len()) {
+            self.payloads.push(self.encoder.encode(entry, &self.shared.head)?);
+        }
+        for (entry, payload) in self.commit.iter().zip(&self.payloads) {
+            let position = self.log.append(&payload.front, &payload.rest);
             assert_eq!(position, entry.position, "the log and the replica count the same records");
         }
-        let bytes = self.log.buffered_bytes();
         let due = match self.sync {
             Sync::EveryCommit => true,
             Sync::Interval(interval) => self.last_sync.elapsed() >= interval,
@@ -390,7 +407,7 @@ impl LogThread {
             self.last_sync = Instant::now();
             self.log.sync()?;
         }
-        Ok(bytes)
+        Ok(self.payloads.drain(..).map(|payload| payload.plain_bytes).sum())
     }
 
     /// Applies the commit here, or queues it for the apply thread. Commits are always applied in the order of the log.
@@ -461,7 +478,9 @@ impl LogThread {
     fn truncate(&mut self) {
         let snapshot = *self.shared.snapshot_position.lock();
         // The log has no time limit: a peer that lacks a deleted part has to copy all samples.
-        let expired = self.log.first_within(self.shared.kept_for_peers_bytes.load(Ordering::Relaxed)) - 1;
+        // What is kept is also read at each start and indexed in memory, so a compact log keeps no more samples.
+        let kept_bytes = self.shared.kept_for_peers_bytes.load(Ordering::Relaxed) / self.encoder.shrink_factor();
+        let expired = self.log.first_within(kept_bytes) - 1;
         let (to, covered) = {
             let group = self.shared.lock();
             // After a start, the core's floor can be later than the position that the older snapshot needs.
@@ -477,8 +496,8 @@ impl LogThread {
         let mut floor = self.log.first_after_truncation(to + 1) - 1;
         let held = self.shared.held.lock().values().min().copied();
         let first = held.map_or(to + 1, |held| held.min(to + 1));
-        if first > self.log.first()
-            && let Err(e) = self.log.truncate_before(first)
+        if self.log.first_after_truncation(first) > self.log.first()
+            && let Err(e) = self.delete_before(first)
         {
             warn!(error = %chain(&e), "truncate log failed");
             floor = self.log.first() - 1;
@@ -489,6 +508,12 @@ impl LogThread {
             let synced = group.core.synced_position();
             group.core.truncated(floor.min(synced));
         }
+    }
+
+    fn delete_before(&mut self, first: Position) -> Result<(), wal::Error> {
+        self.log.truncate_before(first)?;
+        // The records of a commit that waits for a retry may have a table already.
+        self.encoder.tables().keep_for(self.log.first(), Position::MAX)
     }
 }
 

@@ -13,6 +13,7 @@
 //!   23 merged     = replica · position u64 · count u32 · (replica · position u64)* · sealed before i64
 //!                   · count u32 · (start i64 · manifest text)* · watermark i64 · at i64
 //!   24 part       = batch, unchanged: samples of a snapshot that is being copied
+//!   25, 26        = table of ids u64 · compact form of a batch, of a part                        (`id_tables.rs`)
 //! state (version 2)       = 2 · length u32 · group · joined u64 (0: founding) · filled u8 · data position u64
 //!                           · count u32 · (replica · position u64)* · sealed before i64
 //!                           · count u32 · (start i64 · manifest text · since i64 · freed u8)* · watermark i64
@@ -24,12 +25,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use batch::{Batch, ParseError};
+use batch::{Batch, CompactBatch, ParseError};
 use bytes::Bytes;
 use cluster::codec::{Decoder, Encoder};
 use cluster::{DecodeError, GenerationNumber, Group, Incarnation, NodeId, Replica as ReplicaId};
 use model::TimestampMs;
 use replication::{Drop, ManifestName, MergedSnapshot, Position, State};
+
+use crate::id_tables::TableReader;
 
 pub(crate) type Record = replication::Record<Arc<Batch>>;
 
@@ -44,6 +47,8 @@ const KIND_FREED: u8 = 21;
 const KIND_WATERMARK: u8 = 22;
 const KIND_MERGED: u8 = 23;
 const KIND_PART: u8 = 24;
+const KIND_COMPACT_BATCH: u8 = 25;
+const KIND_COMPACT_PART: u8 = 26;
 
 const STATE_VERSION: u8 = 2;
 
@@ -126,7 +131,37 @@ pub(crate) fn encode(record: &Record) -> (Vec<u8>, Option<&Bytes>) {
     (e.finish(), None)
 }
 
-/// Decodes a record. A batch is copied, because otherwise it would keep the memory of a whole segment.
+/// The bytes before the compact form of the record's batch.
+pub(crate) fn compact_front(record: &Record, table: Position) -> Vec<u8> {
+    let mut e = Encoder::new(if matches!(record, Record::Part(_)) { KIND_COMPACT_PART } else { KIND_COMPACT_BATCH });
+    e.u64(table);
+    e.finish()
+}
+
+/// The table and the compact form in a record that has them.
+fn split_compact(payload: &[u8]) -> Option<(Position, &[u8])> {
+    let [KIND_COMPACT_BATCH | KIND_COMPACT_PART, rest @ ..] = payload else { return None };
+    let (table, compact) = rest.split_first_chunk().unwrap_or((&[0; 8], &[]));
+    Some((Position::from_le_bytes(*table), compact))
+}
+
+/// The length that a record has in the plain form.
+pub(crate) fn plain_len(payload: &[u8]) -> usize {
+    split_compact(payload).map_or(payload.len(), |(_, compact)| 1 + Batch::plain_len(compact))
+}
+
+/// Decodes a record in either form. The outer error says nothing about the record: its table cannot be opened now.
+pub(crate) fn read(payload: &[u8], tables: &mut TableReader<'_>) -> Result<Result<Record, RecordError>, wal::Error> {
+    let Some((table, compact)) = split_compact(payload) else { return Ok(decode(payload)) };
+    let batch = match CompactBatch::read(compact) {
+        Ok(compact) => tables.complete(table, compact)?,
+        Err(e) => Err(e),
+    };
+    let record = if payload[0] == KIND_COMPACT_PART { Record::Part } else { Record::Batch };
+    Ok(batch.map(|batch| record(Arc::new(batch))).map_err(RecordError::Batch))
+}
+
+/// Decodes a record in the plain form. A batch is copied, because otherwise it would keep the memory of a whole segment.
 pub(crate) fn decode(payload: &[u8]) -> Result<Record, RecordError> {
     let kind = *payload.first().ok_or(RecordError::Empty)?;
     if kind == KIND_BATCH {

@@ -19,6 +19,7 @@ use wal::{Event, Log};
 
 use crate::config::Config;
 use crate::group::Core;
+use crate::id_tables::{TableFiles, TableReader};
 use crate::ingester::OpenError;
 use crate::records::{self, RecordError};
 use crate::series_limits::Shares;
@@ -46,8 +47,8 @@ pub struct Recovery {
     pub torn_bytes: u64,
     /// Whether the beginning of the log is lost, and with it the state of closed ranges.
     pub lost_beginning: bool,
-    /// Number of malformed records with a correct checksum, which were damaged before they were logged. They also count
-    /// as lost.
+    /// Number of records with a correct checksum that were damaged before they were logged, or whose table of ids is
+    /// damaged in both copies. They also count as lost.
     pub refused_records: u64,
     /// Problems found while batches were applied.
     pub applied: ApplyOutcome,
@@ -114,6 +115,7 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
     reservation.force(wal::READER_BYTES + queue_max * QUEUED_BYTES_MAX);
     let mut failure = None;
     config.progress.begin(wal::bytes_from(&*config.disk, &folder.join("log"), read_from)?);
+    let tables = TableFiles::new(config.disk.clone(), &folder.join("log"));
     let mut log = std::thread::scope(|scope| -> Result<Log, OpenError> {
         let mut workers = Vec::new();
         let mut senders: Vec<SyncSender<ReplayedBatch>> = Vec::new();
@@ -126,6 +128,7 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
         let mut replayer = Replayer {
             head: &head,
             senders,
+            tables: TableReader::new(&tables),
             config,
             limits,
             alone,
@@ -219,6 +222,7 @@ type ReplayedBatch = (u64, Arc<Batch>, Option<Arc<State>>);
 struct Replayer<'a> {
     head: &'a Head,
     senders: Vec<SyncSender<ReplayedBatch>>,
+    tables: TableReader<'a>,
     config: &'a Config,
     limits: Limits,
     alone: bool,
@@ -241,13 +245,20 @@ impl Replayer<'_> {
             Event::Record { position, .. } if self.alone && position <= self.snapshot => {}
             Event::Record { position, payload } => {
                 self.recovery.records += 1;
-                match records::decode(&payload) {
+                let record = match records::read(&payload, &mut self.tables) {
+                    Ok(record) => record,
+                    Err(e) => return *self.failure = Some(e.into()),
+                };
+                match record {
                     Ok(record) => self.record(position, record),
                     Err(e) if e.is_of_another_version() => *self.failure = Some(e.into()),
                     Err(source) if !self.alone => *self.failure = Some(Damage::Record { position, source }.into()),
                     Err(_) => {
                         self.recovery.refused_records += 1;
-                        self.recovery.lost.push((position, position));
+                        match self.recovery.lost.last_mut().filter(|(_, last)| last + 1 == position) {
+                            Some((_, last)) => *last = position,
+                            None => self.recovery.lost.push((position, position)),
+                        }
                         self.core.lost(position);
                     }
                 }

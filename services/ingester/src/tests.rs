@@ -1,6 +1,7 @@
 mod alone;
 mod backlog;
 mod closing;
+mod compact;
 mod filling;
 mod groups;
 mod growth;
@@ -15,6 +16,7 @@ mod waiting;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use chunkenc::XorDecoder;
 use disk::{Disk, File, SimDisk};
@@ -52,6 +54,11 @@ impl SampleSource for Samples {
 
 fn config(disk: &SimDisk) -> Config {
     Config { disk: Arc::new(disk.clone()), snapshot_after_bytes: 4096, ..Config::new(PathBuf::from("/data")) }
+}
+
+fn reads(flag: &Arc<AtomicBool>) -> crate::IsCompact {
+    let flag = flag.clone();
+    Arc::new(move || flag.load(Ordering::SeqCst))
 }
 
 fn open(disk: &SimDisk) -> (Arc<Ingester>, Writer) {
@@ -109,7 +116,8 @@ async fn acknowledged_samples_are_readable_at_once_and_after_power_loss() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn snapshots_cost_less_than_the_log_however_many_series_there_are() {
-    let (ingester, writer) = open(&SimDisk::new());
+    let ingester = Ingester::open(Config { is_compact: Arc::new(|| false), ..config(&SimDisk::new()) }).unwrap();
+    let writer = writer::testing::alone(ingester.clone(), Limits::default());
     let mut snapshots = 0;
     let mut snapshot_bytes = 0;
     for round in 0..40 {
@@ -390,24 +398,29 @@ async fn a_stopped_ingester_has_synced_its_log_and_rejects_batches() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(48))]
+    #![proptest_config(ProptestConfig::with_cases(96))]
 
     /// The disk fails at a random sync, and the machine loses everything that was not synced. Every acknowledged sample
-    /// must still exist once, also if a snapshot was being written.
+    /// must still exist once, also if a snapshot was being written. The formats are compact from the start, from a later
+    /// round on, or never.
     #[test]
     fn no_acknowledged_sample_is_lost_when_the_disk_dies_at_any_sync(
         syncs in 0u64..60,
         snapshot_every in 3usize..12,
+        compact_from in prop_oneof![Just(0usize), 1usize..15, Just(usize::MAX)],
         rounds in proptest::collection::vec(proptest::collection::vec((0u32..20, 0i64..100_000), 1..10), 1..40),
     ) {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_time().build().unwrap();
         let disk = SimDisk::new();
         let _within = runtime.enter();
-        let (ingester, writer) = open(&disk);
+        let compact = Arc::new(AtomicBool::new(false));
+        let ingester = Ingester::open(Config { is_compact: reads(&compact), ..config(&disk) }).unwrap();
+        let writer = writer::testing::alone(ingester.clone(), Limits::default());
         let mut acknowledged = BTreeMap::new();
         runtime.block_on(async {
             disk.fail_after_syncs(syncs);
             for (i, samples) in rounds.iter().enumerate() {
+                compact.store(i >= compact_from, Ordering::SeqCst);
                 let samples: Vec<_> = samples.iter().map(|(n, t)| (*n, NOW.0 - t, f64::from(*n))).collect();
                 if write(&writer, samples.clone()).await.is_ok() {
                     acknowledged.extend(samples.into_iter().map(|(n, t, v)| ((n.to_string(), t), v)));
@@ -419,6 +432,7 @@ proptest! {
             }
         });
         let (after, writer) = open(&disk.after_power_loss());
+        prop_assert_eq!(after.recovery().refused_records, 0);
         let held = runtime.block_on(read(&after));
         for (key, v) in &acknowledged {
             prop_assert_eq!(held.get(key), Some(v), "{:?}", key);

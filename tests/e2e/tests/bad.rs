@@ -280,6 +280,7 @@ fn newest_segment(setup: &Setup) -> Result<PathBuf> {
     for entry in std::fs::read_dir(setup.data().join("log"))? {
         files.push(entry?.path());
     }
+    files.retain(|path| path.file_name().is_some_and(|name| !name.as_encoded_bytes().starts_with(b"ids-")));
     files.sort();
     files.pop().context("the log has no file")
 }

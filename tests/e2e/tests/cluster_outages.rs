@@ -11,11 +11,11 @@ use e2e::wait;
 use e2e::write::{self, Series};
 use harness::{Client, free_address, now_ms};
 
-/// Series with samples of a minute ago, a millisecond apart.
+/// Series with samples of a minute ago, a millisecond apart. Their values take as much of the log as any.
 fn series(name: &str, count: i64, samples: i64) -> Vec<Series> {
     let from_ms = now_ms() - 60_000;
     let one = |n: i64| Series {
-        samples: (0..samples).map(|at| (from_ms + at, 1.0)).collect(),
+        samples: (0..samples).map(|at| (from_ms + at, ((n * samples + at) as f64).sin())).collect(),
         ..Series::new(name, &[("n", &n.to_string())])
     };
     (0..count).map(one).collect()

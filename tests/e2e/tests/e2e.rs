@@ -22,6 +22,7 @@ mod backups;
 mod bad;
 mod chart;
 mod clock;
+mod cluster_bytes;
 mod cluster_deletions;
 mod cluster_faults;
 mod cluster_outages;

@@ -1,6 +1,7 @@
 //! A group of three ingesters: pulls, restarts, rejections and limits.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use harness::Random;
@@ -67,13 +68,15 @@ async fn the_third_member_pulls_what_the_other_two_accepted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn crashes_lose_no_sample_that_two_members_acknowledged() {
-    for seed in 100..110 {
+    for seed in 100..112 {
         let mut group = TestGroup::new();
         let mut random = Random::new(seed);
         (0..3).for_each(|n| group.pull(n));
         let mut acknowledged = BTreeMap::new();
         let mut crashes = [0; 3];
         for i in 0..150 {
+            // The formats are compact from the start, from the middle on, or never.
+            group.compact.store(i >= [0, 75, i64::MAX][seed as usize % 3], Ordering::SeqCst);
             let victim = random.index(3);
             match random.below(12) {
                 // From now on it acknowledges for a few syncs more.
@@ -87,12 +90,13 @@ async fn crashes_lose_no_sample_that_two_members_acknowledged() {
                 2 => drop(group.node(victim).write_snapshot()),
                 _ => {}
             }
-            let sample = (random.below(10) as u32, NOW + i, i as f64);
-            if group.write(&two_of_three(&mut random), &[sample]).await {
-                acknowledged.insert((sample.0.to_string(), sample.1), sample.2.to_bits());
+            let first = random.below(10) as u32;
+            let samples: Vec<_> = (first..first + 6).map(|n| (n, NOW + i, f64::from(n) + i as f64)).collect();
+            if group.write(&two_of_three(&mut random), &samples).await {
+                acknowledged.extend(samples.iter().map(|(n, at, value)| ((n.to_string(), *at), value.to_bits())));
             }
         }
-        assert!(crashes.iter().sum::<u32>() > 3 && acknowledged.len() > 5, "{crashes:?} {}", acknowledged.len());
+        assert!(crashes.iter().sum::<u32>() > 3 && acknowledged.len() > 30, "{crashes:?} {}", acknowledged.len());
         for n in 0..3 {
             group.crash(n);
             group.start(n);
@@ -434,7 +438,7 @@ async fn an_idle_member_pulls_every_three_seconds_and_every_second_from_a_peer_t
     group.pull_within(0, PullLimits::default());
     let lists_in = async |seconds| {
         tokio::time::sleep(Duration::from_secs(seconds)).await;
-        group.network.lists.swap(0, std::sync::atomic::Ordering::SeqCst)
+        group.network.lists.swap(0, Ordering::SeqCst)
     };
     tokio::time::sleep(Duration::from_millis(500)).await;
     lists_in(3).await;
