@@ -70,7 +70,7 @@ pub(super) fn observe(run: &Run, s3: &MockS3, foreign: &ForeignBlock) -> Result<
         if meta["thanos"]["labels"].as_object().is_none_or(serde_json::Map::is_empty) {
             bucket.defects.push(format!("block {ulid} has no labels for Thanos"));
         }
-        if meta["version"] == 2 {
+        if meta["version"] == 2 || meta["version"] == 3 {
             bucket.parquet_blocks += 1;
             continue;
         }

@@ -50,7 +50,7 @@ pub(crate) fn admit(
         return Err(Error::TooLarge { bytes, bytes_max });
     }
     let chunk_files = files.keys().filter(|path| is_chunk_file(meta, path)).count();
-    let parquet_kinds = if meta.format() == Format::Parquet { PageKind::ALL.len() as u64 } else { 0 };
+    let parquet_kinds = if meta.format().is_parquet() { PageKind::ALL.len() as u64 } else { 0 };
     if chunk_files as u64 > 2 + parquet_kinds + bytes / BYTES_PER_CHUNK_FILE {
         return Err(Error::SmallFiles(chunk_files));
     }
@@ -71,7 +71,7 @@ fn files(meta: &BlockMeta) -> Result<BTreeMap<String, u64>, Error> {
     }
     let needed: &[BlockFile] = match meta.format() {
         Format::Prometheus => &[BlockFile::Index, BlockFile::Segment(1)],
-        Format::Parquet => &[BlockFile::Index],
+        Format::Parquet | Format::CompactParquet => &[BlockFile::Index],
     };
     match needed.iter().map(ToString::to_string).find(|path| !files.contains_key(path)) {
         Some(path) => Err(Error::File(path)),
@@ -82,5 +82,5 @@ fn files(meta: &BlockMeta) -> Result<BTreeMap<String, u64>, Error> {
 fn is_chunk_file(meta: &BlockMeta, path: &str) -> bool {
     let is_number = |name: &str| name.len() == 6 && name.bytes().all(|b| b.is_ascii_digit());
     path.strip_prefix("chunks/").is_some_and(is_number)
-        || meta.format() == Format::Parquet && BlockFile::pages(path).is_some()
+        || meta.format().is_parquet() && BlockFile::pages(path).is_some()
 }

@@ -23,8 +23,8 @@ pub(crate) enum Error {
     Future(TimestampMs),
     #[error("the block is downsampled: upload the raw one")]
     Downsampled,
-    #[error("the server takes no Parquet blocks: use `narthex tool import`, which converts them")]
-    Parquet,
+    #[error("the server takes no Parquet blocks of version {0}: use `narthex tool import`, which converts them")]
+    Parquet(u32),
     #[error("the block belongs to the tenant {0:?}, as its meta.json says")]
     OtherTenant(String),
     #[error("the block has the external label {0:?}, which its series would lose: remove it from meta.json")]
@@ -78,7 +78,7 @@ impl Error {
             Body(BodyError::Late) => StatusCode::REQUEST_TIMEOUT,
             Body(error @ (BodyError::Slow | BodyError::Memory(_))) => error.status(),
             Body(BodyError::TooLong) | TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
-            Name | Body(_) | Meta(_) | Range | Future(_) | Downsampled | Parquet | OtherTenant(_)
+            Name | Body(_) | Meta(_) | Range | Future(_) | Downsampled | Parquet(_) | OtherTenant(_)
             | ExternalLabel(_) | File(_) | SmallFiles(_) | Tombstones | Incomplete(_) => StatusCode::BAD_REQUEST,
             Check(_) | TooManySeries { .. } | TooManyBlocks | Expired { .. } | BeyondSize => {
                 StatusCode::UNPROCESSABLE_ENTITY

@@ -71,13 +71,15 @@ async fn limits(State(uploads): Shared, caller: Caller) -> Response {
         let entries = entries.map(|entry| (entry.selector.as_str(), Some(entry.retention.0).filter(|ms| *ms > 0)));
         let entries = entries.chain([("", retention.time_unmatched.map(|time| time.0))]);
         let by_series = Vec::from_iter(entries.map(|(selector, ms)| json!({ "match": selector, "retention_ms": ms })));
+        let format_max = (uploads.options.format_max)();
         json!({
             "retention_by_series": by_series,
             "retention_ms": retention.time.map(|time| time.0),
             "retention_min_ms": retention.time_min.map(|time| time.0),
             "retention_bytes": retention.bytes,
             "block_bytes_max": uploads.options.bytes_max,
-            "parquet": (uploads.options.takes_parquet)(),
+            "parquet": format_max.is_parquet(),
+            "block_version_max": format_max.version(),
         })
     });
     uploads.respond(&caller, limits)

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use axum::extract::Request;
 use block::{Block, BlockMeta, Format, LocalBlock, ThanosFile, ThanosMeta};
@@ -29,7 +29,7 @@ const TENANT_HEADER: &str = "x-scope-orgid";
 struct Rig {
     uploads: Arc<Uploads>,
     now: Arc<AtomicI64>,
-    takes_parquet: Arc<AtomicBool>,
+    format_max: Arc<parking_lot::Mutex<Format>>,
     url: String,
     runtime: Runtime,
     folder: tempfile::TempDir,
@@ -45,15 +45,15 @@ impl Rig {
         let runtime = Runtime::new().unwrap();
         let now = Arc::new(AtomicI64::new(NOW));
         let clock = now.clone();
-        let takes_parquet = Arc::new(AtomicBool::new(false));
-        let is_enabled = takes_parquet.clone();
+        let format_max = Arc::new(parking_lot::Mutex::new(Format::Prometheus));
+        let allowed = format_max.clone();
         let (uploads, url) = runtime.block_on(async {
             let bucket = Bucket::local(&folder.path().join("bucket")).unwrap().with_tenancy(|| Tenancy::On);
             let options = Options {
                 folder: folder.path().join("uploads"),
                 blocks: Blocks::load(bucket).await.unwrap(),
                 cluster: Box::new(|| Some("ours".to_owned())),
-                takes_parquet: Box::new(move || is_enabled.load(Ordering::Relaxed)),
+                format_max: Box::new(move || *allowed.lock()),
                 tenants: Tenants::new(config::tenants::parse_tenants(TENANTS, "").unwrap()),
                 retention: Arc::new(move |_| Retention {
                     time: Some(DurationMs(100 * HOUR)),
@@ -77,7 +77,7 @@ impl Rig {
             tokio::spawn(axum::serve(listener, router).into_future());
             (uploads, url)
         });
-        Rig { uploads, now, takes_parquet, url, runtime, folder }
+        Rig { uploads, now, format_max, url, runtime, folder }
     }
 
     fn connect(&self, tenant: &'static str) -> Connection {
@@ -322,26 +322,29 @@ fn unfinished_uploads_hold_up_only_their_tenant_and_only_for_a_while() {
 
 #[test]
 fn a_parquet_block_is_stored_as_it_is_only_if_the_cluster_reads_that_format() {
-    let rig = Rig::new();
-    let original = rig.block(1, 3, NOW - HOUR);
-    let merge = compaction::Merge {
-        blocks: &[Arc::new(Block::open(Arc::new(LocalBlock::new(rig.path(&original)))).unwrap())],
-        ulid: Ulid(2),
-        folder: rig.folder.path(),
-        format: Format::Parquet,
-        extensions: serde_json::Value::Null,
-        deleted: &|_, _| Vec::new(),
-        progress: &|_| std::ops::ControlFlow::Continue(()),
-    };
-    let parquet = merge.run().unwrap().unwrap();
-    assert_eq!(rig.start("a", &parquet), 400);
-    for (tenant, format) in [("a", Format::Prometheus), ("b", Format::Parquet)] {
-        rig.takes_parquet.store(format == Format::Parquet, Ordering::Relaxed);
-        assert_eq!(rig.upload(tenant, &parquet).unwrap(), Uploaded::Stored);
-        let stored = rig.stored().into_iter().find(|meta| bucket::tenant_of(meta) == tenant).unwrap();
-        assert_eq!((stored.format(), stored.stats.num_samples, stored.digest), (format, 6, parquet.digest));
-        let block = Block::open(rig.uploads.options.blocks.bucket().source(stored.ulid)).unwrap();
-        compaction::check_digest(&block, &|_| std::ops::ControlFlow::Continue(())).unwrap();
+    for format in [Format::Parquet, Format::CompactParquet] {
+        for format_max in Format::ALL {
+            let rig = Rig::new();
+            *rig.format_max.lock() = format_max;
+            let original = rig.block(1, 3, NOW - HOUR);
+            let merge = compaction::Merge {
+                blocks: &[Arc::new(Block::open(Arc::new(LocalBlock::new(rig.path(&original)))).unwrap())],
+                ulid: Ulid(2),
+                folder: rig.folder.path(),
+                format,
+                extensions: serde_json::Value::Null,
+                deleted: &|_, _| Vec::new(),
+                progress: &|_| std::ops::ControlFlow::Continue(()),
+            };
+            let parquet = merge.run().unwrap().unwrap();
+            assert_eq!(rig.start("b", &parquet), if format <= format_max { 200 } else { 400 });
+            assert_eq!(rig.upload("a", &parquet).unwrap(), Uploaded::Stored);
+            let stored = rig.stored().remove(0);
+            let expected = (format.min(format_max), 6, parquet.digest);
+            assert_eq!((stored.format(), stored.stats.num_samples, stored.digest), expected);
+            let block = Block::open(rig.uploads.options.blocks.bucket().source(stored.ulid)).unwrap();
+            compaction::check_digest(&block, &|_| std::ops::ControlFlow::Continue(())).unwrap();
+            assert_eq!(rig.start("small", &BlockMeta { version: 1, ..parquet }), 400, "it has Parquet files");
+        }
     }
-    assert_eq!(rig.start("small", &BlockMeta { version: 1, ..parquet }), 400, "it has Parquet files");
 }

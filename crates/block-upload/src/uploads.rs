@@ -50,8 +50,8 @@ pub struct Options {
     pub blocks: Arc<Blocks>,
     /// The id of the cluster that owns the blocks, once it is known.
     pub cluster: Box<dyn Fn() -> Option<String> + Send + Sync>,
-    /// Whether all nodes of the cluster read Parquet blocks.
-    pub takes_parquet: Box<dyn Fn() -> bool + Send + Sync>,
+    /// The newest format that all nodes of the cluster read.
+    pub format_max: Box<dyn Fn() -> Format + Send + Sync>,
     pub tenants: Tenants,
     pub retention: RetentionOfTenant,
     /// Of a block, and of all unfinished uploads of a tenant.
@@ -184,8 +184,8 @@ impl Uploads {
         let now = (self.options.clock)();
         let bytes_max = self.options.bytes_max;
         let files = admit(&meta, &[tenant.as_str(), self.options.tenants.current().name(tenant)], now, bytes_max)?;
-        if meta.format() == Format::Parquet && !(self.options.takes_parquet)() {
-            return Err(Error::Parquet);
+        if meta.format() > (self.options.format_max)() {
+            return Err(Error::Parquet(meta.version));
         }
         let held = self.held(tenant).await?;
         if held.has(&meta) {

@@ -70,6 +70,10 @@ pub enum Damage {
     SeriesRef,
     #[error("no page of the expected kind begins there")]
     Page,
+    #[error("the piece cannot be decompressed")]
+    Piece,
+    #[error("an entry would take {0} bytes after decompression")]
+    Expansion(u64),
     #[error("chunk ends before it begins")]
     ChunkTimes,
     #[error(transparent)]

@@ -1,4 +1,4 @@
-//! The two formats of blocks. They differ only in the files with float samples.
+//! The formats of blocks.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,11 +11,16 @@ use crate::BlockFile;
 const KIND_SHIFT: u32 = 30;
 const FILES_MAX: u32 = 1 << KIND_SHIFT;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+/// Ordered by version. A program that reads a format also reads those before it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Format {
     #[default]
     Prometheus,
+    /// Floats are in Parquet files.
     Parquet,
+    /// Index and skeletons are compressed too, and the headers of pages have no binary field. Users know both versions as
+    /// `parquet`.
+    CompactParquet,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,17 +28,34 @@ pub enum Format {
 pub struct UnknownFormat;
 
 impl Format {
+    pub const ALL: [Format; 3] = [Format::Prometheus, Format::Parquet, Format::CompactParquet];
+
     /// The version in `meta.json`. Programs that know only Prometheus' format refuse any other than 1.
-    pub(crate) const fn version(self) -> u32 {
+    pub const fn version(self) -> u32 {
         match self {
             Format::Prometheus => 1,
             Format::Parquet => 2,
+            Format::CompactParquet => 3,
         }
+    }
+
+    pub fn of_version(version: u32) -> Option<Format> {
+        Format::ALL.into_iter().find(|format| format.version() == version)
+    }
+
+    /// Of either version.
+    pub fn is_parquet(self) -> bool {
+        self != Format::Prometheus
+    }
+
+    /// Whether the index and the skeletons are compressed.
+    pub(crate) fn compresses(self) -> bool {
+        self == Format::CompactParquet
     }
 
     /// The file that the upper half of a chunk reference stands for.
     pub(crate) fn file(self, number: u32) -> BlockFile {
-        let kind = (number >> KIND_SHIFT).checked_sub(1).filter(|_| self == Format::Parquet);
+        let kind = (number >> KIND_SHIFT).checked_sub(1).filter(|_| self.is_parquet());
         match kind {
             Some(kind) => BlockFile::Pages(PageKind::ALL[kind as usize], number % FILES_MAX + 1),
             None => BlockFile::Segment(number.saturating_add(1)),
@@ -60,7 +82,7 @@ impl fmt::Display for Format {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Format::Prometheus => "prometheus",
-            Format::Parquet => "parquet",
+            Format::Parquet | Format::CompactParquet => "parquet",
         })
     }
 }

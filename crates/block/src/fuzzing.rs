@@ -12,8 +12,8 @@ use storage::{SelectRequest, Shard, WantedLabels, WantedSamples};
 
 pub use crate::parquet_pages::fuzzing::fuzz_page;
 use crate::read::Block;
-use crate::source::{Checksums, MemoryBlock, MemoryFile};
-use crate::{BlockFile, IndexHeader, ReadError};
+use crate::source::{Checksums, MemoryBlock, MemoryFile, OpenFile};
+use crate::{BlockFile, Format, IndexHeader, ReadError};
 
 const META: &str = r#"{"ulid":"01ARZ3NDEKTSV4RRFFQ69G5FAV","minTime":0,"maxTime":1,"version":1}"#;
 
@@ -106,7 +106,25 @@ pub fn fuzz_skeletons(bytes: &[u8]) {
     let windows = storage::StepWindows::new(0, 3_600_000, 1 << 20, 3_600_000, storage::SkeletonUse::Summary);
     for checksums in [Checksums::Compared, Checksums::Ignored] {
         let file = Arc::new(MemoryFile(Bytes::copy_from_slice(bytes)));
-        let file = crate::source::OpenFile::new(file, BlockFile::Skeletons, checksums).expect("it is in memory");
+        let file = OpenFile::new(file, BlockFile::Skeletons, checksums).expect("it is in memory");
         crate::read::read_skeleton_file(file, ulid.into(), &series, &windows.expect("valid windows"));
+    }
+}
+
+/// Reads the bytes as a compressed file. Whatever can be read of it is the same in one read and in several.
+pub fn fuzz_pieces(bytes: &[u8]) {
+    for checksums in [Checksums::Compared, Checksums::Ignored] {
+        let file = Arc::new(MemoryFile(Bytes::copy_from_slice(bytes)));
+        let file = OpenFile::new(file, BlockFile::Index, checksums).expect("it is in memory");
+        let Ok((file, end)) = file.content_with_end(Format::CompactParquet, 1) else { continue };
+        let start = file.len.saturating_sub(1 << 20);
+        let middle = start.midpoint(file.len);
+        let whole = end.read(start, file.len - start).ok().map(Vec::from);
+        let mut joined = Vec::new();
+        let visited = file.visit_many(&[start..middle, middle..file.len], |_, part| {
+            joined.extend(part);
+            Ok(())
+        });
+        assert_eq!(visited.ok().map(|()| joined), whole);
     }
 }

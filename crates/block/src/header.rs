@@ -2,7 +2,8 @@
 //! block can stay in the object store.
 //!
 //! It contains `meta.json`, `tombstones`, and the index without the series entries: symbols, postings and the postings
-//! offset table. Series entries and chunks are read from the block itself. Layout, with little-endian numbers:
+//! offset table. Series entries and chunks are read from the block itself. A compressed index stays compressed: the header
+//! lacks the pieces that have only series, and the offsets are those of the stored file. Layout, with little-endian numbers:
 //!
 //! ```text
 //! "NXIH"  version 1  three zero bytes
@@ -114,13 +115,16 @@ impl IndexHeader {
         let known = BlockMeta::parse(&meta)?;
         let index = OpenFile::open_of(&known, source, BlockFile::Index, Checksums::Compared)?;
         // One read fetches a small index completely, and in any case more than the table of contents.
-        let index = index.prefetch(index.len.saturating_sub(INDEX_END_BYTES), index.len)?;
-        let toc = read_toc(&index)?;
+        let (_, content) = index.content_with_end(known.format(), INDEX_END_BYTES)?;
+        let toc = read_toc(&content)?;
+        let front = content.stored(&(0..toc.series)).end;
+        let back = content.stored(&(toc.series_end..content.len)).start.max(front);
+        let index = content.as_stored()?;
         let mut out = ChecksumWriter { file: io::BufWriter::new(file), crc: 0 };
         out.put(MAGIC).map_err(local)?;
         out.put(&meta).map_err(local)?;
         out.put(tombstones.as_deref().unwrap_or_default()).map_err(local)?;
-        for (mut at, end) in [(0, toc.series), (toc.series_end, index.len)] {
+        for (mut at, end) in [(0, front), (back, index.len)] {
             while at < end {
                 let bytes = index.read(at, (end - at).min(COPY_BYTES))?;
                 out.put(&bytes).map_err(local)?;
@@ -128,7 +132,7 @@ impl IndexHeader {
             }
         }
         let tombstones = tombstones.map_or(ABSENT, |bytes| bytes.len() as u64);
-        for number in [meta.len() as u64, tombstones, toc.series, toc.series_end, index.len] {
+        for number in [meta.len() as u64, tombstones, front, back, index.len] {
             out.put(&number.to_le_bytes()).map_err(local)?;
         }
         let crc = out.crc;
@@ -269,7 +273,8 @@ impl RangeRead for HeaderIndex {
 
     fn read(&self, offset: u64, len: usize) -> io::Result<Bytes> {
         let end = offset.checked_add(len as u64).filter(|end| *end <= self.len).ok_or(io::ErrorKind::UnexpectedEof)?;
-        if end <= self.front {
+        // Without a gap, the two parts follow each other.
+        if end <= self.front || self.front == self.back {
             return self.local.read(self.base + offset, len);
         }
         if self.back <= offset {
@@ -279,8 +284,8 @@ impl RangeRead for HeaderIndex {
     }
 
     fn read_many(&self, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>> {
-        let are_series = ranges.iter().all(|range| self.front <= range.start && range.end <= self.back);
-        if are_series { self.remote_index()?.read_many(ranges) } else { read_each(self, ranges) }
+        let is_remote = |range: &Range<u64>| self.front.max(range.start) < self.back.min(range.end);
+        if ranges.iter().any(is_remote) { self.remote_index()?.read_many(ranges) } else { read_each(self, ranges) }
     }
 }
 

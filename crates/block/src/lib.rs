@@ -5,7 +5,8 @@
 //! 2). All code is synchronous and uses no clock, network or threads. Callers decide which blocks exist, and upload and
 //! merge them.
 //!
-//! A block of [`Format::Parquet`] has its floats in Parquet files, and only Narthex and SQL read it.
+//! A block of [`Format::Parquet`] has its floats in Parquet files, and only Narthex and SQL read it. One
+//! of [`Format::CompactParquet`] also has its index and its skeletons compressed.
 
 mod cursor;
 mod digest;
@@ -14,6 +15,7 @@ mod format;
 mod header;
 mod meta;
 pub mod parquet_pages;
+mod pieces;
 mod read;
 mod rows;
 mod skeletons;
@@ -33,8 +35,8 @@ pub use format::{Format, UnknownFormat};
 pub use header::{HeaderError, IndexHeader};
 pub use meta::{BlockMeta, BlockParent, BlockStats, Compaction, Downsample, IndexStats, ThanosFile, ThanosMeta};
 pub use read::{
-    Block, CACHE_PAGE_BYTES, ChunkFault, ChunkMeta, DownsampledSeries, GAP_BYTES_MAX, MatchCache, MatchedSeries,
-    OrderedBatch, ReadMemory, SeriesRef, Verified, VerifyError,
+    Block, CACHE_PAGE_BYTES, ChunkFault, ChunkMeta, DownsampledSeries, GAP_BYTES_MAX, MatchedSeries, OrderedBatch,
+    ReadCache, ReadMemory, SeriesRef, Verified, VerifyError,
 };
 pub use rows::RowBuilder;
 pub use source::{BlockSource, LocalBlock, MemoryBlock, MemoryFile, RangeRead};

@@ -26,7 +26,7 @@ pub struct BlockMeta {
     pub stats: BlockStats,
     #[serde(default)]
     pub compaction: Compaction,
-    /// 1, or 2 for a Parquet block.
+    /// See [`Format::version`].
     pub version: u32,
     /// Of the samples that were merged into the block, if it or one of its parents is a Parquet block.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -49,7 +49,7 @@ impl BlockMeta {
     }
 
     pub fn format(&self) -> Format {
-        if self.version == Format::Parquet.version() { Format::Parquet } else { Format::Prometheus }
+        Format::of_version(self.version).unwrap_or_default()
     }
 
     /// The size of a file in bytes, if `meta.json` contains it.

@@ -4,10 +4,10 @@
 //! Everything else is read on demand in ranges, and its checksums are verified.
 
 mod batch;
+mod cache;
 mod chunks;
 mod downsampled;
 mod labels;
-mod matches;
 mod memory;
 mod ordered;
 mod pages;
@@ -16,6 +16,7 @@ mod select;
 mod series;
 mod sets;
 mod skeletons;
+mod sparse;
 mod table;
 mod verify;
 mod windows;
@@ -34,8 +35,9 @@ use crate::{
     BlockFile, BlockMeta, CRC_BYTES, Damage, INDEX_HEADER_BYTES, INDEX_MAGIC, INDEX_VERSION, ReadError, TOC_BYTES,
 };
 
+pub(crate) use self::cache::PieceKey;
+pub use self::cache::ReadCache;
 pub use self::downsampled::DownsampledSeries;
-pub use self::matches::MatchCache;
 pub use self::memory::ReadMemory;
 pub use self::ordered::OrderedBatch;
 pub use self::select::MatchedSeries;
@@ -100,11 +102,11 @@ struct ReadSizes {
 }
 
 impl ReadSizes {
-    /// Memory-mapped files are read without cost, so one read covers everything. Small batches let the evaluation start
-    /// early and keep all threads busy until the end.
+    /// Memory-mapped files are read without cost, so one read covers everything, unless the file is compressed. Small
+    /// batches let the evaluation start early and keep all threads busy until the end.
     const MAPPED: ReadSizes = ReadSizes {
-        gap_bytes: u64::MAX,
-        read_bytes: u64::MAX,
+        gap_bytes: 1 << 13,
+        read_bytes: 1 << 16,
         has_pages: false,
         last_series_bytes: 1 << 10,
         last_chunk_bytes: 1 << 11,
@@ -154,7 +156,7 @@ pub struct Block {
     memory: ReadMemory,
     /// The average size of a chunk in its file.
     usual_chunk_bytes: u32,
-    matches: Option<Arc<MatchCache>>,
+    cache: Option<Arc<ReadCache>>,
     /// Open chunk files by number, from 0. They are opened on demand, because nothing says how many exist. The lock is
     /// held while a file is opened, but not while chunks are read.
     segments: Mutex<HashMap<u32, Arc<OpenFile>>>,
@@ -171,7 +173,7 @@ impl Block {
 
     pub(crate) fn open_with(source: Arc<dyn BlockSource>, checksums: Checksums) -> Result<Block, ReadError> {
         let meta = Arc::new(Block::read_meta(&*source)?);
-        let index = OpenFile::open(&*source, BlockFile::Index, checksums)?;
+        let index = OpenFile::open(&*source, BlockFile::Index, checksums)?.content(meta.format())?;
         let tables = Tables::read(&index, &index, read_toc(&index)?)?;
         let tombstones = Tombstones::read(&*source, checksums)?;
         Ok(Block::of_parts(meta, source, checksums, index, tables, tombstones))
@@ -186,7 +188,7 @@ impl Block {
     fn open_known_once(source: Arc<dyn BlockSource>, meta: Arc<BlockMeta>) -> Result<Block, ReadError> {
         let checksums = Checksums::Compared;
         let index = OpenFile::open_of(&meta, &*source, BlockFile::Index, checksums)?;
-        let end = index.prefetch(index.len.saturating_sub(INDEX_END_BYTES), index.len)?;
+        let (index, end) = index.content_with_end(meta.format(), INDEX_END_BYTES)?;
         let toc = read_sections(&end)?;
         // The rest of a longer section is read in parts.
         let section = |from: u64, to: u64| end.prefetch(from, to.min(from + SECTION_BYTES_MAX));
@@ -210,7 +212,7 @@ impl Block {
         let Tables { toc, symbols, table } = tables;
         let remote_sizes = if source.has_cache() { ReadSizes::CACHED } else { ReadSizes::REMOTE };
         let sizes = if index.is_mapped() { ReadSizes::MAPPED } else { remote_sizes };
-        let matches = None;
+        let cache = None;
         let segments = Mutex::default();
         let skeletons = Mutex::default();
         let memory = source.memory();
@@ -227,7 +229,7 @@ impl Block {
             sizes,
             memory,
             usual_chunk_bytes,
-            matches,
+            cache,
             segments,
             skeletons,
         }
@@ -242,9 +244,10 @@ impl Block {
         &self.memory
     }
 
-    /// Lets the block store in `matches` which series satisfy which matchers.
-    pub fn with_matches(self, matches: Arc<MatchCache>) -> Block {
-        Block { matches: Some(matches), ..self }
+    /// Lets the block keep in `cache` which series satisfy which matchers, and what it has decompressed.
+    pub fn with_cache(self, cache: Arc<ReadCache>) -> Block {
+        self.index.use_cache(&cache, self.meta.ulid);
+        Block { cache: Some(cache), ..self }
     }
 
     /// Omits the samples of the matching series in `range`, as if the file `tombstones` had them.
@@ -269,7 +272,8 @@ impl Block {
 
     /// Approximate memory usage of the open block in bytes.
     pub fn memory_bytes(&self) -> usize {
-        self.symbols.memory_bytes() + self.table.memory_bytes()
+        // The skeletons are opened later. Compressed, they hold about as much as the index.
+        self.symbols.memory_bytes() + self.table.memory_bytes() + 2 * self.index.memory_bytes()
     }
 
     /// Deleted samples. [`Block::select`] omits them.

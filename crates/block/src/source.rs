@@ -1,5 +1,7 @@
 //! Sources of a block's bytes: a directory, memory, or anything else that can read ranges of files.
 
+mod compressed;
+
 use std::collections::HashMap;
 use std::fs;
 use std::io;
@@ -11,7 +13,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use storage::ErrorClass;
 
-use crate::{BlockFile, BlockMeta, Damage, ReadError, ReadMemory};
+use self::compressed::Pieces;
+use crate::{BlockFile, BlockMeta, Damage, Format, ReadError, ReadMemory};
 
 /// A file from which ranges can be read. It must not change while it is open.
 #[expect(clippy::len_without_is_empty, reason = "files of blocks are never empty")]
@@ -147,11 +150,14 @@ pub(crate) enum Checksums {
 }
 
 /// An open file with its name and size. Checks the bounds of each read.
+#[derive(Clone)]
 pub(crate) struct OpenFile {
     pub(crate) name: BlockFile,
+    /// Like all offsets, it is that of the content if the file is decompressed.
     pub(crate) len: u64,
     pub(crate) checksums: Checksums,
     reader: Arc<dyn RangeRead>,
+    pieces: Option<Arc<Pieces>>,
 }
 
 impl OpenFile {
@@ -178,7 +184,26 @@ impl OpenFile {
         checksums: Checksums,
     ) -> Result<OpenFile, ReadError> {
         let len = reader.len().map_err(|source| ReadError::Io { file: name, offset: 0, source })?;
-        Ok(OpenFile { name, len, checksums, reader })
+        Ok(OpenFile { name, len, checksums, reader, pieces: None })
+    }
+
+    /// The content of this index, or of these skeletons, in a block of `format`.
+    pub(crate) fn content(self, format: Format) -> Result<OpenFile, ReadError> {
+        if format.compresses() { self.decompressing() } else { Ok(self) }
+    }
+
+    /// The same, and a second view that has the last `end_bytes` in memory. It takes one request.
+    pub(crate) fn content_with_end(self, format: Format, end_bytes: u64) -> Result<(OpenFile, OpenFile), ReadError> {
+        if format.compresses() {
+            return self.decompressing_with_end(end_bytes);
+        }
+        let end = self.prefetch(self.len.saturating_sub(end_bytes), self.len)?;
+        Ok((self, end))
+    }
+
+    /// The same file as it is stored, without decompression.
+    pub(crate) fn as_stored(&self) -> Result<OpenFile, ReadError> {
+        OpenFile::new(self.reader.clone(), self.name, self.checksums)
     }
 
     pub(crate) fn is_mapped(&self) -> bool {
@@ -189,16 +214,33 @@ impl OpenFile {
         if offset.checked_add(len).is_none_or(|end| end > self.len) {
             return Err(self.corrupt(offset, Damage::Truncated));
         }
+        if let Some(pieces) = &self.pieces {
+            let range = offset..offset + len;
+            return pieces.read(self, &pieces.fetch(self, std::slice::from_ref(&range))?, &range);
+        }
         let io = |source| ReadError::Io { file: self.name, offset, source };
         let len = usize::try_from(len).map_err(|_| io(io::ErrorKind::OutOfMemory.into()))?;
         let bytes = self.reader.read(offset, len).map_err(io)?;
         if bytes.len() == len { Ok(bytes) } else { Err(io(io::ErrorKind::UnexpectedEof.into())) }
     }
 
-    pub(crate) fn read_many(&self, ranges: &[Range<u64>]) -> Result<Vec<Bytes>, ReadError> {
+    /// Fetches all ranges at the same time, and calls `visit` with the index and the bytes of each.
+    pub(crate) fn visit_many(
+        &self,
+        ranges: &[Range<u64>],
+        mut visit: impl FnMut(usize, Bytes) -> Result<(), ReadError>,
+    ) -> Result<(), ReadError> {
         if let Some(beyond) = ranges.iter().find(|range| range.end > self.len) {
             return Err(self.corrupt(beyond.start, Damage::Truncated));
         }
+        let Some(pieces) = &self.pieces else {
+            return self.read_stored(ranges)?.into_iter().enumerate().try_for_each(|(at, bytes)| visit(at, bytes));
+        };
+        let fetched = pieces.fetch(self, ranges)?;
+        ranges.iter().enumerate().try_for_each(|(at, range)| visit(at, pieces.read(self, &fetched, range)?))
+    }
+
+    fn read_stored(&self, ranges: &[Range<u64>]) -> Result<Vec<Bytes>, ReadError> {
         let io = |source| ReadError::Io { file: self.name, offset: ranges.first().map_or(0, |r| r.start), source };
         let read = self.reader.read_many(ranges).map_err(io)?;
         let is_whole = read.iter().map(|bytes| bytes.len() as u64).eq(ranges.iter().map(|r| r.end - r.start));
@@ -207,9 +249,10 @@ impl OpenFile {
 
     /// Reads the bytes from `start` to `end` into memory. Returns the same file, whose reads use these bytes.
     pub(crate) fn prefetch(&self, start: u64, end: u64) -> Result<OpenFile, ReadError> {
-        let bytes = self.read(start, end - start)?;
+        let Range { start, end } = self.stored(&(start..end));
+        let bytes = self.as_stored()?.read(start, end - start)?;
         let reader = Arc::new(PrefetchedFile { rest: self.reader.clone(), start, bytes });
-        Ok(OpenFile { name: self.name, len: self.len, checksums: self.checksums, reader })
+        Ok(OpenFile { reader, ..self.clone() })
     }
 
     pub(crate) fn corrupt(&self, offset: u64, damage: Damage) -> ReadError {

@@ -16,7 +16,8 @@ use ulid::Ulid;
 
 use crate::source::MemoryBlock;
 use crate::{
-    Block, BlockFile, BlockMeta, LocalDirectory, Origin, ReadError, SymbolsBuilder, WriteError, Writer, WriterLimits,
+    Block, BlockFile, BlockMeta, Format, LocalDirectory, Origin, ReadError, RowBuilder, SymbolsBuilder, WriteError,
+    Writer, WriterLimits,
 };
 
 pub(crate) type Samples = Vec<(i64, u64)>;
@@ -164,4 +165,27 @@ pub(crate) fn naive(series: &[Written], request: &SelectRequest) -> Answer {
     }
     found.sort_by_key(|(id, ..)| *id);
     found
+}
+
+/// Writes each series as one row, and loads the files into memory.
+pub(crate) fn in_rows(series: &[Written], format: Format, segment_bytes_max: u32) -> MemoryBlock {
+    let dir = tempfile::tempdir().unwrap();
+    let mut symbols = SymbolsBuilder::new();
+    series.iter().for_each(|one| symbols.add_labels(&one.labels).unwrap());
+    let limits = WriterLimits { segment_bytes_max, ..WriterLimits::default() };
+    let writer = Writer::create(Arc::new(LocalDirectory), dir.path(), ULID, RANGE, symbols.finish(), limits);
+    let mut writer = writer.unwrap().with_format(format);
+    for one in series {
+        let rows = RowBuilder::default().pack(&[xor_chunk(&one.chunks.concat())]).unwrap();
+        writer.add_series(&one.labels, &rows).unwrap();
+    }
+    let files = writer.finish(Origin::default()).unwrap().thanos.unwrap().files;
+    assert!(files.is_sorted_by_key(|file| file.rel_path.clone()));
+    let pages = files.iter().filter_map(|file| BlockFile::pages(&file.rel_path));
+    let names = [BlockFile::Meta, BlockFile::Index, BlockFile::Segment(1)].into_iter();
+    let read = |name: BlockFile| {
+        let bytes = std::fs::read(dir.path().join(ULID.to_string()).join(name.to_string())).ok()?;
+        Some((name, Bytes::from(bytes)))
+    };
+    MemoryBlock(names.chain(pages.map(|(kind, number)| BlockFile::Pages(kind, number))).filter_map(read).collect())
 }

@@ -135,7 +135,8 @@ impl Writer {
         self.index.begin_series(labels)?;
         for chunk in chunks {
             let is_row = chunk.encoding == ChunkEncoding::Packed;
-            let reference = if is_row { self.pages.add(labels, chunk)? } else { self.chunks.add(chunk)? };
+            let reference =
+                if is_row { self.pages.add(labels, chunk, self.format)? } else { self.chunks.add(chunk)? };
             self.index.add_chunk(chunk.mint, chunk.maxt, reference);
             self.count(chunk);
         }
@@ -158,7 +159,13 @@ impl Writer {
         files.extend(self.chunks.finish()?);
         files.sort_by(|a, b| a.rel_path.cmp(&b.rel_path));
         let index = self.index.finish(&self.disk)?;
-        files.push(ThanosFile { rel_path: BlockFile::Index.to_string(), size_bytes: index.bytes });
+        // The writer of the index reads its series again, so the file is compressed afterwards.
+        let size_bytes = if self.format.compresses() {
+            disk::compress(&self.disk, &self.dir, BlockFile::Index)?
+        } else {
+            index.bytes
+        };
+        files.push(ThanosFile { rel_path: BlockFile::Index.to_string(), size_bytes });
         // As in Thanos, `meta.json` has no size here, since the size itself would change it.
         files.push(ThanosFile { rel_path: BlockFile::Meta.to_string(), size_bytes: 0 });
         let stats = IndexStats { series_max_size: index.series_max_bytes, chunk_max_size: self.chunks.chunk_max_bytes };

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use block::{Block, BlockMeta, MatchCache, ReadError};
+use block::{Block, BlockMeta, ReadCache, ReadError};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
@@ -64,7 +64,7 @@ struct Inner {
     opening: Vec<Arc<tokio::sync::Mutex<()>>>,
     seen: SeenBlocks,
     other_deletions: OtherDeletions,
-    matches: Arc<MatchCache>,
+    cache: Arc<ReadCache>,
     readers: Arc<Readers>,
     /// Held by a refresh, so that two at the same time do not both read each `meta.json`.
     refreshing: tokio::sync::Mutex<FolderSearch>,
@@ -103,7 +103,7 @@ impl Blocks {
             opening: (0..OPENING_LOCKS).map(|_| Arc::default()).collect(),
             seen: SeenBlocks::default(),
             other_deletions: OtherDeletions::default(),
-            matches: Arc::default(),
+            cache: Arc::default(),
             readers: Arc::new(Readers::new(THREADS_MAX)),
             refreshing: tokio::sync::Mutex::default(),
             is_refreshed: watch::Sender::new(false),
@@ -343,7 +343,7 @@ impl Blocks {
             match opened.and_then(|block| deletions.hide(block)) {
                 Ok(block) => {
                     let block = block.with_memory(this.0.bucket.query_memory());
-                    let block = Arc::new(block.with_matches(this.0.matches.clone()));
+                    let block = Arc::new(block.with_cache(this.0.cache.clone()));
                     let mut open = this.0.open.lock();
                     if this.0.other_deletions.is_current(&deletions) {
                         open.insert(ulid, block.clone());

@@ -38,6 +38,7 @@ mod credentials;
 mod fitness;
 mod follow;
 mod foreign;
+mod formats;
 #[doc(hidden)]
 pub mod fuzzing;
 mod gcs;
@@ -80,6 +81,7 @@ pub use client::ClientError;
 pub use clusters::{Adoption, ClusterObjects, Clusters};
 pub use follow::Follower;
 pub use foreign::{Foreign, ForeignFolders};
+pub use formats::format_max;
 pub use imports::{Owner, import_owner, imported_again, imported_block, imported_for};
 pub use known::{applied_deletions, belongs, foreign_labels, is_downsampled, merged_by, tenant_of, written_by};
 pub use listed_deletions::ListedDeletions;

@@ -13,12 +13,16 @@ const PROMETHEUS_BYTES: &str = "prometheus_bytes_per_1000";
 const SAMPLES: u128 = 1000;
 /// For Parquet blocks without that note, such as imported ones.
 const USUAL_RATIO: u64 = 3;
+/// By about this much, compression shrinks the index and the skeletons.
+const COMPRESSION_RATIO: u64 = 3;
 
 /// The estimated size in Prometheus' format of a block that has `bytes`.
 pub fn prometheus_bytes(meta: &BlockMeta, bytes: u64) -> u64 {
+    let others = bytes.saturating_sub(chunk_bytes(meta));
     match meta.format() {
         Format::Prometheus => bytes,
-        Format::Parquet => bytes.saturating_sub(chunk_bytes(meta)).saturating_add(prometheus_chunk_bytes(meta)),
+        Format::Parquet => others.saturating_add(prometheus_chunk_bytes(meta)),
+        Format::CompactParquet => others.saturating_mul(COMPRESSION_RATIO).saturating_add(prometheus_chunk_bytes(meta)),
     }
 }
 
@@ -36,10 +40,10 @@ pub fn note_prometheus_bytes<'a>(extensions: &mut Value, inputs: impl Iterator<I
 }
 
 fn prometheus_chunk_bytes(meta: &BlockMeta) -> u64 {
-    match (meta.format(), own_extension(meta).and_then(|own| own[PROMETHEUS_BYTES].as_u64())) {
-        (Format::Prometheus, _) => chunk_bytes(meta),
-        (Format::Parquet, Some(noted)) => saturated(u128::from(noted) * u128::from(meta.stats.num_samples) / SAMPLES),
-        (Format::Parquet, None) => chunk_bytes(meta).saturating_mul(USUAL_RATIO),
+    match (meta.format().is_parquet(), own_extension(meta).and_then(|own| own[PROMETHEUS_BYTES].as_u64())) {
+        (false, _) => chunk_bytes(meta),
+        (true, Some(noted)) => saturated(u128::from(noted) * u128::from(meta.stats.num_samples) / SAMPLES),
+        (true, None) => chunk_bytes(meta).saturating_mul(USUAL_RATIO),
     }
 }
 
@@ -78,8 +82,9 @@ mod tests {
         let merged = meta(2, 2000, 300, &[converted.clone(), meta(1, 1000, 4000, &[])]);
         let halved = meta(2, 1000, 150, std::slice::from_ref(&merged));
         let imported = meta(2, 1000, 100, &[]);
-        let found =
-            [original, converted, merged, halved, imported].map(|of| prometheus_bytes(&of, chunk_bytes(&of) + 7));
-        assert_eq!(found, [2007, 2007, 6007, 3007, 307]);
+        let compact = meta(3, 1000, 100, std::slice::from_ref(&converted));
+        let found = [original, converted, merged, halved, imported, compact]
+            .map(|of| prometheus_bytes(&of, chunk_bytes(&of) + 7));
+        assert_eq!(found, [2007, 2007, 6007, 3007, 307, 2021]);
     }
 }

@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use block::{BlockFile, BlockMeta, Format, PageKind, ReadError};
+use block::{BlockFile, BlockMeta, PageKind, ReadError};
 use config::object_store::{Bucket as Kind, S3Config};
 use futures::{StreamExt, TryStreamExt};
 use model::{TenantId, TimestampMs, date};
@@ -63,7 +63,7 @@ impl SqlView {
     ) -> Result<SqlView, SqlViewError> {
         let (bucket, location) = open(place, variable).await?;
         let metas = blocks_to_read(&bucket, tenant).await?;
-        let (parquet, others): (Vec<_>, Vec<_>) = metas.iter().partition(|meta| meta.format() == Format::Parquet);
+        let (parquet, others): (Vec<_>, Vec<_>) = metas.iter().partition(|meta| meta.format().is_parquet());
         let no_files = || SqlViewError::NoFiles { tenant: tenant.clone(), blocks: metas.len() };
         let sql = statement(&location.root, &parquet).ok_or_else(no_files)?;
 

@@ -24,6 +24,9 @@ pub struct ClusterState {
     pub rule_groups: Vec<StoredRuleGroup>,
     /// What the control plane had committed at least. Zero if an earlier version wrote the file.
     pub versions: StateVersions,
+    /// Whether the feature `compact-formats` is enabled, so that the cluster may adopt blocks that need it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub compact_formats: bool,
 }
 
 /// The versions of the cluster map and of the stored rule groups.

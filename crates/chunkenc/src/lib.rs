@@ -23,7 +23,9 @@ pub use histogram::{
     Builder, ChunkHistogram, CounterReset, FloatHistogramBuilder, HistogramBuilder, HistogramSamples,
     IntegerHistogramSamples, NeedsNewChunk,
 };
-pub use packed::{PACKED_SAMPLES_MAX, PackedValues, Packer, decode_packed, decode_packed_in, put_level_run};
+pub use packed::{
+    PACKED_SAMPLES_MAX, PackedValues, Packer, decode_packed, decode_packed_in, decode_packed_times, put_level_run,
+};
 pub use scale::Scale;
 pub use skeleton::{
     CELL_MS, CELL_TAIL_MS, Omitted, OmittedSums, SkeletonEncoder, decode_skeleton, skeleton_has_falls, two_sum,

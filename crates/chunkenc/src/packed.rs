@@ -74,19 +74,22 @@ pub fn decode_packed_in(
     values: &mut Vec<f64>,
 ) -> Result<usize, DecodeError> {
     let (packed, times) = PackedValues::split(chunk)?;
-    let count = usize::from(packed.count);
     let start = timestamps.len();
-    let decoded = delta::decode(times, count, count, timestamps).ok_or(DecodeError::Packed("timestamps"));
-    let wanted = decoded.and_then(|()| {
+    let wanted = decode_packed_times(times, packed.count, timestamps).and_then(|()| {
         let from = timestamps[start..].partition_point(|t| t < range.start());
         let to = from + timestamps[start + from..].partition_point(|t| t <= range.end());
-        UNPACKER.with_borrow_mut(|unpacker| unpacker.unpack(&packed, from..to, values))?;
+        packed.decode(from..to, values)?;
         Ok(from..to)
     });
     let Range { start: from, end: to } = wanted.inspect_err(|_| timestamps.truncate(start))?;
     timestamps.truncate(start + to);
     timestamps.drain(start..start + from);
     Ok(to - from)
+}
+
+/// Appends the `count` timestamps that rows share. After an error, the list may have grown.
+pub fn decode_packed_times(encoded: &[u8], count: u16, timestamps: &mut Vec<i64>) -> Result<(), DecodeError> {
+    delta::decode(encoded, count.into(), count.into(), timestamps).ok_or(DecodeError::Packed("timestamps"))
 }
 
 impl<'a> PackedValues<'a> {
@@ -118,6 +121,11 @@ impl<'a> PackedValues<'a> {
             put_uvarint(out, part.len() as u64);
             out.extend_from_slice(part);
         }
+    }
+
+    /// Appends the values at the positions `wanted`, which are less than their count, or nothing after an error.
+    pub fn decode(&self, wanted: Range<usize>, values: &mut Vec<f64>) -> Result<(), DecodeError> {
+        UNPACKER.with_borrow_mut(|unpacker| unpacker.unpack(self, wanted, values))
     }
 
     /// The number of staleness markers.

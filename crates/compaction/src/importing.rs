@@ -8,15 +8,20 @@ use block::{Block, BlockMeta, Format, LocalBlock};
 
 use crate::{Merge, MergeError};
 
-/// Writes the block in `from` in Prometheus' format into `to/ULID`, with the ULID of `meta`. Returns `meta` for the new
+/// Writes the block in `from` in an earlier `format` into `to/ULID`, with the ULID of `meta`. Returns `meta` for the new
 /// files, with its origin unchanged, or `None` if all samples are deleted.
-pub fn write_as_prometheus(from: &Path, meta: &BlockMeta, to: &Path) -> Result<Option<BlockMeta>, MergeError> {
+pub fn write_in_format(
+    from: &Path,
+    meta: &BlockMeta,
+    to: &Path,
+    format: Format,
+) -> Result<Option<BlockMeta>, MergeError> {
     let opened = Block::open(Arc::new(LocalBlock::new(from)));
     let merge = Merge {
         blocks: &[Arc::new(opened.map_err(|source| MergeError::Read { block: meta.ulid, source })?)],
         ulid: meta.ulid,
         folder: to,
-        format: Format::Prometheus,
+        format,
         extensions: serde_json::Value::Null,
         deleted: &|_, _| Vec::new(),
         progress: &|_| ControlFlow::Continue(()),

@@ -93,7 +93,7 @@ pub struct Merge<'a> {
     pub ulid: Ulid,
     /// The folder in which it is written.
     pub folder: &'a Path,
-    /// Of the merged block. The inputs may have either.
+    /// Of the merged block. The inputs may have any.
     pub format: Format,
     /// `thanos.extensions` of the merged block.
     pub extensions: serde_json::Value,
@@ -160,8 +160,8 @@ impl Merge<'_> {
     fn output(&self, symbols: Symbols) -> Result<Output, MergeError> {
         let disk = Arc::new(LocalDirectory);
         let writer = Writer::create(disk, self.folder, self.ulid, self.range(), symbols, WriterLimits::default())?;
-        let is_parquet = self.format == Format::Parquet;
-        let has_digest = is_parquet || self.metas().any(|meta| meta.format() == Format::Parquet);
+        let is_parquet = self.format.is_parquet();
+        let has_digest = is_parquet || self.metas().any(|meta| meta.format().is_parquet());
         Ok(Output {
             writer: writer.with_format(self.format),
             digester: has_digest.then(Digester::default),
@@ -425,10 +425,7 @@ fn series_bytes(meta: &BlockMeta) -> u64 {
     let files = meta.thanos.iter().flat_map(|thanos| &thanos.files);
     let bytes: u64 = files.filter(|file| file.rel_path.starts_with("chunks/")).map(|file| file.size_bytes).sum();
     // In memory, each row has a copy of its timestamps, and one of its values while those are read.
-    let bytes = if meta.format() == Format::Parquet {
-        bytes.saturating_mul(2).saturating_add(meta.stats.num_samples)
-    } else {
-        bytes
-    };
+    let bytes =
+        if meta.format().is_parquet() { bytes.saturating_mul(2).saturating_add(meta.stats.num_samples) } else { bytes };
     if bytes == 0 { SERIES_BYTES } else { (bytes / meta.stats.num_series.max(1)).max(1) }
 }

@@ -12,7 +12,7 @@ use crate::merge::Reader;
 /// Reads all of `block`, and writes its file of skeletons to `path`. `go_on` is asked before each series.
 pub fn write_skeletons(block: &Block, path: &Path, go_on: &dyn Fn() -> ControlFlow<()>) -> Result<(), MergeError> {
     let disk: Arc<dyn Directory> = Arc::new(LocalDirectory);
-    let mut writer = SkeletonWriter::create(&disk, path.to_owned(), block.meta().ulid)?;
+    let mut writer = SkeletonWriter::create(&disk, path.to_owned(), block.meta().ulid, block.meta().format())?;
     let mut reader = Reader::new(block, 1)?;
     let mut at = 0;
     while reader.next()?.is_some() {

@@ -1,5 +1,6 @@
 //! Which cluster may merge and delete imported blocks, and those of a lost cluster.
 
+use block::Format;
 use bucket::{Adoption, Blocks, Bucket, ClusterState, Owner};
 use cluster::ClusterId;
 use model::{TimeRange, TimestampMs, date};
@@ -23,6 +24,11 @@ pub enum AdoptError {
     Running { cluster: String, written: TimestampMs },
     #[error("the cluster {cluster} was adopted by {by}; name that one instead")]
     Replaced { cluster: String, by: String },
+    #[error(
+        "the cluster {lost} has Parquet blocks that need the feature compact-formats, which {successor} has not enabled. \
+         Try again a minute after its status shows the feature"
+    )]
+    Format { lost: String, successor: String },
 }
 
 /// What [`adopt_cluster`] has given to another cluster.
@@ -82,6 +88,8 @@ pub async fn adopt_cluster(
         return Err(AdoptError::Replaced { by: clusters.successor(&successor).to_owned(), cluster: successor });
     }
     let knows_successor = clusters.get(&successor).is_some();
+    let is_adopted = |by: &str| by == lost || clusters.successor(by) == lost;
+    let adopted = metas.iter().filter(|meta| bucket::written_by(meta).is_some_and(is_adopted));
     let holder = clusters.successor(&lost);
     if holder != successor {
         // An earlier adoption can be corrected if it named a cluster that the bucket does not know.
@@ -92,6 +100,12 @@ pub async fn adopt_cluster(
         if let Some(state) = state.filter(|state| state.is_fresh(now)) {
             return Err(AdoptError::Running { cluster: lost, written: TimestampMs(state.written) });
         }
+        // A cluster without a state is new, and enables all features in its first seconds.
+        let successor_state = clusters.get(&successor).and_then(|objects| objects.state.as_ref());
+        let lacks_feature = successor_state.is_some_and(|state| !state.compact_formats);
+        if lacks_feature && adopted.clone().any(|meta| meta.format() == Format::CompactParquet) {
+            return Err(AdoptError::Format { lost: lost.clone(), successor });
+        }
         let adoption = Adoption {
             cluster: successor,
             time: now.0,
@@ -101,8 +115,6 @@ pub async fn adopt_cluster(
         };
         blocks.bucket().set_adoption(&lost, &adoption).await?;
     }
-    let is_adopted = |by: &str| by == lost || clusters.successor(by) == lost;
-    let adopted = metas.iter().filter(|meta| bucket::written_by(meta).is_some_and(is_adopted));
     let ranges: Vec<TimeRange> = adopted.map(|meta| meta.range()).collect();
     Ok(AdoptedCluster {
         blocks: ranges.len(),

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use block::Origin;
+use block::{Format, Origin};
 use ulid::Ulid;
 
 use crate::blocks::{self, SourceBlocks};
 use crate::into_bucket::lock_source;
-use crate::{Import, ImportError, Links, ParquetBlocks, Progress, Salts};
+use crate::{Import, ImportError, Links, Progress, Salts};
 
 /// Keeps the directory locked.
 pub struct BlocksForUpload {
@@ -40,7 +40,7 @@ impl BlocksForUpload {
             held: BTreeSet::new(),
             origin: Origin::default(),
             links: Links::Symbolic,
-            parquet: ParquetBlocks::Keep,
+            format_max: Format::CompactParquet,
             salts: Salts::default(),
             extensions: BTreeMap::new(),
         };

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 
 use block::{BlockMeta, Format, Origin};
 use bytes::Bytes;
-use cluster::{ClusterMap, Feature};
 use model::{Exemplar, Labels, Metadata, TimestampMs};
 use ulid::Ulid;
 
@@ -60,7 +59,8 @@ pub struct Import {
     /// Labels, source and extensions for `meta.json` of the blocks.
     pub origin: Origin,
     pub links: Links,
-    pub parquet: ParquetBlocks,
+    /// Blocks of a later format are converted to this one, because a node of the cluster may not read them.
+    pub format_max: Format,
     pub salts: Salts,
     /// Extensions for some blocks, instead of those of `origin`.
     pub extensions: BTreeMap<Ulid, serde_json::Value>,
@@ -93,20 +93,6 @@ pub enum Links {
     Hard,
     /// As symbolic links. The store must copy the block.
     Symbolic,
-}
-
-/// What an import does with Parquet blocks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ParquetBlocks {
-    Keep,
-    /// Writes them in Prometheus' format, because a node of the cluster may read no other.
-    Convert,
-}
-
-impl ParquetBlocks {
-    pub(crate) fn in_cluster(map: &ClusterMap) -> ParquetBlocks {
-        if map.features().contains(Feature::ParquetBlocks) { ParquetBlocks::Keep } else { ParquetBlocks::Convert }
-    }
 }
 
 /// How far an import has come.
@@ -193,13 +179,13 @@ impl Import {
 
     /// As [`blocks::link`], in a format that the store takes. `None` if no samples are left.
     fn prepare(&self, folder: &Path, meta: &BlockMeta) -> Result<Option<(PathBuf, BlockMeta)>, Error> {
-        if meta.format() == Format::Prometheus || self.parquet == ParquetBlocks::Keep {
+        if meta.format() <= self.format_max {
             return blocks::link(folder, meta, self).map(Some);
         }
         let converted = self.scratch.join("converted");
         blocks::remove(&converted)?;
         std::fs::create_dir(&converted).map_err(Error::write(&converted))?;
-        let meta = compaction::write_as_prometheus(folder, meta, &converted)?;
+        let meta = compaction::write_in_format(folder, meta, &converted, self.format_max)?;
         meta.map(|meta| blocks::link(&converted.join(meta.ulid.to_string()), &meta, self)).transpose()
     }
 

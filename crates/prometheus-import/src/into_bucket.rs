@@ -31,7 +31,7 @@ use crate::adopt::owner;
 use crate::blocks::salted;
 use crate::put_back::Arrivals;
 use crate::seen::ImportRecord;
-use crate::{Contents, Import, ImportSummary, Links, ParquetBlocks, Progress, Salts, sources};
+use crate::{Contents, Import, ImportSummary, Links, Progress, Salts, sources};
 
 /// Holds imported blocks until they are in the object store.
 pub(crate) const UPLOADS: &str = "uploads";
@@ -76,9 +76,9 @@ pub async fn at_start(
 ) -> Result<Option<Arc<Blocks>>, ImportError> {
     let started = Instant::now();
     let deleted_since = map.deletions().filter_map(|deletion| deletion.requested).min();
-    let parquet = ParquetBlocks::in_cluster(map);
+    let format_max = bucket::format_max(map.features());
     let (waiting, imported) =
-        import_new(storage, blocks, cluster, deleted_since, parquet, log_progress(on_log_read)).await?;
+        import_new(storage, blocks, cluster, deleted_since, format_max, log_progress(on_log_read)).await?;
     if let Some(mut imported) = imported {
         imported.problems.iter().for_each(|problem| warn!("import: {problem}"));
         write_annotations(imported.exemplars.make_contiguous(), &imported.metadata, writer).await;
@@ -95,7 +95,7 @@ pub(crate) async fn import_new(
     blocks: &Arc<Blocks>,
     cluster: ClusterId,
     deleted_since: Option<TimestampMs>,
-    parquet: ParquetBlocks,
+    format_max: Format,
     report: impl FnMut(Progress) + Send + 'static,
 ) -> Result<(Option<Arc<Blocks>>, Option<ImportSummary>), ImportError> {
     let contents = Contents::find(storage)?;
@@ -129,7 +129,7 @@ pub(crate) async fn import_new(
         info!(folder = %storage.display(), "importing the data of a Prometheus");
         record.write(storage)?;
         let target = waiting.as_ref().unwrap_or(blocks);
-        let import = arrivals.import(target, &record, &moved, deleted_since, parquet);
+        let import = arrivals.import(target, &record, &moved, deleted_since, format_max);
         let imported = import_into(target, import, report).await?;
         target.refresh().await?;
         // A finished block stays so, even if it cannot be read at the moment.
@@ -159,7 +159,7 @@ impl Arrivals<'_> {
         record: &ImportRecord,
         moved: &BTreeSet<Ulid>,
         deleted_since: Option<TimestampMs>,
-        parquet: ParquetBlocks,
+        format_max: Format,
     ) -> Import {
         let owner = Owner::Cluster(self.cluster.to_owned());
         // A Prometheus that has run here knows of no deletion. Its logs and its new blocks may have deleted samples, and
@@ -175,7 +175,7 @@ impl Arrivals<'_> {
             held: held(into),
             origin: origin(&TenantId::anonymous(), &owner, imported_at),
             links: Links::Hard,
-            parquet,
+            format_max,
             salts: Salts { of_blocks: renamed.map(|(name, seen)| (*name, seen.salt)).collect(), ..Salts::default() },
             extensions: moved.iter().map(|name| (*name, bucket::imported_for(&owner, before_deletions))).collect(),
         }
@@ -295,7 +295,7 @@ pub async fn into_bucket(
         held: of_tenant,
         origin: origin(&tenant, owner.as_ref().unwrap_or(&Owner::Nobody), now),
         links: Links::Symbolic,
-        parquet: parquet_for(&blocks, owner.as_ref().ok()),
+        format_max: format_max_of(&blocks, owner.as_ref().ok()),
         salts,
         extensions: BTreeMap::new(),
     };
@@ -320,12 +320,11 @@ pub async fn into_bucket(
     Ok(imported)
 }
 
-/// Only a cluster that has Parquet blocks is known to read them.
-fn parquet_for(blocks: &Blocks, owner: Option<&Owner>) -> ParquetBlocks {
-    let Some(Owner::Cluster(cluster)) = owner else { return ParquetBlocks::Convert };
-    let is_proof =
-        |meta: &Arc<BlockMeta>| meta.format() == Format::Parquet && bucket::written_by(meta) == Some(cluster);
-    if blocks.metas().iter().any(is_proof) { ParquetBlocks::Keep } else { ParquetBlocks::Convert }
+/// A cluster is known to read only the formats that it has written.
+fn format_max_of(blocks: &Blocks, owner: Option<&Owner>) -> Format {
+    let Some(Owner::Cluster(cluster)) = owner else { return Format::Prometheus };
+    let written = blocks.metas().into_iter().filter(|meta| bucket::written_by(meta) == Some(cluster));
+    written.map(|meta| meta.format()).max().unwrap_or_default()
 }
 
 /// Locks a directory that has data to import, and that no Prometheus uses.

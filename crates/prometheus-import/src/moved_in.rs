@@ -17,7 +17,7 @@ use ulid::Ulid;
 use crate::into_bucket::{UPLOADS, import_into};
 use crate::put_back::Arrivals;
 use crate::seen::ImportRecord;
-use crate::{Contents, ImportError, ParquetBlocks, RetentionOfTenant, blocks, removable};
+use crate::{Contents, ImportError, RetentionOfTenant, blocks, removable};
 
 /// Time between looks. A block is imported when two have found it the same, because a copy may be under way.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -123,8 +123,8 @@ impl MovedIn {
         let moved = arrivals.note(&ready, &mut record).await?;
         record.write(storage)?;
         let deleted_since = self.map.borrow().deletions().filter_map(|deletion| deletion.requested).min();
-        let parquet = ParquetBlocks::in_cluster(&self.map.borrow());
-        let mut import = arrivals.import(&self.blocks, &record, &moved, deleted_since, parquet);
+        let format_max = bucket::format_max(self.map.borrow().features());
+        let mut import = arrivals.import(&self.blocks, &record, &moved, deleted_since, format_max);
         import.finished = Contents::find(storage)?.names();
         import.finished.retain(|name| !name.parse().is_ok_and(|name| ready.contains(&name)));
         let imported = import_into(&self.blocks, import, drop).await?;

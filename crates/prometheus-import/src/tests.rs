@@ -76,7 +76,7 @@ impl Folders {
             held: self.stored().iter().flat_map(|block| sources(block.meta())).collect(),
             origin: Origin { source: "test".to_owned(), ..Origin::default() },
             links: Links::Hard,
-            parquet: crate::ParquetBlocks::Convert,
+            format_max: block::Format::Prometheus,
             salts: crate::Salts::default(),
             extensions: BTreeMap::new(),
         };

@@ -37,7 +37,8 @@ pub struct UploadLimits {
     pub retention_min: Option<DurationMs>,
     /// Of the blocks of all tenants.
     pub retention_bytes: Option<u64>,
-    pub takes_parquet: bool,
+    /// The newest format that it takes.
+    pub format_max: Format,
 }
 
 /// The loss that uploads accept. Without it, a server refuses them.
@@ -63,11 +64,14 @@ impl Connection {
 /// Also shows whether the URL, the token and the tenant are good for uploads. It does not retry.
 pub fn upload_limits(connection: &Connection) -> Result<UploadLimits, Error> {
     let limits = get(connection, "/api/v1/upload/limits", "block_bytes_max")?;
+    // An earlier version only says whether it takes Parquet blocks. A later one takes all that this one knows.
+    let version_max = limits["block_version_max"].as_u64().unwrap_or(if limits["parquet"] == true { 2 } else { 1 });
+    let format_max = Format::ALL.into_iter().rfind(|format| u64::from(format.version()) <= version_max);
     Ok(UploadLimits {
         retention: limits["retention_ms"].as_i64().map(DurationMs),
         retention_min: limits["retention_min_ms"].as_i64().or(limits["retention_ms"].as_i64()).map(DurationMs),
         retention_bytes: limits["retention_bytes"].as_u64(),
-        takes_parquet: limits["parquet"] == true,
+        format_max: format_max.unwrap_or_default(),
     })
 }
 
@@ -89,7 +93,7 @@ pub fn is_uploaded(connection: &Connection, name: Ulid, progress: &Progress) -> 
 }
 
 /// Sends the files in `folder` as the block `meta`, and waits until the server has checked and stored it. Deletions
-/// after `as_of` apply to the block; `None` is now. A Parquet block is converted for a server that takes none.
+/// after `as_of` apply to the block; `None` is now. A Parquet block is converted for a server that does not take its version.
 ///
 /// `progress` only reports retries.
 pub fn upload(
@@ -99,12 +103,17 @@ pub fn upload(
     as_of: Option<TimestampMs>,
     progress: &Progress,
 ) -> Result<Uploaded, Error> {
-    if meta.format() == Format::Prometheus || with_retries(progress, || upload_limits(connection))?.takes_parquet {
+    let format_max = if meta.format().is_parquet() {
+        with_retries(progress, || upload_limits(connection))?.format_max
+    } else {
+        Format::Prometheus
+    };
+    if meta.format() <= format_max {
         return send(connection, folder, meta, as_of, progress);
     }
     let temporary = std::env::temp_dir();
     let scratch = Scratch::new(&temporary).map_err(Error::file("create a folder in", &temporary))?;
-    match compaction::write_as_prometheus(folder, meta, scratch.path())? {
+    match compaction::write_in_format(folder, meta, scratch.path(), format_max)? {
         Some(meta) => send(connection, &scratch.path().join(meta.ulid.to_string()), &meta, as_of, progress),
         None => Ok(Uploaded::Held),
     }

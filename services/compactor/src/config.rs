@@ -33,10 +33,10 @@ pub enum ExpiryScope {
 pub struct Policy {
     /// Whether blocks are merged. Another compactor may look after the bucket.
     pub merges: bool,
-    /// The format that blocks get; `None`: they keep theirs.
+    /// The format that blocks get; `None`: they keep theirs. Parquet is written in the newest version that is allowed.
     pub format: Option<Format>,
-    /// Whether all nodes of the cluster read Parquet blocks.
-    pub allows_parquet: bool,
+    /// The newest format that all nodes of the cluster read.
+    pub format_max: Format,
     /// Size of a window up to which blocks with different partitions are merged.
     pub small_window_bytes: u64,
     /// How long blocks are kept, unless their tenant has a retention of its own; `None`: for ever.

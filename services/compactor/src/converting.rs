@@ -46,7 +46,7 @@ impl Compactor {
         let is_read =
             |meta: &&Arc<BlockMeta>| !view.superseded.contains_key(&meta.ulid) && !self.is_marked(view, meta.ulid);
         let left = || view.metas.values().filter(|meta| !view.deleted.contains(&meta.ulid) && self.expires(view, meta));
-        let parquet = || left().filter(|meta| meta.format() == Format::Parquet);
+        let parquet = || left().filter(|meta| meta.format().is_parquet());
         let due = self.due_conversions(view);
         let report = FormatReport {
             wanted: view.policy.format,
@@ -110,11 +110,11 @@ impl Compactor {
         inputs: Vec<Arc<BlockMeta>>,
         permit: &RewritePermit,
     ) -> Result<Option<BlockMeta>, Error> {
-        let has_parquet = inputs.iter().any(|meta| meta.format() == Format::Parquet);
+        let has_parquet = inputs.iter().any(|meta| meta.format().is_parquet());
         let format = match view.policy.usable_format() {
-            Some(Format::Parquet) => Format::Parquet,
+            Some(Format::Parquet | Format::CompactParquet) => view.policy.parquet_format(),
             Some(Format::Prometheus) if self.growth(view, &inputs) <= self.conversions.room_bytes => Format::Prometheus,
-            Some(Format::Prometheus) | None if has_parquet => Format::Parquet,
+            Some(Format::Prometheus) | None if has_parquet => view.policy.parquet_format(),
             Some(Format::Prometheus) | None => Format::Prometheus,
         };
         let mut written = self.write_merged(inputs.clone(), format, permit).await;
@@ -133,16 +133,20 @@ impl Compactor {
         Ok(Some(meta))
     }
 
-    /// The newest first.
+    /// The newest first. A Parquet block of the earlier version stays as it is until it is merged.
     fn due_conversions(&self, view: &View) -> Vec<Arc<BlockMeta>> {
         let Some(format) = view.policy.usable_format().filter(|_| view.policy.merges) else { return Vec::new() };
         let settled = match format {
             // Younger blocks are about to be merged, or ingesters name them.
-            Format::Parquet => (view.now - SETTLED_AFTER - LENGTHS[0]).min(view.now - view.policy.rewrites_after),
+            Format::Parquet | Format::CompactParquet => {
+                (view.now - SETTLED_AFTER - LENGTHS[0]).min(view.now - view.policy.rewrites_after)
+            }
             Format::Prometheus => TimestampMs::MAX,
         };
         let is_due = |meta: &&Arc<BlockMeta>| {
-            meta.format() != format && meta.max_time <= settled.0 && !self.conversions.failed.contains_key(&meta.ulid)
+            meta.format().is_parquet() != format.is_parquet()
+                && meta.max_time <= settled.0
+                && !self.conversions.failed.contains_key(&meta.ulid)
         };
         let due = view.metas.values().filter(is_due).filter_map(|meta| self.candidate(view, meta));
         let mut due: Vec<Arc<BlockMeta>> = due.map(|candidate| candidate.meta).collect();
@@ -166,7 +170,7 @@ impl Compactor {
             self.conversions.room_bytes = left;
             return Ok(());
         }
-        if let Some(first) = inputs.iter().find(|meta| meta.format() == Format::Parquet) {
+        if let Some(first) = inputs.iter().find(|meta| meta.format().is_parquet()) {
             self.conversions.measured.insert(first.ulid, growth_bytes);
         }
         self.prepare_scratch(0)?;
@@ -207,7 +211,7 @@ fn folder_bytes(folder: &Path) -> std::io::Result<u64> {
 /// Why a Parquet block has failed the check of its merge, if it has.
 fn failure_of_parquet(format: Format, written: &Result<Option<BlockMeta>, Error>) -> Option<String> {
     match written {
-        Err(Error::Merge(e @ MergeError::Check(_))) if format == Format::Parquet => Some(chain(e)),
+        Err(Error::Merge(e @ MergeError::Check(_))) if format.is_parquet() => Some(chain(e)),
         _ => None,
     }
 }

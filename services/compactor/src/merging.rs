@@ -197,7 +197,7 @@ impl Compactor {
             };
             let ulid = Ulid::generate();
             let mut extensions = applied.extensions.clone();
-            if format == Format::Parquet {
+            if format.is_parquet() {
                 bucket::note_prometheus_bytes(&mut extensions, metas.iter().map(|meta| &**meta));
             }
             let deleted = |block: usize, labels: &Labels| applied.ranges(block, labels);

@@ -53,12 +53,17 @@ impl Policy {
     #[must_use]
     pub fn with_features(self, map: &ClusterMap) -> Policy {
         let expires_series = map.features().contains(Feature::RetentionBySeries);
-        Policy { expires_series, allows_parquet: map.features().contains(Feature::ParquetBlocks), ..self }
+        Policy { expires_series, format_max: bucket::format_max(map.features()), ..self }
     }
 
     /// [`Policy::format`], unless it waits for its feature.
     pub(crate) fn usable_format(&self) -> Option<Format> {
-        self.format.filter(|format| *format == Format::Prometheus || self.allows_parquet)
+        self.format.filter(|format| *format <= self.format_max)
+    }
+
+    /// The version in which Parquet blocks are written. Adopted ones are merged even before their feature is enabled.
+    pub(crate) fn parquet_format(&self) -> Format {
+        self.format_max.max(Format::Parquet)
     }
 
     /// How long a deletion stays in force after the last block with its samples is gone.
@@ -84,7 +89,7 @@ impl Policy {
         Ok(Policy {
             merges: true,
             format: None,
-            allows_parquet: false,
+            format_max: Format::Prometheus,
             small_window_bytes: small_window.as_limit().unwrap_or(0),
             retention: Some(time).filter(|time| *time > DurationMs::ZERO),
             recorded_retention: None,
@@ -111,7 +116,7 @@ impl Policy {
         Policy {
             merges: location.merges(),
             format: None,
-            allows_parquet: false,
+            format_max: Format::Prometheus,
             // One process reads all blocks.
             small_window_bytes: u64::MAX,
             retention: config.retention(),

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bucket::{Blocks, ClusterState, StateVersions, StoredDeletion, StoredRuleGroup};
-use cluster::{ClusterMap, Command, NewRuleGroup};
+use cluster::{ClusterMap, Command, Feature, NewRuleGroup};
 use futures::future::BoxFuture;
 use health::Problem;
 use model::{DurationMs, TimestampMs, date};
@@ -203,6 +203,7 @@ impl StateKeeper {
             return followed;
         }
         state.written = (self.clock)().0;
+        state.compact_formats |= map.features().contains(Feature::CompactFormats);
         state.groups = map.groups_in_use().map(|group| group.id().0).collect();
         state.holes = map.holes().iter().map(|hole| (hole.range.mint.0, hole.range.maxt.0)).collect();
         let known: BTreeSet<String> = state.deletions.iter().map(|stored| stored.id.clone()).collect();

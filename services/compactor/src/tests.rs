@@ -45,7 +45,7 @@ fn policy() -> Policy {
     Policy {
         merges: true,
         format: None,
-        allows_parquet: true,
+        format_max: block::Format::Parquet,
         small_window_bytes: 0,
         retention: None,
         recorded_retention: None,

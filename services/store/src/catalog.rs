@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use block::{Block, BlockMeta, BlockSource, MatchCache, ReadError};
+use block::{Block, BlockMeta, BlockSource, ReadCache, ReadError};
 use bucket::{
     Bucket, Follower, ManifestBlock, OtherDeletions, Readers, Tenancy, belongs, foreign_labels, imported_block,
     is_downsampled, may_pass,
@@ -44,7 +44,7 @@ pub(crate) struct Catalog {
     cluster: ClusterName,
     open_max: usize,
     metrics: Metrics,
-    matches: Arc<MatchCache>,
+    cache: Arc<ReadCache>,
     other_deletions: OtherDeletions,
     /// Every request takes the lock. It is never held across I/O.
     known: Mutex<Listing>,
@@ -76,7 +76,7 @@ impl Catalog {
         metrics: Metrics,
     ) -> Catalog {
         let opening = (0..OPENING_LOCKS).map(|_| Arc::default()).collect();
-        let matches = Arc::default();
+        let cache = Arc::default();
         let known = Mutex::default();
         let follower = Follower::new(bucket.clone());
         let headers = Arc::new(Headers::new(headers, metrics.headers.clone()));
@@ -88,7 +88,7 @@ impl Catalog {
             cluster,
             open_max,
             metrics,
-            matches,
+            cache,
             other_deletions,
             known,
             opening,
@@ -348,7 +348,7 @@ impl Catalog {
             }
             Ok(block) => {
                 let block = block.with_memory(self.bucket.query_memory());
-                let block = self.keep_open(ulid, Arc::new(block.with_matches(self.matches.clone())));
+                let block = self.keep_open(ulid, Arc::new(block.with_cache(self.cache.clone())));
                 if !self.other_deletions.is_current(&deletions) {
                     self.known.lock().open.remove(&ulid);
                 }

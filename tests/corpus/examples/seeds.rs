@@ -235,12 +235,16 @@ fn skeletons() -> anyhow::Result<()> {
         let chunks: Vec<Chunk> = samples.chunks(120).map(chunk).collect();
         put_with_damage("chunkenc_skeleton", name, &storage::SkeletonBuilder::default().build(&chunks)[0].data)?;
         let dir = tempfile::tempdir()?;
-        let path = dir.path().join("skeletons");
-        let disk: Arc<dyn block::Directory> = Arc::new(LocalDirectory);
-        let mut writer = block::SkeletonWriter::create(&disk, path.clone(), block_ulid())?;
-        (3..5).try_for_each(|series| writer.add_series(block::SeriesRef(series), &chunks))?;
-        writer.finish()?;
-        put_with_damage("block_skeletons", name, &fs::read(path)?)?;
+        for (target, format) in
+            [("block_skeletons", block::Format::Prometheus), ("block_pieces", block::Format::CompactParquet)]
+        {
+            let path = dir.path().join(target);
+            let disk: Arc<dyn block::Directory> = Arc::new(LocalDirectory);
+            let mut writer = block::SkeletonWriter::create(&disk, path.clone(), block_ulid(), format)?;
+            (3..5).try_for_each(|series| writer.add_series(block::SeriesRef(series), &chunks))?;
+            writer.finish()?;
+            put_with_damage(target, name, &fs::read(path)?)?;
+        }
     }
     Ok(())
 }
@@ -305,9 +309,11 @@ fn rows() -> anyhow::Result<()> {
         let (values, encoded) = chunkenc::PackedValues::split(&chunk)?;
         let pages = [(name, Page::Values { values, times: 4 }), ("times", Page::Times { count: 200, encoded })];
         for (name, page) in pages {
-            let mut bytes = Vec::new();
-            page.put(&mut bytes)?;
-            put_with_damage("parquet_page", name, &bytes)?;
+            for (prefix, format) in [("", block::Format::Parquet), ("compact_", block::Format::CompactParquet)] {
+                let mut bytes = Vec::new();
+                page.put(format, &mut bytes)?;
+                put_with_damage("parquet_page", &format!("{prefix}{name}"), &bytes)?;
+            }
         }
     }
     Ok(())

@@ -15,6 +15,7 @@ pub const TARGETS: &[(&str, Run)] = &[
     ("block_files", block::fuzzing::fuzz_files),
     ("block_header", block::fuzzing::fuzz_header),
     ("block_meta", block::fuzzing::fuzz_meta),
+    ("block_pieces", block::fuzzing::fuzz_pieces),
     ("block_skeletons", block::fuzzing::fuzz_skeletons),
     ("bucket_manifest", bucket::fuzzing::fuzz_manifest),
     ("bucket_partitions", bucket::fuzzing::fuzz_partitions),

@@ -144,7 +144,7 @@ fn twins(folder: &Path, window: &Range) -> Result<[Server; 2]> {
     let start = |setup: Setup| setup.with_flag(&format!("--thanos.listen-address={}", free_address()?)).start();
     let mut servers = [start(original)?, start(converted)?];
     until_converted(&mut servers[1].client, 1)?;
-    until_block(&mut servers[1].client, 2, SAMPLES)?;
+    until_block(&mut servers[1].client, 3, SAMPLES)?;
     Ok(servers)
 }
 
@@ -191,7 +191,7 @@ fn queries_store_api_remote_read_export_and_deletions_agree_over_both_formats_an
     let expected = answers(&mut original.client, &window)?;
     ensure!(answers(&mut converted.client, &window)? == expected, "right after the deletion");
     converted.client.request("POST", "/api/v1/admin/tsdb/clean_tombstones", &[], &[])?.success("clean")?;
-    until_block(&mut converted.client, 2, left)?;
+    until_block(&mut converted.client, 3, left)?;
     ensure!(answers(&mut converted.client, &window)? == expected, "after the block was written anew");
 
     converted.stop()?;
@@ -208,11 +208,11 @@ fn backups_and_imports_carry_parquet_blocks_and_convert_them_for_a_server_withou
     let window = window();
     let [mut original, mut converted] = twins(folder, &window)?;
     let expected = raw(&mut original.client, &window)?;
-    let name = until_block(&mut converted.client, 2, SAMPLES)?;
+    let name = until_block(&mut converted.client, 3, SAMPLES)?;
     tool(folder, &format!("backup --verify {} backup", url(&converted)))?;
     let saved = format!("backup/anonymous/{name}");
     ensure!(folder.join(&saved).join("chunks/floats-000001.parquet").exists());
-    for (version, flags) in [(1, &[][..]), (2, &[PARQUET])] {
+    for (version, flags) in [(1, &[][..]), (3, &[PARQUET])] {
         for (way, line) in [("restore", "restore backup".to_owned()), ("import", format!("import --from={saved}"))] {
             let target = setup(folder, &format!("{way}-{version}"))?;
             let mut target = flags.iter().fold(target, |setup, flag| setup.with_flag(flag)).start()?;
@@ -226,6 +226,24 @@ fn backups_and_imports_carry_parquet_blocks_and_convert_them_for_a_server_withou
     ensure!(sql.contains(&format!("/{name}/chunks/integers-000001.parquet'")), "{sql}");
     ensure!(warnings.contains("native histograms") && !warnings.contains("Prometheus' format"), "{warnings}");
     ensure!(!warnings.contains("does not list the deletions"), "{warnings}");
+    Ok(())
+}
+
+#[test]
+fn polars_duckdb_and_pyarrow_read_the_same_from_the_files_of_a_block() -> Result<()> {
+    const READ: &str = r#"
+import duckdb, glob, polars, pyarrow.parquet
+for file in sorted(glob.glob("chunks/*.parquet")):
+    tables = polars.read_parquet(file).to_arrow(), duckdb.read_parquet(file).fetch_arrow_table(), pyarrow.parquet.read_table(file)
+    numbers = pyarrow.list_(pyarrow.float64() if "floats" in file else pyarrow.int64())
+    lists = [table[0].cast(pyarrow.list_(pyarrow.timestamp("ms", "UTC"))) if "times" in file else table[0] for table in tables]
+    lists = [column.cast(numbers).to_pylist() for column in lists]
+    print(len(set(map(repr, lists))), sum(map(len, lists[0])))
+"#;
+    let Some(python) = e2e::peer::find("PARQUET_PYTHON")? else { return Ok(()) };
+    let block = concat!(env!("CARGO_MANIFEST_DIR"), "/../../crates/compaction/golden-compact");
+    let output = Command::new(python).args(["-c", READ]).current_dir(block).output()?;
+    ensure!(output.stdout == b"1 480\n1 1917\n1 957\n", "{output:?}");
     Ok(())
 }
 
@@ -279,7 +297,7 @@ fn with_parquet_block(folder: &Path) -> Result<(Setup, PathBuf)> {
     let setup = setup(folder, "new")?.with_flag(PARQUET);
     backfill(&setup.data(), &[now_ms() - 240 * HOUR_MS], 7)?;
     let mut server = setup.start()?;
-    let name = until_block(&mut server.client, 2, 1)?;
+    let name = until_block(&mut server.client, 3, 1)?;
     server.stop()?;
     let block = setup.data().join("bucket").join(name);
     Ok((setup, block))

@@ -52,11 +52,10 @@ pub(super) fn load<'a>(bench: &Bench, system: &'a System, samples: &Samples<'a>,
         }
         Kind::Prometheus => std::fs::read_dir(&storage)?.map(|entry| Ok(entry?.path())).collect::<Result<_>>()?,
         kind => {
-            let version = if kind == Kind::Parquet { 2 } else { 1 };
             let mut merged = Vec::new();
             running.wait("merge all blocks", time_max, |_| {
                 std::thread::sleep(LOOK_PAUSE);
-                merged = merged_blocks(&storage.join("bucket"), version);
+                merged = merged_blocks(&storage.join("bucket"), kind == Kind::Parquet);
                 merged.iter().map(|(_, samples)| samples).sum::<u64>() >= samples.count()
             })?;
             let stored: u64 = merged.iter().map(|(_, samples)| samples).sum();
@@ -72,16 +71,16 @@ pub(super) fn load<'a>(bench: &Bench, system: &'a System, samples: &Samples<'a>,
     Ok(Loaded { running, folders, bytes, skeleton_bytes, cpu_seconds })
 }
 
-/// The newest merged block of each time with this version of `meta.json`, and its number of samples. The inputs stay in the
+/// The newest merged block of each time in this format, and its number of samples. The inputs stay in the
 /// bucket for a while.
-fn merged_blocks(bucket: &Path, version: u64) -> Vec<(PathBuf, u64)> {
+fn merged_blocks(bucket: &Path, is_parquet: bool) -> Vec<(PathBuf, u64)> {
     let mut folders: Vec<PathBuf> =
         std::fs::read_dir(bucket).into_iter().flatten().flatten().map(|e| e.path()).collect();
     folders.sort();
     let describe = |folder: PathBuf| {
         let meta: Value = serde_json::from_slice(&std::fs::read(folder.join("meta.json")).ok()?).ok()?;
         let start_ms = meta["minTime"].as_i64()?;
-        let is_wanted = meta["maxTime"].as_i64()? - start_ms > BLOCK_MS && meta["version"] == version;
+        let is_wanted = meta["maxTime"].as_i64()? - start_ms > BLOCK_MS && (meta["version"] != 1) == is_parquet;
         is_wanted.then_some((start_ms / BLOCK_MS, (folder, meta["stats"]["numSamples"].as_u64()?)))
     };
     folders.into_iter().filter_map(describe).collect::<BTreeMap<_, _>>().into_values().collect()

@@ -11,6 +11,7 @@ use parquet::file::metadata::{
 use parquet::file::writer::TrackedWrite;
 use parquet::schema::types::SchemaDescPtr;
 
+use crate::Format;
 use crate::parquet_pages::columns::{Columns, schema};
 use crate::parquet_pages::{Page, PageKind};
 
@@ -40,6 +41,7 @@ pub struct Row<'a> {
 
 pub struct FileWriter {
     kind: PageKind,
+    format: Format,
     schema: SchemaDescPtr,
     /// Holds the bytes that were not taken yet, and counts all.
     out: TrackedWrite<Vec<u8>>,
@@ -60,10 +62,18 @@ struct OpenGroup {
 }
 
 impl FileWriter {
-    pub fn new(kind: PageKind) -> FileWriter {
+    pub fn new(kind: PageKind, format: Format) -> FileWriter {
         let mut out = TrackedWrite::new(Vec::new());
         out.write_all(MAGIC).expect("in memory");
-        FileWriter { kind, schema: schema(kind), out, groups: Vec::new(), open: OpenGroup::default(), page: Vec::new() }
+        FileWriter {
+            kind,
+            format,
+            schema: schema(kind),
+            out,
+            groups: Vec::new(),
+            open: OpenGroup::default(),
+            page: Vec::new(),
+        }
     }
 
     /// The offset of the next page.
@@ -81,7 +91,7 @@ impl FileWriter {
         assert_eq!(row.page.kind(), self.kind);
         self.page.clear();
         let open = &mut self.open;
-        open.plain_page_bytes += row.page.put(&mut self.page).map_err(io::Error::other)?;
+        open.plain_page_bytes += row.page.put(self.format, &mut self.page).map_err(io::Error::other)?;
         self.out.write_all(&self.page)?;
         open.page_bytes += self.page.len();
         open.elements += usize::from(row.page.count());
@@ -107,9 +117,13 @@ impl FileWriter {
             self.end_group()?;
         }
         let rows = self.groups.iter().map(RowGroupMetaData::num_rows).sum();
+        let columns = self.schema.num_columns();
         let file = FileMetaData::new(2, rows, Some(CREATED_BY.to_owned()), None, self.schema, None);
         let mut rest = self.out.into_inner()?;
         ParquetMetaDataWriter::new(&mut rest, &ParquetMetaData::new(file, self.groups)).finish()?;
+        if self.format == Format::CompactParquet {
+            use_type_order(&mut rest, columns);
+        }
         Ok(rest)
     }
 
@@ -138,5 +152,19 @@ impl FileWriter {
             .set_column_metadata(columns);
         self.groups.push(written.build()?);
         Ok(())
+    }
+}
+
+/// Gives the list the column order `TYPE_ORDER`. The library always writes `IEEE_754_TOTAL_ORDER` for doubles, for which
+/// Polars 1.35 refuses the file. An order only says how to read statistics, and the list has none.
+fn use_type_order(file_end: &mut [u8], columns: usize) {
+    // In Thrift, an order is the field of a union and the ends of two structs.
+    const TOTAL_ORDER: [u8; 3] = [0x2c, 0, 0];
+    const TYPE_ORDER: [u8; 3] = [0x1c, 0, 0];
+    // The orders of all columns are followed by the end of the footer, its length and the magic.
+    let at = file_end.len() - columns * TYPE_ORDER.len() - 1 - 4 - MAGIC.len();
+    let order = &mut file_end[at..][..TYPE_ORDER.len()];
+    if order == TOTAL_ORDER {
+        order.copy_from_slice(&TYPE_ORDER);
     }
 }

@@ -1,10 +1,14 @@
 use bytes::Bytes;
 use chunkenc::{PackedValues, Packer};
 use model::{Labels, TimestampMs, stale_nan};
+use parquet::basic::ColumnOrder;
 use parquet::file::reader::{FileReader, SerializedFileReader};
 use parquet::record::{Field, ListAccessor, RowAccessor};
 
 use super::*;
+use crate::Format;
+
+const FORMATS: [Format; 2] = [Format::Parquet, Format::CompactParquet];
 
 fn pages(chunk: &[u8]) -> [Page<'_>; 2] {
     let (values, encoded) = PackedValues::split(chunk).unwrap();
@@ -12,8 +16,8 @@ fn pages(chunk: &[u8]) -> [Page<'_>; 2] {
 }
 
 /// Writes a file, checks that each page is at its offset, and opens the file with the reader of the crate `parquet`.
-fn file_of(rows: &[(Labels, Page<'_>)]) -> SerializedFileReader<Bytes> {
-    let mut writer = FileWriter::new(rows[0].1.kind());
+fn file_of(format: Format, rows: &[(Labels, Page<'_>)]) -> SerializedFileReader<Bytes> {
+    let mut writer = FileWriter::new(rows[0].1.kind(), format);
     let mut bytes = Vec::new();
     let mut offsets = Vec::new();
     for (labels, page) in rows {
@@ -46,11 +50,11 @@ fn another_reader_finds_the_same_bits() {
         vec![-0.0, stale_nan(), f64::NAN, f64::INFINITY],
         (0..1920).map(|n| f64::from(n).sqrt()).collect(),
     ];
-    for values in lists {
+    for (format, values) in FORMATS.into_iter().flat_map(|format| lists.clone().map(|values| (format, values))) {
         let times: Vec<i64> = (0..values.len() as i64).map(|n| n * 15_000 + n % 7 - 20_000).collect();
         let chunk = Packer::default().pack(&times, &values);
         let [of_values, of_times] = pages(&chunk).map(|page| {
-            let file = file_of(&[(Labels::empty(), page), (Labels::empty(), page)]);
+            let file = file_of(format, &[(Labels::empty(), page), (Labels::empty(), page)]);
             file.get_row_iter(None).unwrap().nth(1).unwrap().unwrap()
         });
         let bits = of_values.get_list(0).unwrap().elements().iter().map(|element| match element {
@@ -73,7 +77,7 @@ fn rows_have_their_labels_in_several_groups() {
     let kinds =
         [labels(&[("__name__", "up")]), labels(&[("__name__", "x"), ("a", "1"), ("ü", "2")]), labels(&[("a", "3")])];
     let rows: Vec<_> = kinds.iter().cycle().take(4098).map(|labels| (labels.clone(), pages(&chunk)[0])).collect();
-    let file = file_of(&rows);
+    let file = file_of(Format::CompactParquet, &rows);
     assert_eq!((file.num_row_groups(), file.metadata().file_metadata().num_rows()), (2, 4098));
     let texts: Vec<String> = file.get_row_iter(None).unwrap().skip(4095).map(|row| row.unwrap().to_string()).collect();
     let ends = [
@@ -92,9 +96,9 @@ fn rows_have_their_labels_in_several_groups() {
 #[test]
 fn every_changed_bit_of_a_page_is_found() {
     let chunk = Packer::default().pack(&[1, 5, 6], &[1.5, stale_nan(), 2.0]);
-    for page in pages(&chunk) {
+    for (format, page) in FORMATS.into_iter().flat_map(|format| pages(&chunk).map(|page| (format, page))) {
         let mut bytes = Vec::new();
-        page.put(&mut bytes).unwrap();
+        page.put(format, &mut bytes).unwrap();
         let size = bytes.len();
         assert!((0..size).all(|end| Page::parse(&bytes[..end]).is_err()));
         // Other pages follow it.
@@ -106,4 +110,12 @@ fn every_changed_bit_of_a_page_is_found() {
             bytes[bit / 8] ^= 1 << (bit % 8);
         }
     }
+}
+
+#[test]
+fn compact_files_have_only_the_column_order_that_polars_knows() {
+    let chunk = Packer::default().pack(&[0], &[f64::NAN]);
+    let file = file_of(Format::CompactParquet, &[(Labels::empty(), pages(&chunk)[0])]);
+    let orders = file.metadata().file_metadata().column_orders().unwrap();
+    assert!(orders.iter().all(|order| matches!(order, ColumnOrder::TYPE_DEFINED_ORDER(_))), "{orders:?}");
 }

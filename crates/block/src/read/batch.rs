@@ -213,31 +213,40 @@ impl<'a> BatchBuilder<'a> {
         let series = &mut self.series;
         let mut add =
             |at: usize, chunk| series[at].as_mut().expect("a series with requested chunks").chunks.push(chunk);
-        block.visit_chunks(&mut self.wanted, &mut |WantedChunk { meta, tag: at, .. }, encoding, samples| {
-            if encoding.has_floats() && windows.is_some_and(|windows| !windows.overlap(meta.mint, meta.maxt)) {
-                return Ok(());
-            }
-            used_bytes += if copies_chunks { samples.len() } else { 0 };
-            if used_bytes > self.planned_bytes {
-                // The size of a series' last chunk is a guess.
-                self.planned_bytes = used_bytes;
-                self.allowance.require(used_bytes, found.len()).map_err(ReadError::Memory)?;
-            }
-            let complete = Chunk { encoding, mint: meta.mint, maxt: meta.maxt, data: samples };
-            block.without_deleted(complete, meta.reference, block.tombstones.get(found[at].series), &mut |mut chunk| {
-                // The rest of a chunk with deletions may be outside of the range.
-                if chunk.mint >= range.maxt || chunk.maxt < range.mint {
-                    return;
+        block.visit_chunks(
+            &mut self.wanted,
+            windows,
+            &mut |WantedChunk { meta, tag: at, .. }, encoding, samples| {
+                if encoding.has_floats() && windows.is_some_and(|windows| !windows.overlap(meta.mint, meta.maxt)) {
+                    return Ok(());
                 }
-                chunk_bytes += chunk.data.len();
-                if is_mapped {
-                    add(at, chunk);
-                } else {
-                    data.extend_from_slice(&std::mem::take(&mut chunk.data));
-                    copied.push(CopiedChunk { at, chunk, end: data.len() });
+                used_bytes += if copies_chunks { samples.len() } else { 0 };
+                if used_bytes > self.planned_bytes {
+                    // The size of a series' last chunk is a guess.
+                    self.planned_bytes = used_bytes;
+                    self.allowance.require(used_bytes, found.len()).map_err(ReadError::Memory)?;
                 }
-            })
-        })?;
+                let complete = Chunk { encoding, mint: meta.mint, maxt: meta.maxt, data: samples };
+                block.without_deleted(
+                    complete,
+                    meta.reference,
+                    block.tombstones.get(found[at].series),
+                    &mut |mut chunk| {
+                        // The rest of a chunk with deletions may be outside of the range.
+                        if chunk.mint >= range.maxt || chunk.maxt < range.mint {
+                            return;
+                        }
+                        chunk_bytes += chunk.data.len();
+                        if is_mapped {
+                            add(at, chunk);
+                        } else {
+                            data.extend_from_slice(&std::mem::take(&mut chunk.data));
+                            copied.push(CopiedChunk { at, chunk, end: data.len() });
+                        }
+                    },
+                )
+            },
+        )?;
         // Some callers keep all batches in memory.
         data.shrink_to_fit();
         let data = Bytes::from(data);

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 use chunkenc::{CounterReset, DecodeError, FloatHistogramBuilder, HistogramSamples, XorEncoder, decode_xor};
 use model::{Labels, TimeRange, TimestampMs};
-use storage::{Chunk, ChunkEncoding};
+use storage::{Chunk, ChunkEncoding, StepWindows};
 
+use super::sparse::SparseRows;
 use super::windows::Windows;
 use super::{Block, ChunkMeta, SeriesRef};
 use crate::cursor::{Cursor, split_crc};
@@ -67,7 +68,7 @@ impl Block {
         let (labels, metas) = self.series(series)?;
         let mut wanted: Vec<WantedChunk> = self.plan_chunks(&metas, 0, is_wanted).collect();
         let mut chunks = Vec::with_capacity(wanted.len());
-        self.visit_chunks(&mut wanted, &mut |WantedChunk { meta, .. }, encoding, data| {
+        self.visit_chunks(&mut wanted, None, &mut |WantedChunk { meta, .. }, encoding, data| {
             let chunk = Chunk { encoding, mint: meta.mint, maxt: meta.maxt, data };
             self.without_deleted(chunk, meta.reference, self.tombstones.get(series), &mut |left| chunks.push(left))
         })?;
@@ -94,32 +95,34 @@ impl Block {
 
     /// Whether the data of chunks takes memory of the process.
     pub(super) fn copies_chunks(&self) -> bool {
-        !self.index.is_mapped() || self.meta.format() == Format::Parquet
+        !self.index.is_mapped() || self.meta.format().is_parquet()
     }
 
     /// The memory for the data of these chunks. The values of a row are copied twice.
     pub(super) fn data_bytes(&self, chunks: &[WantedChunk]) -> usize {
         let stored = || chunks.iter().map(|chunk| chunk.bytes as usize).sum::<usize>();
         match self.meta.format() {
-            Format::Parquet => 2 * stored() + chunks.len() * ROW_TIMES_BYTES,
+            Format::Parquet | Format::CompactParquet => 2 * stored() + chunks.len() * ROW_TIMES_BYTES,
             Format::Prometheus if self.copies_chunks() => stored(),
             Format::Prometheus => 0,
         }
     }
 
     /// Calls `visit` with the data of each chunk, in the order of their positions, so that adjacent chunks are read
-    /// together. The data shares memory with everything that was read together.
+    /// together. The data shares memory with everything that was read together. A row may lose its samples outside of
+    /// `windows`: `visit` then gets the times of the rest.
     pub(super) fn visit_chunks(
         &self,
         mut wanted: &mut [WantedChunk],
+        windows: Option<StepWindows>,
         visit: &mut dyn FnMut(WantedChunk, ChunkEncoding, Bytes) -> Result<(), ReadError>,
     ) -> Result<(), ReadError> {
-        if self.meta.format() == Format::Parquet {
+        if self.meta.format().is_parquet() {
             wanted.sort_unstable_by_key(|w| w.meta.reference);
             let is_chunk =
                 |w: &WantedChunk| matches!(Format::Parquet.file(position(w.meta.reference).0), BlockFile::Segment(_));
             let (chunks, rows) = wanted.split_at_mut(wanted.partition_point(is_chunk));
-            self.visit_rows(rows, |row, data| visit(row, ChunkEncoding::Packed, data))?;
+            self.visit_rows(rows, windows.and_then(SparseRows::new), visit)?;
             wanted = chunks;
         }
         self.visit_encoded(wanted, |one, encoding, data| {

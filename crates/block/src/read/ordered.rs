@@ -71,7 +71,7 @@ impl Block {
             }
             Ok(())
         })?;
-        self.visit_chunks(&mut wanted, &mut |WantedChunk { meta, tag, .. }, encoding, data| {
+        self.visit_chunks(&mut wanted, None, &mut |WantedChunk { meta, tag, .. }, encoding, data| {
             let chunk = Chunk { encoding, mint: meta.mint, maxt: meta.maxt, data };
             let deleted = self.tombstones.get(series[tag]);
             self.without_deleted(chunk, meta.reference, deleted, &mut |left| read[tag].1.push(left))

@@ -4,10 +4,12 @@ use std::ops::Range;
 
 use crate::parquet_pages::{HEADER_BYTES_MAX, Page, PageError, PageKind};
 use bytes::Bytes;
+use storage::ChunkEncoding;
 
-use super::Block;
 use super::chunks::{WantedChunk, position};
+use super::sparse::SparseRows;
 use super::windows::Windows;
+use super::{Block, ChunkMeta};
 use crate::format::page_reference;
 use crate::source::OpenFile;
 use crate::{BlockFile, Damage, ReadError};
@@ -26,11 +28,13 @@ struct HalfRow {
 }
 
 impl Block {
-    /// Calls `visit` with the packed chunk of each row. `wanted` is sorted by reference.
+    /// Calls `visit` with the packed chunk of each row, or with what `sparse` leaves of it. `wanted` is sorted by
+    /// reference.
     pub(super) fn visit_rows(
         &self,
         wanted: &[WantedChunk],
-        mut visit: impl FnMut(WantedChunk, Bytes) -> Result<(), ReadError>,
+        mut sparse: Option<SparseRows>,
+        visit: &mut dyn FnMut(WantedChunk, ChunkEncoding, Bytes) -> Result<(), ReadError>,
     ) -> Result<(), ReadError> {
         let mut rows = Vec::with_capacity(wanted.len());
         let mut copies = Vec::new();
@@ -55,11 +59,23 @@ impl Block {
             |rows| u32::from(rows[0].count),
             |rows, page| {
                 let Page::Times { count, encoded } = page else { return Ok(Err(Damage::Page)) };
+                if rows.iter().any(|row| row.count != count) {
+                    return Ok(Err(Damage::Count));
+                }
+                let is_sparse = sparse.as_mut().is_some_and(|sparse| sparse.select(encoded, count));
                 for row in *rows {
-                    if row.count != count {
-                        return Ok(Err(Damage::Count));
+                    let values = &copies[row.values.clone()];
+                    match sparse.as_mut().filter(|_| is_sparse).map(|sparse| sparse.chunk(values)) {
+                        Some(Ok(Some(chunk))) => {
+                            let meta = ChunkMeta { mint: chunk.mint, maxt: chunk.maxt, ..row.wanted.meta };
+                            visit(WantedChunk { meta, ..row.wanted }, chunk.encoding, chunk.data)?;
+                        }
+                        Some(Ok(None)) => {}
+                        // The engine reports a row that cannot be decoded, with its series.
+                        Some(Err(_)) | None => {
+                            visit(row.wanted, ChunkEncoding::Packed, [values, encoded].concat().into())?;
+                        }
                     }
-                    visit(row.wanted, [&copies[row.values.clone()], encoded].concat().into())?;
                 }
                 Ok(Ok(()))
             },
@@ -119,35 +135,12 @@ mod tests {
 
     use harness::Random;
     use model::Labels;
-    use storage::ChunkEncoding;
+    use storage::{SelectRequest, SkeletonUse, StepWindows, WantedSamples};
 
     use super::super::tests::open_mapped_and_remote;
     use super::*;
+    use crate::Format;
     use crate::testing::*;
-    use crate::{Format, LocalDirectory, MemoryBlock, Origin, RowBuilder, SymbolsBuilder, Writer, WriterLimits};
-
-    /// Writes each series as one row, and loads the files into memory.
-    fn in_rows(series: &[Written], format: Format, segment_bytes_max: u32) -> MemoryBlock {
-        let dir = tempfile::tempdir().unwrap();
-        let mut symbols = SymbolsBuilder::new();
-        series.iter().for_each(|one| symbols.add_labels(&one.labels).unwrap());
-        let limits = WriterLimits { segment_bytes_max, ..WriterLimits::default() };
-        let writer = Writer::create(Arc::new(LocalDirectory), dir.path(), ULID, RANGE, symbols.finish(), limits);
-        let mut writer = writer.unwrap().with_format(format);
-        for one in series {
-            let rows = RowBuilder::default().pack(&[xor_chunk(&one.chunks.concat())]).unwrap();
-            writer.add_series(&one.labels, &rows).unwrap();
-        }
-        let files = writer.finish(Origin::default()).unwrap().thanos.unwrap().files;
-        assert!(files.is_sorted_by_key(|file| file.rel_path.clone()));
-        let pages = files.iter().filter_map(|file| BlockFile::pages(&file.rel_path));
-        let names = [BlockFile::Meta, BlockFile::Index, BlockFile::Segment(1)].into_iter();
-        let read = |name: BlockFile| {
-            let bytes = std::fs::read(dir.path().join(ULID.to_string()).join(name.to_string())).ok()?;
-            Some((name, Bytes::from(bytes)))
-        };
-        MemoryBlock(names.chain(pages.map(|(kind, number)| BlockFile::Pages(kind, number))).filter_map(read).collect())
-    }
 
     /// One in five has no scale. The first is larger than a read.
     fn mixed_series(count: usize, first_samples: i64) -> Vec<Written> {
@@ -164,13 +157,53 @@ mod tests {
     #[test]
     fn rows_are_read_from_many_files_whether_mapped_or_remote() {
         let series = mixed_series(300, 20_000);
-        let memory = in_rows(&series, Format::Parquet, 12_000);
-        assert!(PageKind::ALL.iter().all(|kind| memory.0.contains_key(&BlockFile::Pages(*kind, 2))));
-        assert!(memory.0[&BlockFile::Pages(PageKind::Integers, 1)].len() <= 12_000);
-        let all = request(Vec::new());
-        for block in open_mapped_and_remote(&memory) {
-            assert!(answer(&select(&block, &all).unwrap()) == naive(&series, &all));
+        for format in [Format::Parquet, Format::CompactParquet] {
+            let memory = in_rows(&series, format, 12_000);
+            assert!(PageKind::ALL.iter().all(|kind| memory.0.contains_key(&BlockFile::Pages(*kind, 2))));
+            assert!(memory.0[&BlockFile::Pages(PageKind::Integers, 1)].len() <= 12_000);
+            let all = request(Vec::new());
+            for block in open_mapped_and_remote(&memory) {
+                assert!(answer(&select(&block, &all).unwrap()) == naive(&series, &all));
+            }
         }
+    }
+
+    #[test]
+    fn short_windows_in_long_steps_get_only_their_samples_of_a_row() {
+        let mut random = Random::new(harness::seed("sparse rows"));
+        let mut series = mixed_series(12, 1);
+        for (n, one) in series.iter_mut().enumerate() {
+            // Series share their timestamps, and samples lie on the edges of windows.
+            let times = (100..1100).step_by(1 + n % 3 * 6);
+            let value = |t: i64| match t % 50 {
+                0 if n % 2 == 0 => model::stale_nan(),
+                _ if n % 5 == 0 => (t as f64).sqrt(),
+                _ => (t + n as i64) as f64 / 4.0,
+            };
+            one.chunks = vec![times.map(|t| (t, value(t).to_bits())).collect()];
+        }
+        let blocks = open_mapped_and_remote(&in_rows(&series, Format::CompactParquet, 1 << 20));
+        let floats = |found: Answer| -> Vec<(Labels, Samples)> {
+            found.into_iter().map(|(_, labels, chunks)| (labels, chunks.concat())).collect()
+        };
+        for _ in 0..100 {
+            let width = 1 + random.below(20) as i64;
+            let step = 8 * width + random.below(100) as i64;
+            let first_end = random.below(700) as i64 - 100;
+            let count = 2 + random.below(12) as i64;
+            let is_in_window = |t: i64| (0..count).any(|n| (0..width).contains(&(first_end + n * step - t)));
+            let mut expected = floats(naive(&series, &request(Vec::new())));
+            expected.iter_mut().for_each(|(_, samples)| samples.retain(|(t, _)| is_in_window(*t)));
+            expected.retain(|(_, samples)| !samples.is_empty());
+            let windows = StepWindows::new(first_end, step, count, width, SkeletonUse::Never).unwrap();
+            let request = SelectRequest { samples: WantedSamples::Windows(windows), ..request(Vec::new()) };
+            for block in &blocks {
+                assert_eq!(floats(answer(&select(block, &request).unwrap())), expected, "{windows:?}");
+            }
+        }
+        let dense = WantedSamples::Windows(StepWindows::new(0, 70, 99, 10, SkeletonUse::Never).unwrap());
+        let whole = select(&blocks[0], &SelectRequest { samples: dense, ..request(Vec::new()) }).unwrap();
+        assert!(whole.iter().all(|series| series.chunks[0].encoding == ChunkEncoding::Packed));
     }
 
     #[test]
@@ -200,7 +233,7 @@ mod tests {
     #[test]
     fn a_damaged_or_cut_file_is_an_error_or_changes_nothing() {
         let series = mixed_series(6, 10);
-        let memory = in_rows(&series, Format::Parquet, 1 << 20);
+        let memory = in_rows(&series, Format::CompactParquet, 1 << 20);
         let all = request(Vec::new());
         for file in PageKind::ALL.map(|kind| BlockFile::Pages(kind, 1)) {
             let whole = &memory.0[&file];

@@ -132,7 +132,7 @@ impl Block {
 
     /// The same if the cache of matches has them. Needs no reads.
     pub fn known_matching(&self, request: &SelectRequest) -> Option<MatchedSeries> {
-        let found = self.matches.as_ref()?.get(self.meta.ulid, request)?;
+        let found = self.cache.as_ref()?.matches(self.meta.ulid, request)?;
         Some(self.matched(request, found))
     }
 
@@ -188,8 +188,8 @@ impl Block {
         let are_few = entries.len() == found.len();
         let entries = are_few.then(|| found.iter().map(|(_, at)| std::mem::take(&mut entries[*at])).collect());
         let found: Arc<[MatchingSeries]> = found.into_iter().map(|(found, _)| found).collect();
-        if let Some(matches) = &self.matches {
-            matches.insert(self.meta.ulid, request, &found);
+        if let Some(cache) = &self.cache {
+            cache.insert_matches(self.meta.ulid, request, &found);
         }
         Ok((found, entries))
     }

@@ -14,7 +14,7 @@ use super::{Block, ChunkMeta, ReadMemory, ReadSizes, SeriesRef};
 use crate::cursor::{Cursor, split_crc};
 use crate::skeletons::{ENTRY_BYTES, FOOTER_BYTES, MAGIC, PAGE_ENTRIES};
 use crate::source::OpenFile;
-use crate::{BlockFile, CRC_BYTES, Damage, ReadError};
+use crate::{BlockFile, CRC_BYTES, Damage, Format, ReadError};
 
 /// Time until a block looks again for a file that was missing or damaged. The compactor may have added it.
 const RETRY_AFTER: Duration = Duration::from_secs(3600);
@@ -126,7 +126,10 @@ impl Block {
         }
         drop(state);
         let file = OpenFile::open(&*self.source, BlockFile::Skeletons, self.checksums)?;
-        let opened = Arc::new(SkeletonFile::open(file, self.meta.ulid)?);
+        let opened = Arc::new(SkeletonFile::open(file, self.meta.ulid, self.meta.format())?);
+        if let Some(cache) = &self.cache {
+            opened.file.use_cache(cache, self.meta.ulid);
+        }
         self.skeleton_state().file = Some(opened.clone());
         Ok(Some(opened))
     }
@@ -153,12 +156,12 @@ impl Block {
 pub(crate) fn read_skeleton_file(file: OpenFile, block: Ulid, series: &[SeriesRef], windows: &StepWindows) {
     let read =
         |file: SkeletonFile| file.read(&ReadSizes::CACHED, &ReadMemory::default(), series, windows, &mut |_| true);
-    drop(SkeletonFile::open(file, block).and_then(read));
+    drop(SkeletonFile::open(file, block, Format::Prometheus).and_then(read));
 }
 
 impl SkeletonFile {
-    fn open(file: OpenFile, block: Ulid) -> Result<SkeletonFile, ReadError> {
-        let end = file.prefetch(file.len.saturating_sub(END_BYTES), file.len)?;
+    fn open(file: OpenFile, block: Ulid, format: Format) -> Result<SkeletonFile, ReadError> {
+        let (file, end) = file.content_with_end(format, END_BYTES)?;
         let footer_offset = file.len.saturating_sub(FOOTER_BYTES);
         let footer = end.read(footer_offset, FOOTER_BYTES)?;
         let mut footer = Cursor::new(checked(&file, footer_offset, &footer)?);

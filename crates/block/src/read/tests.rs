@@ -216,10 +216,10 @@ fn batches_are_as_small_as_is_wished() {
 #[test]
 fn what_matched_once_is_known() {
     let series = random_series(&mut Random::new(53), 1500);
-    let matches = Arc::new(MatchCache::new(1 << 20));
+    let matches = Arc::new(ReadCache::new(1 << 20));
     let source = Counting { block: in_memory(&series, WriterLimits::default()), read_bytes: Arc::default() };
     let read_bytes = source.read_bytes.clone();
-    let block = Block::open(Arc::new(source)).unwrap().with_matches(matches.clone());
+    let block = Block::open(Arc::new(source)).unwrap().with_cache(matches.clone());
     let mut random = Random::new(57);
     for _ in 0..40 {
         let mut asked = request(random_matchers(&mut random));
@@ -563,10 +563,10 @@ proptest! {
 
 #[test]
 fn the_cache_of_matches_stays_within_its_size() {
-    let matches = MatchCache::new(100_000);
+    let matches = ReadCache::new(100_000);
     let block = ulid::Ulid::nil();
     let of = |n: usize| request(vec![Matcher::equal("a", &format!("{n:1000}"))]);
-    (0..101).for_each(|n| matches.insert(block, &of(n), &Arc::default()));
-    let kept = (0..101).filter(|n| matches.get(block, &of(*n)).is_some()).count();
+    (0..101).for_each(|n| matches.insert_matches(block, &of(n), &Arc::default()));
+    let kept = (0..101).filter(|n| matches.matches(block, &of(*n)).is_some()).count();
     assert!((50..100).contains(&kept), "{kept}");
 }

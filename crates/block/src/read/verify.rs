@@ -106,12 +106,13 @@ impl Block {
             if fits { Ok(()) } else { Err(VerifyError::Memory { needed_bytes, bytes_max: memory_bytes_max }) }
         };
         // The factors are the most memory that a byte of these sections, or a label name, takes while it is read.
-        let index = OpenFile::open(&*source, BlockFile::Index, Checksums::Compared)?;
+        let index = OpenFile::open(&*source, BlockFile::Index, Checksums::Compared)?.content(meta.format())?;
         let toc = read_toc(&index)?;
         let tombstone_bytes = meta.size_of(BlockFile::Tombstones).unwrap_or(0);
         reserve(3 * (toc.series - toc.symbols) + 2 * (toc.end - toc.table) + 32 * tombstone_bytes)?;
         reserve(200 * PostingsTable::count_names(&index, &toc)?)?;
         let block = Block::open_known(source, meta)?;
+        block.index.limit_reads(memory_bytes_max);
         let all = block.table.find(&block.index, "", "")?.ok_or(VerifyError::Empty)?;
         let all_bytes = block.list_bytes(all)?;
         reserve(2 * all_bytes)?;
@@ -186,10 +187,14 @@ impl Verifier<'_> {
         for meta in chunks {
             self.go_on()?;
             let mut checked = Ok(());
-            block.visit_chunks(&mut [WantedChunk { meta: *meta, tag: 0, bytes: 0 }], &mut |_, encoding, data| {
-                checked = self.check_chunk(meta, previous, encoding, &data);
-                Ok(())
-            })?;
+            block.visit_chunks(
+                &mut [WantedChunk { meta: *meta, tag: 0, bytes: 0 }],
+                None,
+                &mut |_, encoding, data| {
+                    checked = self.check_chunk(meta, previous, encoding, &data);
+                    Ok(())
+                },
+            )?;
             checked.map_err(|fault| VerifyError::Chunk { labels: labels.clone(), mint: meta.mint, fault })?;
             previous = Some(meta.maxt);
         }

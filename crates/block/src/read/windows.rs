@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::{ReadMemory, ReadSizes};
 use crate::ReadError;
+use crate::pieces::PIECE_BYTES;
 use crate::source::OpenFile;
 
 /// The unit in which a cache fetches.
@@ -35,7 +36,7 @@ impl Windows<'_> {
         extent: impl Fn(&T) -> Range<u64>,
         mut visit: impl FnMut(&[T], u64, Bytes) -> Result<(), ReadError>,
     ) -> Result<(), ReadError> {
-        if let Some(first) = entries.first().filter(|_| self.file.is_mapped()) {
+        if let Some(first) = entries.first().filter(|_| self.file.is_mapped() && !self.file.is_compressed()) {
             let start = extent(first).start;
             return visit(entries, start, self.file.read(start, self.end - start)?);
         }
@@ -58,10 +59,7 @@ impl Windows<'_> {
                 rest = &rest[count..];
             }
             let _reserved = allowance.settle(round_bytes);
-            let windows = self.file.read_many(&ranges)?;
-            for ((part, range), window) in parts.into_iter().zip(ranges).zip(windows) {
-                visit(part, range.start, window)?;
-            }
+            self.file.visit_many(&ranges, |at, window| visit(parts[at], ranges[at].start, window))?;
         }
         Ok(())
     }
@@ -80,8 +78,21 @@ impl Windows<'_> {
         Some((count, start..end.min(self.end)))
     }
 
-    /// What a window adds to the memory of its round. A cache copies it from whole pages, and fetches short gaps too.
+    /// What a window adds to the memory of its round. A compressed file is fetched in whole pieces, and one window at a
+    /// time is decompressed.
     fn memory_bytes(&self, before: Option<&Range<u64>>, window: &Range<u64>) -> usize {
+        if !self.file.is_compressed() {
+            return self.fetched_bytes(before, window);
+        }
+        let before = before.map(|before| self.file.stored(before));
+        let stored = self.file.stored(window);
+        let start = before.as_ref().map_or(stored.start, |before| before.end.clamp(stored.start, stored.end));
+        let decompressed = if before.is_none() { self.sizes.read_bytes + 2 * PIECE_BYTES } else { 0 };
+        self.fetched_bytes(before.as_ref(), &(start..stored.end)) + decompressed as usize
+    }
+
+    /// A cache copies a window from whole pages, and fetches short gaps too.
+    fn fetched_bytes(&self, before: Option<&Range<u64>>, window: &Range<u64>) -> usize {
         let len = window.end - window.start;
         if !self.sizes.has_pages {
             return len as usize;

@@ -5,8 +5,9 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::WriteError;
+use crate::pieces::PieceEncoder;
 use crate::source::{LocalFile, RangeRead};
+use crate::{BlockFile, WriteError};
 
 pub trait Directory: Send + Sync {
     /// Creates a directory. Its parent exists.
@@ -74,18 +75,46 @@ impl OutputFile for fs::File {
 /// Size of the write buffer.
 const BUFFER_BYTES: usize = 1 << 20;
 
+/// Replaces a finished file in the folder `dir` by the same in compressed pieces. Returns its new size.
+pub(super) fn compress(disk: &Arc<dyn Directory>, dir: &Path, file: BlockFile) -> Result<u64, WriteError> {
+    let path = dir.join(file.to_string());
+    let failed = |source| WriteError::Io { path: path.clone(), source };
+    let scratch = dir.join("plain");
+    let moved = scratch.join(file.to_string());
+    disk.create_dir(&scratch).map_err(failed)?;
+    disk.rename(&path, &moved).map_err(failed)?;
+    let plain = disk.open(&moved).map_err(failed)?;
+    let len = plain.len().map_err(failed)?;
+    let mut out = Output::create(disk, path.clone())?.compressed();
+    for offset in (0..len).step_by(BUFFER_BYTES) {
+        out.append(&plain.read(offset, (len - offset).min(BUFFER_BYTES as u64) as usize).map_err(failed)?)?;
+    }
+    drop(plain);
+    disk.remove_dir(&scratch).map_err(failed)?;
+    out.finish()
+}
+
 /// A buffered file that is being written.
 pub(super) struct Output {
     file: Box<dyn OutputFile>,
     path: PathBuf,
     buffer: Vec<u8>,
+    /// In the content, if the file is compressed.
     position: u64,
+    pieces: Option<PieceEncoder>,
+    stored_bytes: u64,
 }
 
 impl Output {
     pub(super) fn create(disk: &Arc<dyn Directory>, path: PathBuf) -> Result<Output, WriteError> {
         let file = disk.create(&path).map_err(|source| WriteError::Io { path: path.clone(), source })?;
-        Ok(Output { file, path, buffer: Vec::new(), position: 0 })
+        Ok(Output { file, path, buffer: Vec::new(), position: 0, pieces: None, stored_bytes: 0 })
+    }
+
+    /// Compresses all that is appended, in pieces.
+    pub(super) fn compressed(self) -> Output {
+        assert_eq!(self.position, 0);
+        Output { pieces: Some(PieceEncoder::new()), ..self }
     }
 
     pub(super) fn position(&self) -> u64 {
@@ -102,7 +131,7 @@ impl Output {
             self.flush()?;
         }
         if bytes.len() > BUFFER_BYTES {
-            return self.file.append(bytes).map_err(|source| self.failed(source));
+            return self.write(bytes).map_err(|source| self.failed(source));
         }
         self.buffer.extend_from_slice(bytes);
         Ok(())
@@ -116,16 +145,28 @@ impl Output {
 
     /// Writes the buffer, so that readers of the file see it.
     pub(super) fn flush(&mut self) -> Result<(), WriteError> {
-        let written = self.file.append(&self.buffer);
+        let buffer = std::mem::take(&mut self.buffer);
+        let written = self.write(&buffer);
+        self.buffer = buffer;
         self.buffer.clear();
         written.map_err(|source| self.failed(source))
     }
 
-    /// Makes everything durable and returns the size.
+    /// Makes everything durable and returns the size of the file.
     pub(super) fn finish(mut self) -> Result<u64, WriteError> {
         self.flush()?;
+        if let Some(pieces) = self.pieces.take() {
+            pieces.finish().and_then(|end| self.write(&end)).map_err(|source| self.failed(source))?;
+        }
         self.file.sync().map_err(|source| self.failed(source))?;
-        Ok(self.position)
+        Ok(self.stored_bytes)
+    }
+
+    fn write(&mut self, content: &[u8]) -> io::Result<()> {
+        let compressed = self.pieces.as_mut().map(|pieces| pieces.add(content)).transpose()?;
+        let stored = compressed.as_deref().unwrap_or(content);
+        self.stored_bytes += stored.len() as u64;
+        self.file.append(stored)
     }
 
     fn failed(&self, source: io::Error) -> WriteError {

@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::disk::{Directory, Output};
 use crate::format::page_reference;
-use crate::{BlockFile, Damage, ThanosFile, WriteError};
+use crate::{BlockFile, Damage, Format, ThanosFile, WriteError};
 
 /// Lists of timestamps that are remembered. They fill a table of 50 MiB. Later ones are not shared.
 const KNOWN_TIMES_MAX: usize = (1 << 21) / 8 * 7;
@@ -51,7 +51,7 @@ impl PageWriter {
     }
 
     /// Writes a packed chunk, and returns its reference.
-    pub(super) fn add(&mut self, labels: &Labels, chunk: &Chunk) -> Result<u64, WriteError> {
+    pub(super) fn add(&mut self, labels: &Labels, chunk: &Chunk, format: Format) -> Result<u64, WriteError> {
         let damaged =
             |error| WriteError::Chunk { labels: labels.clone(), mint: chunk.mint, damage: Damage::Chunk(error) };
         let (values, encoded) = PackedValues::split(&chunk.data).map_err(damaged)?;
@@ -62,7 +62,7 @@ impl PageWriter {
         let times = match self.known_times.get(&hash) {
             Some(known) => *known,
             None => {
-                let file = self.file_for(PageKind::Times, bytes)?;
+                let file = self.file_for(PageKind::Times, bytes, format)?;
                 let key = file.next_key();
                 file.add(&row(Page::Times { count: values.count, encoded }, key))?;
                 if self.known_times.len() < KNOWN_TIMES_MAX {
@@ -72,7 +72,7 @@ impl PageWriter {
             }
         };
         let page = Page::Values { values, times };
-        let file = self.file_for(page.kind(), bytes)?;
+        let file = self.file_for(page.kind(), bytes, format)?;
         let key = file.next_key();
         file.add(&row(page, times))?;
         Ok(page_reference(page.kind(), key))
@@ -89,13 +89,13 @@ impl PageWriter {
     }
 
     /// A file that has room for `bytes` more, or is empty.
-    fn file_for(&mut self, kind: PageKind, bytes: u64) -> Result<&mut OpenPages, WriteError> {
+    fn file_for(&mut self, kind: PageKind, bytes: u64, format: Format) -> Result<&mut OpenPages, WriteError> {
         let open = self.open[kind as usize].as_ref();
         if open.is_none_or(|open| open.writer.bytes_max() + bytes > self.file_bytes_max) {
             let index = open.map_or(0, |full| full.index + 1);
             self.end_file(kind)?;
             let out = Output::create(&self.disk, self.dir.join(BlockFile::Pages(kind, index + 1).to_string()))?;
-            self.open[kind as usize] = Some(OpenPages { index, writer: FileWriter::new(kind), out });
+            self.open[kind as usize] = Some(OpenPages { index, writer: FileWriter::new(kind, format), out });
         }
         Ok(self.open[kind as usize].as_mut().expect("created above if necessary"))
     }

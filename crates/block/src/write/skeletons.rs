@@ -10,7 +10,7 @@ use super::Directory;
 use super::disk::Output;
 use crate::cursor::{put_crc, put_uvarint, put_varint};
 use crate::skeletons::{ENTRY_BYTES, MAGIC, PAGE_ENTRIES};
-use crate::{SeriesRef, WriteError};
+use crate::{Format, SeriesRef, WriteError};
 
 /// Memory: 16 bytes for each series.
 pub struct SkeletonWriter {
@@ -23,9 +23,15 @@ pub struct SkeletonWriter {
 }
 
 impl SkeletonWriter {
-    /// Fails if the file exists.
-    pub fn create(disk: &Arc<dyn Directory>, path: PathBuf, block: Ulid) -> Result<SkeletonWriter, WriteError> {
+    /// `format` is that of the block. Fails if the file exists.
+    pub fn create(
+        disk: &Arc<dyn Directory>,
+        path: PathBuf,
+        block: Ulid,
+        format: Format,
+    ) -> Result<SkeletonWriter, WriteError> {
         let out = Output::create(disk, path)?;
+        let out = if format.compresses() { out.compressed() } else { out };
         Ok(SkeletonWriter { out, block, builder: SkeletonBuilder::default(), record: Vec::new(), table: Vec::new() })
     }
 

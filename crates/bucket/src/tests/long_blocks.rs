@@ -82,7 +82,7 @@ fn chunks(hours: i64, samples: i64) -> Vec<Chunk> {
 impl LongBlock {
     fn usual(series: usize, format: Format) -> LongBlock {
         let chunks = chunks(HOURS, SAMPLES_PER_HOUR);
-        let chunks = if format == Format::Parquet { RowBuilder::default().pack(&chunks).unwrap() } else { chunks };
+        let chunks = if format.is_parquet() { RowBuilder::default().pack(&chunks).unwrap() } else { chunks };
         LongBlock::write(series, &chunks, format)
     }
 
@@ -134,7 +134,7 @@ impl LongBlock {
 #[tokio::test]
 async fn a_cold_hour_takes_few_requests_in_a_row() {
     let range = TimeRange::new(TimestampMs(50 * HOUR_MS), TimestampMs(51 * HOUR_MS));
-    for format in [Format::Prometheus, Format::Parquet] {
+    for format in Format::ALL {
         let block = LongBlock::usual(300, format);
         for cache_bytes in [0, 1 << 30] {
             let budget = Budget::new(Purpose::BlockReads, 358 * MIB);
@@ -154,7 +154,7 @@ async fn a_cold_hour_takes_few_requests_in_a_row() {
 
 #[tokio::test]
 async fn a_query_that_is_larger_than_memory_streams_even_while_others_fill_the_budget() {
-    for format in [Format::Prometheus, Format::Parquet] {
+    for format in [Format::Prometheus, Format::CompactParquet] {
         let block = LongBlock::usual(200, format);
         for (cache_bytes, others_bytes, own_bytes_max) in
             [(0, 0, 9 * MIB), (1 << 30, 0, 9 * MIB), (0, 16 * MIB, 2 * MIB)]
@@ -195,7 +195,7 @@ async fn a_small_read_of_a_local_block_is_repeated_without_a_thread() {
     for (series, hours, needs_thread) in [(128, 2, false), (129, 2, true), (3, HOURS, true)] {
         let written = LongBlock::write(series, &chunks(hours, SAMPLES_PER_HOUR), Format::Prometheus);
         let source = Arc::new(LocalBlock::new(written.folder.path().join(Ulid(1).to_string())));
-        let block = Arc::new(Block::open(source).unwrap().with_matches(Arc::default()));
+        let block = Arc::new(Block::open(source).unwrap().with_cache(Arc::default()));
         assert!(block.has_only_plain_floats());
         let readers = Arc::new(Readers::new(1));
         let failed = Arc::new(|e: block::ReadError| e.into_select_error("b"));

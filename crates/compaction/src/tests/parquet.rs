@@ -11,6 +11,7 @@ use crate::{CheckError, check_digest};
 
 const HOUR: i64 = HOURS_2 / 2;
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/golden");
+const GOLDEN_COMPACT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/golden-compact");
 
 type Series = Vec<(i64, SampleValue)>;
 
@@ -55,7 +56,7 @@ fn chunks_of(block: &Block) -> Vec<Chunk> {
     block.read_many(&block.postings(&[]).unwrap()).unwrap().into_iter().flat_map(|(_, chunks)| chunks).collect()
 }
 
-/// Series of each kind from one target, an hour before and after the end of a row. The golden block has them.
+/// Series of each kind from one target, an hour before and after the end of a row. The golden blocks have them.
 fn varied() -> Vec<(&'static str, Series)> {
     let of = |value: fn(i32) -> SampleValue| -> Series {
         (0..480).map(|n| (7 * HOUR + i64::from(n * 15_000 + n % 8 / 7 * 5), value(n))).collect()
@@ -103,7 +104,7 @@ proptest! {
         let late = ingested(folder, &[("a", late)]);
         let expected = bits(&merged(folder, &[first.clone(), late.clone()].concat(), Format::Prometheus));
         let inputs = [vec![merged(folder, &first, Format::Parquet)], late].concat();
-        let parquet = merged(folder, &inputs, Format::Parquet);
+        let parquet = merged(folder, &inputs, Format::CompactParquet);
         let back = merged(folder, std::slice::from_ref(&parquet), Format::Prometheus);
         prop_assert!(bits(&parquet) == expected && bits(&back) == expected);
         prop_assert!(bits(&merged(folder, &inputs, Format::Prometheus)) == expected);
@@ -117,18 +118,20 @@ proptest! {
 }
 
 #[test]
-fn the_golden_block_is_read_as_it_was_written() {
-    let folder = tempfile::tempdir().unwrap();
-    let blocks = ingested(folder.path(), &varied());
-    let golden = Block::open(Arc::new(LocalBlock::new(GOLDEN))).unwrap();
-    assert!(bits(&golden) == bits(&merged(folder.path(), &blocks, Format::Prometheus)));
-    check_digest(&golden, &go_on).unwrap();
-    let now = merged(folder.path(), &blocks, Format::Parquet);
-    assert_eq!((golden.meta().version, golden.meta().digest), (2, now.meta().digest));
-    // Other versions of zstd may compress the values differently, but timestamps are not compressed.
-    let times = BlockFile::Pages(PageKind::Times, 1).to_string();
-    let first_page = |block: &Path| fs::read(block.join(&times)).unwrap()[..200].to_vec();
-    assert_eq!(first_page(Path::new(GOLDEN)), first_page(&folder.path().join(now.meta().ulid.to_string())));
+fn the_golden_blocks_are_read_as_they_were_written() {
+    for (path, format, version) in [(GOLDEN, Format::Parquet, 2), (GOLDEN_COMPACT, Format::CompactParquet, 3)] {
+        let folder = tempfile::tempdir().unwrap();
+        let blocks = ingested(folder.path(), &varied());
+        let golden = Block::open(Arc::new(LocalBlock::new(path))).unwrap();
+        assert!(bits(&golden) == bits(&merged(folder.path(), &blocks, Format::Prometheus)));
+        check_digest(&golden, &go_on).unwrap();
+        let now = merged(folder.path(), &blocks, format);
+        assert_eq!((golden.meta().version, golden.meta().digest), (version, now.meta().digest));
+        // Other versions of zstd may compress the values differently, but timestamps are not compressed.
+        let times = BlockFile::Pages(PageKind::Times, 1).to_string();
+        let first_page = |block: &Path| fs::read(block.join(&times)).unwrap()[..200].to_vec();
+        assert_eq!(first_page(Path::new(path)), first_page(&folder.path().join(now.meta().ulid.to_string())));
+    }
 }
 
 #[test]
@@ -154,7 +157,7 @@ fn deleted_samples_are_cut_out_of_rows() {
     let mut hiding = Block::open(Arc::new(LocalBlock::new(folder.join(blocks[0].meta().ulid.to_string())))).unwrap();
     hiding.hide(&[], range).unwrap();
     assert!(bits(&hiding) == expected);
-    for format in [Format::Parquet, Format::Prometheus] {
+    for format in Format::ALL {
         let extensions = serde_json::Value::Null;
         let deleted = &|_, _: &Labels| vec![range];
         let merge =

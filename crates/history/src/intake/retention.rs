@@ -106,7 +106,12 @@ mod tests {
         let preview = |days_max: Option<i64>, retention_bytes, bytes| {
             let retention = days_max.map(|days| DurationMs(days * DAY.0));
             Retention {
-                limits: UploadLimits { retention, retention_min: retention, retention_bytes, takes_parquet: false },
+                limits: UploadLimits {
+                    retention,
+                    retention_min: retention,
+                    retention_bytes,
+                    ..UploadLimits::default()
+                },
                 now,
             }
             .preview(&days, bytes)

@@ -27,7 +27,7 @@ impl Folders {
     async fn start(&self) -> (usize, usize) {
         let blocks = self.blocks().await;
         let before = blocks.metas();
-        import_new(&self.data(), &blocks, CLUSTER, Some(DELETED), crate::ParquetBlocks::Convert, drop).await.unwrap();
+        import_new(&self.data(), &blocks, CLUSTER, Some(DELETED), block::Format::Prometheus, drop).await.unwrap();
         let new: Vec<_> = blocks.metas().into_iter().filter(|meta| !before.contains(meta)).collect();
         (new.len(), new.iter().filter(|meta| bucket::imported_block(meta).unwrap().imported > DELETED).count())
     }
@@ -188,10 +188,16 @@ async fn a_cluster_is_adopted_only_when_it_has_stopped_writing_and_only_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_parquet_block_stays_one_only_if_the_cluster_has_such_blocks() {
-    use block::Format::{Parquet, Prometheus};
+async fn a_parquet_block_keeps_its_format_only_if_the_cluster_has_such_blocks() {
+    use block::Format::{CompactParquet, Parquet, Prometheus};
 
-    for (own_format, expected) in [(Prometheus, Prometheus), (Parquet, Parquet)] {
+    for (format, own_format, expected) in [
+        (Parquet, Prometheus, Prometheus),
+        (Parquet, CompactParquet, Parquet),
+        (CompactParquet, Prometheus, Prometheus),
+        (CompactParquet, Parquet, Parquet),
+        (CompactParquet, CompactParquet, CompactParquet),
+    ] {
         let folders = Folders::new();
         folders.put_block(NAME, (0, 10), "a", 5, Origin::default());
         let original =
@@ -209,12 +215,40 @@ async fn a_parquet_block_stays_one_only_if_the_cluster_has_such_blocks() {
             merge.run().unwrap().unwrap()
         };
         write(2, folders.bucket().folder().unwrap(), own_format);
-        let source = write(3, &folders.data(), Parquet);
+        let source = write(3, &folders.data(), format);
         assert_eq!(folders.import_for("other", HeldBlocks::Skip).await.blocks, 1);
         let metas = folders.blocks().await.metas();
         let imported = metas.iter().find(|meta| bucket::tenant_of(meta) == "other").unwrap();
         assert_eq!((imported.format(), imported.digest), (expected, source.digest));
         let block = Block::open(folders.bucket().source(imported.ulid)).unwrap();
         compaction::check_digest(&block, &|_| std::ops::ControlFlow::Continue(())).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn compact_blocks_are_adopted_only_by_a_cluster_with_their_feature() {
+    let folders = Folders::new();
+    folders.put_block(NAME, (0, 10), "a", 5, Origin::default());
+    let bucket = folders.bucket();
+    let merge = compaction::Merge {
+        blocks: &[Arc::new(Block::open(Arc::new(LocalBlock::new(folders.data().join(NAME.to_string())))).unwrap())],
+        ulid: Ulid(2),
+        folder: bucket.folder().unwrap(),
+        format: block::Format::CompactParquet,
+        extensions: bucket::merged_by(&CLUSTER.to_string(), &[], &[]),
+        deleted: &|_, _| Vec::new(),
+        progress: &|_| std::ops::ControlFlow::Continue(()),
+    };
+    merge.run().unwrap();
+    let successor = ClusterId(8);
+    for compact_formats in [false, true] {
+        let state = ClusterState { cluster: successor.to_string(), compact_formats, ..ClusterState::default() };
+        bucket.set_state(&state).await.unwrap();
+        match crate::adopt_cluster(folders.bucket(), CLUSTER, successor, TimestampMs(0)).await {
+            Ok(adopted) => assert!(compact_formats && adopted.blocks == 1),
+            Err(error) => assert!(!compact_formats && matches!(error, AdoptError::Format { .. }), "{error}"),
+        }
+        let clusters = bucket.clusters(&folders.blocks().await.metas()).await.unwrap();
+        assert_eq!(clusters.successor(&CLUSTER.to_string()) == successor.to_string(), compact_formats);
     }
 }

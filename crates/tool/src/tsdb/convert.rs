@@ -25,6 +25,7 @@ const DELETIONS_WARNING: &str = "WARNING: this is the bucket of a server, and it
 pub struct Conversion {
     pub from: PathBuf,
     pub to: PathBuf,
+    /// Parquet is written in its newest version.
     pub format: Format,
     pub now: TimestampMs,
 }
@@ -54,7 +55,11 @@ fn convert_all(conversion: &Conversion, name: &mut dyn FnMut() -> Ulid, console:
         writeln!(console.err, "{DELETIONS_WARNING}")?;
     }
     let merged = parents(found.iter());
-    let done = parents(metas(&conversion.to, console)?.iter().filter(|meta| meta.format() == conversion.format));
+    let format = if conversion.format.is_parquet() { Format::CompactParquet } else { conversion.format };
+    // An earlier version may have begun the run.
+    let done = parents(
+        metas(&conversion.to, console)?.iter().filter(|meta| meta.format().is_parquet() == format.is_parquet()),
+    );
     for meta in &found {
         let ulid = meta.ulid;
         let folder = from.join(ulid.to_string());
@@ -64,9 +69,7 @@ fn convert_all(conversion: &Conversion, name: &mut dyn FnMut() -> Ulid, console:
             writeln!(console.out, "{ulid} is left out: it is downsampled")?;
         } else if done.contains(&ulid) {
             writeln!(console.out, "{ulid} was converted before")?;
-        } else if let Some(new) =
-            convert(&folder, &to, conversion.format, name(), &deletions).map_err(|e| failed(ulid, &*e))?
-        {
+        } else if let Some(new) = convert(&folder, &to, format, name(), &deletions).map_err(|e| failed(ulid, &*e))? {
             let [before, after] = [folder, to.join(new.ulid.to_string())].map(|folder| bytes_text(bytes_of(&folder)));
             writeln!(console.out, "{ulid} ({before}) is now {} ({after})", new.ulid)?;
         } else {

@@ -211,8 +211,8 @@ fn blocks_become_parquet_and_return_with_the_same_samples() {
             let (outcome, printed) = convert(from, to, format);
             assert_eq!((outcome, printed.matches(expected).count()), (Outcome::Good, 3), "{printed}");
         }
-        let formats: Vec<_> = open_all(to).ok().unwrap().iter().map(|(_, block)| block.meta().format()).collect();
-        assert_eq!(formats, [format; 3]);
+        let versions: Vec<_> = open_all(to).ok().unwrap().iter().map(|(_, block)| block.meta().version).collect();
+        assert_eq!(versions, [if format.is_parquet() { 3 } else { 1 }; 3]);
         assert_eq!(samples(to), samples(&data));
     }
 }

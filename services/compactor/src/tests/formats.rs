@@ -1,6 +1,6 @@
 //! Conversions between the formats, with crashes, damage, deletions and late imports.
 
-use block::Format::{self, Parquet, Prometheus};
+use block::Format::{self, CompactParquet, Parquet, Prometheus};
 use bucket::{Owner, imported_for};
 
 use super::*;
@@ -201,6 +201,28 @@ async fn without_the_flag_a_merge_writes_parquet_only_if_an_input_is() {
     place.compact(policy()).await;
     assert_eq!(place.formats().await, [Parquet, Prometheus]);
     place.check_each_sample_is_read_once("merged").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_compact_formats_new_blocks_are_compact_and_earlier_parquet_blocks_stay() {
+    let mut place = Place::with_format(Parquet, &[0, 400]).await;
+    assert_eq!(place.formats().await, [Parquet, Parquet]);
+    for hour in [402, 800] {
+        place.put(cut(hour, 0)).await;
+    }
+    let compact = |format| Policy { format_max: CompactParquet, ..to(format) };
+    place.compact(compact(Parquet)).await;
+    assert_eq!(place.formats().await, [Parquet, CompactParquet, CompactParquet]);
+    place.check_each_sample_is_read_once("compact").await;
+
+    // The map of this compactor is behind.
+    place.put(cut(802, 0)).await;
+    place.compact(policy()).await;
+    assert_eq!(place.formats().await, [Parquet, CompactParquet, Parquet]);
+
+    place.compact(compact(Prometheus)).await;
+    assert_eq!(place.formats().await, [Prometheus; 3]);
+    place.check_each_sample_is_read_once("back").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -107,6 +107,24 @@ async fn the_state_follows_the_control_plane_and_loses_nothing_without_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_state_says_when_compact_formats_are_enabled() {
+    let place = Place::new();
+    let (mut keeper, _) = place.keeper(Vec::new());
+    let mut state = State::default();
+    let cluster = ClusterId(7);
+    state.apply(
+        1,
+        &Command::CreateCluster { cluster, partition_count: 1, replication_factor: 1, bootstrap_ingesters: 1 },
+    );
+    for (feature, expected) in [(Feature::Compaction, false), (Feature::CompactFormats, true)] {
+        state.apply(state.applied() + 1, &Command::EnableFeature { feature, seen: state.map().version() });
+        place.map.send_replace(Arc::new(state.map().clone()));
+        keeper.run_round().await;
+        assert_eq!(place.bucket().state(CLUSTER).await.unwrap().unwrap().compact_formats, expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_deletions_of_another_cluster_hide_samples_of_its_blocks_only() {
     let mut place = Place::new();
     place.put(Cut { cluster: LOST, ..cut(0, 1) }).await;

@@ -7,7 +7,7 @@ use axum::Router;
 use block_upload::{Options, Uploads};
 use bucket::Blocks;
 use clap::Args;
-use cluster::{ClusterMap, Feature};
+use cluster::ClusterMap;
 use config::ByteSize;
 use process::Process;
 use prometheus_import::RetentionOfTenant;
@@ -51,7 +51,7 @@ impl UploadFlags {
             folder: storage.path.join("block-uploads"),
             blocks,
             cluster: Box::new(move || map.borrow().cluster().map(|cluster| cluster.to_string())),
-            takes_parquet: Box::new(move || enabled.borrow().features().contains(Feature::ParquetBlocks)),
+            format_max: Box::new(move || bucket::format_max(enabled.borrow().features())),
             tenants,
             retention,
             bytes_max: self.block_upload_max_size.as_limit().unwrap_or(u64::MAX),

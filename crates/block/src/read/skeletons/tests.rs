@@ -27,6 +27,10 @@ fn chunks(n: usize) -> Vec<Chunk> {
 
 /// A block in memory whose skeletons name the block `owner`.
 fn files_of(series: &[Vec<Chunk>], owner: Ulid) -> MemoryBlock {
+    files_in(Format::Prometheus, series, owner)
+}
+
+fn files_in(format: Format, series: &[Vec<Chunk>], owner: Ulid) -> MemoryBlock {
     let dir = tempfile::tempdir().unwrap();
     let labels = |n: usize| Labels::from_pairs([("n", format!("{n:03}").as_str())]).unwrap();
     let mut symbols = SymbolsBuilder::new();
@@ -34,7 +38,8 @@ fn files_of(series: &[Vec<Chunk>], owner: Ulid) -> MemoryBlock {
     let range = TimeRange::new(TimestampMs(START), TimestampMs(END));
     let disk: Arc<dyn crate::Directory> = Arc::new(LocalDirectory);
     let limits = WriterLimits::default();
-    let mut writer = Writer::create(disk.clone(), dir.path(), ULID, range, symbols.finish(), limits).unwrap();
+    let writer = Writer::create(disk.clone(), dir.path(), ULID, range, symbols.finish(), limits);
+    let mut writer = writer.unwrap().with_format(format);
     let skeletons = storage::SkeletonBuilder::default().build(&series[0]);
     assert!(matches!(writer.add_series(&labels(0), &skeletons), Err(WriteError::Chunk { .. })));
     series.iter().enumerate().for_each(|(n, chunks)| writer.add_series(&labels(n), chunks).unwrap());
@@ -42,7 +47,7 @@ fn files_of(series: &[Vec<Chunk>], owner: Ulid) -> MemoryBlock {
 
     let folder = dir.path().join(ULID.to_string());
     let block = Block::open(Arc::new(crate::LocalBlock::new(&folder))).unwrap();
-    let mut writer = SkeletonWriter::create(&disk, folder.join("skeletons"), owner).unwrap();
+    let mut writer = SkeletonWriter::create(&disk, folder.join("skeletons"), owner, format).unwrap();
     block.postings(&[]).unwrap().into_iter().zip(series).for_each(|(s, chunks)| writer.add_series(s, chunks).unwrap());
     writer.finish().unwrap();
     let names = [BlockFile::Meta, BlockFile::Index, BlockFile::Segment(1), BlockFile::Skeletons];
@@ -113,8 +118,11 @@ fn skeletons_replace_the_chunks_where_the_windows_fit() {
 
 #[test]
 fn each_series_of_several_pages_gets_its_own_skeletons() {
-    let files = files(600);
-    for block in [open(&files), Block::open(Arc::new(Remote(Mutex::new(files.clone())))).unwrap()] {
+    let all: Vec<_> = (0..600).map(chunks).collect();
+    let [plain, compressed] = [Format::Prometheus, Format::CompactParquet].map(|format| files_in(format, &all, ULID));
+    assert!(2 * compressed.0[&BlockFile::Skeletons].len() < plain.0[&BlockFile::Skeletons].len());
+    let remote = |files: &MemoryBlock| Block::open(Arc::new(Remote(Mutex::new(files.clone())))).unwrap();
+    for block in [open(&plain), remote(&plain), open(&compressed), remote(&compressed).with_cache(Arc::default())] {
         for (n, series) in read(&block, hourly(SkeletonUse::Falls)).iter().enumerate().skip(2) {
             assert_eq!(series.chunks, storage::SkeletonBuilder::default().build(&chunks(n)), "{n}");
         }
@@ -141,15 +149,17 @@ fn a_series_with_deleted_samples_reads_chunks() {
 fn a_damaged_file_or_that_of_another_block_is_not_used() {
     let hourly = hourly(SkeletonUse::Summary);
     assert_eq!(kinds(&open(&files_of(&[chunks(0)], Ulid(7))), hourly), ["cccccccc"]);
-    let mut files = files(1);
-    let whole = files.0[&BlockFile::Skeletons].clone();
-    for at in 0..whole.len() {
-        let mut flipped = whole.to_vec();
-        flipped[at] ^= 1 << (at % 8);
-        for damaged in [flipped.into(), whole.slice(..at)] {
-            crate::fuzzing::fuzz_skeletons(&damaged);
-            files.0.insert(BlockFile::Skeletons, damaged);
-            assert_eq!(kinds(&open(&files), hourly), ["cccccccc"], "{at}");
+    for format in [Format::Prometheus, Format::CompactParquet] {
+        let mut files = files_in(format, &[chunks(0)], ULID);
+        let whole = files.0[&BlockFile::Skeletons].clone();
+        for at in 0..whole.len() {
+            let mut flipped = whole.to_vec();
+            flipped[at] ^= 1 << (at % 8);
+            for damaged in [flipped.into(), whole.slice(..at)] {
+                crate::fuzzing::fuzz_skeletons(&damaged);
+                files.0.insert(BlockFile::Skeletons, damaged);
+                assert_eq!(kinds(&open(&files), hourly), ["cccccccc"], "{at}");
+            }
         }
     }
 }
