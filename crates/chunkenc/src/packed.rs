@@ -89,7 +89,7 @@ pub fn decode_packed_in(
 
 /// Appends the `count` timestamps that rows share. After an error, the list may have grown.
 pub fn decode_packed_times(encoded: &[u8], count: u16, timestamps: &mut Vec<i64>) -> Result<(), DecodeError> {
-    delta::decode(encoded, count.into(), count.into(), timestamps).ok_or(DecodeError::Packed("timestamps"))
+    delta::decode(encoded, count.into(), 0..count.into(), timestamps).ok_or(DecodeError::Packed("timestamps"))
 }
 
 impl<'a> PackedValues<'a> {
@@ -200,8 +200,8 @@ impl Unpacker {
         match packed.scale {
             Some(scale) => {
                 self.integers.clear();
-                delta::decode(plain, present, needed.end, &mut self.integers).ok_or(damaged)?;
-                let values = self.integers[needed].iter().map(|integer| scale.to_float(*integer));
+                delta::decode(plain, present, needed, &mut self.integers).ok_or(damaged)?;
+                let values = self.integers.iter().map(|integer| scale.to_float(*integer));
                 append(packed.levels, markers, wanted, values, out);
             }
             None if plain.len() == 8 * present => {

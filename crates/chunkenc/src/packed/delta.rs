@@ -7,6 +7,8 @@
 //!
 //! A miniblock has the differences above the least one, with `width` bits each, lowest bit first. Sums wrap around.
 
+use std::ops::Range;
+
 use crate::cursor::{Cursor, put_uvarint, put_varint};
 
 const BLOCK: usize = 128;
@@ -47,8 +49,8 @@ pub(super) fn encode(values: &[i64], out: &mut Vec<u8>) {
     }
 }
 
-/// Appends the first `wanted` of `count` values. `None` if the bytes are not such a list.
-pub(super) fn decode(bytes: &[u8], count: usize, wanted: usize, out: &mut Vec<i64>) -> Option<()> {
+/// Appends those of `count` values that are at the positions `wanted`. `None` if the bytes are not such a list.
+pub(super) fn decode(bytes: &[u8], count: usize, wanted: Range<usize>, out: &mut Vec<i64>) -> Option<()> {
     let mut cursor = Cursor::new(bytes);
     for expected in [BLOCK, MINIBLOCKS, count] {
         if cursor.uvarint()? != expected as u64 {
@@ -56,14 +58,17 @@ pub(super) fn decode(bytes: &[u8], count: usize, wanted: usize, out: &mut Vec<i6
         }
     }
     let mut last = cursor.varint()?;
+    // The first value is in no miniblock. The others that are partly wanted are unpacked whole.
+    let skipped = wanted.start.saturating_sub(1) / MINIBLOCK;
+    let needed = wanted.end.saturating_sub(1).div_ceil(MINIBLOCK);
     let start = out.len();
-    // The last miniblock is unpacked whole.
-    out.resize(start + 1 + wanted.saturating_sub(1).next_multiple_of(MINIBLOCK), last);
-    let (miniblocks, _) = out[start + 1..].as_chunks_mut::<MINIBLOCK>();
+    out.resize(start + 1 + (needed - skipped) * MINIBLOCK, last);
+    let (before, unpacked) = out[start..].split_first_mut()?;
+    let (unpacked, _) = unpacked.as_chunks_mut::<MINIBLOCK>();
     let mut padded = [0; WINDOW_BYTES];
-    for block in miniblocks.chunks_mut(MINIBLOCKS) {
+    for first in (0..needed).step_by(MINIBLOCKS) {
         let least = cursor.varint()?;
-        for (miniblock, width) in block.iter_mut().zip(cursor.take(MINIBLOCKS)?) {
+        for (at, width) in (first..needed).zip(cursor.take(MINIBLOCKS)?) {
             let width = usize::from(*width);
             if width > 64 {
                 return None;
@@ -73,10 +78,17 @@ pub(super) fn decode(bytes: &[u8], count: usize, wanted: usize, out: &mut Vec<i6
             if window.is_none() {
                 padded[..own.len()].copy_from_slice(own);
             }
-            last = unpack(window.unwrap_or(&padded), width, least, last, miniblock);
+            let window = window.unwrap_or(&padded);
+            if at < skipped {
+                last = last.wrapping_add(least.wrapping_mul(MINIBLOCK as i64)).wrapping_add(total(window, width));
+                *before = last;
+            } else {
+                last = unpack(window, width, least, last, &mut unpacked[at - skipped]);
+            }
         }
     }
-    out.truncate(start + wanted);
+    out.truncate(start + wanted.end - skipped * MINIBLOCK);
+    out.drain(start..start + wanted.start - skipped * MINIBLOCK);
     Some(())
 }
 
@@ -93,6 +105,45 @@ fn pack(miniblock: &[i64; MINIBLOCK], width: u32, out: &mut Vec<u8>) {
         }
     }
     out.extend_from_slice(&pending.to_le_bytes()[..pending_bits as usize / 8]);
+}
+
+/// The sum of the numbers of a miniblock, without unpacking them if their width is a usual one.
+fn total(window: &[u8; WINDOW_BYTES], width: usize) -> i64 {
+    macro_rules! by_width {
+        ($($constant:literal)*) => {
+            match width {
+                0 => 0,
+                1 => (word(window, 0) as u32).count_ones().into(),
+                $($constant => total_in_lanes(window, $constant),)*
+                _ => unpack(window, width, 0, 0, &mut [0; MINIBLOCK]),
+            }
+        };
+    }
+    by_width!(2 3 4 5 6 7 8 9 10 11 12 13 14)
+}
+
+/// Adds several numbers with each addition. Every second number is masked out, which leaves room for the carries if
+/// `width` is at least 2. Four numbers fit into a word at any bit if it is at most 14.
+#[inline(always)]
+fn total_in_lanes(window: &[u8; WINDOW_BYTES], width: usize) -> i64 {
+    let in_word = if width <= 8 { 8 } else { 4 };
+    let lanes = (0..in_word / 2).map(|lane| 2 * width * lane);
+    let mask = lanes.clone().fold(0, |mask, shift| mask | ((1 << width) - 1) << shift);
+    let mut even = 0;
+    let mut odd = 0;
+    for at in 0..MINIBLOCK / in_word {
+        let numbers = word(window, at * in_word * width);
+        even += numbers & mask;
+        odd += numbers >> width & mask;
+    }
+    let lane = |sums: u64, shift: usize| sums >> shift & ((1 << (2 * width)) - 1);
+    lanes.map(|shift| lane(even, shift) + lane(odd, shift)).sum::<u64>().cast_signed()
+}
+
+/// At least 57 bits from this one on.
+#[inline(always)]
+fn word(window: &[u8; WINDOW_BYTES], bit: usize) -> u64 {
+    u64::from_le_bytes(*window[bit / 8..].first_chunk().expect("within the window")) >> (bit % 8)
 }
 
 /// Returns the last value. The usual widths get code with constant shifts.

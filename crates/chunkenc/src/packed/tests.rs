@@ -55,7 +55,7 @@ proptest! {
         delta::encode(&values, &mut bytes);
         prop_assert!(bytes.len() <= delta::bytes_max(values.len()));
         let mut found = Vec::new();
-        delta::decode(&bytes, values.len(), values.len(), &mut found).unwrap();
+        delta::decode(&bytes, values.len(), 0..values.len(), &mut found).unwrap();
         prop_assert_eq!(found, values);
     }
 
@@ -67,6 +67,30 @@ proptest! {
         prop_assert!(decode_packed(&chunk[..at], &mut Vec::new(), &mut Vec::new()).is_err());
         chunk[at] = byte;
         fuzz_packed(&chunk);
+    }
+}
+
+#[test]
+fn values_after_skipped_differences_of_any_width_return() {
+    for width in 1..64 {
+        let largest = i64::MAX >> (63 - width);
+        // The second half has the most carries that a miniblock can have.
+        let difference = |n: i64| {
+            if n < 128 { n.wrapping_mul(0x5851_f42d_4c95_7f2d) >> 1 & largest } else { largest * (n % 128).min(1) }
+        };
+        let mut last = 9i64;
+        let mut values = vec![last];
+        values.extend((0..300).map(|n| {
+            last = last.wrapping_add(difference(n) - 5);
+            last
+        }));
+        let mut bytes = Vec::new();
+        delta::encode(&values, &mut bytes);
+        for wanted in [0..0, 0..1, 1..2, 32..33, 33..33, 33..34, 129..200, 290..301, 301..301] {
+            let mut found = vec![7];
+            delta::decode(&bytes, values.len(), wanted.clone(), &mut found).unwrap();
+            assert_eq!(found, [&[7], &values[wanted.clone()]].concat(), "{width} bits, {wanted:?}");
+        }
     }
 }
 
