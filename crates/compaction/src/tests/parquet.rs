@@ -4,7 +4,7 @@ use std::fs;
 
 use block::{BlockFile, PageKind};
 use proptest::prelude::*;
-use storage::ChunkEncoding;
+use storage::{ChunkEncoding, SelectRequest, Shard, SkeletonUse, StepWindows, WantedLabels, WantedSamples};
 
 use super::*;
 use crate::{CheckError, check_digest};
@@ -131,6 +131,28 @@ fn the_golden_blocks_are_read_as_they_were_written() {
         let times = BlockFile::Pages(PageKind::Times, 1).to_string();
         let first_page = |block: &Path| fs::read(block.join(&times)).unwrap()[..200].to_vec();
         assert_eq!(first_page(Path::new(path)), first_page(&folder.path().join(now.meta().ulid.to_string())));
+    }
+}
+
+#[test]
+fn the_compressed_skeletons_of_the_golden_block_and_of_a_merge_are_read() {
+    let folder = tempfile::tempdir().unwrap();
+    let golden = Arc::new(Block::open(Arc::new(LocalBlock::new(GOLDEN_COMPACT))).unwrap());
+    let windows = StepWindows::new(7 * HOUR, HOUR, 3, HOUR, SkeletonUse::Falls).unwrap();
+    let request = SelectRequest {
+        tenant: model::TenantId::anonymous(),
+        range: golden.meta().range(),
+        matchers: vec![model::Matcher::equal("n", "counter")],
+        shard: Shard::ALL,
+        samples: WantedSamples::Windows(windows),
+        labels: WantedLabels::All,
+        series_max: 1,
+        deadline: None,
+        sources: None,
+    };
+    for block in [merged(folder.path(), std::slice::from_ref(&golden), Format::CompactParquet), golden] {
+        let series = block.next_batch(&mut block.find_matching(&request).unwrap()).unwrap().unwrap();
+        assert_eq!(Vec::from_iter(series[0].chunks.iter().map(|chunk| chunk.encoding)), [ChunkEncoding::Skeleton]);
     }
 }
 
