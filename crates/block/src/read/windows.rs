@@ -48,12 +48,16 @@ impl Windows<'_> {
             let mut parts = Vec::new();
             let mut ranges = Vec::new();
             let mut round_bytes = 0;
+            // A compressed file decompresses one window at a time.
+            let mut decompressed_bytes = 0;
             while let Some((count, range)) = self.first_window(rest, &extent) {
-                let bytes = round_bytes + self.memory_bytes(ranges.last(), &range);
+                let more_bytes = self.decompressed_bytes(&range).saturating_sub(decompressed_bytes);
+                let bytes = round_bytes + more_bytes + self.memory_bytes(ranges.last(), &range);
                 if !allowance.allows(bytes) && !ranges.is_empty() {
                     break;
                 }
                 round_bytes = bytes;
+                decompressed_bytes += more_bytes;
                 parts.push(&rest[..count]);
                 ranges.push(range);
                 rest = &rest[count..];
@@ -78,8 +82,12 @@ impl Windows<'_> {
         Some((count, start..end.min(self.end)))
     }
 
-    /// What a window adds to the memory of its round. A compressed file is fetched in whole pieces, and one window at a
-    /// time is decompressed.
+    /// A window of a compressed file, and the piece from which it is copied.
+    fn decompressed_bytes(&self, window: &Range<u64>) -> usize {
+        if self.file.is_compressed() { (window.end - window.start + PIECE_BYTES) as usize } else { 0 }
+    }
+
+    /// What a window adds to the memory of its round. A compressed file is fetched in whole pieces.
     fn memory_bytes(&self, before: Option<&Range<u64>>, window: &Range<u64>) -> usize {
         if !self.file.is_compressed() {
             return self.fetched_bytes(before, window);
@@ -87,8 +95,7 @@ impl Windows<'_> {
         let before = before.map(|before| self.file.stored(before));
         let stored = self.file.stored(window);
         let start = before.as_ref().map_or(stored.start, |before| before.end.clamp(stored.start, stored.end));
-        let decompressed = if before.is_none() { self.sizes.read_bytes + 2 * PIECE_BYTES } else { 0 };
-        self.fetched_bytes(before.as_ref(), &(start..stored.end)) + decompressed as usize
+        self.fetched_bytes(before.as_ref(), &(start..stored.end))
     }
 
     /// A cache copies a window from whole pages, and fetches short gaps too.

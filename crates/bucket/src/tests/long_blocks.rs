@@ -154,7 +154,7 @@ async fn a_cold_hour_takes_few_requests_in_a_row() {
 
 #[tokio::test]
 async fn a_query_that_is_larger_than_memory_streams_even_while_others_fill_the_budget() {
-    for format in [Format::Prometheus, Format::CompactParquet] {
+    for format in Format::ALL {
         let block = LongBlock::usual(200, format);
         for (cache_bytes, others_bytes, own_bytes_max) in
             [(0, 0, 9 * MIB), (1 << 30, 0, 9 * MIB), (0, 16 * MIB, 2 * MIB)]

@@ -57,6 +57,9 @@ impl Folders {
     }
 
     async fn import_for(&self, tenant: &str, held: HeldBlocks) -> ImportSummary {
+        // The imports of a process share their scratch folder.
+        static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+        let _turn = TURN.lock().await;
         let target =
             BucketTarget { bucket: self.bucket(), tenant: TenantId::new(tenant).unwrap(), cluster: None, held };
         crate::into_bucket(&self.data(), target, drop).await.unwrap()
