@@ -41,6 +41,8 @@ pub(crate) fn stores(
             .with_bucket_name(&gcs.bucket)
             .with_base_url(settings.url)
             .with_credentials(credentials.clone())
+            // As for S3: objects are deleted one by one, and not every emulator has the JSON API for batches.
+            .with_disable_bulk_delete(true)
             .with_http_connector(requests)
             .with_client_options(settings.options()?)
             .with_retry(retry);
