@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::{ReadMemory, ReadSizes};
 use crate::ReadError;
+use crate::pieces::PIECE_BYTES;
 use crate::source::OpenFile;
 
 /// The unit in which a cache fetches.
@@ -35,7 +36,7 @@ impl Windows<'_> {
         extent: impl Fn(&T) -> Range<u64>,
         mut visit: impl FnMut(&[T], u64, Bytes) -> Result<(), ReadError>,
     ) -> Result<(), ReadError> {
-        if let Some(first) = entries.first().filter(|_| self.file.is_mapped()) {
+        if let Some(first) = entries.first().filter(|_| self.file.is_mapped() && !self.file.is_compressed()) {
             let start = extent(first).start;
             return visit(entries, start, self.file.read(start, self.end - start)?);
         }
@@ -47,21 +48,22 @@ impl Windows<'_> {
             let mut parts = Vec::new();
             let mut ranges = Vec::new();
             let mut round_bytes = 0;
+            // A compressed file decompresses one window at a time.
+            let mut decompressed_bytes = 0;
             while let Some((count, range)) = self.first_window(rest, &extent) {
-                let bytes = round_bytes + self.memory_bytes(ranges.last(), &range);
+                let more_bytes = self.decompressed_bytes(&range).saturating_sub(decompressed_bytes);
+                let bytes = round_bytes + more_bytes + self.memory_bytes(ranges.last(), &range);
                 if !allowance.allows(bytes) && !ranges.is_empty() {
                     break;
                 }
                 round_bytes = bytes;
+                decompressed_bytes += more_bytes;
                 parts.push(&rest[..count]);
                 ranges.push(range);
                 rest = &rest[count..];
             }
             let _reserved = allowance.settle(round_bytes);
-            let windows = self.file.read_many(&ranges)?;
-            for ((part, range), window) in parts.into_iter().zip(ranges).zip(windows) {
-                visit(part, range.start, window)?;
-            }
+            self.file.visit_many(&ranges, |at, window| visit(parts[at], ranges[at].start, window))?;
         }
         Ok(())
     }
@@ -80,8 +82,24 @@ impl Windows<'_> {
         Some((count, start..end.min(self.end)))
     }
 
-    /// What a window adds to the memory of its round. A cache copies it from whole pages, and fetches short gaps too.
+    /// A window of a compressed file, and the piece from which it is copied.
+    fn decompressed_bytes(&self, window: &Range<u64>) -> usize {
+        if self.file.is_compressed() { (window.end - window.start + PIECE_BYTES) as usize } else { 0 }
+    }
+
+    /// What a window adds to the memory of its round. A compressed file is fetched in whole pieces.
     fn memory_bytes(&self, before: Option<&Range<u64>>, window: &Range<u64>) -> usize {
+        if !self.file.is_compressed() {
+            return self.fetched_bytes(before, window);
+        }
+        let before = before.map(|before| self.file.stored(before));
+        let stored = self.file.stored(window);
+        let start = before.as_ref().map_or(stored.start, |before| before.end.clamp(stored.start, stored.end));
+        self.fetched_bytes(before.as_ref(), &(start..stored.end))
+    }
+
+    /// A cache copies a window from whole pages, and fetches short gaps too.
+    fn fetched_bytes(&self, before: Option<&Range<u64>>, window: &Range<u64>) -> usize {
         let len = window.end - window.start;
         if !self.sizes.has_pages {
             return len as usize;
