@@ -458,6 +458,9 @@ fn a_takeover_waits_for_a_shared_bucket_and_is_repeated_after_a_released_version
     let folder = tempfile::tempdir()?;
     let mut site = Site::new(folder.path(), &[])?;
     let sample = |name| [Series::new(name, &[]).with_sample(now_ms(), 1.0)];
+    let earlier = released.unpack_program(folder.path())?;
+    site.start_alone(&earlier)?;
+    site.cluster.stop(OLD)?;
     site.start_alone(&binary()?)?;
     let started = now_ms();
     site.cluster.write(OLD, &sample("first"))?;
@@ -484,7 +487,7 @@ fn a_takeover_waits_for_a_shared_bucket_and_is_repeated_after_a_released_version
     ensure!(hole <= started, "the hole ends {} ms after the start of the process", hole - started);
 
     site.cluster.stop(OLD)?;
-    site.start_alone(&released.unpack_program(folder.path())?)?;
+    site.start_alone(&earlier)?;
     site.cluster.write(OLD, &sample("second"))?;
     site.cluster.stop(OLD)?;
     site.cluster.start(OLD)?;

@@ -120,18 +120,20 @@ fn check(prometheus: Setup) -> Result<()> {
     let has_secret = |server: &mut Server| anyhow::Ok(!server.query("secret[1h]", until_ms + 60_000)?.is_empty());
 
     let narthex = Setup::narthex(data.parent().context("a data directory in a folder")?)?;
+    // The oldest released version imports nothing. If it was started on the directory, it has left its own files there.
+    if let Some(released) = released::all()?.first() {
+        let program = released.unpack_program(data.parent().context("a folder")?)?;
+        server.kill()?;
+        narthex.clone().run_by(&program).start()?.stop()?;
+        ensure!(blocks(&data.join("bucket"))? == 0, "{} has imported the directory already", released.version);
+        server = prometheus.start()?;
+    }
     let mut second = narthex.launch()?;
     let status = second.exit(Duration::from_secs(30))?;
     let log = second.plain_log();
     ensure!(!status.success() && log.contains("in use by another"), "Prometheus still runs: {status}\n{log}");
     server.kill()?;
 
-    // The oldest released version imports nothing. If it was started on the directory, it has left its own files there.
-    if let Some(released) = released::all()?.first() {
-        let program = released.unpack_program(data.parent().context("a folder")?)?;
-        narthex.clone().run_by(&program).start()?.stop()?;
-        ensure!(blocks(&data.join("bucket"))? == 0, "{} has imported the directory already", released.version);
-    }
     let mut server = narthex.clone().with_flag("--web.enable-admin-api").start()?;
     ensure_same(&answers(&mut server, from_ms, until_ms)?, &expected).context("after the import")?;
     let log = server.process.plain_log();
