@@ -53,6 +53,8 @@ pub enum Error {
     OtherRun,
     #[error("the server has replaced blocks faster than they were copied")]
     Changing,
+    #[error("block {block} has the version {version}, which this program does not know; use a newer Narthex")]
+    NewerBlock { block: Ulid, version: u32 },
     #[error("the server's block {block} is damaged, or was damaged on its way; repair it, or delete its folder there")]
     DamagedOnServer {
         block: Ulid,

@@ -63,6 +63,14 @@ pub(crate) fn of_meta(meta: &BlockMeta) -> Files {
     sized.map(|file| (file.rel_path.clone(), file.size_bytes)).collect()
 }
 
+/// Refuses a block of a later version, which [`check`] would call damaged.
+pub(crate) fn check_version(meta: &BlockMeta) -> Result<(), Error> {
+    match block::Format::of_version(meta.version) {
+        Some(_) => Ok(()),
+        None => Err(Error::NewerBlock { block: meta.ulid, version: meta.version }),
+    }
+}
+
 /// Reads every series and sample of the block in `folder`, and compares their checksums.
 pub(crate) fn check(folder: &Path, meta: &BlockMeta, files: &Files) -> Result<(), Damage> {
     for (name, bytes) in files {

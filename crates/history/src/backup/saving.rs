@@ -290,6 +290,7 @@ impl Run<'_> {
     }
 
     fn copy_block(&mut self, meta: &BlockMeta, progress: &mut Progress) -> Result<(), Error> {
+        files::check_version(meta)?;
         let block = meta.ulid;
         let files = self.server.files(block)?;
         let bytes = files.values().copied().fold(0, u64::saturating_add);

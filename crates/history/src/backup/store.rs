@@ -182,6 +182,7 @@ impl TenantBackup<'_> {
 
     /// Downloads a block unless the backup is a folder, and reads all of it.
     pub(crate) fn fetch(&self, meta: &BlockMeta) -> Result<FetchedBlock, Error> {
+        files::check_version(meta)?;
         let block = meta.ulid;
         let files = self.runtime.block_on(self.bucket.block_files(block))?;
         let fetched = match self.bucket.folder() {

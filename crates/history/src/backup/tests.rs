@@ -270,6 +270,16 @@ fn a_check_finds_damage_in_each_file_and_the_next_run_replaces_the_block() {
 }
 
 #[test]
+fn a_block_of_a_later_version_is_not_called_damaged() {
+    let place = Place::new();
+    let file = place.saved().join("backup.json");
+    let mut manifest: serde_json::Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
+    manifest["blocks"][0]["meta"]["version"] = 99.into();
+    fs::write(file, manifest.to_string()).unwrap();
+    check(place.verify(), 0, "use a newer Narthex");
+}
+
+#[test]
 fn pruning_needs_a_record_of_the_removal() {
     let place = Place::new();
     place.serve(&[1, 2, 3], None);
