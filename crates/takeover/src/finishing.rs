@@ -57,8 +57,7 @@ impl Takeover {
                 debug!(reason, "the takeover waits");
                 if attempt >= QUIET_ATTEMPTS {
                     let description = format!("The takeover of the single process waits: {reason}.");
-                    let advice =
-                        "Start the listed nodes, and no others, with the flags of that process and one bucket.";
+                    let advice = "Start the listed nodes, and no others, with the flags of that process, this version and one bucket.";
                     let problem = Problem::warning(PROBLEM, "", description, advice);
                     node.health.report(problem, clock::now(), DurationMs::mins(5));
                 }
