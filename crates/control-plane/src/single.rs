@@ -103,7 +103,8 @@ pub async fn compact_after(node: Arc<Node>, downgrade_window: Duration, mut stop
     if node.map().borrow().features().contains(feature) {
         return;
     }
-    info!(%feature, "the previous version can open this directory until --cluster.downgrade-window has passed");
+    let seconds = downgrade_window.as_secs();
+    info!(%feature, seconds, "the previous version can open this directory until --cluster.downgrade-window has passed");
     let mut pause = downgrade_window;
     while tokio::time::timeout(pause, process::stopped(&mut stop)).await.is_err() {
         match enable(&node, &[feature]).await {
