@@ -18,6 +18,8 @@ use hashbrown::HashTable;
 use limits::{Memory, Purpose, Reservation};
 use model::SeriesId;
 use replication::Position;
+use storage::chain;
+use tracing::warn;
 
 const COPIES: [&str; 2] = ["a", "b"];
 const ID_BYTES: usize = 16;
@@ -29,6 +31,10 @@ const INDEX_PARTS: usize = 64;
 const UNSYNCED_MAX: usize = 1 << 16;
 /// A table may have this many series more than the head, besides an eighth. The head lags behind the log.
 const SPARE_SERIES: usize = 1 << 16;
+/// After a table could not be written, so many records keep their full ids.
+const PAUSED_RECORDS: u64 = 4096;
+/// The writer looks for its files once in so many records.
+const CHECK_INTERVAL_RECORDS: u64 = 16;
 
 /// The files of all tables of a log.
 #[derive(Clone)]
@@ -54,6 +60,12 @@ impl TableFiles {
         Ok(())
     }
 
+    /// The first copy of a table, if neither exists.
+    pub(crate) fn missing(&self, first: Position) -> Option<PathBuf> {
+        let is_absent = |copy| self.disk.open(&self.path(first, copy)).is_err_and(|e| e.kind() == ErrorKind::NotFound);
+        COPIES.into_iter().all(is_absent).then(|| self.path(first, COPIES[0]))
+    }
+
     fn path(&self, first: Position, copy: &str) -> PathBuf {
         self.folder.join(format!("ids-{first:020}-{copy}"))
     }
@@ -71,6 +83,8 @@ fn io_error(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) ->
 pub(crate) struct TableWriter {
     files: TableFiles,
     table: Option<Table>,
+    /// No table begins before this position.
+    paused_until: Position,
     /// Further series keep their full ids.
     series_max: usize,
     memory: Reservation,
@@ -85,6 +99,8 @@ struct Table {
     index: [HashTable<u32>; INDEX_PARTS],
     /// Number of ids that are durable in both copies.
     synced: usize,
+    /// The position at which both copies were last seen.
+    checked: Position,
     /// Empty until the first sync.
     copies: Vec<Arc<dyn File>>,
 }
@@ -92,7 +108,8 @@ struct Table {
 impl TableWriter {
     pub(crate) fn new(files: TableFiles, memory: &Memory) -> TableWriter {
         let series_max = (memory.plan().bytes_max(Purpose::SeriesNumbers) / SERIES_BYTES).min(u32::MAX as usize);
-        TableWriter { files, table: None, series_max, memory: memory.budget(Purpose::SeriesNumbers).reservation() }
+        let memory = memory.budget(Purpose::SeriesNumbers).reservation();
+        TableWriter { files, table: None, paused_until: 0, series_max, memory }
     }
 
     pub(crate) fn files(&self) -> &TableFiles {
@@ -100,37 +117,49 @@ impl TableWriter {
     }
 
     /// Returns the table and the compact form of the batch at `position`; `None` if the plain form is shorter. Positions
-    /// must ascend, except that one is repeated after an error. The head has `head_series` series.
+    /// must ascend. The head has `head_series` series.
     pub(crate) fn encode(
         &mut self,
         position: Position,
         batch: &Batch,
         head_series: usize,
-    ) -> Result<Option<(Position, Vec<u8>)>, wal::Error> {
-        // A new table leaves the series behind that have ended. After an error there is none, so no file is written
-        // again whose sync has failed.
+    ) -> Option<(Position, Vec<u8>)> {
+        let ids = batch.float_ids();
+        let with_full_ids = || batch.to_numbered(ids.iter().map(|id| (*id, None))).map(|compact| (position, compact));
+        if position < self.paused_until {
+            return with_full_ids();
+        }
+        // A new table leaves the series behind that have ended.
         let kept = self.table.take().filter(|table| table.ids.len() <= head_series + head_series / 8 + SPARE_SERIES);
         let mut table = kept.unwrap_or_else(|| Table::new(position));
-        let ids = batch.float_ids();
         let unsynced = table.synced..table.ids.len();
         let numbers = table.number(&ids, self.series_max);
         self.memory.force(table.ids.len() * SERIES_BYTES);
         // A new series waits for its second batch. So one sync covers all that were new in a scrape interval.
         let is_needed = numbers.iter().flatten().any(|number| unsynced.contains(&(*number as usize)));
+        let mut written = table.restore_copies(&self.files, position);
         if is_needed || unsynced.len() >= UNSYNCED_MAX {
-            table.sync(&self.files)?;
+            written = written.and_then(|()| table.sync(&self.files));
+        }
+        if let Err(error) = written {
+            warn!(error = chain(&error), "write table of ids failed: the log takes more bytes for a while");
+            // No file is written again whose sync has failed.
+            table.abandon(&self.files);
+            self.memory.force(0);
+            self.paused_until = position + PAUSED_RECORDS;
+            return with_full_ids();
         }
         let durable = numbers.into_iter().map(|number| number.filter(|number| (*number as usize) < table.synced));
         let compact = batch.to_numbered(ids.into_iter().zip(durable)).map(|compact| (table.first, compact));
         self.table = Some(table);
-        Ok(compact)
+        compact
     }
 }
 
 impl Table {
     fn new(first: Position) -> Table {
         let index = [const { HashTable::new() }; _];
-        Table { first, ids: Vec::new(), next: Vec::new(), index, synced: 0, copies: Vec::new() }
+        Table { first, ids: Vec::new(), next: Vec::new(), index, synced: 0, checked: first, copies: Vec::new() }
     }
 
     /// Returns the number of each series. Adds new ones as long as there is room.
@@ -183,6 +212,34 @@ impl Table {
         self.synced = self.ids.len();
         Ok(())
     }
+
+    /// Writes a copy again that somebody has deleted or cut, or later records would be acknowledged and unreadable.
+    fn restore_copies(&mut self, files: &TableFiles, position: Position) -> Result<(), wal::Error> {
+        if position < self.checked + CHECK_INTERVAL_RECORDS {
+            return Ok(());
+        }
+        self.checked = position;
+        let ids = self.ids[..self.synced].as_flattened();
+        for (file, copy) in self.copies.iter_mut().zip(COPIES) {
+            let path = files.path(self.first, copy);
+            let bytes = files.disk.open(&path).and_then(|file| file.len());
+            if bytes.map_or_else(|error| error.kind() == ErrorKind::NotFound, |bytes| bytes < ids.len() as u64) {
+                warn!(file = %path.display(), "a file that the log needs was deleted or cut; writing it again");
+                files.disk.replace(&path, ids).map_err(io_error("write", &path))?;
+                *file = files.disk.open(&path).map_err(io_error("open", &path))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the files if no record has a number. Those that stay go with their part of the log.
+    fn abandon(self, files: &TableFiles) {
+        if self.synced == 0 {
+            for copy in COPIES {
+                drop(files.disk.remove(&files.path(self.first, copy)));
+            }
+        }
+    }
 }
 
 /// Finds the ids for records that were written before it was created.
@@ -195,6 +252,10 @@ pub(crate) struct TableReader<'a> {
 impl<'a> TableReader<'a> {
     pub(crate) fn new(files: &'a TableFiles) -> TableReader<'a> {
         TableReader { files, open: Default::default() }
+    }
+
+    pub(crate) fn files(&self) -> &TableFiles {
+        self.files
     }
 
     /// Completes a batch from the first copy of its table that gives the right ids. The inner error is damage. A file

@@ -1,6 +1,7 @@
 //! The ingester: opens its data directory, accepts batches, writes snapshots, and reports its state.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -63,6 +64,12 @@ pub enum OpenError {
     State(#[from] DecodeError),
     #[error("the log was written by another version of Narthex; start that version again (no files were changed)")]
     Version(#[from] RecordError),
+    #[error(
+        "the log needs {} or its copy that ends with -b, and both are missing: put them back. To start without the \
+         samples that depend on them, create an empty file of that name",
+        path.display()
+    )]
+    MissingTable { path: PathBuf },
     /// A member of a larger group has lost data that it acknowledged. The caller must move the data away, so that the
     /// node comes back with an empty directory as a new incarnation.
     #[error("the data directory is damaged, and the node cannot continue as the same replica")]

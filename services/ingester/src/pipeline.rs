@@ -392,7 +392,7 @@ impl LogThread {
             return Err(wal::Error::Poisoned);
         }
         for entry in self.commit.iter().skip(self.payloads.len()) {
-            self.payloads.push(self.encoder.encode(entry, &self.shared.head)?);
+            self.payloads.push(self.encoder.encode(entry, &self.shared.head));
         }
         for (entry, payload) in self.commit.iter().zip(&self.payloads) {
             let position = self.log.append(&payload.front, &payload.rest);

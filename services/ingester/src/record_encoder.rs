@@ -43,19 +43,19 @@ impl RecordEncoder {
     }
 
     /// Encodes the next record. All that it needs of a table is durable when this returns.
-    pub(crate) fn encode(&mut self, entry: &LogEntry, head: &Head) -> Result<Payload, wal::Error> {
+    pub(crate) fn encode(&mut self, entry: &LogEntry, head: &Head) -> Payload {
         let (mut front, rest) = records::encode(&entry.record);
         let mut rest = rest.cloned().unwrap_or_default();
         let plain_bytes = wal::RECORD_HEADER_BYTES + front.len() + rest.len();
         if let Record::Batch(batch) | Record::Part(batch) = &entry.record
             && (self.is_compact)()
-            && let Some((table, compact)) = self.tables.encode(entry.position, batch, head.size().series as usize)?
+            && let Some((table, compact)) = self.tables.encode(entry.position, batch, head.size().series as usize)
         {
             front = records::compact_front(&entry.record, table);
             rest = compact.into();
         }
         self.plain_bytes += plain_bytes as u64;
         self.stored_bytes += (wal::RECORD_HEADER_BYTES + front.len() + rest.len()) as u64;
-        Ok(Payload { front, rest, plain_bytes })
+        Payload { front, rest, plain_bytes }
     }
 }

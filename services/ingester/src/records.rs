@@ -70,6 +70,11 @@ pub enum RecordError {
 }
 
 impl RecordError {
+    /// Whether the record itself is intact, and its table of ids is not.
+    pub(crate) fn has_unknown_ids(&self) -> bool {
+        matches!(self, RecordError::Batch(ParseError::UnknownIds))
+    }
+
     /// Whether another version wrote the record. Its checksum is correct, so it is not damaged, and no file may be
     /// changed.
     pub fn is_of_another_version(&self) -> bool {
@@ -143,6 +148,11 @@ fn split_compact(payload: &[u8]) -> Option<(Position, &[u8])> {
     let [KIND_COMPACT_BATCH | KIND_COMPACT_PART, rest @ ..] = payload else { return None };
     let (table, compact) = rest.split_first_chunk().unwrap_or((&[0; 8], &[]));
     Some((Position::from_le_bytes(*table), compact))
+}
+
+/// The table of ids that a record names.
+pub(crate) fn table_of(payload: &[u8]) -> Option<Position> {
+    split_compact(payload).map(|(table, _)| table)
 }
 
 /// The length that a record has in the plain form.

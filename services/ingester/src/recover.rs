@@ -5,6 +5,7 @@
 //! damaged. A member of a larger group also reads the batches that a peer lacked when the snapshot was written, because
 //! peers request them by name. If something is damaged, opening fails.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -52,6 +53,8 @@ pub struct Recovery {
     /// Number of records with a correct checksum that were damaged before they were logged, or whose table of ids is
     /// damaged in both copies. They also count as lost.
     pub refused_records: u64,
+    /// These tables, by their first positions.
+    pub damaged_tables: BTreeSet<u64>,
     /// Problems found while batches were applied.
     pub applied: ApplyOutcome,
 }
@@ -255,7 +258,13 @@ impl Replayer<'_> {
                     Ok(record) => self.record(position, record),
                     Err(e) if e.is_of_another_version() => *self.failure = Some(e.into()),
                     Err(source) if !self.alone => *self.failure = Some(Damage::Record { position, source }.into()),
-                    Err(_) => {
+                    Err(source) => {
+                        let table = records::table_of(&payload).filter(|_| source.has_unknown_ids());
+                        // No crash and no damage takes both copies. They were left out of a copy, and may still exist.
+                        if let Some(path) = table.and_then(|table| self.tables.files().missing(table)) {
+                            return *self.failure = Some(OpenError::MissingTable { path });
+                        }
+                        self.recovery.damaged_tables.extend(table);
                         self.recovery.refused_records += 1;
                         match self.recovery.lost.last_mut().filter(|(_, last)| last + 1 == position) {
                             Some((_, last)) => *last = position,

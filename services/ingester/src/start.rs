@@ -97,6 +97,9 @@ pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError
     for (first, last) in &r.lost {
         error!(first, last, records = last - first + 1, "log is damaged: these records are lost");
     }
+    for table in &r.damaged_tables {
+        error!(files = format!("log/ids-{table:020}-*"), "both copies of a table of ids are damaged");
+    }
     for damaged in &r.damaged_snapshots {
         error!(snapshot = damaged, "head snapshot is damaged; an older one is used");
     }

@@ -87,7 +87,13 @@ async fn one_copy_of_a_table_is_enough_and_without_both_records_are_lost() {
             let disk = whole.after_power_loss();
             let paths = tables(&disk);
             copies.iter().for_each(|copy| damage(&disk, &paths[*copy]));
+            if tables(&disk).is_empty() {
+                let refused = Ingester::open(config(&disk)).err();
+                assert!(matches!(&refused, Some(OpenError::MissingTable { path }) if *path == paths[0]), "{refused:?}");
+                disk.create(&paths[0]).unwrap();
+            }
             let (ingester, _) = open(&disk);
+            assert_eq!(ingester.recovery().damaged_tables.len(), copies.len() - 1);
             let mut expected = expected.clone();
             // The first batch has full ids.
             let lost: &[(u64, u64)] = if copies.len() == 2 { &[(3, 6)] } else { &[] };
@@ -95,6 +101,28 @@ async fn one_copy_of_a_table_is_enough_and_without_both_records_are_lost() {
             assert_eq!((&ingester.recovery().lost[..], read(&ingester).await), (lost, expected));
             assert_eq!(ingester.read_log(1, usize::MAX).unwrap().lost_records, 4 * lost.len() as u64);
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_ingester_restores_the_files_of_its_table() {
+    let disk = SimDisk::new();
+    let (_ingester, writer) = open(&disk);
+    for round in 0..20 {
+        if round == 5 {
+            let paths = tables(&disk);
+            disk.remove(&paths[0]).unwrap();
+            disk.open(&paths[1]).unwrap().set_len(0).unwrap();
+        }
+        write(&writer, scrape(round)).await.unwrap();
+    }
+    for round in 20..22 {
+        write(&writer, (1000..1200).map(|n| (n, NOW.0 + round, 1.0)).collect()).await.unwrap();
+    }
+    for copy in tables(&disk) {
+        let disk = disk.after_power_loss();
+        disk.remove(&copy).unwrap();
+        assert_eq!(read(&open(&disk).0).await.len(), 22 * 200);
     }
 }
 
@@ -139,15 +167,16 @@ async fn a_table_of_records_that_a_crash_has_taken_is_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_table_that_cannot_be_written_fails_writes_only_until_there_is_room() {
+async fn a_table_that_cannot_be_written_fails_no_write_and_leaves_no_file() {
     let disk = SimDisk::new();
     let (ingester, writer) = open(&disk);
     write(&writer, scrape(0)).await.unwrap();
-    // Enough for one copy.
-    disk.set_capacity(Some(disk.used_bytes() + 200 * 16 + 100));
-    assert!(write(&writer, scrape(1)).await.is_err());
+    // Enough for a record with full ids, and not for both copies.
+    disk.set_capacity(Some(disk.used_bytes() + 2 * 200 * 16 - 100));
+    write(&writer, scrape(1)).await.unwrap();
+    assert_eq!(tables(&disk), [] as [PathBuf; 0]);
     disk.set_capacity(None);
-    for round in 1..4 {
+    for round in 2..4 {
         write(&writer, scrape(round)).await.unwrap();
     }
     assert_eq!(ingester.status().log_failure, None);
@@ -204,7 +233,7 @@ fn encode(memory: &Memory, head_series: usize, batches: &[std::ops::Range<u128>]
     let mut writer = TableWriter::new(files.clone(), memory);
     let encoded = (1..).zip(batches).map(|(position, series)| {
         let batch = batch_of(series.clone());
-        let (table, compact) = writer.encode(position, &batch, head_series).unwrap().unwrap();
+        let (table, compact) = writer.encode(position, &batch, head_series).unwrap();
         let read = TableReader::new(&files).complete(table, CompactBatch::read(&compact).unwrap());
         assert_eq!(read.unwrap().unwrap().bytes(), batch.bytes());
         let used = memory.budget(Purpose::SeriesNumbers).used_bytes();
@@ -212,6 +241,19 @@ fn encode(memory: &Memory, head_series: usize, batches: &[std::ops::Range<u128>]
         (table, compact.len() / batch.sample_count())
     });
     encoded.collect()
+}
+
+#[test]
+fn a_new_table_begins_some_time_after_one_has_failed() {
+    let disk = SimDisk::new();
+    disk.create_dir_durably(Path::new(LOG)).unwrap();
+    let mut writer = TableWriter::new(TableFiles::new(Arc::new(disk.clone()), Path::new(LOG)), &Memory::default());
+    let batch = batch_of(0..1000);
+    let mut bytes = |position| writer.encode(position, &batch, 1000).unwrap().1.len() / 1000;
+    disk.set_capacity(Some(0));
+    assert_eq!([1, 2].map(&mut bytes), [16, 16]);
+    disk.set_capacity(None);
+    assert_eq!([3, 4, 5000, 5001].map(bytes), [16, 16, 16, 0]);
 }
 
 #[test]
