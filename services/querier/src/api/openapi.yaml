@@ -949,6 +949,7 @@ paths:
                 required: [block_bytes_max, parquet, retention_ms, retention_min_ms, retention_bytes, retention_by_series]
                 properties:
                   block_bytes_max: {type: integer}
+                  block_version_max: {type: integer}
                   parquet: {type: boolean}
                   retention_ms: {type: [integer, "null"]}
                   retention_min_ms: {type: [integer, "null"]}
