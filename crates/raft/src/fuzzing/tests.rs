@@ -2,7 +2,7 @@
 
 use super::seeds::{entries, log_id, meta, responses};
 use super::*;
-use crate::types::{AppendRequest, Entry, Payload, Vote};
+use crate::types::{AppendRequest, Entry, Payload, Vote, VoteRequest};
 
 #[test]
 fn what_was_written_is_read() {
@@ -30,6 +30,22 @@ fn golden_bytes_do_not_change() {
     assert_eq!(codec::encode_entry(&blank), expected);
     let expected = [&[1][..], &3_u64.to_le_bytes(), &7_u64.to_le_bytes(), &[1]].concat();
     assert_eq!(codec::encode_vote(&Vote::new_committed(3, 7)), expected);
+}
+
+#[test]
+fn a_handover_is_one_byte_and_counts_only_for_the_leader_of_the_term_before() {
+    let leader = Vote::new_committed(3, 7);
+    for (is_handover, own, expected) in
+        [(true, leader, Some(leader)), (false, leader, None), (true, Vote::new_committed(4, 9), None)]
+    {
+        let mut request = VoteRequest::new(Vote::new(4, 8), None);
+        request.leadership_transfer_from = is_handover.then_some(leader);
+        let bytes = codec::encode_reply(|e| codec::put_vote_request(e, &request));
+        // The vote, its committed flag, no log id, and the flag of a handover.
+        assert_eq!(bytes[1..], [&4_u64.to_le_bytes()[..], &8_u64.to_le_bytes(), &[0, 0, is_handover.into()]].concat());
+        let read = codec::decode_reply(&bytes, |d| codec::get_vote_request(d, own)).unwrap();
+        assert_eq!(read.leadership_transfer_from, expected);
+    }
 }
 
 #[test]
