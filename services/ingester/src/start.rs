@@ -103,7 +103,7 @@ pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError
     for damaged in &r.damaged_snapshots {
         error!(snapshot = damaged, "head snapshot is damaged; an older one is used");
     }
-    if r.refused_records > 0 || r.applied != Default::default() {
+    if (r.refused_records > 0 && r.damaged_tables.is_empty()) || r.applied != Default::default() {
         error!(records = r.refused_records, applied = ?r.applied, "log held what cannot be applied");
     }
     Ok(ingester)
