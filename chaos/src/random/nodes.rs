@@ -1,6 +1,6 @@
 //! The processes of the cluster, and their supervisor, which starts again what has ended.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -318,7 +318,7 @@ impl Nodes<'_> {
 
     /// Restarts the nodes of the earlier program with the new one, and waits for the features of that.
     pub(super) fn upgrade(&mut self) -> Result<()> {
-        ensure!(!self.pending_features()?.is_empty(), "the earlier program has all features");
+        let before = features::enabled(&self.cluster_status()?);
         self.earlier = None;
         for name in Vec::from_iter(self.nodes.keys().cloned()) {
             let node = self.node(&name);
@@ -330,7 +330,12 @@ impl Nodes<'_> {
                 self.recorder.lock().faults.push(fault);
             }
         }
-        self.wait_for("the new features", |nodes| Ok(nodes.pending_features()?.is_empty()))
+        self.wait_for("features that the earlier program lacks", |nodes| {
+            let status = nodes.cluster_status()?;
+            let enabled = features::enabled(&status);
+            let is_done = |name: &String| enabled.contains(name) || features::ON_REQUEST.contains(&name.as_str());
+            Ok(enabled != before && features::listed(&status).iter().all(is_done))
+        })
     }
 
     fn restart(&mut self, name: &str) -> Result<()> {
@@ -473,16 +478,6 @@ impl Nodes<'_> {
         let ask = |name: &String| rig::api::get(&mut self.client(name), "/api/v1/status/cluster");
         let answers = self.names(Role::Querier).iter().map(ask).collect::<Result<Vec<_>>>()?;
         answers.into_iter().max_by_key(|status| status["version"].as_u64()).context("no querier")
-    }
-
-    /// The features of the new program that a cluster enables by itself, and has not yet.
-    fn pending_features(&self) -> Result<Vec<String>> {
-        let mut pending = BTreeSet::new();
-        for name in self.names(Role::Querier) {
-            let status = rig::api::get(&mut self.client(&name), "/api/v1/status/cluster")?;
-            pending.extend(features::listed(&status).difference(&features::enabled(&status)).cloned());
-        }
-        Ok(pending.into_iter().filter(|feature| !features::ON_REQUEST.contains(&feature.as_str())).collect())
     }
 
     /// Whether a feature is enabled in the map of each node from which others get theirs.
