@@ -20,19 +20,15 @@ pub fn upgrade(pending: &[PendingFeature]) -> v1::Upgrade {
 }
 
 /// The features for `/api/v1/status/cluster`: those that are enabled, and what the others wait for. `missing` is `null`
-/// if the leader has sent no report, for example because its version is older.
+/// if the leader has not reported the feature, for example because its version is older.
 pub(crate) fn features_as_json(map: &ClusterMap, upgrade: Option<&v1::Upgrade>) -> Value {
     let enabled = map.features().iter().map(|feature| json!({ "name": feature.as_str(), "enabled": true }));
-    let pending: Vec<Value> = match upgrade {
-        Some(upgrade) => {
-            upgrade.pending.iter().filter(|one| !is_enabled(map, &one.name)).map(pending_as_json).collect()
-        }
-        None => {
-            let unknown = Features::AUTOMATIC.except(map.features());
-            unknown.iter().map(|f| json!({ "name": f.as_str(), "enabled": false, "missing": null })).collect()
-        }
-    };
-    enabled.chain(pending).collect()
+    let reported = upgrade.map_or(&[][..], |upgrade| &upgrade.pending);
+    let pending = reported.iter().filter(|one| !is_enabled(map, &one.name)).map(pending_as_json);
+    let disabled = Features::AUTOMATIC.except(map.features()).iter();
+    let unreported = disabled.filter(|feature| !reported.iter().any(|one| one.name == feature.as_str()));
+    let unreported = unreported.map(|feature| json!({ "name": feature.as_str(), "enabled": false, "missing": null }));
+    enabled.chain(pending).chain(unreported).collect()
 }
 
 /// The map may be newer than the leader's last reply.
@@ -71,5 +67,7 @@ mod tests {
         let unknown = features_as_json(&map, None);
         let unreported = |feature: Feature| json!({ "name": feature.as_str(), "enabled": false, "missing": null });
         assert_eq!(unknown, Features::AUTOMATIC.iter().map(unreported).collect::<Value>());
+        // An earlier leader reports only the features that it knows.
+        assert_eq!(shown.as_array().unwrap()[1..], unknown.as_array().unwrap()[1..]);
     }
 }
