@@ -196,8 +196,8 @@ pub(crate) fn put_vote_request(e: &mut Encoder, request: &VoteRequest) {
     e.bool(request.leadership_transfer_from.is_some());
 }
 
-/// A request only says that a leader has handed over, not which one. That is the leader of the term before it, so
-/// it counts only while `own`, the receiver's vote, is of that term.
+/// The request has a flag for a handover, but does not name the old leader. That leader had the term before the
+/// request's, so the flag counts only if the receiver's vote, `own`, has that term.
 pub(crate) fn get_vote_request(d: &mut Decoder<'_>, own: Vote) -> Result<VoteRequest, DecodeError> {
     let mut request = VoteRequest::new(get_vote(d)?, get_optional_log_id(d)?);
     let is_next_term = own.leader_id.term.checked_add(1) == Some(request.vote.leader_id.term);
