@@ -60,8 +60,8 @@ impl TableFiles {
         Ok(())
     }
 
-    /// The first copy of a table, if neither exists.
-    pub(crate) fn missing(&self, first: Position) -> Option<PathBuf> {
+    /// Returns the path of a table's first copy if both copies are absent.
+    pub(crate) fn path_if_missing(&self, first: Position) -> Option<PathBuf> {
         let is_absent = |copy| self.disk.open(&self.path(first, copy)).is_err_and(|e| e.kind() == ErrorKind::NotFound);
         COPIES.into_iter().all(is_absent).then(|| self.path(first, COPIES[0]))
     }
@@ -143,7 +143,7 @@ impl TableWriter {
         }
         if let Err(error) = written {
             warn!(error = chain(&error), "write table of ids failed: the log takes more bytes for a while");
-            // No file is written again whose sync has failed.
+            // After a failed sync, the content of a file is unknown, so the table ends here.
             table.abandon(&self.files);
             self.memory.force(0);
             self.paused_until = position + PAUSED_RECORDS;
@@ -232,7 +232,7 @@ impl Table {
         Ok(())
     }
 
-    /// Deletes the files if no record has a number. Those that stay go with their part of the log.
+    /// Deletes the files unless a record uses them. In that case, the truncation of the log deletes them.
     fn abandon(self, files: &TableFiles) {
         if self.synced == 0 {
             for copy in COPIES {

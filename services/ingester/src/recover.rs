@@ -53,7 +53,7 @@ pub struct Recovery {
     /// Number of records with a correct checksum that were damaged before they were logged, or whose table of ids is
     /// damaged in both copies. They also count as lost.
     pub refused_records: u64,
-    /// These tables, by their first positions.
+    /// The first position of each table of ids that is damaged in both copies.
     pub damaged_tables: BTreeSet<u64>,
     /// Problems found while batches were applied.
     pub applied: ApplyOutcome,
@@ -72,6 +72,8 @@ pub enum Damage {
         #[source]
         source: RecordError,
     },
+    #[error("log record {position} needs the files log/ids-{table:020}-*, which are missing or damaged")]
+    Table { position: u64, table: u64 },
     /// The log ends before the position of a snapshot.
     #[error("the log ends at record {last}, but a snapshot contains record {seen}")]
     Short { last: u64, seen: u64 },
@@ -239,6 +241,27 @@ struct Replayer<'a> {
 }
 
 impl Replayer<'_> {
+    /// Counts a record as lost. Fails if the ingester must not continue without it.
+    fn skip_unreadable(&mut self, position: u64, payload: &[u8], source: RecordError) -> Result<(), OpenError> {
+        let table = records::table_of(payload).filter(|_| source.has_unknown_ids());
+        if !self.alone {
+            let damage = table.map_or(Damage::Record { position, source }, |table| Damage::Table { position, table });
+            return Err(damage.into());
+        }
+        // A crash never removes both files. An operator has moved the log without them, and can put them back.
+        if let Some(path) = table.and_then(|table| self.tables.files().path_if_missing(table)) {
+            return Err(OpenError::MissingTable { path });
+        }
+        self.recovery.damaged_tables.extend(table);
+        self.recovery.refused_records += 1;
+        match self.recovery.lost.last_mut().filter(|(_, last)| last + 1 == position) {
+            Some((_, last)) => *last = position,
+            None => self.recovery.lost.push((position, position)),
+        }
+        self.core.lost(position);
+        Ok(())
+    }
+
     fn take(&mut self, event: Event) {
         if self.failure.is_some() {
             return;
@@ -257,21 +280,7 @@ impl Replayer<'_> {
                 match record {
                     Ok(record) => self.record(position, record),
                     Err(e) if e.is_of_another_version() => *self.failure = Some(e.into()),
-                    Err(source) if !self.alone => *self.failure = Some(Damage::Record { position, source }.into()),
-                    Err(source) => {
-                        let table = records::table_of(&payload).filter(|_| source.has_unknown_ids());
-                        // No crash and no damage takes both copies. They were left out of a copy, and may still exist.
-                        if let Some(path) = table.and_then(|table| self.tables.files().missing(table)) {
-                            return *self.failure = Some(OpenError::MissingTable { path });
-                        }
-                        self.recovery.damaged_tables.extend(table);
-                        self.recovery.refused_records += 1;
-                        match self.recovery.lost.last_mut().filter(|(_, last)| last + 1 == position) {
-                            Some((_, last)) => *last = position,
-                            None => self.recovery.lost.push((position, position)),
-                        }
-                        self.core.lost(position);
-                    }
+                    Err(source) => *self.failure = self.skip_unreadable(position, &payload, source).err(),
                 }
             }
             Event::Damage { first, last, .. } if !self.alone => {

@@ -105,6 +105,23 @@ async fn one_copy_of_a_table_is_enough_and_without_both_records_are_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_member_names_the_table_that_it_lacks() {
+    let mut group = TestGroup::configured(|config| config);
+    for round in 0..3 {
+        let batch = group.batch(round == 0, &scrape(round));
+        group.push(&[0], &batch).await;
+    }
+    group.node(0).stop();
+    let config = group.config(0);
+    let files = config.disk.list(&config.folder.join("log")).unwrap();
+    for path in files.iter().filter(|path| path.to_string_lossy().contains("ids-")) {
+        config.disk.remove(path).unwrap();
+    }
+    let refused = Ingester::open(config).err().unwrap();
+    assert!(storage::chain(&refused).contains("needs the files log/ids-0"), "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_running_ingester_restores_the_files_of_its_table() {
     let disk = SimDisk::new();
     let (_ingester, writer) = open(&disk);
