@@ -213,7 +213,7 @@ impl Table {
         Ok(())
     }
 
-    /// Writes a copy again that somebody has deleted or cut, or later records would be acknowledged and unreadable.
+    /// Rewrites each copy that was deleted or truncated. Without a copy, acknowledged records cannot be read.
     fn restore_copies(&mut self, files: &TableFiles, position: Position) -> Result<(), wal::Error> {
         if position < self.checked + CHECK_INTERVAL_RECORDS {
             return Ok(());

@@ -24,7 +24,7 @@ pub struct ReadCache(Mutex<Cache<Key, Value, ByBytes>>);
 pub(crate) struct PieceKey {
     pub(crate) block: Ulid,
     pub(crate) file: BlockFile,
-    /// Tells a file of skeletons from the one that it has replaced.
+    /// Distinguishes a rewritten file of skeletons from its predecessor in the same block.
     pub(crate) table_crc: u32,
     pub(crate) piece: u64,
 }
