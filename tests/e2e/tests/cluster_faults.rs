@@ -73,8 +73,8 @@ fn a_group_that_lost_two_disks_takes_no_writes_and_its_answers_say_what_may_be_m
     let mut cluster = Cluster::of_factor(folder.path(), 3)?;
     cluster.start_all()?;
     cluster.write("querier-1", &series("before"))?;
-    // The first ingester gets each write from the writer, or pulls it.
-    cluster.until_says("ingester-1", "\nrepaired")?;
+    // The other two may have acknowledged alone, and `repaired` leaves out the last seconds.
+    cluster.until_metric("ingester-1", "prometheus_tsdb_head_series", SERIES as f64)?;
     let lost = ["ingester-2", "ingester-3"];
     lost.iter().try_for_each(|name| cluster.kill(name))?;
     for name in lost {
