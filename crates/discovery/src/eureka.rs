@@ -4,6 +4,7 @@ use config::EurekaDiscovery;
 use httpclient::UnsupportedOption;
 use model::{Labels, LabelsBuilder};
 use quick_xml::Reader;
+use quick_xml::escape::unescape;
 use quick_xml::events::Event;
 
 use crate::Dependencies;
@@ -133,7 +134,19 @@ impl<'a> Elements<'a> {
     }
 
     fn text(&self, name: &'static str) -> Result<String, Fault> {
-        quick_xml::escape::unescape(self.content(name)).map(String::from).map_err(|_| Fault::Element(name))
+        let mut reader = Reader::from_str(self.content(name));
+        let mut text = String::new();
+        loop {
+            match reader.read_event().map_err(|_| Fault::Element(name))? {
+                Event::Text(part) => text.push_str(&part),
+                Event::CData(part) => text.push_str(&part),
+                Event::GeneralRef(entity) => {
+                    text.push_str(&unescape(&format!("&{};", &*entity)).map_err(|_| Fault::Element(name))?);
+                }
+                Event::Eof => return Ok(text),
+                _ => {}
+            }
+        }
     }
 
     fn number(&self, name: &'static str) -> Result<Option<i64>, Fault> {

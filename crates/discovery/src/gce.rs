@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use config::{CloudLogin, GceDiscovery};
 use httpclient::UnsupportedOption;
 use model::{Labels, LabelsBuilder};
+use serde::Deserialize;
 
 use crate::Dependencies;
 use crate::label_names::{enclosed, host_and_port, sanitized};
@@ -12,8 +13,19 @@ use crate::poll::OriginTargets;
 use crate::query::{path, query};
 use crate::rest::{Fault, PAGES_MAX, RestClient, RestError, camel_case};
 
+/// A page of the list. An empty one has no `items`, so only `kind` tells it from the response of a proxy.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Page {
+    #[serde(rename = "kind")]
+    _kind: String,
+    #[serde(default)]
+    items: Vec<Instance>,
+    #[serde(default)]
+    next_page_token: String,
+}
+
 camel_case! {
-    Page { items: Vec<Instance>, next_page_token: String, }
     Instance {
         id: String,
         name: String,
@@ -105,6 +117,6 @@ fn target(instance: &Instance, project: &str, port: i64, tag_separator: &str) ->
 
 /// Reads a body as a page of instances, for fuzzing.
 pub(crate) fn targets_in(body: &[u8]) -> Vec<Labels> {
-    let page: Page = serde_json::from_slice(body).unwrap_or_default();
+    let Ok(page) = serde_json::from_slice::<Page>(body) else { return Vec::new() };
     page.items.iter().filter_map(|instance| target(instance, "p", 80, ",")).collect()
 }

@@ -14,6 +14,12 @@ pub(super) struct Page<T> {
     pub(super) next_link: Option<String>,
 }
 
+/// A response without `properties` is an error, not an interface without addresses.
+#[derive(Default, Deserialize)]
+pub(super) struct Interface {
+    pub(super) properties: InterfaceProperties,
+}
+
 camel_case! {
     ScaleSet { id: String, name: String, properties: ScaleSetProperties, }
     ScaleSetProperties { orchestration_mode: String, }
@@ -39,7 +45,6 @@ camel_case! {
     StorageProfile { os_disk: OsDisk, }
     OsDisk { os_type: String, }
 
-    Interface { properties: InterfaceProperties, }
     InterfaceProperties { primary: Option<bool>, ip_configurations: Vec<IpConfiguration>, }
     IpConfiguration { properties: IpProperties, }
     IpProperties {

@@ -96,6 +96,8 @@ async fn a_failed_page_keeps_the_targets_and_is_a_problem_until_it_succeeds() {
     for (mechanism, part, fields, expected) in [
         ("gce", "pageToken=3", refusal.clone(), r#"pageToken=***": HTTP status 403 Forbidden: "no right""#),
         ("gce", "pageToken=3", json!({"body": "{\"items\": ["}), "invalid JSON"),
+        ("gce", "pageToken=3", json!({"body": {"error": "of a proxy"}}), "missing field `kind`"),
+        ("azure", "networkInterfaces/off", json!({"body": {}}), "missing field `properties`"),
         ("azure", "skiptoken", refusal, "no right"),
         ("azure", "skiptoken", json!({"body": {}}), "missing field `value`"),
         ("azure", "set/virtualMachines?", json!({"status": 503}), "503"),
@@ -170,7 +172,7 @@ async fn pages_that_form_a_circle_end_at_the_limit() {
     let link = "http://127.0.0.1:1/subscriptions/s/resourceGroups/g/providers/Microsoft.Compute/virtualMachines\
                 ?api-version=2024-03-01&$skiptoken=2";
     for (mechanism, part, body) in [
-        ("gce", "pageToken=3", json!({"nextPageToken": "3"})),
+        ("gce", "pageToken=3", json!({"kind": "compute#instanceList", "nextPageToken": "3"})),
         ("azure", "skiptoken", json!({"value": [], "nextLink": link})),
     ] {
         let mock = Mock::start(mechanism, &[]).await;
