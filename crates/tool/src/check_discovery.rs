@@ -37,10 +37,13 @@ pub fn job(
     variable: &dyn Fn(&str) -> Option<String>,
     console: &mut Console<'_>,
 ) -> io::Result<Option<ScrapeConfig>> {
-    let jobs = match check_config::load(file, false, variable) {
-        Ok(config) => config.scrape_configs,
+    let (jobs, unsupported) = match check_config::load(file, false, variable) {
+        Ok(config) => (config.scrape_configs, config.unsupported),
         Err(problem) => return writeln!(console.err, "Cannot load config {problem}").map(|()| None),
     };
+    for block in unsupported.iter().filter(|block| block.jobs.iter().any(|job| job == name)) {
+        writeln!(console.err, "  WARNING: {} is not supported yet and does nothing", block.block)?;
+    }
     let job = jobs.iter().find(|job| job.job_name == name).cloned();
     if job.is_none() {
         writeln!(console.err, "Job {name} not found. Select one of:")?;

@@ -12,7 +12,7 @@ use tool::check_config::{self, ConfigChecks, TargetChecks};
 use tool::check_metrics::{self, MetricChecks};
 use tool::check_rules::{self, RuleLint};
 use tool::test_rules::{self, TestOptions};
-use tool::{Console, Outcome, check_web_config};
+use tool::{Console, Outcome, check_discovery, check_web_config};
 
 const RULES: &str = r#"
 groups:
@@ -64,6 +64,19 @@ fn check_rules(folder: &Folder, file: &str, options: &str) -> (Outcome, String, 
         let lint = lint(options, true, console);
         check_rules::run(&[folder.path(file)], &mut [].as_slice(), &lint, console).unwrap()
     })
+}
+
+#[test]
+fn a_missing_mechanism_of_discovery_is_named_for_its_job() {
+    let jobs = "scrape_configs: [{job_name: a, hetzner_sd_configs: [{role: hcloud}]}, {job_name: b}]";
+    let folder = Folder::with(&[("p.yml", jobs)]);
+    for (job, expected) in [("a", "  WARNING: hetzner_sd_configs is not supported yet and does nothing\n"), ("b", "")] {
+        let (_, _, warnings) = folder.run(|console| {
+            assert!(check_discovery::job(&folder.path("p.yml"), job, &|_| None, console).unwrap().is_some());
+            Outcome::Good
+        });
+        assert_eq!(warnings, expected);
+    }
 }
 
 #[test]
