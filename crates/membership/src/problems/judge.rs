@@ -125,7 +125,11 @@ fn node_down(role: Role, node: &NodeId) -> Problem {
         }
     };
     let description = format!("The {} {node} is down. {effect}.", role.as_str());
-    let advice = "Start it again. If it is gone for good, the cluster forgets it after an hour.";
+    let advice = if role == Role::Ruler {
+        "Start it again. If it is gone for good and has a vote, run `narthex admin remove-voter`."
+    } else {
+        "Start it again. If it is gone for good, the cluster forgets it after an hour."
+    };
     Problem { severity, ..Problem::warning("NarthexNodeDown", node.as_str(), description, advice) }
 }
 

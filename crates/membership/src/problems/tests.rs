@@ -104,6 +104,7 @@ fn a_role_without_a_living_node_is_worse_than_a_node_that_is_down() {
     ] {
         let cluster = Cluster::whole().with(node, state);
         assert_eq!(cluster.problems(), [expected]);
+        assert_eq!(judge::problems_of(cluster.0.map())[0].advice.contains("remove-voter"), node == "ruler1");
         let has_left = (node, state) == ("scraper1", NodeState::Left);
         assert_eq!(scraper_missing(cluster.0.map()).is_some(), has_left, "{expected}");
     }
