@@ -59,7 +59,8 @@ fn an_agent_sends_what_it_scrapes_and_refuses_queries_and_rules() -> Result<()> 
         ensure!(answer.status == 422 && answer.excerpt().contains("unavailable with Prometheus Agent"), "{path}");
     }
     ensure!(api::get(&mut agent.client, "/api/v1/targets")?.to_string().contains("\"scrapePool\":\"j\""));
-    ensure!(api::get(&mut agent.client, "/api/v1/features")?.to_string().contains("\"agent_mode\":true"));
+    let features = api::get(&mut agent.client, "/api/v1/features")?.to_string();
+    ensure!(features.contains("\"agent_mode\":true") && !features.contains("promql"), "{features}");
 
     let with_rules = agent.setup.clone().with_config("rule_files: [a]");
     let refusal = "rule_files is not allowed in agent";

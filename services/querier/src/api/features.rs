@@ -68,6 +68,10 @@ pub(crate) fn features(api: &Api) -> ApiResult {
         let on = !experimental || api.options.parse.experimental_functions;
         all.entry(area.to_owned()).or_default().insert(name.to_owned(), on);
     }
+    // An agent runs no queries.
+    if all.get("prometheus").and_then(|features| features.get("agent_mode")) == Some(&true) {
+        all.retain(|area, _| !area.starts_with("promql"));
+    }
     Ok(Answer::data(|out| {
         put_list(out, b"{}", &all, |out, (area, features)| {
             put_text(out, area);
