@@ -68,6 +68,8 @@ pub struct Membership {
     pub has_left: bool,
     /// Whether its log gets new samples. A full disk prevents that.
     pub is_receiving: bool,
+    /// Whether its pulls from all peers fail. Either it is cut off from them, or they are down.
+    pub pulls_fail: bool,
     pub coverage: Coverage,
     /// Set by a learner that has pulled since its copy: up to `end`, its log holds nothing but what the others have up
     /// to `covers`. No member pulls from a learner, so none can tell it how far its log is sent.
@@ -167,6 +169,8 @@ struct State {
     /// Since when some peer is silent or abstains.
     incomplete_since: Option<Instant>,
     steady_since: TimestampMs,
+    /// When no peer answered for the last time.
+    alone_at: Instant,
     ticked: Instant,
     /// After a start or a pause, the member sends nothing until it has the status of all peers, or until this time.
     listens_until: Instant,
@@ -191,6 +195,7 @@ impl State {
             copy_end: 0,
             was_copying: true,
             incomplete_since: None,
+            alone_at: Instant::now(),
             ticked: Instant::now(),
             listens_until: Instant::now() + SILENCE_MAX,
             calls: FuturesUnordered::new(),
@@ -210,7 +215,7 @@ impl State {
 
     fn tick(&mut self) {
         let now = Instant::now();
-        let membership = self.member.group.membership();
+        let mut membership = self.member.group.membership();
         let was_paused = now - std::mem::replace(&mut self.ticked, now) > PAUSE_MAX;
         if was_paused {
             self.listens_until = now + SILENCE_MAX;
@@ -228,9 +233,14 @@ impl State {
         if std::mem::replace(&mut self.was_copying, is_copying) || is_copying {
             self.copy_end = membership.pulled.as_ref().unwrap_or(&membership.coverage).end;
         }
+        if answering == 0 {
+            self.alone_at = now;
+        }
+        // Peers that return answer a moment before pulls work. If they took over, they would repeat their whole absence.
+        membership.is_receiving &= !membership.pulls_fail || now - self.alone_at < SILENCE_MAX;
         if was_paused || membership.is_filling || !membership.is_receiving {
             self.steady_since = self.sender.now() + SETTLING_TIME;
-        } else if answering == 0 {
+        } else if answering == 0 || membership.pulls_fail {
             // The member may be cut off.
             self.steady_since = self.steady_since.max(self.sender.now());
         }

@@ -28,7 +28,7 @@ impl Group for SendingGroup {
         let now = self.ingester.now();
         let is_stuck =
             |peer: &PeerStatus| peer.failure.is_some() && peer.pulled.is_none_or(|at| now - at > PULL_AGE_MAX);
-        let is_cut_off = !status.peers.is_empty() && status.peers.values().all(is_stuck);
+        let pulls_fail = !status.peers.is_empty() && status.peers.values().all(is_stuck);
         // The first pulls bring the batches whose samples were written during the copy, and may be in it.
         let has_pulled = status.peers.values().all(|peer| peer.pulled.is_some() || peer.failure.is_some());
         let has_copied = status.copying.is_none() && !self.ingester.needs_snapshot();
@@ -39,7 +39,8 @@ impl Group for SendingGroup {
             has_left: !takes_part(&appended.entry, self.ingester.replica()),
             pulled: only_pulls.then_some(Coverage { end: appended.data_position, covers: appended.covers }),
             is_filling: status.is_filling || state.entry.is_learner(self.ingester.replica()),
-            is_receiving: status.log_failure.is_none() && !is_cut_off,
+            is_receiving: status.log_failure.is_none(),
+            pulls_fail,
             peers: status.peers.into_keys().collect(),
             coverage: Coverage { end: state.data_position, covers: state.covers },
         }

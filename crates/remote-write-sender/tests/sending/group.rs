@@ -36,6 +36,7 @@ struct Member {
     is_learner: bool,
     has_room: bool,
     is_cut_off: bool,
+    pulls_fail: bool,
     is_earlier_version: bool,
 }
 
@@ -79,6 +80,7 @@ impl Group for View {
             is_filling: own.is_learner,
             has_left: !own.is_live && !own.is_learner,
             is_receiving: own.has_room,
+            pulls_fail: own.pulls_fail,
             pulled: own.is_learner.then(|| coverage.clone()),
             coverage,
         }
@@ -149,6 +151,7 @@ impl Cluster {
             is_learner: false,
             has_room: true,
             is_cut_off: false,
+            pulls_fail: false,
             is_earlier_version: false,
         });
     }
@@ -261,8 +264,10 @@ impl Cluster {
     fn pull(&self, missing: Option<usize>) {
         let mut members = self.members.lock().unwrap();
         let newest = self.written.batches().pop().unwrap();
-        let is_working =
-            |(n, member): &(usize, &Member)| member.is_reachable() && member.has_room && Some(*n) != missing;
+        let has_peers = members.iter().filter(|member| member.is_reachable()).count() > 1;
+        let is_working = |(n, member): &(usize, &Member)| {
+            member.is_reachable() && member.has_room && !(has_peers && (member.pulls_fail || Some(*n) == missing))
+        };
         let working: Vec<usize> = members.iter().enumerate().filter(is_working).map(|(n, _)| n).collect();
         let sources: Vec<usize> = working.iter().copied().filter(|n| !members[*n].is_learner).collect();
         sources.iter().for_each(|n| members[*n].log.copy(&newest, &self.written));
@@ -307,6 +312,30 @@ async fn one_member_sends_each_sample_once_and_in_order() {
     cluster.run(20).await;
     cluster.start(1);
     assert_eq!(cluster.check("").await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_only_member_that_was_up_goes_on_sending_when_the_others_return() {
+    let mut cluster = Cluster::new().await;
+    cluster.run(20).await;
+    cluster.kill(1).await;
+    cluster.kill(2).await;
+    cluster.run(10).await;
+    cluster.with(0, |member| member.pulls_fail = true);
+    cluster.run(110).await;
+    cluster.start(1);
+    cluster.start(2);
+    cluster.run(2).await;
+    cluster.with(0, |member| member.pulls_fail = false);
+    assert_eq!(cluster.check("").await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sender_that_hears_its_peers_and_gets_no_samples_gives_way() {
+    let mut cluster = Cluster::new().await;
+    cluster.run(20).await;
+    cluster.with(0, |member| member.pulls_fail = true);
+    assert!(cluster.check("").await <= REPEATED_MAX);
 }
 
 #[tokio::test(start_paused = true)]
