@@ -169,7 +169,7 @@ struct State {
     /// Since when some peer is silent or abstains.
     incomplete_since: Option<Instant>,
     steady_since: TimestampMs,
-    /// When no peer answered for the last time.
+    /// The last tick at which no peer answered.
     alone_at: Instant,
     ticked: Instant,
     /// After a start or a pause, the member sends nothing until it has the status of all peers, or until this time.
@@ -236,7 +236,8 @@ impl State {
         if answering == 0 {
             self.alone_at = now;
         }
-        // Peers that return answer a moment before pulls work. If they took over, they would repeat their whole absence.
+        // Peers that return answer a moment before pulls work. If they took over, they would send all samples of their
+        // absence again.
         membership.is_receiving &= !membership.pulls_fail || now - self.alone_at < SILENCE_MAX;
         if was_paused || membership.is_filling || !membership.is_receiving {
             self.steady_since = self.sender.now() + SETTLING_TIME;
