@@ -13,7 +13,8 @@ use crate::poll::OriginTargets;
 use crate::query::{path, query};
 use crate::rest::{Fault, PAGES_MAX, RestClient, RestError, camel_case};
 
-/// A page of the list. An empty one has no `items`, so only `kind` tells it from the response of a proxy.
+/// A page of instances. GCE omits `items` from an empty page, so `kind` is required: otherwise a proxy's JSON error
+/// would parse as an empty page.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Page {
