@@ -311,6 +311,9 @@ impl Compactor {
             if is_of_expiry(mark) && !due.contains(ulid) {
                 if !self.tenancy.is_starting(view.now) {
                     self.keep(*ulid, "the retention has been raised").await;
+                    if self.signed_reason(mark) == Some(TOO_OLD) {
+                        self.gate.note.add_waited(*ulid, view.policy.removal_delay.0);
+                    }
                 }
                 continue;
             }

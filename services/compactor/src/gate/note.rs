@@ -155,6 +155,12 @@ impl Note {
         }
     }
 
+    /// Records that a block whose mark was removed has waited already. The next round drops the entry unless the wanted
+    /// retention still removes the block, as it does during a grace.
+    pub(super) fn add_waited(&mut self, block: Ulid, waited_ms: i64) {
+        self.announced.push(Announcement { block: block.to_string(), series_ms: None, waited_ms });
+    }
+
     pub(super) fn add_removed(&mut self, line: Line) {
         self.removed.push(line);
         self.removed.drain(..self.removed.len().saturating_sub(REMOVED_MAX));

@@ -38,7 +38,7 @@ enum Violation {
     Lost,
     DeletionForgotten,
     NoProblem,
-    FalseAlarm,
+    FalseAlarm(String),
     NotExpired,
 }
 
@@ -138,8 +138,8 @@ async fn run(seed: u64, shape: Shape, mistake: Mistake, removal_delay: DurationM
     history.check_present().await?;
     history.server.restart().await;
     for _ in 0..4 {
-        if !history.server.problems().is_empty() {
-            return Err(Violation::FalseAlarm);
+        if let Some(problem) = history.server.problems().first() {
+            return Err(Violation::FalseAlarm(format!("{problem:?}")));
         }
         history.pass(20).await;
         history.check_present().await?;

@@ -396,3 +396,31 @@ async fn without_a_delay_a_cluster_keeps_a_deletion_until_stores_have_listed_the
     server.blocks_after(1).await;
     assert!(server.place.forgotten.lock().contains(&5));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_marked_block_waits_again_after_a_raised_retention_but_not_after_a_grace() {
+    let mut server = Server::new(Shape::Cluster, &[39]).await;
+    server.policy = Policy { retention: days(40), expires_series: true, ..server.policy };
+    server.set_file("enabled: false");
+    server.restart().await;
+    let marks = async |server: &mut Server, hours| {
+        server.advance(hours);
+        server.close_range().await;
+        server.work().await;
+        server.bucket.inventory().await.unwrap().values().filter(|listed| listed.has_deletion_mark).count()
+    };
+    assert_eq!(marks(&mut server, 26).await, 1);
+    server.set_file(LIST);
+    server.restart().await;
+    assert_eq!(marks(&mut server, 9).await, 0);
+    server.set_file("enabled: false");
+    assert_eq!(marks(&mut server, 16).await, 1, "a day after the list came");
+    assert_eq!(server.problems(), []);
+
+    for retention in [400, 40] {
+        server.policy.retention = days(retention);
+        server.restart().await;
+    }
+    assert_eq!(marks(&mut server, 23).await, 0);
+    assert_eq!(marks(&mut server, 1).await, 1);
+}
