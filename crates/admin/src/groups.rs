@@ -15,11 +15,15 @@ impl ControlPlane {
         let mut last = String::new();
         loop {
             let snapshot = self.snapshot().await?;
-            let progress = match snapshot.map.drains().find(|(drained, _)| *drained == group) {
+            let mut progress = match snapshot.map.drains().find(|(drained, _)| *drained == group) {
                 Some((_, GroupDrain::Draining)) => progress(&snapshot.map, group, &snapshot.replication, clock::now()),
                 Some((_, GroupDrain::Drained { .. })) => break print(&switched_off(&snapshot.map, group)),
                 None => return Err(Error::Cancelled(group)),
             };
+            let has_partitions = snapshot.map.owners().any(|owner| owner == group);
+            for reason in snapshot.replication.waiting.iter().filter(|_| has_partitions) {
+                progress.push_str(&format!("\nwaiting: {reason}"));
+            }
             if progress != last {
                 print(&progress)?;
                 last = progress;

@@ -57,7 +57,7 @@ pub use pairs::{Pair, PairChange, PairKey, PairName, PairStep, Pairs};
 pub use programs::{PendingFeature, Programs};
 pub use promise::{Promise, Shortcoming, shortcomings};
 pub use recovery::{NotRecovered, Recovery, continue_from, recover_group};
-pub use replacement::{Drain, Obstacle, RecentJoins, Replacements, drain, members_to_replace, next_replacement};
+pub use replacement::{Drain, Obstacle, RecentJoins, Replacements, drain, is_up, members_to_replace, next_replacement};
 pub use restart::{RestartStep, has_lost_all_disks, lost_time, restart_group};
 pub use ring::{PointOwner, Ring, SCRAPER_POINTS, live_scrapers, scraper_ring};
 pub use rule_groups::{RuleGroup, RuleGroupCommit, RuleGroupId, RuleGroups, RulerReport};

@@ -185,7 +185,7 @@ pub(crate) fn is_gone(map: &ClusterMap, replica: &Replica) -> bool {
 }
 
 /// Whether the node runs with the data directory of the member.
-pub(crate) fn is_up(map: &ClusterMap, replica: &Replica) -> bool {
+pub fn is_up(map: &ClusterMap, replica: &Replica) -> bool {
     let node = map.node(&replica.node);
     node.is_some_and(|node| node.state == NodeState::Up && node.incarnation == replica.incarnation)
 }

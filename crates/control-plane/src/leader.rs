@@ -209,7 +209,7 @@ impl Leader {
         self.node.map().borrow().clone()
     }
 
-    fn now(&self) -> Duration {
+    pub(crate) fn now(&self) -> Duration {
         self.started.elapsed()
     }
 

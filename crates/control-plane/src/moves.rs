@@ -1,14 +1,23 @@
 //! The leader's work on partitions: it moves them to groups that have fewer, and forgets past owners.
 
+use std::time::Duration;
+
 use cluster::{
-    ClosedRanges, ClusterMap, Command, Feature, Group, GroupId, MovesBlocked, Refusal, Replica, next_forgotten,
+    ClosedRanges, ClusterMap, Command, Feature, Group, GroupId, MovesBlocked, Refusal, Replica, is_up, next_forgotten,
     next_move,
 };
 use model::{DurationMs, TimestampMs};
 use process::clock;
+use tracing::warn;
 
 use crate::leader::{DecisionError, Leader};
 use crate::replication::ReplicationReports;
+
+/// How long a rebalance waits for backlogs of `remote_write`. A destination that is gone or too slow must not keep the
+/// cluster from growing.
+const BACKLOG_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
+/// A rebalance has ended if no move was due for the lead time plus this duration.
+const REBALANCE_GAP: Duration = Duration::from_secs(60);
 
 /// Why partitions that should move do not.
 #[derive(Debug, thiserror::Error)]
@@ -17,6 +26,11 @@ enum MovesWait {
     Blocked(#[from] MovesBlocked),
     #[error("partitions do not move to group {group}: {member} has not reported the newest cluster map")]
     OutdatedMap { group: GroupId, member: Replica },
+    #[error(
+        "partitions do not move from group {group} until its backlog of remote_write has reached {url}, for at most {} minutes",
+        BACKLOG_WAIT_MAX.as_secs() / 60
+    )]
+    Backlog { group: GroupId, url: String },
 }
 
 impl Leader {
@@ -24,9 +38,13 @@ impl Leader {
     pub(crate) async fn move_partitions(&self) -> Result<(), DecisionError> {
         let map = self.map();
         let now = clock::now();
+        let uptime = self.now();
         let lead = self.move_lead;
         let command = self.with_settled_reports(|reports| {
-            let moves = reports.next_move(&map, now, lead);
+            let moves = reports.next_move(&map, now, lead).and_then(|next| {
+                next.iter().try_for_each(|command| reports.check_backlog(&map, command, uptime, lead))?;
+                Ok(next)
+            });
             reports.set_moves_blocked(moves.as_ref().err().map(ToString::to_string));
             let moves = moves.ok().flatten();
             moves.or_else(|| next_forgotten(&map, now, &|group| reports.closed_ranges(group)))
@@ -64,6 +82,33 @@ impl ReplicationReports {
         Ok(command)
     }
 
+    /// Fails while a running member of a group that loses partitions reports a backlog of `remote_write`. The new group
+    /// would send newer samples first, and a destination that needs order would then refuse the backlog.
+    fn check_backlog(
+        &mut self,
+        map: &ClusterMap,
+        command: &Command,
+        uptime: Duration,
+        lead: DurationMs,
+    ) -> Result<(), MovesWait> {
+        let Command::MovePartitions { owners, .. } = command else { return Ok(()) };
+        let current = self.rebalance.filter(|(_, last)| uptime < *last + lead.to_std() + REBALANCE_GAP);
+        let began = current.map_or(uptime, |(first, _)| first);
+        self.rebalance = Some((began, uptime));
+        for group in owners.iter().filter_map(|(partition, _)| map.group(map.ownership(*partition).last()?.group)) {
+            let members = group.newest().members.iter().filter(|member| is_up(map, &member.replica));
+            let mut urls =
+                members.filter_map(|member| Some(&self.status_of(&member.replica)?.destination_with_backlog));
+            let Some(url) = urls.find(|url| !url.is_empty()) else { continue };
+            if uptime < began + BACKLOG_WAIT_MAX {
+                return Err(MovesWait::Backlog { group: group.id(), url: url.clone() });
+            }
+            warn!(group = %group.id(), url, "partitions move although remote_write has a backlog; the destination may refuse it");
+            break;
+        }
+        Ok(())
+    }
+
     /// What all members of a group have reported about closed ranges. `None` if one has not, or is not filled.
     fn closed_ranges(&self, group: &Group) -> Option<ClosedRanges> {
         let mut all = ClosedRanges { before: TimestampMs::MAX, is_empty: true };
@@ -87,8 +132,8 @@ mod tests {
         state.apply(state.applied() + 1, command);
     }
 
-    #[test]
-    fn the_first_partitions_move_to_a_group_when_the_other_groups_know_it() {
+    /// Returns the member of a group that owns all partitions, beside a new group.
+    fn growing() -> (State, ReplicationReports, Replica) {
         let mut state = State::default();
         let mut reports = ReplicationReports::default();
         let cluster = ClusterId(1);
@@ -108,6 +153,12 @@ mod tests {
         }
         let seen = state.map().version();
         decide(&mut state, &Command::EnableFeature { feature: Feature::PartitionMoves, seen });
+        (state, reports, old)
+    }
+
+    #[test]
+    fn the_first_partitions_move_to_a_group_when_the_other_groups_know_it() {
+        let (mut state, mut reports, old) = growing();
         let version = state.map().version();
         let lead = DurationMs::mins(2);
 
@@ -119,5 +170,26 @@ mod tests {
         decide(&mut state, &first);
         let second = reports.next_move(state.map(), TimestampMs(0) + lead, lead);
         assert!(matches!(second, Ok(Some(_))), "later moves wait for no report: {second:?}");
+    }
+
+    #[test]
+    fn partitions_wait_for_a_backlog_of_remote_write_for_15_minutes() {
+        let (state, mut reports, old) = growing();
+        reports.on_map_version(&old, state.map().version());
+        let lead = DurationMs::mins(2);
+        let command = reports.next_move(state.map(), TimestampMs(0), lead).unwrap().unwrap();
+        let mut check = |minute: u64, url: &str| {
+            let member = Some(MemberStatus { destination_with_backlog: url.to_owned(), ..Default::default() });
+            reports.on_report(&old, IngesterStatus { member, ..Default::default() });
+            reports.check_backlog(state.map(), &command, Duration::from_secs(minute * 60), lead)
+        };
+        for minute in 0..20 {
+            assert!(check(minute, "").is_ok());
+            assert_eq!(check(minute, "http://d").is_ok(), minute >= 15, "minute {minute}");
+        }
+        assert_eq!(
+            check(30, "http://d").unwrap_err().to_string(),
+            "partitions do not move from group 0 until its backlog of remote_write has reached http://d, for at most 15 minutes"
+        );
     }
 }

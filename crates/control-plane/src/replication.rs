@@ -26,6 +26,8 @@ pub(crate) struct ReplicationReports {
     blocked: Vec<Obstacle>,
     /// Why partitions do not move that should.
     moves_blocked: Option<String>,
+    /// When a move of the current rebalance was first and last due, by the leader's monotonic clock.
+    pub(crate) rebalance: Option<(Duration, Duration)>,
 }
 
 impl ReplicationReports {

@@ -43,6 +43,8 @@ const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
 const ASSUMED_DELAY: Duration = Duration::from_secs(120);
 /// How long a member in its copy leaves the backlog to members that are away. By default they are replaced then.
 const ABSENCE_MAX: Duration = Duration::from_secs(300);
+/// An entry has a backlog if a sample has waited this much longer than the largest `batch_send_deadline`.
+const BACKLOG_AFTER: Duration = Duration::from_secs(15);
 /// Maximum number of members whose status is kept. A group has far fewer.
 const HEARD_MAX: usize = 64;
 
@@ -81,6 +83,7 @@ pub struct Membership {
 pub struct Statuses {
     own: Mutex<Option<SendingStatus>>,
     heard: Mutex<BTreeMap<Replica, (Instant, SendingStatus)>>,
+    destination_with_backlog: Mutex<Option<String>>,
 }
 
 impl Statuses {
@@ -94,6 +97,12 @@ impl Statuses {
     pub fn awaited_store(&self, leaving: &Replica, members: &[Replica]) -> Option<String> {
         let own = self.own.lock().clone()?;
         awaited_store(&own, &self.recent(members), leaving, members.len())
+    }
+
+    /// The URL of an entry that is behind this member's log. A member that does not send counts too, because it would
+    /// send from its own position after a takeover.
+    pub fn destination_with_backlog(&self) -> Option<String> {
+        self.destination_with_backlog.lock().clone()
     }
 
     fn hear(&self, status: SendingStatus) {
@@ -178,7 +187,7 @@ struct State {
     /// Peers with a call in progress.
     called: BTreeSet<Replica>,
     earlier_versions: BTreeSet<Replica>,
-    /// Where the log ended during the last [`ASSUMED_DELAY`], oldest first.
+    /// Where the log ended at recent ticks, oldest first.
     ends: VecDeque<(Instant, Progress)>,
     /// The entries that this member sends.
     sending: BTreeSet<EntryId>,
@@ -246,6 +255,7 @@ impl State {
             self.steady_since = self.steady_since.max(self.sender.now());
         }
         let own = self.status(&membership, membership.is_filling || now < self.listens_until);
+        self.record_backlog(membership.coverage.end);
         self.decide(&own, &heard, &membership);
         if !own.entries.is_empty() {
             for peer in membership.peers {
@@ -283,7 +293,7 @@ impl State {
     }
 
     fn decide(&mut self, own: &SendingStatus, heard: &[SendingStatus], membership: &Membership) {
-        let assumed = self.assumed_progress(membership.coverage.end);
+        let assumed = self.assumed_progress();
         let positions = self.sender.positions();
         let mut sending = BTreeSet::new();
         for (id, mut turn) in turns(own, heard, &self.pulled) {
@@ -311,16 +321,32 @@ impl State {
         self.sending = sending;
     }
 
-    /// How far a member of an earlier version has probably sent; `None` if none sends.
-    fn assumed_progress(&mut self, end: Position) -> Option<Progress> {
-        let now = Instant::now();
-        self.ends.push_back((now, Progress { since: self.sender.now(), next: end + 1 }));
-        while self.ends.get(1).is_some_and(|(at, _)| now - *at >= ASSUMED_DELAY) {
+    /// Records where the log ends, and whether an entry has a backlog.
+    fn record_backlog(&mut self, end: Position) {
+        let config = self.member.config.borrow().clone();
+        let deadlines = config.remote_write.iter().map(|entry| entry.queue.batch_send_deadline.to_std());
+        let delay = BACKLOG_AFTER + deadlines.max().unwrap_or_default();
+        self.ends.push_back((Instant::now(), Progress { since: self.sender.now(), next: end + 1 }));
+        while self.ends.get(1).is_some_and(|(at, _)| at.elapsed() >= ASSUMED_DELAY.max(delay)) {
             self.ends.pop_front();
         }
+        // Until `delay` has passed since the start, unsent batches from before the start count as a backlog.
+        let due = self.end_before(delay).unwrap_or(self.ends[0].1).next;
+        let late = self.sender.positions().into_iter().find(|saved| saved.next < due);
+        *self.member.statuses.destination_with_backlog.lock() = late.map(|saved| saved.id.url);
+    }
+
+    /// Where the log ended this long ago; `None` if the member started later.
+    fn end_before(&self, age: Duration) -> Option<Progress> {
+        let older = self.ends.partition_point(|(at, _)| at.elapsed() >= age);
+        Some(self.ends[older.checked_sub(1)?].1)
+    }
+
+    /// How far a member of an earlier version has probably sent; `None` if none sends.
+    fn assumed_progress(&self) -> Option<Progress> {
         self.member.group.sender_of_earlier_versions().filter(|sender| self.earlier_versions.contains(sender))?;
-        let (at, oldest) = *self.ends.front()?;
-        Some(if now - at >= ASSUMED_DELAY { oldest } else { Progress { next: 0, ..oldest } })
+        let (_, oldest) = *self.ends.front()?;
+        Some(self.end_before(ASSUMED_DELAY).unwrap_or(Progress { next: 0, ..oldest }))
     }
 
     fn call(&self, peer: Replica, own: SendingStatus, limit: Duration) -> BoxFuture<'static, (Replica, Reply)> {

@@ -1,4 +1,4 @@
-//! A real Prometheus delivers what it has kept while a cluster was down. libfaketime lets the hours pass for the cluster.
+//! Backlogs of `remote_write` between a cluster and a real Prometheus, in both directions.
 
 use anyhow::{Result, ensure};
 use e2e::cluster::{Cluster, PATIENCE};
@@ -7,6 +7,7 @@ use e2e::write::{self, Series};
 use e2e::{peer, process, wait};
 use harness::now_ms;
 
+/// libfaketime lets the hours pass for the cluster.
 #[test]
 fn the_backlog_of_an_outage_of_five_hours_is_stored() -> Result<()> {
     let folder = tempfile::tempdir()?;
@@ -39,4 +40,32 @@ fn the_backlog_of_an_outage_of_five_hours_is_stored() -> Result<()> {
     })?;
     ensure!(!is_refused(), "{}", prometheus.process.log());
     cluster.until_says("ingester-1", "NarthexBacklogAccepted").map(drop)
+}
+
+#[test]
+fn a_new_group_gets_partitions_when_the_destination_has_the_backlog() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let Some(destination) = Setup::prometheus(&folder.path().join("prometheus"))? else { return Ok(()) };
+    let mut cluster = Cluster::of_factor(&folder.path().join("cluster"), 1)?;
+    let url = format!("http://{}/api/v1/write", destination.address());
+    let queue = "{batch_send_deadline: 100ms, max_backoff: 200ms}";
+    cluster.config = format!("remote_write: [{{url: '{url}', queue_config: {queue}}}]\n");
+    cluster.flag("ruler-1", "--cluster.move-after=5s".to_owned());
+    cluster.start_all()?;
+    cluster.until_logged("ingester-1", &["remote write started"])?;
+    let at_ms = now_ms();
+    cluster.write("querier-1", &[Series { samples: vec![(at_ms, 1.0)], ..Series::new("kept", &[("a", "b")]) }])?;
+    // After a start, a backlog counts at once.
+    cluster.kill("ingester-1")?;
+    cluster.start("ingester-1")?;
+
+    let added = cluster.add("ingester", "z1")?;
+    cluster.start(&added)?;
+    cluster.until_logged("ruler-1", &[&format!("from group 0 until its backlog of remote_write has reached {url}")])?;
+    let moved = "partitions have another owner";
+    ensure!(!cluster.log("ruler-1").contains(moved), "{}", cluster.log("ruler-1"));
+    let mut destination = destination.start()?;
+    cluster.until_logged("ruler-1", &[moved])?;
+    ensure!(destination.number("kept", at_ms)? == 1.0);
+    Ok(())
 }

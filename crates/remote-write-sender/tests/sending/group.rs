@@ -421,6 +421,25 @@ async fn positions_from_an_earlier_membership_do_not_end_a_drain_early() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn members_report_a_backlog_until_it_is_sent() {
+    let mut cluster = Cluster::new().await;
+    let reports = |cluster: &Cluster| {
+        let report = |member: &mut Member| member.process.as_ref().unwrap().statuses.destination_with_backlog();
+        (0..3).filter_map(|n| cluster.with(n, report)).count()
+    };
+    cluster.run(20).await;
+    for (is_open, seconds, expected) in [(true, 60, 0), (false, 200, 3), (true, 30, 0)] {
+        cluster.open_store(is_open);
+        cluster.run(25).await;
+        for second in 0..seconds {
+            cluster.run(1).await;
+            assert_eq!(reports(&cluster), expected, "open: {is_open}, second {second}");
+        }
+    }
+    cluster.check("").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_new_member_waits_for_older_ones_that_are_away() {
     let mut cluster = Cluster::new().await;
     cluster.run(120).await;

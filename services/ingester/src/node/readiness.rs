@@ -136,5 +136,6 @@ pub(super) fn member_status(ingester: &Ingester, slot: &MemberSlot, map: &Cluste
         open_maxt: open.maxt.0,
         caught_up_with: caught_up.map(|(peer, _)| peer.node.to_string()).collect(),
         in_bucket_before_ms: inherited.ok().flatten().map(|before| before.0),
+        destination_with_backlog: slot.statuses.destination_with_backlog().unwrap_or_default(),
     }
 }
