@@ -55,6 +55,8 @@ pub(crate) enum SummaryMode {
 
 #[derive(Debug)]
 pub(crate) struct Recording {
+    /// The first millisecond that the leaf reads.
+    mint: TimestampMs,
     /// The time of the samples that are reduced.
     reduced: TimeRange,
     keeps_falls: bool,
@@ -137,7 +139,8 @@ impl Plan {
         let range = TimeRange::new(wanted.range.mint, until);
         let summaries = Summaries { content, range, reduced_from, series: Vec::new(), memory: memory.reservation() };
         let reduced = TimeRange::new(reduced_from, until);
-        let recording = Recording { reduced, keeps_falls, bytes_max, summaries: Mutex::new(Some(summaries)) };
+        let recording =
+            Recording { mint: range.mint, reduced, keeps_falls, bytes_max, summaries: Mutex::new(Some(summaries)) };
         self.state.summaries[leaf].set(SummaryMode::Record(Box::new(recording))).ok()?;
         Some(Leaf { samples, labels: WantedLabels::All, ..wanted.clone() })
     }
@@ -227,7 +230,7 @@ impl Recording {
         if self.lock().is_none() {
             return;
         }
-        let summary = Summary::of(series, decoded, self.reduced, self.keeps_falls);
+        let summary = Summary::of(series, decoded, self.mint, self.reduced, self.keeps_falls);
         let mut recorded = self.lock();
         let Some(summaries) = &mut *recorded else { return };
         let Some(summary) = summary else { return *recorded = None };

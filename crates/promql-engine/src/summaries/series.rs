@@ -22,16 +22,18 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    /// Keeps all samples before `reduced`, and a few of those within it. `None` for a series with histograms.
+    /// Keeps all samples from `mint` until `reduced`, and a few of those within it. `None` for a series with histograms.
     pub(super) fn of(
         series: &Series,
         decoded: &DecodedSeries,
+        mint: TimestampMs,
         reduced: TimeRange,
         keeps_falls: bool,
     ) -> Option<Summary> {
-        let cells = decoded.skeletons().omitted();
+        // The window may begin in the last minute of a skeleton. The omitted samples of its cells are then all before `mint`.
+        let cells = decoded.skeletons().omitted().iter().filter(|cell| cell.after >= mint.0);
         let is_within = |cell: &Omitted| (reduced.mint.0..reduced.maxt.0).contains(&cell.after);
-        if !decoded.hists_with_markers(false).ts.is_empty() || !cells.iter().all(is_within) {
+        if !decoded.hists_with_markers(false).ts.is_empty() || !cells.clone().all(is_within) {
             return None;
         }
         let Samples { ts, values } = decoded.without_markers();

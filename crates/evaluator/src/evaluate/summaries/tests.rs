@@ -309,6 +309,19 @@ async fn a_later_evaluation_decodes_the_edges_of_its_window() {
 }
 
 #[tokio::test]
+async fn a_window_that_begins_in_the_last_minute_of_a_skeleton_is_recorded() {
+    let sum = "sum_over_time(x_total[8h])";
+    for (rule, seconds) in [(sum, 31), (sum, 60), (sum, 61), ("increase(x_total[8h])", 45)] {
+        let rules = Rules::new(1 << 20).with_counters(1);
+        let recorded_at = 11 * HOUR - seconds * SECOND;
+        for after in [-SECOND, 0, SECOND, SCRAPE_INTERVAL, MINUTE] {
+            rules.check(rule, instant(recorded_at + after)).await;
+        }
+        assert_eq!((rules.recordings(), rules.hits()), (1, 3), "{rule}, {seconds} s before its end");
+    }
+}
+
+#[tokio::test]
 async fn small_and_rare_queries_get_no_summaries() {
     let mut rules = Rules::new(1 << 20).with_counters(1);
     for minute in [0, 5, 10] {
