@@ -43,7 +43,7 @@ const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
 const ASSUMED_DELAY: Duration = Duration::from_secs(120);
 /// How long a member in its copy leaves the backlog to members that are away. By default they are replaced then.
 const ABSENCE_MAX: Duration = Duration::from_secs(300);
-/// An entry has a backlog if a sample has waited this much longer than the largest `batch_send_deadline`.
+/// A destination has a backlog if a sample has waited this much longer than the largest `batch_send_deadline`.
 const BACKLOG_AFTER: Duration = Duration::from_secs(15);
 /// Maximum number of members whose status is kept. A group has far fewer.
 const HEARD_MAX: usize = 64;
@@ -99,7 +99,7 @@ impl Statuses {
         awaited_store(&own, &self.recent(members), leaving, members.len())
     }
 
-    /// The URL of an entry that is behind this member's log. A member that does not send counts too, because it would
+    /// The URL of a destination that is behind this member's log. A member that does not send counts too, because it would
     /// send from its own position after a takeover.
     pub fn destination_with_backlog(&self) -> Option<String> {
         self.destination_with_backlog.lock().clone()
@@ -321,7 +321,7 @@ impl State {
         self.sending = sending;
     }
 
-    /// Records where the log ends, and whether an entry has a backlog.
+    /// Records where the log ends, and whether a destination has a backlog.
     fn record_backlog(&mut self, end: Position) {
         let config = self.member.config.borrow().clone();
         let deadlines = config.remote_write.iter().map(|entry| entry.queue.batch_send_deadline.to_std());
