@@ -3,7 +3,7 @@ SHELL := /bin/bash
 CACHE := $(if $(XDG_CACHE_HOME),$(XDG_CACHE_HOME),$(HOME)/.cache)
 TARGET := $(CACHE)/narthex-target
 
-.PHONY: help build build-benchmark build-profiling install deb archive run setup setup-tests check check-dependencies test just-test test-changed test-seeds check-skipped test-e2e doc differential overload chaos fmt fuzz sim bench bench-check bench-check-process bench-check-promql bench-instructions bench-check-cluster test-compose test-k8s test-portable test-debian13
+.PHONY: help build build-benchmark build-profiling install deb archive run setup setup-tests check check-dependencies test just-test test-changed test-seeds test-upgrades check-skipped test-e2e doc differential overload chaos fmt fuzz sim bench bench-check bench-check-process bench-check-promql bench-instructions bench-check-cluster test-compose test-k8s test-portable test-debian13
 
 # Lists the targets that have a description behind `##`.
 help:
@@ -88,6 +88,11 @@ ONLY := all()
 test-seeds: COUNT := 200
 test-seeds: just-test ## all seeded tests with other seeds: FIRST=… COUNT=200 ONLY='not package(e2e)'
 	@$(TEST_DATA) tools/test-seeds.sh $(FIRST) $(COUNT) '$(ONLY)'
+
+test-upgrades: setup-tests ## build the last release from the git history, and upgrade from it: VERSIONS="0.4 0.5"
+	@tools/peers.sh | grep '^#'
+	$(BUILD) --bins
+	@released=$$(tools/released.sh $(VERSIONS)) && NARTHEX_RELEASED=$$released tools/test.sh -p e2e -p chaos -- upgrade released
 
 # Fails if the last run skipped a test that has to run in CI.
 check-skipped:

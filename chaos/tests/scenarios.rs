@@ -45,7 +45,7 @@ fn a_cluster_that_was_upgraded_goes_back_under_load_and_keeps_what_it_acknowledg
 
 /// `make chaos` runs the scenario from the older versions, too.
 fn from_newest_version(name: &str) -> Result<()> {
-    let Some(released) = released::newest()? else { return Ok(()) };
+    let Some(released) = released::newest() else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let mut scenario = load(name)?;
     scenario.released = Some(released.unpack_program(folder.path())?);

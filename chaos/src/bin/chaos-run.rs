@@ -75,7 +75,7 @@ fn runs(paths: &[PathBuf]) -> Result<Vec<(PathBuf, Option<Released>)>> {
     let mut runs = Vec::new();
     for file in files(paths)? {
         if Scenario::load(&file)?.upgrades() {
-            runs.extend(released::all()?.into_iter().map(|released| (file.clone(), Some(released))));
+            runs.extend(released::all().into_iter().map(|released| (file.clone(), Some(released))));
         } else {
             runs.push((file, None));
         }

@@ -1,10 +1,10 @@
 //! Released versions of Narthex with their data, for tests of upgrades.
 //!
-//! The folder that `NARTHEX_RELEASED` names has a folder for each version with the program (`narthex.xz`), a data directory and
+//! The folder that `NARTHEX_RELEASED` names has a folder for each commit of `tests/released.txt`, with the program (`narthex.xz`), a data directory and
 //! configuration file (`data.tar.xz`), recorded answers of the program about this data (`answers.json`), and the help of its
 //! sub-commands (`flags.txt`). If the data has rule groups from the rules API, `rules.yml` is that API's list of them. Later versions
 //! have further data (`NAME.tar.xz`), with flags and answers (`NAME-answers.json`): `tenants` has several tenants, and `history`
-//! has Parquet blocks and their backup.
+//! has Parquet blocks and their backup. `tools/released.sh` builds such a folder, with only the program and its help.
 
 use std::fs::File;
 use std::os::unix::fs::PermissionsExt as _;
@@ -16,7 +16,7 @@ use serde_json::Value;
 
 #[derive(Clone, Debug)]
 pub struct Released {
-    /// The commit from which it was built.
+    /// Such as `0.5`.
     pub version: String,
     folder: PathBuf,
 }
@@ -38,47 +38,47 @@ pub struct FurtherData {
     pub answers: Vec<Answered>,
 }
 
-/// All released versions, oldest first. Without `NARTHEX_RELEASED`, it reports the test as skipped.
-pub fn all() -> Result<Vec<Released>> {
-    let Some(root) = harness::variable("NARTHEX_RELEASED") else {
-        harness::skip("released versions (NARTHEX_RELEASED)");
-        return Ok(Vec::new());
-    };
-    let entries = std::fs::read_dir(&root).with_context(|| format!("list NARTHEX_RELEASED={root}"))?;
-    let mut versions = Vec::new();
-    for entry in entries {
-        let entry = entry?;
-        let version = entry.file_name().to_string_lossy().into_owned();
-        let folder = entry.path();
-        if folder.join("narthex.xz").is_file() {
-            versions.push(Released { version, folder });
-        }
-    }
-    ensure!(!versions.is_empty(), "NARTHEX_RELEASED={root} has no released version: no folder there has narthex.xz");
-    // The name of a commit says nothing about its age. Flags are never removed, so a newer version has at least as many.
-    let flags = |released: &Released| released.help().unwrap_or_default().matches("\n      --").count();
-    versions.sort_by_cached_key(|released| (flags(released), released.version.clone()));
-    Ok(versions)
+const LIST: &str = include_str!("../../released.txt");
+
+/// All released versions, oldest first. For those that are missing, the test is reported as skipped in part.
+pub fn all() -> Vec<Released> {
+    listed().filter_map(|(name, _)| version(name)).collect()
 }
 
-/// The newest version, if there are any.
-pub fn newest() -> Result<Option<Released>> {
-    Ok(all()?.pop())
+/// The same for versions with their recorded data.
+pub fn all_with_data() -> Vec<Released> {
+    all().into_iter().filter(Released::has_data).collect()
 }
 
-/// The newest version that does not know `flag`, if there are any versions.
-pub fn newest_without(flag: &str) -> Result<Option<Released>> {
-    let versions = all()?;
-    for released in versions.iter().rev() {
-        if !released.help()?.split_whitespace().any(|word| word == flag) {
-            return Ok(Some(released.clone()));
-        }
+pub fn newest() -> Option<Released> {
+    version(listed().last().expect("a version is listed").0)
+}
+
+/// If the version is missing, the test is reported as skipped.
+pub fn version(name: &str) -> Option<Released> {
+    let (_, commit) = listed().find(|(listed, _)| *listed == name).expect("the version is listed");
+    let folder = harness::variable("NARTHEX_RELEASED").map(|root| Path::new(&root).join(commit));
+    let folder = folder.filter(|folder| folder.join("narthex.xz").is_file());
+    if folder.is_none() {
+        harness::skip(&format!("the released version {name} (NARTHEX_RELEASED)"));
     }
-    ensure!(versions.is_empty(), "every released version has {flag}");
-    Ok(None)
+    Some(Released { version: name.to_owned(), folder: folder? })
+}
+
+fn listed() -> impl Iterator<Item = (&'static str, &'static str)> {
+    LIST.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(' '))
 }
 
 impl Released {
+    /// If it has no recorded data, the test is reported as skipped.
+    pub fn has_data(&self) -> bool {
+        let has_data = self.folder.join("data.tar.xz").is_file();
+        if !has_data {
+            harness::skip(&format!("the recorded data of version {} (NARTHEX_RELEASED)", self.version));
+        }
+        has_data
+    }
+
     /// Unpacks the program into a folder, and returns its path.
     pub fn unpack_program(&self, into: &Path) -> Result<PathBuf> {
         let path = into.join(format!("narthex-{}", self.version));

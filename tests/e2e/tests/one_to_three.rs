@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 use e2e::cluster::{Cluster, PATIENCE};
 use e2e::fake_server::{self, Page};
 use e2e::narthex::binary;
-use e2e::released::{self, Answered};
+use e2e::released::{self, Answered, Released};
 use e2e::write::{self, Series};
 use e2e::{api, process, wait};
 use harness::{Client, now_ms};
@@ -247,7 +247,7 @@ fn take_turn(client: &mut Client, acknowledged: &mut BTreeSet<i64>) -> Result<bo
 
 #[test]
 fn samples_deletions_and_alerts_last_from_one_released_process_to_six_nodes() -> Result<()> {
-    let Some(released) = released::newest()? else { return Ok(()) };
+    let Some(released) = released::newest().filter(Released::has_data) else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let mut site = Site::new(folder.path(), &[])?;
     released.unpack_data(&folder.path().join(OLD))?;
@@ -311,7 +311,7 @@ fn samples_deletions_and_alerts_last_from_one_released_process_to_six_nodes() ->
 
 #[test]
 fn a_takeover_of_tenants_can_be_killed_at_each_step_and_changes_no_old_file() -> Result<()> {
-    let Some(released) = released::newest()? else { return Ok(()) };
+    let Some(released) = released::newest().filter(Released::has_data) else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let old = folder.path().join(OLD);
     std::fs::create_dir(&old)?;
@@ -454,7 +454,7 @@ fn a_backlog_another_bucket_or_an_old_copy_refuses_the_takeover_and_a_backup_con
 
 #[test]
 fn a_takeover_waits_for_a_shared_bucket_and_is_repeated_after_a_released_version_has_run() -> Result<()> {
-    let Some(released) = released::newest()? else { return Ok(()) };
+    let Some(released) = released::version("0.4") else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let mut site = Site::new(folder.path(), &[])?;
     let sample = |name| [Series::new(name, &[]).with_sample(now_ms(), 1.0)];
@@ -502,4 +502,23 @@ fn a_takeover_waits_for_a_shared_bucket_and_is_repeated_after_a_released_version
         ensure!(found.answer.number() == Some(2.0), "{found:?}");
         Ok(())
     })
+}
+
+#[test]
+fn a_takeover_names_what_a_cluster_does_differently_before_it_begins() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut site = Site::new(folder.path(), &[])?;
+    site.start_alone(&binary()?)?;
+    site.cluster.stop(OLD)?;
+    let files = site.old_files()?;
+    let retention = site.cluster.config.clone() + "storage: {tsdb: {retention: {time: 1d}}}\n";
+    let config = std::mem::replace(&mut site.cluster.config, retention);
+    site.cluster.launch(OLD)?;
+    site.until_refused("the takeover has not begun")?;
+    ensure!(site.cluster.log(OLD).contains("is less than 2d"), "{}", site.cluster.log(OLD));
+    ensure!(!site.cluster.data(OLD).join("node").exists() && site.old_files()? == files);
+
+    site.cluster.config = config;
+    site.cluster.launch(OLD)?;
+    site.cluster.until_logged(OLD, &["a cluster always merges its blocks", "Thanos"])
 }

@@ -329,7 +329,7 @@ fn check_is_whole(block: &Path) -> Result<()> {
 
 #[test]
 fn the_last_release_refuses_the_directory_and_deletes_no_parquet_block_of_a_shared_bucket() -> Result<()> {
-    let Some(released) = released::newest_without("--compactor.format")? else { return Ok(()) };
+    let Some(released) = released::version("0.3") else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let folder = folder.path();
     let program = released.unpack_program(folder)?;

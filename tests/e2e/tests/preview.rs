@@ -67,7 +67,7 @@ fn a_rule_names_its_empty_selector_until_series_come_and_is_compared_with_a_chan
 
 #[test]
 fn the_status_of_rules_travels_to_and_from_a_version_without_empty_selectors() -> Result<()> {
-    let Some(released) = released::newest_without("--storage.removal-delay")? else { return Ok(()) };
+    let Some(released) = released::version("0.4") else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let old = released.unpack_program(folder.path())?;
     let new = Cluster::new(folder.path(), 0)?.program().to_owned();

@@ -162,7 +162,7 @@ fn in_a_cluster(folder: &Path, block: &Path, history: &History, answers: &[Value
 }
 
 fn by_other_programs(folder: &Path, block: &Path, history: &History, answers: &[Value]) -> Result<()> {
-    if let Some(released) = released::newest()? {
+    if let Some(released) = released::newest() {
         let setup = Setup::narthex(&folder.join("released"))?.run_by(&released.unpack_program(folder)?);
         copy(block, &setup.data().join("bucket"))?;
         let mut server = setup.start()?;

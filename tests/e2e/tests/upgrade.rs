@@ -153,12 +153,14 @@ fn check_data(released: &Released) -> Result<()> {
 
 #[test]
 fn the_data_of_a_released_version_gives_the_same_answers() -> Result<()> {
-    released::all()?.iter().try_for_each(|released| check_data(released).with_context(|| released.version.clone()))
+    released::all_with_data()
+        .iter()
+        .try_for_each(|released| check_data(released).with_context(|| released.version.clone()))
 }
 
 #[test]
 fn released_parquet_blocks_open_and_a_released_backup_restores() -> Result<()> {
-    let versions = released::all()?;
+    let versions = released::all_with_data();
     let mut checked = 0;
     for released in &versions {
         let folder = tempfile::tempdir()?;
@@ -186,7 +188,7 @@ fn released_parquet_blocks_open_and_a_released_backup_restores() -> Result<()> {
 /// rewrite, so that only the stored deletion keeps the series out of the answers.
 #[test]
 fn series_that_a_released_version_deleted_stay_deleted() -> Result<()> {
-    let versions = released::all()?;
+    let versions = released::all_with_data();
     let mut deletions = 0;
     for released in &versions {
         let folder = tempfile::tempdir()?;
@@ -221,13 +223,14 @@ fn features_of(program: &Path) -> Result<BTreeSet<String>> {
 
 #[test]
 fn a_released_version_takes_its_directory_back() -> Result<()> {
-    released::newest()?.map_or(Ok(()), |released| check_way_back(&released))
+    // The downgrade window keeps the compact formats from version 0.4.
+    released::newest().into_iter().chain(released::version("0.4")).try_for_each(|released| check_way_back(&released))
 }
 
 /// Versions before tenants keep the snapshots of the head in `snapshots/`, which now belongs to the admin API.
 #[test]
 fn an_older_version_takes_its_directory_back_and_the_user_may_empty_the_folder_of_snapshots() -> Result<()> {
-    released::newest_without("--tenants.file")?.map_or(Ok(()), |released| check_way_back(&released))
+    released::version("0.2").map_or(Ok(()), |released| check_way_back(&released))
 }
 
 fn check_way_back(released: &Released) -> Result<()> {
@@ -271,7 +274,7 @@ fn check_way_back(released: &Released) -> Result<()> {
 #[test]
 fn after_the_downgrade_window_a_released_version_refuses_the_directory_and_harms_nothing() -> Result<()> {
     const NO_WAY_BACK: &str = "earlier versions cannot open this directory any more";
-    let Some(released) = released::newest()? else { return Ok(()) };
+    let Some(released) = released::version("0.4") else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let now = now_ms();
     let current = Setup::narthex(folder.path())?;
@@ -298,7 +301,7 @@ fn after_the_downgrade_window_a_released_version_refuses_the_directory_and_harms
 
 #[test]
 fn a_new_directory_has_no_downgrade_window() -> Result<()> {
-    let Some(released) = released::newest()? else { return Ok(()) };
+    let Some(released) = released::version("0.4") else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let current = Setup::narthex(folder.path())?;
     current.start()?.stop()?;
@@ -309,7 +312,7 @@ fn a_new_directory_has_no_downgrade_window() -> Result<()> {
 
 #[test]
 fn a_released_node_joins_only_if_it_can_read_messages_of_the_others() -> Result<()> {
-    for released in released::all()? {
+    for released in released::all() {
         let folder = tempfile::tempdir()?;
         let program = released.unpack_program(folder.path())?;
         let known = features_of(&program)?;
@@ -411,7 +414,7 @@ fn check_accepted(arguments: &[&str]) -> Result<()> {
 fn every_flag_of_a_released_version_is_accepted() -> Result<()> {
     ensure!(check_accepted(&["all", "--no-such-flag"]).is_err() && check_accepted(&["all", "--wal.sync=x"]).is_err());
     let mut seen = BTreeSet::new();
-    for released in released::all()? {
+    for released in released::all() {
         let roles = read_help(&released.help()?).with_context(|| released.version.clone())?;
         ensure!(
             roles.iter().map(|role| role.flags.len()).sum::<usize>() > 50,

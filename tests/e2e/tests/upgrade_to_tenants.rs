@@ -78,12 +78,12 @@ fn check_default_tenant(released: &Released) -> Result<()> {
 
 #[test]
 fn the_data_of_a_released_version_is_the_default_tenant() -> Result<()> {
-    released::all()?.iter().try_for_each(|one| check_default_tenant(one).with_context(|| one.version.clone()))
+    released::all_with_data().iter().try_for_each(|one| check_default_tenant(one).with_context(|| one.version.clone()))
 }
 
 #[test]
 fn each_tenant_of_a_released_version_gets_the_same_answers() -> Result<()> {
-    let versions = released::all()?;
+    let versions = released::all_with_data();
     let mut checked = 0;
     for released in &versions {
         let folder = tempfile::tempdir()?;
@@ -105,7 +105,7 @@ fn each_tenant_of_a_released_version_gets_the_same_answers() -> Result<()> {
 
 #[test]
 fn while_tenants_are_off_the_header_is_ignored_and_a_released_version_takes_the_directory_back() -> Result<()> {
-    let Some(released) = released::newest_without("--tenants.file")? else { return Ok(()) };
+    let Some(released) = released::version("0.2") else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let setup = Setup::narthex(folder.path())?.with_flag("--web.enable-rules-api");
     let address = setup.address();
@@ -126,7 +126,7 @@ fn while_tenants_are_off_the_header_is_ignored_and_a_released_version_takes_the_
 
 #[test]
 fn a_cluster_enables_tenants_when_its_last_released_node_is_upgraded() -> Result<()> {
-    let Some(released) = released::newest_without("--tenants.file")? else { return Ok(()) };
+    let Some(released) = released::version("0.2") else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let mut cluster = Cluster::of_factor(folder.path(), 1)?;
     cluster.add("store", "z1")?;

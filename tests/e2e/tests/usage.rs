@@ -308,7 +308,7 @@ fn the_last_use_outlives_a_restart_of_every_node_and_stays_with_its_tenant() -> 
 #[test]
 fn nothing_is_unused_while_a_node_of_an_earlier_version_runs() -> Result<()> {
     // That flag came with usage.
-    let Some(released) = released::newest_without("--compactor.format")? else { return Ok(()) };
+    let Some(released) = released::version("0.3") else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let program = released.unpack_program(folder.path())?;
     let mut cluster = Cluster::of_factor(folder.path(), 1)?;

@@ -13,6 +13,15 @@ pub fn path(name: &str) -> Option<PathBuf> {
     folder.map(|folder| PathBuf::from(folder).join(name))
 }
 
+/// The folder of Prometheus' scripts `*.test`: in the checkout that `NARTHEX_PROMETHEUS_SOURCE` names, or else among the
+/// recorded answers.
+pub fn promql_scripts() -> Option<PathBuf> {
+    let Some(checkout) = crate::variable("NARTHEX_PROMETHEUS_SOURCE") else { return path("promqltest") };
+    let folder = PathBuf::from(checkout).join("promql/promqltest/testdata");
+    assert!(folder.is_dir(), "NARTHEX_PROMETHEUS_SOURCE is no checkout of Prometheus: {} is missing", folder.display());
+    Some(folder)
+}
+
 /// The cases of a file that has one JSON value per line.
 pub fn cases(name: &str) -> Option<Vec<Value>> {
     let path = path(name)?;

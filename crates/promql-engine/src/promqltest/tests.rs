@@ -11,7 +11,7 @@ use super::*;
 
 /// Runs an upstream script with `total` evaluations, which make `queries` queries including repetitions.
 fn check_file(name: &str, total: usize, queries: usize) {
-    let Some(folder) = conformance::path("promqltest") else { return };
+    let Some(folder) = conformance::promql_scripts() else { return };
     let text = std::fs::read_to_string(folder.join(name)).unwrap();
     let report = run(&text).unwrap();
     for failure in report.failures.iter().take(20) {
@@ -58,11 +58,13 @@ files! {
 
 #[test]
 fn all_upstream_scripts_are_tested() {
-    let Some(folder) = conformance::path("promqltest") else { return };
-    let names = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
-    let mut names: Vec<String> = names.collect();
-    names.sort();
-    assert_eq!(names, FILES);
+    let Some(folder) = conformance::promql_scripts() else { return };
+    let names = std::fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    // A checkout of Prometheus has more scripts than the recorded answers.
+    for name in names.filter(|name| !FILES.contains(&name.as_str())) {
+        let text = std::fs::read_to_string(folder.join(&name)).unwrap();
+        assert_eq!(failures(&text), [""; 0], "{name}");
+    }
 }
 
 fn failures(text: &str) -> Vec<String> {

@@ -134,7 +134,7 @@ fn eval_expr(line: &str) -> Option<&str> {
 
 #[test]
 fn expressions_of_test_scripts_parse() {
-    let Some(folder) = conformance::path("promqltest") else { return };
+    let Some(folder) = conformance::promql_scripts() else { return };
     let mut report = Report::default();
     let mut files: Vec<_> = std::fs::read_dir(folder).unwrap().map(|e| e.unwrap().path()).collect();
     files.sort();

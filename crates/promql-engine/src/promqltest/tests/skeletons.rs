@@ -226,7 +226,7 @@ fn lengthened(store: &Store, random: &mut Random) -> Blocks {
 
 #[test]
 fn scripts_have_the_same_results_over_skeletons() {
-    let Some(folder) = conformance::path("promqltest") else { return };
+    let Some(folder) = conformance::promql_scripts() else { return };
     let mut random = Random::new(1);
     let mut with_skeletons = 0;
     for name in FILES {

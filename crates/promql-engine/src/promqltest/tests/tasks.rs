@@ -150,7 +150,7 @@ fn shown(outcome: &Result<QueryResult, QueryError>, text: &str) -> (String, Stri
 
 #[test]
 fn scripts_have_the_same_results_in_tasks_and_slices() {
-    let Some(folder) = conformance::path("promqltest") else { return };
+    let Some(folder) = conformance::promql_scripts() else { return };
     let mut random = Random::new(1);
     let mut covered = Covered::default();
     let of_scripts = Options { delayed_name_removal: true, start_timestamps: true, ..Options::default() };
