@@ -1,7 +1,6 @@
 //! A scraper is stopped, killed or paused. Its targets are scraped by others with a short gap at most, and no scrape is stored twice.
 //!
-//! The tests check the stored timestamps. On a busy machine, scrapes can be missing, so a round with too long a gap is repeated.
-//! [`SchedulingDelays`] shows how busy the machine was.
+//! The tests check the stored timestamps. Each round must pass, unless [`SchedulingDelays`] has measured a delay that explains its gap.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -24,8 +23,12 @@ const LEASE_MS: i64 = 10_000;
 const TARGETS: usize = 24;
 const SCRAPERS: [&str; 3] = ["scraper-1", "scraper-2", "scraper-3"];
 const QUERIERS: [&str; 2] = ["querier-1", "querier-2"];
-/// How often a round is repeated if scrapes are missing.
-const ROUNDS: usize = 6;
+/// Handovers in a row, each of which is checked.
+const ROUNDS: usize = 2;
+/// The leader looks for expired leases this often.
+const LEADER_TICK_MS: i64 = 500;
+/// A machine that stands still for this long can miss a scrape.
+const STALL_MS: i64 = INTERVAL_MS / 2;
 
 /// Timestamps of scrapes by target.
 type Ticks = BTreeMap<String, Vec<i64>>;
@@ -62,13 +65,15 @@ fn start_target() -> Result<String> {
 /// Measures how long threads wait for a CPU.
 struct SchedulingDelays {
     total_ms: Arc<AtomicI64>,
+    longest_ms: Arc<AtomicI64>,
     ended: Arc<AtomicBool>,
 }
 
 impl SchedulingDelays {
     fn measure() -> SchedulingDelays {
-        let delays = SchedulingDelays { total_ms: Arc::default(), ended: Arc::default() };
+        let delays = SchedulingDelays { total_ms: Arc::default(), longest_ms: Arc::default(), ended: Arc::default() };
         let total_ms = delays.total_ms.clone();
+        let longest_ms = delays.longest_ms.clone();
         let ended = delays.ended.clone();
         std::thread::spawn(move || {
             let pause = Duration::from_millis(20);
@@ -78,7 +83,8 @@ impl SchedulingDelays {
                 let late = began.elapsed().saturating_sub(pause).as_millis();
                 // The timer itself is a few milliseconds late.
                 if late > 5 {
-                    total_ms.fetch_add(i64::try_from(late).unwrap_or(i64::MAX), Ordering::SeqCst);
+                    total_ms.fetch_add(late as i64, Ordering::SeqCst);
+                    longest_ms.fetch_max(late as i64, Ordering::SeqCst);
                 }
             }
         });
@@ -87,6 +93,11 @@ impl SchedulingDelays {
 
     fn total_ms(&self) -> i64 {
         self.total_ms.load(Ordering::SeqCst)
+    }
+
+    /// The longest delay since the last call.
+    fn take_longest_ms(&self) -> i64 {
+        self.longest_ms.swap(0, Ordering::SeqCst)
     }
 }
 
@@ -209,9 +220,10 @@ fn longest_gap_ms(ticks: &Ticks, targets: &[String]) -> i64 {
 fn stopping_a_scraper_causes_no_gap() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let mut cluster = ScrapingCluster::start(folder.path())?;
-    let mut rounds = Vec::new();
-    while rounds.len() < ROUNDS {
+    let mut passed = 0;
+    for _ in 0..3 * ROUNDS {
         let (stopped, targets) = cluster.busiest()?;
+        cluster.delays.take_longest_ms();
         let began_ms = now_ms();
         cluster.until_scraped(began_ms, 3)?;
         cluster.nodes.stop(&stopped)?;
@@ -231,28 +243,34 @@ fn stopping_a_scraper_causes_no_gap() -> Result<()> {
             api::query_range(&mut client, "rate(x[16s])", &range)
         })?;
         let whole = rates.answer.series().iter().filter(|one| one.samples.len() == steps).count();
-        if gap_ms == INTERVAL_MS && whole == TARGETS {
+        let stall_ms = cluster.delays.take_longest_ms();
+        let is_whole = gap_ms == INTERVAL_MS && whole == TARGETS;
+        ensure!(
+            is_whole || stall_ms >= STALL_MS,
+            "{stopped}: gap {gap_ms} ms, {whole} whole rates, stall {stall_ms} ms"
+        );
+        passed += usize::from(is_whole);
+        if passed == ROUNDS {
             return Ok(());
         }
-        rounds.push(format!("{stopped}: {} targets, gap {gap_ms} ms, {whole} whole rates", targets.len()));
         cluster.nodes.start(&stopped)?;
     }
-    // A busy machine does not explain a gap in every round.
-    bail!("{rounds:?}; threads waited for {} ms", cluster.delays.total_ms())
+    bail!("the machine stood still in all but {passed} rounds")
 }
 
 #[test]
 fn targets_of_a_killed_scraper_are_scraped_again_within_the_lease_and_an_interval() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let mut cluster = ScrapingCluster::start(folder.path())?;
-    let mut rounds = Vec::new();
-    while rounds.len() < ROUNDS {
+    for _ in 0..ROUNDS {
         let (killed, targets) = cluster.busiest()?;
         let began_ms = now_ms();
         cluster.until_scraped(began_ms, 2)?;
         cluster.nodes.kill(&killed)?;
         let killed_ms = now_ms();
+        let waited_before_ms = cluster.delays.total_ms();
         cluster.until_held_without(&killed)?;
+        let waited_ms = cluster.delays.total_ms() - waited_before_ms;
         cluster.until_scraped(now_ms(), 2)?;
 
         let ticks = cluster.ticks(began_ms)?;
@@ -260,14 +278,11 @@ fn targets_of_a_killed_scraper_are_scraped_again_within_the_lease_and_an_interva
         let again =
             |target: &String| ticks[target].iter().find(|at| **at > killed_ms).map_or(i64::MAX, |at| at - killed_ms);
         let away_ms = targets.iter().map(again).max().context("targets")?;
-        if away_ms <= LEASE_MS + INTERVAL_MS {
-            return Ok(());
-        }
-        rounds.push(format!("{killed}: {} targets, not scraped for {away_ms} ms", targets.len()));
+        let allowed_ms = LEASE_MS + LEADER_TICK_MS + INTERVAL_MS + waited_ms;
+        ensure!(away_ms <= allowed_ms, "{killed}: not scraped for {away_ms} ms; threads waited for {waited_ms} ms");
         cluster.nodes.start(&killed)?;
     }
-    // A busy machine does not explain a gap in every round.
-    bail!("{rounds:?}; threads waited for {} ms", cluster.delays.total_ms())
+    Ok(())
 }
 
 #[test]

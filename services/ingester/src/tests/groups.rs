@@ -411,24 +411,31 @@ async fn seals_wait_for_the_window_and_labels_are_returned() {
     assert_eq!(values.values, ["1", "2"]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_replica_gets_a_missed_write_about_a_second_later() {
+/// The clock moves only between steps that are given time to finish, so a busy machine delays nothing by it.
+#[tokio::test(start_paused = true)]
+async fn a_replica_gets_each_missed_write_about_a_second_later() {
+    const STEP: Duration = Duration::from_millis(100);
     let mut group = TestGroup::new();
-    (0..3).for_each(|n| group.pull_within(n, PullLimits::default()));
-    let mut durations = Vec::new();
-    // On a busy machine a pull may be late, but not each time.
-    for round in 0..20 {
+    // Tokio does not advance its clock while a blocking task runs.
+    let (_hold_clock, held) = std::sync::mpsc::channel::<()>();
+    drop(tokio::task::spawn_blocking(move || held.recv()));
+    for round in 0..5 {
         assert!(group.write(&[0, 1], &[(1, NOW + round, 1.0)]).await);
-        let began = std::time::Instant::now();
-        while group.read(2).await.len() as i64 <= round {
-            tokio::time::sleep(Duration::from_millis(5)).await;
+        if round == 0 {
+            group.pull_within(2, PullLimits::default());
         }
-        durations.push(began.elapsed());
-        if began.elapsed() < Duration::from_millis(1500) {
-            return;
+        let began = tokio::time::Instant::now();
+        while group.read(2).await.len() as i64 <= round {
+            assert!(began.elapsed() < Duration::from_millis(1500), "round {round}");
+            tokio::time::advance(STEP).await;
+            for _ in 0..10 {
+                for n in 0..3 {
+                    group.node(n).settled().await.unwrap();
+                }
+                tokio::task::spawn_blocking(|| std::thread::sleep(Duration::from_millis(1))).await.unwrap();
+            }
         }
     }
-    panic!("{durations:?}");
 }
 
 #[tokio::test(start_paused = true)]
