@@ -11,7 +11,7 @@ chmod 755 "$root"
 mkdir -p "$root"/{bin,tmp,usr/local/bin}
 cp "$(command -v busybox)" "$root/bin/"
 busybox --list | grep -vx busybox | while read -r name; do ln -s busybox "$root/bin/$name"; done
-strip -o "$root/usr/local/bin/narthex" "$2"
+strip --strip-debug -o "$root/usr/local/bin/narthex" "$2"
 { ldd "$2" 2>/dev/null | grep -o '/[^ ]*' || true; } | while read -r library; do
   mkdir -p "$root$(dirname "$library")"
   cp -L "$library" "$root$library"

@@ -1,6 +1,7 @@
 //! Compares Narthex with Prometheus and VictoriaMetrics. A generator sends or serves samples of simulated targets, and the
 //! driver starts the systems and reads their CPU and memory from `/proc`. Narthex is measured as a binary with
 //! Prometheus' HTTP interface, like the other systems. Its crates only write the blocks of long histories.
+#![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 
 pub mod aims;
 pub mod answer;

@@ -7,6 +7,7 @@
 //!
 //! The [`random`] run (`chaos-random`) switches every feature of a cluster on, draws its faults from a seed, and checks
 //! every promise.
+#![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 
 pub mod block_pass;
 pub mod classes;

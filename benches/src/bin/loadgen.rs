@@ -1,6 +1,6 @@
 //! The generator: sends samples by remote write, serves scrape bodies, and checks stored samples. It is a separate process, so
 //! that its CPU is not counted. It prints one line of JSON.
-
+#![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 #![expect(clippy::print_stdout, reason = "the answer of a command")]
 
 use std::io::Read;

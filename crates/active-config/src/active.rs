@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use health::Severity;
 use model::{DurationMs, TimestampMs};
 use parking_lot::Mutex;
-use process::{Process, clock};
+use process::{Process, clock, task};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tracing::{debug, error, info, warn};
@@ -147,7 +147,7 @@ impl ActiveConfig {
         self.apply(&own, self.config()).await?;
         let active = self.clone();
         let hang_ups = self.hang_ups.lock().take().expect("a configuration starts once");
-        drop(tokio::spawn(async move {
+        drop(task::spawn_loop("reloads", &stopped.clone(), async move {
             let follow = async {
                 tokio::join!(
                     active.reload_on_sighup(hang_ups),
@@ -181,7 +181,7 @@ impl ActiveConfig {
 
     /// Reloads in a task of its own, so that the reload finishes if the client that asked for it disconnects.
     pub fn spawn_reload(self: Arc<Self>) -> BoxFuture<'static, Result<(), ReloadError>> {
-        let task = tokio::spawn(async move { self.reload().await });
+        let task = task::spawn_short(async move { self.reload().await });
         task.map(|joined| joined.unwrap_or(Err(ReloadError::Panicked))).boxed()
     }
 

@@ -14,7 +14,6 @@ use tokio::sync::watch;
 use crate::Error;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
-const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The rulers of a cluster.
 pub struct ControlPlane {
@@ -49,7 +48,7 @@ impl ControlPlane {
             if started.elapsed() >= timeout {
                 return Err(Error::Unreachable(causes));
             }
-            tokio::time::sleep(RETRY_INTERVAL).await;
+            tokio::time::sleep(membership::RETRY_INTERVAL).await;
         }
     }
 
@@ -115,7 +114,7 @@ impl ControlPlane {
             let last = last.map_or_else(|| "no ruler answered".to_owned(), |status| status.message().to_owned());
             return Err(Error::Timeout { timeout: self.timeout, last });
         }
-        tokio::time::sleep(RETRY_INTERVAL).await;
+        tokio::time::sleep(membership::RETRY_INTERVAL).await;
         Ok(())
     }
 }

@@ -3,7 +3,7 @@
 use cluster::{Feature, Group, GroupId, NodeId};
 use proto::v1::{DrainReply, DrainRequest};
 
-use crate::ingesters::{PROGRESS_INTERVAL, Snapshot, copy_progress, reported_status, runs, samples};
+use crate::ingesters::{PROGRESS_INTERVAL, Snapshot, copy_progress, reported_status, samples};
 use crate::{CallError, ControlPlane, Error, Safety, print};
 
 const WITHOUT_LEARNERS: &str = "the feature `learners` is not enabled yet: writes need all other members until the new \
@@ -105,7 +105,7 @@ fn missing_copies(snapshot: &Snapshot, id: GroupId) -> Option<String> {
     for member in &group.newest().members {
         let replica = &member.replica;
         let Some(node) = map.node(&replica.node) else { continue };
-        let runs = runs(map, replica);
+        let runs = cluster::is_up(map, replica);
         let line = format!("{}: {}", replica.node, samples(map, group, replica, node, replication));
         match reported_status(replication, replica).filter(|_| runs) {
             Some(status) if member.filled && status.copies_from.is_empty() => complete += 1,

@@ -187,11 +187,6 @@ pub(crate) fn copy_progress(snapshot: &Snapshot, group: &Group) -> String {
     if lines.is_empty() { "waiting for a spare".to_owned() } else { lines.join("\n") }
 }
 
-/// Whether the node is up with the data directory of the member.
-pub(crate) fn runs(map: &ClusterMap, member: &Replica) -> bool {
-    map.node(&member.node).is_some_and(|node| node.state == NodeState::Up && node.incarnation == member.incarnation)
-}
-
 /// What a member holds, in words.
 pub(crate) fn samples(
     map: &ClusterMap,

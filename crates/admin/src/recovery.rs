@@ -5,7 +5,7 @@ use cluster::{Group, GroupId, Member, NodeId};
 use model::{TimeRange, TimestampMs};
 use proto::v1::{RecoverGroupRequest, RestoreMapRequest};
 
-use crate::ingesters::{PROGRESS_INTERVAL, Snapshot, copy_progress, runs};
+use crate::ingesters::{PROGRESS_INTERVAL, Snapshot, copy_progress};
 use crate::{ControlPlane, Error, Safety, print};
 
 impl ControlPlane {
@@ -80,7 +80,7 @@ impl ControlPlane {
 fn progress(snapshot: &Snapshot, id: GroupId) -> Option<String> {
     let Snapshot { map, .. } = snapshot;
     let group = map.group(id)?;
-    let acknowledges = |member: &&Member| member.filled && runs(map, &member.replica);
+    let acknowledges = |member: &&Member| member.filled && cluster::is_up(map, &member.replica);
     let takes_writes = group.newest().members.iter().filter(acknowledges).count() >= replication::acks_needed(group);
     (!takes_writes).then(|| copy_progress(snapshot, group))
 }

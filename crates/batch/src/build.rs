@@ -1,9 +1,9 @@
 //! Encodes batches.
 
+use model::varint::{put_uvarint, put_varint, uvarint_len};
 use model::{Labels, Metadata, MetricType, PartitionId, SampleValue, SeriesId, TenantId};
 
 use crate::floats::put_timestamp_repeats;
-use crate::varint::{put_uvarint, put_varint};
 use crate::{BatchHeader, HEADER_BYTES_MAX, histogram, kind, put_header};
 
 /// Collects a batch of one tenant. It can be reused, and then usually allocates nothing.
@@ -115,11 +115,6 @@ pub(crate) fn put_floats(out: &mut Vec<u8>, run_count: usize, beyond: usize, par
     put_uvarint(out, run_count as u64);
     put_uvarint(out, beyond as u64);
     parts.iter().for_each(|part| out.extend_from_slice(part));
-}
-
-pub(crate) fn uvarint_len(n: usize) -> usize {
-    let bits = (usize::BITS - n.leading_zeros()).max(1);
-    bits.div_ceil(7) as usize
 }
 
 impl SectionBuilder {

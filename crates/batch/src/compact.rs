@@ -20,11 +20,11 @@ mod values;
 use std::ops::Range;
 
 use bytes::Bytes;
+use model::varint::{put_uvarint, put_varint, take_uvarint, take_varint};
 use model::{PartitionId, SeriesId, TenantId};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::parse::Cursor;
-use crate::varint::{put_uvarint, put_varint, take_uvarint, take_varint};
 use crate::{BATCH_BYTES_MAX, Batch, Column, ParseError};
 use streams::{StreamReader, StreamWriter};
 

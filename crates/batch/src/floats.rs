@@ -1,9 +1,9 @@
 //! The column of float samples.
 
 use model::SeriesId;
+use model::varint::{put_uvarint, put_varint, take_uvarint, take_varint};
 
 use crate::parse::Cursor;
-use crate::varint::{put_uvarint, put_varint, take_uvarint, take_varint};
 
 /// The float samples of a section: runs of samples, each of one series.
 #[derive(Clone, Copy, Debug)]

@@ -1,12 +1,12 @@
 //! The columns of native histograms.
 
+use model::varint::{put_uvarint, put_varint, take_uvarint, take_varint};
 use model::{
     CUSTOM_BUCKETS_SCHEMA, CounterResetHint, FloatHistogram, Histogram, SCHEMA_MAX, SampleValue, SeriesId, Span,
     check_layout,
 };
 
 use crate::parse::Cursor;
-use crate::varint::{put_uvarint, put_varint, take_uvarint, take_varint};
 
 /// Maximum length of an encoded histogram, as estimated by [`histogram_bytes_max`].
 pub const HISTOGRAM_BYTES_MAX: usize = 256 << 10;

@@ -1,10 +1,10 @@
 //! Joins several batches into one.
 
 use model::PartitionId;
+use model::varint::{put_uvarint, put_varint, take_uvarint, take_varint};
 
 use crate::build::put_floats;
 use crate::floats::{FloatColumn, Timestamps, put_timestamp_repeats};
-use crate::varint::{put_uvarint, put_varint, take_uvarint, take_varint};
 use crate::{Batch, BatchHeader, Section, kind, put_header};
 
 impl Batch {

@@ -37,7 +37,6 @@ mod histogram;
 mod join;
 mod parse;
 mod section;
-mod varint;
 
 pub use build::BatchBuilder;
 pub use compact::{CompactBatch, DefinedSeries, SeriesIndex, ShortIdBytes};
@@ -95,5 +94,5 @@ pub(crate) fn put_header(header: BatchHeader, tenant: &TenantId, base: i64, sect
     out.extend_from_slice(&base.to_le_bytes());
     out.push(u8::try_from(tenant.len()).expect("TenantId::BYTES_MAX is less than 256"));
     out.extend_from_slice(tenant.as_bytes());
-    varint::put_uvarint(out, section_count as u64);
+    model::varint::put_uvarint(out, section_count as u64);
 }

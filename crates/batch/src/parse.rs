@@ -3,12 +3,12 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use model::varint::take_uvarint;
 use model::{PackedLabels, PartitionId, SeriesId, TenantId};
 
 use crate::floats::FloatColumn;
 use crate::histogram::HistogramIter;
 use crate::section::{Sections, histograms};
-use crate::varint::take_uvarint;
 use crate::{BATCH_BYTES_MAX, BatchHeader, VERSION, kind};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

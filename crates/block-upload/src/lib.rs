@@ -5,6 +5,7 @@
 //!
 //! `admission` judges `meta.json`, `uploads` keeps what is under way, `storing` checks and stores, `names` maps names,
 //! and `routes` is the HTTP.
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
 mod admission;
 mod error;

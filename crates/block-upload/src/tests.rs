@@ -206,7 +206,7 @@ fn a_block_that_is_uploaded_again_after_it_has_left_the_bucket_gets_a_new_name()
     let meta = rig.block(1, 3, NOW - HOUR);
     rig.upload("a", &meta).unwrap();
     let first = rig.stored()[0].clone();
-    rig.runtime.block_on(rig.uploads.options.blocks.delete(first.ulid)).unwrap();
+    rig.runtime.block_on(rig.uploads.options.blocks.delete(bucket::Reason::Unlisted.permit(first.ulid))).unwrap();
     assert_eq!([(); 2].map(|()| rig.upload("a", &meta).unwrap()), [Uploaded::Stored, Uploaded::Held]);
     let [second] = &rig.stored()[..] else { panic!("not one block") };
     assert_ne!(second.ulid, first.ulid);

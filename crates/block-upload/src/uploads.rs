@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use block::{BlockMeta, Format};
 use bucket::Blocks;
-use model::{DurationMs, TenantId, TimestampMs};
+use model::{Clock, DurationMs, TenantId, TimestampMs};
 use parking_lot::Mutex;
+use process::task;
 use prometheus_import::RetentionOfTenant;
 use server::BodyReader;
 use storage::chain;
@@ -58,7 +59,7 @@ pub struct Options {
     pub bytes_max: u64,
     /// For checking a block.
     pub memory_bytes_max: u64,
-    pub clock: Arc<dyn Fn() -> TimestampMs + Send + Sync>,
+    pub clock: Clock,
     pub stopped: watch::Receiver<bool>,
 }
 
@@ -143,7 +144,7 @@ impl Uploads {
         });
         process.metrics.register(|registry| uploads.metrics.register(registry));
         let swept = Arc::downgrade(&uploads);
-        tokio::spawn(async move {
+        task::spawn("abandoned uploads", async move {
             loop {
                 tokio::time::sleep(SWEEP_INTERVAL).await;
                 let Some(uploads) = swept.upgrade() else { return };
@@ -310,7 +311,7 @@ impl Uploads {
         entry.phase = Phase::Validating(upload.clone());
         let this = self.clone();
         let tenant = tenant.clone();
-        tokio::spawn(async move {
+        task::spawn_short(async move {
             let stored = this.store(&tenant, &upload).await;
             match &stored {
                 Ok(()) => drop(this.metrics.stored.inc()),

@@ -1,6 +1,7 @@
 //! Numbers, strings and checksums in the encoding of Prometheus' TSDB.
 
-pub(crate) use chunkenc::cursor::{Cursor, put_text, put_uvarint, put_varint};
+pub(crate) use chunkenc::cursor::{Cursor, put_text};
+pub(crate) use model::varint::{put_uvarint, put_varint};
 
 /// Appends the checksum of `out[from..]`.
 pub(crate) fn put_crc(out: &mut Vec<u8>, from: usize) {

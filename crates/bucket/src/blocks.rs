@@ -10,7 +10,7 @@ use block::{Block, BlockMeta, ReadCache, ReadError};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
-use model::{DurationMs, TenantId, TimeRange, TimestampMs};
+use model::{Clock, DurationMs, TenantId, TimeRange, TimestampMs};
 use parking_lot::{Mutex, RwLock};
 use storage::{
     ImportedBlock, ImportedBlocks, LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest,
@@ -23,6 +23,7 @@ use ulid::Ulid;
 
 use crate::foreign::FOLDERS_MAX;
 use crate::known::{BlockList, MetaRead, Retry, Unreadable, foreign_labels, not_open_warning, unreadable_warning};
+use crate::permit::Permit;
 use crate::remote::{is_absent, may_pass};
 use crate::stream::merged;
 use crate::{
@@ -47,7 +48,6 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Samples up to this age are taken to be in the head.
 const RECENT: DurationMs = DurationMs::hours(1);
 
-type Clock = Arc<dyn Fn() -> TimestampMs + Send + Sync>;
 type Item = Result<SeriesBatch, SelectError>;
 
 /// All blocks of a bucket. Clones share their state.
@@ -278,10 +278,10 @@ impl Blocks {
     }
 
     /// Deletes a block from the bucket. New queries stop using it first.
-    pub async fn delete(&self, ulid: Ulid) -> Result<(), Error> {
-        self.0.known.write().remove(ulid);
-        self.0.open.lock().remove(&ulid);
-        self.0.bucket.delete(ulid).await
+    pub async fn delete(&self, permit: Permit) -> Result<(), Error> {
+        self.0.known.write().remove(permit.block);
+        self.0.open.lock().remove(&permit.block);
+        self.0.bucket.delete(permit).await
     }
 
     /// Warnings about samples of the tenant and range that may be missing, because blocks cannot be read at the moment.

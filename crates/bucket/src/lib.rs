@@ -23,6 +23,7 @@
 //!
 //! The object store is a local directory, S3, Google Cloud Storage or Azure Blob Storage. Only this crate knows object
 //! keys. It does not decide what is cut, closed or deleted, and reads no clock but the one that names blocks.
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
 mod azure;
 mod backup;
@@ -54,6 +55,7 @@ mod node_retention;
 mod open;
 mod other_deletions;
 mod partitions;
+mod permit;
 mod prefix;
 mod probe;
 mod reachability;
@@ -91,6 +93,7 @@ pub use node_retention::NodeRetention;
 pub use open::OpenError;
 pub use other_deletions::{DeletionsByCluster, OtherDeletions};
 pub use partitions::{Partitions, partitions, without_partitions};
+pub use permit::{Permit, Reason};
 pub use probe::Defect;
 pub use read_only::ReadOnlyBucket;
 pub use remote::may_pass;
@@ -101,7 +104,7 @@ pub use series_retention::{
 pub use sizes::{note_prometheus_bytes, prometheus_bytes};
 pub use sql_view::{SqlView, SqlViewError};
 pub use state::{ClusterState, StateVersions, StoredDeletion, StoredRuleGroup};
-pub use store::{Bucket, Error, Tenancy, Writers};
+pub use store::{Bucket, Error, RETRY_INTERVAL, Tenancy, Writers};
 pub use stream::{OnFailure, Readers, merged, stream_block};
 pub use superseded::{sources, substitutes, superseded};
 pub use survey::{BlockObjects, ListedBlock};

@@ -20,6 +20,7 @@ use crate::client::{ClientError, Stores};
 use crate::create;
 use crate::http::is_condition_refused;
 use crate::marks::DELETION_MARK;
+use crate::permit::{Permit, Reason};
 use crate::remote::{RemoteReads, is_absent};
 use crate::{CreateOutcome, Manifest, PageCache, s3};
 
@@ -29,6 +30,9 @@ const PART_BYTES: usize = 8 << 20;
 /// Attempts to create an object while another operation on its key is in progress, and the first wait between them.
 const CREATE_ATTEMPTS_MAX: u32 = 4;
 const CREATE_BACKOFF: Duration = Duration::from_millis(100);
+
+/// Pause before work in the background is repeated that has failed at a bucket. Its client has retried each request.
+pub const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -303,7 +307,7 @@ impl Bucket {
     pub async fn add_skeletons(&self, file: &Path, ulid: Ulid) -> Result<(), Error> {
         self.upload_file(file, &Key::from(format!("{ulid}/{}", BlockFile::Skeletons))).await?;
         // Another compactor may have deleted the block meanwhile, and would not come back for this file.
-        if self.has(ulid).await? { Ok(()) } else { self.delete(ulid).await }
+        if self.has(ulid).await? { Ok(()) } else { self.delete(Reason::Incomplete.permit(ulid)).await }
     }
 
     pub(crate) async fn upload_file(&self, file: &Path, key: &Key) -> Result<u64, Error> {
@@ -399,9 +403,11 @@ impl Bucket {
     /// Deletes a block, `meta.json` first, so that no reader opens an incomplete block, and the deletion mark last, so
     /// that an interrupted deletion can be finished.
     #[inline(never)]
-    pub fn delete(&self, ulid: Ulid) -> BoxFuture<'_, Result<(), Error>> {
+    pub fn delete(&self, permit: Permit) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             self.ensure_binding().await?;
+            let Permit { block: ulid, reason } = permit;
+            tracing::debug!(block_ulid = %ulid, ?reason, "deleting block");
             let prefix = Key::from(ulid.to_string());
             let listed = self.store.list(Some(&prefix)).try_collect::<Vec<_>>().await.map_err(fail("list", &prefix))?;
             let mut keys: Vec<Key> = listed.into_iter().map(|o| o.location).collect();

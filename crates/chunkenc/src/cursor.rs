@@ -1,6 +1,8 @@
 //! Numbers and strings in the encoding of Prometheus' TSDB: big-endian integers, LEB128 varints, strings with their
 //! length. Parquet has the same varints.
 
+use model::varint::{put_uvarint, take_uvarint, take_varint};
+
 /// Reads from the front of a slice. Returns `None` if the slice ends too early or a varint is too large.
 #[derive(Clone, Copy)]
 pub struct Cursor<'a> {
@@ -36,33 +38,12 @@ impl<'a> Cursor<'a> {
 
     #[inline]
     pub fn uvarint(&mut self) -> Option<u64> {
-        // Most varints have one byte.
-        if let [byte @ ..0x80, rest @ ..] = self.rest {
-            self.rest = rest;
-            return Some(u64::from(*byte));
-        }
-        self.long_uvarint()
-    }
-
-    fn long_uvarint(&mut self) -> Option<u64> {
-        let mut n = 0;
-        for (i, byte) in self.rest.iter().enumerate().take(10) {
-            if i == 9 && *byte > 1 {
-                return None;
-            }
-            n |= u64::from(byte & 0x7f) << (7 * i);
-            if *byte < 0x80 {
-                self.rest = &self.rest[i + 1..];
-                return Some(n);
-            }
-        }
-        None
+        take_uvarint(&mut self.rest)
     }
 
     #[inline]
     pub fn varint(&mut self) -> Option<i64> {
-        let n = self.uvarint()?;
-        Some((n >> 1).cast_signed() ^ -(n & 1).cast_signed())
+        take_varint(&mut self.rest)
     }
 
     /// A string: its length as a varint, then its bytes.
@@ -73,19 +54,6 @@ impl<'a> Cursor<'a> {
     }
 }
 
-#[inline]
-pub fn put_uvarint(out: &mut Vec<u8>, mut n: u64) {
-    while n >= 0x80 {
-        out.push((n & 0x7f) as u8 | 0x80);
-        n >>= 7;
-    }
-    out.push(n as u8);
-}
-
-pub fn put_varint(out: &mut Vec<u8>, n: i64) {
-    put_uvarint(out, (n << 1 ^ n >> 63).cast_unsigned());
-}
-
 pub fn put_text(out: &mut Vec<u8>, text: &str) {
     put_uvarint(out, text.len() as u64);
     out.extend_from_slice(text.as_bytes());
@@ -93,6 +61,8 @@ pub fn put_text(out: &mut Vec<u8>, text: &str) {
 
 #[cfg(test)]
 mod tests {
+    use model::varint::put_varint;
+
     use super::*;
 
     #[test]

@@ -13,9 +13,10 @@ mod levels;
 use std::cell::RefCell;
 use std::ops::{Range, RangeInclusive};
 
+use model::varint::put_uvarint;
 use zstd::bulk::{Compressor, Decompressor};
 
-use crate::cursor::{Cursor, put_uvarint};
+use crate::cursor::Cursor;
 use crate::{DecodeError, Scale};
 
 pub use self::levels::put_level_run;

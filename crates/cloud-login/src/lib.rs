@@ -3,6 +3,7 @@
 //! The credential providers of `object_store` fetch, sign and renew the tokens of Azure and Google. This crate selects
 //! the provider and sends its requests. A source that is configured and fails is an error: the next one would silently
 //! give another identity.
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
 pub mod aws;
 mod azure;

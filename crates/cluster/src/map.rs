@@ -179,6 +179,11 @@ impl ClusterMap {
         self.nodes.get(id)
     }
 
+    /// Whatever its data directory is. See also [`crate::is_up`].
+    pub fn is_node_up(&self, id: &NodeId) -> bool {
+        self.node(id).is_some_and(|node| node.state == NodeState::Up)
+    }
+
     /// All groups there ever were. See also [`ClusterMap::groups_in_use`].
     pub fn groups(&self) -> &[Group] {
         &self.groups

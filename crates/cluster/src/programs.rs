@@ -70,7 +70,7 @@ impl Programs {
         now: Duration,
     ) -> Vec<PendingFeature> {
         self.reported.retain(|id, _| map.node(id).is_some() || voters.contains(id));
-        self.wanted.retain(|id, _| map.node(id).is_some_and(|node| node.state == NodeState::Up));
+        self.wanted.retain(|id, _| map.is_node_up(id));
         // A takeover needs most features, and the cluster takes no samples until it has ended.
         let is_taking_over = self.wanted.values().any(|wanted| wanted.contains(Feature::Takeover));
         let downgrade_window =

@@ -9,7 +9,7 @@ use cluster::{
 use health::Registry;
 use membership::wire::{self, Sender};
 use membership::{ProblemReports, encode_problems};
-use process::clock;
+use process::{clock, task};
 use proto::v1::control_plane_server::{ControlPlane, ControlPlaneServer};
 use proto::v1::{
     AdmitVoterReply, AdmitVoterRequest, DrainReply, DrainRequest, HeartbeatReply, HeartbeatRequest, JoinReply,
@@ -294,7 +294,7 @@ impl ControlPlane for Control {
         let joining = peer.clone();
         let lease = self.leader.times().lease;
         // A separate task, so that the change and its lock continue if the caller disconnects.
-        let admitted = tokio::spawn(async move {
+        let admitted = task::spawn_short(async move {
             let admitted = node.admit_voter(&joining, lease).await;
             drop(admitting);
             admitted

@@ -3,14 +3,13 @@
 //! A rule group and its alerts are deleted when the last ruler that has it is lost. An overloaded leader misses the
 //! heartbeats of all rulers, its own included, although they run.
 
-use cluster::{ClusterMap, Command, NodeId, NodeState, RuleGroups};
+use cluster::{ClusterMap, Command, NodeState, RuleGroups};
 
 /// Whether the command declares a ruler with rule groups lost, while no other one that is up has reported its own.
 pub(crate) fn loses_last_ruler(command: &Command, map: &ClusterMap, groups: &RuleGroups) -> bool {
     let Command::SetNodeState { node, state: NodeState::Lost, .. } = command else { return false };
-    let is_up = |ruler: &NodeId| map.node(ruler).is_some_and(|known| known.state == NodeState::Up);
     let has_groups = groups.report_of(node).is_some_and(|report| !report.groups.is_empty());
-    has_groups && !groups.reports().any(|(ruler, _)| is_up(ruler))
+    has_groups && !groups.reports().any(|(ruler, _)| map.is_node_up(ruler))
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use cluster::{
 use membership::wire::Sender;
 use model::DurationMs;
 use parking_lot::Mutex;
+use process::task;
 use proto::v1;
 use raft::{Node, Peer, ProposeError};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock, watch};
@@ -418,9 +419,9 @@ impl Leader {
     pub(crate) fn on_compactor_status(&self, node: &NodeId, status: v1::CompactorStatus) {
         let map = self.map();
         if let Some(state) = self.state.lock().as_mut() {
-            let is_up = |node: &NodeId| map.node(node).is_some_and(|known| known.state == NodeState::Up);
-            state.compactors.retain(|known, _| is_up(known));
-            if is_up(node) && (state.compactors.len() < COMPACTORS_MAX || state.compactors.contains_key(node)) {
+            state.compactors.retain(|known, _| map.is_node_up(known));
+            if map.is_node_up(node) && (state.compactors.len() < COMPACTORS_MAX || state.compactors.contains_key(node))
+            {
                 state.compactors.insert(node.clone(), status);
             }
         }
@@ -466,7 +467,7 @@ impl Leader {
         let text = command.to_string();
         let node = self.node.clone();
         // A separate task. No voter may be admitted until the outcome of the command is known, however long that takes.
-        let proposed = tokio::spawn(async move {
+        let proposed = task::spawn_short(async move {
             let proposed = node.propose(command).await;
             drop(no_admission);
             proposed

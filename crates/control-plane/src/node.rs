@@ -7,7 +7,7 @@ use std::time::Duration;
 use cluster::{Address, ClusterMap, LeaseTimes, NodeId};
 use membership::{Caller, MapSource};
 use model::DurationMs;
-use process::Process;
+use process::{Process, task};
 use proto::Dialer;
 use raft::{GrpcTransport, Node, OpenError, Options, RaftService};
 use tokio::sync::watch;
@@ -129,8 +129,9 @@ impl ControlPlaneNode {
         let founders_min = config.has_all_roles.then_some(usize::from(config.replication_factor));
         let admission =
             VoterAdmission { cluster: config.cluster, node: node.clone(), dialer, caller, listed, founders_min };
-        let admission = threads.spawn(admission.run(publish));
-        threads.spawn(async move {
+        let _threads = threads.enter();
+        let admission = task::spawn("voter admission", admission.run(publish));
+        task::spawn_loop("leader", &stopped.clone(), async move {
             tokio::select! {
                 // Cancel-safe because a map that is not restored yet is read again.
                 () = leader.run(stopped) => {}
@@ -174,7 +175,7 @@ impl ControlPlaneNode {
     pub async fn stop(&self) {
         self.admission.abort();
         self.stop.send_replace(true);
-        // The leader's task has the only receiver.
+        // The leader's task has the only receivers.
         self.stop.closed().await;
         self.status.node.shutdown().await;
     }

@@ -117,7 +117,7 @@ impl Reachability {
         let loses_scrapes = self.nodes.iter().any(|(id, report)| {
             report.roles.contains(Role::Scraper)
                 && report.lacking.is_some_and(|(groups, _)| groups > 0)
-                && map.node(id).is_some_and(|node| node.state == NodeState::Up)
+                && map.is_node_up(id)
         });
         v1::Standby { nodes, loses_scrapes }
     }

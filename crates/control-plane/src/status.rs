@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{ClusterMap, Feature, NodeId, NodeState, RuleGroups, RulerReport};
+use cluster::{ClusterMap, Feature, NodeId, RuleGroups, RulerReport};
 use raft::Node;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -117,7 +117,7 @@ impl VoterStatus {
 fn differing_files(map: &ClusterMap, groups: &RuleGroups) -> Option<String> {
     let mut rulers: BTreeMap<u64, (usize, Vec<&str>)> = BTreeMap::new();
     for (id, report) in groups.reports() {
-        if map.node(id).is_some_and(|node| node.state == NodeState::Up) {
+        if map.is_node_up(id) {
             rulers.entry(report.digest).or_insert((report.groups.len(), Vec::new())).1.push(id.as_str());
         }
     }

@@ -1,5 +1,5 @@
 //! Three rulers in one process over real sockets, with nodes that join them.
-
+#![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 #![expect(clippy::unwrap_used, reason = "all of it is a test")]
 
 use std::sync::Arc;

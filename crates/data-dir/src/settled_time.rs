@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use model::{DurationMs, TimestampMs};
+use model::{Clock, DurationMs, TimestampMs};
 use process::clock::{PendingJump, SettledClock};
 use process::stopped;
 use tokio::sync::watch;
@@ -43,7 +43,7 @@ impl SettledTime {
     }
 
     /// The clock as a function.
-    pub fn clock(&self) -> Arc<dyn Fn() -> TimestampMs + Send + Sync> {
+    pub fn clock(&self) -> Clock {
         let clock = self.clock.clone();
         Arc::new(move || clock.now())
     }

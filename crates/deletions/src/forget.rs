@@ -11,14 +11,12 @@ pub struct OtherCopies {
     pub is_uploading: bool,
     /// The data directory has files of a Prometheus that a start may import.
     pub may_import: bool,
-    /// Queries read other systems. Those keep their samples, so only the deletion hides them.
-    pub has_endpoints: bool,
 }
 
 impl OtherCopies {
     /// Of the deletions whose samples have left the bucket, returns those that hide nothing any more.
     pub fn forgettable(&self, map: &ClusterMap, ids: &[u64]) -> Vec<u64> {
-        if self.is_uploading || self.may_import || self.has_endpoints {
+        if self.is_uploading || self.may_import {
             return Vec::new();
         }
         map.deletions_not_held(ids, &|_| self.closed)

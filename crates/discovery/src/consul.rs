@@ -10,10 +10,10 @@ use std::time::Duration;
 use config::ConsulDiscovery;
 use httpclient::{BodyError, Client, FetchError, HeaderMap, HeaderName, HeaderValue, UnsupportedOption};
 use model::{Labels, LabelsBuilder};
+use process::task;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
-use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::MissedTickBehavior;
 use tracing::error;
 
@@ -110,8 +110,7 @@ impl Consul {
         };
         // Closed when every service of the first answer was asked for once.
         let (first_round, mut has_looked) = mpsc::channel::<()>(1);
-        let mut services =
-            Services { consul: self, datacenter, mechanism, updates, tasks: JoinSet::new(), watched: HashMap::new() };
+        let mut services = Services { consul: self, datacenter, mechanism, updates, watched: HashMap::new() };
         let discovery = &services.consul.discovery;
         if discovery.services.is_empty() || !discovery.tags.is_empty() || !discovery.filter.is_empty() {
             services.follow_catalog(known, first_round, has_looked).await;
@@ -218,8 +217,7 @@ struct Services {
     datacenter: String,
     mechanism: usize,
     updates: mpsc::Sender<Update>,
-    tasks: JoinSet<()>,
-    watched: HashMap<String, AbortHandle>,
+    watched: HashMap<String, task::Owned>,
 }
 
 impl Services {
@@ -231,7 +229,11 @@ impl Services {
             mechanism: self.mechanism,
             updates: self.updates.clone(),
         };
-        self.watched.insert(name, self.tasks.spawn(service.follow(first_round)));
+        let follow = async move {
+            let mut first_round = Some(first_round);
+            while task::survive("Consul service", service.follow(first_round.take())).await.is_none() {}
+        };
+        self.watched.insert(name, task::spawn_owned("discovery", follow));
     }
 
     /// Watches the services that the catalog lists.
@@ -266,10 +268,9 @@ impl Services {
             }
             index = catalog.index;
             let mut gone: Vec<String> = Vec::new();
-            self.watched.retain(|name, task| {
+            self.watched.retain(|name, _| {
                 let is_there = catalog.value.contains_key(name);
                 if !is_there {
-                    task.abort();
                     gone.push(name.clone());
                 }
                 is_there
@@ -319,8 +320,7 @@ struct Service {
 
 impl Service {
     /// Drops `first_round` after the first answer.
-    async fn follow(self, first_round: mpsc::Sender<()>) {
-        let mut first_round = Some(first_round);
+    async fn follow(&self, mut first_round: Option<mpsc::Sender<()>>) {
         let ConsulDiscovery { health_filter, tags, .. } = &self.consul.discovery;
         let address = format!("/v1/health/service/{}", path(&self.name));
         let mut refresh = interval(&self.consul.discovery);

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::{HttpClientConfig, ServiceDiscovery};
+use futures::FutureExt;
 use httpclient::{Client, EnvironmentProxy, UnsupportedOption};
 use parking_lot::Mutex;
+use process::task;
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
 
 use crate::Delays;
 use crate::azure::Azure;
@@ -107,7 +108,7 @@ pub struct Discovery {
     mechanisms: Vec<ServiceDiscovery>,
     found: Arc<Mutex<GroupsByMechanism>>,
     known: watch::Receiver<TargetGroups>,
-    _tasks: JoinSet<()>,
+    _tasks: Vec<task::Owned>,
 }
 
 /// The results of each mechanism.
@@ -128,7 +129,8 @@ impl Discovery {
         before: Option<&Discovery>,
     ) -> Result<Discovery, UnsupportedOption> {
         let GroupsByMechanism { mut sources, mut waiting } = GroupsByMechanism::default();
-        let mut tasks = JoinSet::new();
+        let mut tasks = Vec::new();
+        let mut start = |work| tasks.push(task::spawn_owned("discovery", work));
         let (updates, inbox) = mpsc::channel(UPDATES_MAX);
         for (number, mechanism) in mechanisms.iter().enumerate() {
             let was_known = before.is_some_and(|before| before.copy_found(mechanism, number, &mut sources));
@@ -147,26 +149,21 @@ impl Discovery {
                 }
                 ServiceDiscovery::File(files) => {
                     let known = Files::after(sources.origins(number));
-                    tasks.spawn(file::run(files.clone(), known, number, updates.clone()));
+                    start(file::run(files.clone(), known, number, updates.clone()).boxed());
                 }
                 ServiceDiscovery::Http(http) => {
                     let client = dependencies.client(&http.http_client)?;
                     let problem = slot("http_sd_configs");
-                    tasks.spawn(http::run(
-                        (**http).clone(),
-                        client,
-                        number,
-                        updates.clone(),
-                        failures("http"),
-                        problem,
-                    ));
+                    start(
+                        http::run((**http).clone(), client, number, updates.clone(), failures("http"), problem).boxed(),
+                    );
                 }
                 ServiceDiscovery::Kubernetes(kubernetes) => {
                     let identity = dependencies.identity();
                     let watches = dependencies.shared.watches.clone();
                     let metrics = dependencies.metrics.clone();
                     let kubernetes = Kubernetes::new((**kubernetes).clone(), identity, watches, metrics)?;
-                    tasks.spawn(kubernetes.run(sources.origins(number), number, updates.clone()));
+                    start(kubernetes.run(sources.origins(number), number, updates.clone()).boxed());
                 }
                 ServiceDiscovery::Dns(dns) => {
                     let polling = polling("dns_sd_configs", dns.refresh_interval);
@@ -174,48 +171,48 @@ impl Discovery {
                     let servers = dependencies.dns.clone();
                     let metrics = dependencies.metrics.clone();
                     let problem = slot("dns_sd_configs");
-                    tasks.spawn(polling.run(async move || dns::look_up(&dns, &servers, &metrics, &problem).await));
+                    start(polling.run(async move || dns::look_up(&dns, &servers, &metrics, &problem).await).boxed());
                 }
                 ServiceDiscovery::Consul(consul) => {
                     let consul = Consul::new((**consul).clone(), dependencies)?;
-                    tasks.spawn(consul.run(sources.origins(number), number, updates.clone()));
+                    start(consul.run(sources.origins(number), number, updates.clone()).boxed());
                 }
                 ServiceDiscovery::Docker(docker) => {
                     let polling = polling("docker_sd_configs", docker.refresh_interval);
                     let docker = Docker::new((**docker).clone(), &dependencies.environment, &dependencies.user_agent)?;
-                    tasks.spawn(polling.run(async move || docker.ask().await));
+                    start(polling.run(async move || docker.ask().await).boxed());
                 }
                 ServiceDiscovery::Ec2(ec2) => {
                     let polling = polling("ec2_sd_configs", ec2.refresh_interval);
                     let mut ec2 = Ec2::new((**ec2).clone(), dependencies)?;
-                    tasks.spawn(polling.run(async move || ec2.ask().await));
+                    start(polling.run(async move || ec2.ask().await).boxed());
                 }
                 ServiceDiscovery::Gce(gce) => {
                     let polling = polling("gce_sd_configs", gce.refresh_interval);
                     let gce = Gce::new((**gce).clone(), dependencies)?;
-                    tasks.spawn(polling.run(async move || gce.ask().await));
+                    start(polling.run(async move || gce.ask().await).boxed());
                 }
                 ServiceDiscovery::Azure(azure) => {
                     let polling = polling("azure_sd_configs", azure.refresh_interval);
                     let mut azure = Azure::new((**azure).clone(), dependencies)?;
-                    tasks.spawn(polling.run(async move || azure.ask().await));
+                    start(polling.run(async move || azure.ask().await).boxed());
                 }
                 ServiceDiscovery::Nomad(nomad) => {
                     let polling = polling("nomad_sd_configs", nomad.refresh_interval);
                     let nomad = Nomad::new((**nomad).clone(), dependencies)?;
-                    tasks.spawn(polling.run(async move || nomad.ask().await));
+                    start(polling.run(async move || nomad.ask().await).boxed());
                 }
                 ServiceDiscovery::Eureka(eureka) => {
                     let polling = polling("eureka_sd_configs", eureka.refresh_interval);
                     let eureka = Eureka::new(eureka, dependencies)?;
-                    tasks.spawn(polling.run(async move || eureka.ask().await));
+                    start(polling.run(async move || eureka.ask().await).boxed());
                 }
             }
         }
         let first = TargetGroups { groups: Arc::new(sources.groups()), is_complete: waiting.is_empty() };
         let (publish, known) = watch::channel(first);
         let found = Arc::new(Mutex::new(GroupsByMechanism { sources, waiting }));
-        tasks.spawn(Collector { found: found.clone(), publish }.run(inbox));
+        start(Collector { found: found.clone(), publish }.run(inbox).boxed());
         Ok(Discovery { mechanisms: mechanisms.to_vec(), found, known, _tasks: tasks })
     }
 

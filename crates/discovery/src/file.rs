@@ -9,6 +9,7 @@ use config::glob::Pattern;
 use config::{FileDiscovery, TargetFormat, TextError, parse_target_groups};
 use notify::event::ModifyKind;
 use notify::{EventKind, RecommendedWatcher, RecursiveMode, Watcher};
+use process::task;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{debug, error, warn};
@@ -106,6 +107,10 @@ impl Files {
 
 /// Runs until the receiver of `updates` is dropped.
 pub(crate) async fn run(config: FileDiscovery, mut files: Files, mechanism: usize, updates: mpsc::Sender<Update>) {
+    while task::survive("file discovery", follow(&config, &mut files, mechanism, &updates)).await.is_none() {}
+}
+
+async fn follow(config: &FileDiscovery, files: &mut Files, mechanism: usize, updates: &mpsc::Sender<Update>) {
     // One event is enough: any event causes a read of all files.
     let (wake, mut woken) = mpsc::channel::<()>(1);
     let mut watcher = watch(wake, &config.files);

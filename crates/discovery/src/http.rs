@@ -5,6 +5,7 @@ use std::time::Duration;
 use config::{HttpDiscovery, TargetFormat, TextError, parse_target_groups};
 use httpclient::header::ACCEPT;
 use httpclient::{BodyError, Client, FetchError, HeaderMap, HeaderName, HeaderValue, without_password};
+use process::task;
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::mpsc;
 use tracing::error;
@@ -51,7 +52,8 @@ pub(crate) async fn run(
     let headers = headers(config.refresh_interval.as_secs_f64());
     loop {
         refresh.tick().await;
-        let answer = tokio::time::timeout(interval, ask(&config.url, &client, &headers)).await;
+        let asking = tokio::time::timeout(interval, ask(&config.url, &client, &headers));
+        let Some(answer) = task::survive("HTTP discovery", asking).await else { continue };
         match answer.unwrap_or(Err(AskError::Timeout)) {
             Ok(groups) => {
                 problem.clear();

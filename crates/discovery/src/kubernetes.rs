@@ -22,6 +22,7 @@ use std::time::Duration;
 use config::{AttachMetadata, KubernetesDiscovery, KubernetesRole, KubernetesSelector};
 use httpclient::UnsupportedOption;
 use model::Labels;
+use process::task;
 use tokio::sync::{mpsc, watch as channel};
 use tokio::time::Instant;
 use tracing::{error, info};
@@ -76,7 +77,12 @@ impl Kubernetes {
         let role = kind_of(self.discovery.role).1;
         info!(role, "Kubernetes discovery started");
         let interval_min = self.identity.delays.change_interval_min;
-        Targets { discovery: self.discovery, scopes, known, mechanism, updates }.run(interval_min).await;
+        let mut targets = Targets { discovery: self.discovery, scopes, known, mechanism, updates };
+        while task::survive("Kubernetes targets", targets.run(interval_min)).await.is_none() {
+            // Some targets were made but not sent.
+            let made = targets.scopes.iter_mut().flat_map(|scope| scope.made.drain());
+            targets.known.extend(made.map(|(key, _)| format!("{role}/{key}")));
+        }
     }
 
     /// `None` for all namespaces, and for nodes, which have none.
@@ -162,7 +168,7 @@ struct Targets {
 }
 
 impl Targets {
-    async fn run(mut self, interval_min: Duration) {
+    async fn run(&mut self, interval_min: Duration) {
         let watches = self.scopes.iter().flat_map(|scope| scope.watches.values());
         let mut changes: Vec<channel::Receiver<Progress>> = watches.map(|watch| watch.progress()).collect();
         let mut was_complete = false;

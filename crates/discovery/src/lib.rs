@@ -4,6 +4,7 @@
 //! [`Sources`] stores the last groups of each origin, without I/O. Each mechanism has its own task, and one task per
 //! job publishes all groups when some have changed. This crate does not interpret groups; the scraper relabels them to
 //! targets.
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
 mod azure;
 mod consul;

@@ -16,9 +16,9 @@ use std::time::Duration;
 
 use config::{KubernetesAccess, KubernetesSelector, Secret};
 use httpclient::UnsupportedOption;
+use process::task;
 use serde_json::{Map, Value, json};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -83,7 +83,7 @@ pub struct Monitors {
     kinds: Kinds,
     api: Arc<Api>,
     _problem: ProblemSlot,
-    _task: JoinSet<()>,
+    _task: task::Owned,
 }
 
 impl Monitors {
@@ -112,9 +112,12 @@ impl Monitors {
         let assets = BTreeMap::new();
         let process = Process { kubeconfig, has_consul_token: dependencies.consul.has_token() };
         let policy = Policy { process, file_namespaces: selection.file_namespaces.clone() };
-        let follower = Follower { monitors, namespaces, assets, policy, api: api.clone(), watches, metrics, publish };
-        let mut task = JoinSet::new();
-        task.spawn(follower.run(dependencies.delays.change_interval_min));
+        let mut follower =
+            Follower { monitors, namespaces, assets, policy, api: api.clone(), watches, metrics, publish };
+        let interval_min = dependencies.delays.change_interval_min;
+        let task = task::spawn_owned("discovery", async move {
+            while task::survive("Kubernetes monitors", follower.run(interval_min)).await.is_none() {}
+        });
         let problem = dependencies.shared.problems.slot(String::new());
         if selection.file_namespaces.is_none() {
             let description = "Monitoring objects of every namespace can have local files sent to any address.";
@@ -158,7 +161,7 @@ struct Follower {
 }
 
 impl Follower {
-    async fn run(mut self, interval_min: Duration) {
+    async fn run(&mut self, interval_min: Duration) {
         let mut next_change = Instant::now();
         loop {
             // Before the objects are read, so that what changes from now on wakes this loop.

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use model::{DurationMs, Labels};
+use process::task;
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
@@ -40,7 +41,8 @@ impl Poller {
         refresh.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             refresh.tick().await;
-            let found = ask().await.inspect(|_| problem.clear()).unwrap_or_else(|error| {
+            let Some(answer) = task::survive("polled discovery", ask()).await else { continue };
+            let found = answer.inspect(|_| problem.clear()).unwrap_or_else(|error| {
                 error!(mechanism = name, %error, "refresh targets failed, the last good ones stay");
                 failures.inc();
                 problem.fail(error);

@@ -1,5 +1,5 @@
 //! What discovery keeps of a large cluster. Alone in its process, because it measures the memory of the process.
-
+#![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 #![expect(clippy::unwrap_used, reason = "a test, though not all of it stands in test functions")]
 
 use std::time::Duration;

@@ -4,6 +4,7 @@
 //! result is in [`QueryOutcome::result`]; [`QueryOutcome::warnings`] lists what is missing from it.
 //!
 //! If the store has tasks, other nodes evaluate the series of large selectors, each with a [`PlannedTask`].
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
 mod across;
 mod active;

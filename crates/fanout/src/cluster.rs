@@ -8,7 +8,7 @@ use std::time::Duration;
 use cluster::{ClusterMap, Group, MapVersion, NodeId, NodeState, Replica as ReplicaId, Ring};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use model::{DurationMs, TimeRange, TimestampMs};
+use model::{Clock, DurationMs, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use replication::latency::Latencies;
 use replication::live_members;
@@ -24,9 +24,6 @@ use crate::placement::KnownOutlines;
 use crate::request::Labels;
 use crate::small::SmallSelections;
 use crate::{Metrics, stream};
-
-/// The current time. Decides which samples are too old to be written any more.
-pub type Clock = Arc<dyn Fn() -> TimestampMs + Send + Sync>;
 
 /// Timeouts of reads.
 #[derive(Clone, Copy, Debug)]

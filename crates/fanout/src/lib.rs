@@ -37,7 +37,7 @@ mod stream;
 mod task;
 mod task_calls;
 
-pub use crate::cluster::{Clock, Cluster, Timing};
+pub use crate::cluster::{Cluster, Timing};
 pub use metrics::Metrics;
 pub use missing::{MissingData, Reason};
 pub use task::select_of_head;

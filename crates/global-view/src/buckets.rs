@@ -21,8 +21,8 @@ use config::foreign_buckets::{ForeignBucket, Layout, parse_foreign_buckets};
 use health::Problem;
 use model::{Matcher, TimeRange};
 use parking_lot::Mutex;
+use process::task;
 use tokio::sync::{Notify, mpsc};
-use tokio::task::JoinSet;
 
 use crate::source::is_blank;
 use crate::{dedup, downsampled};
@@ -53,7 +53,7 @@ pub struct ForeignBuckets {
     /// The file, if it lists no bucket and does not say that this is meant.
     blank_file: Option<PathBuf>,
     /// The tasks that list. They end when this is dropped.
-    listing: JoinSet<()>,
+    listing: Vec<task::Owned>,
 }
 
 /// What a query has to read, and what it will lack.
@@ -99,7 +99,7 @@ impl ForeignBuckets {
             sources,
             reader: Arc::new(Reader::new(memory)),
             metrics: metrics.clone(),
-            listing: JoinSet::new(),
+            listing: Vec::new(),
         })
     }
 
@@ -124,11 +124,11 @@ impl ForeignBuckets {
         for source in &self.sources {
             let source = source.clone();
             let running = running.clone();
-            self.listing.spawn(async move {
-                source.refresh().await;
+            self.listing.push(task::spawn_owned("foreign bucket", async move {
+                task::survive("listing of a foreign bucket", source.refresh()).await;
                 drop(running);
-                source.follow().await;
-            });
+                while task::survive("listing of a foreign bucket", source.follow()).await.is_none() {}
+            }));
         }
         drop(running);
         drop(tokio::time::timeout(START_TIMEOUT, ended.recv()).await);

@@ -90,7 +90,7 @@ impl ExternalSources {
         GlobalView { own, external: self.clone(), scope, account: Account::Query(Arc::new(query)) }
     }
 
-    /// Says that deletions hide the samples of other systems only for a time. For a cluster, whose compactors end
+    /// Says that deletions hide the samples of other systems only for a time. For separate roles, whose compactors end
     /// deletions without knowing what its queriers read.
     pub fn deletions_problem(&self) -> Option<Problem> {
         let count = self.deletions.as_ref()?.current().len();

@@ -7,6 +7,7 @@
 //! ends with a status, which the caller gets as `role_api::Unanswered`. Responses of any length are streams of fragments
 //! (`message_stream.rs`), sent as fast as they are read. Dropping a stream cancels the work on the other side. `replication`
 //! decides what calls mean.
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
 mod client;
 mod connections;

@@ -302,6 +302,14 @@ impl<R: Clone> Tracker<R> {
         reports
     }
 
+    /// The reports of a distributor that stops. They have all pairs, because its previous report may have been cancelled.
+    /// Its held requests end with it, so the standby must not take over with them.
+    pub fn last_reports(&mut self, now: TimestampMs) -> Vec<PairReport> {
+        self.held.clear();
+        self.seen.values_mut().for_each(|seen| seen.is_unreported = true);
+        self.reports(now)
+    }
+
     fn forget_pairs(&mut self, now: TimestampMs) {
         self.new_pairs.clear();
         self.seen.retain(|key, seen| {

@@ -5,6 +5,7 @@
 //!
 //! The head never reads the clock, starts no thread that outlives a call, does not know logs, sealing or replicas,
 //! and does not decide which samples are admitted.
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
 mod chunk_files;
 mod condition;

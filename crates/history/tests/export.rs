@@ -1,4 +1,5 @@
 //! Exports from a server of remote read that the test controls.
+#![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 #![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::collections::BTreeMap;

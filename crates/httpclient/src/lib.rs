@@ -7,6 +7,7 @@
 //!
 //! OAuth 2 with signed requests (JWT), SOCKS proxies, secrets by reference and TLS before 1.2 are not supported. A
 //! configuration that uses them is rejected.
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
 mod address;
 mod body;

@@ -13,6 +13,9 @@ use tonic::{Code, Status};
 
 /// Time for one ruler to answer, if the call does not set less. Admitting a voter takes longest.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Pause before a command is sent again that the control plane has not accepted.
+pub const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
 /// Limit of rulers asked in one call, including those that only name the leader.
 const ATTEMPTS_MAX: usize = 16;
 

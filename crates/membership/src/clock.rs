@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::NodeId;
-use model::{DurationMs, TimestampMs};
+use model::{Clock, DurationMs, TimestampMs};
 use parking_lot::Mutex;
 use proto::v1::Clocks;
 use tokio::time::Instant;
@@ -21,7 +21,7 @@ const AGREEMENT_AGE_MAX: Duration = Duration::from_secs(5 * 60);
 /// The wall clock of this node while it is right, and otherwise the time of the cluster. Clones share it.
 #[derive(Clone)]
 pub struct ClusterClock {
-    wall: Arc<dyn Fn() -> TimestampMs + Send + Sync>,
+    wall: Clock,
     state: Arc<Mutex<State>>,
 }
 

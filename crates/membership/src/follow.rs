@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use cluster::{ClusterMap, MapVersion, Node, NodeId, NodeState, Role};
 use futures::future::BoxFuture;
 use model::TimestampMs;
+use process::task;
 use proto::v1::cluster_map_client::ClusterMapClient;
 use proto::v1::{MapUpdate, WatchRequest};
 use proto::{Channel, Dialer, SMALL_BYTES_MAX};
-use tokio::task::JoinHandle;
 use tonic::{Request, Status};
 
 use crate::held::{AdoptError, HeldMap, MapSource};
@@ -34,7 +34,7 @@ const PEERS_MAX: usize = 64;
 /// Follows the map until it is dropped.
 pub struct Follower {
     follow_task: Arc<FollowTask>,
-    tasks: Vec<JoinHandle<()>>,
+    tasks: Vec<task::Owned>,
 }
 
 struct FollowTask {
@@ -90,13 +90,14 @@ impl Follower {
             let control_plane = control_plane.to_vec();
             let file = file.map(tokio::sync::Mutex::new);
             let follow_task = Arc::new(FollowTask { cluster, own, control_plane, dialer, held, file, clock });
-            Follower { tasks: vec![tokio::spawn(Arc::clone(&follow_task).run())], follow_task }
+            Follower { tasks: vec![task::spawn_owned("cluster map", Arc::clone(&follow_task).run())], follow_task }
         })
     }
 
     /// Also takes the maps of a voter in this process. Its peers may be nodes that only pass on what they hold.
     pub fn follow_voter(&mut self, voter: Arc<dyn MapSource>) {
-        self.tasks.push(tokio::spawn(Arc::clone(&self.follow_task).follow_voter(voter)));
+        self.tasks
+            .push(task::spawn_owned("cluster map of the voter", Arc::clone(&self.follow_task).follow_voter(voter)));
     }
 
     /// The newest map, for [`crate::MapService`].
@@ -143,12 +144,6 @@ fn map_client(dialer: &Dialer, address: &str) -> Result<ClusterMapClient<Channel
     // Only opening the stream and the time between two messages are limited, not the whole stream.
     let channel = dialer.dial(address, OPEN_TIMEOUT)?;
     Ok(ClusterMapClient::new(channel).max_decoding_message_size(MAP_BYTES_MAX + SMALL_BYTES_MAX))
-}
-
-impl Drop for Follower {
-    fn drop(&mut self) {
-        self.tasks.iter().for_each(JoinHandle::abort);
-    }
 }
 
 async fn load(held: &HeldMap, file: MapFile, clock: fn() -> TimestampMs) {

@@ -4,6 +4,7 @@
 //!
 //! The control plane decides everything. This crate knows neither Raft nor the purpose of a role. It reads the wall
 //! clock only for the time of a map on disk and the age of problems, and to compare it with the clocks of other nodes.
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
 mod caller;
 mod changes;
@@ -23,7 +24,7 @@ mod stored_rules;
 mod upgrade;
 pub mod wire;
 
-pub use caller::{CallError, Caller};
+pub use caller::{CallError, Caller, RETRY_INTERVAL};
 pub use changes::{ShortcomingTimes, log_changes};
 pub use clock::{CLOCK_OFFSET_MAX, ClusterClock};
 pub use follow::{Follower, ReadMapError, read_map};

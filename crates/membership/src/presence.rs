@@ -6,12 +6,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster::{Command, Features, JoiningNode, Replica, Roles, RuleGroupId, TenantsNews, TenantsReporter};
 use futures::future::BoxFuture;
+use process::task;
 use proto::v1::{
     CompactorReport, CompactorStatus, HeartbeatRequest, IngesterStatus, JoinReply, JoinRequest, LeaveRequest,
     Replication, ReportReply, ReportRequest, Upgrade,
 };
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 
 use crate::caller::{CallError, Caller, SlowLeader};
 use crate::clock::ClusterClock;
@@ -150,7 +150,7 @@ pub struct Presence {
     problems: Arc<OnceLock<ClusterProblems>>,
     tenants: Arc<OnceLock<TenantsSource>>,
     reach: Arc<OnceLock<Reach>>,
-    task: JoinHandle<()>,
+    task: task::Owned,
 }
 
 impl Presence {
@@ -187,7 +187,8 @@ impl Presence {
             replication: publish_replication,
             compactors: publish_compactors,
         };
-        let task = tokio::spawn(run(identity.clone(), caller.clone(), status.clone(), publish, news));
+        let task =
+            task::spawn_owned("heartbeats", run(identity.clone(), caller.clone(), status.clone(), publish, news));
         Presence {
             reporter: Reporter::new(identity, caller),
             status,
@@ -250,7 +251,7 @@ impl Presence {
     #[inline(never)]
     pub fn leave(self, timeout: Duration) -> BoxFuture<'static, Result<(), CallError>> {
         Box::pin(async move {
-            self.task.abort();
+            drop(self.task);
             let Identity { cluster, .. } = self.reporter.identity.clone();
             let request = LeaveRequest { cluster, node: Some(wire::node_message(&self.reporter.identity.sender())) };
             let left = self.reporter.caller.call_within(ANSWER_TIMEOUT, SlowLeader::RetryLast, |mut client| {
@@ -270,19 +271,13 @@ impl Presence {
     #[inline(never)]
     pub fn keep_roles(self, roles: Roles, timeout: Duration) -> BoxFuture<'static, Result<(), CallError>> {
         Box::pin(async move {
-            self.task.abort();
+            drop(self.task);
             let mut identity = self.reporter.identity.clone();
             identity.joining.roles = roles;
             // Cancel-safe because the control plane also notices missing heartbeats.
             let joined = tokio::time::timeout(timeout, try_join(&identity, &self.reporter.caller, &self.status)).await;
             joined.unwrap_or(Err(CallError::Unavailable(None))).map(drop)
         })
-    }
-}
-
-impl Drop for Presence {
-    fn drop(&mut self) {
-        self.task.abort();
     }
 }
 

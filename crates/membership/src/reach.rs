@@ -13,6 +13,7 @@ use std::time::Duration;
 use cluster::{ClusterMap, Group, Member, Node, NodeId, NodeState, Role};
 use health::{Problem, Registry, Severity};
 use parking_lot::Mutex;
+use process::task;
 use proto::{Dialer, v1};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -113,7 +114,7 @@ impl Reach {
         let reach = Reach::new(own, job, map);
         let listed = Arc::downgrade(&reach.0);
         health.add_source(move || Reach(listed.upgrade()?).problem());
-        drop(tokio::spawn(probe::run(Arc::downgrade(&reach.0), cluster.to_owned(), dialer)));
+        drop(task::spawn("probes", probe::run(Arc::downgrade(&reach.0), cluster.to_owned(), dialer)));
         reach
     }
 
@@ -179,7 +180,7 @@ impl Reach {
         let before = std::mem::take(&mut state.failures);
         for id in failed {
             let Failures { count, first_while_up } = before.get(&id).copied().unwrap_or_default();
-            let first_while_up = is_up(map, &id).then(|| first_while_up.unwrap_or(began));
+            let first_while_up = map.is_node_up(&id).then(|| first_while_up.unwrap_or(began));
             state.failures.insert(id, Failures { count: count.saturating_add(1), first_while_up });
         }
     }
@@ -216,7 +217,7 @@ impl Reach {
         let is_listed =
             |id: &NodeId| !state.reaches(id) && fails_since(id).is_some_and(|at| at.elapsed() >= LISTED_AFTER);
         let listed =
-            self.probed(&map).filter(|(id, node)| is_listed(id) && is_up(&map, id) && self.needs(&map, id, node));
+            self.probed(&map).filter(|(id, node)| is_listed(id) && map.is_node_up(id) && self.needs(&map, id, node));
         let mut names: Vec<String> = listed.map(|(id, node)| format!("{id} at {}", node.address)).collect();
         if names.is_empty() {
             return None;
@@ -226,7 +227,7 @@ impl Reach {
             names.push(format!("and {more} more"));
         }
         // What it would lack anyway, because nodes are down, is another problem.
-        let anyway = describe(&self.lacking(&map, |node| is_up(&map, node)));
+        let anyway = describe(&self.lacking(&map, |node| map.is_node_up(node)));
         let lacking = report.as_ref().and_then(describe).filter(|lacking| Some(lacking) != anyway.as_ref());
         let role = self.0.job.name();
         let (severity, effect) = match lacking {
@@ -250,10 +251,6 @@ impl State {
     fn standby(&self) -> Option<&v1::Standby> {
         self.standby.as_ref().filter(|(_, at)| at.elapsed() <= REPORT_AGE_MAX).map(|(standby, _)| standby)
     }
-}
-
-fn is_up(map: &ClusterMap, node: &NodeId) -> bool {
-    map.node(node).is_some_and(|node| node.state == NodeState::Up)
 }
 
 /// Completes "it reaches". `None` if the node lacks nothing.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::Labels;
-use crate::labels::put_uvarint;
+use crate::varint::put_uvarint;
 
 /// The owner of data. `anonymous` without tenancy.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -65,7 +65,7 @@ impl SeriesId {
 
     /// Appends the part of the hashed text before the packed labels.
     pub fn put_tenant(tenant: &TenantId, out: &mut Vec<u8>) {
-        put_uvarint(out, tenant.0.len());
+        put_uvarint(out, tenant.0.len() as u64);
         out.extend_from_slice(tenant.0.as_bytes());
     }
 

@@ -10,6 +10,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::quote::Quoted;
+use crate::varint::put_uvarint;
 
 /// The label with the metric name.
 pub const METRIC_NAME: &str = "__name__";
@@ -31,18 +32,9 @@ pub struct Labels(Arc<[u8]>);
 #[derive(Clone, Copy)]
 pub struct PackedLabels<'a>(&'a [u8]);
 
-/// Appends `n` as an unsigned LEB128 varint.
-pub(crate) fn put_uvarint(out: &mut Vec<u8>, mut n: usize) {
-    while n >= 0x80 {
-        out.push((n & 0x7f) as u8 | 0x80);
-        n >>= 7;
-    }
-    out.push(n as u8);
-}
-
 /// Reads a varint that [`put_uvarint`] wrote. Returns it and the rest of the bytes. Returns `None` if it is
 /// incomplete, too large, or longer than necessary, because equal labels must have equal bytes.
-fn take_uvarint(bytes: &[u8]) -> Option<(usize, &[u8])> {
+fn take_length(bytes: &[u8]) -> Option<(usize, &[u8])> {
     let mut n: u64 = 0;
     for (i, b) in bytes.iter().enumerate().take(5) {
         n |= u64::from(b & 0x7f) << (7 * i);
@@ -59,13 +51,13 @@ pub(crate) fn take_text(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     // Most lengths take one byte.
     let (n, rest) = match bytes {
         [n @ ..0x80, rest @ ..] => (usize::from(*n), rest),
-        _ => take_uvarint(bytes)?,
+        _ => take_length(bytes)?,
     };
     rest.split_at_checked(n)
 }
 
 fn put_text(out: &mut Vec<u8>, text: &str) {
-    put_uvarint(out, text.len());
+    put_uvarint(out, text.len() as u64);
     out.extend_from_slice(text.as_bytes());
 }
 

@@ -26,6 +26,7 @@ mod sample;
 mod sample_value;
 pub mod scrape_protocol;
 mod time;
+pub mod varint;
 
 pub use exemplar::{Exemplar, ExemplarSeries};
 pub use go_bool::parse_bool;
@@ -47,4 +48,4 @@ pub use matcher::{MatchOp, Matcher};
 pub use metadata::{Metadata, MetricType};
 pub use sample::{STALE_NAN_BITS, Sample, is_stale, join_values, stale_nan};
 pub use sample_value::{SampleValue, join, join_histograms};
-pub use time::{DurationMs, ParseDurationError, TimeRange, TimestampMs};
+pub use time::{Clock, DurationMs, ParseDurationError, TimeRange, TimestampMs};

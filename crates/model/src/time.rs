@@ -6,6 +6,9 @@ use std::ops::{Add, Sub};
 use crate::date;
 use crate::quote::Quoted;
 
+/// Returns the current time. Tests replace it.
+pub type Clock = std::sync::Arc<dyn Fn() -> TimestampMs + Send + Sync>;
+
 /// Milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TimestampMs(pub i64);

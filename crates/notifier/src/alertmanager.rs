@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use process::task;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{debug, error, warn};
@@ -67,7 +68,7 @@ impl Alertmanager {
         let (changes, changed) = watch::channel(0);
         let (is_running, done) = watch::channel(());
         let sending = SendState { settings, outbox: Arc::clone(&outbox) };
-        tokio::spawn(async move {
+        task::spawn("notifications", async move {
             sending.run(changed).await;
             drop(is_running);
         });

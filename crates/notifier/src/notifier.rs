@@ -11,6 +11,7 @@ use httpclient::UnsupportedOption;
 use limits::Budget;
 use model::{Labels, LabelsBuilder, TenantId};
 use parking_lot::Mutex;
+use process::task;
 use relabel::{Rule, Verdict};
 use rule_status::Notification;
 use tokio::sync::watch;
@@ -374,7 +375,7 @@ impl NewEntry {
         following.update(&known.borrow_and_update().clone());
         let config = following.config.clone();
         let found = Arc::clone(&following.found);
-        Set { config, alert_rules, found, discovery, following: tokio::spawn(following.run(known)) }
+        Set { config, alert_rules, found, discovery, following: task::spawn("Alertmanagers", following.run(known)) }
     }
 }
 

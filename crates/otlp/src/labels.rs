@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use config::{OtlpConfig, PromotedAttributes};
 use foldhash::HashSet;
+use model::varint::put_uvarint;
 use model::{Exemplar, Labels, METRIC_NAME, TimestampMs};
-use protowire::write::put_varint;
 
 use crate::attributes::{check_length, put_formatted, put_value, split, text_of};
 use crate::error::{Fault, Invalid};
@@ -255,7 +255,7 @@ impl Packer<'_> {
 #[inline]
 pub(crate) fn put_label(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
     for text in [name, value] {
-        put_varint(out, text.len() as u64);
+        put_uvarint(out, text.len() as u64);
         out.extend_from_slice(text);
     }
 }

@@ -1,7 +1,8 @@
 //! Decodes metrics, points and exemplars. They borrow from the request.
 
 use model::BUCKETS_MAX;
-use protowire::{Content, Fields, Malformed, zigzag};
+use model::varint::unzigzag;
+use protowire::{Content, Fields, Malformed};
 
 use crate::error::{Fault, Invalid};
 
@@ -209,7 +210,7 @@ impl<'a> Point<'a> {
                 }
                 (Histogram, 6) => push_fixed(bucket_counts, content)?,
                 (Histogram, 7) => push_fixed(bounds, content)?,
-                (Exponential, 6) => values.scale = zigzag(varint(content)?) as i32,
+                (Exponential, 6) => values.scale = unzigzag(varint(content)?) as i32,
                 (Exponential, 7) => values.zero_count = fixed64(content)?,
                 (Exponential, 8) => values.positive = bytes(content)?,
                 (Exponential, 9) => values.negative = bytes(content)?,
@@ -242,7 +243,7 @@ pub(crate) fn each_bucket(message: &[u8], mut each: impl FnMut(i64, u64)) -> Res
     let mut fields = Fields::new(message);
     while let Some((number, content)) = fields.next()? {
         if number == 1 {
-            index = i64::from(zigzag(varint(content)?) as i32);
+            index = i64::from(unzigzag(varint(content)?) as i32);
         }
     }
     let mut fields = Fields::new(message);

@@ -6,9 +6,6 @@ use model::TimestampMs;
 
 pub use settled::{PendingJump, SETTLING, SettledClock};
 
-/// A clock that tests can replace.
-pub type Clock = std::sync::Arc<dyn Fn() -> TimestampMs + Send + Sync>;
-
 #[expect(clippy::disallowed_methods, reason = "everything else reads the clock here")]
 pub fn now() -> TimestampMs {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();

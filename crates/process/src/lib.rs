@@ -1,4 +1,4 @@
-//! What all components of a process share: metrics, memory, health, clock and timers, and the compute pool.
+//! What all components of a process share: metrics, memory, health, clock and timers, tasks, and the compute pool.
 //!
 //! It knows no HTTP and no configuration file, so that components without a listener do not depend on `server`.
 
@@ -6,13 +6,14 @@ pub mod clock;
 mod line_log;
 mod metrics;
 mod pool;
+pub mod task;
 mod timers;
 
 use std::sync::Arc;
 
+use model::Clock;
 use tokio::sync::watch;
 
-pub use clock::Clock;
 pub use line_log::LineLog;
 pub use metrics::{Metrics, ProcessStats, Summary, SummaryFamily};
 pub use pool::{ComputePool, Priority, STACK_BYTES};

@@ -85,6 +85,7 @@ struct QueueState {
 impl ComputePool {
     /// Starts `threads` threads and a queue of at most `queue_max` jobs for each priority. Jobs have
     /// [`Priority::Queries`].
+    #[expect(clippy::disallowed_methods, reason = "these threads catch the panic of each job")]
     pub fn start(threads: usize, queue_max: usize) -> std::io::Result<ComputePool> {
         let mut queues = Vec::new();
         for priority in Priority::ALL {

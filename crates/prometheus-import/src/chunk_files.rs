@@ -10,6 +10,7 @@
 
 use bytes::Bytes;
 use model::TimestampMs;
+use model::varint::take_uvarint;
 use storage::{Chunk, ChunkEncoding};
 
 use crate::segment::Checksums;
@@ -62,8 +63,9 @@ fn chunk(
     let number = |from: usize| u64::from_be_bytes(header[from..from + 8].try_into().expect("8 bytes"));
     let time = |from: usize| TimestampMs(number(from).cast_signed());
     let encoding = header[HEADER_BYTES - 1];
-    let (len, len_bytes) = uvarint(&file[at + HEADER_BYTES..])?;
-    let start = at + HEADER_BYTES + len_bytes;
+    let mut rest = &file[at + HEADER_BYTES..];
+    let len = usize::try_from(take_uvarint(&mut rest)?).ok()?;
+    let start = file.len() - rest.len();
     let end = start.checked_add(len).filter(|end| *end <= file.len())?;
     let crc = u32::from_be_bytes(*file[end..].first_chunk::<CRC_BYTES>()?);
     if checksums == Checksums::Compared && crc32c::crc32c(&file[at..end]) != crc {
@@ -75,18 +77,6 @@ fn chunk(
         chunk: Chunk { encoding: known, mint: time(8), maxt: time(16), data: file.slice(start..end) },
     });
     Some((chunk, end + CRC_BYTES - at))
-}
-
-/// Reads a number of up to five bytes, and how many it takes.
-fn uvarint(bytes: &[u8]) -> Option<(usize, usize)> {
-    let mut n = 0u64;
-    for (i, byte) in bytes.iter().take(5).enumerate() {
-        n |= u64::from(byte & 0x7f) << (7 * i);
-        if byte & 0x80 == 0 {
-            return Some((usize::try_from(n).ok()?, i + 1));
-        }
-    }
-    None
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Entry points for fuzzing, and encoders of what Prometheus writes, for tests and seeds.
 
 use bytes::Bytes;
+use model::varint::{put_uvarint, put_varint};
 use model::{Histogram, Labels};
 
 use crate::chunk_files::{self, HeadChunk};
@@ -191,16 +192,4 @@ pub(crate) fn chunk_file_of(chunks: &[HeadChunk]) -> Vec<u8> {
 /// A file with one chunk of series 1, for seeds.
 pub fn chunk_file_with(chunk: storage::Chunk) -> Vec<u8> {
     chunk_file_of(&[HeadChunk { series: 1, is_late: false, chunk }])
-}
-
-pub(crate) fn put_uvarint(out: &mut Vec<u8>, mut n: u64) {
-    while n >= 0x80 {
-        out.push((n & 0x7f) as u8 | 0x80);
-        n >>= 7;
-    }
-    out.push(n as u8);
-}
-
-pub(crate) fn put_varint(out: &mut Vec<u8>, n: i64) {
-    put_uvarint(out, (n << 1 ^ n >> 63).cast_unsigned());
 }

@@ -39,8 +39,6 @@ pub(crate) const UPLOADS: &str = "uploads";
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 /// Exemplars that are written at once.
 const EXEMPLARS_PER_WRITE: usize = 5000;
-/// Pause after a failed upload.
-const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Why the data of a Prometheus is not in the bucket.
 #[derive(Debug, thiserror::Error)]
@@ -221,7 +219,7 @@ pub async fn upload(storage: PathBuf, waiting: Arc<Blocks>, blocks: Arc<Blocks>,
         for meta in waiting.metas() {
             while let Err(error) = upload_one(&storage.join(UPLOADS), &meta, &waiting, &blocks).await {
                 warn!(block_ulid = %meta.ulid, error = chain(&error), "upload imported block failed");
-                tokio::time::sleep(RETRY_INTERVAL).await;
+                tokio::time::sleep(bucket::RETRY_INTERVAL).await;
             }
             info!(block_ulid = %meta.ulid, "imported block uploaded");
         }
@@ -243,7 +241,7 @@ async fn upload_one(folder: &Path, meta: &BlockMeta, waiting: &Blocks, blocks: &
     }
     // Queries find the block in the bucket from now on.
     blocks.refresh().await?;
-    waiting.delete(meta.ulid).await
+    waiting.delete(bucket::Reason::Uploaded.permit(meta.ulid)).await
 }
 
 /// Where [`into_bucket`] puts blocks.

@@ -16,6 +16,7 @@
 //!
 //! References to chunk files (5) are ignored.
 
+use model::varint::{take_uvarint, take_varint};
 use model::{
     CounterResetHint, Exemplar, FloatHistogram, Histogram, Labels, Metadata, MetricType, SampleValue, Span, TimestampMs,
 };
@@ -184,25 +185,11 @@ impl<'a> Reader<'a> {
     }
 
     fn uvarint(&mut self) -> Option<u64> {
-        // Most numbers take one byte.
-        if let [first @ ..0x80, rest @ ..] = self.0 {
-            self.0 = rest;
-            return Some(u64::from(*first));
-        }
-        let mut n = 0;
-        for shift in (0..64).step_by(7) {
-            let byte = self.u8()?;
-            n |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Some(n);
-            }
-        }
-        None
+        take_uvarint(&mut self.0)
     }
 
     fn varint(&mut self) -> Option<i64> {
-        let n = self.uvarint()?;
-        Some((n >> 1).cast_signed() ^ -((n & 1).cast_signed()))
+        take_varint(&mut self.0)
     }
 
     /// Reads the number of elements that follow, each of at least `bytes_min` bytes.
@@ -287,7 +274,8 @@ impl<'a> Reader<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fuzzing::{float_record, histogram_record, put_uvarint, put_varint, series_record};
+    use crate::fuzzing::{float_record, histogram_record, series_record};
+    use model::varint::{put_uvarint, put_varint};
 
     fn entries(record: &[u8]) -> Option<Vec<Entry>> {
         let mut entries = Vec::new();

@@ -6,6 +6,8 @@
 
 pub mod write;
 
+use model::varint::unzigzag;
+
 use std::fmt;
 
 /// The fields of a message, in order. After an error there are no more fields.
@@ -124,6 +126,7 @@ impl<'a> Fields<'a> {
         self.long_varint()
     }
 
+    /// Unlike [`model::varint`], protobuf ignores the bits beyond 64.
     fn long_varint(&mut self) -> Result<u64, Malformed> {
         let mut n = 0u64;
         for (i, b) in self.rest.iter().enumerate() {
@@ -158,7 +161,7 @@ impl Content<'_> {
 
     /// Calls `each` for the numbers of a repeated `sint64`, packed or not.
     pub fn zigzags(self, mut each: impl FnMut(i64)) -> Result<(), Malformed> {
-        self.varints(|n| each(zigzag(n)))
+        self.varints(|n| each(unzigzag(n)))
     }
 
     /// Appends the numbers of a repeated `double`, packed or not.
@@ -176,11 +179,6 @@ impl Content<'_> {
         }
         Ok(())
     }
-}
-
-/// Decodes a `sint32` or `sint64`.
-pub fn zigzag(n: u64) -> i64 {
-    (n >> 1).cast_signed() ^ -(n & 1).cast_signed()
 }
 
 /// Splits a stream of messages with their lengths. Returns the first message and the rest.
@@ -216,7 +214,7 @@ pub fn span(message: &[u8]) -> Result<(i32, u32), Malformed> {
     let mut fields = Fields::new(message);
     while let Some((number, content)) = fields.next()? {
         match (number, content) {
-            (1, Content::Varint(n)) => offset = zigzag(n) as i32,
+            (1, Content::Varint(n)) => offset = unzigzag(n) as i32,
             (2, Content::Varint(n)) => length = n as u32,
             (1 | 2, _) => return Err(Malformed::WrongWireType),
             _ => {}

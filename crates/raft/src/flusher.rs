@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use openraft::type_config::TypeConfigExt as _;
+use process::task;
 use tokio::sync::mpsc;
 
 use crate::disk::Batch;
@@ -25,7 +26,7 @@ impl Flusher {
     pub(crate) fn start(store: Arc<Store>) -> io::Result<(Flusher, JoinHandle<()>)> {
         let (callbacks, queue) = mpsc::channel(CALLBACKS_MAX);
         let flusher = Flusher { store: Arc::clone(&store), callbacks };
-        let thread = std::thread::Builder::new().name("raft-flush".into()).spawn(move || run(&store, queue))?;
+        let thread = task::spawn_thread("raft-flush", move || run(&store, queue))?;
         Ok((flusher, thread))
     }
 

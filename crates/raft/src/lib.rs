@@ -7,6 +7,7 @@
 //!
 //! A node has its own threads ([`Node`] owns a runtime), because a heavy query in the same process must not delay
 //! heartbeats. One more thread makes writes durable, many with one fsync.
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
 mod bootstrap;
 mod codec;

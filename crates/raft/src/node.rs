@@ -17,6 +17,7 @@ use openraft::errors::{
     ClientWriteError, Fatal, ForwardReason, ForwardToLeader, InitializeError as RaftInitializeError, RaftError,
 };
 use openraft::{Instant as _, SnapshotPolicy};
+use process::task;
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{oneshot, watch};
 
@@ -239,7 +240,7 @@ impl Node {
             let config = Arc::new(config().validate().map_err(|e| start(e.into()))?);
             let moved = MovedVoters::default();
             let network = Network::new(id, transport, disk.clone(), moved.clone());
-            let raft = threads.spawn(async move {
+            let raft = task::spawn_short_on(&threads, async move {
                 let raft = Raft::new(id.0, config, network, log, machine).await?;
                 // The metrics are empty until openraft's own task has started. It answers only then.
                 raft.is_initialized().await.map_err(RaftError::Fatal)?;
@@ -264,6 +265,7 @@ impl Node {
                 }
             };
             tracing::debug!(dir = %options.dir.display(), voter = %id, "raft node opened");
+            task::spawn_on(&threads, "raft", watch_core(raft.clone()));
             let running = Mutex::new(Some(NodeResources { runtime, store, flush_thread }));
             let last_leader_contact = Mutex::default();
             let metrics = raft.metrics();
@@ -490,7 +492,7 @@ impl Node {
             let Some(NodeResources { runtime, store, flush_thread }) = running else { return };
             store.stop_waiting();
             drop(store);
-            if let Err(error) = self.threads.spawn(async move { raft.shutdown().await }).await {
+            if let Err(error) = task::spawn_short_on(&self.threads, async move { raft.shutdown().await }).await {
                 tracing::warn!(%error, "raft node did not stop cleanly");
             }
             close(runtime, flush_thread).await;
@@ -504,7 +506,7 @@ impl Node {
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, Box<dyn std::error::Error + Send + Sync>> {
         let disk = self.disk.clone();
-        let outcome = self.threads.spawn(async move {
+        let outcome = task::spawn_short_on(&self.threads, async move {
             tokio::select! {
                 biased;
                 // Cancel-safe because openraft continues a request whose caller has left.
@@ -564,6 +566,13 @@ fn config() -> openraft::Config {
     }
 }
 
+/// Passes on a panic of openraft's own task.
+async fn watch_core(raft: Raft) {
+    let mut metrics = raft.metrics();
+    while metrics.changed().await.is_ok() {}
+    assert!(!matches!(raft.is_initialized().await, Err(Fatal::Panicked)), "openraft has panicked");
+}
+
 /// Returns when the database is closed. A process that exits while RocksDB closes it aborts.
 async fn close(runtime: OwnRuntime, flush_thread: JoinHandle<()>) {
     // A thread of one runtime must not wait for another runtime to stop.
@@ -575,7 +584,7 @@ async fn close(runtime: OwnRuntime, flush_thread: JoinHandle<()>) {
         // The caller may have stopped waiting.
         done.send(ended).ok();
     };
-    if let Err(error) = std::thread::Builder::new().name("raft-stop".into()).spawn(stop) {
+    if let Err(error) = task::spawn_thread("raft-stop", stop) {
         tracing::warn!(%error, "raft node stops in the background");
         return;
     }

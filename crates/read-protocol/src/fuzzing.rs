@@ -1,16 +1,16 @@
 //! Fuzz targets: bytes of clients and of endpoints. What is accepted must be safe to merge.
 
 use bytes::Bytes;
+use model::varint::put_uvarint;
 
 use crate::grpc::{self, Compression};
 use crate::store_api::{self, Announcement, Item, Method};
-use crate::write::put_varint;
 use crate::{DecodeError, RawSeries, remote_read};
 
 /// Uses the bytes as a request and as both responses of remote read, with and without their envelope.
 pub fn fuzz_remote_read(bytes: &[u8]) {
     let mut framed = Vec::new();
-    put_varint(&mut framed, bytes.len() as u64);
+    put_uvarint(&mut framed, bytes.len() as u64);
     framed.extend(crc32c::crc32c(bytes).to_be_bytes());
     framed.extend(bytes);
     for body in [bytes.to_vec(), remote_write::compress(bytes), framed] {

@@ -1,6 +1,7 @@
 //! Prometheus' remote read. Source of the field numbers: `prompb/remote.proto` and `types.proto`.
 
 use bytes::Bytes;
+use model::varint::put_uvarint;
 use model::{FloatHistogram, Histogram, Labels, Matcher, SampleValue, TimeRange};
 use protowire::{Content, Fields, Malformed};
 use storage::{Chunk, ChunkEncoding};
@@ -8,7 +9,7 @@ use storage::{Chunk, ChunkEncoding};
 use crate::error::{DecodeError, at_most};
 use crate::matchers::{MatcherReader, Reserve, put_matchers, put_range, range_of};
 use crate::series::{RawSeries, SeriesReader, check_timestamp, number_and_bytes, put_labels, read_labels};
-use crate::write::{put_bytes, put_double, put_int, put_message, put_varint};
+use crate::write::{put_bytes, put_double, put_int, put_message};
 
 pub const SAMPLES_TYPE: &str = "application/x-protobuf";
 pub const CHUNKS_TYPE: &str = "application/x-streamed-protobuf; proto=prometheus.ChunkedReadResponse";
@@ -206,7 +207,7 @@ pub fn put_frames(out: &mut Vec<u8>, query_index: usize, series: &RawSeries, fra
             }
         });
         put_int(&mut message, 2, query_index as i64);
-        put_varint(out, message.len() as u64);
+        put_uvarint(out, message.len() as u64);
         out.extend_from_slice(&crc32c::crc32c(&message).to_be_bytes());
         out.extend_from_slice(&message);
     }

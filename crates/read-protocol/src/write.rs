@@ -1,6 +1,6 @@
 //! Writes fields of protobuf messages.
 
-pub(crate) use protowire::write::{put_bytes, put_message, put_varint};
+pub(crate) use protowire::write::{put_bytes, put_message};
 use protowire::write::{put_fixed64, put_number};
 
 /// Omits a zero.

@@ -2,6 +2,7 @@
 //!
 //! The querier checks the rights of a request. It then sends the request to the compactor's gRPC port as plain HTTP/2,
 //! below the path of a service, and names the tenant in a header. Bodies are streamed in both directions.
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
 mod receiver;
 mod sender;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{ClusterMap, NodeState, Replica};
+use cluster::{ClusterMap, Replica};
 use config::Config;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -121,11 +121,8 @@ impl Statuses {
 
 /// The first member of the group of `own` that is up and filled.
 pub fn first_member_up(map: &ClusterMap, own: &Replica) -> Option<Replica> {
-    let is_up = |replica: &Replica| {
-        map.node(&replica.node).is_some_and(|n| n.state == NodeState::Up && n.incarnation == replica.incarnation)
-    };
     let group = map.groups().iter().find(|group| group.newest().position(own).is_some())?;
-    let first = group.newest().members.iter().find(|member| member.filled && is_up(&member.replica));
+    let first = group.newest().members.iter().find(|member| member.filled && cluster::is_up(map, &member.replica));
     first.map(|member| member.replica.clone())
 }
 

@@ -21,6 +21,6 @@ mod turn;
 pub use group_sender::{Group, GroupMember, Membership, Statuses, first_member_up, send_for_group};
 pub use metrics::SenderMetrics;
 pub use sample_log::{Batches, SampleLog};
-pub use sender::{Clock, Dependencies, Options, RefusedEntry, Sender};
+pub use sender::{Dependencies, Options, RefusedEntry, Sender};
 pub use transport::{HttpTransport, Post, PostError, PostOutcome, Transport};
 pub use turn::Coverage;

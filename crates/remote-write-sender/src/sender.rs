@@ -8,8 +8,9 @@ use config::{Config, RemoteWriteConfig};
 use disk::Disk;
 use health::Problem;
 use httpclient::UnsupportedOption;
-use model::{Labels, TimestampMs};
+use model::{Clock, Labels, TimestampMs};
 use parking_lot::Mutex;
+use process::task;
 use remote_write_queue::{Position, Selection};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -23,8 +24,6 @@ use crate::queue_task::{self, Order, Settings, Shared, holder};
 use crate::sample_log::SampleLog;
 use crate::transport::Transport;
 use crate::turn::Turn;
-
-pub type Clock = Arc<dyn Fn() -> TimestampMs + Send + Sync>;
 
 /// How often changed positions are written to the disk.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -169,7 +168,8 @@ impl Sender {
         let mut next = *self.shared.log.end().borrow() + 1;
         if state.saving.is_none() {
             next = self.first_position;
-            state.saving = Some(tokio::spawn(save_positions(self.shared.positions.clone())));
+            state.saving =
+                Some(task::spawn("positions of remote write", save_positions(self.shared.positions.clone())));
             self.continue_remembered(&mut state, &wanted, turn, origin);
         }
         let ids = |settings: &Arc<Settings>| settings.id.clone();
@@ -256,7 +256,7 @@ impl Sender {
         self.shared.remember(&saved);
         let (orders, ordered) = watch::channel(Order::Send(settings.clone()));
         let (turns, turned) = watch::channel(turn.clone());
-        let done = tokio::spawn(queue_task::run(self.shared.clone(), saved, ordered, turned));
+        let done = task::spawn("remote write", queue_task::run(self.shared.clone(), saved, ordered, turned));
         Task { settings, orders, turns, done }
     }
 

@@ -5,9 +5,10 @@ mod v1;
 mod v2;
 
 use model::{Labels, Metadata, SampleValue};
+use protowire::write::put_bytes;
 
 pub use fields::put_histogram;
-use fields::{put_bytes, put_double, put_nonzero};
+use fields::{put_double, put_nonzero};
 
 /// A sample or exemplar for a request.
 #[derive(Clone, Debug, PartialEq)]

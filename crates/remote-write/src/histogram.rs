@@ -1,9 +1,10 @@
 //! Decodes `Histogram` of remote write 1.0 and 2.0. In 2.0 it has the same fields and a start timestamp.
 //! Source: `prompb/types.proto`, `prompb/codec.go`, `prompb/io/prometheus/write/v2/types.proto`.
 
+use model::varint::unzigzag;
 use model::{CounterResetHint, FloatHistogram, Histogram, SampleValue, Span};
 
-use protowire::{Content, Fields, Malformed, zigzag};
+use protowire::{Content, Fields, Malformed};
 
 /// The fields of the message. The kind of the last total count decides which counts are used.
 #[derive(Default)]
@@ -39,7 +40,7 @@ impl Message {
             (1, Content::Varint(n)) => (self.integer.count, self.is_float) = (n, false),
             (2, Content::Fixed64(bits)) => (self.float.count, self.is_float) = (f64::from_bits(bits), true),
             (3, Content::Fixed64(bits)) => self.integer.sum = f64::from_bits(bits),
-            (4, Content::Varint(n)) => self.integer.schema = zigzag(n) as i32,
+            (4, Content::Varint(n)) => self.integer.schema = unzigzag(n) as i32,
             (5, Content::Fixed64(bits)) => self.integer.zero_threshold = f64::from_bits(bits),
             (6, Content::Varint(n)) => self.integer.zero_count = n,
             (7, Content::Fixed64(bits)) => self.float.zero_count = f64::from_bits(bits),

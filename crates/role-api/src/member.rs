@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use batch::{Batch, SeriesIndex};
-use cluster::{ClusterMap, Feature, Group, GroupId, MapVersion, NodeState, Replica as ReplicaId};
+use cluster::{ClusterMap, Feature, Group, GroupId, MapVersion, Replica as ReplicaId};
 use futures::stream::BoxStream;
 use model::{ExemplarSeries, Matcher, Metadata, SeriesId, TenantId, TimeRange, TimestampMs};
 use replication::alone::Voucher;
@@ -257,10 +257,7 @@ pub fn new_groups(map: &ClusterMap) -> impl Iterator<Item = &Group> {
     let can_move = map.features().contains(Feature::PartitionMoves) && map.unplaced().next().is_none();
     let with_samples = map.groups_with_samples().map(Group::id);
     let others: BTreeSet<GroupId> = with_samples.chain(map.drains().map(|(group, _)| group)).collect();
-    let is_up = |replica: &ReplicaId| {
-        map.node(&replica.node)
-            .is_some_and(|node| node.state == NodeState::Up && node.incarnation == replica.incarnation)
-    };
-    let is_complete = move |group: &Group| group.newest().members.iter().all(|m| m.filled && is_up(&m.replica));
+    let is_complete =
+        move |group: &Group| group.newest().members.iter().all(|m| m.filled && cluster::is_up(map, &m.replica));
     map.groups().iter().filter(move |group| can_move && !others.contains(&group.id()) && is_complete(group))
 }

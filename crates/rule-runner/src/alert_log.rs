@@ -10,6 +10,7 @@ use std::thread::JoinHandle;
 
 use disk::Disk;
 use parking_lot::Mutex;
+use process::task;
 use rules::{AlertChange, AlertStates, RuleKey, TimeNs};
 use tokio::sync::{mpsc, oneshot};
 use tracing::{error, warn};
@@ -77,7 +78,7 @@ impl AlertLog {
         let saved = replay.saved;
         let (commands, inbox) = mpsc::channel(QUEUE_MAX);
         let mut keeper = Keeper { log, states: saved.states.clone(), state_bytes: 0 };
-        let thread = std::thread::Builder::new().name("alert-log".to_owned()).spawn(move || keeper.run(inbox));
+        let thread = task::spawn_thread("alert-log", move || keeper.run(inbox));
         let thread = thread.map_err(|source| wal::Error::Io { action: "start", path: folder.to_owned(), source })?;
         Ok((AlertLog { commands: Mutex::new(Some(commands)), thread: Mutex::new(Some(thread)) }, saved))
     }

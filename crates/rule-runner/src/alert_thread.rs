@@ -1,5 +1,6 @@
 //! The thread that sends alerts. Tokio's shared threads make short calls to the disk, and one that hangs can stop them all.
 
+use process::task;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
@@ -14,7 +15,7 @@ impl AlertThread {
         let own = Builder::new_current_thread().enable_all().build()?;
         let runtime = own.handle().clone();
         let (_stop, stopped) = oneshot::channel();
-        std::thread::Builder::new().name("alerts".to_owned()).spawn(move || own.block_on(stopped))?;
+        task::spawn_thread("alerts", move || own.block_on(stopped).unwrap_or(()))?;
         Ok(AlertThread { runtime, _stop })
     }
 }

@@ -5,9 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{
-    ClusterMap, Command, Feature, NodeId, NodeState, Replica, RuleGroup, RuleGroupId, RuleGroups, RulerReport,
-};
+use cluster::{ClusterMap, Command, Feature, NodeId, Replica, RuleGroup, RuleGroupId, RuleGroups, RulerReport};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use membership::ClusterClock;
@@ -119,7 +117,7 @@ impl ClusterGroups {
             // A ruler takes no group before it knows whether its clock is right.
             let is_ready = is_enabled && !is_paused && self.ruler.clock.is_compared();
             if let Some(defined) = defined.filter(|defined| is_ready && !self.lacks_tenants(defined)) {
-                let is_up = self.is_up(&self.ruler.replica.node);
+                let is_up = self.ruler.map.borrow().is_node_up(&self.ruler.replica.node);
                 let state = (groups.version(), is_up);
                 let is_same = |(old, old_state): &(_, (u64, bool))| Arc::ptr_eq(old, &defined) && *old_state == state;
                 if !assigned.as_ref().is_some_and(is_same) {
@@ -179,13 +177,12 @@ impl ClusterGroups {
     fn other_rulers<'a>(&'a self, group: RuleGroupId, groups: &'a RuleGroups) -> impl Iterator<Item = &'a NodeId> {
         let able = groups.reports().filter(move |(ruler, report)| {
             let has_group = report.groups.binary_search(&group).is_ok();
-            **ruler != self.ruler.replica.node && has_group && !report.is_leaving && self.is_up(ruler)
+            **ruler != self.ruler.replica.node
+                && has_group
+                && !report.is_leaving
+                && self.ruler.map.borrow().is_node_up(ruler)
         });
         able.map(|(ruler, _)| ruler)
-    }
-
-    fn is_up(&self, ruler: &NodeId) -> bool {
-        self.ruler.map.borrow().node(ruler).is_some_and(|node| node.state == NodeState::Up)
     }
 
     /// Commits the alerts of a single process to their groups, whichever ruler owns them. Returns false if that has to be

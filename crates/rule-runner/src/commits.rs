@@ -12,6 +12,7 @@ use std::time::Duration;
 use cluster::{COMMAND_BYTES_MAX, Command, Replica, RuleGroupCommit, RuleGroupId};
 use futures::future::BoxFuture;
 use model::TenantId;
+use process::task;
 use rules::AlertChange;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -21,8 +22,6 @@ use crate::problems::named;
 
 /// Time until evaluations without changes are committed. The next owner repeats what is not committed.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
-/// Pause after a failed attempt.
-const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// How long alerts wait for a leader. An election takes a few seconds.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 /// A timeout that fires this late shows that the process was suspended.
@@ -94,7 +93,7 @@ impl Commits {
         let has_leader = Arc::new(AtomicBool::new(true));
         let committer =
             Committer { ruler, propose, has_leader: Arc::clone(&has_leader), sequence, pending: BTreeMap::new() };
-        drop(tokio::spawn(committer.run(inbox)));
+        drop(task::spawn("commits of alerts", committer.run(inbox)));
         Commits { inbox: sender, has_leader }
     }
 
@@ -173,7 +172,7 @@ impl Committer {
                     if self.flush().await {
                         failing_since = None;
                     } else {
-                        flush_at = Instant::now() + RETRY_INTERVAL;
+                        flush_at = Instant::now() + membership::RETRY_INTERVAL;
                         failing_since = failing_since.or(Some(Instant::now()));
                     }
                     self.note_leader(failing_since);

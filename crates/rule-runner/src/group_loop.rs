@@ -13,6 +13,7 @@ use futures::stream::FuturesOrdered;
 use limits::shortened;
 use model::{DurationMs, Labels, TenantId, TimestampMs};
 use parking_lot::Mutex;
+use process::task;
 use promql::{parse_expr, quoted};
 use promql_engine::Value;
 use role_api::{ReadScope, Reads};
@@ -203,9 +204,10 @@ impl GroupLoop {
         (0..self.reads.len()).filter(|rule| self.group.gap(*rule).is_some()).for_each(|rule| self.show_gap(rule));
         let keep_firing = self.keep_firing.clone().run(self.tenant.clone(), self.stop.clone());
         let usage = keep_usage_recorded(Arc::clone(&self.storage), Arc::clone(self.group.definition()));
+        let evaluate = async { while task::survive("evaluation of rules", self.follow_schedule()).await.is_none() {} };
         tokio::select! {
             biased;
-            () = self.follow_schedule() => {}
+            () = evaluate => {}
             // Cancel-safe because it only waits between notifications. It never ends.
             () = keep_firing => {}
             // Cancel-safe because it only sleeps.

@@ -7,6 +7,7 @@
 //! No failure of the storage ends an alert (`gaps.rs`, `outages.rs`, `keep_firing.rs`).
 //! Each group belongs to a tenant, whose series it reads and writes (`rule_files.rs` decides whose a file is).
 //! [`Manager`] connects all of this with the sources of rules (`sources.rs`) and the Alertmanagers.
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
 mod alert_log;
 mod alert_thread;

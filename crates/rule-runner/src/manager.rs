@@ -18,7 +18,7 @@ use membership::ClusterClock;
 use model::{DurationMs, TenantId};
 use notifier::{HttpTransport, Notifier, NotifierMetrics};
 use parking_lot::Mutex;
-use process::{ComputePool, Priority, Process, clock};
+use process::{ComputePool, Priority, Process, clock, task};
 use promql::ParseOptions;
 use role_api::{AlertmanagerUrls, RulerStatus};
 use rules::{LoadOptions, TimeNs};
@@ -326,7 +326,8 @@ impl Manager {
                 Some(cluster) => cluster.run(&self.runner, stopped.clone()).await,
             }
         };
-        let problems = self.alert_thread.runtime.spawn(self.problems.clone().run(Handle::current(), stopped.clone()));
+        let problems = self.problems.clone().run(Handle::current(), stopped.clone());
+        let problems = task::spawn_on(&self.alert_thread.runtime, "alerts of problems", problems);
         let ((), (), sent) = tokio::join!(evaluate, self.follow_changes(stopped.clone()), problems);
         sent.expect("sending problems does not panic");
     }

@@ -10,6 +10,7 @@ use health::{ListedProblem, Problem, Registry, Severity};
 use membership::{ClusterClock, NO_LEADER};
 use model::{DurationMs, Labels, TimestampMs};
 use notifier::Notifier;
+use process::task;
 use rules::{Notification, TimeNs};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -42,13 +43,13 @@ impl ProblemAlerts {
     /// Runs on another runtime than `shared`, which it watches.
     pub(crate) async fn run(self, shared: Handle, mut stopped: watch::Receiver<bool>) {
         let mut firing = FiringProblems { link: format!("{}/status", self.external_url).into(), ..Default::default() };
-        let mut probe = shared.spawn(async {});
+        let mut probe = task::spawn_short_on(&shared, async {});
         let mut waited = 0;
         loop {
             let wall = self.clock.wall();
             waited += 1;
             if probe.is_finished() {
-                probe = shared.spawn(async {});
+                probe = task::spawn_short_on(&shared, async {});
                 waited = 0;
             } else if waited >= STALLED_AFTER_CHECKS {
                 self.health.report(stalled(), wall, DurationMs::secs(10));

@@ -8,7 +8,7 @@ use cluster::RuleGroup;
 use limits::{Budget, Purpose};
 use model::{DurationMs, Labels, TenantId};
 use parking_lot::{Mutex, RwLock};
-use process::Process;
+use process::{Process, task};
 use promql::ParseOptions;
 use rules::{AlertChange, AlertStates, Group, GroupDefinition, GroupStatus, Notification, SendSettings, TimeNs};
 use template::ExternalUrl;
@@ -350,7 +350,7 @@ impl Runner {
         let own_status = Arc::clone(&status);
         let shared = Arc::clone(&self.shared);
         let of_group = Arc::clone(&definition);
-        let task = tokio::spawn(async move {
+        let task = task::spawn("rule group", async move {
             let mut group = first;
             if let Some(before) = before {
                 // The previous task first completes its current evaluation.
@@ -389,7 +389,7 @@ impl Runner {
         let storage = (self.shared.storage)(tenant);
         let shared = Arc::clone(&self.shared);
         let mut stopped = self.stopped.subscribe();
-        tokio::spawn(async move {
+        task::spawn_short(async move {
             let removed_at = shared.now();
             running.stop.send_replace(true);
             let Ok(StoppedGroup { group, .. }) = running.task.await else { return };

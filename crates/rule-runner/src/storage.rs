@@ -7,7 +7,7 @@ use std::time::Duration;
 use evaluator::{EvaluateError, Evaluator, SharedReads, Trace};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use model::{DurationMs, Labels, METRIC_NAME, SampleValue, TenantId, TimestampMs, stale_nan};
+use model::{Clock, DurationMs, Labels, METRIC_NAME, SampleValue, TenantId, TimestampMs, stale_nan};
 use promql::ast::Expr;
 use promql::{ParseOptions, parse_expr, quoted};
 use promql_engine::{QueryError, QueryParams, Value};
@@ -129,7 +129,7 @@ pub struct EvaluatorStorage {
     pub tenant: TenantId,
     pub options: QueryOptions,
     /// The current time.
-    pub now: Arc<dyn Fn() -> TimestampMs + Send + Sync>,
+    pub now: Clock,
 }
 
 impl Storage for EvaluatorStorage {

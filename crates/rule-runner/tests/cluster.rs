@@ -1,5 +1,6 @@
 //! Three rulers evaluate rules while they are killed and cut off, and while the control plane has no leader. Series and
 //! notifications must equal those of an undisturbed run. Time is simulated, and series are in memory.
+#![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 #![expect(clippy::unwrap_used, reason = "what fails is to fail the test")]
 
 #[path = "cluster/outages.rs"]

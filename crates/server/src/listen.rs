@@ -18,7 +18,7 @@ use hyper::body::{Body as _, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use process::stopped;
+use process::{stopped, task};
 use request_id::RequestId;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -203,7 +203,7 @@ impl Server {
                     settings: settings.clone(),
                     slot,
                 };
-                tokio::spawn(Arc::new(connection).run(stream, draining.subscribe(), evicted));
+                task::spawn_short(Arc::new(connection).run(stream, draining.subscribe(), evicted));
             }
             drop(listener);
             draining.send_replace(true);

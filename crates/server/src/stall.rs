@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
+use process::task;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Sleep, sleep, timeout};
@@ -44,7 +45,7 @@ impl Stall {
         let (waits_for_client, mut changes) = watch::channel(true);
         let stall = self.clone();
         // Ends with the body.
-        tokio::spawn(async move {
+        task::spawn_short(async move {
             loop {
                 match timeout(stall.timeout, changes.changed()).await {
                     Ok(Err(_)) => return,

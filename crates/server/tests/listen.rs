@@ -1,4 +1,5 @@
 //! Clients that send nothing, read nothing, or send invalid requests.
+#![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 #![expect(clippy::unwrap_used, reason = "a test, though not all of it stands in test functions")]
 
 use std::net::SocketAddr;

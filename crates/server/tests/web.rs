@@ -1,4 +1,5 @@
 //! Tests `--web.config.file` over real sockets: TLS, client certificates, passwords, headers, and changed files.
+#![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 #![expect(clippy::unwrap_used, reason = "a test, though not all of it stands in test functions")]
 
 use std::fs;

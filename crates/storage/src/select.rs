@@ -344,6 +344,10 @@ pub enum SelectError {
 }
 
 impl SelectError {
+    /// How often a selection is made while it fails as [`SelectError::Unreadable`]. A store excludes each damaged block
+    /// that it finds.
+    pub const UNREADABLE_ATTEMPTS_MAX: usize = 4;
+
     /// The cause, which tells whether a retry is useful.
     pub fn class(&self) -> ErrorClass {
         match self {

@@ -18,7 +18,6 @@ use crate::{Node, Remainder, Takeover, log_end, record_file};
 
 const PROBLEM: &str = "NarthexTakeover";
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-const BUCKET_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// Attempts before the takeover is listed as waiting. An ordinary one takes fewer.
 const QUIET_ATTEMPTS: u32 = 15;
 /// The cluster takes no samples while it waits for the alerts, so they are given up after so many attempts.
@@ -74,7 +73,7 @@ impl Takeover {
                 let has_run_since = log_end(&self.storage).is_some_and(|end| Some(end) != self.record.log_end);
                 return node.health.add_source(move || self.old_files_problem(is_adopted && !has_run_since));
             }
-            tokio::time::sleep(BUCKET_RETRY_INTERVAL).await;
+            tokio::time::sleep(bucket::RETRY_INTERVAL).await;
         }
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use cluster::{ClusterMap, Feature};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use process::Process;
+use process::{Process, task};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tracing::{error, info};
@@ -69,7 +69,7 @@ impl Access {
                 let source = Source { path: path.to_owned(), reloading, enable, next, error };
                 let checksum = loaded.checksum;
                 let access = Access::new(source, loaded, AccessMetrics::register(&process.metrics));
-                drop(tokio::spawn(access.clone().follow_file(path.to_owned(), checksum, hang_ups)));
+                drop(task::spawn("tenants file", access.clone().follow_file(path.to_owned(), checksum, hang_ups)));
                 access
             }
         };
@@ -82,7 +82,7 @@ impl Access {
         self.0.has_peers.store(true, Ordering::Relaxed);
         self.follow(map);
         let access = self.clone();
-        drop(tokio::spawn(async move {
+        drop(task::spawn_short(async move {
             tokio::time::sleep(NEWS_TIMEOUT).await;
             if access.in_force().loaded.file.switched_off {
                 access.0.news.lock().are_enabled.get_or_insert(false);
@@ -97,7 +97,7 @@ impl Access {
         }
         self.publish(None);
         let access = self.clone();
-        drop(tokio::spawn(async move {
+        drop(task::spawn("tenants", async move {
             while map.changed().await.is_ok() {
                 access.in_force();
             }

@@ -2,6 +2,7 @@
 //! [`BlockBuilder`], [`Progress`], and times.
 //!
 //! All functions block, and must not be called inside an async runtime. Their memory does not depend on the time range.
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
 mod api;
 mod blocks;

@@ -9,6 +9,7 @@
 //!
 //! The writer stores nothing durably. If a write is not acknowledged, the caller sends it again, which does no harm.
 //! The crate knows neither a network protocol nor the time of day: callers pass `now`.
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
 mod backlog;
 mod delivery;
@@ -29,7 +30,7 @@ pub use batch::histogram_bytes_max;
 pub use encode::AcceptedRange;
 pub use outgoing::Stats;
 pub use refusals::Refusal;
-pub use write::{CoalesceLimits, Limits, SettledClock, Writer};
+pub use write::{CoalesceLimits, Limits, Writer};
 
 #[cfg(test)]
 mod tests;

@@ -20,6 +20,7 @@ use cluster::{ClusterMap, GenerationNumber, GroupId, Replica as ReplicaId};
 use limits::{Budget, Purpose, Reservation};
 use model::{DurationMs, TimestampMs};
 use parking_lot::{Mutex, RwLock};
+use process::task;
 use replication::replica::PushReply;
 use replication::writer::{Effect, RequestId, SubmitError, Writer as Core};
 use replication::{Entry, Payload, Rules, acks_needed, is_newer};
@@ -477,7 +478,7 @@ impl Outgoing {
                     this.on_result(result);
                 };
                 // The span carries the request id into the log.
-                Some(self.runtime.spawn(run.in_current_span()).abort_handle())
+                Some(task::spawn_short_on(&self.runtime, run.in_current_span()).abort_handle())
             }
         };
         calls.push(Call { to, generation, begun: self.now(), number, task });

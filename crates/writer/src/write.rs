@@ -9,8 +9,9 @@ use std::time::Duration;
 use batch::{BATCH_BYTES_MAX, Batch};
 use cluster::{ClusterMap, GroupId};
 use limits::{Memory, Purpose, Reservation};
-use model::{DurationMs, SeriesId, TenantId, TimestampMs};
+use model::{Clock, DurationMs, SeriesId, TenantId, TimestampMs};
 use parking_lot::Mutex;
+use process::task;
 use role_api::Members;
 use storage::{AppendError, AppendOutcome, RejectReason, Rejection, SampleSource};
 use tokio::runtime::Handle;
@@ -114,16 +115,13 @@ impl Limits {
     }
 }
 
-/// Returns the time from a clock that never jumps ahead. See [`Writer::with_settled_clock`].
-pub type SettledClock = Arc<dyn Fn() -> TimestampMs + Send + Sync>;
-
 /// Writes samples to replicated groups of ingesters.
 pub struct Writer {
     pub(crate) outgoing: Arc<Outgoing>,
     limits: Limits,
     /// A reload of the configuration can change it.
     window_ms: AtomicI64,
-    settled: Option<SettledClock>,
+    settled: Option<Clock>,
     backlog: Backlog,
     rejections: RejectionReports,
     buffers: Mutex<Vec<Buffers>>,
@@ -142,14 +140,13 @@ impl Writer {
     /// calls to replicas.
     pub fn new(id: u64, map: watch::Receiver<Arc<ClusterMap>>, members: Arc<dyn Members>, limits: Limits) -> Writer {
         limits.validate();
-        let runtime = Handle::current();
         let backlog = Backlog::new(map.clone(), members.clone());
-        let outgoing = Arc::new(Outgoing::new(id, members, limits.clone(), runtime.clone()));
+        let outgoing = Arc::new(Outgoing::new(id, members, limits.clone(), Handle::current()));
         let mut map = map;
         let first = map.borrow_and_update().clone();
         outgoing.follow(&first);
         let known = limits.memory.budget(Purpose::KnownSeries).reservation();
-        let clock = runtime.spawn(run_timer(Arc::downgrade(&outgoing), map, known)).abort_handle();
+        let clock = task::spawn("writer", run_timer(Arc::downgrade(&outgoing), map, known)).abort_handle();
         let window_ms = AtomicI64::new(limits.window.0);
         Writer {
             outgoing,
@@ -166,7 +163,7 @@ impl Writer {
     /// Rejects samples as too old by this clock where it is behind `now`. Senders drop rejected samples, so a wall
     /// clock that is ahead for a moment must not decide which samples are too old.
     #[must_use]
-    pub fn with_settled_clock(mut self, settled: SettledClock) -> Writer {
+    pub fn with_settled_clock(mut self, settled: Clock) -> Writer {
         self.settled = Some(settled);
         self
     }

@@ -13,6 +13,7 @@ use axum::routing::{get, post};
 use bucket::ServerRetention;
 use futures::StreamExt;
 use model::TenantId;
+use process::task;
 use serde_json::json;
 use storage::chain;
 use tenant_access::{Caller, Denial};
@@ -71,7 +72,7 @@ impl BackupSource {
     ) -> Router {
         let requests = FairSemaphore::new(REQUESTS_MAX, tenants.clone());
         let api = Arc::new(Api { source: self, retention: Box::new(retention), requests, tenants, metrics });
-        tokio::spawn(follow_times(Arc::downgrade(&api)));
+        task::spawn("times of backups", follow_times(Arc::downgrade(&api)));
         Router::new()
             .route(CONTENTS, get(contents))
             .route(FILES, get(files))

@@ -7,14 +7,11 @@ use block::Format;
 use bucket::Blocks;
 use deletions::Deletions;
 use futures::future::BoxFuture;
-use model::{DurationMs, TimestampMs};
+use model::{Clock, DurationMs};
 use tenants::Tenants;
 use tokio::sync::Notify;
 
 use crate::{Metrics, Progress};
-
-/// The current time. Blocks are deleted by it, so it should be a settled clock.
-pub type Clock = Arc<dyn Fn() -> TimestampMs + Send + Sync>;
 
 /// Removes deletions from the cluster map, by their ids, unless an ingester may still hold their samples.
 pub type ForgetDeletions = Arc<dyn Fn(Vec<u64>) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;

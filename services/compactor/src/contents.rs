@@ -8,12 +8,12 @@ use bucket::{Blocks, Clusters, StoredDeletion, StoredRuleGroup, TenantBlock, Ten
 use cluster::ClusterMap;
 use deletions::DeletedRange;
 use futures::{StreamExt, TryStreamExt};
-use model::{TenantId, TimeRange, TimestampMs};
+use model::{Clock, TenantId, TimeRange, TimestampMs};
 use tokio::sync::watch;
 use ulid::Ulid;
 
 use crate::sparing::applies;
-use crate::{Clock, ControlPlane, ControlPlaneError};
+use crate::{ControlPlane, ControlPlaneError};
 
 /// Listings of the bucket for one request.
 const LISTINGS_MAX: usize = 5;

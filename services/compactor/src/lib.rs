@@ -6,6 +6,7 @@
 //! merged block instead of those in it.
 //!
 //! It decides when to merge and delete. Which blocks belong together is decided by `compaction`.
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
 mod agreement;
 mod applying;
@@ -41,7 +42,7 @@ mod tenancy;
 pub use agreement::{OwnRetention, RetentionAgreement};
 pub use block::Format;
 pub use compactor::{Compactor, Error};
-pub use config::{Clock, Config, ExpiryScope, ForgetDeletions, Policy};
+pub use config::{Config, ExpiryScope, ForgetDeletions, Policy};
 pub use contents::BackupSource;
 pub use copies::remove_deleted;
 pub use metrics::{BackupMetrics, Metrics};

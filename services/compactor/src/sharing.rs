@@ -11,9 +11,7 @@ const POINTS: u32 = 256;
 /// Waits until this node has joined, because it has no tasks before, and until all nodes run a version that knows
 /// merged blocks: an older ingester that was away would look for its old blocks in vain.
 pub async fn wait_for_cluster(mut map: watch::Receiver<Arc<ClusterMap>>, own: &NodeId) -> Option<ClusterId> {
-    let is_ready = |map: &Arc<ClusterMap>| {
-        map.features().contains(Feature::Compaction) && map.node(own).is_some_and(|node| node.state == NodeState::Up)
-    };
+    let is_ready = |map: &Arc<ClusterMap>| map.features().contains(Feature::Compaction) && map.is_node_up(own);
     map.wait_for(is_ready).await.ok()?.cluster()
 }
 

@@ -9,13 +9,11 @@ use bucket::{Blocks, ClusterState, StateVersions, StoredDeletion, StoredRuleGrou
 use cluster::{ClusterMap, Command, Feature, NewRuleGroup};
 use futures::future::BoxFuture;
 use health::Problem;
-use model::{DurationMs, TimestampMs, date};
+use model::{Clock, DurationMs, TimestampMs, date};
 use parking_lot::Mutex;
 use storage::chain;
 use tokio::sync::{Notify, watch};
 use tracing::warn;
-
-use crate::Clock;
 
 /// Until the first write, a data directory that was put back shows deleted samples.
 const FIRST_RETRY_INTERVAL: DurationMs = DurationMs::secs(5);
@@ -115,9 +113,10 @@ impl StateKeeper {
         StateKeeper { needs_adoption: false, ..self }
     }
 
-    /// Notified after the first attempt to write the state. If it succeeded, the bucket's deletions are in force.
-    pub fn first_write(&self) -> Arc<Notify> {
-        self.first_write.clone()
+    /// Notifies `first_write` when a round has tried to write the state.
+    #[must_use]
+    pub fn notifying(self, first_write: Arc<Notify>) -> StateKeeper {
+        StateKeeper { first_write, ..self }
     }
 
     /// Lists a state that is out of date, and clusters that seem lost.

@@ -3,6 +3,7 @@
 //! Status codes are those of Prometheus, with three differences. Nothing is rolled back: a 400 lists the rejected
 //! samples, and the others are stored. A sample within the out-of-order window is never rejected as out of order. If a
 //! timestamp gets a second value, a fixed order decides which one is kept.
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
 mod content;
 mod otlp_route;

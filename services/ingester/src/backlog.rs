@@ -9,7 +9,7 @@ use disk::{Disk, RealDisk};
 use health::Problem;
 use limits::Mark;
 use model::{DurationMs, TimestampMs};
-use process::Process;
+use process::{Process, task};
 use tokio::task::JoinHandle;
 use tracing::warn;
 
@@ -29,7 +29,7 @@ impl Ingester {
         process.health.add_source(move || weak.upgrade()?.backlog_problem());
         let weak = Arc::downgrade(self);
         let Process { clock, memory, .. } = process.clone();
-        drop(tokio::spawn(async move {
+        drop(task::spawn("outages", async move {
             // Not awaited: a disk that hangs is an outage, which this loop has to see.
             let mut saving: Option<JoinHandle<()>> = None;
             while let Some(ingester) = weak.upgrade().filter(|ingester| !ingester.shared.lock().stopping) {

@@ -20,7 +20,7 @@ use std::time::Duration;
 use bucket::{Blocks, CreateOutcome, Manifest as Stored, ManifestBlock, ManifestId};
 use cluster::{ClusterId, GenerationNumber, GroupId, Incarnation, Member, NodeId, Replica as ReplicaId};
 use futures::{StreamExt, TryStreamExt};
-use model::{DurationMs, TenantId, TimeRange, TimestampMs};
+use model::{Clock, DurationMs, TenantId, TimeRange, TimestampMs};
 use replication::closer::{self, Ask};
 use replication::manifest::{BlockName, Manifest};
 use replication::range::end_of;
@@ -111,7 +111,7 @@ pub struct Closer {
     /// Whether the samples of a range are deleted instead of cut into blocks.
     discards: bool,
     /// Set if ranges are reopened after the clock was set back.
-    wall_clock: Option<crate::Clock>,
+    wall_clock: Option<Clock>,
     health: health::Registry,
     /// Held during a run, so that there is one at a time. The lock is asynchronous, because a run waits for the bucket.
     state: Mutex<CloseState>,
@@ -483,7 +483,7 @@ impl Closer {
         let left: Vec<Ulid> = uploaded.into_iter().filter(|ulid| !listed.contains(&ulid.0)).collect();
         for ulid in left {
             warn!(block_ulid = %ulid, "block of an unfinished attempt removed");
-            self.blocks.delete(ulid).await?;
+            self.blocks.delete(bucket::Reason::Unlisted.permit(ulid)).await?;
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use cluster::{Address, ClusterId, GroupId, Incarnation, NodeId, Replica as ReplicaId, SingleNode, Zone, next_step};
 use disk::Disk;
 use limits::Memory;
-use model::{DurationMs, TimestampMs};
+use model::{Clock, DurationMs, TimestampMs};
 use replication::Entry;
 use tenants::Tenants;
 
@@ -22,7 +22,6 @@ pub enum Sync {
     Interval(Duration),
 }
 
-pub type Clock = Arc<dyn Fn() -> TimestampMs + Send + std::marker::Sync>;
 /// Returns how old samples may be. A reload of the configuration can change it.
 pub type Window = Arc<dyn Fn() -> DurationMs + Send + std::marker::Sync>;
 /// Returns whether the feature `compact-formats` is enabled. Once it is, it stays so.

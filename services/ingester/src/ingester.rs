@@ -8,18 +8,21 @@ use std::time::Duration;
 
 use batch::Batch;
 use cluster::{ClosedRanges, ClusterMap, DecodeError, GroupId, Replica as ReplicaId};
+use deletions::Deletions;
 use head::{Head, SnapshotFormat};
 use limits::Purpose;
-use model::{DurationMs, TimeRange, TimestampMs};
+use model::{Clock, DurationMs, TimeRange, TimestampMs};
 use parking_lot::{Condvar, Mutex, RwLock};
+use process::task;
 use replication::range::{RANGE, SLACK, end_of, range_of};
 use replication::replica::{Effects, NotNow, PushReply, Reply, SealReply, Token};
 use replication::{Entry, Position, State};
 use storage::chain;
 use tokio::sync::{oneshot, watch};
+use tokio::task::JoinHandle;
 
 use crate::bodies::Bodies;
-use crate::config::{Clock, Config, IsCompact, Window};
+use crate::config::{Config, IsCompact, Window};
 use crate::copy::CopyStatus;
 use crate::group::{Core, Group, InFlight, Waiter};
 use crate::id_tables::{TableFiles, TableWriter};
@@ -49,6 +52,8 @@ const COMPACT_INTERVAL_FACTOR: u32 = 4;
 /// Longer than a batch takes from its acceptance to its acknowledgement.
 const ARRIVAL_TIME: DurationMs = DurationMs::mins(1);
 
+/// The longest time between two snapshots of a head that changes.
+const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(15 * 60);
 /// Pause after a failed snapshot.
 const SNAPSHOT_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -615,9 +620,21 @@ impl Ingester {
         }
     }
 
+    /// Starts the loops that write snapshots and watch the limits.
+    pub fn start_loops(
+        self: &Arc<Ingester>,
+        deletions: Deletions,
+        stopped: &watch::Receiver<bool>,
+    ) -> [JoinHandle<()>; 2] {
+        [
+            task::spawn_loop("snapshots", stopped, self.clone().snapshot_loop(SNAPSHOT_INTERVAL, stopped.clone())),
+            task::spawn_loop("limits", stopped, self.clone().limits_loop(deletions, stopped.clone())),
+        ]
+    }
+
     /// Writes a snapshot when the log has grown enough, and after each `interval` if it is worth its cost. Runs until
     /// stopped.
-    pub async fn snapshot_loop(self: Arc<Ingester>, interval: Duration, mut stop: tokio::sync::watch::Receiver<bool>) {
+    pub async fn snapshot_loop(self: Arc<Ingester>, interval: Duration, mut stop: watch::Receiver<bool>) {
         let mut last = tokio::time::Instant::now();
         let mut pause = SNAPSHOT_CHECK_INTERVAL;
         loop {

@@ -4,6 +4,7 @@
 //! All decisions are made by the core of `replication`, under one lock. Two threads process the records of the core:
 //! the log thread writes all queued records with one sync (group commit), and the apply thread makes them visible and
 //! replies. The writer has already checked the samples, so a batch is accepted as a whole or not at all.
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
 mod alone;
 mod backlog;
@@ -45,7 +46,7 @@ mod upkeep;
 mod waiting;
 
 pub use close::{CloseError, Closer, NoMembers, RecordLoss};
-pub use config::{Clock, Config, IsCompact, Sync, Window};
+pub use config::{Config, IsCompact, Sync, Window};
 pub use copy::CopyStatus;
 pub use cut::CutError;
 pub use fill::ReportFilled;
@@ -62,7 +63,7 @@ pub use recover::{Damage, Recovery};
 pub use replication::range::RANGE;
 pub use sample_log::{LocalLog, open_sender};
 pub use single::SingleMember;
-pub use start::{SNAPSHOT_INTERVAL, StartOptions, snapshot_after_loss, start};
+pub use start::{StartOptions, snapshot_after_loss, start};
 pub use upkeep::{BucketStatus, Upkeep, UpkeepMetrics};
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use cluster::{ClusterMap, Command, Replica};
 use data_dir::{SettledTime, unsynced};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use process::Process;
+use process::{Process, task};
 use proto::v1::MemberStatus;
 use remote_write_sender::Transport;
 use role_api::{Answer, Member, Members};
@@ -113,7 +113,8 @@ impl Node {
         let time = SettledTime::open(&config.storage)?;
         bucket_status.report_to(&config.process.health);
         time.report_to(&config.process.health);
-        drop(tokio::spawn(time.clone().keep(config.stop.subscribe())));
+        let stopped = config.stop.subscribe();
+        task::spawn_loop("settled clock", &stopped, time.clone().keep(stopped.clone()));
         let is_member = entry_of(&config.map.borrow(), &config.replica).is_some();
         let slot = MemberSlot::default();
         (config.on_start)(Arc::new(slot.clone()));
@@ -134,7 +135,7 @@ impl Node {
             context.clone().wait_and_run().boxed()
         };
         let stop = context.config.stop.clone();
-        let task = tokio::spawn(async move {
+        let task = task::spawn_loop("ingester", &stopped, async move {
             if let Err(e) = member.await {
                 error!(error = chain(&e), "the ingester cannot be a member");
                 stop.send_replace(true);

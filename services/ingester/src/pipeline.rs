@@ -11,6 +11,7 @@ use batch::Batch;
 use head::{ApplyOutcome, Head, Refs};
 use model::{TimeRange, TimestampMs};
 use parking_lot::{Condvar, Mutex, MutexGuard};
+use process::task;
 use replication::replica::{Effects, Token};
 use replication::{Position, Record, State};
 use storage::chain;
@@ -179,13 +180,11 @@ impl Pipeline {
         sync: Sync,
     ) -> std::io::Result<Pipeline> {
         let (commits, to_apply) = sync_channel(APPLY_QUEUE_MAX);
-        let spawn =
-            |name: &str, f: Box<dyn FnOnce() + Send>| std::thread::Builder::new().name(name.to_owned()).spawn(f);
         let for_log = shared.clone();
         let for_apply = shared.clone();
         let threads = vec![
-            spawn("log", Box::new(move || LogThread::new(log, encoder, for_log, sync, commits).run()))?,
-            spawn("apply", Box::new(move || apply(&for_apply, &to_apply)))?,
+            task::spawn_thread("log", move || LogThread::new(log, encoder, for_log, sync, commits).run())?,
+            task::spawn_thread("apply", move || apply(&for_apply, &to_apply))?,
         ];
         Ok(Pipeline { shared, threads })
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{ClusterMap, NodeState};
+use cluster::ClusterMap;
 use health::{Problem, Registry};
 
 use crate::{BucketStatus, Ingester};
@@ -45,9 +45,8 @@ impl Ingester {
     pub(crate) fn unreachable_peers(&self, map: &ClusterMap) -> Vec<Problem> {
         let group = self.entry().id();
         let problems = self.status().peers.into_iter().filter_map(|(peer, status)| {
-            map.node(&peer.node).filter(|node| node.state == NodeState::Up && node.incarnation == peer.incarnation)?;
             let node = &peer.node;
-            let failure = status.failure?;
+            let failure = status.failure.filter(|_| cluster::is_up(map, &peer))?;
             let description = format!("Group {group} may not survive a failure: pulling from {node} fails: {failure}.");
             let advice = failure.advice;
             Some(Problem::warning("NarthexGroupNotRepaired", format!("group {group} from {node}"), description, advice))

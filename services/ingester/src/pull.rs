@@ -10,6 +10,7 @@ use batch::Batch;
 use cluster::Replica as ReplicaId;
 use model::{DurationMs, TimestampMs};
 use parking_lot::Mutex;
+use process::task;
 use replication::fill::Filler;
 use replication::latency::Latencies;
 use replication::puller::{Bodies, PullRequest, Puller, Step};
@@ -19,7 +20,6 @@ use replication::{Position, State};
 use role_api::{Answer, FetchRequest, Member, Members, Unanswered};
 use storage::SelectError;
 use tokio::sync::{Notify, watch};
-use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
@@ -268,13 +268,9 @@ impl Ingester {
         mut stop: watch::Receiver<bool>,
     ) {
         drop(self.pulls.members.set(members.clone()));
-        let mut running: BTreeMap<ReplicaId, tokio::task::Id> = BTreeMap::new();
-        let mut tasks: JoinSet<()> = JoinSet::new();
+        let mut running: BTreeMap<ReplicaId, task::Owned> = BTreeMap::new();
         loop {
-            while let Some(done) = tasks.try_join_next_with_id() {
-                let id = done.map_or_else(|e| e.id(), |(id, ())| id);
-                running.retain(|_, task| *task != id);
-            }
+            running.retain(|_, task| !task.is_finished());
             let position = self.shared.lock().core.appended_position();
             let (peers, to_pull) = self.peers_to_pull();
             self.pulls.set_peers(&peers);
@@ -285,8 +281,8 @@ impl Ingester {
                 let this = self.clone();
                 let members = members.clone();
                 let of = peer.clone();
-                let task = tasks.spawn(async move { this.pull_from(&*members, &of, limits).await });
-                running.insert(peer, task.id());
+                let pull = async move { this.pull_from(&*members, &of, limits).await };
+                running.insert(peer, task::spawn_owned("pull from a peer", pull));
             }
             tokio::select! {
                 // Cancel-safe because all futures only wait.

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use cluster::{ClusterMap, Feature, Replica};
 use data_dir::SettledTime;
@@ -14,9 +13,6 @@ use tracing::{error, info, warn};
 
 use crate::series_limits::warn_while_replaying;
 use crate::{Config, Ingester, OpenError, ReplayProgress, Sync, metrics};
-
-/// The time after which a head snapshot is written although the log is short. Compact snapshots wait four times as long.
-pub const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(15 * 60);
 
 /// What a process decides about its ingester.
 pub struct StartOptions<'a> {

@@ -1,6 +1,6 @@
 //! The command line. Flags that Prometheus has keep its names and defaults.
 
-mod accepted;
+pub(crate) mod accepted;
 mod given;
 #[cfg(test)]
 mod reference;
@@ -12,7 +12,7 @@ use std::ffi::OsString;
 use clap::{Parser, Subcommand};
 
 use crate::admin::Admin;
-use crate::flags::{FlagValues, LogFlags, LogFormat, LogLevel};
+use crate::flags::{FlagValues, LogFlags, LogFormat, LogLevel, NodeFlags, WebFlags};
 use crate::roles::all::AllFlags;
 use crate::roles::compactor::CompactorFlags;
 use crate::roles::distributor::DistributorFlags;
@@ -77,18 +77,34 @@ pub(crate) enum Command {
 }
 
 impl Command {
+    /// `None` if the command is no server.
+    pub(crate) fn web(&self) -> Option<&WebFlags> {
+        match self {
+            Command::All(flags) => Some(&flags.web),
+            other => other.node().map(|node| &node.web),
+        }
+    }
+
     pub(crate) fn log(&self) -> LogFlags {
         match self {
             Command::All(flags) => flags.log,
-            Command::Ruler(flags) => flags.node.log,
-            Command::Ingester(flags) => flags.node.log,
-            Command::Distributor(flags) => flags.node.log,
-            Command::Querier(flags) => flags.node.log,
-            Command::Store(flags) => flags.node.log,
-            Command::Compactor(flags) => flags.node.log,
-            Command::Scraper(flags) => flags.node.log,
-            // They print their results to standard output and errors to standard error.
-            Command::Admin(_) | Command::Tool(_) => LogFlags { level: LogLevel::Warn, format: LogFormat::Logfmt },
+            // Other commands print their results to standard output and errors to standard error.
+            other => {
+                other.node().map_or(LogFlags { level: LogLevel::Warn, format: LogFormat::Logfmt }, |node| node.log)
+            }
+        }
+    }
+
+    fn node(&self) -> Option<&NodeFlags> {
+        match self {
+            Command::Ruler(flags) => Some(&flags.node),
+            Command::Ingester(flags) => Some(&flags.node),
+            Command::Distributor(flags) => Some(&flags.node),
+            Command::Querier(flags) => Some(&flags.node),
+            Command::Store(flags) => Some(&flags.node),
+            Command::Compactor(flags) => Some(&flags.node),
+            Command::Scraper(flags) => Some(&flags.node),
+            Command::All(_) | Command::Admin(_) | Command::Tool(_) => None,
         }
     }
 }

@@ -13,7 +13,9 @@ pub(crate) fn variable(name: &str) -> Option<String> {
 /// This process. End-to-end tests shorten its timers by a variable, which released versions ignore.
 pub(crate) fn process(memory: limits::Memory) -> Process {
     let timers = if variable("NARTHEX_SHORT_TIMERS").is_some() { Timers::SHORT } else { Timers::default() };
-    Process { timers, ..Process::new(memory) }
+    let process = Process { timers, ..Process::new(memory) };
+    process.health.add_source(process::task::problems);
+    process
 }
 
 /// The proxies that environment variables name.

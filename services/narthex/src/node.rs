@@ -1,57 +1,44 @@
-//! A node of a cluster: what all roles have in common.
+//! A node: a process to which roles add their [`Parts`].
 //!
-//! A node listens for HTTP and gRPC, follows the cluster map and passes it on, joins the cluster, sends heartbeats, and
-//! stops in order. Before it joins, each of its roles adds its [`Parts`] to the [`Node`].
+//! It is a [`member`] of a cluster, or a single process with a [`LocalStorage`]. Both get their roles from the same
+//! functions `add`, which ask [`Mode`] where the two differ.
 
+mod local_storage;
+mod member;
 mod metrics;
+mod mode;
 mod shared;
 mod status_routes;
-#[cfg(test)]
-mod tests;
 
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::sync::Arc;
 
 use active_config::{ActiveConfig, Reloaders, Source, SupportedParts};
-use anyhow::bail;
 use axum::Router;
-use axum::extract::Request;
-use axum::response::IntoResponse;
-use cluster::{ClusterMap, Incarnation, JoiningNode, Replica, Role, Roles};
+use cluster::{ClusterMap, Incarnation, Role, Roles};
 use data_dir::DataDir;
 use futures::future::BoxFuture;
-use grpc::{Connections, Own, TasksService};
 use ingester::ReplayProgress;
 use limits::Memory;
-use membership::{
-    Caller, ClusterClock, Follower, Identity, Job, JoinState, MapFile, MapService, MapSource, Presence, Reach,
-    Reporter, RoleStatus, ShortcomingTimes, log_changes,
-};
-use model::DurationMs;
-use process::{Process, clock};
-use proto::Dialer;
-use ruler::Ruler;
+use membership::{Job, RoleStatus};
+use process::Process;
+use rule_runner::Manager;
+use scraper::Scraper;
 use server::Server;
 use tenant_access::Access;
-use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tonic::service::{Routes, RoutesBuilder};
-use tower::ServiceExt;
-use tracing::{error, info, warn};
+use tokio::task::JoinHandle;
+use tonic::service::RoutesBuilder;
+use tracing::error;
 
+use crate::environment;
 use crate::flags::{ConfigFlags, FlagValues, NodeFlags, VoterFlags, reload_together};
-use crate::route_log::log_routes;
-use crate::startup::{CloseListeners, RunningProcess, block_on, listen_http, own_threads, stop_signal};
+use crate::startup::RunningProcess;
 use crate::startup_router::StartupRouter;
-use crate::startup_router::prepared;
-use crate::status::{CompactorReports, config_routes, problem_routes, process_routes};
-use status_routes::StatusRoutes;
+use crate::status::{config_routes, process_routes};
+pub(crate) use local_storage::{LocalStorage, StorageInputs};
+pub(crate) use member::{Member, run, run_until};
+pub(crate) use mode::Mode;
 
-/// A refusal that lasts longer than a lease is permanent. A node that was killed and restarts with another address is
-/// refused until its old lease has expired; a node with a wrong cluster, zone or name is always refused.
-const REFUSAL_TIMEOUT: Duration = Duration::from_secs(20);
-/// For telling the control plane that a node leaves. If that fails, the node's lease expires.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The roles of `narthex ruler`.
 const RULER: Roles = Roles::one(Role::Ruler);
 
@@ -97,39 +84,59 @@ impl Setup {
     }
 }
 
-/// A node that listens and follows the cluster map, but has not joined yet.
+/// What a user can get wrong, read before anything starts.
+pub(crate) struct Basics {
+    pub(crate) process: Process,
+    pub(crate) config: Option<Arc<ActiveConfig>>,
+    pub(crate) access: Access,
+    pub(crate) incarnation: Incarnation,
+    /// Shown while the node starts. An ingester updates it while it replays its log.
+    pub(crate) replay: ReplayProgress,
+    pub(crate) http: StartupRouter,
+}
+
+impl Basics {
+    /// Also locks the data directory, if the roles have one.
+    pub(crate) fn open(setup: &Setup) -> anyhow::Result<(Basics, Option<DataDir>)> {
+        let flags = &setup.flags;
+        let process = environment::process(setup.memory.clone());
+        let access = flags.tenants.open(&process)?;
+        let load = |config: &ConfigSetup| ConfigFlags::load_source(config.source.clone(), config.supported, &process);
+        let config = setup.config.as_ref().map(load).transpose()?;
+        if let Some(config) = &config {
+            reload_together(config, &access);
+            if setup.roles == Roles::ALL {
+                active_config::check_clients(&config.config(), &environment::proxies())?;
+            }
+        }
+        let data = setup.has_disk().then(|| DataDir::open(&flags.storage.path)).transpose()?;
+        if data.is_some() {
+            data_dir::claim_for_role(&flags.storage.path, setup.job().name())?;
+        }
+        let incarnation = data.as_ref().map_or_else(|| Incarnation(rand::random()), |data| data.incarnation);
+        let replay = ReplayProgress::default();
+        let http = StartupRouter::new(replay.clone(), &flags.web.page_title);
+        Ok((Basics { process, config, access, incarnation, replay, http }, data))
+    }
+}
+
+/// A node that listens and has a cluster map, but serves no role yet.
 pub(crate) struct Node {
     roles: Roles,
+    pub(crate) mode: Mode,
     pub(crate) flags: NodeFlags,
     pub(crate) values: FlagValues,
-    /// Cluster, name and incarnation of this node.
-    pub(crate) own: Own,
-    /// The newest cluster map. Empty until a peer or the copy on disk provides one.
+    pub(crate) incarnation: Incarnation,
+    /// The newest cluster map. In a cluster it is empty until a peer or the copy on disk provides one.
     pub(crate) map: watch::Receiver<Arc<ClusterMap>>,
-    /// The same map with its age.
-    pub(crate) held: Arc<dyn MapSource>,
-    /// Whether the data directory had a cluster map when the node started. Then the node follows no other cluster.
-    pub(crate) had_map: bool,
-    /// Connections to other nodes. A role registers itself with `set_own`, so that this node calls it directly.
-    pub(crate) connections: Arc<Connections>,
-    pub(crate) dialer: Dialer,
-    /// Sends commands to the control plane.
-    pub(crate) reporter: Reporter,
-    pub(crate) reach: Reach,
-    pub(crate) clock: ClusterClock,
-    /// The voter of a ruler, which runs already.
-    ruler: Option<Ruler>,
     pub(crate) process: Process,
     pub(crate) access: Access,
     /// Send `true` to stop the node as a signal would.
     pub(crate) stop: watch::Sender<bool>,
     /// True once the node stops. The loops of a role end then, unless `wind_down` needs them.
     pub(crate) stopped: watch::Receiver<bool>,
-    /// Shown while the node starts. An ingester updates it while it replays its log.
     pub(crate) replay: ReplayProgress,
-    /// The leader's last report on the ingesters. Set when the node begins to join.
-    pub(crate) replication: Arc<OnceLock<watch::Receiver<Option<proto::v1::Replication>>>>,
-    pub(crate) compactors: CompactorReports,
+    pub(crate) http: StartupRouter,
     config: Option<Arc<ActiveConfig>>,
     shared: shared::Shared,
     pub(crate) parts: Parts,
@@ -145,16 +152,20 @@ pub(crate) type Step = BoxFuture<'static, anyhow::Result<()>>;
 /// What roles add to their node.
 #[derive(Default)]
 pub(crate) struct Parts {
-    router: Router,
+    pub(crate) router: Router,
     reloaders: Reloaders,
     /// gRPC services, besides those for the cluster map, the voter and tasks.
     pub(crate) services: RoutesBuilder,
     /// Those of this node's compactor, for its querier.
     pub(crate) compactor_routes: Option<relay::Receiver>,
+    pub(crate) rules: Option<Arc<Manager>>,
+    pub(crate) scraper: Option<Arc<Scraper>>,
     /// The listener of OTLP over gRPC, with its router.
     pub(crate) otlp: Option<(Server, Router)>,
     /// Run when the reloaders have the configuration, before the node joins.
     pub(crate) on_configured: Vec<Step>,
+    /// Run when a single process serves its routes.
+    pub(crate) on_serving: Vec<Step>,
     /// One line for each reason why a role cannot do its job.
     pub(crate) not_ready_reasons: Vec<StatusLines>,
     /// Other lines for `/-/ready`, which do not change its status.
@@ -169,7 +180,35 @@ pub(crate) struct Parts {
     pub(crate) stop: Vec<Step>,
 }
 
+impl Parts {
+    /// Lets the node wait for a task when it stops.
+    pub(crate) fn await_at_stop(&mut self, task: JoinHandle<()>) {
+        self.stop.push(Box::pin(async move { Ok(task.await?) }));
+    }
+}
+
 impl Node {
+    pub(crate) fn new(setup: &Setup, basics: Basics, running: &RunningProcess, mode: Mode) -> Node {
+        let Basics { process, config, access, incarnation, replay, http } = basics;
+        Node {
+            roles: setup.roles,
+            map: mode.map(),
+            mode,
+            flags: setup.flags.clone(),
+            values: setup.values.clone(),
+            incarnation,
+            process,
+            access,
+            stop: running.stop.clone(),
+            stopped: running.stopped.clone(),
+            replay,
+            http,
+            config,
+            shared: shared::Shared::default(),
+            parts: Parts::default(),
+        }
+    }
+
     pub(crate) fn has(&self, role: Role) -> bool {
         self.roles.contains(role)
     }
@@ -183,12 +222,17 @@ impl Node {
         self.config.clone().expect("the role has a configuration")
     }
 
-    /// Only for a node whose [`Setup`] has a voter.
-    pub(crate) fn ruler(&self) -> &Ruler {
-        self.ruler.as_ref().expect("the node is a ruler")
+    /// Only for roles that a single process does not have.
+    pub(crate) fn member(&self) -> Arc<Member> {
+        self.mode.member().expect("the node is a member of a cluster").clone()
     }
 
-    /// Adds HTTP routes. Those of every node (`/-/healthy`, `/-/ready`, `/metrics`, `/cluster`,
+    /// An agent has no queries, rules or history.
+    pub(crate) fn is_agent(&self) -> bool {
+        self.mode.local().is_some_and(|local| local.is_agent)
+    }
+
+    /// Adds HTTP routes. Those of every member (`/-/healthy`, `/-/ready`, `/metrics`, `/cluster`,
     /// `/api/v1/status/cluster`) take precedence.
     pub(crate) fn route(&mut self, router: Router) {
         self.parts.router = std::mem::take(&mut self.parts.router).merge(router);
@@ -200,224 +244,8 @@ impl Node {
     }
 }
 
-/// Runs a node until a signal stops it or the cluster refuses it permanently.
-pub(crate) fn run(setup: Setup, add_roles: impl AsyncFnOnce(&mut Node) -> anyhow::Result<()>) -> anyhow::Result<()> {
-    block_on(run_until(setup, add_roles, stop_signal()))
-}
-
-pub(crate) async fn run_until(
-    setup: Setup,
-    add_roles: impl AsyncFnOnce(&mut Node) -> anyhow::Result<()>,
-    stop_signal: impl Future<Output = anyhow::Result<()>>,
-) -> anyhow::Result<()> {
-    let (mut node, mut host) = open(&setup).await?;
-    let start = async {
-        add_roles(&mut node).await?;
-        configure(&mut node, &setup).await
-    };
-    let mut stop_signal = std::pin::pin!(stop_signal);
-    let started = tokio::select! {
-        // Not cancel-safe, and need not be: the process ends.
-        started = start => started.map(|()| true),
-        signalled = &mut stop_signal => signalled.map(|()| false),
-    };
-    if !matches!(started, Ok(true)) {
-        // The process would crash if it ended while the threads of the Raft log run.
-        if let Some(ruler) = node.ruler {
-            ruler.control_plane.stop().await;
-        }
-        return started.map(drop);
-    }
-    let presence = join(&mut node, &mut host, &setup);
-    let refusal = tokio::select! {
-        // Cancel-safe because both only wait.
-        stopping = host.running.wait(stop_signal) => stopping.map(|()| None)?,
-        // The control plane needs the vote of a ruler, too, that is no member.
-        reason = permanent_refusal(presence.join_state()), if setup.roles != RULER => Some(reason),
-    };
-    let JoiningNode { node: name, address, .. } = host.identity.joining.clone();
-    stop(node, host, presence, refusal.is_some()).await?;
-    match refusal {
-        Some(reason) => bail!("the cluster refuses this node: {reason}. This node is {name} at {address}"),
-        None => Ok(()),
-    }
-}
-
-/// The parts of a node that its roles do not see.
-struct Host {
-    running: RunningProcess,
-    http: StartupRouter,
-    /// The gRPC services of the roles, once they are added.
-    grpc: Arc<OnceLock<Router>>,
-    /// `None` for a ruler, which has the map of its voter.
-    follower: Option<Follower>,
-    identity: Identity,
-    caller: Caller,
-    noticed: ShortcomingTimes,
-    /// The thread for heartbeats, probes and the cluster map.
-    membership: Handle,
-}
-
-/// Reads what a user can get wrong, then listens, starts the voter and follows the cluster map.
-async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
-    let Setup { roles, flags, .. } = setup;
-    let cluster = &flags.cluster;
-    let storage = &flags.storage.path;
-    let (grpc_listen, address) = cluster.grpc_addresses()?;
-    setup.voter.as_ref().map(VoterFlags::check).transpose()?;
-    let process = crate::environment::process(setup.memory.clone());
-    let (server_tls, dialer) = cluster.grpc_tls(&process)?;
-    let load = |config: &ConfigSetup| ConfigFlags::load_source(config.source.clone(), config.supported, &process);
-    let config = setup.config.as_ref().map(load).transpose()?;
-    let data = setup.has_disk().then(|| DataDir::open(storage)).transpose()?;
-    if data.is_some() {
-        data_dir::claim_for_role(storage, setup.job().name())?;
-    }
-    let incarnation = data.as_ref().map_or_else(|| Incarnation(rand::random()), |data| data.incarnation);
-    let access = flags.tenants.open(&process)?;
-    if let Some(config) = &config {
-        reload_together(config, &access);
-    }
-    let http = listen_http(&flags.web, &access, &process).await?;
-
-    let file = (data.is_some() && *roles != RULER).then(|| MapFile::of(storage));
-    let had_map = file.as_ref().is_some_and(MapFile::exists);
-    // The follower reports a damaged file.
-    let on_disk = file.as_ref().and_then(|file| file.load().ok()?).map(|(map, _)| map).unwrap_or_default();
-    let name = cluster.name(on_disk.nodes().find(|(_, node)| node.incarnation == incarnation).map(|(id, _)| id))?;
-    let zone = cluster.zone(on_disk.node(&name).map(|node| &node.zone)).await?;
-    let program = crate::environment::program();
-    let joining = JoiningNode { node: name.clone(), roles: *roles, zone, address, incarnation, program };
-    let identity = Identity { cluster: cluster.cluster_name.clone(), joining };
-    let own = Own { cluster: identity.cluster.clone(), replica: Replica { node: name.clone(), incarnation } };
-
-    let mut services = Routes::builder();
-    let mut ruler = None;
-    if let Some(voter) = &setup.voter {
-        let config = voter_config(setup, voter, &identity, dialer.clone());
-        ruler = Some(Ruler::start(config, own.clone(), &mut services, &process).await?);
-    }
-    let voter = ruler.as_ref().map(|ruler| &ruler.control_plane);
-    let membership = own_threads("membership", 1)?;
-    let membership_dialer = dialer.on(membership.clone());
-    let (held, follower): (Arc<dyn MapSource>, _) = match voter {
-        Some(voter) if *roles == RULER => (voter.map_source(), None),
-        _ => {
-            let of = own.cluster.clone();
-            let own_name = name.clone();
-            let listed = cluster.control_plane.clone();
-            let dialer = membership_dialer.clone();
-            let start = async move { Follower::start(&of, own_name, &listed, dialer, file, clock::now).await };
-            let mut follower = membership.spawn(start).await?;
-            if let Some(voter) = voter {
-                let _membership = membership.enter();
-                follower.follow_voter(voter.map_source());
-            }
-            (follower.held(), Some(follower))
-        }
-    };
-    access.follow_map(held.map());
-    let noticed = ShortcomingTimes::default();
-    drop(tokio::spawn(log_changes(held.map(), noticed.clone())));
-
-    let mut running = RunningProcess::new(data, CloseListeners::AfterWindDown);
-    services.add_service(MapService::server(&own.cluster, held.clone(), running.listeners_closed.clone()));
-    let grpc = Arc::default();
-    let threads = grpc_threads(*roles, ruler.as_ref())?;
-    let listener = threads.spawn(listen_grpc(grpc_listen, server_tls)).await??;
-    {
-        let _threads = threads.enter();
-        running.serve(listener, before_roles(services, Arc::clone(&grpc)));
-    }
-    let reach = {
-        let _membership = membership.enter();
-        Reach::start(&own.cluster, name, setup.job(), held.map(), dialer.clone(), &process.health)
-    };
-    let replay = ReplayProgress::default();
-    let startup_router = StartupRouter::new(replay.clone(), &flags.web.page_title);
-    let router = match ruler.as_ref().filter(|_| *roles == RULER) {
-        Some(ruler) => ruler.with_links_to_querier(startup_router.router()),
-        None => startup_router.router(),
-    };
-    running.serve_http(http, router);
-
-    let caller = Caller::new(membership_dialer, &cluster.control_plane, held.map());
-    let connections = Connections::new(&own.cluster, dialer.clone(), held.map(), grpc::Limits::default());
-    process.metrics.register(|registry| connections.traffic().register(registry));
-    let node = Node {
-        roles: *roles,
-        flags: flags.clone(),
-        values: setup.values.clone(),
-        map: held.map(),
-        had_map,
-        connections,
-        dialer,
-        own,
-        held,
-        reporter: Reporter::new(identity.clone(), caller.clone()),
-        reach,
-        clock: ClusterClock::new(clock::now),
-        ruler,
-        process,
-        access,
-        stop: running.stop.clone(),
-        stopped: running.stopped.clone(),
-        replay,
-        replication: Arc::default(),
-        compactors: Arc::default(),
-        config,
-        shared: shared::Shared::default(),
-        parts: Parts::default(),
-    };
-    Ok((node, Host { running, http: startup_router, grpc, follower, identity, caller, noticed, membership }))
-}
-
-fn voter_config(setup: &Setup, flags: &VoterFlags, identity: &Identity, dialer: Dialer) -> control_plane::Config {
-    control_plane::Config {
-        cluster: identity.cluster.clone(),
-        node: identity.joining.node.clone(),
-        storage: setup.flags.storage.path.clone(),
-        address: identity.joining.address.clone(),
-        control_plane: setup.flags.cluster.control_plane.clone(),
-        replication_factor: flags.replication_factor,
-        bootstrap_ingesters: flags.bootstrap_ingesters,
-        partition_count: flags.partition_count,
-        lease_times: flags.lease_times(),
-        downgrade_window: flags.downgrade_window,
-        move_lead: DurationMs(i64::try_from(flags.move_after.as_millis()).unwrap_or(i64::MAX)),
-        evaluates_rules: setup.config.is_some(),
-        has_all_roles: setup.roles == Roles::ALL,
-        dialer,
-    }
-}
-
-/// The threads that serve the gRPC port. Raft's messages arrive there, so a voter evaluates no queries on them.
-fn grpc_threads(roles: Roles, ruler: Option<&Ruler>) -> anyhow::Result<Handle> {
-    match ruler {
-        None => Ok(Handle::current()),
-        Some(ruler) if roles == RULER => Ok(ruler.control_plane.node().threads()),
-        Some(_) => own_threads("grpc", std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2))),
-    }
-}
-
-async fn listen_grpc(address: String, tls: Option<Arc<rustls::ServerConfig>>) -> anyhow::Result<Server> {
-    let listener = Server::bind(&address, tls, server::Limits::between_nodes()).await?;
-    info!(address = %listener.address()?, "listening for gRPC");
-    Ok(listener)
-}
-
-/// Serves `services` at once, because a voter is needed while an ingester replays its log. Other calls go to `of_roles`.
-fn before_roles(services: RoutesBuilder, of_roles: Arc<OnceLock<Router>>) -> Router {
-    services.routes().into_axum_router().fallback(move |request: Request| async move {
-        match of_roles.get() {
-            Some(router) => router.clone().oneshot(request).await.into_response(),
-            None => tonic::Status::unavailable("this node is starting").into_http(),
-        }
-    })
-}
-
 /// Gives the configuration to the roles. Adds the routes about the process, unless a querier has them.
-async fn configure(node: &mut Node, setup: &Setup) -> anyhow::Result<()> {
+pub(crate) async fn configure(node: &mut Node, setup: &Setup) -> anyhow::Result<()> {
     if let Some(config) = &node.config {
         config.start(std::mem::take(&mut node.parts.reloaders), node.stopped.clone()).await?;
     }
@@ -434,120 +262,11 @@ async fn configure(node: &mut Node, setup: &Setup) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Serves what the roles have added, and begins to join the cluster.
-fn join(node: &mut Node, host: &mut Host, setup: &Setup) -> Presence {
-    let mut services = std::mem::take(&mut node.parts.services);
-    if let Some(tasks) = node.shared.tasks.clone() {
-        node.connections.set_own(&node.own.replica, |own| own.tasks = Some(tasks.clone()));
-        services.add_service(TasksService::server(node.own.clone(), tasks));
-    }
-    host.grpc.get_or_init(|| services.routes().into_axum_router());
-    if let Some((listener, router)) = node.parts.otlp.take() {
-        host.running.serve(listener, router);
-    }
-    let parts = std::mem::take(&mut node.parts.status);
-    let flags = node.flags.web.given.report();
-    let status = Arc::new(move || {
-        let mut status = RoleStatus { flags: Some(flags.clone()), ..RoleStatus::default() };
-        parts.iter().for_each(|add| add(&mut status));
-        status
-    });
-    let presence = {
-        let _membership = host.membership.enter();
-        Presence::start_with_status(host.identity.clone(), host.caller.clone(), status, node.clock.clone())
-    };
-    node.replication.get_or_init(|| presence.replication());
-    node.compactors.get_or_init(|| presence.compactors());
-    presence.share(&node.process.health, node.map.clone());
-    presence.report_reach(node.reach.clone());
-    presence.report_tenants(Arc::new(node.access.clone()));
-    let storage = setup.has_disk().then_some(node.flags.storage.path.as_path());
-    metrics::register(&node.process.metrics, node.held.clone(), presence.join_state(), storage);
-    let status_routes = StatusRoutes {
-        roles: node.roles,
-        name: setup.job().name(),
-        own: node.own.replica.clone(),
-        held: node.held.clone(),
-        noticed: host.noticed.clone(),
-        join_state: presence.join_state(),
-        upgrade: presence.upgrade(),
-        replication: presence.replication(),
-        compactors: presence.compactors(),
-        process: node.process.clone(),
-        access: node.access.clone(),
-        reach: node.reach.clone(),
-        voter: node.ruler.as_ref().map(|ruler| ruler.control_plane.status().clone()),
-        not_ready_reasons: std::mem::take(&mut node.parts.not_ready_reasons),
-        notes: std::mem::take(&mut node.parts.notes),
-        stopped: node.stopped.clone(),
-    };
-    let router = std::mem::take(&mut node.parts.router);
-    log_routes(&router);
-    let problems = problem_routes(&node.process, &node.flags.web.given);
-    host.http.set_routes(status_routes.router().merge(problems).fallback_service(prepared(router)));
-    presence
-}
-
-/// Gives up the roles that other nodes can take, winds down, and stops the roles and the voter.
-async fn stop(node: Node, host: Host, presence: Presence, is_refused: bool) -> anyhow::Result<()> {
-    let Node { roles, ruler, parts, .. } = node;
-    // Ingesters and rulers stay in the cluster map, because they come back with what they hold.
-    let kept = Roles::of(roles.iter().filter(|role| matches!(role, Role::Ingester | Role::Ruler)));
-    let kept = kept.filter(|_| !parts.is_replaced.as_ref().is_some_and(|is_replaced| is_replaced()));
-    // Keeping roles is a request to join, which could take the place of a node with the same name.
-    let is_outside = !matches!(*presence.join_state().borrow(), JoinState::Joined | JoinState::Unanswered);
-    let wind_down = async {
-        let told = match kept {
-            _ if is_refused || kept.is_some_and(|kept| kept == roles || is_outside) => {
-                drop(presence);
-                Ok(())
-            }
-            Some(kept) => presence.keep_roles(kept, LEAVE_TIMEOUT).await,
-            None => presence.leave(LEAVE_TIMEOUT).await,
-        };
-        if let Err(error) = told {
-            warn!(%error, "the control plane was not told that this node leaves");
-        }
-        for step in parts.wind_down {
-            log_failure("winding down", step.await);
-        }
-        if let Some(ruler) = &ruler {
-            ruler.control_plane.hand_over().await;
-        }
-    };
-    let stop_roles = async {
-        for step in parts.stop.into_iter().rev() {
-            log_failure("stopping the role", step.await);
-        }
-        drop(host.follower);
-        if let Some(ruler) = &ruler {
-            ruler.control_plane.stop().await;
-        }
-        Ok(())
-    };
-    host.running.stop(wind_down, stop_roles).await
-}
-
-/// Logs the error of a step of stopping, so that the next steps still run.
-fn log_failure(what: &str, result: anyhow::Result<()>) {
-    if let Err(e) = result {
-        error!(error = format!("{e:#}"), "{what} failed");
-    }
-}
-
-/// Resolves with the reason when the cluster has refused the node for [`REFUSAL_TIMEOUT`].
-async fn permanent_refusal(mut join_state: watch::Receiver<JoinState>) -> String {
-    loop {
-        let refused = join_state.wait_for(|join_state| matches!(join_state, JoinState::Refused(_))).await;
-        let reason = match refused.as_deref() {
-            Ok(JoinState::Refused(reason)) => reason.clone(),
-            // The node has stopped sending heartbeats.
-            Ok(_) | Err(_) => return std::future::pending().await,
-        };
-        drop(refused);
-        let other = join_state.wait_for(|join_state| !matches!(join_state, JoinState::Refused(_)));
-        if tokio::time::timeout(REFUSAL_TIMEOUT, other).await.is_err() {
-            return reason;
+/// Logs errors, so that the next steps still run.
+pub(crate) async fn run_to_stop(steps: impl IntoIterator<Item = Step>) {
+    for step in steps {
+        if let Err(e) = step.await {
+            error!(error = format!("{e:#}"), "stopping a role failed");
         }
     }
 }

@@ -5,7 +5,6 @@ pub(crate) mod compactor;
 pub(crate) mod distributor;
 pub(crate) mod ingester;
 mod one_address;
-mod pairs;
 pub(crate) mod querier;
 pub(crate) mod read_path;
 pub(crate) mod ruler;

@@ -16,21 +16,22 @@ use anyhow::{Context, bail};
 use axum::Router;
 use data_dir::DataDir;
 use distributor::Distributor;
-use process::{Process, stopped};
+use process::{Process, stopped, task};
 use server::{ListenerMetrics, Probes, RoutePrefix, Server, Web};
 use tenant_access::Access;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tracing::info;
+use tracing::{error, info};
 
 use crate::flags::{ReceiverFlags, WebFlags};
 use crate::route_log::log_routes;
+use crate::startup_router::prepared;
 
 /// For tasks that still run when a role has stopped.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs a future on a new runtime, with TLS set up.
+/// Runs a future on a new runtime, with TLS set up. Ends the process if a named task fails.
 pub(crate) fn block_on(work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
     if rustls::crypto::aws_lc_rs::default_provider().install_default().is_err() {
         bail!("another TLS provider is installed");
@@ -40,10 +41,22 @@ pub(crate) fn block_on(work: impl Future<Output = anyhow::Result<()>>) -> anyhow
         .enable_all()
         .build()
         .context("start runtime")?;
-    let result = runtime.block_on(work);
+    let result = runtime.block_on(async {
+        // Not dropped after a failure, because its parts may wait for the failed task.
+        let mut work = std::pin::pin!(work);
+        tokio::select! {
+            // Cancel-safe because the process ends as in a crash, which loses nothing that was acknowledged.
+            biased;
+            failure = task::failure() => {
+                error!("{failure}");
+                crate::fail_at_once()
+            }
+            result = &mut work => result,
+        }
+    });
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        if !is_cancellation(panic.payload()) {
+        if !task::is_cancellation(panic.payload()) {
             report(panic);
         }
     }));
@@ -64,18 +77,13 @@ pub(crate) fn own_threads(name: &str, count: usize) -> anyhow::Result<tokio::run
     Ok(Box::leak(Box::new(runtime)).handle().clone())
 }
 
-/// When a runtime shuts down, Tokio unwinds the blocking threads that wait for its timers. That is no fault.
-fn is_cancellation(payload: &dyn std::any::Any) -> bool {
-    let text = payload.downcast_ref::<String>().map(String::as_str).or(payload.downcast_ref::<&str>().copied());
-    text.is_some_and(|text| text.contains("it is being shutdown"))
-}
-
 /// Bound addresses of HTTP. Connections wait until they are served.
 pub(crate) struct HttpListeners {
     listeners: Vec<Server>,
     prefix: RoutePrefix,
     access: Access,
     connections_max: usize,
+    has_profiles: bool,
 }
 
 /// Binds the addresses.
@@ -99,7 +107,13 @@ pub(crate) async fn listen_http(flags: &WebFlags, access: &Access, process: &Pro
         info!(address = %listener.address()?, tls, "listening");
         listeners.push(listener);
     }
-    Ok(HttpListeners { listeners, prefix, access: access.clone(), connections_max: limits.connections_max })
+    Ok(HttpListeners {
+        listeners,
+        prefix,
+        access: access.clone(),
+        connections_max: limits.connections_max,
+        has_profiles: flags.enable_pprof,
+    })
 }
 
 /// Binds the address of OTLP over gRPC, if there is one. Returns the listener with its router.
@@ -170,6 +184,7 @@ impl RunningProcess {
 
     /// Answers HTTP requests with `router`, behind the guard of tenants.
     pub(crate) fn serve_http(&mut self, http: HttpListeners, router: Router) {
+        let router = if http.has_profiles { prepared(profiling::routes().fallback_service(router)) } else { router };
         log_routes(&router);
         for listener in http.listeners {
             let guarded = http.access.guard(router.clone(), web_ui::is_page, http.connections_max);
@@ -179,7 +194,8 @@ impl RunningProcess {
 
     /// Answers the requests of a listener with `router`.
     pub(crate) fn serve(&mut self, listener: Server, router: Router) {
-        self.listeners.push(tokio::spawn(listener.serve(router, self.listeners_closed.clone())));
+        let serving = listener.serve(router, self.listeners_closed.clone());
+        self.listeners.push(task::spawn_loop("listener", &self.listeners_closed, serving));
     }
 
     /// Waits until `signal` resolves or `stop` is true.
@@ -205,13 +221,13 @@ impl RunningProcess {
     pub(crate) async fn stop(
         mut self,
         wind_down: impl Future<Output = ()>,
-        stop_role: impl Future<Output = anyhow::Result<()>>,
+        stop_role: impl Future<Output = ()>,
     ) -> anyhow::Result<()> {
         info!("stopping");
         self.stop.send_replace(true);
         wind_down.await;
         self.close_listeners().await?;
-        stop_role.await?;
+        stop_role.await;
         drop(self.data);
         info!("stopped");
         Ok(())
@@ -225,21 +241,5 @@ pub(crate) async fn stop_signal() -> anyhow::Result<()> {
         // Cancel-safe because both only wait.
         interrupted = tokio::signal::ctrl_c() => Ok(interrupted?),
         _ = terminate.recv() => Ok(()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_thread_that_waits_for_a_timer_at_the_shutdown_counts_as_cancelled() {
-        let runtime = tokio::runtime::Runtime::new().unwrap();
-        let handle = runtime.handle().clone();
-        let waiting =
-            std::thread::spawn(move || handle.block_on(async { tokio::time::sleep(Duration::from_hours(1)).await }));
-        drop(runtime);
-        assert!(is_cancellation(&*waiting.join().unwrap_err()));
-        assert!(!is_cancellation(&"index out of bounds"));
     }
 }

@@ -1,5 +1,6 @@
 //! The recorded answers of Prometheus 3.14 to remote write, and what was stored then, through the distributor, the writer, the
 //! ingester and the querier as `narthex all` wires them. The disk alone is simulated.
+#![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 #![expect(clippy::unwrap_used, reason = "a test, though not all of it stands in test functions")]
 
 #[path = "../../querier/tests/common/client.rs"]

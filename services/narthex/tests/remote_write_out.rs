@@ -1,6 +1,7 @@
 //! Compares with the requests that Prometheus 3.14 sent, recorded in `remote-write-out/cases.jsonl` of the folder that
 //! `NARTHEX_CONFORMANCE` names: the cases that scrape, and those about headers and redirects. Scraper, writer, ingester
 //! and sender are wired as in `narthex all`. Only the disk is simulated.
+#![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 #![expect(clippy::unwrap_used, reason = "a test, though not all of it stands in test functions")]
 
 #[path = "../../../crates/remote-write-sender/tests/sending/decode.rs"]

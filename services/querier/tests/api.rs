@@ -1,4 +1,5 @@
 //! The recorded answers of Prometheus 3.14 to the same requests over the same data.
+#![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 #![expect(clippy::unwrap_used, reason = "a test, though not all of it stands in test functions")]
 
 #[path = "common/client.rs"]

@@ -1,4 +1,5 @@
 //! A client that closes its connection also cancels the query on the ingesters and stores of the cluster.
+#![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 #![expect(clippy::unwrap_used, reason = "a test, though not all of it stands in test functions")]
 
 #[path = "common/sources.rs"]

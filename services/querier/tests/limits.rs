@@ -1,4 +1,5 @@
 //! Everything that ends a query early: disconnected clients, and each limit, with Prometheus' text and status.
+#![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 #![expect(clippy::unwrap_used, reason = "a test, though not all of it stands in test functions")]
 
 #[path = "common/sources.rs"]

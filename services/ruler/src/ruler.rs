@@ -78,19 +78,9 @@ impl Ruler {
         })
     }
 
-    /// Shows the groups of `rules` to queriers. The result evaluates those that the cluster assigns until `stopped` is
-    /// true, and then hands them over.
-    pub fn evaluate(&self, rules: Arc<Manager>, stopped: watch::Receiver<bool>) -> impl Future<Output = ()> + use<> {
-        assert!(self.for_queriers.rules.set(rules.clone()).is_ok(), "a ruler has one manager of rules");
-        async move {
-            rules.clone().run(stopped).await;
-            rules.stop().await;
-        }
-    }
-
-    /// `None` before [`Ruler::evaluate`].
-    pub fn rules(&self) -> Option<Arc<Manager>> {
-        self.for_queriers.rules.get().cloned()
+    /// Lets queriers ask for the state of these rules.
+    pub fn set_rules(&self, rules: Arc<Manager>) {
+        assert!(self.for_queriers.rules.set(rules).is_ok(), "a ruler has one manager of rules");
     }
 
     /// Makes the links of alerts lead to a querier, instead of the external URL of this ruler.

@@ -108,14 +108,13 @@ pub(crate) async fn write_coalesced(
     };
     for write in full.into_iter().flatten() {
         let this = shared.clone();
-        drop(shared.spawn(async move {
+        shared.spawn_write(async move {
             write.write(&this).await;
-            None
-        }));
+        });
     }
     if let Some(number) = timer {
         let this = shared.clone();
-        drop(shared.spawn(async move {
+        shared.spawn_write(async move {
             tokio::time::sleep((interval.to_std() / WAIT_OF_INTERVAL).min(WAIT_MAX)).await;
             let pending = this
                 .pending_writes
@@ -127,8 +126,7 @@ pub(crate) async fn write_coalesced(
             if let Some(pending) = pending {
                 pending.write(&this).await;
             }
-            None
-        }));
+        });
     }
     // The sender is dropped if the scraper was stopped. It is then unknown whether the write succeeded.
     outcome.await.unwrap_or(None)

@@ -12,6 +12,7 @@
 //! one wrote. If a series vanishes during the handover, it gets no staleness marker and ends with the lookback, as
 //! after a crash of Prometheus. Configurations are not compared. While scrapers have different ones, a target that only
 //! some of them know is only scraped if it belongs to one of these.
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
 mod body;
 mod coalesce;

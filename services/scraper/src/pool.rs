@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use discovery::{Group, TargetGroups};
+use futures::FutureExt;
 use model::{Labels, TenantId, TimestampMs};
 use parking_lot::Mutex;
+use process::task;
 use target_status::{ActiveTarget, DroppedTarget};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -331,7 +333,8 @@ impl Pool {
             target,
         });
         self.shared.loops.add(&scrape_loop);
-        let task = self.shared.spawn(run_after(predecessor, scrape_loop.clone()));
+        let run = self.shared.until_shutdown(run_after(predecessor, scrape_loop.clone()));
+        let task = task::spawn_on(&self.shared.threads.next(), "target", run.map(Option::flatten));
         self.loops.insert(hash, RunningTarget { scrape_loop, discovered, task });
     }
 
@@ -348,11 +351,10 @@ impl Pool {
         let RunningTarget { scrape_loop, task, .. } = running;
         scrape_loop.stop.send_replace(Stop::Now);
         let shared = scrape_loop.shared.clone();
-        drop(shared.spawn(async move {
+        shared.spawn_write(async move {
             let last = task.await.ok().flatten();
             end_of_run::run(scrape_loop, last).await;
-            None
-        }));
+        });
     }
 
     fn after_change(&mut self) {
@@ -417,11 +419,14 @@ async fn run_after(predecessor: Option<Predecessor>, scrape_loop: Arc<ScrapeLoop
             before = last.filter(|_| !was_handed_over);
         } else {
             let shared = scrape_loop.shared.clone();
-            drop(shared.spawn(async move {
+            shared.spawn_write(async move {
                 end_of_run::run(running.scrape_loop, last).await;
-                None
-            }));
+            });
         }
     }
-    scrape_loop.run(before).await
+    loop {
+        if let Some(last) = task::survive("scrapes", scrape_loop.clone().run(before.take())).await {
+            return last;
+        }
+    }
 }

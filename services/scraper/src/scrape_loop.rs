@@ -5,11 +5,11 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use httpclient::{BodyError, FetchError, HeaderName, HeaderValue, Inflate, header};
-use model::{DurationMs, TenantId, TimestampMs};
+use model::{Clock, DurationMs, TenantId, TimestampMs};
 use parking_lot::Mutex;
+use process::task;
 use target_status::TargetHealth;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 use writer::Writer;
@@ -47,7 +47,7 @@ const MIXED_LISTED_MIN: DurationMs = DurationMs::mins(1);
 /// State that all loops of a scraper share.
 pub(crate) struct Shared {
     pub(crate) writer: Arc<Writer>,
-    pub(crate) clock: process::clock::Clock,
+    pub(crate) clock: Clock,
     pub(crate) owners: JobOwners,
     pub(crate) metrics: ScraperMetrics,
     pub(crate) loops: Loops,
@@ -64,19 +64,20 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// Starts a task that is cancelled when the scraper stops.
-    pub(crate) fn spawn(
-        &self,
-        task: impl Future<Output = Option<TimestampMs>> + Send + 'static,
-    ) -> JoinHandle<Option<TimestampMs>> {
+    /// Starts a write, which is cancelled when the scraper stops.
+    pub(crate) fn spawn_write(&self, write: impl Future<Output = ()> + Send + 'static) {
+        task::spawn_short_on(&self.threads.next(), self.until_shutdown(write));
+    }
+
+    pub(crate) fn until_shutdown<F: Future>(&self, work: F) -> impl Future<Output = Option<F::Output>> + use<F> {
         let mut shutdown = self.shutdown.clone();
-        self.threads.spawn(async move {
+        async move {
             tokio::select! {
                 // Cancel-safe because an interrupted scrape is not acknowledged.
-                last = task => last,
+                result = work => Some(result),
                 _ = shutdown.wait_for(|stopped| *stopped) => None,
             }
-        })
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use config::{Config, ScrapeConfig};
 use discovery::{Discovery, TargetGroups};
 use model::TenantId;
 use parking_lot::Mutex;
-use process::Process;
+use process::{Process, task};
 use target_status::{TargetFilter, TargetMetadata, TargetsSnapshot};
 use tenants::{Tenants, TenantsFile};
 use tokio::sync::{OwnedMutexGuard, watch};
@@ -134,15 +134,8 @@ impl Scraper {
         let shared = scraper.shared.clone();
         let jobs = scraper.jobs.clone();
         let left = scraper.left.subscribe();
-        let mut shutdown = scraper.shutdown.subscribe();
-        drop(tokio::spawn(async move {
-            tokio::select! {
-                // Cancel-safe because pools are updated under their locks on another thread.
-                () = follow_map(shared, jobs, sharing, left) => {}
-                // The sender is dropped with the scraper.
-                _ = shutdown.wait_for(|stopped| *stopped) => {}
-            }
-        }));
+        // Cancel-safe because pools are updated under their locks on another thread.
+        task::spawn("share of the targets", scraper.shared.until_shutdown(follow_map(shared, jobs, sharing, left)));
         Ok(scraper)
     }
 
@@ -187,15 +180,8 @@ impl Scraper {
         let weak = Arc::downgrade(&shared);
         health.add_source(move || weak.upgrade().map(|shared| shared.owners.missing()).unwrap_or_default());
         let follow = follow_tenants(Arc::clone(&jobs), process_settings.tenants.changes());
-        let mut stopped = shutdown.subscribe();
-        drop(tokio::spawn(async move {
-            tokio::select! {
-                // Cancel-safe because pools are updated under their locks on another thread.
-                () = follow => {}
-                // The sender is dropped with the scraper.
-                _ = stopped.wait_for(|stopped| *stopped) => {}
-            }
-        }));
+        // Cancel-safe because pools are updated under their locks on another thread.
+        task::spawn("tenants of the jobs", shared.until_shutdown(follow));
         Ok(Scraper { shared, process_settings, limits, jobs, pools, left, shutdown })
     }
 
@@ -237,7 +223,7 @@ impl Scraper {
         let PreparedJobs { jobs, gone, changes, refused } = prepared;
         // Runs in its own task, so that a caller that is cancelled, such as a reload request, does not interrupt it
         // halfway.
-        let applied = tokio::spawn(apply(self.shared.clone(), self.pools.clone(), jobs, gone, changes));
+        let applied = task::spawn_short(apply(self.shared.clone(), self.pools.clone(), jobs, gone, changes));
         if let Err(e) = applied.await
             && e.is_panic()
         {
@@ -461,7 +447,7 @@ async fn replace(shared: &Arc<Shared>, before: Option<Job>, change: Change) -> J
         let groups = pool.groups_for(&now);
         pool.reload(settings, groups)
     });
-    let follow = tokio::spawn(follow(pool.clone(), known, epoch.await));
+    let follow = task::spawn("job", follow(pool.clone(), known, epoch.await));
     Job { follow, pool, discovery }
 }
 
@@ -470,7 +456,7 @@ async fn follow(pool: Arc<Mutex<Pool>>, mut known: watch::Receiver<TargetGroups>
     while known.changed().await.is_ok() {
         let now = known.borrow_and_update().clone();
         let pool = pool.clone();
-        run_blocking(move || pool.lock().follow(epoch, &now)).await;
+        task::survive("relabelling of targets", run_blocking(move || pool.lock().follow(epoch, &now))).await;
     }
 }
 

@@ -6,9 +6,9 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use process::task;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 
 /// The threads of a scraper, or the runtime of the caller.
 #[derive(Debug, Default)]
@@ -31,18 +31,15 @@ impl Threads {
                 drop(runtime.block_on(async { shutdown.wait_for(|stopped| *stopped).await.map(|_| ()) }));
                 runtime.shutdown_background();
             };
-            std::thread::Builder::new().name(format!("scrape-{number}")).spawn(run)?;
+            task::spawn_thread(&format!("scrape-{number}"), run)?;
         }
         Ok(Threads { handles, next: AtomicUsize::new(0) })
     }
 
-    /// Spawns a task on the next thread.
-    pub(crate) fn spawn<T: Send + 'static>(&self, task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+    /// The thread for the next task.
+    pub(crate) fn next(&self) -> Handle {
         let turn = self.next.fetch_add(1, Ordering::Relaxed);
-        match self.handles.get(turn % self.handles.len().max(1)) {
-            Some(handle) => handle.spawn(task),
-            None => tokio::spawn(task),
-        }
+        self.handles.get(turn % self.handles.len().max(1)).cloned().unwrap_or_else(Handle::current)
     }
 }
 
@@ -56,15 +53,15 @@ mod tests {
         let threads = Threads::start(2, &stopped).unwrap();
         drop(stopped);
         let name = || async { std::thread::current().name().map(str::to_owned) };
-        let first = threads.spawn(name()).await.unwrap();
-        let second = threads.spawn(name()).await.unwrap();
+        let first = threads.next().spawn(name()).await.unwrap();
+        let second = threads.next().spawn(name()).await.unwrap();
         assert_eq!((first.as_deref(), second.as_deref()), (Some("scrape-0"), Some("scrape-1")));
-        let unending = threads.spawn(std::future::pending::<()>());
+        let unending = threads.next().spawn(std::future::pending::<()>());
         stop.send_replace(true);
         assert!(unending.await.unwrap_err().is_cancelled());
         // All threads have dropped their receivers.
         stop.closed().await;
         let here = Threads::start(0, &stop.subscribe()).unwrap();
-        assert_eq!(here.spawn(async { 7 }).await.unwrap(), 7);
+        assert_eq!(here.next().spawn(async { 7 }).await.unwrap(), 7);
     }
 }

@@ -1,5 +1,6 @@
 //! What end-to-end tests need beside the [`rig`]: single servers, the programs that tests compare Narthex with, and
 //! released versions. No crate of the program is linked.
+#![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 
 pub mod alertmanager;
 pub mod blocks;

@@ -12,6 +12,7 @@
 //! - `NARTHEX_FULL=1`: a million series instead of 50,000 in the test of memory, ten thousand random expressions instead of one
 //!   thousand, the tests of overload at full size and with bounds on time, and longer outages in the test of the migration.
 //! - `NARTHEX_SEED`: the seed that a failed test printed.
+#![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 
 mod active;
 mod agent;
@@ -61,9 +62,11 @@ mod overload;
 mod own_status;
 mod page;
 mod pairs;
+mod panics;
 mod parquet;
 mod preview;
 mod problems;
+mod profiles;
 mod remote_write;
 mod restart;
 mod result_cache;

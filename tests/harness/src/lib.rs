@@ -1,5 +1,6 @@
 //! What the tests of many crates share: free ports, a seeded random generator, damaged bytes, an HTTP client, the
 //! recorded answers of Prometheus, other programs to test with, generated pages, and the report of skipped tests.
+#![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 
 pub mod conformance;
 mod damage;

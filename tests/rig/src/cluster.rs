@@ -42,6 +42,8 @@ pub struct Cluster {
     /// Content of `bucket.yml`. By default it names the folder [`Cluster::bucket`].
     pub bucket_config: String,
     pub has_short_timers: bool,
+    /// Variables for the nodes that are started from now on.
+    pub environment: Vec<(String, String)>,
 }
 
 impl Cluster {
@@ -60,6 +62,7 @@ impl Cluster {
             control_plane: Vec::new(),
             members: BTreeMap::new(),
             has_short_timers: false,
+            environment: Vec::new(),
             flags: vec!["--cluster.name=c".to_owned()],
             config: "global: {}\n".to_owned(),
             bucket_config: format!("type: FILESYSTEM\nconfig: {{directory: {:?}}}\n", folder.join("bucket")),
@@ -247,7 +250,7 @@ impl Cluster {
         let mut arguments = node.arguments(&self.control_plane);
         change(&mut arguments);
         let mut command = process::command(self.members[name].program.as_ref().unwrap_or(&self.program));
-        command.args(arguments);
+        command.args(arguments).envs(self.environment.clone());
         if self.has_short_timers {
             command.env(process::SHORT_TIMERS, "1");
         }

@@ -6,6 +6,7 @@
 //! signatures, only the region is checked.
 //!
 //! It also answers the XML API of Google Cloud Storage, which differs in one header, and Azure Blob Storage.
+#![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 
 mod answer;
 mod azure;

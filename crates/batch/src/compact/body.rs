@@ -13,15 +13,14 @@
 
 use std::ops::Range;
 
+use model::varint::{put_uvarint, put_varint, take_uvarint, take_varint, uvarint_len};
 use model::{PartitionId, TenantId};
 
 use super::streams::{self, StreamReader, StreamWriter};
 use super::values::RecentValues;
 use super::{ID_BYTES, take_len};
-use crate::build::uvarint_len;
 use crate::floats::{FloatColumn, Timestamps, put_timestamp_repeats};
 use crate::parse::{Cursor, read_header, read_tenant};
-use crate::varint::{put_uvarint, put_varint, take_uvarint, take_varint};
 use crate::{Batch, kind};
 
 const SAME_TIME: u64 = 0;

@@ -2,11 +2,11 @@
 
 use std::borrow::Cow;
 
+use model::varint::put_uvarint;
 use zstd::bulk::{Compressor, Decompressor};
 
 use super::take_len;
 use crate::parse::Cursor;
-use crate::varint::put_uvarint;
 
 /// Higher levels save little here.
 const LEVEL: i32 = 1;

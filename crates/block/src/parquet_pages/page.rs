@@ -11,8 +11,9 @@
 //! In [`Format::CompactParquet`], the extension is three fields of integers. In [`Format::Parquet`], it is one binary field
 //! with a u8, a varint and a u32, or only the u32 in a page of timestamps. Polars cannot skip that, as it is no UTF-8.
 
-use chunkenc::cursor::{Cursor, put_uvarint, put_varint};
+use chunkenc::cursor::Cursor;
 use chunkenc::{DecodeError, PackedValues, Scale, put_level_run};
+use model::varint::{put_uvarint, put_varint};
 
 use crate::Format;
 use crate::parquet_pages::PageKind;

@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use block::BlockMeta;
 use futures::future::BoxFuture;
@@ -22,11 +21,11 @@ use tracing::{info, warn};
 use ulid::Ulid;
 
 use super::{Announcement, Binding, BucketMark, ManifestId, Record, State, Verdict, accepted, mark_key};
+use crate::permit::Reason;
 use crate::store::fail;
 use crate::{Blocks, Bucket, Error, sources, tenant_of, written_by};
 
 const FOLDER: &str = "bucket";
-const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the time since the move is recorded.
 const COUNT_INTERVAL: DurationMs = DurationMs::mins(1);
 /// Blocks or manifests that are copied at the same time. Each holds up to two parts of a file in memory.
@@ -197,7 +196,7 @@ impl Move {
         let bucket = self.blocks.bucket();
         while let Err(e) = self.try_copy(target).await {
             self.binding.set_local(LocalBucket::Source { bucket: bucket.clone(), error: Some(chain(&e)) });
-            tokio::time::sleep(RETRY_INTERVAL).await;
+            tokio::time::sleep(crate::RETRY_INTERVAL).await;
         }
         self.binding.set_local(LocalBucket::Mirror(bucket.clone()));
         self.blocks.forget_all();
@@ -310,7 +309,7 @@ async fn delete_outdated_copies(local: &Bucket, to: &Bucket, cluster: &str) -> R
         let is_own = written_by(&meta) == Some(cluster);
         let is_held = |source: Ulid| is_own && held.contains(&(tenant_of(&meta).to_owned(), source));
         if sources(&meta).iter().all(|source| emptied.contains(source) || is_held(*source)) {
-            to.delete(ulid).await?;
+            to.delete(Reason::OutdatedCopy.permit(ulid)).await?;
         }
     }
     Ok(())

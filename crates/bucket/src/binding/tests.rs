@@ -179,9 +179,9 @@ async fn a_second_move_brings_no_block_back_whose_samples_were_deleted_after_the
     site.move_to("store", 3).await;
     let (local, _) = site.start("data/bucket", Some(3)).await;
     local.note_emptied(CLUSTER, Ulid(1)).await.unwrap();
-    local.delete(Ulid(1)).await.unwrap();
+    local.delete(crate::Reason::Unlisted.permit(Ulid(1))).await.unwrap();
     // A block that is gone for an unknown reason keeps its copy.
-    local.delete(Ulid(2)).await.unwrap();
+    local.delete(crate::Reason::Unlisted.permit(Ulid(2))).await.unwrap();
     local.check_binding().await.unwrap();
     let (store, _) = site.move_to("store", 3).await;
     assert_eq!(store.names().await.unwrap(), [2, 3].map(Ulid).into());
@@ -213,7 +213,7 @@ async fn a_second_move_deletes_a_merged_block_that_only_the_object_store_has() {
     site.bucket("store").upload(merged(9, "other").path(), Ulid(9)).await.unwrap();
     let (local, _) = site.start("data/bucket", Some(2)).await;
     local.note_emptied(CLUSTER, Ulid(1)).await.unwrap();
-    local.delete(Ulid(1)).await.unwrap();
+    local.delete(crate::Reason::Unlisted.permit(Ulid(1))).await.unwrap();
     local.check_binding().await.unwrap();
     let (store, _) = site.move_to("store", 2).await;
     assert_eq!(store.names().await.unwrap(), [2, 9].map(Ulid).into());

@@ -77,7 +77,7 @@ async fn imports_notices_and_changes_of_recent_blocks_show_at_the_next_refresh()
     let [marked, deleted] = [put(&bucket, 0, "a").await, put(&bucket, 0, "b").await];
     assert_eq!(refresh(&follower).await.len(), 1001);
     bucket.mark_for_deletion(marked, String::new(), 0).await.unwrap();
-    bucket.delete(deleted).await.unwrap();
+    bucket.delete(crate::Reason::Unlisted.permit(deleted)).await.unwrap();
     mock.take_requests();
     assert_eq!((refresh(&follower).await.len(), requests(&mock)), (999, 3));
 }

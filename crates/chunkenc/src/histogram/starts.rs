@@ -9,6 +9,8 @@
 //! ```
 //! Source: `tsdb/chunkenc/st.go`, `histogram_st.go`, `float_histogram_st.go`.
 
+use model::varint::{read_uvarint, unzigzag, write_uvarint, zigzag};
+
 use super::{CounterReset, HEADER_BYTES, RESET_AT};
 use crate::SAMPLES_PER_CHUNK_MAX;
 use crate::bits::BitReader;
@@ -130,29 +132,10 @@ impl Starts {
     }
 }
 
-/// Writes a varint like Go's `binary.PutVarint`: seven bits per byte, the lowest first, with the sign in the lowest
-/// bit.
 fn put_varint(out: &mut BitWriter, value: i64) {
-    let mut rest = (value << 1 ^ value >> 63).cast_unsigned();
-    while rest >= 0x80 {
-        out.put(rest & 0x7f | 0x80, 8);
-        rest >>= 7;
-    }
-    out.put(rest, 8);
+    write_uvarint(zigzag(value), |byte| out.put(byte.into(), 8));
 }
 
 fn take_varint(bits: &mut BitReader<'_>) -> Option<i64> {
-    let mut value = 0u64;
-    for shift in (0..64).step_by(7) {
-        let byte = bits.take(8);
-        // The tenth byte has room for one bit.
-        if shift == 63 && byte > 1 {
-            return None;
-        }
-        value |= (byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some((value >> 1).cast_signed() ^ -(value & 1).cast_signed());
-        }
-    }
-    None
+    read_uvarint(|| Ok::<_, ()>(bits.take(8) as u8)).ok()?.map(unzigzag)
 }

@@ -9,7 +9,9 @@
 
 use std::ops::Range;
 
-use crate::cursor::{Cursor, put_uvarint, put_varint};
+use model::varint::{put_uvarint, put_varint};
+
+use crate::cursor::Cursor;
 
 const BLOCK: usize = 128;
 const MINIBLOCKS: usize = 4;

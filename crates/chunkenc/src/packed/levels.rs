@@ -1,7 +1,9 @@
 //! Parquet's levels, which say where a list begins and which of its elements are NULL. They are runs in the encoding
 //! `RLE`: twice the length as a varint, and the level in a byte.
 
-use crate::cursor::{Cursor, put_uvarint};
+use model::varint::put_uvarint;
+
+use crate::cursor::Cursor;
 
 /// Definition levels of a list whose elements may be NULL.
 const MARKER: u8 = 1;

@@ -28,13 +28,3 @@ pub(super) fn take(rest: &mut &[u8], count: usize, into: &mut Vec<u64>) -> Optio
 pub(super) fn bytes_max(count: usize) -> usize {
     1 + 8 * count
 }
-
-/// Makes numbers near zero small.
-pub(super) fn zigzag(n: i64) -> u64 {
-    (n << 1 ^ n >> 63).cast_unsigned()
-}
-
-#[inline(always)]
-pub(super) fn unzigzag(n: u64) -> i64 {
-    (n >> 1).cast_signed() ^ -(n & 1).cast_signed()
-}

@@ -2,9 +2,10 @@
 
 use std::cell::RefCell;
 
+use model::varint::unzigzag;
 use zstd::bulk::Decompressor;
 
-use super::columns::{self, unzigzag};
+use super::columns;
 use super::{HAS_FALLS, NO_SCALE, Omitted};
 use crate::{DecodeError, Scale};
 

@@ -1,9 +1,10 @@
 //! Encodes the skeleton of a run of floats.
 
+use model::varint::zigzag;
 use zstd::bulk::Compressor;
 
 use super::cells::{cells, choose};
-use super::columns::{self, zigzag};
+use super::columns;
 use super::{HAS_FALLS, NO_SCALE, two_sum};
 use crate::Scale;
 

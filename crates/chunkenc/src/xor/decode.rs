@@ -1,5 +1,7 @@
 //! Decodes a chunk, sample by sample or into two columns.
 
+use model::varint::{read_uvarint, unzigzag};
+
 use super::HEADER_BYTES;
 use crate::DecodeError;
 use crate::bits::{BitReader, PEEK_BITS};
@@ -80,7 +82,7 @@ impl<'a> State<'a> {
         let (zigzag, at) = uvarint(bytes, HEADER_BYTES)?;
         let value = bytes.get(at..).and_then(|rest| rest.first_chunk::<8>()).ok_or(Fault::Truncated)?;
         self.bits = BitReader::new(bytes, at + 8);
-        self.timestamp_ms = (zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed();
+        self.timestamp_ms = unzigzag(zigzag);
         self.value_bits = u64::from_be_bytes(*value);
         Ok(())
     }
@@ -206,18 +208,9 @@ fn unusual() {}
 
 /// Decodes an unsigned LEB128 varint at `at`. Returns it and the offset after it.
 fn uvarint(bytes: &[u8], at: usize) -> Result<(u64, usize), Fault> {
-    let mut n = 0;
-    for i in 0..10 {
-        let byte = *bytes.get(at + i).ok_or(Fault::Truncated)?;
-        if i == 9 && byte > 1 {
-            break;
-        }
-        n |= u64::from(byte & 0x7f) << (7 * i);
-        if byte < 0x80 {
-            return Ok((n, at + i + 1));
-        }
-    }
-    Err(Fault::VarintOverflow)
+    let mut rest = bytes.get(at..).unwrap_or_default().iter();
+    let n = read_uvarint(|| rest.next().copied().ok_or(Fault::Truncated))?;
+    Ok((n.ok_or(Fault::VarintOverflow)?, bytes.len() - rest.len()))
 }
 
 fn header(bytes: &[u8]) -> Result<u16, DecodeError> {

@@ -1,5 +1,7 @@
 //! The state of an encoder, for callers that store the bytes of the chunk themselves.
 
+use model::varint::{write_uvarint, zigzag};
+
 use super::{HEADER_BYTES, SAMPLES_PER_CHUNK_MAX, XorDecoder};
 use crate::DecodeError;
 use crate::bits::put_bits;
@@ -184,12 +186,8 @@ impl XorState {
         self.put(out, value_bits, 64);
     }
 
-    fn put_uvarint(&mut self, out: &mut Vec<u8>, mut n: u64) {
-        while n >= 0x80 {
-            self.put(out, n & 0x7f | 0x80, 8);
-            n >>= 7;
-        }
-        self.put(out, n, 8);
+    fn put_uvarint(&mut self, out: &mut Vec<u8>, n: u64) {
+        write_uvarint(n, |byte| self.put(out, byte.into(), 8));
     }
 
     /// The largest positive value of each range is one more than two's complement allows. Decoders handle this.
@@ -241,9 +239,4 @@ impl XorState {
             self.put(out, body, body_bits);
         }
     }
-}
-
-/// Maps signed numbers to unsigned ones, with small results for small magnitudes.
-fn zigzag(n: i64) -> u64 {
-    (n << 1 ^ n >> 63).cast_unsigned()
 }

@@ -1,5 +1,7 @@
 //! Decodes XOR2 chunks.
 
+use model::varint::{read_uvarint, unzigzag};
+
 use super::{FIRST_START_KNOWN, HEADER_BYTES, STALE_NAN, START_BYTE, StartSample, VARYING_BITS};
 use crate::DecodeError;
 use crate::bits::BitReader;
@@ -134,13 +136,13 @@ impl<'a> Xor2Decoder<'a> {
     }
 
     fn first(&mut self) -> Result<(), Fault> {
-        self.timestamp_ms = self.varint()?;
+        self.timestamp_ms = unzigzag(self.uvarint()?);
         self.value_bits = self.bits.take(64);
         if self.value_bits != STALE_NAN {
             self.base_bits = self.value_bits;
         }
         if self.first_start_known {
-            self.start_ms = self.timestamp_ms.wrapping_sub(self.varint()?);
+            self.start_ms = self.timestamp_ms.wrapping_sub(unzigzag(self.uvarint()?));
         }
         if self.bits.overrun() { Err(Fault::Truncated) } else { Ok(()) }
     }
@@ -244,28 +246,12 @@ impl<'a> Xor2Decoder<'a> {
         if size < 64 && raw > 1 << (size - 1) { raw.wrapping_sub(1 << size).cast_signed() } else { raw.cast_signed() }
     }
 
-    /// Reads an unsigned LEB128 varint.
     fn uvarint(&mut self) -> Result<u64, Fault> {
-        let mut n = 0;
-        for i in 0..10 {
-            let byte = self.bits.take(8);
-            if self.bits.overrun() {
-                return Err(Fault::Truncated);
-            }
-            if i == 9 && byte > 1 {
-                break;
-            }
-            n |= (byte & 0x7f) << (7 * i);
-            if byte < 0x80 {
-                return Ok(n);
-            }
-        }
-        Err(Fault::VarintOverflow)
-    }
-
-    fn varint(&mut self) -> Result<i64, Fault> {
-        let zigzag = self.uvarint()?;
-        Ok((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed())
+        let next_byte = || {
+            let byte = self.bits.take(8) as u8;
+            if self.bits.overrun() { Err(Fault::Truncated) } else { Ok(byte) }
+        };
+        read_uvarint(next_byte)?.ok_or(Fault::VarintOverflow)
     }
 
     /// The end of the last sample read; `None` before the first.

@@ -1,5 +1,7 @@
 //! Encodes XOR2 chunks.
 
+use model::varint::{write_uvarint, zigzag};
+
 use super::{
     FIRST_CHANGE_MAX, FIRST_START_KNOWN, HEADER_BYTES, STALE_NAN, START_BYTE, StartSample, VARYING_BITS, Xor2Decoder,
 };
@@ -138,23 +140,15 @@ impl Xor2Encoder {
         self.free = put_bits(&mut self.bytes, self.free, bits, n);
     }
 
-    fn put_uvarint(&mut self, mut n: u64) {
-        while n >= 0x80 {
-            self.put(n & 0x7f | 0x80, 8);
-            n >>= 7;
-        }
-        self.put(n, 8);
-    }
-
-    fn put_varint(&mut self, n: i64) {
-        self.put_uvarint((n << 1 ^ n >> 63).cast_unsigned());
+    fn put_uvarint(&mut self, n: u64) {
+        write_uvarint(n, |byte| self.put(byte.into(), 8));
     }
 
     fn put_first(&mut self, start_ms: i64, timestamp_ms: i64, value_bits: u64) {
-        self.put_varint(timestamp_ms);
+        self.put_uvarint(zigzag(timestamp_ms));
         self.put(value_bits, 64);
         if start_ms != 0 {
-            self.put_varint(timestamp_ms.wrapping_sub(start_ms));
+            self.put_uvarint(zigzag(timestamp_ms.wrapping_sub(start_ms)));
             self.bytes[START_BYTE] = FIRST_START_KNOWN;
         }
     }

@@ -13,10 +13,10 @@ use health::Problem;
 use httpclient::UnsupportedOption;
 use kube::core::Status;
 use parking_lot::Mutex;
+use process::task;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
@@ -44,7 +44,7 @@ const WATCH_SECONDS_MIN: u64 = 300;
 /// The objects of a selection, as they are kept up to date. Dropping it ends the watch.
 pub(crate) struct Watch {
     state: Arc<State>,
-    _task: JoinSet<()>,
+    _task: task::Owned,
 }
 
 struct State {
@@ -73,10 +73,9 @@ impl Watch {
     fn start(api: Arc<Api>, selection: Selection, metrics: DiscoveryMetrics) -> Watch {
         let state = Arc::new(State { objects: Mutex::default(), progress: watch::Sender::default() });
         let problem = api.identity().problems.slot(format!("Kubernetes {selection}"));
-        let reflector = Reflector { api, selection, metrics, state: state.clone(), logged: None, problem };
-        let mut task = JoinSet::new();
-        task.spawn(reflector.run());
-        Watch { state, _task: task }
+        let mut reflector = Reflector { api, selection, metrics, state: state.clone(), logged: None, problem };
+        let watch = async move { while task::survive("Kubernetes watch", reflector.run()).await.is_none() {} };
+        Watch { state, _task: task::spawn_owned("discovery", watch) }
     }
 
     pub(crate) fn objects(&self) -> Arc<Objects> {
@@ -166,7 +165,7 @@ struct Event<'a> {
 }
 
 impl Reflector {
-    async fn run(mut self) {
+    async fn run(&mut self) {
         let mut step = Step::List(Since::Cached);
         let Delays { kubernetes_retry_min: delay_min, kubernetes_retry_max: delay_max, .. } =
             self.api.identity().delays;

@@ -21,9 +21,6 @@ const CONCURRENT_LEAVES_MAX: usize = 4;
 /// Slices of one query whose tasks run at the same time.
 const CONCURRENT_SLICES_MAX: usize = 4;
 
-/// How often a query runs again because the store found a damaged block and excluded it.
-const ATTEMPTS_MAX: usize = 4;
-
 /// A query while it runs.
 #[derive(Clone, Copy)]
 pub(super) struct Run<'a> {
@@ -156,7 +153,9 @@ impl Evaluator {
         let mut attempts = 1;
         loop {
             let params = match self.run(run, Arc::clone(&plan)).await {
-                Err(Stop::Failed(EvaluateError::Select(SelectError::Unreadable { .. }))) if attempts < ATTEMPTS_MAX => {
+                Err(Stop::Failed(EvaluateError::Select(SelectError::Unreadable { .. })))
+                    if attempts < SelectError::UNREADABLE_ATTEMPTS_MAX =>
+                {
                     attempts += 1;
                     plan.params().clone()
                 }

@@ -1,7 +1,8 @@
 //! Decodes `io.prometheus.client.Metric` and its parts, borrowed from the body.
 
+use model::varint::unzigzag;
 use model::{Exemplar, Labels, Span, TimestampMs};
-use protowire::{Content, Fields, Malformed, zigzag};
+use protowire::{Content, Fields, Malformed};
 
 use super::{ProtobufError, timestamp, to_float};
 
@@ -146,7 +147,7 @@ impl<'a> RawHistogram<'a> {
                 (2, Content::Fixed64(bits)) => self.sum = f64::from_bits(bits),
                 (3, Content::Bytes(bucket)) => self.buckets.push(read_bucket(bucket)?),
                 (4, Content::Fixed64(bits)) => self.count_float = f64::from_bits(bits),
-                (5, Content::Varint(n)) => self.schema = zigzag(n) as i32,
+                (5, Content::Varint(n)) => self.schema = unzigzag(n) as i32,
                 (6, Content::Fixed64(bits)) => self.zero_threshold = f64::from_bits(bits),
                 (7, Content::Varint(n)) => self.zero_count = n,
                 (8, Content::Fixed64(bits)) => self.zero_count_float = f64::from_bits(bits),

@@ -20,8 +20,6 @@ use super::labels::Mapping;
 use super::listing::{ForeignBlock, Listing};
 use super::metrics::OfBucket;
 
-/// Time until a failed listing is repeated, and the least time between listings that queries ask for.
-const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// A list counts for this many intervals if the listings after it fail.
 const LIST_INTERVALS_MAX: u32 = 3;
 
@@ -64,7 +62,8 @@ impl Source {
     /// Lists the folder regularly, after a first [`Source::refresh`].
     pub(crate) async fn follow(&self) {
         loop {
-            let soon = RETRY_INTERVAL.min(self.interval);
+            // Also the least time between listings that queries ask for.
+            let soon = bucket::RETRY_INTERVAL.min(self.interval);
             tokio::time::sleep(soon).await;
             if self.state.lock().error.is_none() {
                 drop(tokio::time::timeout(self.interval - soon, self.outdated.notified()).await);

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use model::TimestampMs;
 use parking_lot::Mutex;
+use process::task;
 use tokio::time::Instant;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
@@ -25,7 +26,7 @@ where
             *asked = Some(Instant::now());
             let blocks = list();
             let known = known.clone();
-            drop(tokio::spawn(async move {
+            drop(task::spawn_short(async move {
                 let start = |json: &String| serde_json::from_str::<serde_json::Value>(json).ok()?["minTime"].as_i64();
                 let oldest = blocks.await.iter().filter_map(start).min();
                 known.lock().0 = oldest.map(TimestampMs);

@@ -9,8 +9,8 @@ use discovery::{Discovery, TargetGroups};
 use httpclient::Client;
 use model::{DurationMs, LabelsBuilder};
 use parking_lot::Mutex;
+use process::task;
 use relabel::{Rule, Verdict};
-use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::Limits;
@@ -116,7 +116,7 @@ impl Settings {
 pub(crate) struct Source {
     pub(crate) settings: Settings,
     pub(crate) list: Arc<List>,
-    _tasks: JoinSet<()>,
+    _task: Option<task::Owned>,
 }
 
 /// What a source has found.
@@ -133,7 +133,7 @@ pub(crate) struct List {
 #[derive(Default)]
 struct EndpointList {
     /// By address, each with the task that follows it unless it was dropped.
-    endpoints: BTreeMap<String, (Arc<Endpoint>, JoinSet<()>)>,
+    endpoints: BTreeMap<String, (Arc<Endpoint>, Option<task::Owned>)>,
     has_list: bool,
     is_cut: bool,
     /// Why the last lookup failed.
@@ -152,10 +152,12 @@ impl Source {
         let client = Client::new(&entry.http_client, &dependencies.environment, &dependencies.user_agent)?.for_grpc();
         let rules = relabel::compile(&entry.relabel_configs)?;
         let list = Arc::new(List { name, entry, ring, client: Arc::new(client), shared, found: Mutex::default() });
-        let mut tasks = JoinSet::new();
-        match mechanism {
-            Mechanism::Address(address) => list.replace([address].into()),
-            Mechanism::Host(host) => drop(tasks.spawn(list.clone().follow_host(host))),
+        let task = match mechanism {
+            Mechanism::Address(address) => {
+                list.replace([address].into());
+                None
+            }
+            Mechanism::Host(host) => Some(task::spawn_owned("endpoints", list.clone().follow_host(host))),
             Mechanism::Discovery(mechanism, port) => {
                 // With problems of its own, a mechanism that fails is told from one that finds nothing.
                 let shared = discovery::Shared::default();
@@ -168,10 +170,10 @@ impl Source {
                 let mut follower =
                     Follower { list: list.clone(), discovery, rules, port, problems, reads_files, seen: None };
                 follower.update();
-                tasks.spawn(follower.run());
+                Some(task::spawn_owned("endpoints", follower.run()))
             }
-        }
-        Ok(Source { settings, list, _tasks: tasks })
+        };
+        Ok(Source { settings, list, _task: task })
     }
 }
 
@@ -216,7 +218,7 @@ impl List {
         let addresses: BTreeSet<String> = addresses.into_iter().take(self.shared.limits.listed_max).collect();
         let mut dropped = Vec::new();
         for (address, (endpoint, task)) in found.endpoints.iter_mut().filter(|(known, _)| !addresses.contains(*known)) {
-            *task = JoinSet::new();
+            *task = None;
             dropped.push((*endpoint.state.lock().dropped.get_or_insert_with(Instant::now), address.clone()));
         }
         // Those that were dropped last keep the warnings up.
@@ -225,11 +227,14 @@ impl List {
             found.endpoints.remove(address);
         }
         for address in addresses {
-            let new = || (self.endpoint(address.clone()), JoinSet::new());
+            let new = || (self.endpoint(address.clone()), None);
             let (endpoint, task) = found.endpoints.entry(address.clone()).or_insert_with(new);
-            if task.is_empty() {
+            if task.is_none() {
                 endpoint.state.lock().dropped = None;
-                task.spawn(endpoint.clone().follow());
+                let endpoint = endpoint.clone();
+                *task = Some(task::spawn_owned("endpoints", async move {
+                    while task::survive("probe of an endpoint", endpoint.clone().follow()).await.is_none() {}
+                }));
             }
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use health::Problem;
 use model::{DurationMs, TimestampMs};
 use parking_lot::Mutex;
-use process::Process;
+use process::{Process, task};
 use proto::Dialer;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -61,7 +61,7 @@ impl NodeTls {
         let clock = process.clock.clone();
         process.health.add_source(move || tls.rejection().into_iter().chain(tls.expiry(clock())));
         let tls = self.clone();
-        drop(tokio::spawn(async move {
+        drop(task::spawn("certificates", async move {
             loop {
                 tokio::time::sleep(RELOAD_INTERVAL).await;
                 let tls = tls.clone();

@@ -66,10 +66,7 @@ fn incomplete(short: &[Shortcoming]) -> Option<Problem> {
 
 /// The running ingesters that hold all samples of a group. One that is being drained is among them.
 fn complete_copies(map: &ClusterMap, group: &Group) -> usize {
-    let runs = |member: &&Member| {
-        let node = map.node(&member.replica.node);
-        node.is_some_and(|node| node.state == NodeState::Up && node.incarnation == member.replica.incarnation)
-    };
+    let runs = |member: &&Member| cluster::is_up(map, &member.replica);
     let members = group.generations().iter().flat_map(|generation| &generation.members);
     members.filter(|member| member.filled).filter(runs).map(|member| &member.replica).collect::<BTreeSet<_>>().len()
 }

@@ -156,7 +156,7 @@ async fn an_import_into_a_bucket_finds_its_owner_and_is_new_for_another_tenant()
     for meta in of_typo {
         let repeated = folders.import_for("team", HeldBlocks::Skip).await;
         assert_eq!((repeated.blocks, repeated.held), (0, 2));
-        folders.bucket().delete(meta.ulid).await.unwrap();
+        folders.bucket().delete(bucket::Reason::Unlisted.permit(meta.ulid)).await.unwrap();
     }
     assert_eq!(folders.import_for("team", HeldBlocks::Skip).await.blocks, 0);
     assert_eq!(folders.import_for("team", HeldBlocks::ImportAgain).await.blocks, 2);

@@ -1,34 +1,8 @@
 //! Writes fields of protobuf messages. Like Prometheus' library, it omits numbers that are zero.
 
+use model::varint::{put_varint, uvarint_len, zigzag};
 use model::{CounterResetHint, FloatHistogram, Histogram, SampleValue, Span};
-
-const VARINT: u64 = 0;
-const FIXED64: u64 = 1;
-const BYTES: u64 = 2;
-
-pub(super) fn put_varint(out: &mut Vec<u8>, mut n: u64) {
-    while n >= 0x80 {
-        out.push((n & 0x7f) as u8 | 0x80);
-        n >>= 7;
-    }
-    out.push(n as u8);
-}
-
-fn put_tag(out: &mut Vec<u8>, number: u64, wire_type: u64) {
-    put_varint(out, number << 3 | wire_type);
-}
-
-pub(super) fn put_bytes(out: &mut Vec<u8>, number: u64, bytes: &[u8]) {
-    put_tag(out, number, BYTES);
-    put_varint(out, bytes.len() as u64);
-    out.extend_from_slice(bytes);
-}
-
-/// Writes a number even if it is zero, which fields of a `oneof` need.
-fn put_number(out: &mut Vec<u8>, number: u64, value: u64) {
-    put_tag(out, number, VARINT);
-    put_varint(out, value);
-}
+use protowire::write::{put_bytes, put_fixed64, put_length, put_number};
 
 pub(super) fn put_nonzero(out: &mut Vec<u8>, number: u64, value: u64) {
     if value != 0 {
@@ -38,8 +12,7 @@ pub(super) fn put_nonzero(out: &mut Vec<u8>, number: u64, value: u64) {
 
 /// Writes a float even if it is zero, which fields of a `oneof` need.
 fn put_float(out: &mut Vec<u8>, number: u64, value: f64) {
-    put_tag(out, number, FIXED64);
-    out.extend_from_slice(&value.to_le_bytes());
+    put_fixed64(out, number, value.to_bits());
 }
 
 pub(super) fn put_double(out: &mut Vec<u8>, number: u64, value: f64) {
@@ -48,21 +21,12 @@ pub(super) fn put_double(out: &mut Vec<u8>, number: u64, value: f64) {
     }
 }
 
-fn zigzag(n: i64) -> u64 {
-    (n << 1 ^ n >> 63).cast_unsigned()
-}
-
 /// Writes a label: field 1 is the name, field 2 the value.
 pub(super) fn put_label(out: &mut Vec<u8>, number: u64, name: &str, value: &str) {
-    let text_len = |text: &str| 1 + varint_len(text.len() as u64) + text.len();
-    put_tag(out, number, BYTES);
-    put_varint(out, (text_len(name) + text_len(value)) as u64);
+    let text_len = |text: &str| 1 + uvarint_len(text.len()) + text.len();
+    put_length(out, number, text_len(name) + text_len(value));
     put_bytes(out, 1, name.as_bytes());
     put_bytes(out, 2, value.as_bytes());
-}
-
-fn varint_len(n: u64) -> usize {
-    (64 - (n | 1).leading_zeros() as usize).div_ceil(7)
 }
 
 /// Writes the content of `Histogram`, which both versions encode alike. Writes nothing for a float.
@@ -127,15 +91,14 @@ fn put_spans(out: &mut Vec<u8>, number: u64, spans: &[Span]) {
 fn put_deltas(out: &mut Vec<u8>, number: u64, deltas: &[i64]) {
     if !deltas.is_empty() {
         let mut packed = Vec::with_capacity(deltas.len() * 2);
-        deltas.iter().for_each(|delta| put_varint(&mut packed, zigzag(*delta)));
+        deltas.iter().for_each(|delta| put_varint(&mut packed, *delta));
         put_bytes(out, number, &packed);
     }
 }
 
 fn put_doubles(out: &mut Vec<u8>, number: u64, values: &[f64]) {
     if !values.is_empty() {
-        put_tag(out, number, BYTES);
-        put_varint(out, values.len() as u64 * 8);
+        put_length(out, number, values.len() * 8);
         values.iter().for_each(|value| out.extend_from_slice(&value.to_le_bytes()));
     }
 }

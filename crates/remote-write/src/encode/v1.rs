@@ -1,8 +1,9 @@
 //! `prometheus.WriteRequest`. Source: `prompb/remote.proto` and `types.proto`.
 
 use model::{Labels, SampleValue};
+use protowire::write::put_bytes;
 
-use super::fields::{put_bytes, put_double, put_histogram, put_label, put_nonzero};
+use super::fields::{put_double, put_histogram, put_label, put_nonzero};
 use super::{SentItem, SentValue, put_sample};
 
 pub(super) fn encode(items: &[SentItem]) -> Vec<u8> {

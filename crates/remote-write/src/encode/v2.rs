@@ -3,9 +3,11 @@
 
 use std::collections::HashMap;
 
+use model::varint::put_uvarint;
 use model::{Labels, Metadata, MetricType, SampleValue};
+use protowire::write::put_bytes;
 
-use super::fields::{put_bytes, put_double, put_histogram, put_nonzero, put_varint};
+use super::fields::{put_double, put_histogram, put_nonzero};
 use super::{SentItem, SentValue, put_sample};
 
 /// The table of symbols. The first one is the empty text.
@@ -46,7 +48,7 @@ impl<'a> Symbols<'a> {
     fn put_labels(&mut self, labels: &'a Labels, packed: &mut Vec<u8>, out: &mut Vec<u8>) {
         packed.clear();
         for text in labels.iter().flat_map(|label| [label.name, label.value]) {
-            put_varint(packed, self.reference(text));
+            put_uvarint(packed, self.reference(text));
         }
         if !packed.is_empty() {
             put_bytes(out, 1, packed);

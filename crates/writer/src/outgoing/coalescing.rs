@@ -16,6 +16,7 @@ use std::sync::Arc;
 use batch::Batch;
 use cluster::GroupId;
 use model::{DurationMs, TenantId, TimestampMs};
+use process::task;
 use replication::writer::{Effect, FailureReason, Outcome, RequestId};
 use tokio::task::AbortHandle;
 
@@ -366,7 +367,7 @@ impl Outgoing {
                     due.into_iter().for_each(|batch| this.flush(&mut inner, batch));
                 }
             };
-            self.runtime.spawn(timer).abort_handle()
+            task::spawn_short_on(&self.runtime, timer).abort_handle()
         });
         complete.into_iter().for_each(|batch| self.flush(inner, batch));
     }

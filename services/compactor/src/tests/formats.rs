@@ -147,7 +147,7 @@ async fn the_old_block_stays_if_the_copy_in_the_bucket_is_not_what_was_written()
         assert_eq!(place.bucket().deletion_mark(old).await.unwrap(), None, "{file}");
 
         // As the runbook says.
-        place.bucket().delete(new).await.unwrap();
+        place.bucket().delete(bucket::Reason::Unlisted.permit(new)).await.unwrap();
         place.compact(to(wanted)).await;
         assert_eq!(place.formats().await, [wanted], "{file}");
         place.check_each_sample_is_read_once(file).await;

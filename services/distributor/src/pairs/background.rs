@@ -8,7 +8,7 @@ use cluster::{ClusterMap, Feature};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use ha_pairs::{Due, Failover, FilteredRequest, OwnerProgress, PairReport};
-use process::clock;
+use process::{clock, task};
 use remote_write::{WriteRequest, v2};
 use storage::AppendError;
 use tokio::sync::watch;
@@ -24,6 +24,8 @@ use crate::write::{Refusal, USUAL_EXPANSION};
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The least time between two reports, however many pairs are new.
 const REPORT_PAUSE: Duration = Duration::from_millis(50);
+/// How long a node that stops waits for a leader to take its last report.
+const LAST_REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Held requests that are written at once. They take threads from new requests.
 const WRITES_MAX: usize = 8;
 
@@ -31,29 +33,35 @@ const WRITES_MAX: usize = 8;
 pub type PairsLeader = Box<dyn Fn(Vec<PairReport>) -> BoxFuture<'static, Vec<OwnerProgress>> + Send + Sync>;
 
 impl Distributor {
-    /// Takes samples of HA pairs from now on, until `stopped` is true. Returns the route of their status.
+    /// Takes samples of HA pairs from now on. Returns the route of their status, and a future that ends the work.
+    ///
+    /// Await that future only when no more requests arrive. It sends a last report, because a failover must begin after
+    /// every sample that the owner has stored. Otherwise both replicas would be stored for that time.
     pub fn serve_pairs(
         self: &Arc<Distributor>,
         mut map: watch::Receiver<Arc<ClusterMap>>,
         leader: PairsLeader,
-        mut stopped: watch::Receiver<bool>,
-    ) -> Router {
-        let this = self.clone();
+    ) -> (Router, BoxFuture<'static, ()>) {
         let router = status::router(map.clone(), self.tenancy.tenants.clone());
         self.follow(&mut map);
-        let work = async move {
-            if map.wait_for(|map| map.features().contains(Feature::HaPairs)).await.is_ok() {
-                tokio::join!(this.follow_changes(map), this.report(leader), this.review_held(), this.write_held());
+        let leader = Arc::new(leader);
+        let work = task::spawn_owned("HA pairs", self.clone().work(map, leader.clone()));
+        let this = self.clone();
+        let finish = async move {
+            // Cancel-safe because the process ends, and a write that has begun is finished on its thread.
+            drop(work);
+            let reports = this.pairs.tracker.lock().last_reports(clock::now());
+            if !reports.is_empty() {
+                drop(timeout(LAST_REPORT_TIMEOUT, leader(reports)).await);
             }
         };
-        drop(tokio::spawn(async move {
-            tokio::select! {
-                // Cancel-safe because the process ends, and a write that has begun is finished on its thread.
-                () = work => {}
-                _ = stopped.wait_for(|stopped| *stopped) => {}
-            }
-        }));
-        router
+        (router, Box::pin(finish))
+    }
+
+    async fn work(self: Arc<Distributor>, mut map: watch::Receiver<Arc<ClusterMap>>, leader: Arc<PairsLeader>) {
+        if map.wait_for(|map| map.features().contains(Feature::HaPairs)).await.is_ok() {
+            tokio::join!(self.follow_changes(map), self.report(&leader), self.review_held(), self.write_held());
+        }
     }
 
     async fn follow_changes(&self, mut map: watch::Receiver<Arc<ClusterMap>>) {
@@ -89,7 +97,7 @@ impl Distributor {
         }
     }
 
-    async fn report(&self, leader: PairsLeader) {
+    async fn report(&self, leader: &PairsLeader) {
         let pairs = &self.pairs;
         let mut followed = self.pairs.followed.subscribe();
         loop {

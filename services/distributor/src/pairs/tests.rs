@@ -1,3 +1,4 @@
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use axum::Router;
@@ -5,6 +6,7 @@ use axum::body::{Body, to_bytes};
 use axum::http::{Request, header};
 use cluster::{ClusterId, Command, Feature, NodeId, State};
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use ha_pairs::Election;
 use model::{Histogram, Labels, SampleValue};
 use process::clock;
@@ -16,8 +18,13 @@ use writer::testing::{ACCEPTED, replying};
 use super::*;
 use crate::{Limits, Options, Tenancy};
 
-/// A distributor with pairs and a rate of one sample per second, its status route, and the handle that stops it.
-fn distributor(has_leader: bool) -> (Arc<Distributor>, Router, watch::Sender<bool>) {
+/// A distributor with pairs and a rate of one sample per second, its status route, and the future that stops it.
+fn distributor(has_leader: bool) -> (Arc<Distributor>, Router, BoxFuture<'static, ()>) {
+    reporting_to(has_leader, Arc::default())
+}
+
+/// `newest` gets the newest sample that a report has named.
+fn reporting_to(has_leader: bool, newest: Arc<AtomicI64>) -> (Arc<Distributor>, Router, BoxFuture<'static, ()>) {
     let cluster_label = "cluster".to_owned();
     let replica_label = "__replica__".to_owned();
     let ha_pairs = Some(PairLabels { cluster_label, replica_label, failover_timeout: DurationMs::secs(30) });
@@ -43,7 +50,10 @@ fn distributor(has_leader: bool) -> (Arc<Distributor>, Router, watch::Sender<boo
     state.apply(2, &Command::EnableFeature { feature: Feature::HaPairs, seen: state.map().version() });
     let (publish, map) = watch::channel(Arc::new(state.map().clone()));
     let control_plane = Mutex::new((state, Election::default()));
-    let leader = move |reports| {
+    let leader = move |reports: Vec<ha_pairs::PairReport>| {
+        for replica in reports.iter().flat_map(|report| &report.replicas) {
+            newest.fetch_max(replica.newest.0, Ordering::SeqCst);
+        }
         let (state, election) = &mut *control_plane.lock();
         let reply = election.on_reports(state.map(), &NodeId::new("d").unwrap(), reports, Duration::ZERO);
         if let Some(command) = election.next_command(state.map(), Duration::ZERO).filter(|_| has_leader) {
@@ -52,8 +62,7 @@ fn distributor(has_leader: bool) -> (Arc<Distributor>, Router, watch::Sender<boo
         }
         futures::future::ready(reply).boxed()
     };
-    let (stop, stopped) = watch::channel(false);
-    let status = distributor.serve_pairs(map, Box::new(leader), stopped);
+    let (status, stop) = distributor.serve_pairs(map, Box::new(leader));
     (distributor, status, stop)
 }
 
@@ -102,6 +111,19 @@ async fn relabelling_comes_after_pairs() {
     }
     assert_eq!(send(&distributor, "b").await, (202, [1; 3]));
     assert_eq!((distributor.pairs.metrics.dropped.get(), distributor.states.dropped.get()), (2, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_stops_reports_the_last_sample_of_the_owner() {
+    let newest = Arc::new(AtomicI64::default());
+    let (distributor, _, stop) = reporting_to(true, newest.clone());
+    send(&distributor, "a").await;
+    // Between two regular reports.
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    let last = clock::now();
+    assert_eq!(send(&distributor, "a").await.0, 204);
+    stop.await;
+    assert!(newest.load(Ordering::SeqCst) >= last.0);
 }
 
 #[tokio::test(flavor = "multi_thread")]

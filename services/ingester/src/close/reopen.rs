@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use health::Problem;
-use model::{DurationMs, date};
+use model::{Clock, DurationMs, date};
 use process::clock::SETTLING;
 use replication::range::range_of;
 use tokio::time::Instant;
 use tracing::warn;
 
 use super::{CloseError, CloseState, Closer};
-use crate::{Clock, Ingester};
+use crate::Ingester;
 
 /// How much of the past is opened too, for the backlog of senders. A longer window would open years of history.
 const REOPENED_PAST_MAX: DurationMs = DurationMs::hours(3);

@@ -1,26 +1,19 @@
 //! The background tasks of a member.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bucket::Blocks;
 use cluster::{ClusterId, Command, Feature, Hole, has_lost_all_disks};
 use deletions::Deletions;
 use model::TimeRange;
-use process::stopped;
+use process::{stopped, task};
 use remote_write_sender::{GroupMember, Sender, send_for_group};
 use replication::takes_part;
 use tracing::{error, warn};
 
 use super::{Context, NodeError, REPORT_INTERVAL, RESTART_HINT};
 use crate::sending_group::SendingGroup;
-use crate::{
-    Closer, Ingester, PullLimits, RecordLoss, ReportFilled, SNAPSHOT_INTERVAL, Upkeep, UpkeepMetrics,
-    snapshot_after_loss,
-};
-
-/// How often an unreachable bucket is tried again.
-const BUCKET_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+use crate::{Closer, Ingester, PullLimits, RecordLoss, ReportFilled, Upkeep, UpkeepMetrics, snapshot_after_loss};
 
 /// The background tasks of a member.
 pub(super) struct MemberTasks {
@@ -38,19 +31,23 @@ impl MemberTasks {
         let context = self.context.clone();
         let members = context.config.members.clone();
         let stopped = context.stopped();
-        let mut tasks = vec![
-            tokio::spawn(ingester.clone().snapshot_loop(SNAPSHOT_INTERVAL, stopped.clone())),
-            tokio::spawn(ingester.clone().pull_loop(members.clone(), PullLimits::default(), stopped.clone())),
-            tokio::spawn(ingester.clone().fill_loop(members, self.report_filled(), stopped.clone())),
-            tokio::spawn(ingester.clone().limits_loop(Deletions::new(context.config.map.clone()), stopped.clone())),
-            tokio::spawn(follow_map(ingester.clone(), context.clone())),
-            tokio::spawn(watch_for_damage(ingester, context)),
-            tokio::spawn(send_for_group(self.sender.clone(), self.group_member(), stopped)),
-        ];
-        if let Some(lost) = self.lost {
-            tasks.push(tokio::spawn(self.report_loss(lost)));
+        let deletions = Deletions::new(context.config.map.clone());
+        let pulls = ingester.clone().pull_loop(members.clone(), PullLimits::default(), stopped.clone());
+        let fills = ingester.clone().fill_loop(members, self.report_filled(), stopped.clone());
+        let sending = send_for_group(self.sender.clone(), self.group_member(), stopped.clone());
+        let mut tasks = Vec::from(ingester.start_loops(deletions, &stopped));
+        tasks.extend([
+            task::spawn_loop("pulls", &stopped, pulls),
+            task::spawn_loop("filling", &stopped, fills),
+            task::spawn_loop("entry of the group", &stopped, follow_map(ingester.clone(), context.clone())),
+            task::spawn_loop("damage of the log", &stopped, watch_for_damage(ingester, context)),
+            task::spawn_loop("turns of remote write", &stopped, sending),
+        ]);
+        let loss = self.lost.map(|lost| self.report_loss(lost));
+        tasks.push(task::spawn_loop("closing ranges", &stopped, self.close_ranges()));
+        if let Some(report) = loss {
+            report.await;
         }
-        tasks.push(tokio::spawn(self.close_ranges()));
         for task in tasks {
             task.await?;
         }
@@ -98,7 +95,7 @@ impl MemberTasks {
             }
             tokio::select! {
                 // Cancel-safe because both only wait.
-                () = tokio::time::sleep(BUCKET_RETRY_INTERVAL) => {}
+                () = tokio::time::sleep(bucket::RETRY_INTERVAL) => {}
                 () = stopped(&mut stop) => return,
             }
             bucket = bucket_status.record((node.open_bucket)());
@@ -172,7 +169,7 @@ async fn inherit_after_loss(closer: Closer, ingester: &Ingester, context: &Conte
             *inherited.lock() = Some(result.clone());
             if let Err(error) = result {
                 warn!(error, "cannot take over the closed ranges of the group from the bucket");
-                tokio::time::sleep(BUCKET_RETRY_INTERVAL).await;
+                tokio::time::sleep(bucket::RETRY_INTERVAL).await;
             }
         }
         tokio::time::sleep(REPORT_INTERVAL).await;

@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use block::{Block, LocalBlock};
+use model::varint::put_uvarint;
 use remote_write::WriteRequest;
 use storage::{Chunk, ChunkEncoding};
 use ulid::Ulid;
@@ -10,24 +11,16 @@ use ulid::Ulid;
 use super::*;
 use crate::cut::Cut;
 
-fn varint(out: &mut Vec<u8>, mut n: u64) {
-    while n >= 0x80 {
-        out.push((n & 0x7f) as u8 | 0x80);
-        n >>= 7;
-    }
-    out.push(n as u8);
-}
-
 fn field(number: u8, content: &[u8]) -> Vec<u8> {
     let mut out = vec![number << 3 | 2];
-    varint(&mut out, content.len() as u64);
+    put_uvarint(&mut out, content.len() as u64);
     out.extend_from_slice(content);
     out
 }
 
 fn number(number: u8, n: u64) -> Vec<u8> {
     let mut out = vec![number << 3];
-    varint(&mut out, n);
+    put_uvarint(&mut out, n);
     out
 }
 

@@ -133,7 +133,7 @@ fn hidden(flag: &IgnoredFlag) -> Arg {
 }
 
 /// Parses a command line. Returns the flags on it that have no effect, too.
-pub(super) fn parse(arguments: Vec<OsString>) -> Result<(CommandLine, Vec<IgnoredFlag>), clap::Error> {
+pub(crate) fn parse(arguments: Vec<OsString>) -> Result<(CommandLine, Vec<IgnoredFlag>), clap::Error> {
     let mut arguments = with_role(with_files(arguments)?);
     let role = arguments.get(1).and_then(|role| role.to_str()).filter(|role| ROLES.contains(role)).map(str::to_owned);
     let mut command = CommandLine::command();

@@ -127,7 +127,8 @@ impl RawReadFlags {
         let listener = Server::bind(address, None, limits).await.context("use --thanos.listen-address")?;
         info!(address = %listener.address()?, tls = web.as_ref().is_some_and(Web::has_tls), "serving StoreAPI");
         let listener = web.into_iter().fold(listener.with_tokens(Arc::new(access.clone())), Server::with_web);
-        drop(tokio::spawn(listener.serve(api.store_api(labels, access.clone()), stopped.clone())));
+        let serving = listener.serve(api.store_api(labels, access.clone()), stopped.clone());
+        process::task::spawn_loop("StoreAPI", stopped, serving);
         Ok(())
     }
 }

@@ -60,7 +60,7 @@ impl BucketFlags {
     ) -> Result<Bucket, OpenError> {
         let bucket = self.open(storage)?.with_writers(writers).with_memory(&process.memory);
         if bucket.is_remote() {
-            tokio::spawn(bucket.clone().report_defects(process.health.clone()));
+            process::task::spawn("probe of the bucket", bucket.clone().report_defects(process.health.clone()));
         }
         Ok(bucket)
     }

@@ -35,6 +35,9 @@ pub(crate) struct WebFlags {
     /// Title of the web page.
     #[arg(long = "web.page-title", value_name = "TEXT", default_value = web_ui::TITLE)]
     pub(crate) page_title: String,
+    /// Serve profiles of CPU and memory below /debug/pprof, for operators.
+    #[arg(long = "web.enable-pprof")]
+    pub(crate) enable_pprof: bool,
     /// For the status pages.
     #[arg(skip)]
     pub(crate) given: GivenFlags,

@@ -10,24 +10,26 @@ use fanout::{Cluster, Timing};
 use grpc::UsageService;
 use limits::Purpose;
 use process::clock::SettledClock;
+use process::task;
 use querier::UsageKeeper;
 use role_api::TaskNode;
 use scraper::ProcessSettings;
 use task_runner::{Runner, Runners, Source};
 use writer::Writer;
 
-use super::Node;
+use super::{Mode, Node};
 use crate::flags::{ForeignFlags, KubernetesFlags, PageCacheFlags, QueryFlags};
 use crate::roles::read_path::{OwnStorage, ReadInputs, ReadPath};
 use crate::roles::wiring::{expect_scraper, scraper_environment, writer_reloader};
+use crate::status::RecentSamples;
 
 #[derive(Default)]
 pub(super) struct Shared {
     binding: Option<Binding>,
     time: Option<SettledTime>,
     page_cache: Option<PageCache>,
-    writer: Option<Arc<Writer>>,
-    reads: Option<(Cluster, ReadPath)>,
+    pub(super) writer: Option<Arc<Writer>>,
+    reads: Option<(RecentSamples, ReadPath)>,
     settings: Option<ProcessSettings>,
     usage: Option<Arc<UsageKeeper>>,
     task_metrics: task_runner::Metrics,
@@ -41,8 +43,8 @@ impl Node {
             return Ok(binding.clone());
         }
         let map = self.map.clone();
-        let replication = self.replication.clone();
-        let own = self.own.replica.node.clone();
+        let replication = self.member().replication.clone();
+        let own = self.member().own.replica.node.clone();
         let binding = Binding::open(&self.flags.storage.path, move || {
             let bound = replication.get()?.borrow().as_ref()?.bucket.clone();
             let map = map.borrow();
@@ -70,9 +72,14 @@ impl Node {
         }
         let time = SettledTime::open(&self.flags.storage.path)?;
         time.report_to(&self.process.health);
-        let keeping = tokio::spawn(time.clone().keep(self.stopped.clone()));
-        self.parts.stop.push(Box::pin(async move { Ok(keeping.await?) }));
+        let keeping = time.clone().keep(self.stopped.clone());
+        self.parts.await_at_stop(task::spawn_loop("settled clock", &self.stopped, keeping));
         Ok(self.shared.time.insert(time).clone())
+    }
+
+    /// A single process needs its cache before it is a node.
+    pub(crate) fn set_page_cache(&mut self, cache: PageCache) {
+        self.shared.page_cache = Some(cache);
     }
 
     pub(crate) fn page_cache(&mut self, flags: &PageCacheFlags, is_needed: bool) -> PageCache {
@@ -85,7 +92,7 @@ impl Node {
             return writer.clone();
         }
         let limits = writer::Limits { window: self.config().window(), ..writer::Limits::within(&self.process.memory) };
-        let writer = Writer::new(rand::random(), self.map.clone(), self.connections.clone(), limits);
+        let writer = Writer::new(rand::random(), self.map.clone(), self.member().connections.clone(), limits);
         let clock = SettledClock::new(None);
         let writer =
             Arc::new(writer.with_settled_clock(Arc::new(move || clock.now())).with_health(&self.process.health));
@@ -105,22 +112,28 @@ impl Node {
         self.shared.writer.insert(writer).clone()
     }
 
-    /// Reads series from ingesters and stores, and from other systems.
+    /// Reads the own series, and from other systems.
     pub(crate) async fn reads(
         &mut self,
         flags: &QueryFlags,
         foreign: &ForeignFlags,
-    ) -> anyhow::Result<(Cluster, ReadPath)> {
+    ) -> anyhow::Result<(RecentSamples, ReadPath)> {
         if let Some(reads) = &self.shared.reads {
             return Ok(reads.clone());
         }
         let config = self.config();
-        let metrics = fanout::Metrics::default();
-        self.process.metrics.register(|registry| metrics.register(registry));
-        let cluster = self.cluster_reader(Timing { recent: config.window(), ..Timing::default() }, metrics);
-        expect_scraper(self.map.clone(), &self.process, &config);
+        let (recent, own) = match &self.mode {
+            Mode::Single(local) => (RecentSamples::Local(local.clone()), local.own.clone()),
+            Mode::Cluster(_) => {
+                let metrics = fanout::Metrics::default();
+                self.process.metrics.register(|registry| metrics.register(registry));
+                let cluster = self.cluster_reader(Timing { recent: config.window(), ..Timing::default() }, metrics);
+                expect_scraper(self.map.clone(), &self.process, &config);
+                (RecentSamples::Cluster(cluster.clone()), OwnStorage::of_cluster(cluster, self.map.clone()))
+            }
+        };
         let inputs = ReadInputs {
-            own: OwnStorage::of_cluster(cluster.clone(), self.map.clone()),
+            own,
             buckets: foreign.open(self.shared.page_cache.as_ref(), &self.process)?,
             flags,
             folder: &self.flags.storage.path,
@@ -129,14 +142,16 @@ impl Node {
             process: &self.process,
         };
         let reads = ReadPath::open(inputs).await?;
-        let external = reads.external.clone();
-        self.process.health.add_source(move || external.deletions_problem());
+        if !self.has(Role::Compactor) {
+            let external = reads.external.clone();
+            self.process.health.add_source(move || external.deletions_problem());
+        }
         self.reload(|reloaders| reloaders.with("endpoints", reads.endpoints.clone()));
-        Ok(self.shared.reads.insert((cluster, reads)).clone())
+        Ok(self.shared.reads.insert((recent, reads)).clone())
     }
 
     pub(crate) fn cluster_reader(&self, timing: Timing, metrics: fanout::Metrics) -> Cluster {
-        let nodes = self.connections.clone();
+        let nodes = self.member().connections.clone();
         Cluster::new(self.map.clone(), nodes.clone(), nodes, timing, self.process.clock.clone(), metrics)
     }
 
@@ -156,11 +171,14 @@ impl Node {
             return usage.clone();
         }
         let is_ruler = self.has(Role::Ruler);
-        let usage = UsageKeeper::open(is_ruler.then_some(self.flags.storage.path.as_path()), &self.process.memory);
-        let role = if is_ruler { Role::Ruler } else { Role::Querier };
-        usage.join(self.own.replica.node.clone(), role, self.connections.clone());
-        drop(tokio::spawn(usage.clone().run(self.stopped.clone())));
-        self.parts.services.add_service(UsageService::server(self.own.clone(), usage.clone()));
+        let folder = (is_ruler && !self.is_agent()).then_some(self.flags.storage.path.as_path());
+        let usage = UsageKeeper::open(folder, &self.process.memory);
+        if let Mode::Cluster(member) = &self.mode {
+            let role = if is_ruler { Role::Ruler } else { Role::Querier };
+            usage.join(member.own.replica.node.clone(), role, member.connections.clone());
+            self.parts.services.add_service(UsageService::server(member.own.clone(), usage.clone()));
+        }
+        task::spawn_loop("usage", &self.stopped, usage.clone().run(self.stopped.clone()));
         let last = usage.clone();
         self.parts.stop.push(Box::pin(async move {
             if is_ruler {

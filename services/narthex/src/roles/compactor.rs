@@ -2,30 +2,31 @@
 
 use std::sync::Arc;
 
-use bucket::{Blocks, StateVersions, Writers};
+use bucket::{Blocks, Writers};
 use clap::{Arg, Args};
-use cluster::{Command, NewRuleGroup, Role};
+use cluster::{ClusterId, Command, Role};
 use compactor::{
-    BackupSource, Compactor, Config, ControlPlane, ControlPlaneError, Metrics, OwnRetention, Policy, Progress,
-    RetentionAgreement, StateKeeper, task_owner, wait_for_cluster, wake_on_changes,
+    BackupSource, BlockLocation, Compactor, Config, ControlPlane, ForgetDeletions, Metrics, OwnRetention, Policy,
+    Progress, RetentionAgreement, StateKeeper, task_owner, wait_for_cluster, wake_on_changes,
 };
 use config::ByteSize;
 use deletions::Deletions;
-use futures::future::BoxFuture;
-use futures::{FutureExt, TryFutureExt};
-use membership::Reporter;
+use futures::FutureExt;
+use futures::future::{BoxFuture, OptionFuture};
 use model::{DurationMs, TimestampMs};
-use prometheus_import::Retention;
+use process::task;
+use prometheus_import::{MovedIn, Retention, RetentionOfTenant};
 use proto::v1::CompactorStatus;
+use tenants::Tenants;
 use tokio::sync::Notify;
 use tracing::info;
 
-use super::wiring::tenancy;
+use super::wiring::{tenancy, watch_bucket};
 use crate::flags::{
     BackupApiFlags, BucketFlags, FlagValues, FormatFlags, MemoryFlags, NodeFlags, RetentionFlags, UploadFlags,
     UploadInputs, byte_size, model_duration, required_bucket,
 };
-use crate::node::{self, Node, Setup};
+use crate::node::{self, LocalStorage, Member, Mode, Node, Setup};
 
 #[derive(Args, Debug, Clone)]
 #[command(mut_arg("objstore_config_file", required_bucket))]
@@ -47,7 +48,7 @@ pub(crate) struct CompactorFlags {
     #[command(flatten)]
     pub(crate) formats: FormatFlags,
     #[command(flatten)]
-    merges: MergeFlags,
+    pub(crate) merges: MergeFlags,
     /// Let `narthex tool removals --now` end the wait of announced removals.
     #[arg(long = "web.enable-admin-api")]
     pub(crate) enable_admin_api: bool,
@@ -61,8 +62,8 @@ pub(crate) struct MergeFlags {
     /// Size of a window of time up to which the blocks of different groups are merged into one.
     #[arg(long = "compactor.small-window-size", value_name = "SIZE", default_value = "1GiB", value_parser = byte_size)]
     pub(crate) small_window: ByteSize,
-    /// Keep deletions in force after their samples have left the blocks. Needed if queries read endpoints or
-    /// foreign buckets.
+    /// Keep deletions in force after their samples have left the blocks. Needed if separate queriers read endpoints
+    /// or foreign buckets.
     #[arg(long = "compactor.keep-deletions")]
     pub(crate) keep_deletions: bool,
 }
@@ -73,12 +74,31 @@ fn kept_for_ever(flag: Arg) -> Arg {
 }
 
 impl CompactorFlags {
-    fn policy(&self, time: DurationMs) -> anyhow::Result<Policy> {
-        let MergeFlags { delete_delay, small_window, keep_deletions } = self.merges;
-        let policy = Policy::of_cluster(time, self.retention.size, delete_delay, small_window)?;
-        let removal_delay = self.retention.removal_delay;
-        Ok(Policy { removal_delay, keeps_deletions: keep_deletions, format: self.formats.format, ..policy })
+    fn cluster_policy(&self, time: DurationMs) -> anyhow::Result<Policy> {
+        Ok(Policy::of_cluster(time, self.retention.size, self.merges.delete_delay, self.merges.small_window)?)
     }
+
+    fn apply_to(&self, policy: Policy) -> Policy {
+        let removal_delay = self.retention.removal_delay;
+        Policy { removal_delay, keeps_deletions: self.merges.keep_deletions, format: self.formats.format, ..policy }
+    }
+}
+
+type PolicySource = Arc<dyn Fn() -> Policy + Send + Sync>;
+
+/// What the compactor of a single process and that of a cluster get in different ways.
+struct Site {
+    blocks: Arc<Blocks>,
+    /// Without what flags and features add.
+    policy: PolicySource,
+    /// Resolves when the compactor may begin. `None` if the node stops.
+    cluster: BoxFuture<'static, Option<ClusterId>>,
+    is_own_task: Arc<dyn Fn(u64) -> bool + Send + Sync>,
+    /// The time before which the bucket has all samples.
+    complete_before: Box<dyn Fn() -> Option<TimestampMs> + Send + Sync>,
+    /// Starts a round.
+    wake: Arc<Notify>,
+    progress: Progress,
 }
 
 pub(crate) fn run(flags: &CompactorFlags, values: FlagValues) -> anyhow::Result<()> {
@@ -108,33 +128,14 @@ fn own_retention(node: &mut Node, flags: &RetentionFlags) -> Box<dyn Fn() -> Own
 }
 
 pub(super) fn add(node: &mut Node, flags: &CompactorFlags) -> anyhow::Result<()> {
-    let wanted = own_retention(node, &flags.retention);
-    let of_flags = flags.policy(wanted().time)?;
-    let tenants = node.access.tenants().clone();
-    let bucket = flags.bucket.open_to_write(&node.flags.storage, Writers::Several, &node.process)?;
-    let bucket = bucket.with_binding(&node.binding()?);
-    let bucket = bucket.with_tenancy(tenancy(tenants.clone(), node.map.clone()));
-    tokio::spawn(bucket.clone().watch("blocks are neither merged nor deleted", node.process.health.clone()));
-    let own = node.own.replica.clone();
-    let agreement =
-        RetentionAgreement::new(own.node.clone(), wanted, node.map.clone(), bucket.clone(), &node.process.health);
-    let policy: Arc<dyn Fn() -> Policy + Send + Sync> = {
-        let agreement = agreement.clone();
-        let map = node.map.clone();
-        Arc::new(move || agreement.apply_to(of_flags).with_features(&map.borrow()))
+    let site = match node.mode.clone() {
+        Mode::Single(local) => local_site(node, local),
+        Mode::Cluster(member) => cluster_site(node, flags, &member)?,
     };
-    let blocks = Arc::new(Blocks::new(bucket));
-    let file = tenants.clone();
-    let current = policy.clone();
-    let retention = Arc::new(move |tenant: &str| {
-        let policy = current();
-        Retention {
-            time: policy.longest_retention(&file.current(), tenant),
-            time_min: policy.shortest_retention(&file.current(), tenant),
-            time_unmatched: policy.retention_of_tenant(&file.current(), tenant),
-            bytes: policy.retention_bytes,
-        }
-    });
+    let Site { blocks, policy, cluster, is_own_task, complete_before, wake, progress } = site;
+    let policy = whole_policy(node, flags, policy);
+    let tenants = node.access.tenants().clone();
+    let retention = retention(policy.clone(), tenants.clone());
     let uploads = flags.upload.routes(UploadInputs {
         storage: &node.flags.storage,
         blocks: blocks.clone(),
@@ -144,107 +145,190 @@ pub(super) fn add(node: &mut Node, flags: &CompactorFlags) -> anyhow::Result<()>
         stopped: node.stopped.clone(),
         process: &node.process,
     })?;
-    let backups = flags.backup.routes(backup_source(node, blocks.clone()), tenants.clone(), retention, &node.process);
-    let clock = node.settled_time()?;
+    let backup_source = BackupSource {
+        blocks: blocks.clone(),
+        map: node.map.clone(),
+        control_plane: Box::new(node.mode.clone()),
+        complete_before,
+        wall_clock: node.process.clock.clone(),
+    };
+    let backups = flags.backup.routes(backup_source, tenants.clone(), retention.clone(), &node.process);
+    let mut routes = uploads.merge(backups).merge(progress.routes());
+    match node.mode.clone() {
+        Mode::Single(local) => {
+            let moved_in = MovedIn::new(local.folder.clone(), blocks.clone(), local.cluster, node.map.clone());
+            let importing = moved_in.run(retention, node.stopped.clone());
+            node.parts.await_at_stop(task::spawn_loop("imports", &node.stopped, importing));
+        }
+        Mode::Cluster(_) => {
+            let removals = progress.removal_routes(flags.enable_admin_api);
+            routes = routes.merge(server::refuse_foreign_pages(removals, |_| false));
+            let progress = progress.clone();
+            let policy = policy.clone();
+            node.parts.status.push(Box::new(move |status| {
+                let retention = Some(policy().reported_retention());
+                status.compactor = Some(CompactorStatus { retention, ..progress.status() });
+                status.wanted = progress.wanted_features();
+            }));
+        }
+    }
+    super::one_address::serve(node, routes);
+
     let metrics = Metrics::default();
     node.process.metrics.register(|registry| metrics.register(registry));
-    let map = node.map.clone();
-    let scratch = node.flags.storage.path.join("merging");
-    let mut stopped = node.stopped.clone();
-    let reporter = node.reporter.clone();
-    let progress = Progress::default();
     progress.report_to(&node.process.health);
-    let shown = progress.clone();
-    let shown_policy = policy.clone();
-    let health = node.process.health.clone();
-    let interval = node.process.timers.compaction;
-    let compact = async move {
-        let cluster = tokio::select! {
-            // Cancel-safe because a record is written as a whole.
-            cluster = wait_for_cluster(map.clone(), &own.node).then(async |cluster| {
-                agreement.start().await;
-                cluster
-            }) => cluster,
-            () = process::stopped(&mut stopped) => None,
-        };
-        let Some(cluster) = cluster else { return };
-        info!(%cluster, "looking after the blocks of this cluster");
-        let wake = Arc::new(Notify::new());
-        let rulers = Box::new(Rulers(reporter.clone()));
-        let wall_clock = Arc::new(process::clock::now);
-        let keeper = StateKeeper::new(blocks.clone(), cluster.to_string(), map.clone(), rulers, wall_clock);
-        keeper.report_to(&health);
-        tokio::spawn(wake_on_changes(map.clone(), wake.clone()));
-        let config = Config {
-            blocks: blocks.clone(),
-            scratch,
-            noted_deletions: None,
-            cluster: cluster.to_string(),
-            holder: own.incarnation.to_string(),
-            clock: Arc::new(move || clock.now()),
-            wall_clock: Arc::new(process::clock::now),
-            tenants,
-            policy,
-            deletions: Deletions::new(map.clone()),
-            forget_deletions: Arc::new(move |ids| {
-                let reporter = reporter.clone();
-                let forget = async move { reporter.report(&Command::ForgetDeletions { ids }).await };
-                forget.map_err(|e| storage::chain(&e)).boxed()
-            }),
-            is_own_task: Arc::new(move |hash| task_owner(&map.borrow(), hash).as_ref() == Some(&own.node)),
-            interval,
-            wake: wake.clone(),
-            metrics,
-            progress,
-        };
-        let agreeing = tokio::spawn(agreement.run(interval, wake.clone()));
-        tokio::join!(keeper.run(wake, stopped.clone()), Compactor::new(config).run(stopped));
-        agreeing.abort();
+    let config = Config {
+        blocks,
+        scratch: node.flags.storage.path.join("merging"),
+        noted_deletions: node.mode.local().map(|local| local.folder.join("cut/expired")),
+        // Known when the compactor begins.
+        cluster: String::new(),
+        holder: node.incarnation.to_string(),
+        clock: node.settled_time()?.clock(),
+        wall_clock: node.process.clock.clone(),
+        tenants,
+        policy,
+        deletions: Deletions::new(node.map.clone()),
+        forget_deletions: forget_deletions(node.mode.clone()),
+        is_own_task,
+        interval: node.process.timers.compaction,
+        wake,
+        metrics,
+        progress,
     };
-    let compacting = tokio::spawn(compact);
-    let removals = server::refuse_foreign_pages(shown.removal_routes(flags.enable_admin_api), |_| false);
-    super::one_address::serve(node, uploads.merge(backups).merge(shown.routes()).merge(removals));
-    node.parts.status.push(Box::new(move |status| {
-        status.compactor =
-            Some(CompactorStatus { retention: Some(shown_policy().reported_retention()), ..shown.status() });
-        status.wanted = shown.wanted_features();
-    }));
-    node.parts.stop.push(Box::pin(async move { Ok(compacting.await?) }));
+    let mode = node.mode.clone();
+    let health = node.process.health.clone();
+    let stopped = node.stopped.clone();
+    let compact = async move {
+        let Some(cluster) = cluster.await else { return };
+        let config = Config { cluster: cluster.to_string(), ..config };
+        let keeper = state_keeper(&config, mode).inspect(|keeper| keeper.report_to(&health));
+        let keeping = keeper.map(|keeper| keeper.run(config.wake.clone(), stopped.clone()));
+        let keeping = keeping.map(|keeping| task::spawn_loop("state in the bucket", &stopped, keeping));
+        let compacting = task::spawn_loop("compactor", &stopped, Compactor::new(config).run(stopped.clone()));
+        drop(tokio::join!(compacting, OptionFuture::from(keeping)));
+    };
+    node.parts.await_at_stop(task::spawn_loop("start of the compactor", &node.stopped, compact));
     Ok(())
 }
 
-fn backup_source(node: &Node, blocks: Arc<Blocks>) -> BackupSource {
-    let replication = node.replication.clone();
-    BackupSource {
-        blocks,
-        map: node.map.clone(),
-        control_plane: Box::new(Rulers(node.reporter.clone())),
+fn local_site(node: &Node, local: Arc<LocalStorage>) -> Site {
+    let config = node.config();
+    let location = local.location;
+    let folder = local.folder.clone();
+    Site {
+        blocks: local.blocks.clone(),
+        policy: Arc::new(move || Policy::of_single_process(&config.config().storage, location, &folder)),
+        cluster: futures::future::ready(Some(local.cluster)).boxed(),
+        is_own_task: Arc::new(|_| true),
+        wake: local.compact.clone(),
+        progress: local.compaction.clone(),
+        complete_before: Box::new(move || local.complete_before()),
+    }
+}
+
+fn cluster_site(node: &mut Node, flags: &CompactorFlags, member: &Member) -> anyhow::Result<Site> {
+    let wanted = own_retention(node, &flags.retention);
+    let of_flags = flags.cluster_policy(wanted().time)?;
+    let bucket = flags.bucket.open_to_write(&node.flags.storage, Writers::Several, &node.process)?;
+    let bucket = bucket.with_binding(&node.binding()?);
+    let bucket = bucket.with_tenancy(tenancy(node.access.tenants().clone(), node.map.clone()));
+    watch_bucket(&bucket, "blocks are neither merged nor deleted", &node.process);
+    let name = member.own.replica.node.clone();
+    let agreement =
+        RetentionAgreement::new(name.clone(), wanted, node.map.clone(), bucket.clone(), &node.process.health);
+    let wake = Arc::new(Notify::new());
+    let begin = {
+        let agreement = agreement.clone();
+        let map = node.map.clone();
+        let name = name.clone();
+        let wake = wake.clone();
+        let interval = node.process.timers.compaction;
+        async move {
+            let cluster = wait_for_cluster(map.clone(), &name).await?;
+            agreement.start().await;
+            info!(%cluster, "looking after the blocks of this cluster");
+            task::spawn("duties of the compactor", wake_on_changes(map, wake.clone()));
+            task::spawn("agreement on the retention", agreement.run(interval, wake));
+            Some(cluster)
+        }
+    };
+    let mut stopped = node.stopped.clone();
+    let cluster = async move {
+        tokio::select! {
+            // Cancel-safe because a record is written as a whole.
+            cluster = begin => cluster,
+            () = process::stopped(&mut stopped) => None,
+        }
+    };
+    let map = node.map.clone();
+    let replication = member.replication.clone();
+    Ok(Site {
+        blocks: Arc::new(Blocks::new(bucket)),
+        policy: Arc::new(move || agreement.apply_to(of_flags)),
+        cluster: cluster.boxed(),
+        is_own_task: Arc::new(move |hash| task_owner(&map.borrow(), hash).as_ref() == Some(&name)),
         complete_before: Box::new(move || {
             let before = replication.get()?.borrow().as_ref()?.in_blocks_before_ms;
             (before > 0).then_some(TimestampMs(before))
         }),
-        wall_clock: node.process.clock.clone(),
-    }
+        wake,
+        progress: Progress::default(),
+    })
 }
 
-struct Rulers(Reporter);
+fn whole_policy(node: &Node, flags: &CompactorFlags, of_site: PolicySource) -> PolicySource {
+    let flags = flags.clone();
+    let map = node.map.clone();
+    let config = node.has(Role::Querier).then(|| node.config());
+    Arc::new(move || {
+        let mut policy = flags.apply_to(of_site());
+        // Other systems keep their samples, so only the deletion hides them.
+        policy.keeps_deletions |= config.as_ref().is_some_and(|config| !config.config().remote_read.is_empty());
+        policy.with_features(&map.borrow())
+    })
+}
 
-impl ControlPlane for Rulers {
-    fn rule_groups(&self) -> BoxFuture<'_, Result<Option<Vec<NewRuleGroup>>, ControlPlaneError>> {
-        self.0.stored_rule_groups().err_into().boxed()
-    }
+/// What the compactor keeps of imported blocks.
+fn retention(policy: PolicySource, tenants: Tenants) -> RetentionOfTenant {
+    Arc::new(move |tenant| {
+        let policy = policy();
+        let file = tenants.current();
+        Retention {
+            time: policy.longest_retention(&file, tenant),
+            time_min: policy.shortest_retention(&file, tenant),
+            time_unmatched: policy.retention_of_tenant(&file, tenant),
+            bytes: policy.retention_bytes.map(|bytes| bytes.saturating_sub(policy.other_bytes)),
+        }
+    })
+}
 
-    fn versions(&self) -> BoxFuture<'_, Result<StateVersions, ControlPlaneError>> {
-        self.0
-            .committed_versions()
-            .map_ok(|of| StateVersions { map: of.map_version, rules: of.version })
-            .err_into()
-            .boxed()
-    }
+/// The leader of a cluster knows which ingesters still hold deleted samples. A single process has to look itself.
+fn forget_deletions(mode: Mode) -> ForgetDeletions {
+    Arc::new(move |mut ids| {
+        if let Mode::Single(local) = &mode {
+            ids = local.other_copies().forgettable(&mode.map().borrow(), &ids);
+        }
+        let mode = mode.clone();
+        async move {
+            if ids.is_empty() {
+                return Ok(());
+            }
+            mode.propose(Command::ForgetDeletions { ids }).await.map_err(|e| storage::chain(&*e))
+        }
+        .boxed()
+    })
+}
 
-    fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), ControlPlaneError>> {
-        async move { Ok(self.0.report(&command).await?) }.boxed()
-    }
+/// An agent has none.
+fn state_keeper(config: &Config, mode: Mode) -> Option<StateKeeper> {
+    let Config { blocks, cluster, wall_clock, .. } = config;
+    let keeper =
+        StateKeeper::new(blocks.clone(), cluster.clone(), mode.map(), Box::new(mode.clone()), wall_clock.clone());
+    let Mode::Single(local) = mode else { return Some(keeper) };
+    let keeper = keeper.notifying(local.state_written.clone());
+    let keeper = if local.location == BlockLocation::Disk { keeper.in_default_bucket() } else { keeper };
+    (!local.is_agent).then_some(keeper)
 }
 
 #[cfg(test)]
@@ -258,7 +342,7 @@ mod tests {
         let base = ["narthex", "compactor", "--cluster.control-plane=a:1", "--cluster.node-id=c", "--cluster.zone=z"];
         let line = base.into_iter().chain(["--objstore.config-file=b.yml", flag]);
         let Command::Compactor(flags) = CommandLine::try_parse_from(line)?.command else { panic!("a compactor") };
-        flags.policy(flags.retention.time())
+        Ok(flags.apply_to(flags.cluster_policy(flags.retention.time())?))
     }
 
     #[test]

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use active_config::SupportedParts;
 use clap::Args;
 use cluster::{NodeState, Role};
-use distributor::{Distributor, Tenancy};
+use control_plane::LocalElection;
+use distributor::{Distributor, PairsLeader, Tenancy};
+use futures::FutureExt;
 use model::DurationMs;
 
-use super::wiring::otlp_reloader;
 use crate::flags::{ConfigFlags, FeatureFlags, FlagValues, MemoryFlags, NodeFlags, ReceiverFlags};
-use crate::node::{self, Node, Setup};
+use crate::node::{self, Mode, Node, Setup};
 use crate::startup::listen_otlp;
 
 const CONFIG_HELP: &str = "Configuration in the format of prometheus.yml: otlp and \
@@ -45,20 +46,44 @@ pub(super) async fn add(
     features: &[String],
     lookback: DurationMs,
 ) -> anyhow::Result<()> {
-    let options = flags.of_node(features, lookback)?;
+    let (options, tenancy) = match &node.mode {
+        Mode::Single(_) => (flags.options(features, lookback)?, Tenancy::alone(node.access.tenants().clone())),
+        Mode::Cluster(_) => (flags.of_node(features, lookback)?, shared_rates(node)),
+    };
     let limits = distributor::Limits::within(node.process.memory.plan());
-    let distributor = Distributor::with_options(node.writer(), limits, options, tenancy(node), &node.process);
-    node.reload(|reloaders| otlp_reloader(reloaders, &distributor));
-    node.route(distributor.router().merge(super::pairs::serve_in_cluster(&distributor, node)));
+    let distributor = Distributor::with_options(node.writer(), limits, options, tenancy, &node.process);
+    let reloaded = distributor.clone();
+    node.reload(|reloaders| reloaders.with_fn("otlp", move |config| reloaded.apply(config)));
+    let (pairs, finish) = distributor.serve_pairs(node.map.clone(), pairs_leader(&node.mode));
+    node.parts.stop.push(finish.map(Ok).boxed());
+    node.route(distributor.router().merge(pairs));
     node.parts.otlp = listen_otlp(flags, &node.flags.web, &node.access, &distributor).await?;
     Ok(())
 }
 
 /// Senders write to distributors or to queriers, so the nodes of one role share the rate of a tenant.
-fn tenancy(node: &Node) -> Tenancy {
+fn shared_rates(node: &Node) -> Tenancy {
     let role = if node.has(Role::Querier) { Role::Querier } else { Role::Distributor };
     let map = node.map.clone();
     let receives = move |node: &cluster::Node| node.state == NodeState::Up && node.roles.contains(role);
     let receivers = move || map.borrow().nodes().filter(|(_, node)| receives(node)).count();
     Tenancy { tenants: node.access.tenants().clone(), receivers: Arc::new(receivers) }
+}
+
+/// The leader chooses the owners of HA pairs.
+fn pairs_leader(mode: &Mode) -> PairsLeader {
+    match mode.clone() {
+        Mode::Single(local) => {
+            let election = Arc::new(LocalElection::new(local.control_plane.clone()));
+            Box::new(move |reports| {
+                let election = election.clone();
+                async move { election.report(reports).await }.boxed()
+            })
+        }
+        Mode::Cluster(member) => Box::new(move |reports| {
+            let member = member.clone();
+            let log = |error: &_| tracing::debug!(%error, "no ruler took the report of HA pairs");
+            async move { member.reporter.report_pairs(&reports).await.inspect_err(log).unwrap_or_default() }.boxed()
+        }),
+    }
 }

@@ -14,7 +14,7 @@ use proto::v1::{BoundBucket, IngesterStatus};
 use role_api::Unanswered;
 use tokio::sync::watch;
 
-use super::wiring::remote_write_transport;
+use super::wiring::{remote_write_transport, watch_bucket};
 use crate::flags::{
     BucketFlags, ConfigFlags, FlagValues, MemoryFlags, NodeFlags, SeriesFlags, WalFlags, required_bucket,
 };
@@ -64,6 +64,7 @@ pub(crate) fn run(flags: &IngesterFlags, values: FlagValues) -> anyhow::Result<(
 }
 
 pub(super) async fn add(node: &mut Node, flags: &IngesterFlags) -> anyhow::Result<()> {
+    let member = node.member();
     let (reloaded, config) = watch::channel(node.config().config());
     let binding = node.binding()?;
     let ingester = Arc::new(ingester::Node::start(node_config(node, flags, config, binding.clone())).await?);
@@ -71,21 +72,21 @@ pub(super) async fn add(node: &mut Node, flags: &IngesterFlags) -> anyhow::Resul
     node.reload(|reloaders| reloaders.with_channel("storage", reloaded));
     let refused = RefusedBatches::default();
     node.process.metrics.register(|registry| registry.register_collector(Box::new(refused.clone())));
-    let service = IngesterService::server(node.own.clone(), ingester.member(), Some(node.map.clone()), refused);
+    let service = IngesterService::server(member.own.clone(), ingester.member(), Some(node.map.clone()), refused);
     node.parts.services.add_service(service);
-    let source = task_runner::Source::Head { replica: node.own.replica.clone(), member: ingester.member() };
+    let source = task_runner::Source::Head { replica: member.own.replica.clone(), member: ingester.member() };
     node.run_tasks(source, task_runner::Limits::of_ingester)?;
     let [for_reasons, for_notes, for_status, for_leaving] = [(); 4].map(|()| ingester.clone());
     if node.has_all_roles() {
         // Such a node is ready while it accepts writes, which the other members store.
-        let voter = node.ruler().control_plane.status().clone();
+        let voter = member.ruler().control_plane.status().clone();
         node.parts.notes.push(Box::new(move || notes_beside_voter(&for_notes, &voter)));
     } else {
         node.parts.not_ready_reasons.push(Box::new(move || for_reasons.not_ready_reasons()));
         node.parts.notes.push(Box::new(move || for_notes.notes()));
     }
     let stays_spare = flags.member.spare;
-    let name = node.own.replica.node.to_string();
+    let name = member.own.replica.node.to_string();
     node.parts.status.push(Box::new(move |status| {
         let bucket = bound_bucket(&binding, &name);
         status.ingester = Some(IngesterStatus { stays_spare, member: for_status.status(), bucket });
@@ -120,16 +121,17 @@ fn node_config(
     config: watch::Receiver<Arc<config::Config>>,
     binding: Binding,
 ) -> NodeConfig {
+    let member = node.member();
     let bucket = flags.bucket.clone();
     let storage = node.flags.storage.clone();
     let process = node.process.clone();
-    let held = node.held.clone();
-    let reporter = node.reporter.clone();
-    let connections = node.connections.clone();
-    let replica = node.own.replica.clone();
+    let held = member.held.clone();
+    let reporter = member.reporter.clone();
+    let connections = member.connections.clone();
+    let replica = member.own.replica.clone();
     NodeConfig {
         storage: storage.path.clone(),
-        replica: node.own.replica.clone(),
+        replica: member.own.replica.clone(),
         wal_sync: flags.wal.sync(),
         series_max: flags.series.series_max(),
         tenants: node.access.tenants().clone(),
@@ -137,17 +139,17 @@ fn node_config(
         config,
         open_bucket: Box::new(move || {
             let bucket = bucket.open_to_write(&storage, bucket::Writers::Several, &process)?.with_binding(&binding);
-            tokio::spawn(bucket.clone().watch("samples stay in memory", process.health.clone()));
+            watch_bucket(&bucket, "samples stay in memory", &process);
             Ok(bucket)
         }),
         map: node.map.clone(),
         map_age: Box::new(move || held.age()),
-        had_map: node.had_map,
+        had_map: member.had_map,
         report: Arc::new(move |command| {
             let reporter = reporter.clone();
             async move { reporter.report(&command).await.map_err(|e| Unanswered(storage::chain(&e))) }.boxed()
         }),
-        members: node.connections.clone(),
+        members: member.connections.clone(),
         on_start: Box::new(move |member| connections.set_own(&replica, |own| own.member = Some(member))),
         transport: remote_write_transport(),
         process: node.process.clone(),

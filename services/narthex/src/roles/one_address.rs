@@ -8,7 +8,8 @@ use crate::node::Node;
 
 /// Serves the routes of a compactor to queriers, and to users unless the querier of this node does that.
 pub(super) fn serve(node: &mut Node, routes: Router) {
-    let own = node.own.replica.clone();
+    let Some(member) = node.mode.member() else { return node.route(routes) };
+    let own = member.own.replica.clone();
     let receiver = Receiver { own, routes: routes.clone(), read_timeout: node.flags.web.read_timeout };
     node.parts.services.add_service(receiver.clone());
     if node.has(Role::Querier) {
@@ -18,7 +19,7 @@ pub(super) fn serve(node: &mut Node, routes: Router) {
     }
 }
 
-/// For a querier. A compactor of the same node must be added first.
+/// For a querier of a cluster. A compactor of the same node must be added first.
 pub(super) fn pass_on(node: &mut Node, apis: EnabledApis) {
     let map = node.map.clone();
     let destination = Box::new(move || {
@@ -28,6 +29,6 @@ pub(super) fn pass_on(node: &mut Node, apis: EnabledApis) {
         let replica = Replica { node: name, incarnation: found.incarnation };
         Some(Destination { replica, address: found.address.clone() })
     });
-    let relay = Relay { destination, local: node.parts.compactor_routes.take(), dialer: node.dialer.clone() };
+    let relay = Relay { destination, local: node.parts.compactor_routes.take(), dialer: node.member().dialer.clone() };
     node.route(relay.router(apis, node.access.tenants().clone()));
 }

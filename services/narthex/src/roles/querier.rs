@@ -2,12 +2,16 @@
 
 mod administration;
 mod cluster_sources;
+mod local_sources;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use active_config::SupportedParts;
 use clap::Args;
 use cluster::Role;
+use fanout::Cluster;
+use process::task;
 use querier::{Administration, Api, ApiOptions, ApiSources, ClusterRules, ClusterRulesApi, ClusterScrapers};
 use relay::EnabledApis;
 
@@ -16,10 +20,14 @@ use crate::flags::{
     ApiFlags, BackupApiFlags, ConfigFlags, FlagValues, ForeignFlags, NodeFlags, PageCacheFlags, QueryFlags,
     ReceiverFlags,
 };
-use crate::node::{self, Node, Setup};
+use crate::node::{self, LocalStorage, Node, Setup};
 use crate::status::{QueryApiStatus, RecentSamples};
-use administration::ClusterAdministration;
+use administration::Admin;
 use cluster_sources::ClusterSources;
+use local_sources::LocalSources;
+
+/// How long `/-/ready` of a single process waits for the list of blocks in a remote bucket. Samples are accepted before.
+const BLOCKS_TIMEOUT: Duration = Duration::from_secs(2);
 
 const CONFIG_HELP: &str = "Configuration in the format of prometheus.yml: global, otlp, remote_read and \
     storage.tsdb.out_of_order_time_window are read";
@@ -56,34 +64,20 @@ pub(crate) fn run(flags: &QuerierFlags, values: FlagValues) -> anyhow::Result<()
     node::run(setup, async |node| add(node, flags).await)
 }
 
+/// After the other roles of its node.
 pub(super) async fn add(node: &mut Node, flags: &QuerierFlags) -> anyhow::Result<()> {
     super::distributor::add(node, &flags.receiver, &flags.query.enable_feature, flags.query.lookback_delta).await?;
     let active_config = node.config();
     if flags.foreign.is_given() {
         node.page_cache(&flags.page_cache, true);
     }
-    let (cluster, ReadPath { evaluator, external, .. }) = node.reads(&flags.query, &flags.foreign).await?;
-    let recent = RecentSamples::Cluster(cluster.clone());
-    let rules_api = ClusterRulesApi::new(node.connections.clone(), &node.process.memory);
-    drop(tokio::spawn(rules_api.clone().announce(node.flags.web.external_url(), node.stopped.clone())));
-    let state = QueryApiStatus::new(node.values.clone(), active_config.clone(), recent, node.stop.clone());
-    let state = Arc::new(state.with_rules_api(rules_api.clone()).with_compactors(node.compactors.clone()));
-    let cluster_sources = Arc::new(ClusterSources(cluster.clone()));
-    let sources = ApiSources {
-        status: state.clone(),
-        lifecycle: state.clone(),
-        targets: Some(Arc::new(ClusterScrapers::new(node.connections.clone()))),
-        metadata: Some(cluster_sources.clone()),
-        exemplars: Some(cluster_sources),
-        rules: Some(Arc::new(ClusterRules::new(node.connections.clone()))),
-        process: node.process.clone(),
+    let (recent, ReadPath { evaluator, external, .. }) = node.reads(&flags.query, &flags.foreign).await?;
+    let status = QueryApiStatus::new(node.values.clone(), active_config.clone(), recent.clone(), node.stop.clone());
+    let sources = match &recent {
+        RecentSamples::Local(local) => connect_locally(node, local.clone(), status),
+        RecentSamples::Cluster(cluster) => connect_to_cluster(node, flags, cluster.clone(), status),
     };
-    let administration = ClusterAdministration {
-        cluster,
-        reporter: node.reporter.clone(),
-        map: node.map.clone(),
-        tenants: node.access.tenants().clone(),
-    };
+    let administration = Admin { mode: node.mode.clone(), recent, tenants: node.access.tenants().clone() };
     let administration = flags.api.enable_admin_api.then(|| Arc::new(administration) as Arc<dyn Administration>);
     let cors_origin = flags.api.cors_origin()?;
     let lifecycle_enabled = flags.config.enable_lifecycle;
@@ -102,16 +96,62 @@ pub(super) async fn add(node: &mut Node, flags: &QuerierFlags) -> anyhow::Result
     };
     let api = Arc::new(Api::new(evaluator, sources, options));
     flags.api.raw_reads.serve_store_api(&api, &node.access, &node.stopped).await?;
-    node.route(flags.api.guard(api.router(), &node.flags.web)?.merge(rules_api.router()));
+    node.route(flags.api.guard(api.router(), &node.flags.web)?);
+    Ok(())
+}
+
+fn connect_locally(node: &mut Node, local: Arc<LocalStorage>, status: QueryApiStatus) -> ApiSources {
+    let status = Arc::new(status);
+    node.process.metrics.register_readiness(&status, QueryApiStatus::is_ready);
+    let sources = Arc::new(LocalSources {
+        scraper: node.parts.scraper.clone().expect("a single process has a scraper"),
+        rules: node.parts.rules.clone().expect("a single process has a ruler"),
+        ingester: local.ingester.clone(),
+    });
+    let waiting = status.clone();
+    node.parts.on_serving.push(Box::pin(async move {
+        // Clients send queries when `/-/ready` succeeds. Most buckets are listed by then, so that the results are complete.
+        drop(tokio::time::timeout(BLOCKS_TIMEOUT, local.until_bucket_read()).await);
+        waiting.set_ready();
+        Ok(())
+    }));
+    ApiSources {
+        status: status.clone(),
+        lifecycle: status,
+        targets: Some(sources.clone()),
+        metadata: Some(sources.clone()),
+        exemplars: Some(sources.clone()),
+        rules: Some(sources),
+        process: node.process.clone(),
+    }
+}
+
+fn connect_to_cluster(node: &mut Node, flags: &QuerierFlags, cluster: Cluster, status: QueryApiStatus) -> ApiSources {
+    let member = node.member();
+    let rules_api = ClusterRulesApi::new(member.connections.clone(), &node.process.memory);
+    let announcing = rules_api.clone().announce(node.flags.web.external_url(), node.stopped.clone());
+    task::spawn_loop("announcements to rulers", &node.stopped, announcing);
+    let status = Arc::new(status.in_cluster(rules_api.clone(), member.compactors.clone()));
+    node.route(rules_api.router());
     let apis = EnabledApis {
         uploads: flags.enable_block_upload,
         backups: flags.backup.enable_backup_api,
         admin: flags.api.enable_admin_api,
     };
     super::one_address::pass_on(node, apis);
+    let waiting = status.clone();
     node.parts.on_configured.push(Box::pin(async move {
-        state.set_ready();
+        waiting.set_ready();
         Ok(())
     }));
-    Ok(())
+    let sources = Arc::new(ClusterSources(cluster));
+    ApiSources {
+        status: status.clone(),
+        lifecycle: status,
+        targets: Some(Arc::new(ClusterScrapers::new(member.connections.clone()))),
+        metadata: Some(sources.clone()),
+        exemplars: Some(sources),
+        rules: Some(Arc::new(ClusterRules::new(member.connections.clone()))),
+        process: node.process.clone(),
+    }
 }

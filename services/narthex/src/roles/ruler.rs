@@ -4,13 +4,14 @@ use active_config::SupportedParts;
 use anyhow::Context;
 use clap::Args;
 use cluster::Role;
-use rule_runner::{Components, Manager};
+use process::task;
+use rule_runner::{AlertState, Components, Manager};
 use tracing::info;
 
 use crate::flags::{
     ConfigFlags, FlagValues, ForeignFlags, KubernetesFlags, NodeFlags, QueryFlags, RuleFlags, VoterFlags,
 };
-use crate::node::{self, Node, Setup};
+use crate::node::{self, Member, Mode, Node, Setup};
 
 const CONFIG_HELP: &str = "Configuration in the format of prometheus.yml, the same for all rulers: rule_files and \
     alerting are read. Without it, the ruler evaluates no rules";
@@ -44,18 +45,10 @@ pub(crate) fn run(flags: &RulerFlags, values: FlagValues) -> anyhow::Result<()> 
     node::run(setup, async |node| add(node, flags).await)
 }
 
-/// The node has started the voter.
 pub(super) async fn add(node: &mut Node, flags: &RulerFlags) -> anyhow::Result<()> {
-    let voter = node.ruler().control_plane.status().clone();
-    let [for_reasons, for_notes] = [(); 2].map(|()| voter.clone());
-    // A node with all roles accepts writes without a majority of voters.
-    if !node.has_all_roles() {
-        node.parts.not_ready_reasons.push(Box::new(move || for_reasons.not_ready_reasons()));
+    if let Mode::Cluster(member) = node.mode.clone() {
+        add_voter(node, &member);
     }
-    node.parts.notes.push(Box::new(move || for_notes.notes()));
-    node.parts.status.push(Box::new(move |status| status.redirected_nodes = voter.redirected_nodes()));
-    let evaluating = node.ruler().evaluating_node();
-    node.connections.set_own(&node.own.replica, |own| own.ruler = Some(evaluating));
     node.usage();
     if flags.config.config_file.is_none() {
         info!("this ruler evaluates no rules, because it has no --config.file");
@@ -64,7 +57,21 @@ pub(super) async fn add(node: &mut Node, flags: &RulerFlags) -> anyhow::Result<(
     add_rules(node, flags).await
 }
 
-/// Evaluates the rules that the cluster assigns. They read and write as queriers and distributors do.
+/// The node has started the voter.
+fn add_voter(node: &mut Node, member: &Member) {
+    let voter = member.ruler().control_plane.status().clone();
+    let [for_reasons, for_notes] = [(); 2].map(|()| voter.clone());
+    // A node with all roles accepts writes without a majority of voters.
+    if !node.has_all_roles() {
+        node.parts.not_ready_reasons.push(Box::new(move || for_reasons.not_ready_reasons()));
+    }
+    node.parts.notes.push(Box::new(move || for_notes.notes()));
+    node.parts.status.push(Box::new(move |status| status.redirected_nodes = voter.redirected_nodes()));
+    let evaluating = member.ruler().evaluating_node();
+    member.connections.set_own(&member.own.replica, |own| own.ruler = Some(evaluating));
+}
+
+/// Evaluates the rules of this node. They read and write as queriers and distributors do.
 async fn add_rules(node: &mut Node, flags: &RulerFlags) -> anyhow::Result<()> {
     let active_config = node.config();
     let writer = node.writer();
@@ -79,37 +86,60 @@ async fn add_rules(node: &mut Node, flags: &RulerFlags) -> anyhow::Result<()> {
         true => reads.evaluator_for_rules_beside_api(&settings.tenants),
         false => reads.evaluator_for_rules(),
     };
-    let ruler = node.ruler();
+    let alerts_folder = node.flags.storage.path.join("alerts");
+    let (state, stored) = match &node.mode {
+        Mode::Single(local) => (AlertState::Folder(&alerts_folder), local.control_plane.stored_rules()),
+        Mode::Cluster(member) => {
+            let Member { reporter, reach, clock, .. } = &**member;
+            let state = member.ruler().alert_state(node.map.clone(), reporter.clone(), reach.clone(), clock.clone());
+            (state, member.ruler().stored_rules())
+        }
+    };
     let options = flags.rules.options(&node.flags.web, &flags.query, &flags.query.api_options(&active_config));
     let components = Components {
-        state: ruler.alert_state(node.map.clone(), node.reporter.clone(), node.reach.clone(), node.clock.clone()),
+        state,
         active_config: &active_config,
         evaluator: evaluator.with_rule_usage(usage.table().clone()),
         writer,
-        stored: ruler.stored_rules(),
+        stored,
         tenants: settings.tenants,
         discovery: settings.discovery,
         process: &node.process,
     };
     let rules = Manager::open(options, components).context("open the state of alerts")?;
-    let api = match flags.rules.enable_rules_api {
-        true => ruler.rules_api(node.reporter.clone(), rules.clone(), active_config),
-        false => ruler::rules_api_off(),
+    let api = match &node.mode {
+        _ if !flags.rules.enable_rules_api => ruler::rules_api_off(),
+        Mode::Single(local) => ruler::single_rules_api(local.control_plane.clone(), rules.clone(), active_config),
+        Mode::Cluster(member) => member.ruler().rules_api(member.reporter.clone(), rules.clone(), active_config),
     };
-    let evaluate = ruler.evaluate(rules.clone(), node.stopped.clone());
-    // A querier has the routes of the rules API, and the pages to which alerts link.
-    if !node.has(Role::Querier) {
-        if node.flags.web.external_url.as_deref().is_none_or(str::is_empty) {
-            ruler.link_alerts_to_querier();
+    match node.mode.clone() {
+        Mode::Single(_) => node.route(api),
+        Mode::Cluster(member) => {
+            member.ruler().set_rules(rules.clone());
+            // A querier has the routes of the rules API, and the pages to which alerts link.
+            if !node.has(Role::Querier) {
+                if node.flags.web.external_url.as_deref().is_none_or(str::is_empty) {
+                    member.ruler().link_alerts_to_querier();
+                }
+                node.route(api);
+            }
         }
-        node.route(api);
     }
-    node.reload(|reloaders| reloaders.with("rules", rules));
+    if !node.is_agent() {
+        node.reload(|reloaders| reloaders.with("rules", rules.clone()));
+    }
+    node.parts.rules = Some(rules.clone());
+    let stopped = node.stopped.clone();
     let (started, evaluating) = tokio::sync::oneshot::channel();
+    let evaluate = rules.clone().run(stopped.clone());
     node.parts.on_configured.push(Box::pin(async move {
-        drop(started.send(tokio::spawn(evaluate)));
+        drop(started.send(task::spawn_loop("rules", &stopped, evaluate)));
         Ok(())
     }));
-    node.parts.wind_down.push(Box::pin(async move { Ok(evaluating.await?.await?) }));
+    node.parts.wind_down.push(Box::pin(async move {
+        evaluating.await?.await?;
+        rules.stop().await;
+        Ok(())
+    }));
     Ok(())
 }

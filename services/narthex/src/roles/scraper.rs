@@ -7,13 +7,14 @@ use active_config::{Source, SupportedParts};
 use anyhow::Context;
 use clap::Args;
 use cluster::Role;
+use futures::FutureExt;
 use grpc::ScraperService;
 use scraper::{Scraper, ShareInputs};
 use tracing::warn;
 
 use super::wiring::scraper_limits;
 use crate::flags::{ConfigFlags, FeatureFlags, FlagValues, KubernetesFlags, MemoryFlags, NodeFlags, scrape_features};
-use crate::node::{self, Node, Setup};
+use crate::node::{self, Member, Mode, Node, Setup};
 
 /// A scraper joins the cluster when it has discovered its targets, or after this time.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -46,17 +47,32 @@ pub(crate) fn run(flags: &ScraperFlags, values: FlagValues) -> anyhow::Result<()
 }
 
 pub(super) async fn add(node: &mut Node, flags: &ScraperFlags) -> anyhow::Result<()> {
-    let sharing = ShareInputs { me: node.own.replica.node.clone(), map: node.map.clone() };
     let settings = node.scraper_settings(&flags.kubernetes).await?;
     let limits = scraper_limits(&node.process.memory);
-    // A clock that is ahead would put samples into the future, and then destinations of remote write refuse the present.
-    let clock = node.clock.clone();
-    let process = process::Process { clock: Arc::new(move || clock.now()), ..node.process.clone() };
-    let scraper = Scraper::of_cluster(node.writer(), settings, limits, &process, sharing);
+    let writer = node.writer();
+    let scraper = match &node.mode {
+        Mode::Single(_) => Scraper::new(writer, settings, limits, &node.process),
+        Mode::Cluster(member) => {
+            let sharing = ShareInputs { me: member.own.replica.node.clone(), map: node.map.clone() };
+            // A clock that is ahead would put samples into the future, and then destinations of remote write refuse the present.
+            let clock = member.clock.clone();
+            let process = process::Process { clock: Arc::new(move || clock.now()), ..node.process.clone() };
+            Scraper::of_cluster(writer, settings, limits, &process, sharing)
+        }
+    };
     let scraper = Arc::new(scraper.context("start the scraper")?);
     node.reload(|reloaders| reloaders.with("scrape_configs", scraper.clone()));
-    node.parts.services.add_service(ScraperService::server(node.own.clone(), scraper.clone()));
-    node.connections.set_own(&node.own.replica, |own| own.scraper = Some(scraper.clone()));
+    node.parts.scraper = Some(scraper.clone());
+    match node.mode.clone() {
+        Mode::Single(_) => node.parts.wind_down.push(Box::pin(async move { scraper.stop().map(Ok).await })),
+        Mode::Cluster(member) => share_targets(node, &member, scraper),
+    }
+    Ok(())
+}
+
+fn share_targets(node: &mut Node, member: &Member, scraper: Arc<Scraper>) {
+    node.parts.services.add_service(ScraperService::server(member.own.clone(), scraper.clone()));
+    member.connections.set_own(&member.own.replica, |own| own.scraper = Some(scraper.clone()));
     let discovering = scraper.clone();
     node.parts.on_configured.push(Box::pin(async move {
         if tokio::time::timeout(DISCOVERY_TIMEOUT, discovering.discovered()).await.is_err() {
@@ -73,5 +89,4 @@ pub(super) async fn add(node: &mut Node, flags: &ScraperFlags) -> anyhow::Result
         }
         Ok(())
     }));
-    Ok(())
 }

@@ -9,6 +9,7 @@ use fanout::Timing;
 use grpc::StoreService;
 use store::{BlockStore, Config, Limits, Metrics, listing_problem, not_ready_reason};
 
+use super::wiring::{tenancy, watch_bucket};
 use crate::flags::{BucketFlags, FlagValues, MemoryFlags, NodeFlags, PageCacheFlags, required_bucket};
 use crate::node::{self, Node, Setup};
 
@@ -31,12 +32,12 @@ pub(crate) fn run(flags: &StoreFlags, values: FlagValues) -> anyhow::Result<()> 
 }
 
 pub(super) fn add(node: &mut Node, flags: &StoreFlags) -> anyhow::Result<()> {
+    let member = node.member();
     let bucket = flags.bucket.open(&node.flags.storage)?.with_memory(&node.process.memory);
     let bucket = bucket.with_binding(&node.binding()?);
-    tokio::spawn(bucket.clone().watch("this store reads no new blocks", node.process.health.clone()));
+    watch_bucket(&bucket, "this store reads no new blocks", &node.process);
     let cache = node.page_cache(&flags.page_cache, bucket.is_remote());
-    let bucket =
-        bucket.with_cache(&cache).with_tenancy(super::wiring::tenancy(node.access.tenants().clone(), node.map.clone()));
+    let bucket = bucket.with_cache(&cache).with_tenancy(tenancy(node.access.tenants().clone(), node.map.clone()));
     let metrics = Metrics::default();
     node.process.metrics.register(|registry| metrics.register(registry));
     let map = node.map.clone();
@@ -51,7 +52,7 @@ pub(super) fn add(node: &mut Node, flags: &StoreFlags) -> anyhow::Result<()> {
     let listing = store.clone();
     let map = node.map.clone();
     let mut stopped = node.stopped.clone();
-    let task = tokio::spawn(async move {
+    let task = process::task::spawn_loop("listing of blocks", &node.stopped, async move {
         tokio::select! {
             // Cancel-safe because a cancelled listing keeps the previous list.
             () = listing.run(map) => {}
@@ -62,15 +63,15 @@ pub(super) fn add(node: &mut Node, flags: &StoreFlags) -> anyhow::Result<()> {
     let started = tokio::time::Instant::now();
     let age = move || listed.age().unwrap_or_else(|| started.elapsed());
     node.process.health.add_source(move || listing_problem(age(), Timing::default().index_age_max));
-    node.parts.services.add_service(StoreService::server(node.own.clone(), Arc::new(store.clone())));
-    node.connections.set_own(&node.own.replica, |own| own.store = Some(Arc::new(store.clone())));
+    node.parts.services.add_service(StoreService::server(member.own.clone(), Arc::new(store.clone())));
+    member.connections.set_own(&member.own.replica, |own| own.store = Some(Arc::new(store.clone())));
     node.run_tasks(task_source(node, &store), task_runner::Limits::of_store)?;
     // A node with all roles accepts writes without its bucket.
     if !node.has_all_roles() {
         let reasons = move || Vec::from_iter(not_ready_reason(store.age(), Timing::default().index_age_max));
         node.parts.not_ready_reasons.push(Box::new(reasons));
     }
-    node.parts.stop.push(Box::pin(async move { Ok(task.await?) }));
+    node.parts.await_at_stop(task);
     Ok(())
 }
 
@@ -78,7 +79,7 @@ pub(super) fn add(node: &mut Node, flags: &StoreFlags) -> anyhow::Result<()> {
 fn task_source(node: &Node, store: &BlockStore) -> task_runner::Source {
     let store = store.clone();
     task_runner::Source::Blocks {
-        node: node.own.replica.node.clone(),
+        node: node.member().own.replica.node.clone(),
         store: Box::new(move |bytes| Arc::new(store.counting(bytes))),
         cluster: node.cluster_reader(Timing::default(), fanout::Metrics::default()),
     }

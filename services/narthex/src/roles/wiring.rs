@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use active_config::{ActiveConfig, Reloaders};
 use cluster::ClusterMap;
-use distributor::Distributor;
 use limits::{Memory, Purpose};
 use process::Process;
 use remote_write_sender::HttpTransport;
@@ -28,15 +27,15 @@ pub(crate) fn tenancy(
     }
 }
 
+/// Lists a problem with this `consequence` while the bucket does not answer.
+pub(crate) fn watch_bucket(bucket: &bucket::Bucket, consequence: &'static str, process: &Process) {
+    process::task::spawn("watch of the bucket", bucket.clone().watch(consequence, process.health.clone()));
+}
+
 /// The first reloader of every role that writes samples.
 pub(crate) fn writer_reloader(reloaders: Reloaders, writer: &Arc<Writer>) -> Reloaders {
     let writer = writer.clone();
     reloaders.with_fn("writer", move |config| writer.set_window(config.storage.window()))
-}
-
-pub(crate) fn otlp_reloader(reloaders: Reloaders, distributor: &Arc<Distributor>) -> Reloaders {
-    let distributor = distributor.clone();
-    reloaders.with_fn("otlp", move |config| distributor.apply(config))
 }
 
 pub(crate) fn remote_write_transport() -> Arc<HttpTransport> {

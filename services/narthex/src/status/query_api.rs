@@ -5,12 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use active_config::{ActiveConfig, ReloadError};
-use bucket::Blocks;
-use data_dir::SettledTime;
 use fanout::Cluster;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use ingester::{BucketStatus, Ingester};
+use ingester::Ingester;
 use model::{Labels, TenantId, TimeRange, TimestampMs};
 use process::clock;
 use querier::{
@@ -21,11 +19,13 @@ use tokio::sync::watch;
 
 use super::process::ProcessStatus;
 use super::retention::{ClusterRetention, CompactorReports};
+use crate::node::LocalStorage;
 
 /// Where recent samples are.
+#[derive(Clone)]
 pub(crate) enum RecentSamples {
     /// In the ingester of this process.
-    Local { ingester: Arc<Ingester>, blocks: Arc<Blocks>, bucket: BucketStatus, time: SettledTime },
+    Local(Arc<LocalStorage>),
     /// In the ingesters of a cluster.
     Cluster(Cluster),
 }
@@ -62,19 +62,14 @@ impl QueryApiStatus {
         }
     }
 
-    /// Announces the rules API while the rulers have it.
-    pub(crate) fn with_rules_api(self, rules_api: Arc<querier::ClusterRulesApi>) -> QueryApiStatus {
-        QueryApiStatus { rules_api: Some(rules_api), ..self }
-    }
-
-    /// Shows the retention of these compactors in the place of its own.
-    pub(crate) fn with_compactors(self, compactors: CompactorReports) -> QueryApiStatus {
-        QueryApiStatus { compactors, ..self }
+    /// Announces the rules API while the rulers have it. Shows the retention of these compactors in the place of its own.
+    pub(crate) fn in_cluster(self, rules_api: Arc<querier::ClusterRulesApi>, compactors: CompactorReports) -> Self {
+        QueryApiStatus { rules_api: Some(rules_api), compactors, ..self }
     }
 
     fn ingester(&self) -> Option<&Arc<Ingester>> {
         match &self.recent {
-            RecentSamples::Local { ingester, .. } => Some(ingester),
+            RecentSamples::Local(local) => Some(&local.ingester),
             RecentSamples::Cluster(_) => None,
         }
     }
@@ -119,9 +114,9 @@ impl ProcessSource for QueryApiStatus {
 
     fn notifications(&self) -> Vec<Notification> {
         let mut notifications = self.process.notifications();
-        if let RecentSamples::Local { ingester, bucket, time, .. } = &self.recent {
-            let log_failure = ingester.status().log_failure.map(|e| format!("the log takes no samples: {e}"));
-            let problems = log_failure.into_iter().chain(bucket.message()).chain(time.message());
+        if let RecentSamples::Local(local) = &self.recent {
+            let log_failure = local.ingester.status().log_failure.map(|e| format!("the log takes no samples: {e}"));
+            let problems = log_failure.into_iter().chain(local.bucket_status.message()).chain(local.time.message());
             notifications.extend(problems.map(|text| Notification { text, date: clock::now(), active: true }));
         }
         notifications
@@ -144,8 +139,8 @@ impl StatusSource for QueryApiStatus {
     fn cardinality(&self, tenant: &TenantId) -> BoxFuture<'static, WithWarnings<Vec<Cardinality>>> {
         let tenant = tenant.clone();
         match &self.recent {
-            RecentSamples::Local { ingester, .. } => {
-                let answer = Member::cardinality(&**ingester, tenant);
+            RecentSamples::Local(local) => {
+                let answer = Member::cardinality(&*local.ingester, tenant);
                 async move {
                     match answer.await {
                         Ok(found) => vec![found].into(),
@@ -167,9 +162,9 @@ impl StatusSource for QueryApiStatus {
 
     fn blocks(&self, tenant: &TenantId) -> BoxFuture<'static, WithWarnings<Vec<String>>> {
         match &self.recent {
-            RecentSamples::Local { blocks, .. } => {
-                let warnings = blocks.missing(tenant, TimeRange::new(TimestampMs::MIN, TimestampMs::MAX));
-                futures::future::ready(WithWarnings { value: blocks.described(tenant), warnings }).boxed()
+            RecentSamples::Local(local) => {
+                let warnings = local.blocks.missing(tenant, TimeRange::new(TimestampMs::MIN, TimestampMs::MAX));
+                futures::future::ready(WithWarnings { value: local.blocks.described(tenant), warnings }).boxed()
             }
             RecentSamples::Cluster(cluster) => {
                 let cluster = cluster.clone();
@@ -183,8 +178,9 @@ impl StatusSource for QueryApiStatus {
 
     fn limits(&self) -> BoxFuture<'static, WithWarnings<Vec<(u32, role_api::LimitStatus)>>> {
         match &self.recent {
-            RecentSamples::Local { ingester, .. } => {
-                futures::future::ready(vec![(ingester.entry().id().0, ingester.limit_status())].into()).boxed()
+            RecentSamples::Local(local) => {
+                futures::future::ready(vec![(local.ingester.entry().id().0, local.ingester.limit_status())].into())
+                    .boxed()
             }
             RecentSamples::Cluster(cluster) => {
                 let cluster = cluster.clone();
@@ -202,9 +198,7 @@ impl StatusSource for QueryApiStatus {
 
     fn tenant_limits(&self, tenants: Vec<TenantId>) -> BoxFuture<'static, WithWarnings<Vec<role_api::TenantStatus>>> {
         match &self.recent {
-            RecentSamples::Local { ingester, .. } => {
-                futures::future::ready(ingester.tenant_status(tenants).into()).boxed()
-            }
+            RecentSamples::Local(local) => futures::future::ready(local.ingester.tenant_status(tenants).into()).boxed(),
             RecentSamples::Cluster(cluster) => {
                 let cluster = cluster.clone();
                 async move { cluster.tenant_limits(tenants).await }

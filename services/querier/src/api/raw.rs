@@ -20,8 +20,6 @@ use super::{Api, across, global};
 
 /// A piece of a response is complete with this many bytes.
 const PIECE_BYTES: usize = 256 << 10;
-/// How often a selection is made, if the store finds damaged blocks and excludes them.
-const ATTEMPTS_MAX: usize = 4;
 
 /// Which series a request reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,7 +94,9 @@ impl<'a> RawReader<'a> {
             let mut found = Vec::new();
             let mut selection = store.select(request.clone());
             while let Some(batch) = selection.next().await {
-                if matches!(batch, Err(SelectError::Unreadable { .. })) && attempts < ATTEMPTS_MAX {
+                if matches!(batch, Err(SelectError::Unreadable { .. }))
+                    && attempts < SelectError::UNREADABLE_ATTEMPTS_MAX
+                {
                     attempts += 1;
                     continue 'attempts;
                 }

@@ -6,6 +6,7 @@ use axum::Router;
 use axum::routing::get;
 use json::{put_date, put_int, put_list, put_text, put_uint};
 use model::TimestampMs;
+use process::task;
 
 use super::Api;
 use super::answer::{Answer, ApiResult, enveloped, respond_short};
@@ -143,7 +144,7 @@ pub(crate) async fn tsdb(api: &Api, form: &Form) -> ApiResult {
     let permit = api.counting.acquire(tenant, 1).await;
     let counting = api.sources.status.cardinality(tenant);
     // A task of its own keeps the permit if the client leaves: the heads go on counting.
-    let counted = tokio::spawn(async move { (counting.await, permit) }).await.map_err(ApiError::internal)?;
+    let counted = task::spawn_short(async move { (counting.await, permit) }).await.map_err(ApiError::internal)?;
     let (WithWarnings { value: groups, warnings }, permit) = counted;
     // Counting iterates over all label values, so it runs on the pool.
     let (status, _permit) = api.compute(move || (TsdbStatus::of(&groups, limit), permit)).await?;

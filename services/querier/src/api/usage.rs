@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use futures::StreamExt;
 use model::{DurationMs, METRIC_NAME, Matcher, TenantId, TimeRange, TimestampMs};
-use process::clock;
+use process::{clock, task};
 use promql::ast::Expr;
 use promql_engine::{QueryParams, Reservation};
 use role_api::Cardinality;
@@ -92,7 +92,7 @@ async fn answer(api: &Api, form: &Form, question: Question, deadline: Instant) -
     let permit = api.counting.acquire(tenant, 1).await;
     let counting = api.sources.status.cardinality(tenant);
     // A task of its own keeps the permit if the client leaves: the heads go on counting.
-    let counted = tokio::spawn(async move { (counting.await, permit) }).await.map_err(ApiError::internal)?;
+    let counted = task::spawn_short(async move { (counting.await, permit) }).await.map_err(ApiError::internal)?;
     let (WithWarnings { value: groups, mut warnings }, permit) = counted;
     warnings.extend(api.options.usage.refresh().await);
     let range = recent(&groups);

@@ -63,10 +63,10 @@ async fn headers_of_deleted_blocks_are_removed_although_the_blocks_are_not_open(
     for block in blocks {
         assert_eq!(ask(&store, &[block], all()).await.0, [block]);
     }
-    place.bucket.delete(blocks[0]).await.unwrap();
+    place.bucket.delete(bucket::Reason::Unlisted.permit(blocks[0])).await.unwrap();
     store.refresh().await.unwrap();
     assert_eq!(headers(), 2);
-    place.bucket.delete(blocks[1]).await.unwrap();
+    place.bucket.delete(bucket::Reason::Unlisted.permit(blocks[1])).await.unwrap();
     place.store(Limits::default()).0.refresh().await.unwrap();
     assert_eq!(headers(), 1, "after a restart");
 }

@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
+use model::varint::put_uvarint;
 use parquet::basic::{Compression, Encoding};
 use parquet::column::page::{CompressedPage, Page, PageWriter};
 use parquet::column::writer::ColumnCloseResult;
@@ -126,7 +127,7 @@ impl<'a> TextColumn<'a> {
         let width_bytes = width_bits as usize / 8;
         let groups = self.runs.iter().map(|run| run.rows * run.texts).sum::<usize>().div_ceil(GROUP_LEN);
         out.push(width_bits as u8);
-        put_varint(out, groups << 1 | 1);
+        put_uvarint(out, (groups << 1 | 1) as u64);
         let end = out.len() + groups * GROUP_LEN * width_bytes;
         let mut entries = self.entries.iter();
         for run in &self.runs {
@@ -149,19 +150,11 @@ fn repeat_end(out: &mut Vec<u8>, start: usize, times: usize) {
 }
 
 fn put_repeated(out: &mut Vec<u8>, level: u8, count: usize) {
-    put_varint(out, count << 1);
+    put_uvarint(out, (count << 1) as u64);
     out.push(level);
 }
 
 fn put_with_length(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(&u32::try_from(bytes.len()).expect("a row group is small").to_le_bytes());
     out.extend_from_slice(bytes);
-}
-
-fn put_varint(out: &mut Vec<u8>, mut number: usize) {
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
 }

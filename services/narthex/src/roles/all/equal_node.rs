@@ -1,17 +1,13 @@
 //! `narthex all --cluster.control-plane`: one node of a cluster with every role.
 
-use active_config::SupportedParts;
 use anyhow::ensure;
-use clap::FromArgMatches;
-use cluster::Roles;
 use data_dir::{DataDir, NODE_FOLDER};
 use takeover::Takeover;
 
-use super::{AllFlags, taking_over};
-use crate::environment;
-use crate::flags::{FlagValues, NodeFlags, StorageFlags};
-use crate::node::{self, Node, Setup};
-use crate::roles::{compactor, ingester, querier, ruler, scraper, store};
+use super::{AllFlags, of_role, taking_over};
+use crate::flags::{FlagValues, StorageFlags};
+use crate::node::{self, Node};
+use crate::roles::{ingester, store};
 use crate::startup::{block_on, stop_signal};
 
 pub(super) fn run(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
@@ -25,17 +21,7 @@ pub(super) fn run(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
     let locked = DataDir::open(directory)?;
     let takes_over = Takeover::concerns(directory);
     let path = if takes_over { directory.join(NODE_FOLDER) } else { data_dir::claim_for_node(directory)? };
-    let storage = StorageFlags { path };
-    let setup = Setup {
-        roles: Roles::ALL,
-        flags: NodeFlags { web: flags.web.clone(), cluster, storage, tenants: flags.tenants.clone(), log: flags.log },
-        values,
-        memory: flags.api.memory(&flags.query.memory, limits::Role::All),
-        config: None,
-        voter: Some(flags.voter.clone()),
-    };
-    let supported = SupportedParts { rules: true, retention: true, retention_by_disk: false };
-    let setup = setup.with_config(&flags.config, flags.config_source(), supported);
+    let setup = super::setup(flags, cluster, StorageFlags { path }, values);
     if !takes_over {
         return node::run(setup, async |node| add_roles(node, flags).await);
     }
@@ -51,23 +37,12 @@ pub(super) fn run(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
     })
 }
 
-/// In the order in which they get a new configuration: `remote_write` comes before the jobs, so that all samples of the
-/// first scrape are sent.
 async fn add_roles(node: &mut Node, flags: &AllFlags) -> anyhow::Result<()> {
-    active_config::check_clients(&node.config().config(), &environment::proxies())?;
     if flags.foreign.is_given() {
         // The store alone would leave the cache off if its bucket is a folder.
         node.page_cache(&flags.page_cache, true);
     }
     ingester::add(node, &of_role(flags)?).await?;
     store::add(node, &of_role(flags)?)?;
-    compactor::add(node, &of_role(flags)?)?;
-    querier::add(node, &of_role(flags)?).await?;
-    ruler::add(node, &of_role(flags)?).await?;
-    scraper::add(node, &of_role(flags)?).await
-}
-
-/// `all` has every flag of every role.
-fn of_role<F: FromArgMatches>(flags: &AllFlags) -> Result<F, clap::Error> {
-    F::from_arg_matches(&flags.matches)
+    super::add_roles(node, flags).await
 }

@@ -7,6 +7,7 @@ use cluster::{Features, Incarnation};
 use ingester::{EndedLog, LastBlocks, ReplayProgress};
 use takeover::{CopiedLog, LogSummary, Takeover};
 use tenant_access::Access;
+use tracing::warn;
 
 use super::AllFlags;
 use crate::environment;
@@ -27,6 +28,13 @@ pub(super) async fn prepare(flags: &AllFlags, setup: &Setup, incarnation: Incarn
     let process = &environment::process(setup.memory.clone());
     let source = setup.config.as_ref().expect("a node with all roles has a configuration");
     let config = ConfigFlags::load_source(source.source.clone(), source.supported, process)?.config();
+    let checked = compactor::Policy::check_cluster_retention(config.storage.retention());
+    checked.context("the takeover has not begun, and the single process can still use its directory")?;
+    if !flags.objstore_compact {
+        warn!(
+            "unlike a single process, a cluster always merges its blocks in the bucket: stop any other compactor of them, such as Thanos'"
+        );
+    }
 
     // Without `/-/healthy`, Kubernetes would end a long takeover.
     let progress = ReplayProgress::default();
@@ -50,13 +58,13 @@ pub(super) fn add(node: &mut Node, takeover: Takeover) {
     let takeover = Arc::new(takeover);
     let parts = takeover::Node {
         map: node.map.clone(),
-        reporter: node.reporter.clone(),
-        rules: node.ruler().rules().expect("a node with all roles evaluates rules"),
+        reporter: node.member().reporter.clone(),
+        rules: node.parts.rules.clone().expect("a node with all roles evaluates rules"),
         health: node.process.health.clone(),
     };
-    let task = tokio::spawn(takeover.clone().run(parts));
+    let task = process::task::spawn_owned("takeover", takeover.clone().run(parts));
     node.parts.wind_down.push(Box::pin(async move {
-        task.abort();
+        drop(task);
         Ok(())
     }));
     node.parts.status.push(Box::new(move |status| {

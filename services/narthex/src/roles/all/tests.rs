@@ -1,16 +1,23 @@
 //! Tests of the process with an unreachable bucket and a damaged log.
 
 use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
 
-use clap::Parser as _;
+use data_dir::DataDir;
+use ingester::ReplayProgress;
 use model::{DurationMs, TimestampMs};
+use process::{Process, clock};
+use tokio::sync::watch;
 
 use super::*;
-use crate::command_line::{Command, CommandLine};
+use crate::command_line::{Command, accepted};
+use crate::node::{LocalStorage, StorageInputs};
 
 fn flags(storage: &Path, more: &[String]) -> AllFlags {
     let line = ["narthex".to_owned(), "all".to_owned(), format!("--storage.path={}", storage.display())];
-    let Command::All(flags) = CommandLine::parse_from(line.iter().chain(more)).command else { panic!("not `all`") };
+    let (line, _) = accepted::parse(line.iter().chain(more).map(Into::into).collect()).unwrap();
+    let Command::All(flags) = line.command else { panic!("not `all`") };
     *flags
 }
 
@@ -21,12 +28,12 @@ async fn open(flags: &AllFlags, now: TimestampMs) -> LocalStorage {
         flags,
         incarnation: DataDir::open(&flags.storage.path).unwrap().incarnation,
         bucket: flags.bucket.open(&flags.storage).unwrap(),
-        config: watch::channel(Arc::new(config)).1,
+        config: watch::Sender::new(Arc::new(config)),
         replay: ReplayProgress::default(),
         process: &Process::default(),
         now,
     };
-    LocalStorage::open(inputs).await.unwrap()
+    LocalStorage::open(inputs).await.unwrap().0
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -38,14 +45,23 @@ async fn the_storage_stops_at_once_while_the_bucket_does_not_answer() {
     let endpoint = silent_bucket.local_addr().unwrap();
     let keys = "access_key: a, secret_key: b, insecure: true";
     std::fs::write(&file, format!("type: S3\nconfig: {{bucket: blocks, endpoint: '{endpoint}', {keys}}}")).unwrap();
-    let flags = flags(folder.path(), &[format!("--objstore.config-file={}", file.display())]);
-    let mut storage = open(&flags, clock::now()).await;
-    let (stop, stopped) = watch::channel(false);
-    storage.start(&flags, &stopped);
-    let _connection = silent_bucket.accept().await.unwrap();
-    stop.send_replace(true);
+    let config = folder.path().join("prometheus.yml");
+    std::fs::write(&config, "global: {}").unwrap();
+    let more = [
+        format!("--objstore.config-file={}", file.display()),
+        format!("--config.file={}", config.display()),
+        "--web.listen-address=127.0.0.1:0".to_owned(),
+    ];
+    let flags = flags(folder.path(), &more);
+    let setup = setup(&flags, flags.cluster.clone(), flags.storage.clone(), FlagValues::default());
+    let mut stopping = None;
+    let stop_signal = async {
+        stopping = Some((silent_bucket.accept().await?, tokio::time::Instant::now()));
+        Ok(())
+    };
+    single::serve(&flags, setup, stop_signal).await.unwrap();
     // The timeout of the bucket is much longer.
-    tokio::time::timeout(Duration::from_secs(5), storage.stop()).await.expect("it stops").unwrap();
+    assert!(stopping.unwrap().1.elapsed() < Duration::from_secs(5));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -18,6 +18,8 @@ use e2e::process::{self, Process};
 use tikv_jemallocator::Jemalloc;
 
 use crate::command_line::{Command, CommandLine};
+use crate::roles::all;
+use crate::startup::{block_on, stop_signal};
 
 const ARGUMENTS: &str = "NARTHEX_COUNTED_ARGUMENTS";
 const SOCKET: &str = "NARTHEX_COUNTED_SOCKET";
@@ -65,8 +67,8 @@ fn child() -> Result<()> {
     let line = CommandLine::try_parse_from(["narthex"].into_iter().chain(arguments.lines()))?;
     crate::log::init(line.command.log());
     let Command::All(flags) = line.command else { bail!("not `all`") };
-    let memory = flags.api.memory(&flags.query.memory, limits::Role::All);
-    let counted = memory.clone();
+    let setup = all::setup(&flags, flags.cluster.clone(), flags.storage.clone(), line.values);
+    let counted = setup.memory.clone();
     let listener = UnixListener::bind(socket)?;
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
@@ -75,7 +77,7 @@ fn child() -> Result<()> {
             write!(stream, "[{allocated_bytes},{},{}]", counted.take_peak_bytes(), cpu_us()).ok();
         }
     });
-    crate::startup::block_on(crate::roles::all::serve(&flags, line.values, memory))
+    block_on(all::single::serve(&flags, setup, stop_signal()))
 }
 
 fn cpu_us() -> i64 {

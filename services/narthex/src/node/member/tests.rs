@@ -4,10 +4,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::routing::get;
 use clap::Parser as _;
-use cluster::{Address, LeaseTimes, NodeId, NodeState, Zone};
+use cluster::{Address, Incarnation, LeaseTimes, NodeId, NodeState, Zone};
 use futures::StreamExt as _;
 use harness::free_address;
+use limits::Memory;
 use parking_lot::Mutex;
+use process::Process;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -16,6 +18,7 @@ use tokio::sync::oneshot;
 
 use super::*;
 use crate::command_line::{Command, CommandLine};
+use crate::flags::{FlagValues, NodeFlags};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -151,8 +154,11 @@ async fn a_node_joins_serves_its_pages_passes_the_map_on_and_leaves() {
     let steps = Arc::new(Mutex::new(Vec::new()));
     let is_blocked = Arc::new(AtomicBool::new(false));
     let start_role = async |node: &mut Node| {
-        assert_eq!(node.own.replica.node.as_str(), "n");
-        assert!(node.map.borrow().node(&node.own.replica.node).is_none(), "the role starts before the node joins");
+        assert_eq!(node.member().own.replica.node.as_str(), "n");
+        assert!(
+            node.map.borrow().node(&node.member().own.replica.node).is_none(),
+            "the role starts before the node joins"
+        );
         let first = steps.clone();
         let second = steps.clone();
         let is_blocked = is_blocked.clone();

@@ -1,0 +1,87 @@
+//! `narthex all` without a cluster.
+
+use std::sync::Arc;
+
+use compactor::BlockLocation;
+use process::clock;
+use tokio::sync::watch;
+use tracing::info;
+
+use super::{AllFlags, add_roles, cluster_status};
+use crate::node::{self, Basics, LocalStorage, Mode, Node, Setup, StorageInputs};
+use crate::startup::{CloseListeners, RunningProcess, listen_http};
+use crate::status::{problem_routes, register_process, retention_text};
+
+pub(super) async fn serve(
+    flags: &AllFlags,
+    setup: Setup,
+    stop_signal: impl Future<Output = anyhow::Result<()>>,
+) -> anyhow::Result<()> {
+    let (mut node, mut running) = open(flags, &setup).await?;
+    add_roles(&mut node, flags).await?;
+    node::configure(&mut node, &setup).await?;
+    let routes = std::mem::take(&mut node.parts.router);
+    node.http.set_routes(if flags.is_agent() { querier::refuse_queries(routes) } else { routes });
+    if let Some((listener, router)) = node.parts.otlp.take() {
+        running.serve(listener, router);
+    }
+    for step in node.parts.on_serving {
+        step.await?;
+    }
+    info!("ready");
+    running.wait(stop_signal).await?;
+    running.stop(node::run_to_stop(node.parts.wind_down), node::run_to_stop(node.parts.stop.into_iter().rev())).await
+}
+
+/// Reports mistakes of the user, listens so that the progress of the start can be seen, and opens the storage.
+async fn open(flags: &AllFlags, setup: &Setup) -> anyhow::Result<(Node, RunningProcess)> {
+    flags.receiver_options()?;
+    let (basics, data) = Basics::open(setup)?;
+    let Basics { process, access, .. } = &basics;
+    let config = basics.config.as_ref().expect("`all` has a configuration").config();
+    if flags.is_agent() {
+        config.check_for_agent()?;
+    }
+    let retention = if flags.is_agent() { "none: agent mode".to_owned() } else { retention_text(&config) };
+    info!(retention = if retention.is_empty() { "for ever" } else { &retention }, "configuration loaded");
+    let bucket = flags.bucket.open_to_write(&flags.storage, bucket::Writers::One, process)?;
+    let cache = flags.page_cache.open(&flags.storage, bucket.is_remote() || flags.foreign.is_given(), process);
+
+    let mut running = RunningProcess::new(data, CloseListeners::First);
+    running.serve_http(listen_http(&flags.web, access, process).await?, basics.http.router());
+    process.metrics.register_process();
+    register_process(&process.metrics, Some(&flags.storage.path));
+
+    let inputs = StorageInputs {
+        flags,
+        incarnation: basics.incarnation,
+        bucket: bucket.with_cache(&cache),
+        config: watch::Sender::new(config),
+        replay: basics.replay.clone(),
+        process,
+        access,
+        now: clock::now(),
+    };
+    let (local, parts) = LocalStorage::open(inputs).await?;
+    let local = Arc::new(local);
+    let mut node = Node::new(setup, basics, &running, Mode::Single(local.clone()));
+    node.set_page_cache(cache);
+    add_status(&mut node, &local, flags)?;
+    if flags.is_agent() {
+        node.reload(|reloaders| reloaders.with_check("agent", |config| Ok(config.check_for_agent()?)));
+    }
+    parts.add(&mut node, local, flags);
+    Ok((node, running))
+}
+
+/// What a member of a cluster gets when it joins.
+fn add_status(node: &mut Node, local: &LocalStorage, flags: &AllFlags) -> anyhow::Result<()> {
+    let bucket = (local.location != BlockLocation::Disk).then(|| local.bucket_status.clone());
+    let compaction = local.location.merges().then(|| local.compaction.clone());
+    node.route(cluster_status::routes(bucket, &local.ingester, compaction));
+    node.route(problem_routes(&node.process, &flags.web.given));
+    node.route(flags.api.guard(local.compaction.removal_routes(flags.api.enable_admin_api), &flags.web)?);
+    let unused_flags = membership::flags_problem(&flags.web.given.without_effect);
+    node.process.health.add_source(move || unused_flags.clone());
+    Ok(())
+}
