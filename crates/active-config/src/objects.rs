@@ -93,7 +93,10 @@ impl ActiveConfig {
     /// Applies changes of monitoring objects, and creates events on those that are refused.
     pub(crate) async fn follow_monitors(&self) {
         let Some(monitors) = self.monitors.get() else { return };
-        tokio::join!(self.apply_changes(monitors), self.refusals.create_events(monitors));
+        let apply = async {
+            while process::task::survive("monitoring objects", self.apply_changes(monitors)).await.is_none() {}
+        };
+        tokio::join!(apply, self.refusals.create_events(monitors));
     }
 
     async fn apply_changes(&self, monitors: &Monitors) {

@@ -31,7 +31,7 @@ const PART_BYTES: usize = 8 << 20;
 const CREATE_ATTEMPTS_MAX: u32 = 4;
 const CREATE_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Pause before work in the background is repeated that has failed at a bucket. Its client has retried each request.
+/// Pause before background work retries a failed operation on a bucket. The client has already retried each request.
 pub const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]

@@ -100,7 +100,7 @@ pub(crate) struct GroupLoop {
     /// For each rule, the indexes of earlier rules whose series it may read.
     reads: Vec<Vec<usize>>,
     /// Rules of a batch can be evaluated at the same time.
-    batches: Vec<Vec<usize>>,
+    batches: Arc<[Vec<usize>]>,
     /// Selectors that several rules read, and their series during an evaluation.
     shared_selectors: Vec<SharedSelector>,
     shared_reads: Arc<SharedReads>,
@@ -163,7 +163,7 @@ impl GroupLoop {
         let shared_selectors = rules::shared_selectors(&definition);
         let batches = match shared.settings.concurrent_rules_max {
             0 => (0..definition.rules.len()).map(|rule| vec![rule]).collect(),
-            _ => rules::batches(&definition),
+            _ => rules::batches(&definition).into(),
         };
         GroupLoop {
             tenant: definition.tenant.clone(),
@@ -204,7 +204,14 @@ impl GroupLoop {
         (0..self.reads.len()).filter(|rule| self.group.gap(*rule).is_some()).for_each(|rule| self.show_gap(rule));
         let keep_firing = self.keep_firing.clone().run(self.tenant.clone(), self.stop.clone());
         let usage = keep_usage_recorded(Arc::clone(&self.storage), Arc::clone(self.group.definition()));
-        let evaluate = async { while task::survive("evaluation of rules", self.follow_schedule()).await.is_none() {} };
+        let evaluate = async {
+            while task::survive("evaluation of rules", self.follow_schedule()).await.is_none() {
+                // The evaluation has ended halfway. Its changes of alerts stay, and are committed with the next one.
+                self.is_repeating = false;
+                self.shared_reads.clear();
+                self.unwritten.clear();
+            }
+        };
         tokio::select! {
             biased;
             () = evaluate => {}
@@ -425,10 +432,10 @@ impl GroupLoop {
         let definition = Arc::clone(self.group.definition());
         self.template_steps_left = EVALUATION_STEPS_MAX;
         let mut of_rules = 0.0;
-        let batches = std::mem::take(&mut self.batches);
+        let batches = Arc::clone(&self.batches);
         let is_in_scope = |rule: &usize| scope.alerts || definition.rules[*rule].alerting().is_none();
         let mut gaps_stored = started;
-        for batch in &batches {
+        for batch in batches.iter() {
             let batch: Vec<usize> = batch.iter().copied().filter(is_in_scope).collect();
             of_rules += self.evaluate_batch(&batch, slot.at).await;
             if gaps_stored.elapsed() > CONFIRM_AFTER.to_std() {
@@ -436,7 +443,6 @@ impl GroupLoop {
                 gaps_stored = Instant::now();
             }
         }
-        self.batches = batches;
         self.shared_reads.clear();
         let queries_took = started.elapsed();
         // Queries that hang while this ruler is cut off end when another one evaluates the group.

@@ -33,6 +33,9 @@ pub(crate) struct CommandLine {
     pub(crate) command: Command,
     #[arg(skip)]
     pub(crate) values: FlagValues,
+    /// With the lines of each `@FILE`, which may be a pipe that cannot be read again.
+    #[arg(skip)]
+    pub(crate) arguments: Vec<OsString>,
 }
 
 impl CommandLine {

@@ -1,7 +1,7 @@
 //! The binary: reads the command line and runs a role or a tool.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
-use std::ffi::{CStr, c_char};
+use std::ffi::{CStr, OsString, c_char};
 use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
 use std::sync::atomic::AtomicPtr;
@@ -49,14 +49,14 @@ fn main() -> std::process::ExitCode {
     let (line, without_effect) = CommandLine::read();
     log::init(line.command.log());
     if line.command.web().is_some_and(|web| web.enable_pprof) {
-        sample_allocations();
+        sample_allocations(&line.arguments);
     }
     // For tests of whole processes.
     if let Some(task) = environment::variable("NARTHEX_PANIC_IN") {
         process::task::inject_panic(task);
     }
     line.log_start();
-    let CommandLine { command, values } = line;
+    let CommandLine { command, values, .. } = line;
     let ignored = Vec::from_iter(without_effect.iter().map(IgnoredFlag::report));
     // Whether another node uses the others is not known yet.
     if let Some(notice) = membership::flags_notice(ignored.iter().filter(|flag| flag.reason.is_some())) {
@@ -96,15 +96,14 @@ fn main() -> std::process::ExitCode {
 
 /// jemalloc reads its options before `main`, and sampling has a cost even while it is paused. So the program is executed
 /// again with the option, under the same process id. Options of the user come last, and win.
-fn sample_allocations() {
+fn sample_allocations(arguments: &[OsString]) {
     const VARIABLE: &str = "_RJEM_MALLOC_CONF";
     let given = environment::variable(VARIABLE).filter(|given| !given.is_empty());
     if given.as_ref().is_some_and(|given| given.contains("prof:")) {
         return;
     }
     let options = given.map_or("prof:true".to_owned(), |given| format!("prof:true,{given}"));
-    let mut arguments = std::env::args_os();
-    let name = arguments.next().unwrap_or_default();
+    let Some((name, arguments)) = arguments.split_first() else { return };
     let execute =
         |program| std::process::Command::new(program).arg0(name).args(arguments).env(VARIABLE, options).exec();
     let error = std::env::current_exe().map_or_else(|error| error, execute);

@@ -25,7 +25,7 @@ use rule_runner::Manager;
 use scraper::Scraper;
 use server::Server;
 use tenant_access::Access;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tonic::service::RoutesBuilder;
 use tracing::error;
@@ -184,6 +184,21 @@ impl Parts {
     /// Lets the node wait for a task when it stops.
     pub(crate) fn await_at_stop(&mut self, task: JoinHandle<()>) {
         self.stop.push(Box::pin(async move { Ok(task.await?) }));
+    }
+
+    /// For tasks that change stored data. A start that is refused for a flag or a file must not have run them.
+    pub(crate) fn start_when_configured(&mut self, start: impl FnOnce() -> Vec<JoinHandle<()>> + Send + 'static) {
+        let (started, tasks) = oneshot::channel();
+        self.on_configured.push(Box::pin(async move {
+            drop(started.send(start()));
+            Ok(())
+        }));
+        self.stop.push(Box::pin(async move {
+            for task in tasks.await? {
+                task.await?;
+            }
+            Ok(())
+        }));
     }
 }
 

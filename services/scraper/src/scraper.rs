@@ -456,7 +456,12 @@ async fn follow(pool: Arc<Mutex<Pool>>, mut known: watch::Receiver<TargetGroups>
     while known.changed().await.is_ok() {
         let now = known.borrow_and_update().clone();
         let pool = pool.clone();
-        task::survive("relabelling of targets", run_blocking(move || pool.lock().follow(epoch, &now))).await;
+        if task::survive("relabelling of targets", run_blocking(move || pool.lock().follow(epoch, &now)))
+            .await
+            .is_none()
+        {
+            known.mark_changed();
+        }
     }
 }
 

@@ -148,9 +148,10 @@ fn a_task_that_reads_foreign_input_restarts_after_a_panic_and_is_a_problem() -> 
         let folder = tempfile::tempdir()?;
         let mut server = with_all_parts(folder.path(), &s3, task)?.start()?;
         if task == "relabelling of targets" {
-            // The first targets may have been found before the job began.
+            // The job may have begun with its first targets, and then relabels only at a change.
             let targets = format!(r#"[{{"targets": ["{}"], "labels": {{"a": "b"}}}}]"#, server.setup.address());
             std::fs::write(folder.path().join("targets.json"), targets)?;
+            wait::until_ok("the changed target", PATIENCE, || server.number("up{a='b'}", now_ms()))?;
         }
         wait::until_ok(&format!("{task} is listed, and targets and rules work"), PATIENCE, || {
             let problems = api::get(&mut server.client, "/api/v1/status/problems")?.to_string();

@@ -21,6 +21,10 @@ fn top(folder: &Path, profile: &[u8]) -> Result<String> {
 
 #[test]
 fn go_reads_profiles_that_name_the_functions_at_work() -> Result<()> {
+    if Command::new("go").arg("version").output().is_err() {
+        harness::skip("go");
+        return Ok(());
+    }
     let folder = tempfile::tempdir()?;
     let mut server = Setup::narthex(folder.path())?.with_flag("--web.enable-pprof").start()?;
     let now = now_ms();

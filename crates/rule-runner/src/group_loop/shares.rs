@@ -1,6 +1,7 @@
 //! What a group may take of its process: CPU for templates, and its tenant's rate of samples.
 
 use std::cell::Cell;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 use model::DurationMs;
@@ -27,10 +28,12 @@ impl GroupLoop {
         let _cpu = self.shared.cpu.acquire(&self.tenant, 1).await;
         let placeholder = Group::new(Arc::clone(self.group.definition()));
         let group = std::mem::replace(&mut self.group, placeholder);
-        let decided = tokio::task::spawn_blocking(move || (group.decide(result), group));
-        let (decision, group) = decided.await.expect("deciding does not panic");
+        let decided =
+            tokio::task::spawn_blocking(move || (catch_unwind(AssertUnwindSafe(|| group.decide(result))), group));
+        let (decision, group) = decided.await.expect("a panic is caught");
+        // The task restarts after a panic, and needs the alerts then.
         self.group = group;
-        decision
+        decision.unwrap_or_else(|panic| resume_unwind(panic))
     }
 
     async fn expand_slice(&mut self, mut result: RuleResult, at: TimeNs, has_queries: bool) -> RuleResult {

@@ -1,6 +1,7 @@
 //! Which rules run at the same time, and what they may take. `tests/conformance.rs` compares with Prometheus.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -23,6 +24,7 @@ struct SlowStorage {
     seen: Arc<Mutex<Vec<(String, usize)>>>,
     /// For each query, whether it would share the barriers of an earlier one.
     shares: Arc<Mutex<Vec<bool>>>,
+    panics_once: Arc<AtomicBool>,
 }
 
 impl Storage for SlowStorage {
@@ -35,6 +37,7 @@ impl Storage for SlowStorage {
     ) -> BoxFuture<'a, Result<Value, StorageError>> {
         let text = text.to_string();
         async move {
+            assert!(!self.panics_once.swap(false, Ordering::Relaxed), "injected");
             let mark = |scope: Arc<ReadScope>| std::mem::replace(&mut scope.barriers.lock().has_revision, true);
             self.shares.lock().push(ReadScope::current().is_some_and(mark));
             *self.running.lock() += 1;
@@ -91,6 +94,18 @@ async fn independent_rules_run_at_the_same_time_if_that_is_allowed() {
     assert_eq!(evaluate(0).await, queries([1, 1, 1, 1]).collect::<Vec<_>>());
     assert_eq!(evaluate(1).await, queries([1, 2, 1, 1]).collect::<Vec<_>>());
     assert_eq!(evaluate(9).await, queries([1, 2, 3, 1]).collect::<Vec<_>>());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_evaluates_all_its_rules_again_after_a_panic_within_an_evaluation() {
+    let storage = SlowStorage { panics_once: Arc::new(true.into()), ..SlowStorage::default() };
+    let runner = runner(&storage, Settings::default(), &Tenants::default());
+    let rules = "groups: [{name: g, interval: 1m, rules: [{record: a, expr: x}, {record: b, expr: y}]}]";
+    runner.apply(load("r.yml", rules, &LoadOptions::default()).unwrap().groups, DurationMs::ZERO).await;
+    tokio::time::sleep(Duration::from_secs(125)).await;
+    runner.stop().await;
+    assert!(!storage.panics_once.load(Ordering::Relaxed));
+    assert!(storage.seen.lock().starts_with(&[("x".to_owned(), 1), ("y".to_owned(), 1)]), "{:?}", storage.seen);
 }
 
 fn group_of(tenant: &TenantId, text: &str) -> GroupDefinition {

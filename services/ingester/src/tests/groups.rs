@@ -411,7 +411,7 @@ async fn seals_wait_for_the_window_and_labels_are_returned() {
     assert_eq!(values.values, ["1", "2"]);
 }
 
-/// The clock moves only between steps that are given time to finish, so a busy machine delays nothing by it.
+/// The clock moves only when the logs of all members have caught up, so that a busy machine does not count.
 #[tokio::test(start_paused = true)]
 async fn a_replica_gets_each_missed_write_about_a_second_later() {
     const STEP: Duration = Duration::from_millis(100);

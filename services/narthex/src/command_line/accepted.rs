@@ -134,7 +134,8 @@ fn hidden(flag: &IgnoredFlag) -> Arg {
 
 /// Parses a command line. Returns the flags on it that have no effect, too.
 pub(crate) fn parse(arguments: Vec<OsString>) -> Result<(CommandLine, Vec<IgnoredFlag>), clap::Error> {
-    let mut arguments = with_role(with_files(arguments)?);
+    let expanded = with_files(arguments)?;
+    let mut arguments = with_role(expanded.clone());
     let role = arguments.get(1).and_then(|role| role.to_str()).filter(|role| ROLES.contains(role)).map(str::to_owned);
     let mut command = CommandLine::command();
     let mut without_effect = Vec::new();
@@ -150,6 +151,7 @@ pub(crate) fn parse(arguments: Vec<OsString>) -> Result<(CommandLine, Vec<Ignore
     }
     let matches = command.try_get_matches_from_mut(arguments)?;
     let mut line = CommandLine::from_arg_matches(&matches).map_err(|e| e.format(&mut command))?;
+    line.arguments = expanded;
     let given = matches.subcommand().map(|(_, matches)| matches);
     without_effect.retain(|flag| given.is_some_and(|given| is_given(given, flag.name)));
     if matches!(&line.command, super::Command::All(all) if all.agent_path.is_some() && !all.is_agent()) {

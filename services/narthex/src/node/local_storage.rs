@@ -68,7 +68,7 @@ pub(crate) struct LocalStorage {
     pub(super) record_loss: RecordLoss,
     /// Imported blocks that wait for the object store.
     uploads: Option<Arc<Blocks>>,
-    sender: Arc<Sender>,
+    pub(crate) sender: Arc<Sender>,
 }
 
 /// The parts of the storage that [`StorageParts::add`] gives to the node.
@@ -206,7 +206,6 @@ impl LocalStorage {
 
     /// The loops must have ended.
     pub(crate) async fn stop(&self) -> anyhow::Result<()> {
-        self.sender.stop().await;
         let ingester = self.ingester.clone();
         tokio::task::spawn_blocking(move || ingester.stop()).await?;
         self.control_plane.shutdown().await;
@@ -227,7 +226,7 @@ impl StorageParts {
         node.shared.writer = Some(writer);
         node.set_settled_time(local.time.clone());
 
-        let stopped = &node.stopped;
+        let stopped = node.stopped.clone();
         let blocks = &local.blocks;
         let moving = moving.map(|moving| moving.run(blocks.clone(), flags.retention.removal_delay, stopped.clone()));
         let upload =
@@ -235,20 +234,20 @@ impl StorageParts {
         let uploading = local.uploads.clone().map(upload);
         let copying = futures::future::join(OptionFuture::from(moving), OptionFuture::from(uploading));
         let window = flags.voter.downgrade_window;
-        let mut tasks = Vec::from(local.ingester.start_loops(Deletions::new(node.map.clone()), stopped));
-        tasks.extend([
-            task::spawn_loop("closing ranges", stopped, upkeep.run(stopped.clone())),
-            task::spawn_loop("settled clock", stopped, local.time.clone().keep(stopped.clone())),
-            task::spawn(
-                "downgrade window",
-                single::compact_after(local.control_plane.clone(), window, stopped.clone()),
-            ),
-            task::spawn("copies to the object store", copying.map(drop)),
-        ]);
-        node.parts.stop.push(Box::pin(async move { local.stop().await }));
-        for task in tasks {
-            node.parts.await_at_stop(task);
-        }
+        let deletions = Deletions::new(node.map.clone());
+        let last = local.clone();
+        node.parts.stop.push(Box::pin(async move { last.stop().await }));
+        node.parts.start_when_configured(move || {
+            let mut tasks = Vec::from(local.ingester.start_loops(deletions, &stopped));
+            let compact_later = single::compact_after(local.control_plane.clone(), window, stopped.clone());
+            tasks.extend([
+                task::spawn_loop("closing ranges", &stopped, upkeep.run(stopped.clone())),
+                task::spawn_loop("settled clock", &stopped, local.time.clone().keep(stopped.clone())),
+                task::spawn("downgrade window", compact_later),
+                task::spawn("copies to the object store", copying.map(drop)),
+            ]);
+            tasks
+        });
     }
 }
 

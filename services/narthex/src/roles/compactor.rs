@@ -87,7 +87,7 @@ impl CompactorFlags {
 type PolicySource = Arc<dyn Fn() -> Policy + Send + Sync>;
 
 /// What the compactor of a single process and that of a cluster get in different ways.
-struct Site {
+struct Inputs {
     blocks: Arc<Blocks>,
     /// Without what flags and features add.
     policy: PolicySource,
@@ -128,11 +128,11 @@ fn own_retention(node: &mut Node, flags: &RetentionFlags) -> Box<dyn Fn() -> Own
 }
 
 pub(super) fn add(node: &mut Node, flags: &CompactorFlags) -> anyhow::Result<()> {
-    let site = match node.mode.clone() {
-        Mode::Single(local) => local_site(node, local),
-        Mode::Cluster(member) => cluster_site(node, flags, &member)?,
+    let inputs = match node.mode.clone() {
+        Mode::Single(local) => local_inputs(node, local),
+        Mode::Cluster(member) => cluster_inputs(node, flags, &member)?,
     };
-    let Site { blocks, policy, cluster, is_own_task, complete_before, wake, progress } = site;
+    let Inputs { blocks, policy, cluster, is_own_task, complete_before, wake, progress } = inputs;
     let policy = whole_policy(node, flags, policy);
     let tenants = node.access.tenants().clone();
     let retention = retention(policy.clone(), tenants.clone());
@@ -158,7 +158,8 @@ pub(super) fn add(node: &mut Node, flags: &CompactorFlags) -> anyhow::Result<()>
         Mode::Single(local) => {
             let moved_in = MovedIn::new(local.folder.clone(), blocks.clone(), local.cluster, node.map.clone());
             let importing = moved_in.run(retention, node.stopped.clone());
-            node.parts.await_at_stop(task::spawn_loop("imports", &node.stopped, importing));
+            let stopped = node.stopped.clone();
+            node.parts.start_when_configured(move || vec![task::spawn_loop("imports", &stopped, importing)]);
         }
         Mode::Cluster(_) => {
             let removals = progress.removal_routes(flags.enable_admin_api);
@@ -208,15 +209,16 @@ pub(super) fn add(node: &mut Node, flags: &CompactorFlags) -> anyhow::Result<()>
         let compacting = task::spawn_loop("compactor", &stopped, Compactor::new(config).run(stopped.clone()));
         drop(tokio::join!(compacting, OptionFuture::from(keeping)));
     };
-    node.parts.await_at_stop(task::spawn_loop("start of the compactor", &node.stopped, compact));
+    let stopped = node.stopped.clone();
+    node.parts.start_when_configured(move || vec![task::spawn_loop("start of the compactor", &stopped, compact)]);
     Ok(())
 }
 
-fn local_site(node: &Node, local: Arc<LocalStorage>) -> Site {
+fn local_inputs(node: &Node, local: Arc<LocalStorage>) -> Inputs {
     let config = node.config();
     let location = local.location;
     let folder = local.folder.clone();
-    Site {
+    Inputs {
         blocks: local.blocks.clone(),
         policy: Arc::new(move || Policy::of_single_process(&config.config().storage, location, &folder)),
         cluster: futures::future::ready(Some(local.cluster)).boxed(),
@@ -227,7 +229,7 @@ fn local_site(node: &Node, local: Arc<LocalStorage>) -> Site {
     }
 }
 
-fn cluster_site(node: &mut Node, flags: &CompactorFlags, member: &Member) -> anyhow::Result<Site> {
+fn cluster_inputs(node: &mut Node, flags: &CompactorFlags, member: &Member) -> anyhow::Result<Inputs> {
     let wanted = own_retention(node, &flags.retention);
     let of_flags = flags.cluster_policy(wanted().time)?;
     let bucket = flags.bucket.open_to_write(&node.flags.storage, Writers::Several, &node.process)?;
@@ -263,7 +265,7 @@ fn cluster_site(node: &mut Node, flags: &CompactorFlags, member: &Member) -> any
     };
     let map = node.map.clone();
     let replication = member.replication.clone();
-    Ok(Site {
+    Ok(Inputs {
         blocks: Arc::new(Blocks::new(bucket)),
         policy: Arc::new(move || agreement.apply_to(of_flags)),
         cluster: cluster.boxed(),
@@ -277,12 +279,12 @@ fn cluster_site(node: &mut Node, flags: &CompactorFlags, member: &Member) -> any
     })
 }
 
-fn whole_policy(node: &Node, flags: &CompactorFlags, of_site: PolicySource) -> PolicySource {
+fn whole_policy(node: &Node, flags: &CompactorFlags, of_mode: PolicySource) -> PolicySource {
     let flags = flags.clone();
     let map = node.map.clone();
     let config = node.has(Role::Querier).then(|| node.config());
     Arc::new(move || {
-        let mut policy = flags.apply_to(of_site());
+        let mut policy = flags.apply_to(of_mode());
         // Other systems keep their samples, so only the deletion hides them.
         policy.keeps_deletions |= config.as_ref().is_some_and(|config| !config.config().remote_read.is_empty());
         policy.with_features(&map.borrow())

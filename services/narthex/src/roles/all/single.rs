@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use compactor::BlockLocation;
+use futures::FutureExt;
 use process::clock;
 use tokio::sync::watch;
 use tracing::info;
@@ -19,6 +20,9 @@ pub(super) async fn serve(
 ) -> anyhow::Result<()> {
     let (mut node, mut running) = open(flags, &setup).await?;
     add_roles(&mut node, flags).await?;
+    // Last, so that the samples of the others are sent, too.
+    let sender = node.mode.local().expect("it is a single process").sender.clone();
+    node.parts.wind_down.push(Box::pin(async move { sender.stop().map(Ok).await }));
     node::configure(&mut node, &setup).await?;
     let routes = std::mem::take(&mut node.parts.router);
     node.http.set_routes(if flags.is_agent() { querier::refuse_queries(routes) } else { routes });
