@@ -57,7 +57,9 @@ impl LocalBucket {
 
     /// Whether a bucket with the mark `found` has yet to get the local history.
     pub(super) fn moves_to(&self, record: &Record, found: Option<&BucketMark>, has_newest: bool) -> bool {
-        let is_moved = has_newest && found == record.mark.as_ref() && (found.is_none() || record.mark != record.local);
+        // Without marks, only a closed range can show that the bucket has the history.
+        let is_proven = if found.is_none() { record.newest.is_some() } else { record.mark != record.local };
+        let is_moved = has_newest && found == record.mark.as_ref() && is_proven;
         // Any other mark shows a later history, as after this directory was put back. Old blocks must not return to it.
         let mut own = record.local.iter().chain(&record.moved_to).chain(&record.moved_earlier);
         let is_known = found.is_none_or(|found| own.any(|mark| mark == found));
@@ -134,7 +136,8 @@ impl Binding {
             }
             let is_bound = match record.mark {
                 Some(_) => record.local.is_some() && local.mark(cluster).await? == record.local,
-                None => record.newest.is_some(),
+                // Version 0.4 has no marks. If it has closed no range, its blocks were imported.
+                None => record.newest.is_some() || !local.names().await?.is_empty(),
             };
             if is_bound && local.has_manifest(cluster, record.newest).await? {
                 binding.set_local(LocalBucket::Source { bucket: local.clone(), error: None });
@@ -355,8 +358,7 @@ impl Bucket {
             let State { record, local, .. } = binding.0.state.lock().clone();
             // Without a mark, a copy that was interrupted looks complete.
             let lacks_copy = match local {
-                LocalBucket::Absent | LocalBucket::InUse => false,
-                LocalBucket::LeftBehind => record.mark.is_none() && record.newest.is_none(),
+                LocalBucket::Absent | LocalBucket::InUse | LocalBucket::LeftBehind => false,
                 LocalBucket::Source { .. } | LocalBucket::Mirror(_) => record.mark.is_none(),
             };
             let verdict = binding.check(self).await?;

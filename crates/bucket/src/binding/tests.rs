@@ -143,6 +143,17 @@ async fn a_move_can_be_undone_or_redirected_until_its_delay_ends() {
 }
 
 #[tokio::test]
+async fn imported_blocks_of_a_version_without_marks_move_although_no_range_was_closed() {
+    let site = Site::new();
+    site.bucket("data/bucket").upload(merged(1, CLUSTER).path(), Ulid(1)).await.unwrap();
+    let (bucket, moving) = site.start("store", None).await;
+    assert!(matches!(bucket.check_binding().await, Err(Error::Moving)));
+    moving.unwrap().copy(&Blocks::new(bucket.clone())).await;
+    assert!(bucket.has(Ulid(1)).await.unwrap());
+    assert!(site.passes("store", None).await);
+}
+
+#[tokio::test]
 async fn a_start_with_a_mistyped_bucket_after_a_move_can_be_corrected() {
     let site = Site::new();
     site.close(&site.start("data/bucket", None).await.0, 1).await;
