@@ -24,7 +24,7 @@ impl Bucket {
             health.add_source(move || shown.borrow().clone());
             loop {
                 // An unreachable bucket has a problem of its own.
-                if let Ok(defects) = self.defects(name).await {
+                if let Ok(defects) = self.lasting_defects(name).await {
                     let problems: Vec<Problem> = defects.iter().map(|defect| problem(defect, self.writers)).collect();
                     let before = listed.send_replace(problems.clone());
                     for new in problems.iter().filter(|new| before.iter().all(|old| old.subject != new.subject)) {
@@ -37,6 +37,13 @@ impl Bucket {
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         })
+    }
+
+    /// Probes again if a request has failed. The client repeats no conditional write, so one lost connection fails it.
+    pub(crate) async fn lasting_defects(&self, name: u64) -> Result<Vec<Defect>, crate::Error> {
+        let defects = self.defects(name).await?;
+        let has_failed = defects.iter().any(|defect| matches!(defect, Defect::Request(_)));
+        if has_failed { self.defects(name).await } else { Ok(defects) }
     }
 }
 

@@ -200,7 +200,7 @@ impl Committer {
         if self.has_leader.swap(has_leader, Ordering::Relaxed) != has_leader {
             match has_leader {
                 true => info!("the control plane has a leader again; the state of alerts is committed"),
-                false => warn!("the control plane has no leader; alerts are sent without committing their state"),
+                false => warn!("this ruler reaches no leader; alerts are sent without committing their state"),
             }
         }
     }

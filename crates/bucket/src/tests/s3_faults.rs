@@ -217,6 +217,15 @@ async fn one_process_creates_each_manifest_once_without_conditional_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_request_of_the_probe_that_fails_once_is_no_defect() {
+    for (failures, defects) in [(1, 0), (2, 1)] {
+        let mock = MockS3::start().unwrap();
+        mock.doom(Trouble::Denied, failures, |request| request.method == "PUT");
+        assert_eq!(bucket(&mock, "").lasting_defects(1).await.unwrap().len(), defects);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_probe_names_what_a_bucket_lacks() {
     for (conditions, denied, expected) in [
         (Conditions::Honoured, "", vec![]),
