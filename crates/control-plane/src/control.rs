@@ -169,7 +169,8 @@ impl ControlPlane for Control {
         let joining = wire::joining(request)?;
         let replica = Replica { node: joining.node.clone(), incarnation: joining.incarnation };
         let is_ingester = joining.roles.contains(Role::Ingester);
-        self.leader.check_held_map(&replica, &joining.address, held_map, is_ingester).map_err(|why| status(&why))?;
+        let checked = self.leader.check_held_map(&replica, &joining.address, &joining.program, held_map, is_ingester);
+        checked.map_err(|why| status(&why))?;
         if is_ingester {
             // Nodes of older versions report nothing, and form groups.
             self.leader.on_ingester_status(&replica, ingester.unwrap_or_default());
@@ -183,7 +184,13 @@ impl ControlPlane for Control {
         let _permit = self.start_request(&request.cluster)?;
         let sender = wire::sender(request.node)?;
         let is_ingester = request.ingester.is_some();
-        let checked = self.leader.check_held_map(&sender.replica, &sender.address, request.held_map, is_ingester);
+        let checked = self.leader.check_held_map(
+            &sender.replica,
+            &sender.address,
+            &sender.program,
+            request.held_map,
+            is_ingester,
+        );
         checked.map_err(|why| status(&why))?;
         let outcome = self.leader.on_heartbeat(&sender);
         if let Err(DecisionError::NotLeader(Some(_))) = outcome {

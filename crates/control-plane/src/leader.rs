@@ -290,6 +290,7 @@ impl Leader {
         &self,
         from: &Replica,
         address: &Address,
+        program: &Program,
         held: Option<v1::HeldMap>,
         is_ingester: bool,
     ) -> Result<(), DecisionError> {
@@ -305,6 +306,8 @@ impl Leader {
             // A refusal would stop the node, which may still serve its own cluster.
             return Err(DecisionError::Retry(format!("{} belongs to cluster {}", from.node, held.cluster_id)));
         }
+        // An equal node with a map is also a voter, and restoring needs a feature that waits for all voters.
+        state.programs.on_report(from, program);
         state.earlier_maps.on_report(from, Report { address: address.clone(), held, is_ingester, at: self.now() });
         Err(DecisionError::Retry("the rulers are restoring the cluster map".into()))
     }
@@ -583,14 +586,16 @@ impl Leader {
         {
             let map = self.map();
             let now = self.now();
-            let state = self.state.lock();
-            let Some(state) = state.as_ref() else { return Err(DecisionError::NotLeader(None)) };
+            let mut state = self.state.lock();
+            let Some(state) = state.as_mut() else { return Err(DecisionError::NotLeader(None)) };
             state.leases.check_join(&map, joining, now)?;
             let is_other =
                 |known: &&cluster::Node| known.state == NodeState::Up && known.incarnation != joining.incarnation;
             if let Some(known) = map.node(&joining.node).filter(is_other).filter(|_| joining.roles == Roles::ALL) {
                 return Err(DecisionError::Namesake(joining.node.clone(), known.address.clone()));
             }
+            // Before the commit too. Otherwise a check in between finds a node that is up with an expired lease.
+            state.leases.on_heartbeat(&map, &joining.node, joining.incarnation, &joining.address, now);
         }
         self.propose(joining.command()).await?;
         if let Some(state) = self.state.lock().as_mut() {

@@ -429,3 +429,29 @@ fn a_deletion_stays_in_force_while_the_node_reads_another_system() -> Result<()>
     cluster.post(NODES[0], "/-/reload")?;
     wait::until("the deletion ends", PATIENCE, || Ok(is_ending()?.then_some(())))
 }
+
+/// The steps of `docs/operate/operations.md`, "The disks of the rulers".
+#[test]
+fn the_cluster_continues_from_the_one_machine_that_has_kept_its_disk() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
+    cluster.start_all()?;
+    NODES.iter().try_for_each(|name| cluster.until_repaired(name))?;
+    let [survivor, lost @ ..] = NODES;
+    // So the survivor is one of the two that acknowledge.
+    cluster.kill(lost[0])?;
+    cluster.write(survivor, &sample(0))?;
+    cluster.kill(lost[1])?;
+    lost.iter().try_for_each(|name| std::fs::remove_dir_all(cluster.data(name)))?;
+
+    cluster.stop(survivor)?;
+    std::fs::rename(cluster.data(survivor).join("node/raft"), folder.path().join("raft"))?;
+    cluster.launch_all()?;
+    wait::until_ok("the map is restored", PATIENCE, || admin(&cluster, &["restore-map", "--force"]))?;
+    wait::until_ok("the group is recovered", PATIENCE, || admin(&cluster, &["recover-group", survivor]))?;
+    NODES.iter().try_for_each(|name| cluster.until_repaired(name))?;
+    cluster.write(lost[0], &sample(1))?;
+    let found = cluster.query(lost[1], COUNT)?;
+    ensure!(found.answer.series().iter().map(|one| one.samples[0].1).eq([2.0]), "{found:?}");
+    Ok(())
+}

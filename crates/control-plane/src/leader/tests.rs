@@ -176,6 +176,37 @@ async fn a_deposed_leader_decides_nothing_with_its_old_state() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_returns_has_a_lease_before_its_join_is_committed() {
+    let dirs = TempDir::new().unwrap();
+    let network = Arc::default();
+    let rulers = three_rulers(&dirs, &network).await;
+    let leader = wait_for_leader(&rulers).await;
+    check_cluster(&leader).await;
+    let node = joining("x:1", 1);
+    leader.join(&node).await.unwrap();
+    let mut map = leader.node.map();
+    leader
+        .propose(Command::SetNodeState {
+            node: node.node.clone(),
+            incarnation: node.incarnation,
+            state: NodeState::Down,
+        })
+        .await
+        .unwrap();
+    // A lease that began at zero expires before one that begins from now on.
+    leader.state.lock().as_mut().unwrap().leases.on_join(&node, Duration::ZERO);
+    let expired_at = leader.times().lease;
+    tokio::select! {
+        biased;
+        // Before `join` sees its commit.
+        up = map.wait_for(|map| map.is_node_up(&node.node)) => drop(up),
+        joined = leader.join(&node) => joined.unwrap(),
+    }
+    let map = leader.map();
+    assert_eq!(leader.state.lock().as_mut().unwrap().leases.due(&map, expired_at), []);
+}
+
 /// Retries, because a majority may answer slowly on a busy machine.
 async fn check_cluster(leader: &Leader) {
     let checked = async {
