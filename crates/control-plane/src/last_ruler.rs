@@ -15,7 +15,7 @@ pub(crate) fn loses_last_ruler(command: &Command, map: &ClusterMap, groups: &Rul
 #[cfg(test)]
 mod tests {
     use cluster::{
-        Address, ClusterId, Feature, Incarnation, Replica, Role, Roles, RuleGroupId, RulerReport, State, Zone,
+        Address, ClusterId, Feature, Incarnation, NodeId, Replica, Role, Roles, RuleGroupId, RulerReport, State, Zone,
     };
 
     use super::*;

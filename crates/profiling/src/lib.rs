@@ -13,7 +13,8 @@ use axum::extract::{RawQuery, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use tokio::sync::Mutex;
+use limits::{Mark, Memory};
+use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::spawn_blocking;
 
 use profile::{Profile, Sample};
@@ -23,6 +24,10 @@ const SECONDS_DEFAULT: u64 = 30;
 const SECONDS_MAX: u64 = 300;
 /// Not 100, so that samples do not fall in step with timers.
 const SAMPLES_PER_SECOND: i32 = 99;
+/// The profiler replaces its table of samples after each profile, so it briefly has two, beside the names of functions.
+const CPU_PROFILE_BYTES: usize = 256 << 20;
+/// The names of functions.
+const HEAP_PROFILE_BYTES: usize = 64 << 20;
 /// Unwinding the stack in a signal handler can deadlock if the thread is inside these libraries.
 const UNSAMPLED_LIBRARIES: [&str; 5] = ["libc.", "libgcc", "pthread", "vdso", "ld-linux"];
 
@@ -32,6 +37,8 @@ enum Error {
     Seconds,
     #[error("another such profile is being taken")]
     Busy,
+    #[error("the profile needs {} MiB, for which --memory.limit has no room", .0 >> 20)]
+    NoRoom(usize),
     #[error("the CPU profiler fails: {0}. It needs a temporary file; TMPDIR names its folder")]
     Cpu(#[from] pprof::Error),
     #[error("jemalloc writes no profile: {0}. It does not sample with prof:false in _RJEM_MALLOC_CONF")]
@@ -43,15 +50,36 @@ enum Error {
 }
 
 /// `/debug/pprof/profile` and `/debug/pprof/heap`. Each takes one profile at a time.
-pub fn routes() -> Router {
+pub fn routes(memory: &Memory) -> Router {
+    let turns = |needed_bytes| Turns { running: Arc::default(), memory: memory.clone(), needed_bytes };
     Router::new()
-        .route("/debug/pprof/profile", get(cpu).with_state(Arc::default()))
-        .route("/debug/pprof/heap", get(heap).with_state(Arc::default()))
+        .route("/debug/pprof/profile", get(cpu).with_state(turns(CPU_PROFILE_BYTES)))
+        .route("/debug/pprof/heap", get(heap).with_state(turns(HEAP_PROFILE_BYTES)))
 }
 
-async fn cpu(State(turn): State<Arc<Mutex<()>>>, RawQuery(query): RawQuery) -> Result<Profile, Error> {
+/// Admits the profiles of one route.
+#[derive(Clone)]
+struct Turns {
+    running: Arc<Mutex<()>>,
+    memory: Memory,
+    needed_bytes: usize,
+}
+
+impl Turns {
+    /// A profile must not make the process refuse writes.
+    fn take(self) -> Result<OwnedMutexGuard<()>, Error> {
+        let turn = self.running.try_lock_owned().map_err(|_| Error::Busy)?;
+        if self.memory.has_room(Mark::High, self.needed_bytes) {
+            Ok(turn)
+        } else {
+            Err(Error::NoRoom(self.needed_bytes))
+        }
+    }
+}
+
+async fn cpu(State(turns): State<Turns>, RawQuery(query): RawQuery) -> Result<Profile, Error> {
     let duration = duration(&query.unwrap_or_default())?;
-    let turn = turn.try_lock_owned().map_err(|_| Error::Busy)?;
+    let turn = turns.take()?;
     let profiler = pprof::ProfilerGuardBuilder::default().frequency(SAMPLES_PER_SECOND).blocklist(&UNSAMPLED_LIBRARIES);
     // Dropping these stops the sampling and ends the turn, also if the client has left.
     let running = spawn_blocking(move || profiler.build().map(|sampling| (sampling, turn))).await??;
@@ -63,8 +91,8 @@ async fn cpu(State(turn): State<Arc<Mutex<()>>>, RawQuery(query): RawQuery) -> R
     Ok(report.await??)
 }
 
-async fn heap(State(turn): State<Arc<Mutex<()>>>) -> Result<Profile, Error> {
-    let turn = turn.try_lock_owned().map_err(|_| Error::Busy)?;
+async fn heap(State(turns): State<Turns>) -> Result<Profile, Error> {
+    let turn = turns.take()?;
     spawn_blocking(move || {
         let _turn = turn;
         heap::profile()
@@ -97,6 +125,7 @@ impl IntoResponse for Error {
         let status = match self {
             Error::Seconds => StatusCode::BAD_REQUEST,
             Error::Busy => StatusCode::CONFLICT,
+            Error::NoRoom(_) => StatusCode::SERVICE_UNAVAILABLE,
             Error::Cpu(_) | Error::Jemalloc(_) | Error::File(_) | Error::Task(_) => StatusCode::INTERNAL_SERVER_ERROR,
         };
         // `go tool pprof` prints the text of a response with this header.

@@ -93,6 +93,7 @@ struct NodeResources {
     runtime: OwnRuntime,
     store: Arc<Store>,
     flush_thread: JoinHandle<()>,
+    core_watch: tokio::task::JoinHandle<()>,
 }
 
 /// The state of a voter.
@@ -265,8 +266,8 @@ impl Node {
                 }
             };
             tracing::debug!(dir = %options.dir.display(), voter = %id, "raft node opened");
-            task::spawn_on(&threads, "raft", watch_core(raft.clone()));
-            let running = Mutex::new(Some(NodeResources { runtime, store, flush_thread }));
+            let core_watch = task::spawn_on(&threads, "raft", watch_core(raft.clone()));
+            let running = Mutex::new(Some(NodeResources { runtime, store, flush_thread, core_watch }));
             let last_leader_contact = Mutex::default();
             let metrics = raft.metrics();
             moved.follow_log(move |voter| {
@@ -489,7 +490,9 @@ impl Node {
         Box::pin(async move {
             let raft = self.raft.clone();
             let running = self.running.lock().unwrap_or_else(PoisonError::into_inner).take();
-            let Some(NodeResources { runtime, store, flush_thread }) = running else { return };
+            let Some(NodeResources { runtime, store, flush_thread, core_watch }) = running else { return };
+            // openraft logs an error if it is asked after its stop.
+            core_watch.abort();
             store.stop_waiting();
             drop(store);
             if let Err(error) = task::spawn_short_on(&self.threads, async move { raft.shutdown().await }).await {

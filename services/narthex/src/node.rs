@@ -96,8 +96,8 @@ pub(crate) struct Basics {
 }
 
 impl Basics {
-    /// Also locks the data directory, if the roles have one.
-    pub(crate) fn open(setup: &Setup) -> anyhow::Result<(Basics, Option<DataDir>)> {
+    /// Also locks the data directory, if the roles have one, and claims it for `owner`.
+    pub(crate) fn open(setup: &Setup, owner: &str) -> anyhow::Result<(Basics, Option<DataDir>)> {
         let flags = &setup.flags;
         let process = environment::process(setup.memory.clone());
         let access = flags.tenants.open(&process)?;
@@ -111,7 +111,7 @@ impl Basics {
         }
         let data = setup.has_disk().then(|| DataDir::open(&flags.storage.path)).transpose()?;
         if data.is_some() {
-            data_dir::claim_for_role(&flags.storage.path, setup.job().name())?;
+            data_dir::claim_for_role(&flags.storage.path, owner)?;
         }
         let incarnation = data.as_ref().map_or_else(|| Incarnation(rand::random()), |data| data.incarnation);
         let replay = ReplayProgress::default();

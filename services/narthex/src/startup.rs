@@ -83,7 +83,7 @@ pub(crate) struct HttpListeners {
     prefix: RoutePrefix,
     access: Access,
     connections_max: usize,
-    has_profiles: bool,
+    profiles: Option<Router>,
 }
 
 /// Binds the addresses.
@@ -112,7 +112,7 @@ pub(crate) async fn listen_http(flags: &WebFlags, access: &Access, process: &Pro
         prefix,
         access: access.clone(),
         connections_max: limits.connections_max,
-        has_profiles: flags.enable_pprof,
+        profiles: flags.enable_pprof.then(|| profiling::routes(&process.memory)),
     })
 }
 
@@ -184,7 +184,10 @@ impl RunningProcess {
 
     /// Answers HTTP requests with `router`, behind the guard of tenants.
     pub(crate) fn serve_http(&mut self, http: HttpListeners, router: Router) {
-        let router = if http.has_profiles { prepared(profiling::routes().fallback_service(router)) } else { router };
+        let router = match http.profiles {
+            Some(profiles) => prepared(profiles.fallback_service(router)),
+            None => router,
+        };
         log_routes(&router);
         for listener in http.listeners {
             let guarded = http.access.guard(router.clone(), web_ui::is_page, http.connections_max);

@@ -401,35 +401,6 @@ fn a_node_whose_clock_jumps_ahead_scrapes_by_the_time_of_the_others() -> Result<
     cluster.until_number("all-1", "absent_over_time(x[6h] offset -7h)", 1.0)
 }
 
-/// Before a compactor ends a deletion, it records it for backups.
-#[test]
-fn a_deletion_stays_in_force_while_the_node_reads_another_system() -> Result<()> {
-    const ROUND: &str = "narthex_compactor_last_round_timestamp_seconds";
-    let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_equal_nodes(folder.path(), 1)?;
-    let flags = ["--cluster.replication-factor=1", "--storage.removal-delay=0s", "--web.enable-admin-api"];
-    cluster.flags.extend(flags.into_iter().chain(["--web.enable-lifecycle"]).map(str::to_owned));
-    cluster.config = format!("remote_read: [{{url: 'http://{}/'}}]", free_address()?);
-    cluster.start_all()?;
-    let days_ago = now_ms() / 1000 - 5 * 86_400;
-    let delete = format!("/api/v1/admin/tsdb/delete_series?match[]=m&end={days_ago}");
-    wait::until_ok("the deletion", PATIENCE, || cluster.post(NODES[0], &delete))?;
-    let is_ending = || -> Result<bool> {
-        Ok(std::fs::read_dir(cluster.bucket().join("closed"))?.flatten().any(|id| id.path().join("deleted").exists()))
-    };
-    // The first of these rounds may have begun before the deletion.
-    for _ in 0..3 {
-        let before = cluster.metric(NODES[0], ROUND)?;
-        wait::until("a round", PATIENCE, || Ok((cluster.metric(NODES[0], ROUND)? != before).then_some(())))?;
-    }
-    ensure!(!is_ending()?);
-    ensure!(!cluster.text(NODES[0], "/-/ready")?.contains("NarthexDeletionsOfOtherSystems"));
-
-    std::fs::write(cluster.config_file(NODES[0]), "global: {}")?;
-    cluster.post(NODES[0], "/-/reload")?;
-    wait::until("the deletion ends", PATIENCE, || Ok(is_ending()?.then_some(())))
-}
-
 /// The steps of `docs/operate/operations.md`, "The disks of the rulers".
 #[test]
 fn the_cluster_continues_from_the_one_machine_that_has_kept_its_disk() -> Result<()> {

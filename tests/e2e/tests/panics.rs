@@ -140,6 +140,16 @@ fn a_single_process_ends_with_the_name_of_a_task_that_panics() -> Result<()> {
 }
 
 #[test]
+fn an_orderly_stop_logs_no_error() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut server = Setup::narthex(folder.path())?.start()?;
+    server.process.signal(process::Signal::Term)?;
+    ensure!(server.process.exit(PATIENCE)?.success());
+    ensure!(!server.process.log().contains("level=ERROR"), "{}", server.process.log());
+    Ok(())
+}
+
+#[test]
 fn a_task_that_reads_foreign_input_restarts_after_a_panic_and_is_a_problem() -> Result<()> {
     let s3 = MockS3::start()?;
     let tasks = names(&RESTARTING)?;

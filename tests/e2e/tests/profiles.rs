@@ -73,3 +73,13 @@ fn profiles_need_the_flag_and_an_operator() -> Result<()> {
     }
     server.stop()
 }
+
+#[test]
+fn a_profile_is_refused_if_it_would_use_up_the_memory() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let setup = Setup::narthex(folder.path())?.with_flag("--web.enable-pprof").with_flag("--memory.limit=300MB");
+    let mut server = setup.start()?;
+    let response = server.client.get("/debug/pprof/profile?seconds=1")?;
+    ensure!(response.status == 503 && String::from_utf8_lossy(&response.body).contains("--memory.limit"));
+    server.stop()
+}

@@ -136,7 +136,7 @@ async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
     let storage = &flags.storage.path;
     let (grpc_listen, address) = cluster.grpc_addresses()?;
     setup.voter.as_ref().map(VoterFlags::check).transpose()?;
-    let (basics, data) = Basics::open(setup)?;
+    let (basics, data) = Basics::open(setup, setup.job().name())?;
     let Basics { process, access, .. } = &basics;
     let incarnation = basics.incarnation;
     let (server_tls, dialer) = cluster.grpc_tls(process)?;

@@ -44,12 +44,17 @@ fn setup(flags: &AllFlags, cluster: ClusterFlags, storage: StorageFlags, values:
 /// The node has its storage already, so `remote_write` gets a new configuration before the jobs, and all samples of the
 /// first scrape are sent.
 async fn add_roles(node: &mut Node, flags: &AllFlags) -> anyhow::Result<()> {
-    let mut compactor: CompactorFlags = of_role(flags)?;
-    compactor.merges.keep_deletions |= flags.query.endpoints.name_endpoints() || flags.foreign.is_given();
-    super::compactor::add(node, &compactor)?;
+    super::compactor::add(node, &compactor_flags(flags)?)?;
     super::ruler::add(node, &of_role(flags)?).await?;
     super::scraper::add(node, &of_role(flags)?).await?;
     super::querier::add(node, &of_role(flags)?).await
+}
+
+/// The compactor of `all` knows what its queries read.
+pub(super) fn compactor_flags(flags: &AllFlags) -> Result<CompactorFlags, clap::Error> {
+    let mut compactor: CompactorFlags = of_role(flags)?;
+    compactor.merges.keep_deletions |= flags.query.endpoints.name_endpoints() || flags.foreign.is_given();
+    Ok(compactor)
 }
 
 /// `all` has every flag of every role.

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use active_config::ActiveConfig;
 use bucket::{Blocks, Writers};
 use clap::{Arg, Args};
-use cluster::{ClusterId, Command, Role};
+use cluster::{ClusterId, ClusterMap, Command, Role};
 use compactor::{
     BackupSource, BlockLocation, Compactor, Config, ControlPlane, ForgetDeletions, Metrics, OwnRetention, Policy,
     Progress, RetentionAgreement, StateKeeper, task_owner, wait_for_cluster, wake_on_changes,
@@ -18,7 +19,7 @@ use process::task;
 use prometheus_import::{MovedIn, Retention, RetentionOfTenant};
 use proto::v1::CompactorStatus;
 use tenants::Tenants;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tracing::info;
 
 use super::wiring::{tenancy, watch_bucket};
@@ -133,7 +134,7 @@ pub(super) fn add(node: &mut Node, flags: &CompactorFlags) -> anyhow::Result<()>
         Mode::Cluster(member) => cluster_inputs(node, flags, &member)?,
     };
     let Inputs { blocks, policy, cluster, is_own_task, complete_before, wake, progress } = inputs;
-    let policy = whole_policy(node, flags, policy);
+    let policy = whole_policy(flags, policy, node.map.clone(), node.has(Role::Querier).then(|| node.config()));
     let tenants = node.access.tenants().clone();
     let retention = retention(policy.clone(), tenants.clone());
     let uploads = flags.upload.routes(UploadInputs {
@@ -279,10 +280,14 @@ fn cluster_inputs(node: &mut Node, flags: &CompactorFlags, member: &Member) -> a
     })
 }
 
-fn whole_policy(node: &Node, flags: &CompactorFlags, of_mode: PolicySource) -> PolicySource {
+/// `config` is that of a node that also answers queries.
+fn whole_policy(
+    flags: &CompactorFlags,
+    of_mode: PolicySource,
+    map: watch::Receiver<Arc<ClusterMap>>,
+    config: Option<Arc<ActiveConfig>>,
+) -> PolicySource {
     let flags = flags.clone();
-    let map = node.map.clone();
-    let config = node.has(Role::Querier).then(|| node.config());
     Arc::new(move || {
         let mut policy = flags.apply_to(of_mode());
         // Other systems keep their samples, so only the deletion hides them.
@@ -338,7 +343,7 @@ mod tests {
     use clap::Parser as _;
 
     use super::*;
-    use crate::command_line::{Command, CommandLine};
+    use crate::command_line::{Command, CommandLine, accepted};
 
     fn policy(flag: &str) -> anyhow::Result<Policy> {
         let base = ["narthex", "compactor", "--cluster.control-plane=a:1", "--cluster.node-id=c", "--cluster.zone=z"];
@@ -351,6 +356,31 @@ mod tests {
     fn deletions_are_kept_only_with_the_flag() {
         assert!(policy("--compactor.keep-deletions").unwrap().keeps_deletions);
         assert!(!policy("--log.level=info").unwrap().keeps_deletions);
+    }
+
+    #[tokio::test]
+    async fn an_equal_node_keeps_deletions_while_it_reads_another_system() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("prometheus.yml");
+        for (config, flag, keeps) in [
+            ("global: {}", "--log.level=info", false),
+            ("remote_read: [{url: 'http://127.0.0.1:1/'}]", "--log.level=info", true),
+            ("global: {}", "--endpoint=127.0.0.1:1", true),
+            ("global: {}", "--objstore.foreign-config-file=foreign.yml", true),
+        ] {
+            std::fs::write(&file, config).unwrap();
+            let config = format!("--config.file={}", file.display());
+            let line = ["narthex", "all", "--cluster.control-plane=a:1", "--objstore.config-file=b.yml", &config, flag];
+            let Command::All(all) = accepted::parse(line.map(Into::into).into()).unwrap().0.command else {
+                panic!("`all`")
+            };
+            let flags = crate::roles::all::compactor_flags(&all).unwrap();
+            let of_cluster = flags.cluster_policy(DurationMs::ZERO).unwrap();
+            let config = ActiveConfig::load(all.config_source(), Default::default(), &Default::default()).unwrap();
+            let map = watch::channel(Arc::default()).1;
+            let policy = whole_policy(&flags, Arc::new(move || of_cluster), map, Some(config));
+            assert_eq!(policy().keeps_deletions, keeps, "{flag}");
+        }
     }
 
     #[test]

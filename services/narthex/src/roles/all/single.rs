@@ -40,7 +40,7 @@ pub(super) async fn serve(
 /// Reports mistakes of the user, listens so that the progress of the start can be seen, and opens the storage.
 async fn open(flags: &AllFlags, setup: &Setup) -> anyhow::Result<(Node, RunningProcess)> {
     flags.receiver_options()?;
-    let (basics, data) = Basics::open(setup)?;
+    let (basics, data) = Basics::open(setup, "all")?;
     let Basics { process, access, .. } = &basics;
     let config = basics.config.as_ref().expect("`all` has a configuration").config();
     if flags.is_agent() {
