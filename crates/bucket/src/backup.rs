@@ -127,7 +127,7 @@ impl Bucket {
     /// [`Bucket::block_files`] of all blocks, from one listing.
     pub async fn files_by_block(&self) -> Result<BTreeMap<Ulid, BTreeMap<String, u64>>, Error> {
         let mut blocks: BTreeMap<Ulid, BTreeMap<String, u64>> = BTreeMap::new();
-        let mut objects = self.objects().list(None);
+        let mut objects = self.all_objects().await?;
         while let Some(object) = objects.try_next().await.map_err(fail("list", &Key::from("blocks")))? {
             if let Some((folder, path)) = object.location.as_ref().split_once('/')
                 && let Ok(block) = folder.parse()

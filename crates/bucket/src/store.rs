@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use block::{Block, BlockFile, BlockMeta, BlockSource, LocalBlock, ReadError};
 use config::object_store::S3Config;
-use futures::TryStreamExt;
 use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as Key;
-use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload};
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload};
 use tokio::runtime::Handle;
 use tracing::warn;
 use ulid::Ulid;
@@ -30,6 +31,19 @@ const PART_BYTES: usize = 8 << 20;
 /// Attempts to create an object while another operation on its key is in progress, and the first wait between them.
 const CREATE_ATTEMPTS_MAX: u32 = 4;
 const CREATE_BACKOFF: Duration = Duration::from_millis(100);
+
+/// What file systems and NAS devices keep at the top of a volume. Some are unreadable, and others have old copies of blocks.
+const VOLUME_FOLDERS: [&str; 9] = [
+    "lost+found",
+    ".snapshot",
+    ".snapshots",
+    "~snapshot",
+    "#snapshot",
+    ".zfs",
+    "#recycle",
+    "@Recycle",
+    "@Recently-Snapshot",
+];
 
 /// Pause before background work retries a failed operation on a bucket. The client has already retried each request.
 pub const RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -363,12 +377,26 @@ impl Bucket {
         let read = tokio::task::spawn_blocking(move || {
             let mut names = BTreeSet::new();
             for entry in std::fs::read_dir(path)? {
-                names.extend(entry?.file_name().into_string());
+                names.extend(entry?.file_name().into_string().ok().filter(|name| !VOLUME_FOLDERS.contains(&&**name)));
             }
             Ok(names)
         });
         let read = read.await.unwrap_or_else(|e| Err(std::io::Error::other(e)));
         read.map_err(|source| Error::Local { path: folder.clone(), source })
+    }
+
+    /// All objects. In a local bucket, a folder that is no block need not be readable.
+    pub(crate) async fn all_objects(&self) -> Result<BoxStream<'static, object_store::Result<ObjectMeta>>, Error> {
+        if self.is_remote() {
+            return Ok(self.store.list(None));
+        }
+        let store = self.store.clone();
+        let folders = self.top_folders().await?.into_iter().filter_map(|name| Key::parse(name).ok());
+        let list = move |folder: Key| {
+            let is_block = folder.as_ref().parse::<Ulid>().is_ok();
+            store.list(Some(&folder)).take_while(move |object| std::future::ready(is_block || object.is_ok()))
+        };
+        Ok(futures::stream::iter(folders).flat_map(list).boxed())
     }
 
     /// The `meta.json` of a block, if it exists.

@@ -60,13 +60,12 @@ impl Bucket {
     }
 
     pub(crate) async fn list_all(&self) -> Result<WholeListing, Error> {
-        self.check_folder()?;
         let mut count = 0;
         let mut is_ordered = true;
         let mut last = Key::default();
         let mut folders = ForeignFolders::default();
         let failed = |source| Error::Store { action: "list", key: "blocks".to_owned(), source };
-        let mut objects = self.objects().list(None);
+        let mut objects = self.all_objects().await?;
         let mut found: BTreeMap<Ulid, BlockObjects> = BTreeMap::new();
         while let Some(object) = objects.try_next().await.map_err(failed)? {
             count += 1;
@@ -132,6 +131,31 @@ fn parse_name(name: &str) -> Option<(&str, u32, i64)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn folders_of_the_volume_and_unreadable_ones_disturb_no_listing() {
+        let root = tempfile::tempdir().unwrap();
+        let block = Ulid(1);
+        for folder in ["", ".snapshot/hourly.0"] {
+            let folder = root.path().join(folder).join(block.to_string());
+            std::fs::create_dir_all(&folder).unwrap();
+            std::fs::write(folder.join("meta.json"), "{}").unwrap();
+        }
+        // Unlike permissions, a name that is no valid key fails a listing for root too.
+        let make_unreadable = |folder: &str| {
+            std::fs::create_dir_all(root.path().join(folder)).unwrap();
+            std::fs::write(root.path().join(folder).join("\u{1}"), "").unwrap();
+        };
+        make_unreadable("lost+found");
+        make_unreadable("private");
+        let bucket = Bucket::local(root.path()).unwrap();
+        let listed = ListedBlock { ulid: block, marked_for_deletion: false };
+        assert_eq!(bucket.survey().await.unwrap(), (vec![listed], ForeignFolders::default()));
+        assert_eq!(Vec::from_iter(bucket.files_by_block().await.unwrap().into_keys()), [block]);
+        assert_eq!(bucket.top_folders().await.unwrap(), [block.to_string(), "private".to_owned()].into());
+        make_unreadable(&block.to_string());
+        assert!(bucket.inventory().await.is_err(), "a block is never listed in part");
+    }
 
     #[test]
     fn only_names_of_manifests_are_read() {
