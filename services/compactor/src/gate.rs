@@ -8,6 +8,7 @@ mod deleting;
 mod note;
 mod report;
 mod room;
+mod stops;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -61,8 +62,8 @@ pub(crate) struct Gate {
     /// The monotonic clock.
     pub(crate) uptime: Box<dyn Fn() -> Duration + Send + Sync>,
     pub(crate) disk_space: room::DiskSpace,
-    /// The uptime at the last round, if this process did the chores then.
-    last_round: Option<Duration>,
+    /// `None` unless this process did the chores in the last round.
+    last_round: Option<Clocks>,
     note: Note,
     /// What the bucket has. It differs from `note` while writing fails.
     stored: Note,
@@ -73,6 +74,14 @@ pub(crate) struct Gate {
     series_ages: BTreeMap<Ulid, DurationMs>,
     /// Replaced blocks whose deletion failed, and when to try it again.
     postponed: BTreeMap<Ulid, TimestampMs>,
+}
+
+/// The clocks at a round.
+#[derive(Clone, Copy)]
+struct Clocks {
+    uptime: Duration,
+    settled: TimestampMs,
+    wall: TimestampMs,
 }
 
 impl Default for Gate {
@@ -130,6 +139,7 @@ impl Compactor {
         let round = Round {
             step,
             removals,
+            newest: removals::newest_end(blocks.iter().map(|block| &block.meta), view.now),
             retentions: (!self.tenancy.is_starting(view.now)).then(|| age_limits(&blocks, view, ages)),
             size: removals::size_limit(view),
             uncounted: blocks.iter().filter(|block| block.series.is_none()).map(|block| block.meta.ulid).collect(),
@@ -224,15 +234,21 @@ impl Compactor {
             read => read?.unwrap_or_default(),
         };
         let gate = &mut self.gate;
-        let uptime = (gate.uptime)();
-        let last_round = gate.last_round.replace(uptime).filter(|_| stored == gate.stored);
+        let settled = (self.config.clock)();
+        let now = Clocks { uptime: (gate.uptime)(), settled, wall: settled.max((self.config.wall_clock)()) };
+        let last_round = gate.last_round.replace(now).filter(|_| stored == gate.stored);
         if last_round.is_none() {
             gate.note = stored.clone();
             gate.stored = stored;
         }
-        let elapsed = last_round.map_or(Duration::ZERO, |last| uptime.saturating_sub(last));
+        let elapsed = last_round.map_or(Duration::ZERO, |last| now.uptime.saturating_sub(last.uptime));
+        let elapsed_ms = i64::try_from(elapsed.as_millis()).unwrap_or(0);
+        // A suspend moves both clocks at once. A jump of the wall clock reaches the settled one only later.
+        let passed = last_round.map(|last| (now.settled - last.settled).min(now.wall - last.wall));
         Ok(Step {
-            elapsed_ms: i64::try_from(elapsed.as_millis()).unwrap_or(0),
+            now: now.wall,
+            slept: passed.map(|passed| DurationMs(passed.0.saturating_sub(elapsed_ms))),
+            elapsed_ms,
             delay_ms: view.policy.removal_delay.0,
             forgetting_delay_ms: view.policy.forgetting_delay().0,
         })

@@ -17,7 +17,7 @@ use crate::schedule::age;
 /// No age in milliseconds and no size in bytes reaches it.
 const NO_LIMIT: i64 = i64::MAX;
 /// Ordinary expiry is not later than this.
-const OVERDUE_AFTER: DurationMs = DurationMs::hours(24);
+pub(crate) const OVERDUE_AFTER: DurationMs = DurationMs::hours(24);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

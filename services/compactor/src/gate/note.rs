@@ -1,15 +1,17 @@
 //! The file `removals.json`: for how long each removal has been announced, and each setting has held. Pure.
 //!
 //! All times of waiting are milliseconds in which the owner of the chores ran. They stop at the delay, so a note in
-//! which nothing waits is not written again.
+//! which nothing waits is written only each hour and for a new block.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bucket::tenant_of;
+use model::{DurationMs, TimestampMs};
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 
 use super::report::Line;
+use super::stops::Stops;
 use crate::removals::{Reason, Removal};
 
 /// Higher values of a setting that still hold. Beyond it, the last of them holds for longer.
@@ -25,6 +27,7 @@ pub(super) struct Note {
     retentions: BTreeMap<String, Setting>,
     /// In bytes.
     size: Option<Setting>,
+    stops: Stops,
     /// For how long no block has needed a deletion, by its id.
     pub(super) deletions: BTreeMap<u64, i64>,
     /// The disk is short of space, and a removal has freed none.
@@ -40,6 +43,9 @@ struct Announcement {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     series_ms: Option<i64>,
     waited_ms: i64,
+    /// Whether the block was overdue when it came, as by an import or an adoption. No stop explains that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    came_overdue: bool,
 }
 
 /// The values that a limit had during the delay.
@@ -62,6 +68,9 @@ struct EarlierValue {
 /// The time from the last round to this one.
 #[derive(Clone, Copy)]
 pub(super) struct Step {
+    pub(super) now: TimestampMs,
+    /// See [`Stops::follow`].
+    pub(super) slept: Option<DurationMs>,
     pub(super) elapsed_ms: i64,
     pub(super) delay_ms: i64,
     pub(super) forgetting_delay_ms: i64,
@@ -72,6 +81,8 @@ pub(super) struct Round {
     pub(super) step: Step,
     /// Of blocks without a mark, the oldest first.
     pub(super) removals: Vec<Removal>,
+    /// The end of the newest block.
+    pub(super) newest: TimestampMs,
     /// By tenant; `None` in the moment after a start in which tenants are not known.
     pub(super) retentions: Option<BTreeMap<String, i64>>,
     pub(super) size: i64,
@@ -85,6 +96,8 @@ pub(super) struct Announced {
     pub(super) left_ms: i64,
     /// Whether an earlier value of the setting would keep the samples.
     pub(super) is_lowered: bool,
+    /// Whether only a stop or a suspend has made it late.
+    pub(super) is_after_stop: bool,
 }
 
 impl Announced {
@@ -109,6 +122,8 @@ impl Note {
         }
         let before: BTreeMap<_, _> =
             self.announced.iter().map(|one| ((one.block.clone(), one.series_ms), step.after(one.waited_ms))).collect();
+        let came_overdue: BTreeMap<_, _> =
+            self.announced.iter().map(|one| ((one.block.clone(), one.series_ms), one.came_overdue)).collect();
         // What this round cannot judge keeps its time, and gains none.
         let is_uncounted = |one: &Announcement| {
             one.series_ms.is_some() && one.block.parse().is_ok_and(|block: Ulid| round.uncounted.contains(&block))
@@ -120,12 +135,19 @@ impl Note {
         for removal in round.removals {
             let tenant = tenant_of(&removal.meta);
             let (mut left_ms, is_lowered) = self.judge_setting(&removal, step);
+            let mut is_after_stop = false;
             if removal.reason != Reason::Size {
                 let series_ms = (removal.reason == Reason::Series).then_some(removal.limit);
                 let waited = |block: Ulid| before.get(&(block.to_string(), series_ms)).copied();
                 let of_parents = removal.meta.compaction.parents.iter().map(|parent| waited(parent.ulid).unwrap_or(0));
                 let waited_ms = waited(removal.meta.ulid).or(of_parents.min()).unwrap_or(0);
-                self.announced.push(Announcement { block: removal.meta.ulid.to_string(), series_ms, waited_ms });
+                let came = |block: Ulid| came_overdue.get(&(block.to_string(), series_ms)).copied();
+                let of_parents = removal.meta.compaction.parents.iter().filter_map(|parent| came(parent.ulid));
+                let came_overdue =
+                    came(removal.meta.ulid).or(of_parents.max()).unwrap_or(self.stops.was_overdue(&removal));
+                is_after_stop = !came_overdue && self.stops.explain(&removal, waited_ms);
+                let block = removal.meta.ulid.to_string();
+                self.announced.push(Announcement { block, series_ms, waited_ms, came_overdue });
                 // With a retention of hours, a block is due before it can have been announced for the delay.
                 let is_young = removal.reached.max(removal.limit) <= step.delay_ms;
                 if !is_young || with_older_waiting.contains(tenant) {
@@ -135,7 +157,10 @@ impl Note {
                     with_older_waiting.insert(tenant.to_owned());
                 }
             }
-            all.push(Announced { removal, left_ms, is_lowered });
+            all.push(Announced { removal, left_ms, is_lowered, is_after_stop });
+        }
+        if step.delay_ms > 0 && round.retentions.is_some() && round.uncounted.is_empty() {
+            self.stops.newest = Some(round.newest.0);
         }
         all
     }
@@ -158,7 +183,7 @@ impl Note {
     /// Records that a block whose mark was removed has waited already. The next round drops the entry unless the wanted
     /// retention still removes the block, as it does during a grace.
     pub(super) fn add_waited(&mut self, block: Ulid, waited_ms: i64) {
-        self.announced.push(Announcement { block: block.to_string(), series_ms: None, waited_ms });
+        self.announced.push(Announcement { block: block.to_string(), series_ms: None, waited_ms, came_overdue: false });
     }
 
     pub(super) fn add_removed(&mut self, line: Line) {
@@ -170,8 +195,10 @@ impl Note {
         if round.step.delay_ms == 0 {
             self.size = None;
             self.retentions.clear();
+            self.stops = Stops::default();
             return;
         }
+        self.stops.follow(round.step.now, round.step.slept);
         self.size = Some(Setting::next(self.size.take(), round.size, round.step));
         let Some(retentions) = &round.retentions else { return };
         let mut before = std::mem::take(&mut self.retentions);

@@ -9,7 +9,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use bucket::tenant_of;
-use health::Problem;
+use health::{Problem, Severity};
 use model::{DurationMs, TimestampMs, date};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -82,7 +82,8 @@ impl Compactor {
         let delay = view.policy.removal_delay;
         let mut lines = Vec::new();
         let mut unexpected = BTreeMap::<String, Vec<Line>>::new();
-        for Announced { removal, left_ms, is_lowered } in &self.gate.announced {
+        let mut after_stop = BTreeMap::<String, Vec<Line>>::new();
+        for Announced { removal, left_ms, is_lowered, is_after_stop } in &self.gate.announced {
             if view.superseded.contains_key(&removal.meta.ulid) {
                 continue;
             }
@@ -92,15 +93,20 @@ impl Compactor {
             }
             let line = Line::new(removal, view, at);
             if *left_ms > 0 && (*is_lowered || removal.is_overdue) {
-                unexpected.entry(line.tenant.clone()).or_default().push(line.clone());
+                let by_tenant = if *is_after_stop && !*is_lowered { &mut after_stop } else { &mut unexpected };
+                by_tenant.entry(line.tenant.clone()).or_default().push(line.clone());
             }
             lines.push(line);
         }
         let mut problems: Vec<Problem> = unexpected.iter().map(|(tenant, lines)| waiting(tenant, lines)).collect();
         let shared = &self.config.progress.removals;
-        let known: BTreeSet<String> = shared.problems().into_iter().map(|problem| problem.subject).collect();
+        let warnings = shared.problems().into_iter().filter(|problem| problem.severity == Severity::Warning);
+        let known: BTreeSet<String> = warnings.map(|problem| problem.subject).collect();
         for new in problems.iter().filter(|problem| !known.contains(&problem.subject)) {
             warn!(what = new.description, "removal is announced");
+        }
+        for (tenant, lines) in after_stop.iter().filter(|(tenant, _)| !unexpected.contains_key(*tenant)) {
+            problems.push(Problem { severity: Severity::Info, ..waiting(tenant, lines) });
         }
         problems.extend(not_erased(view, erasures));
         let deletions: Vec<_> = erasures.iter().take(LISTED_MAX).map(|erasure| deletion_json(view, erasure)).collect();

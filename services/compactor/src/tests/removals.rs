@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::Request;
 use config::ByteSize;
-use health::Problem;
+use health::{Problem, Severity};
 use serde_json::Value;
 use tower::ServiceExt;
 
@@ -104,6 +104,33 @@ impl Server {
         self.compactor.config.progress.removals.problems()
     }
 
+    /// Closes a range every two hours. Returns the severities of the problems meanwhile.
+    async fn severities_during(&mut self, hours: i64) -> Vec<Severity> {
+        let mut severities = Vec::new();
+        for _ in 0..hours / 2 {
+            self.advance(2);
+            self.close_range().await;
+            self.work().await;
+            severities.extend(self.problems().iter().map(|problem| problem.severity));
+        }
+        severities.dedup();
+        severities
+    }
+
+    /// One process whose retention of a day has held for longer than the delay.
+    async fn with_settled_retention() -> Server {
+        let mut server = Server::new(Shape::OneProcess, &[]).await;
+        server.policy = Policy { retention: days(1), merges: false, ..server.policy };
+        server.restart().await;
+        assert_eq!(server.severities_during(28).await, []);
+        server
+    }
+
+    /// Moves the clock, and not the uptime.
+    fn skip(&self, hours: i64) {
+        self.place.now.fetch_add(hours * HOUR, Ordering::SeqCst);
+    }
+
     /// The number of blocks after some hours.
     async fn blocks_after(&mut self, hours: i64) -> usize {
         self.advance(hours);
@@ -189,6 +216,69 @@ async fn after_the_first_day_blocks_expire_on_time_and_without_a_problem() {
         server.place.now.fetch_add(DAY - 2 * HOUR, Ordering::SeqCst);
         server.close_range().await;
         assert_eq!(server.blocks_after(0).await, blocks + 1, "the clock has jumped");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stop_or_sleep_of_under_a_week_is_an_info_and_its_blocks_still_wait() {
+    for (hours, restarts, expected) in
+        [(64, true, Severity::Info), (64, false, Severity::Info), (170, true, Severity::Warning)]
+    {
+        let mut server = Server::with_settled_retention().await;
+        server.skip(hours);
+        if restarts {
+            server.restart().await
+        } else {
+            server.work().await
+        }
+        assert_eq!(server.severities_during(12).await, [expected], "{hours}h, {restarts}");
+        assert_eq!(server.blocks_after(0).await, 6 + 6, "the blocks since the stop, and those that wait");
+        assert_eq!(server.severities_during(12).await, [expected], "{hours}h, {restarts}");
+        assert_eq!((server.blocks_after(0).await, server.problems()), (12, vec![]));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn weeks_of_nights_and_weekends_off_raise_no_alert() {
+    let mut random = harness::Random::new(harness::seed("stops"));
+    let mut server = Server::with_settled_retention().await;
+    for _ in 0..12 {
+        server.skip(random.pick(&[0, 2, 14, 16, 64, 160]));
+        if random.one_in(2) {
+            server.restart().await
+        } else {
+            server.work().await
+        }
+        let severities = server.severities_during(random.between(2, 12)).await;
+        assert!(!severities.contains(&Severity::Warning), "{:?}", server.problems());
+        assert!(server.blocks_after(0).await <= 12, "no more than the blocks of a day of running");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stop_explains_no_import_no_lowered_retention_and_no_jump_of_the_clock() {
+    for mistake in ["import", "lowered", "jump"] {
+        let mut server = Server::with_settled_retention().await;
+        server.skip(64);
+        server.restart().await;
+        assert_eq!(server.severities_during(2).await, [Severity::Info]);
+        match mistake {
+            "import" => {
+                server.place.put(cut(server.now() / HOUR - 60, 0)).await;
+            }
+            "lowered" => {
+                server.policy.retention = Some(DurationMs::hours(2));
+                server.restart().await;
+            }
+            _ => {
+                // The settled clock follows in a later round.
+                let wall = TimestampMs(server.now() + 64 * HOUR);
+                server.compactor.config.wall_clock = Arc::new(move || wall);
+                server.work().await;
+                server.skip(64);
+            }
+        }
+        assert_eq!(server.severities_during(4).await, [Severity::Warning], "{mistake}");
     }
 }
 

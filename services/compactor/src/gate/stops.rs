@@ -1,0 +1,66 @@
+//! When no compactor ran. Blocks that fall due in such a time are late although nobody has made a mistake. Pure.
+
+use model::{DurationMs, TimestampMs};
+use serde::{Deserialize, Serialize};
+
+use crate::removals::{OVERDUE_AFTER, Reason, Removal};
+
+/// The time of the last round is rounded down to this, so that it does not change the note in each round.
+const PRECISION: DurationMs = DurationMs::hours(1);
+/// A shorter stop makes no block overdue.
+const STOP_MIN: DurationMs = DurationMs::hours(2);
+/// A longer stop may as well be a clock that is ahead.
+const STOP_MAX: DurationMs = DurationMs::hours(7 * 24);
+/// Stops that are remembered.
+const STOPS_MAX: usize = 32;
+
+/// Times are in milliseconds since 1970.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Stops {
+    last_round: Option<i64>,
+    /// The end of the newest block in the last round that judged all blocks.
+    pub(super) newest: Option<i64>,
+    /// The start and end of each. The latest is the last.
+    stops: Vec<(i64, i64)>,
+}
+
+impl Stops {
+    /// `slept` is the time for which the machine was suspended since the last round; `None` if this process did not run that
+    /// round.
+    pub(super) fn follow(&mut self, now: TimestampMs, slept: Option<DurationMs>) {
+        // The clock may have been ahead.
+        for (_, end) in &mut self.stops {
+            *end = now.0.min(*end);
+        }
+        self.stops.retain(|(start, end)| start < end);
+        let stopped = slept.or(self.last_round.map(|last| DurationMs(now.0.saturating_sub(last))));
+        if let Some(stopped) = stopped.filter(|stopped| (STOP_MIN..STOP_MAX).contains(stopped)) {
+            self.stops.push(((now - stopped).0, now.0));
+            self.stops.drain(..self.stops.len().saturating_sub(STOPS_MAX));
+        }
+        self.last_round = Some(now.0 - now.0.rem_euclid(PRECISION.0));
+    }
+
+    /// Whether the block would have been overdue in the last round. If that round did not announce it, it has come since.
+    pub(super) fn was_overdue(&self, removal: &Removal) -> bool {
+        self.newest.is_some_and(|newest| newest.saturating_sub(due_at(removal)) > OVERDUE_AFTER.0)
+    }
+
+    /// Whether a removal is overdue only because of stops, and of the `waited_ms` since its announcement.
+    pub(super) fn explain(&self, removal: &Removal, waited_ms: i64) -> bool {
+        if removal.reason == Reason::Size {
+            return false;
+        }
+        let due = due_at(removal);
+        let newest = removal.meta.max_time.saturating_add(removal.reached);
+        let overlaps = self.stops.iter().map(|(start, end)| newest.min(*end).saturating_sub(due.max(*start)).max(0));
+        let stopped_ms = overlaps.fold(0, i64::saturating_add);
+        stopped_ms > 0 && newest.saturating_sub(due).saturating_sub(stopped_ms) <= OVERDUE_AFTER.0 + waited_ms
+    }
+}
+
+/// The end of the newest block with which a removal by age is due.
+fn due_at(removal: &Removal) -> i64 {
+    removal.meta.max_time.saturating_add(removal.limit)
+}
