@@ -18,6 +18,7 @@ use writer::AcceptedRange;
 use crate::families::Families;
 use crate::histograms::{FitError, HistogramRules};
 use crate::mixed::MixedSeries;
+use crate::order::{NewestSamples, OlderSamples};
 use crate::sample_rules::{SampleRules, SeriesError};
 
 /// What is remembered of a line.
@@ -80,6 +81,8 @@ pub(crate) struct Row {
     pub(crate) value: f64,
     /// Index into `Rows::fresh` for a new series, otherwise `REMEMBERED`.
     pub(crate) fresh: u32,
+    /// Whether `at` comes from the body.
+    pub(crate) has_timestamp: bool,
 }
 
 /// A native histogram to write.
@@ -119,6 +122,7 @@ pub(crate) struct Counts {
     pub(crate) series_added: u64,
     pub(crate) duplicates: u64,
     pub(crate) out_of_bounds: u64,
+    pub(crate) out_of_order: u64,
 }
 
 /// Why a body is rejected.
@@ -149,6 +153,7 @@ pub(crate) struct Memory {
     pub(crate) cache: ScrapeCache<KnownLine>,
     pub(crate) families: Families,
     pub(crate) mixed: MixedSeries,
+    pub(crate) newest: NewestSamples,
     /// The size of the body for which [`crate::room::Room`] had room.
     pub(crate) admitted_bytes: usize,
     /// Exemplars without a timestamp on the last body. Targets repeat an exemplar until there is a new one.
@@ -171,6 +176,7 @@ impl Memory {
             cache: ScrapeCache::new(if all { Staleness::All } else { Staleness::WithoutTimestamp }),
             families: Families::default(),
             mixed: MixedSeries::default(),
+            newest: NewestSamples::default(),
             admitted_bytes: 0,
             undated: HashMap::new(),
             labels: LabelsScratch::new(),
@@ -218,6 +224,7 @@ pub(crate) struct Context<'a> {
     /// Time of samples without a timestamp.
     pub(crate) at: TimestampMs,
     pub(crate) histograms: HistogramRules,
+    pub(crate) older: OlderSamples,
 }
 
 /// Histograms and exemplars that belong to the lines of a body, if the body was converted to lines.
@@ -298,9 +305,10 @@ pub(crate) fn read(
         limited: 0,
         is_over_buckets: false,
         families_changed: false,
+        has_timestamps: false,
     };
     let outcome = reader.read(&body, format);
-    let Reader { families_changed, rows, undated, .. } = reader;
+    let Reader { families_changed, has_timestamps, rows, undated, .. } = reader;
     let mut rows = match outcome {
         Ok(()) => {
             (memory.undated, memory.last_good) = (undated, context.at);
@@ -315,6 +323,12 @@ pub(crate) fn read(
     }
     if outcome.is_ok() && context.rules.changes_labels() {
         memory.mixed.update(&rows, memory.cache.values().filter_map(KnownLine::id));
+    }
+    // Last, because a line whose sample is dropped still mixes its series.
+    match outcome {
+        Ok(()) if has_timestamps => memory.newest.filter(&mut rows, context.older, counts),
+        Ok(()) => memory.newest = NewestSamples::default(),
+        Err(_) => {}
     }
     (body, rows, outcome)
 }
@@ -331,6 +345,8 @@ struct Reader<'a> {
     limited: u64,
     is_over_buckets: bool,
     families_changed: bool,
+    /// Whether a row has its own timestamp.
+    has_timestamps: bool,
 }
 
 impl Reader<'_> {
@@ -416,7 +432,7 @@ impl Reader<'_> {
     #[inline]
     fn push(&mut self, id: SeriesId, timestamp: Option<i64>, value: f64, fresh: u32) -> bool {
         let Some(at) = self.admit(timestamp) else { return false };
-        self.rows.samples.push(Row { id, at, value, fresh });
+        self.rows.samples.push(Row { id, at, value, fresh, has_timestamp: timestamp.is_some() });
         true
     }
 
@@ -439,7 +455,8 @@ impl Reader<'_> {
             Err(FitError::Invalid(e)) => return Err(e.into()),
         }
         let Some(at) = self.admit(timestamp) else { return Ok(false) };
-        self.rows.histograms.push(HistogramRow { row: Row { id, at, value: 0.0, fresh }, value });
+        let row = Row { id, at, value: 0.0, fresh, has_timestamp: timestamp.is_some() };
+        self.rows.histograms.push(HistogramRow { row, value });
         Ok(true)
     }
 
@@ -456,7 +473,10 @@ impl Reader<'_> {
                 self.counts.out_of_bounds += 1;
                 None
             }
-            Some(at) => Some(at),
+            Some(at) => {
+                self.has_timestamps = true;
+                Some(at)
+            }
         }
     }
 

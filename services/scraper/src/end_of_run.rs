@@ -56,7 +56,7 @@ fn markers(ended: &ScrapeLoop, at: TimestampMs) -> Scrape {
     for (id, labels) in ended.report.all().iter().filter(|(id, _)| left.contains(id)) {
         let fresh = u32::try_from(rows.fresh.len()).expect("a target has few report series");
         rows.fresh.push(labels.clone());
-        rows.samples.push(Row { id: *id, at: at.0, value: stale_nan(), fresh });
+        rows.samples.push(Row { id: *id, at: at.0, value: stale_nan(), fresh, has_timestamp: false });
     }
     Scrape {
         tenant: ended.tenant.clone(),

@@ -9,6 +9,7 @@ use writer::AcceptedRange;
 use crate::EnvironmentProxy;
 use crate::body::{self, Context, Counts, HistogramRow, Memory};
 use crate::histograms::HistogramRules;
+use crate::order::{NewestSamples, OlderSamples};
 use crate::sample_rules::SampleRules;
 use crate::settings::JobSettings;
 use crate::target::{self, Relabeling};
@@ -107,7 +108,10 @@ fn read(memory: &mut Memory, rules: &SampleRules, body: &[u8], format: Format, c
         admission: AcceptedRange { oldest: TimestampMs(-1_000_000), newest: TimestampMs(1_000_000) },
         at: TimestampMs(5),
         histograms: HistogramRules::new(&rules.job.config, choice),
+        older: OlderSamples::Drop,
     };
+    // Order is judged by earlier bodies on purpose.
+    memory.newest = NewestSamples::default();
     let mut counts = Counts::default();
     let (_, rows, outcome) = body::read(memory, context, body.to_vec(), format, &mut counts);
     let floats = rows.samples.iter().map(|row| (row.id, row.at, row.value.to_bits().to_string()));

@@ -25,6 +25,7 @@ mod histograms;
 mod loops;
 mod metrics;
 mod mixed;
+mod order;
 mod owners;
 mod pool;
 mod pools;

@@ -92,6 +92,7 @@ pub(crate) struct ScraperMetrics {
     pub(crate) over_body_size: Counter,
     pub(crate) duplicates: Counter,
     pub(crate) out_of_bounds: Counter,
+    pub(crate) out_of_order: Counter,
     pub(crate) missed_ticks: Counter,
     pub(crate) writes: Counter,
     pub(crate) write_retries: Counter,
@@ -130,6 +131,7 @@ impl ScraperMetrics {
             over_body_size: Counter::default(),
             duplicates: Counter::default(),
             out_of_bounds: Counter::default(),
+            out_of_order: Counter::default(),
             missed_ticks: Counter::default(),
             writes: Counter::default(),
             write_retries: Counter::default(),
@@ -211,13 +213,18 @@ impl ScraperMetrics {
             );
             r.register(
                 "prometheus_target_scrapes_sample_duplicate_timestamp",
-                "Samples left out because their series stood in the body already.",
+                "Samples left out because their series has another value for that time.",
                 self.duplicates.clone(),
             );
             r.register(
                 "prometheus_target_scrapes_sample_out_of_bounds",
                 "Samples left out because of their timestamps.",
                 self.out_of_bounds.clone(),
+            );
+            r.register(
+                "prometheus_target_scrapes_sample_out_of_order",
+                "Samples left out because their series has a newer one.",
+                self.out_of_order.clone(),
             );
             r.register(
                 "narthex_scraper_missed_ticks",

@@ -19,6 +19,7 @@ use crate::coalesce::{self, PendingWrites};
 use crate::histograms::HistogramRules;
 use crate::loops::Loops;
 use crate::metrics::{GaugePart, ScraperMetrics};
+use crate::order::OlderSamples;
 use crate::owners::JobOwners;
 use crate::remote_targets::RemoteTargets;
 use crate::report::{Report, ReportSeries};
@@ -55,6 +56,8 @@ pub(crate) struct Shared {
     /// Never held across an await; only the lock of a pool may be held while it is taken.
     pub(crate) share: Mutex<Share>,
     pub(crate) overlap: Overlap,
+    /// Follows the configuration. No other lock is taken while it is held.
+    pub(crate) older_samples: Mutex<OlderSamples>,
     pub(crate) remote_targets: RemoteTargets,
     pub(crate) pending_writes: PendingWrites,
     pub(crate) room: Room,
@@ -275,6 +278,9 @@ impl ScrapeLoop {
         if written.is_none() {
             self.memory.lock().families.forget_written();
         }
+        if written.as_ref().is_none_or(|written| written.refused.is_some()) {
+            self.memory.lock().newest.forget_written();
+        }
         *self.last_write.lock() = written;
         self.status.lock().last_error = self.last_error(&error);
     }
@@ -352,7 +358,8 @@ impl ScrapeLoop {
             move || {
                 let mut counts = Counts::default();
                 let histograms = HistogramRules::new(&this.rules.job.config, this.target.histograms);
-                let context = Context { rules: &this.rules, tenant: &this.tenant, admission, at, histograms };
+                let older = *this.shared.older_samples.lock();
+                let context = Context { rules: &this.rules, tenant: &this.tenant, admission, at, histograms, older };
                 let mut memory = this.memory.lock();
                 let (bytes, rows, outcome) = body::read(&mut memory, context, response.bytes, format, &mut counts);
                 this.metadata_entries.set(memory.families.count());
@@ -386,6 +393,7 @@ impl ScrapeLoop {
         let metrics = &self.shared.metrics;
         metrics.duplicates.inc_by(counts.duplicates);
         metrics.out_of_bounds.inc_by(counts.out_of_bounds);
+        metrics.out_of_order.inc_by(counts.out_of_order);
         match error {
             Some(ScrapeError::Body(BodyError::TooLong { .. }) | ScrapeError::NoRoom(_)) => {
                 metrics.over_body_size.inc();
@@ -396,7 +404,10 @@ impl ScrapeLoop {
             _ => {}
         }
         if counts.duplicates > 0 {
-            warn!(target = %self.shown_url(), count = counts.duplicates, "series occur several times in the body");
+            warn!(target = %self.shown_url(), count = counts.duplicates, "series have several values for one time");
+        }
+        if counts.out_of_order > 0 {
+            warn!(target = %self.shown_url(), count = counts.out_of_order, "samples older than the newest of their series");
         }
         if counts.out_of_bounds > 0 {
             warn!(target = %self.shown_url(), count = counts.out_of_bounds, "samples too old or too far in the future");

@@ -7,7 +7,7 @@ use std::time::Duration;
 use cluster::ClusterMap;
 use config::{Config, ScrapeConfig};
 use discovery::{Discovery, TargetGroups};
-use model::TenantId;
+use model::{DurationMs, TenantId};
 use parking_lot::Mutex;
 use process::{Process, task};
 use target_status::{TargetFilter, TargetMetadata, TargetsSnapshot};
@@ -20,6 +20,7 @@ use writer::Writer;
 use crate::coalesce::PendingWrites;
 use crate::loops::Loops;
 use crate::metrics::ScraperMetrics;
+use crate::order::OlderSamples;
 use crate::owners::JobOwners;
 use crate::pool::{Epoch, Pool};
 use crate::pools::Pools;
@@ -105,6 +106,7 @@ pub(crate) struct PreparedJobs {
     gone: Vec<String>,
     changes: Vec<(String, Change)>,
     refused: Vec<JobError>,
+    older_samples: OlderSamples,
 }
 
 impl Scraper {
@@ -166,6 +168,7 @@ impl Scraper {
             threads,
             share: Mutex::new(share),
             overlap: Overlap { propagation: limits.propagation, max: limits.handover_max },
+            older_samples: Mutex::default(),
             remote_targets: RemoteTargets::default(),
             pending_writes: PendingWrites::default(),
             room,
@@ -215,12 +218,15 @@ impl Scraper {
         let names: HashSet<&String> = config.scrape_configs.iter().chain(more).map(|job| &job.job_name).collect();
         let is_gone = |name: &String| !names.contains(name);
         let gone: Vec<String> = jobs.keys().filter(|name| is_gone(name)).cloned().collect();
-        Ok(PreparedJobs { jobs, gone, changes, refused })
+        let has_window = config.storage.out_of_order_time_window > Some(DurationMs::ZERO);
+        let older_samples = if has_window { OlderSamples::Keep } else { OlderSamples::Drop };
+        Ok(PreparedJobs { jobs, gone, changes, refused, older_samples })
     }
 
     /// Returns the errors of the additional jobs.
     pub(crate) async fn commit_jobs(&self, prepared: PreparedJobs) -> Vec<JobError> {
-        let PreparedJobs { jobs, gone, changes, refused } = prepared;
+        let PreparedJobs { jobs, gone, changes, refused, older_samples } = prepared;
+        *self.shared.older_samples.lock() = older_samples;
         // Runs in its own task, so that a caller that is cancelled, such as a reload request, does not interrupt it
         // halfway.
         let applied = task::spawn_short(apply(self.shared.clone(), self.pools.clone(), jobs, gone, changes));

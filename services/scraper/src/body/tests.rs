@@ -72,6 +72,7 @@ fn with_start_zeros(format: Format, bodies: &[(i64, Vec<u8>)]) -> Vec<(i64, f64)
             admission: AcceptedRange { oldest: TimestampMs(0), newest: TimestampMs::MAX },
             at: TimestampMs(second * 1000),
             histograms: HistogramRules::new(&rules.job.config, choice),
+            older: OlderSamples::Drop,
         };
         let (_, rows, outcome) = read(&mut memory, context, body.clone(), format, &mut Counts::default());
         outcome.unwrap();
@@ -118,4 +119,68 @@ fn counters_and_native_histograms_in_protobuf_get_a_zero() {
     let body = [family("c", 0, (3, 3), counter), family("h", 4, (7, 15), histogram)].concat();
     let expected = [(190, 0.0), (200, 3.0), (190, 0.0), (200, 2.0), (210, 3.0), (210, 2.0)];
     assert_eq!(with_start_zeros(Format::Protobuf, &[(200, body.clone()), (210, body)]), expected);
+}
+
+/// A target whose label `id` is dropped, and whose series all get staleness markers.
+struct DatedTarget {
+    rules: SampleRules,
+    memory: Memory,
+}
+
+impl DatedTarget {
+    fn new() -> DatedTarget {
+        let text = "scrape_configs: [{job_name: j, track_timestamps_staleness: true, \
+                    metric_relabel_configs: [{action: labeldrop, regex: id}]}]";
+        let config = config::parse(text, "", &Defaults::default(), &|_| None).unwrap();
+        let job = JobSettings::new(&config.scrape_configs[0], &crate::EnvironmentProxy::default(), "x", 1 << 20);
+        let rules = SampleRules { job: job.unwrap(), target_labels: Labels::empty() };
+        DatedTarget { memory: Memory::new(&rules), rules }
+    }
+
+    /// Checks the times of the written samples, and the numbers of older samples, revised ones and markers.
+    #[track_caller]
+    fn check(&mut self, body: &str, times: &[i64], numbers: (u64, u64, usize)) {
+        let context = Context {
+            rules: &self.rules,
+            tenant: &TenantId::anonymous(),
+            admission: AcceptedRange { oldest: TimestampMs(0), newest: TimestampMs::MAX },
+            at: TimestampMs(1000),
+            histograms: HistogramRules::new(&self.rules.job.config, exposition::HistogramChoice::default()),
+            older: OlderSamples::Drop,
+        };
+        let mut counts = Counts::default();
+        let (_, rows, _) = read(&mut self.memory, context, body.into(), Format::Text, &mut counts);
+        assert_eq!(Vec::from_iter(rows.samples.iter().map(|row| row.at)), times);
+        assert_eq!((counts.out_of_order, counts.duplicates, rows.markers.len()), numbers);
+    }
+}
+
+#[test]
+fn older_revised_and_repeated_samples_are_dropped_and_their_series_stay_live() {
+    let mut target = DatedTarget::new();
+    target.check("a 1 10\nb NaN 10\nc 1\n", &[10, 10, 1000], (0, 0, 0));
+    target.check("a 1 10\nb NaN 10\nc 1\n", &[1000], (0, 0, 0));
+    target.check("a 2 10\nb 1 9\nc 1\n", &[1000], (1, 1, 0));
+    target.check("a 2 11\na 3 12\nc 1\n", &[11, 12, 1000], (0, 0, 1));
+    // A series that has left the body is forgotten.
+    target.check("a 3 12\nb 1 9\nc 1\n", &[9, 1000], (0, 0, 0));
+}
+
+#[test]
+fn two_counters_that_become_one_series_do_not_interleave_and_are_a_problem() {
+    let mut target = DatedTarget::new();
+    target.check("a{id=\"1\"} 1000 10\n", &[10], (0, 0, 0));
+    target.check("a{id=\"1\"} 1001 20\na{id=\"2\"} 1 17\n", &[20], (1, 0, 0));
+    target.check("a{id=\"1\"} 1002 30\na{id=\"2\"} 2 27\n", &[30], (1, 0, 0));
+    assert_eq!(target.memory.mixed.problems("j").len(), 1);
+}
+
+#[test]
+fn a_sample_that_was_not_written_is_no_repeat() {
+    let mut target = DatedTarget::new();
+    target.check("a 1 10\n!\n", &[], (0, 0, 0));
+    target.check("a 1 10\n", &[10], (0, 0, 0));
+    target.memory.newest.forget_written();
+    target.check("a 1 10\n", &[10], (0, 0, 0));
+    target.check("a 1 10\n", &[], (0, 0, 0));
 }

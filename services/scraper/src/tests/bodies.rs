@@ -240,6 +240,22 @@ async fn a_dropped_label_that_tells_series_apart_is_a_problem_with_the_metric() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn older_samples_are_kept_only_with_an_out_of_order_window() {
+    let now = process::clock::now().0;
+    let server = TestServer::start(move |_| Reply::text(format!("a 2 {now}\na 1 {}\n", now - 1))).await;
+    for (tsdb, is_kept) in
+        [("", false), ("out_of_order_time_window: 0s", false), ("out_of_order_time_window: 5m", true)]
+    {
+        let fixture =
+            ScraperFixture::start(&format!("storage: {{tsdb: {{{tsdb}}}}}\n{}", job("", &[&server.address]))).await;
+        fixture.until_up().await;
+        assert_eq!(fixture.replica.values(&[("__name__", "a")]).contains(&Some(1.0)), is_kept, "{tsdb}");
+        let metrics = fixture.process.metrics.encode();
+        assert_eq!(metrics.contains("prometheus_target_scrapes_sample_out_of_order_total 0\n"), is_kept, "{tsdb}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn timestamps_are_used_with_honor_timestamps() {
     let now = process::clock::now().0;
     for (honor, expected) in [("true", true), ("false", false)] {

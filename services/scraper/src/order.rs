@@ -1,0 +1,95 @@
+//! Keeps the samples of series with their own timestamps in order. Storage accepts any order, so two lines that
+//! relabelling makes one series would otherwise interleave their values.
+
+use std::cmp::Ordering;
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+
+use foldhash::fast::RandomState;
+use model::{SampleValue, SeriesId};
+
+use crate::body::{Counts, Row, Rows};
+
+/// What happens to a sample that is older than the newest of its series.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum OlderSamples {
+    #[default]
+    Drop,
+    /// The user has set `out_of_order_time_window`.
+    Keep,
+}
+
+/// The newest sample of each series that had its own timestamp in the last good body.
+#[derive(Default)]
+pub(crate) struct NewestSamples {
+    by_series: HashMap<SeriesId, Newest, RandomState>,
+    /// Whether storage may lack some of them.
+    is_in_doubt: bool,
+}
+
+struct Newest {
+    at: i64,
+    value: SampleValue,
+    /// Whether the current body has the series, and whether one of its samples is written.
+    is_seen: bool,
+    has_row: bool,
+}
+
+impl NewestSamples {
+    /// Removes older, revised and repeated samples from the rows of a good body. Their series stay live.
+    pub(crate) fn filter(&mut self, rows: &mut Rows, older: OlderSamples, counts: &mut Counts) {
+        rows.samples.retain(|row| !row.has_timestamp || self.admit(row, &SampleValue::Float(row.value), older, counts));
+        rows.histograms.retain(|h| !h.row.has_timestamp || self.admit(&h.row, &h.value, older, counts));
+        // The writer defines a series only for a sample.
+        rows.exemplars.retain(|(id, ..)| self.by_series.get(id).is_none_or(|newest| newest.has_row || !newest.is_seen));
+        self.by_series.retain(|_, newest| {
+            newest.has_row = false;
+            std::mem::take(&mut newest.is_seen)
+        });
+        self.by_series.shrink_to(self.by_series.len() * 2);
+        self.is_in_doubt = false;
+    }
+
+    /// After a write that failed, in whole or in part, the next body writes repeated samples again.
+    pub(crate) fn forget_written(&mut self) {
+        self.is_in_doubt = true;
+    }
+
+    fn admit(&mut self, row: &Row, value: &SampleValue, older: OlderSamples, counts: &mut Counts) -> bool {
+        let newest = match self.by_series.entry(row.id) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => {
+                entry.insert(Newest { at: row.at, value: value.clone(), is_seen: true, has_row: true });
+                return true;
+            }
+        };
+        let is_written = match row.at.cmp(&newest.at) {
+            Ordering::Greater => {
+                newest.at = row.at;
+                newest.value = value.clone();
+                true
+            }
+            Ordering::Equal if is_same(value, &newest.value) => self.is_in_doubt,
+            Ordering::Equal => {
+                counts.duplicates += 1;
+                false
+            }
+            Ordering::Less if older == OlderSamples::Keep => true,
+            Ordering::Less => {
+                counts.out_of_order += 1;
+                false
+            }
+        };
+        newest.is_seen = true;
+        newest.has_row |= is_written;
+        is_written
+    }
+}
+
+/// NaN repeats NaN.
+fn is_same(value: &SampleValue, other: &SampleValue) -> bool {
+    match (value, other) {
+        (SampleValue::Float(value), SampleValue::Float(other)) => value.to_bits() == other.to_bits(),
+        _ => value == other,
+    }
+}
