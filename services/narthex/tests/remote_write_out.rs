@@ -189,7 +189,7 @@ async fn requests(case: &Value) -> Vec<Seen> {
         discovery: discovery::Dependencies { user_agent: "Narthex/1".to_owned(), ..discovery::Dependencies::default() },
     };
     let limits = scraper::Limits { threads: 1, ..scraper::Limits::default() };
-    let scraper = Scraper::new(writer.clone(), settings, limits, &Process::default()).unwrap();
+    let scraper = Scraper::new(writer.clone(), settings, limits, &Process::default(), cluster::ClusterId(0)).unwrap();
     scraper.apply_config(&config).await.unwrap();
     for step in list("steps") {
         let lines = step["write"].as_array().into_iter().flatten();

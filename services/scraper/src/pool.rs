@@ -339,10 +339,9 @@ impl Pool {
     }
 
     fn schedule(&self, target: &Target) -> Schedule {
-        let schedule = Schedule::new(target.interval, target.hash);
         match *self.shared.share.lock() {
-            Share::Everything => schedule,
-            Share::Nothing | Share::Arcs { .. } => schedule.for_several_scrapers(),
+            Share::Everything { offset_seed } => Schedule::new(target.interval, target.hash ^ offset_seed),
+            Share::Nothing | Share::Arcs { .. } => Schedule::new(target.interval, target.hash).for_several_scrapers(),
         }
     }
 

@@ -24,7 +24,7 @@ impl Pools {
     }
 
     /// What `read` returns for each pool of `tenants`. A pool stays locked meanwhile, so that it keeps its tenant.
-    fn read<T>(&self, tenants: &[TenantId], read: impl Fn(&Pool) -> T) -> Vec<T> {
+    pub(crate) fn read<T>(&self, tenants: &[TenantId], read: impl Fn(&Pool) -> T) -> Vec<T> {
         let all: Vec<_> = self.0.lock().values().cloned().collect();
         all.iter().map(|pool| pool.lock()).filter(|pool| pool.is_of(tenants)).map(|pool| read(&pool)).collect()
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::ClusterMap;
+use cluster::{ClusterId, ClusterMap};
 use config::{Config, ScrapeConfig};
 use discovery::{Discovery, TargetGroups};
 use model::{DurationMs, TenantId};
@@ -111,14 +111,17 @@ pub(crate) struct PreparedJobs {
 
 impl Scraper {
     /// Creates a scraper without jobs, which scrapes all targets. Must be called within a runtime. Fails if its
-    /// threads cannot be started.
+    /// threads cannot be started. `cluster` shifts the times of scrapes, so that two servers do not scrape a target at
+    /// the same moment.
     pub fn new(
         writer: Arc<Writer>,
         process_settings: ProcessSettings,
         limits: Limits,
         process: &Process,
+        cluster: ClusterId,
     ) -> std::io::Result<Scraper> {
-        Scraper::build(writer, process_settings, limits, process, Share::Everything, None)
+        let offset_seed = u64::try_from(cluster.0 >> 64).expect("the upper half");
+        Scraper::build(writer, process_settings, limits, process, Share::Everything { offset_seed }, None)
     }
 
     /// Creates a scraper without jobs, which scrapes the targets that the cluster map assigns to it. Must be called

@@ -33,8 +33,9 @@ pub(crate) struct Overlap {
 /// The targets of one scraper.
 #[derive(Clone, Debug)]
 pub(crate) enum Share {
-    /// All targets, for a scraper outside of a cluster.
-    Everything,
+    /// All targets, for a scraper outside of a cluster. Only such a scraper has a seed for the times of its scrapes:
+    /// those of a cluster must agree on the times, whatever their versions.
+    Everything { offset_seed: u64 },
     /// None: the scraper is not in the map yet, or was removed from it.
     Nothing,
     /// The targets that the ring assigns to it.
@@ -51,7 +52,7 @@ impl Share {
     /// other scraper could take over, and a restarted control plane has received no heartbeats yet.
     pub(crate) fn updated(&self, me: &NodeId, map: &ClusterMap) -> Option<Share> {
         let is_same = match self {
-            Share::Everything | Share::Nothing => live_scrapers(map).next().is_none(),
+            Share::Everything { .. } | Share::Nothing => live_scrapers(map).next().is_none(),
             Share::Arcs { ring, .. } => {
                 live_scrapers(map).next().is_none() || ring.owners().iter().eq(live_scrapers(map))
             }
@@ -62,7 +63,7 @@ impl Share {
     /// Whether a target with this hash belongs to the share.
     pub(crate) fn is_mine(&self, hash: u64) -> bool {
         match self {
-            Share::Everything => true,
+            Share::Everything { .. } => true,
             Share::Nothing => false,
             Share::Arcs { me, ring } => ring.owner(hash) == Some(me),
         }
@@ -71,7 +72,7 @@ impl Share {
     /// Whether there are other scrapers.
     pub(crate) fn has_others(&self) -> bool {
         match self {
-            Share::Everything | Share::Nothing => false,
+            Share::Everything { .. } | Share::Nothing => false,
             Share::Arcs { me, ring } => ring.owners().iter().any(|owner| owner != me),
         }
     }
@@ -79,7 +80,7 @@ impl Share {
     /// Number of scrapers that share the targets.
     pub(crate) fn scrapers(&self) -> usize {
         match self {
-            Share::Everything => 1,
+            Share::Everything { .. } => 1,
             Share::Nothing => 0,
             Share::Arcs { ring, .. } => ring.owners().len(),
         }

@@ -51,7 +51,7 @@ pub(super) async fn add(node: &mut Node, flags: &ScraperFlags) -> anyhow::Result
     let limits = scraper_limits(&node.process.memory);
     let writer = node.writer();
     let scraper = match &node.mode {
-        Mode::Single(_) => Scraper::new(writer, settings, limits, &node.process),
+        Mode::Single(local) => Scraper::new(writer, settings, limits, &node.process, local.cluster),
         Mode::Cluster(member) => {
             let sharing = ShareInputs { me: member.own.replica.node.clone(), map: node.map.clone() };
             // A clock that is ahead would put samples into the future, and then destinations of remote write refuse the present.

@@ -63,7 +63,7 @@ fn a_share_only_changes_with_the_live_scrapers() {
     // Without a live scraper nothing changes.
     control_plane.set("s0", NodeState::Down);
     assert!(alone.updated(&me, control_plane.map()).is_none());
-    let everything = Share::Everything;
+    let everything = Share::Everything { offset_seed: 0 };
     assert!(everything.is_mine(7) && !everything.has_others());
 }
 

@@ -322,3 +322,19 @@ async fn a_large_body_is_read_on_another_thread() {
     assert_eq!(fixture.replica.last("scrape_series_added"), Some(0.0));
     assert_eq!(fixture.replica.exposed().len(), 8000);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_single_servers_scrape_a_target_at_different_moments() {
+    let mut schedules = Vec::new();
+    for cluster in [1 << 64, 2 << 64, 1 << 64] {
+        let fixture = ScraperFixture::with(|writer, settings, process| {
+            crate::Scraper::new(writer, settings, crate::Limits::default(), process, cluster::ClusterId(cluster))
+                .unwrap()
+        });
+        fixture.apply(&job("", &["127.0.0.1:1"])).await;
+        until("the target", || !fixture.pool().active.is_empty()).await;
+        let schedule = |pool: &crate::pool::Pool| pool.scrape_loops().next().unwrap().schedule;
+        schedules.extend(fixture.scraper.pools().read(&[model::TenantId::anonymous()], schedule));
+    }
+    assert!(schedules[0] != schedules[1] && schedules[0] == schedules[2], "{schedules:?}");
+}

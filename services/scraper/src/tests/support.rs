@@ -318,7 +318,7 @@ impl ScraperFixture {
     pub(super) fn idle() -> ScraperFixture {
         let limits = Limits { threads: 1, ..Limits::default() };
         ScraperFixture::with(|writer, process_settings, metrics| {
-            Scraper::new(writer, process_settings, limits, metrics).unwrap()
+            Scraper::new(writer, process_settings, limits, metrics, cluster::ClusterId(0)).unwrap()
         })
     }
 
