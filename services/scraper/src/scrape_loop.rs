@@ -39,6 +39,9 @@ const INLINE_BODY_BYTES_MAX: usize = 128 << 10;
 /// The memory of the process is checked whenever this much more of a body has arrived.
 const CHECK_INTERVAL_BYTES: usize = 512 << 10;
 
+/// Gzip expands a thousandfold at most, so a body grows by at most 8 MiB between two checks.
+const INFLATE_STEP_BYTES: usize = 8 << 10;
+
 /// Minimum time for a write, however long the scrape took.
 const WRITE_TIME_MIN: Duration = Duration::from_millis(500);
 
@@ -306,10 +309,12 @@ impl ScrapeLoop {
         let admitted_bytes = self.memory.lock().admitted_bytes;
         let mut checked_bytes = 0;
         while let Some(piece) = response.chunk().await? {
-            body.push(&piece)?;
-            if body.byte_len() > checked_bytes + CHECK_INTERVAL_BYTES {
-                checked_bytes = body.byte_len();
-                self.shared.room.check(checked_bytes, admitted_bytes)?;
+            for part in piece.chunks(INFLATE_STEP_BYTES) {
+                body.push(part)?;
+                if body.byte_len() > checked_bytes + CHECK_INTERVAL_BYTES {
+                    checked_bytes = body.byte_len();
+                    self.shared.room.check(checked_bytes, admitted_bytes)?;
+                }
             }
         }
         Ok(body.finish()?)
@@ -422,7 +427,8 @@ impl ScrapeLoop {
             Some(ScrapeError::Body(e @ BodyError::TooLong { limit_bytes }))
                 if (*limit_bytes).try_into() != Ok(of_job) =>
             {
-                format!("{e}: the memory of this process allows {} MiB (--memory.limit)", limit_bytes >> 20)
+                let origin = if of_job > 0 { "at most" } else { "without body_size_limit, by its --memory.limit" };
+                format!("{e}: this process allows {} MiB {origin}", limit_bytes >> 20)
             }
             Some(error) => error.to_string(),
             None => refused().unwrap_or_default(),

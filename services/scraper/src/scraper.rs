@@ -37,7 +37,7 @@ const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Maximum size of an uncompressed body if `body_size_limit` is larger or not set. Protects memory.
+    /// Maximum size of an uncompressed body if `body_size_limit` is not set. Protects memory.
     pub body_bytes_max: usize,
     /// How long running scrapes may continue when the process ends.
     pub stop_timeout: Duration,

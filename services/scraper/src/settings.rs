@@ -8,6 +8,9 @@ use httpclient::header::{ACCEPT, ACCEPT_ENCODING};
 use httpclient::{Client, EnvironmentProxy, HeaderMap, HeaderValue, UnsupportedOption};
 use relabel::Rule;
 
+/// No `body_size_limit` allows more. Protects a process that has no memory limit.
+const BODY_BYTES_MAX: usize = 512 << 20;
+
 /// Why Narthex rejects a job that Prometheus would accept.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JobError {
@@ -42,7 +45,7 @@ pub(crate) struct JobSettings {
     /// Headers of each request, except for the timeout.
     pub(crate) headers: HeaderMap,
     pub(crate) fallback: Option<ScrapeProtocol>,
-    /// Maximum size of a body.
+    /// Maximum size of a body. A smaller one is still refused if [`crate::room::Room`] has no memory for it.
     pub(crate) body_bytes_limit: usize,
 }
 
@@ -71,7 +74,7 @@ impl JobSettings {
             metric_relabel: compile(&config.metric_relabel_configs)?,
             headers,
             fallback: config.fallback_scrape_protocol,
-            body_bytes_limit: if limit == 0 { body_bytes_max } else { limit.min(body_bytes_max) },
+            body_bytes_limit: if limit == 0 { body_bytes_max } else { limit.min(BODY_BYTES_MAX) },
             config: config.clone(),
         }))
     }
@@ -90,5 +93,20 @@ impl JobSettings {
             )
         }
         relevant(&self.config) == relevant(&other.config)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn body_size_limit_may_exceed_the_default_of_the_process() {
+        for (limit, mebibytes) in [("0", 16), ("1MB", 1), ("100MB", 100), ("1GB", 512)] {
+            let text = format!("scrape_configs: [{{job_name: j, body_size_limit: {limit}}}]");
+            let config = config::parse(&text, "", &config::Defaults::default(), &|_| None).unwrap();
+            let job = JobSettings::new(&config.scrape_configs[0], &EnvironmentProxy::default(), "x", 16 << 20).unwrap();
+            assert_eq!(job.body_bytes_limit, mebibytes << 20, "{limit}");
+        }
     }
 }
