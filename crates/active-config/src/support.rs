@@ -89,7 +89,7 @@ mod tests {
                 "azuread: {certificate: {client_id: 00000000000000000000000000000000, tenant_id: t, certificate_path: f}}",
                 "remote_write: azuread.certificate is not supported",
             ),
-            ("proxy_url: 'socks5://p'", "remote_write to http://a: only proxies with an http"),
+            ("proxy_url: 'socks4://p'", "remote_write to http://a: only proxies with an http"),
             ("oauth2: {client_id: i, client_secret: s, token_url: 'http://t'}", ""),
             ("round_robin_dns: true", ""),
         ] {

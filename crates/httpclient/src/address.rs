@@ -65,6 +65,7 @@ pub(crate) fn port(uri: &Uri) -> Result<u16, ConnectError> {
     let text = host_and_port(uri);
     let behind_address = text.rfind(']').map_or(0, |close| close + 1);
     match text[behind_address..].split_once(':') {
+        None | Some((_, "")) if crate::socks::is_socks(uri) => Ok(1080),
         None | Some((_, "")) => Ok(if uri.scheme_str() == Some("https") { 443 } else { 80 }),
         Some((_, digits)) => digits.parse().map_err(|_| ConnectError::Port(digits.to_owned())),
     }

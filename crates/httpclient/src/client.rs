@@ -23,19 +23,20 @@ use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, percent_encode};
 use tower::util::BoxCloneSyncService;
 
-use crate::address::{host_and_port, uri_of};
+use crate::address::{self, host_and_port, uri_of};
 use crate::body::{BodyError, Inflate};
 use crate::connect::{CleanedStream, ConnectError, Connector, ReuseFlag, proxy_authorization};
+use crate::late_dials::LateDials;
 use crate::oauth2::Tokens;
 use crate::proxy::{EnvironmentProxy, ProxyRule};
-use crate::redirect;
 use crate::tls::{Stamp, Tls, TlsError, is_too_old};
 use crate::userinfo::{self, without_password};
+use crate::{lookup, redirect, socks};
 
 /// As in Go, a request fails after ten redirects.
 const REDIRECTS_MAX: usize = 10;
 /// Time until an unused connection is closed. Source: `prometheus/common`.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Interval and timeout of pings on idle HTTP/2 connections. Source: `prometheus/common`.
 const PING_INTERVAL: Duration = Duration::from_secs(60);
 const PING_TIMEOUT: Duration = Duration::from_secs(15);
@@ -56,8 +57,8 @@ pub enum UnsupportedOption {
     /// A reference to a secret manager.
     #[error("secrets by reference ({0:?}) are not supported: there is no secret manager")]
     Reference(String),
-    /// A SOCKS proxy, or an invalid URL.
-    #[error("only proxies with an http or https URL are supported")]
+    /// Another scheme, or an invalid URL.
+    #[error("only proxies with an http, https or socks5 URL are supported")]
     Proxy,
     /// TLS 1.0 or 1.1.
     #[error("TLS before 1.2 is not supported")]
@@ -200,6 +201,13 @@ impl Client {
         Ok(Client { plain: hyper_client(connector, client.protocol), proxy: ProxyRule::default(), ..client })
     }
 
+    /// The name whose look-up holds up requests to `url`, for the error after a timeout.
+    pub fn pending_lookup(&self, url: &str) -> Option<String> {
+        let uri = uri_of(&parse(url).ok()?).ok()?;
+        let host = address::host(self.proxy.proxy_of(&uri).unwrap_or(&uri)).ok()?;
+        lookup::SYSTEM.is_pending(&host).then(|| host.into_owned())
+    }
+
     /// Sends a `GET` request. `headers` replace those of the configuration.
     pub async fn get(&self, url: &str, headers: &HeaderMap) -> Result<Response, FetchError> {
         self.send(Method::GET, url, headers, Bytes::new()).await
@@ -283,7 +291,8 @@ impl Client {
             value.set_sensitive(true);
             headers.insert(AUTHORIZATION, value);
         }
-        let proxy = if is_https { None } else { self.proxy.proxy_of(&uri) };
+        // Through a tunnel, the header would reach the target.
+        let proxy = self.proxy.proxy_of(&uri).filter(|proxy| !is_https && !socks::is_socks(proxy));
         let for_proxy = proxy.and_then(proxy_authorization).and_then(|text| HeaderValue::from_str(&text).ok());
         if let Some(value) = for_proxy {
             headers.insert(hyper::header::PROXY_AUTHORIZATION, value);
@@ -444,7 +453,8 @@ fn is_closed(error: &legacy::Error) -> bool {
 
 fn hyper_client(connector: Connector, protocol: Protocol) -> HyperClient {
     let connector = Arc::new(connector);
-    let service = tower::service_fn(move |uri: Uri| connector.clone().connect(uri));
+    let late = LateDials::default();
+    let service = tower::service_fn(move |uri: Uri| connector.clone().connect(uri, late.clone()));
     legacy::Client::builder(TokioExecutor::new())
         // Embedded servers expect header names in Go's notation, and send response heads that only Go accepts.
         .http1_title_case_headers(true)

@@ -1,5 +1,6 @@
 //! Opens connections: directly or through a proxy, with or without TLS.
 
+use std::error::Error;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -8,25 +9,32 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use hyper::Uri;
-use hyper_util::client::legacy::connect::{Connected, Connection};
+use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::{InvalidDnsNameError, ServerName};
 use rustls::{AlertDescription, CertificateError};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::client::TlsStream;
+use tower::ServiceExt;
 
-use crate::address;
+use crate::late_dials::LateDials;
 use crate::proxy::ProxyRule;
 use crate::status_line::StatusLine;
 use crate::tls::Tls;
 use crate::userinfo::basic;
+use crate::{address, lookup, socks};
 
 /// As in Go: time until the next address of a host is tried in parallel.
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(300);
+
+/// As in Go: the idle time before a TCP keep-alive probe, and between probes. They keep a connection open through a
+/// firewall or NAT, and close one whose peer is gone.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
+const KEEP_ALIVE_PROBES: u32 = 9;
 
 /// Maximum length of a response to `CONNECT`.
 const CONNECT_ANSWER_BYTES_MAX: usize = 16 << 10;
@@ -36,8 +44,8 @@ const CONNECT_ANSWER_BYTES_MAX: usize = 16 << 10;
 pub(crate) enum ConnectError {
     #[error("no host in the URL")]
     NoHost,
-    #[error("dial tcp: lookup {host}: {source}")]
-    Lookup { host: String, source: io::Error },
+    #[error("dial tcp: lookup {host}: {text}")]
+    Lookup { host: String, text: String },
     #[error("dial tcp: lookup {host}: no such host")]
     NoAddress { host: String },
     #[error("dial tcp: address {0}: invalid port")]
@@ -56,6 +64,8 @@ pub(crate) enum ConnectError {
     DialProxy(#[source] Box<ConnectError>),
     #[error("proxy: {0}")]
     Proxy(#[source] io::Error),
+    #[error("socks connect: {0}")]
+    Socks(#[source] io::Error),
     #[error("proxy answered: {0}")]
     ProxyRefused(String),
     #[error("a header for the proxy cannot be")]
@@ -87,21 +97,32 @@ pub(crate) struct Connector {
 }
 
 impl Connector {
-    pub(crate) async fn connect(self: Arc<Self>, target: Uri) -> Result<TokioIo<CleanedStream>, ConnectError> {
+    pub(crate) async fn connect(
+        self: Arc<Self>,
+        target: Uri,
+        late: LateDials,
+    ) -> Result<TokioIo<CleanedStream>, ConnectError> {
+        let stream = late.race(&target, self.open(target.clone()).boxed()).await?;
+        Ok(TokioIo::new(CleanedStream { stream, status_line: StatusLine::default() }))
+    }
+
+    async fn open(self: Arc<Self>, target: Uri) -> Result<Stream, ConnectError> {
         if let Some(path) = &self.socket {
             let connected = UnixStream::connect(path).await;
             let stream = connected.map_err(|source| ConnectError::DialSocket { path: path.clone(), source })?;
-            return Ok(TokioIo::new(CleanedStream {
-                stream: Stream::Unix(stream),
-                status_line: StatusLine::default(),
-            }));
+            return Ok(Stream::Unix(stream));
         }
         let is_https = target.scheme_str() == Some("https");
-        let proxy = self.proxy.proxy_of(&target);
-        let tcp = match proxy {
+        let mut proxy = self.proxy.proxy_of(&target);
+        let mut tcp = match proxy {
             Some(proxy) => dial(proxy).await.map_err(|e| ConnectError::DialProxy(Box::new(e)))?,
             None => dial(&target).await?,
         };
+        // After this, the connection is like a direct one.
+        if let Some(proxy) = proxy.take_if(|proxy| socks::is_socks(proxy)) {
+            let host = address::host(&target)?;
+            socks::connect(&mut tcp, proxy, &host, address::port(&target)?).await.map_err(ConnectError::Socks)?;
+        }
         // As in Go, the same TLS configuration applies to a proxy with an https URL.
         let mut stream = match proxy {
             Some(proxy) if proxy.scheme_str() == Some("https") => {
@@ -120,8 +141,7 @@ impl Connector {
                 other @ (Stream::Nested(_) | Stream::Forwarded(_) | Stream::Unix(_)) => other,
             };
         }
-        let stream = if is_forwarded { Stream::Forwarded(Box::new(stream)) } else { stream };
-        Ok(TokioIo::new(CleanedStream { stream, status_line: StatusLine::default() }))
+        Ok(if is_forwarded { Stream::Forwarded(Box::new(stream)) } else { stream })
     }
 
     async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
@@ -176,10 +196,12 @@ pub(crate) fn proxy_authorization(proxy: &Uri) -> Option<String> {
 async fn dial(uri: &Uri) -> Result<TcpStream, ConnectError> {
     let host = address::host(uri)?;
     let port = address::port(uri)?;
-    let addresses = tokio::net::lookup_host((&*host, port))
-        .await
-        .map_err(|source| ConnectError::Lookup { host: host.to_string(), source })?;
-    dial_any(addresses, ConnectError::NoAddress { host: host.to_string() }).await
+    let found = lookup::SYSTEM.addresses(&host).await;
+    let mut addresses = found.map_err(|text| ConnectError::Lookup { host: host.to_string(), text })?;
+    for address in &mut addresses {
+        address.set_port(port);
+    }
+    dial_any(addresses.into_iter(), ConnectError::NoAddress { host: host.to_string() }).await
 }
 
 /// Returns a connection to the first address that accepts one, or the last error. `last` is the error for an empty
@@ -204,13 +226,20 @@ async fn dial_any(
 }
 
 async fn dial_address(address: SocketAddr) -> Result<TcpStream, ConnectError> {
-    let connected = TcpStream::connect(address).await;
+    // Tokio cannot set the times of keep-alive, and hyper's connector can. Every name leads it to `address`.
+    let resolver = tower::service_fn(move |_| std::future::ready(io::Result::Ok(std::iter::once(address))));
+    let mut connector = HttpConnector::new_with_resolver(resolver);
     // Otherwise a request that takes two writes waits for an acknowledgement.
-    let set_up = connected.and_then(|stream| stream.set_nodelay(true).map(|()| stream));
-    set_up.map_err(|e| dial_error(address, &e))
+    connector.set_nodelay(true);
+    connector.set_keepalive(Some(KEEP_ALIVE_INTERVAL));
+    connector.set_keepalive_interval(Some(KEEP_ALIVE_INTERVAL));
+    connector.set_keepalive_retries(Some(KEEP_ALIVE_PROBES));
+    let uri = Uri::try_from(format!("http://resolved:{}", address.port())).expect("a name and a port");
+    let connected = connector.oneshot(uri).await;
+    connected.map(TokioIo::into_inner).map_err(|e| dial_error(address, e.source().unwrap_or(&e)))
 }
 
-fn dial_error(address: SocketAddr, error: &io::Error) -> ConnectError {
+fn dial_error(address: SocketAddr, error: &dyn Error) -> ConnectError {
     // Go prints the error in lower case and without its number.
     let text = error.to_string();
     let text = text.split(" (os error").next().unwrap_or(&text).to_ascii_lowercase();
@@ -289,6 +318,20 @@ pub(crate) enum Stream {
     Unix(UnixStream),
 }
 
+impl Stream {
+    /// Whether the peer has not closed the connection. Reads nothing.
+    pub(crate) fn is_open(&self) -> bool {
+        let ready = match self {
+            Stream::Plain(tcp) => tcp.ready(Interest::READABLE).now_or_never(),
+            Stream::Tls(tls) => tls.get_ref().0.ready(Interest::READABLE).now_or_never(),
+            Stream::Nested(tls) => tls.get_ref().0.get_ref().0.ready(Interest::READABLE).now_or_never(),
+            Stream::Forwarded(stream) => return stream.is_open(),
+            Stream::Unix(socket) => socket.ready(Interest::READABLE).now_or_never(),
+        };
+        ready.is_none_or(|ready| ready.is_ok_and(|ready| !ready.is_read_closed()))
+    }
+}
+
 impl Connection for Stream {
     fn connected(&self) -> Connected {
         let by_alpn = |alpn: Option<&[u8]>| {
@@ -362,6 +405,14 @@ impl AsyncWrite for Stream {
 mod tests {
     use super::*;
     use tokio::net::{TcpListener, TcpSocket};
+
+    #[tokio::test]
+    async fn connections_have_tcp_keep_alive() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let stream = dial_address(listener.local_addr().unwrap()).await.unwrap();
+        assert!(stream.nodelay().unwrap());
+        assert!(TcpSocket::from_std_stream(stream.into_std().unwrap()).keepalive().unwrap());
+    }
 
     #[tokio::test]
     async fn an_address_that_says_nothing_does_not_hold_up_the_next() {

@@ -5,7 +5,7 @@
 //! errors, and a limit for decompressed bodies. It does not read the wall clock or the environment. Callers apply
 //! timeouts.
 //!
-//! OAuth 2 with signed requests (JWT), SOCKS proxies, secrets by reference and TLS before 1.2 are not supported. A
+//! OAuth 2 with signed requests (JWT), secrets by reference and TLS before 1.2 are not supported. A
 //! configuration that uses them is rejected.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
@@ -15,10 +15,13 @@ mod client;
 mod connect;
 #[doc(hidden)]
 pub mod fuzzing;
+mod late_dials;
+mod lookup;
 mod oauth2;
 mod p521;
 mod proxy;
 mod redirect;
+mod socks;
 mod status_line;
 #[cfg(test)]
 mod tests;

@@ -81,7 +81,11 @@ fn parse(text: &str) -> Result<Option<Uri>, UnsupportedOption> {
         return Err(UnsupportedOption::Proxy);
     }
     match with_scheme.parse::<Uri>() {
-        Ok(uri) if matches!(uri.scheme_str(), Some("http" | "https")) && uri.host().is_some() => Ok(Some(uri)),
+        Ok(uri)
+            if matches!(uri.scheme_str(), Some("http" | "https" | "socks5" | "socks5h")) && uri.host().is_some() =>
+        {
+            Ok(Some(uri))
+        }
         _ => Err(UnsupportedOption::Proxy),
     }
 }

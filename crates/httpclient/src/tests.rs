@@ -394,3 +394,72 @@ async fn tokens_of_an_oauth_server_are_sent_until_they_expire() {
         assert_eq!(refused, "oauth2: cannot fetch token: 401 Unauthorized\nResponse: who?");
     }
 }
+
+#[tokio::test]
+async fn a_dial_outlives_its_request_and_serves_the_next() {
+    let key = KeyPair::generate().unwrap();
+    let certificate = CertificateParams::new(Vec::new()).unwrap().self_signed(&key).unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("https://{}/", listener.local_addr().unwrap());
+    let client = client("tls_config: {insecure_skip_verify: true}");
+    let first = format!("{url}first");
+    let (stream, _) = tokio::select! {
+        accepted = listener.accept() => accepted.unwrap(),
+        early = get(&client, &first) => panic!("{early:?}"),
+    };
+    // The first request has given up, and the server answers no other connection.
+    let stream = tls(certificate.der().clone(), &key).accept(stream).await.unwrap();
+    tokio::spawn(answer(stream));
+    assert!(get(&client, &format!("{url}second")).await.unwrap().starts_with("GET /second "));
+}
+
+/// Starts a SOCKS proxy for one connection. It expects and answers these messages, and then plays the target.
+async fn socks_proxy(messages: Vec<(&'static [u8], &'static [u8])>, tls: Option<TlsAcceptor>) -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    tokio::spawn(async move {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        for (expected, reply) in messages {
+            let mut request = vec![0; expected.len()];
+            stream.read_exact(&mut request).await.unwrap();
+            assert_eq!(request, expected);
+            stream.write_all(reply).await.unwrap();
+        }
+        match tls {
+            Some(tls) => answer(tls.accept(stream).await.unwrap()).await,
+            None => answer(stream).await,
+        }
+    });
+    port
+}
+
+#[tokio::test]
+async fn a_socks_proxy_resolves_the_name_and_keeps_its_password() {
+    type Message = (&'static [u8], &'static [u8]);
+    const OPEN: Message = (b"\x05\x01\x00", b"\x05\x00");
+    const CLOSED: Message = (b"\x05\x02\x00\x02", b"\x05\x02");
+    const LOGIN: Message = (b"\x01\x01u\x02p@", b"\x01\x00");
+    const BY_NAME: Message = (b"\x05\x01\x00\x03\x09localhost\x00\x01", b"\x05\x00\x00\x01\0\0\0\0\0\0");
+    const BY_ADDRESS: Message = (b"\x05\x01\x00\x01\x7f\0\0\x01\x00\x01", b"\x05\x00\x00\x03\x01p\0\0");
+    let key = KeyPair::generate().unwrap();
+    let certificate = CertificateParams::new(Vec::new()).unwrap().self_signed(&key).unwrap();
+    for (proxy, url, messages, expected) in [
+        ("socks5://", "http://localhost:1/m", vec![OPEN, BY_NAME], "GET /m HTTP/1.1"),
+        ("socks5h://", "https://127.0.0.1:1/m", vec![OPEN, BY_ADDRESS], "GET /m HTTP/1.1"),
+        ("socks5://u:p%40@", "http://localhost:1/m", vec![CLOSED, LOGIN, BY_NAME], "GET /m HTTP/1.1"),
+        ("socks5://u:p%40@", "http://localhost:1/m", vec![CLOSED, (LOGIN.0, b"\x01\x01")], "refuses user and password"),
+        ("socks5://", "http://localhost:1/m", vec![(OPEN.0, b"\x05\xff")], "no acceptable authentication methods"),
+        (
+            "socks5://",
+            "http://localhost:1/m",
+            vec![OPEN, (BY_NAME.0, b"\x05\x05")],
+            "socks connect: connection refused",
+        ),
+    ] {
+        let port = socks_proxy(messages, url.starts_with("https").then(|| tls(certificate.der().clone(), &key))).await;
+        let client =
+            client(&format!("proxy_url: '{proxy}127.0.0.1:{port}', tls_config: {{insecure_skip_verify: true}}"));
+        let text = get(&client, url).await.unwrap_or_else(|error| error);
+        assert!(text.contains(expected) && !text.contains("Authorization"), "{proxy} {url}: {text}");
+    }
+}

@@ -169,6 +169,8 @@ enum ScrapeError {
     Body(#[from] BodyError),
     #[error("Get {0:?}: context deadline exceeded")]
     Timeout(String),
+    #[error("Get {url:?}: dial tcp: lookup {host}: context deadline exceeded")]
+    LookupTimeout { url: String, host: String },
     #[error("server returned HTTP status {0}")]
     Status(String),
     #[error(transparent)]
@@ -336,7 +338,10 @@ impl ScrapeLoop {
             let bytes = self.receive(response, expected_bytes).await?;
             Ok(ScrapeResponse { bytes, content_type })
         };
-        let timed_out = || Err(ScrapeError::Timeout(self.shown_url()));
+        let timed_out = || match job.client.pending_lookup(&self.target.url) {
+            Some(host) => Err(ScrapeError::LookupTimeout { url: self.shown_url(), host }),
+            None => Err(ScrapeError::Timeout(self.shown_url())),
+        };
         tokio::time::timeout(timeout.to_std(), get).await.unwrap_or_else(|_| timed_out())
     }
 

@@ -71,7 +71,7 @@ const BROKEN: &str = "scrape_configs:\n- job_nam: typo\n";
 
 /// Valid in Prometheus, but not supported.
 const REFUSED_ALERTING: &str = "alerting:\n  alertmanagers:\n  - static_configs: [{targets: ['127.0.0.1:1']}]\n\
-                                \x20   proxy_url: 'socks5://127.0.0.1:1'\n";
+                                \x20   proxy_url: 'socks4://127.0.0.1:1'\n";
 
 fn scrape_pools(server: &mut Server) -> Result<serde_json::Value> {
     Ok(e2e::api::get(&mut server.client, "/api/v1/scrape_pools")?["scrapePools"].take())
@@ -92,7 +92,7 @@ fn a_bad_reload_keeps_the_old_configuration() -> Result<()> {
     setup.config = format!("{}{REFUSED_ALERTING}", job("second"));
     setup.write_config()?;
     let response = reload(&mut server)?;
-    let expected = "alerting: alertmanagers, entry 1: only proxies with an http or https URL are supported";
+    let expected = "alerting: alertmanagers, entry 1: only proxies with an http, https or socks5 URL are supported";
     ensure!(response.status == 500 && response.excerpt().contains(expected), "{}", response.excerpt());
     let pools = scrape_pools(&mut server)?;
     ensure!(pools == serde_json::json!(["first"]), "a part of the refused configuration is in force: {pools}");

@@ -84,8 +84,9 @@ impl Environment {
     pub fn http_client(&self) -> (HttpClientConfig, EnvironmentProxy) {
         let value = |name: &str| self.0.get(name).cloned().unwrap_or_default();
         let mut http_client = HttpClientConfig::parse("{}", "").expect("an empty mapping is a client with defaults");
-        // A SOCKS proxy is not supported, and must not keep keys that need no request from being used.
-        http_client.proxy.from_environment = !value("HTTPS_PROXY").starts_with("socks");
+        // A SOCKS4 proxy is not supported, and must not keep keys that need no request from being used.
+        http_client.proxy.from_environment =
+            !value("HTTPS_PROXY").starts_with("socks") || value("HTTPS_PROXY").starts_with("socks5");
         (
             http_client,
             EnvironmentProxy { http: String::new(), https: value("HTTPS_PROXY"), no_proxy: value("NO_PROXY") },

@@ -85,7 +85,10 @@ async fn unsupported_options_are_rejected_and_the_old_configuration_stays() {
             "    oauth2: {client_id: x, client_certificate_key: y, token_url: 'http://z', grant_type: 'urn:ietf:params:oauth:grant-type:jwt-bearer'}\n",
             "scrape config \"j\": oauth2 with the grant type jwt-bearer is not supported",
         ),
-        ("    proxy_url: socks5://x:1\n", "scrape config \"j\": only proxies with an http or https URL are supported"),
+        (
+            "    proxy_url: socks4://x:1\n",
+            "scrape config \"j\": only proxies with an http, https or socks5 URL are supported",
+        ),
         ("    tls_config: {max_version: TLS11}\n", "scrape config \"j\": TLS before 1.2 is not supported"),
     ] {
         let refused = fixture.scraper.apply_config(&super::support::parse(&job(lines, &["other:1"]))).await;

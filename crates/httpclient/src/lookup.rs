@@ -1,0 +1,114 @@
+//! Resolves host names with the resolver of the system. A look-up blocks a thread and cannot be cancelled, so requests
+//! for one name share it, and the number of look-ups is bounded.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, watch};
+
+/// Storage shares the threads that may block. A name server that hangs must not take them all.
+const LOOKUPS_MAX: usize = 64;
+
+/// Global, because the threads that it protects belong to the process.
+pub(crate) static SYSTEM: Resolver = Resolver::new(|host| Ok((host, 0).to_socket_addrs()?.collect()));
+
+/// Addresses without a port, or the text of the error.
+type Answer = Result<Vec<SocketAddr>, String>;
+
+pub(crate) struct Resolver {
+    resolve: fn(&str) -> io::Result<Vec<SocketAddr>>,
+    threads: Semaphore,
+    /// Never held across an await.
+    pending: Mutex<BTreeMap<String, watch::Receiver<Option<Answer>>>>,
+}
+
+impl Resolver {
+    const fn new(resolve: fn(&str) -> io::Result<Vec<SocketAddr>>) -> Resolver {
+        Resolver { resolve, threads: Semaphore::const_new(LOOKUPS_MAX), pending: Mutex::new(BTreeMap::new()) }
+    }
+
+    pub(crate) async fn addresses(&'static self, host: &str) -> Answer {
+        if let Ok(ip) = host.parse::<IpAddr>() {
+            return Ok(vec![SocketAddr::new(ip, 0)]);
+        }
+        loop {
+            let mut answer = match self.join(host) {
+                Some(answer) => answer,
+                None => self.start(host).await,
+            };
+            // There is no answer if the runtime that started the look-up has shut down.
+            if let Ok(answer) = answer.wait_for(Option::is_some).await {
+                return answer.clone().expect("it was awaited");
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Whether a new connection to `host` would wait for a look-up that has already begun, or for a thread.
+    pub(crate) fn is_pending(&self, host: &str) -> bool {
+        self.join(host).is_some() || (self.threads.available_permits() == 0 && host.parse::<IpAddr>().is_err())
+    }
+
+    fn join(&self, host: &str) -> Option<watch::Receiver<Option<Answer>>> {
+        self.pending.lock().get(host).filter(|answer| answer.has_changed().is_ok()).cloned()
+    }
+
+    async fn start(&'static self, host: &str) -> watch::Receiver<Option<Answer>> {
+        let thread = self.threads.acquire().await.expect("it is never closed");
+        // Another request may have started the look-up in the meantime.
+        if let Some(answer) = self.join(host) {
+            return answer;
+        }
+        let (sender, answer) = watch::channel(None);
+        let host = host.to_owned();
+        self.pending.lock().insert(host.clone(), answer.clone());
+        tokio::task::spawn_blocking(move || {
+            let found = (self.resolve)(&host).map_err(|e| e.to_string());
+            self.pending.lock().remove(&host);
+            drop(thread);
+            sender.send_replace(Some(found));
+        });
+        answer
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_name_server_that_hangs_takes_one_thread_for_a_name_and_a_bounded_number_for_all() {
+        static NAME_SERVER: Semaphore = Semaphore::const_new(0);
+        static CALLS: AtomicUsize = AtomicUsize::new(0);
+        static RESOLVER: Resolver = Resolver::new(|_| {
+            CALLS.fetch_add(1, Ordering::SeqCst);
+            drop(tokio::runtime::Handle::current().block_on(NAME_SERVER.acquire()));
+            Err(io::Error::other("no answer"))
+        });
+        let give_up = |host: &str| tokio::task::unconstrained(RESOLVER.addresses(host)).now_or_never();
+        for _ in 0..10 {
+            give_up("a");
+        }
+        let for_one_name = LOOKUPS_MAX - RESOLVER.threads.available_permits();
+        let are_pending = ["a", "b"].map(|host| RESOLVER.is_pending(host));
+        for number in 0..2 * LOOKUPS_MAX {
+            give_up(&format!("host-{number}"));
+        }
+        let literal = give_up("127.0.0.1");
+        let mut joined = Box::pin(tokio::task::unconstrained(RESOLVER.addresses("a")));
+        let early = (&mut joined).now_or_never();
+        // Before any assertion, because the runtime waits for its threads.
+        NAME_SERVER.close();
+        assert_eq!((for_one_name, are_pending, early), (1, [true, false], None));
+        assert_eq!(literal, Some(Ok(vec!["127.0.0.1:0".parse().unwrap()])));
+        assert_eq!(joined.await, Err("no answer".to_owned()));
+        drop(RESOLVER.threads.acquire_many(LOOKUPS_MAX.try_into().unwrap()).await);
+        assert_eq!((CALLS.load(Ordering::SeqCst), RESOLVER.is_pending("a")), (LOOKUPS_MAX, false));
+    }
+}
