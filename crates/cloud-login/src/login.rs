@@ -4,10 +4,10 @@ use crate::aws::Signer;
 use config::CloudLogin;
 use config::cloud_login::AzureAd;
 use httpclient::header::AUTHORIZATION;
-use httpclient::{HeaderMap, HeaderValue, UnsupportedOption};
+use httpclient::{HeaderMap, HeaderValue, Renewals, UnsupportedOption};
 use object_store::azure::{AzureCredential, AzureCredentialProvider};
 use object_store::gcp::GcpCredentialProvider;
-use tokio::sync::OnceCell;
+use parking_lot::Mutex;
 
 use crate::azure::monitor_scope;
 use crate::{Environment, GoogleKey, azure_tokens, google_tokens};
@@ -45,44 +45,61 @@ impl From<object_store::Error> for Error {
 }
 
 /// The login of one client.
-pub struct Login(Kind);
+pub struct Login {
+    kind: Kind,
+    renewals: Renewals,
+}
 
 /// Providers are created at the first request. So a missing file fails requests, which are retried, and not the whole
 /// configuration.
 enum Kind {
     Aws(Box<Signer>),
-    Azure { config: AzureAd, environment: Environment, tokens: OnceCell<AzureCredentialProvider> },
-    Google { file: Option<String>, environment: Environment, tokens: OnceCell<GcpCredentialProvider> },
+    Azure { config: AzureAd, environment: Environment, tokens: Mutex<Option<AzureCredentialProvider>> },
+    Google { file: Option<String>, environment: Environment, tokens: Mutex<Option<GcpCredentialProvider>> },
 }
 
 impl Login {
     /// Reads and sends nothing yet.
     pub fn new(config: &CloudLogin, environment: &Environment) -> Result<Login, UnsupportedOption> {
         let environment = environment.clone();
-        Ok(Login(match config.clone() {
+        let kind = match config.clone() {
             CloudLogin::SigV4(sigv4) => Kind::Aws(Box::new(Signer::new(&sigv4, &environment.aws)?)),
-            CloudLogin::AzureAd(config) => Kind::Azure { config, environment, tokens: OnceCell::new() },
+            CloudLogin::AzureAd(config) => Kind::Azure { config, environment, tokens: Mutex::default() },
             CloudLogin::GoogleIam { credentials_file } => {
-                Kind::Google { file: credentials_file, environment, tokens: OnceCell::new() }
+                Kind::Google { file: credentials_file, environment, tokens: Mutex::default() }
             }
-        }))
+        };
+        Ok(Login { kind, renewals: Renewals::default() })
+    }
+
+    /// After the status 401, the next request gets a new token, because the old one may have been revoked.
+    pub fn record_status(&self, status: u16) {
+        if status != 401 || !self.renewals.try_begin() {
+            return;
+        }
+        // A provider keeps its token until it expires.
+        match &self.kind {
+            Kind::Aws(_) => {}
+            Kind::Azure { tokens, .. } => *tokens.lock() = None,
+            Kind::Google { tokens, .. } => *tokens.lock() = None,
+        }
     }
 
     /// Adds a signature or a token to the headers of a request. Signatures are those of `POST` requests.
     pub async fn authorize(&self, url: &str, mut headers: HeaderMap, body: &[u8]) -> Result<HeaderMap, Error> {
-        let token = match &self.0 {
+        let token = match &self.kind {
             Kind::Aws(signer) => return signer.sign_post(url, headers, body).await.map_err(Error::Aws),
             Kind::Azure { config, environment, tokens } => {
                 let scope = config.scope.as_deref().unwrap_or(monitor_scope(config.cloud));
-                let create = || async { azure_tokens(&config.identity, config.cloud, scope, environment) };
-                let credential = tokens.get_or_try_init(create).await?.get_credential().await?;
+                let create = || azure_tokens(&config.identity, config.cloud, scope, environment);
+                let credential = provider(tokens, create)?.get_credential().await?;
                 let AzureCredential::BearerToken(token) = &*credential else { return Err(Error::Token) };
                 token.clone()
             }
             Kind::Google { file, environment, tokens } => {
                 let key = file.as_deref().map_or(GoogleKey::Default, GoogleKey::File);
-                let create = || async { google_tokens(key, environment) };
-                tokens.get_or_try_init(create).await?.get_credential().await?.bearer.clone()
+                let create = || google_tokens(key, environment);
+                provider(tokens, create)?.get_credential().await?.bearer.clone()
             }
         };
         let mut value = HeaderValue::from_str(&format!("Bearer {token}")).map_err(|_| Error::Token)?;
@@ -90,4 +107,10 @@ impl Login {
         headers.insert(AUTHORIZATION, value);
         Ok(headers)
     }
+}
+
+fn provider<P: Clone>(kept: &Mutex<Option<P>>, create: impl FnOnce() -> Result<P, Error>) -> Result<P, Error> {
+    let mut kept = kept.lock();
+    let provider = kept.take().map_or_else(create, Ok)?;
+    Ok(kept.insert(provider).clone())
 }

@@ -74,6 +74,16 @@ fn application(secret: &str) -> String {
 }
 
 #[tokio::test]
+async fn a_token_that_gets_401_is_renewed_but_not_for_each_request() {
+    let cloud = Cloud::start().await;
+    let login = cloud.login(&application("s"), &[]);
+    for (status, expected) in [(200, "t1"), (403, "t1"), (401, "t2"), (401, "t2")] {
+        login.record_status(status);
+        assert_eq!(token(&login).await.unwrap(), expected, "{status}");
+    }
+}
+
+#[tokio::test]
 async fn each_identity_of_azure_asks_once_for_a_token_of_its_scope() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), "assertion").unwrap();

@@ -123,6 +123,9 @@ impl RestClient {
         }
         let response = self.client.get(url, &headers).await?;
         let status = response.status();
+        if let Some(login) = &self.login {
+            login.record_status(status.as_u16());
+        }
         let retry_after = response.header(&RETRY_AFTER).parse().ok().map(Duration::from_secs);
         let body = response.read(BODY_BYTES_MAX, 0).await.map_err(|error| Fault::from(error).at(url))?;
         if status.is_success() {

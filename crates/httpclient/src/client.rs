@@ -229,6 +229,7 @@ impl Client {
             let mut method = method;
             let mut url = first.clone();
             let mut body = body;
+            let mut renewable = self.tokens.as_ref().filter(|_| !headers.contains_key(AUTHORIZATION));
             for _ in 0..=REDIRECTS_MAX {
                 let request = || self.request(&method, &url, &head, &body);
                 let client = self.client_for(request()?.uri())?;
@@ -242,6 +243,14 @@ impl Client {
                 };
                 let inner =
                     sent.map_err(|source| FetchError::Send { method: go_name(&method), url: shown(&url), source })?;
+                // The token may have been revoked. The request is sent once more, with a new one.
+                if inner.status() == StatusCode::UNAUTHORIZED
+                    && let Some((tokens, rejected)) = renewable.take().zip(head.get(AUTHORIZATION))
+                    && let Some(renewed) = tokens.renew(rejected).await?
+                {
+                    head.insert(AUTHORIZATION, renewed);
+                    continue;
+                }
                 let next =
                     if self.config.follow_redirects { redirect::next_method(inner.status(), &method) } else { None };
                 let Some((next_method, keeps_body)) = next else { return Ok(Response { inner }) };

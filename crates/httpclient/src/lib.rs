@@ -21,6 +21,7 @@ mod oauth2;
 mod p521;
 mod proxy;
 mod redirect;
+mod renewal;
 mod socks;
 mod status_line;
 #[cfg(test)]
@@ -34,5 +35,6 @@ pub use hyper::Method;
 pub use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 pub use p521::{SECP521R1, crypto_provider};
 pub use proxy::EnvironmentProxy;
+pub use renewal::Renewals;
 pub use tls::with_key;
 pub use userinfo::without_password;

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use crate::client::{Client, FetchError, UnsupportedOption, base64, secret};
 use crate::proxy::EnvironmentProxy;
+use crate::renewal::Renewals;
 
 const JWT_BEARER: &str = "urn:ietf:params:oauth:grant-type:jwt-bearer";
 /// A token is replaced this long before it expires.
@@ -32,6 +33,7 @@ pub(crate) struct Tokens {
     client: Client,
     /// Held while a token is fetched, so that simultaneous requests fetch one.
     current: Mutex<Option<Token>>,
+    renewals: Renewals,
 }
 
 struct Token {
@@ -66,7 +68,7 @@ impl Tokens {
             headers: BTreeMap::new(),
         };
         let client = Client::new(&http, environment, user_agent)?;
-        Ok(Tokens { config: config.clone(), client, current: Mutex::default() })
+        Ok(Tokens { config: config.clone(), client, current: Mutex::default(), renewals: Renewals::default() })
     }
 
     /// The header `Authorization` with a valid token. Boxed, because a client can have tokens and tokens have a client.
@@ -90,6 +92,12 @@ impl Tokens {
             };
             Ok(current.insert(token).authorization.clone())
         })
+    }
+
+    /// The header with another token, after a server has answered 401 to `rejected`. `None` if there is no other yet.
+    pub(crate) async fn renew(&self, rejected: &HeaderValue) -> Result<Option<HeaderValue>, FetchError> {
+        self.current.lock().await.take_if(|token| token.authorization == *rejected && self.renewals.try_begin());
+        Ok(Some(self.authorization().await?).filter(|renewed| renewed != rejected))
     }
 
     async fn fetch(&self, secret: &str, credentials: Credentials) -> Result<Token, String> {

@@ -366,6 +366,10 @@ async fn oauth_site(accepts_header: bool, expires_in: u32) -> u16 {
                     ("200 OK", token)
                 }
                 true => ("401 Unauthorized", "who?".to_owned()),
+                false if request.starts_with("GET /never ") => ("401 Unauthorized", request),
+                false if request.starts_with("GET /revoked ") && request.contains("Bearer t1") => {
+                    ("401 Unauthorized", request)
+                }
                 false => ("200 OK", request),
             };
             let length = body.len();
@@ -392,6 +396,22 @@ async fn tokens_of_an_oauth_server_are_sent_until_they_expire() {
         }
         let refused = get(&self::client(&oauth("wrong")), &url).await.unwrap_err();
         assert_eq!(refused, "oauth2: cannot fetch token: 401 Unauthorized\nResponse: who?");
+    }
+}
+
+#[tokio::test]
+async fn a_token_that_gets_401_is_renewed_but_not_for_each_request() {
+    for (path, status) in [("revoked", 200), ("never", 401)] {
+        let site = format!("http://127.0.0.1:{}", oauth_site(true, 3600).await);
+        let client = client(&format!(
+            "oauth2: {{client_id: 'id:', client_secret: secret, scopes: [a, b], token_url: '{site}/token'}}"
+        ));
+        for _ in 0..3 {
+            let response = client.get(&format!("{site}/{path}"), &HeaderMap::new()).await.unwrap();
+            assert_eq!(response.status(), status);
+            let head = String::from_utf8(response.read(1 << 20, 0).await.unwrap()).unwrap();
+            assert!(head.contains("Authorization: Bearer t2\r\n"), "{head}");
+        }
     }
 }
 
