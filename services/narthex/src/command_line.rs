@@ -8,6 +8,7 @@ mod spellings;
 mod values;
 
 use std::ffi::OsString;
+use std::path::Path;
 
 use clap::{Parser, Subcommand};
 
@@ -41,8 +42,7 @@ pub(crate) struct CommandLine {
 impl CommandLine {
     /// Reads the arguments of the process, and returns those that have no effect, too. Ends the process after `--help`,
     /// and if a flag is wrong.
-    pub(crate) fn read() -> (CommandLine, Vec<IgnoredFlag>) {
-        let arguments: Vec<OsString> = std::env::args_os().collect();
+    pub(crate) fn read(arguments: Vec<OsString>) -> (CommandLine, Vec<IgnoredFlag>) {
         let is_tool = arguments.get(1).is_some_and(|command| command == "tool");
         accepted::parse(arguments).unwrap_or_else(|e| {
             if is_tool && e.use_stderr() {
@@ -53,6 +53,15 @@ impl CommandLine {
             e.exit()
         })
     }
+}
+
+/// Under the name `promtool`, the program is `narthex tool`.
+pub(crate) fn with_implied_command(mut arguments: Vec<OsString>) -> Vec<OsString> {
+    if arguments.first().is_some_and(|program| Path::new(program).ends_with("promtool")) {
+        arguments[0] = "tool".into();
+        arguments.insert(0, "narthex".into());
+    }
+    arguments
 }
 
 #[derive(Subcommand, Debug)]
@@ -114,7 +123,7 @@ impl Command {
 
 #[cfg(test)]
 mod tests {
-    use std::path::{Path, PathBuf};
+    use std::path::PathBuf;
 
     use model::DurationMs;
 
@@ -132,6 +141,19 @@ mod tests {
         let Command::All(all) = CommandLine::try_parse_from(other).unwrap().command else { panic!("not `all`") };
         assert_eq!((all.storage.path, all.query.enable_feature.len()), (PathBuf::from("x"), 2));
         assert!(CommandLine::try_parse_from(["narthex", "all", "--query.timeout=soon"]).is_err());
+    }
+
+    #[test]
+    fn a_link_named_promtool_is_the_tool() {
+        for (line, expected) in [
+            ("promtool check config a", "narthex tool check config a"),
+            ("/usr/bin/promtool", "narthex tool"),
+            ("/promtool/narthex all", "/promtool/narthex all"),
+            ("my-promtool all", "my-promtool all"),
+        ] {
+            let arguments = with_implied_command(line.split(' ').map(OsString::from).collect());
+            assert_eq!(arguments, Vec::from_iter(expected.split(' ')));
+        }
     }
 
     #[test]

@@ -43,10 +43,11 @@ const ALLOCATOR_OPTIONS: &CStr = if cfg!(all(target_os = "linux", not(feature = 
 static MALLOC_CONF: AtomicPtr<c_char> = AtomicPtr::new(ALLOCATOR_OPTIONS.as_ptr().cast_mut());
 
 fn main() -> std::process::ExitCode {
-    if !std::env::args_os().nth(1).is_some_and(|command| command == "admin" || command == "tool") {
+    let arguments = command_line::with_implied_command(std::env::args_os().collect());
+    if !arguments.get(1).is_some_and(|command| command == "admin" || command == "tool") {
         ignore_hang_ups();
     }
-    let (line, without_effect) = CommandLine::read();
+    let (line, without_effect) = CommandLine::read(arguments);
     log::init(line.command.log());
     if line.command.web().is_some_and(|web| web.enable_pprof) {
         sample_allocations(&line.arguments);

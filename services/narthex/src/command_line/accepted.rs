@@ -192,7 +192,8 @@ fn with_files(arguments: Vec<OsString>) -> Result<Vec<OsString>, clap::Error> {
         let lines = std::fs::read_to_string(path).map_err(|e| {
             CommandLine::command().error(ErrorKind::Io, format!("cannot read flags from the file {path:?}: {e}"))
         })?;
-        expanded.extend(lines.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).map(OsString::from));
+        expanded
+            .extend(lines.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#')).map(OsString::from));
     }
     Ok(expanded)
 }
@@ -356,7 +357,7 @@ mod tests {
     fn flags_can_stand_in_a_file() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("flags");
-        std::fs::write(&path, "# Debian\n--web.enable-lifecycle\n\n--storage.tsdb.path\n/a folder\n").unwrap();
+        std::fs::write(&path, "# Debian\n--web.enable-lifecycle\n\n \t\n--storage.tsdb.path\n/a folder\n").unwrap();
         let file = format!("@{}", path.display());
         let flags = all(&["--web.enable-admin-api", &file]).0;
         assert!(flags.config.enable_lifecycle);
@@ -387,6 +388,17 @@ mod tests {
         }
         assert!(parse(["narthex", "--no-config.file"].map(OsString::from).to_vec()).is_err());
         assert!(parse(["narthex", "--no-such-flag"].map(OsString::from).to_vec()).is_err());
+    }
+
+    #[test]
+    fn no_lockfile_is_accepted_in_all_spellings() {
+        for name in ["storage.tsdb.no-lockfile", "storage.agent.no-lockfile"] {
+            for flag in
+                [format!("--{name}"), format!("--no-{name}"), format!("--{name}=true"), format!("--{name}=false")]
+            {
+                assert_eq!(all(&[&flag, "--web.enable-lifecycle"]).1, [name], "{flag}");
+            }
+        }
     }
 
     #[test]
