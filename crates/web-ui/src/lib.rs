@@ -36,15 +36,55 @@ const ADDRESSES: [&str; 15] = [
 ];
 
 /// The page loads nothing from other servers and has no inline scripts. Its editor and its charts set inline styles.
+/// [`Page::frame_ancestors`] are appended.
 const CONTENT_SECURITY_POLICY: &str =
     "default-src 'self'; img-src 'self' data:; style-src 'self' 'unsafe-inline'; frame-ancestors 'self'";
 
 /// The title of the page if the user chooses none.
 pub const TITLE: &str = "Narthex";
 
+/// What the user can set.
+#[derive(Clone, Debug)]
+pub struct Page {
+    pub title: String,
+    /// Other sites that may show the page in a frame.
+    pub frame_ancestors: Vec<FrameAncestor>,
+}
+
+impl Default for Page {
+    fn default() -> Page {
+        Page { title: TITLE.to_owned(), frame_ancestors: Vec::new() }
+    }
+}
+
+/// One source of the directive `frame-ancestors`.
+#[derive(Clone, Debug)]
+pub struct FrameAncestor(String);
+
+impl std::str::FromStr for FrameAncestor {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<FrameAncestor, &'static str> {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "*.-_:/".contains(c);
+        if text.is_empty() || !text.chars().all(is_allowed) {
+            return Err("expected an origin such as https://grafana.example.org, or * for all sites");
+        }
+        Ok(FrameAncestor(text.to_owned()))
+    }
+}
+
+/// `index.html` and its policy.
+#[derive(Clone)]
+struct Index {
+    html: Bytes,
+    policy: HeaderValue,
+}
+
 /// Serves the page at its addresses, and `others` at all other addresses.
-pub fn in_front_of(others: Router, title: &str) -> Router {
-    let page = with_title(title);
+pub fn in_front_of(others: Router, page: &Page) -> Router {
+    let ancestors = String::from_iter(page.frame_ancestors.iter().map(|ancestor| format!(" {}", ancestor.0)));
+    let policy = HeaderValue::try_from(format!("{CONTENT_SECURITY_POLICY}{ancestors}")).expect("ancestors are ASCII");
+    let page = Index { html: with_title(&page.title), policy };
     let mut router = Router::new().route("/assets/{name}", get(asset));
     for address in ADDRESSES {
         let page = page.clone();
@@ -72,19 +112,18 @@ fn with_title(title: &str) -> Bytes {
     index.replace(&format!("<title>{TITLE}</title>"), &format!("<title>{escaped}</title>")).into()
 }
 
-fn index(page: Bytes) -> Response {
+fn index(page: Index) -> Response {
     let headers = [
         (header::CONTENT_TYPE, "text/html; charset=utf-8"),
         (header::CACHE_CONTROL, "no-cache"),
-        (header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::REFERRER_POLICY, "same-origin"),
     ];
-    (headers, page).into_response()
+    (headers, [(header::CONTENT_SECURITY_POLICY, page.policy)], page.html).into_response()
 }
 
 /// Answers requests that accept HTML with the page, and leaves all other requests to `others`.
-fn index_for_browsers(page: Bytes, others: Router) -> MethodRouter {
+fn index_for_browsers(page: Index, others: Router) -> MethodRouter {
     get(move |request: Request| async move {
         let mut response = match accepts(request.headers(), &header::ACCEPT, "text/html") {
             true => index(page),

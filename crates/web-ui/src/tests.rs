@@ -23,7 +23,7 @@ async fn send(method: Method, path: &str, headers: &[(HeaderName, &str)]) -> Ans
     }
     let others =
         Router::new().route("/cluster", get(|| async { "json" })).route("/metrics", get(|| async { "metrics" }));
-    let response = in_front_of(others, TITLE).oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
+    let response = in_front_of(others, &Page::default()).oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
     let (parts, body) = response.into_parts();
     let body = body.collect().await.unwrap().to_bytes().to_vec();
     Answer { status: parts.status.as_u16(), headers: parts.headers, body }
@@ -83,8 +83,23 @@ async fn everything_that_the_page_loads_is_there_and_compressed_for_those_who_ta
 #[tokio::test]
 async fn the_page_has_the_title_that_the_user_chose() {
     let request = Request::builder().uri("/targets").body(Body::empty()).unwrap();
-    let response = in_front_of(Router::new(), "R&D <test>").oneshot(request).await.unwrap();
+    let response = in_front_of(Router::new(), &Page { title: "R&D <test>".to_owned(), ..Page::default() })
+        .oneshot(request)
+        .await
+        .unwrap();
     let body = response.into_body().collect().await.unwrap().to_bytes().to_vec();
     let page = String::from_utf8(body).unwrap();
     assert!(page.contains("<title>R&amp;D &lt;test></title>"), "{page}");
+}
+
+#[tokio::test]
+async fn named_sites_may_frame_the_page() {
+    let frame_ancestors = ["https://a.example:3000", "*.b.example"].map(|site| site.parse().unwrap()).to_vec();
+    let router = in_front_of(Router::new(), &Page { frame_ancestors, ..Page::default() });
+    let response = router.oneshot(Request::new(Body::empty())).await.unwrap();
+    let policy = response.headers()[header::CONTENT_SECURITY_POLICY].to_str().unwrap();
+    assert!(policy.ends_with("; frame-ancestors 'self' https://a.example:3000 *.b.example"), "{policy}");
+    for text in ["", "a; script-src *", "a b", "a\n"] {
+        assert!(text.parse::<FrameAncestor>().is_err(), "{text}");
+    }
 }

@@ -115,7 +115,7 @@ impl Basics {
         }
         let incarnation = data.as_ref().map_or_else(|| Incarnation(rand::random()), |data| data.incarnation);
         let replay = ReplayProgress::default();
-        let http = StartupRouter::new(replay.clone(), &flags.web.page_title);
+        let http = StartupRouter::new(replay.clone(), flags.web.page());
         Ok((Basics { process, config, access, incarnation, replay, http }, data))
     }
 }

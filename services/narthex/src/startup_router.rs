@@ -18,12 +18,12 @@ pub(crate) struct StartupRouter {
     /// Empty until the role has started.
     routes: Arc<OnceLock<Router>>,
     replay: ReplayProgress,
-    page_title: Arc<str>,
+    page: Arc<web_ui::Page>,
 }
 
 impl StartupRouter {
-    pub(crate) fn new(replay: ReplayProgress, page_title: &str) -> StartupRouter {
-        StartupRouter { routes: Arc::default(), replay, page_title: page_title.into() }
+    pub(crate) fn new(replay: ReplayProgress, page: web_ui::Page) -> StartupRouter {
+        StartupRouter { routes: Arc::default(), replay, page: Arc::new(page) }
     }
 
     /// Passes all requests to `router` from now on. Later calls have no effect.
@@ -36,7 +36,7 @@ impl StartupRouter {
     pub(crate) fn router(&self) -> Router {
         let startup = self.clone();
         let others = Router::new().fallback(move |request: Request| startup.clone().answer(request));
-        prepared(web_ui::in_front_of(prepared(others), &self.page_title))
+        prepared(web_ui::in_front_of(prepared(others), &self.page))
     }
 
     async fn answer(self, request: Request) -> Response {
@@ -79,7 +79,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_page_health_and_the_replay_are_answered_before_the_routes_are_set() {
-        let startup = StartupRouter::new(ReplayProgress::default(), web_ui::TITLE);
+        let startup = StartupRouter::new(ReplayProgress::default(), web_ui::Page::default());
         let router = startup.router();
         assert_eq!(status(&router, "/-/ready").await, 503);
         assert_eq!(status(&router, "/-/healthy").await, 200);

@@ -35,6 +35,9 @@ pub(crate) struct WebFlags {
     /// Title of the web page.
     #[arg(long = "web.page-title", value_name = "TEXT", default_value = web_ui::TITLE)]
     pub(crate) page_title: String,
+    /// Other sites that may show the web page in a frame, separated by commas; * for all.
+    #[arg(long = "web.frame-ancestors", value_name = "ORIGINS", value_delimiter = ',')]
+    frame_ancestors: Vec<web_ui::FrameAncestor>,
     /// Serve profiles of CPU and memory below /debug/pprof, for operators.
     #[arg(long = "web.enable-pprof")]
     pub(crate) enable_pprof: bool,
@@ -59,6 +62,10 @@ impl GivenFlags {
 }
 
 impl WebFlags {
+    pub(crate) fn page(&self) -> web_ui::Page {
+        web_ui::Page { title: self.page_title.clone(), frame_ancestors: self.frame_ancestors.clone() }
+    }
+
     /// The URL for links to this server. By default it has the host's name, as in Prometheus.
     pub(crate) fn external_url(&self) -> String {
         match self.external_url.as_deref().filter(|url| !url.is_empty()) {

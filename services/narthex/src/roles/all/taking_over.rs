@@ -39,7 +39,7 @@ pub(super) async fn prepare(flags: &AllFlags, setup: &Setup, incarnation: Incarn
     // Without `/-/healthy`, Kubernetes would end a long takeover.
     let progress = ReplayProgress::default();
     let mut running = RunningProcess::new(None, CloseListeners::First);
-    let router = StartupRouter::new(progress.clone(), &flags.web.page_title).router();
+    let router = StartupRouter::new(progress.clone(), flags.web.page()).router();
     running.serve_http(listen_http(&flags.web, &Access::default(), process).await?, router);
 
     let cut = async |CopiedLog { storage, map, blocks }| {
