@@ -41,7 +41,9 @@ pub(crate) use remote_write_flags::RemoteWriteFlags;
 pub(crate) use rule_flags::{RULES_API_FLAG, RuleFlags};
 #[cfg(test)]
 pub(crate) use storage_flags::WalSync;
-pub(crate) use storage_flags::{BucketFlags, PageCacheFlags, RetentionFlags, StorageFlags, WalFlags, required_bucket};
+pub(crate) use storage_flags::{
+    BucketFlags, PageCacheFlags, RetentionFlags, StorageFlags, WalFlags, minutes_warning, required_bucket,
+};
 pub(crate) use tenant_flags::{TenantFlags, reload_together};
 pub(crate) use upload_flags::{UploadFlags, UploadInputs};
 pub(crate) use voter_flags::VoterFlags;

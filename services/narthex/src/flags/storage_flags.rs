@@ -108,6 +108,14 @@ impl RetentionFlags {
     }
 }
 
+/// A warning for a retention such as `6m`, whose author probably means months.
+pub(crate) fn minutes_warning(retention: DurationMs) -> Option<String> {
+    let minutes = retention.0 / DurationMs::mins(1).0;
+    ((1..60).contains(&minutes) && retention == DurationMs::mins(minutes)).then(|| {
+        format!("the retention is {minutes}m, and m means minutes, not months: for months, write {}d", minutes * 30)
+    })
+}
+
 #[derive(Args, Debug, Clone)]
 pub(crate) struct WalFlags {
     /// When what was written is made to survive power loss: before each acknowledgement, or every 100 ms (a killed
@@ -131,5 +139,17 @@ impl WalFlags {
             WalSync::Commit => ingester::Sync::EveryCommit,
             WalSync::Interval => ingester::Sync::Interval(SYNC_INTERVAL),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retention_of_minutes_gets_a_warning() {
+        let warning = |text| minutes_warning(DurationMs::parse(text).unwrap());
+        assert!(warning("6m").unwrap().ends_with("not months: for months, write 180d"));
+        assert_eq!(["0s", "90s", "2h", "15d"].map(warning), [None, None, None, None]);
     }
 }

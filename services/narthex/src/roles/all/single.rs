@@ -6,9 +6,10 @@ use compactor::BlockLocation;
 use futures::FutureExt;
 use process::clock;
 use tokio::sync::watch;
-use tracing::info;
+use tracing::{info, warn};
 
 use super::{AllFlags, add_roles, cluster_status};
+use crate::flags::minutes_warning;
 use crate::node::{self, Basics, LocalStorage, Mode, Node, Setup, StorageInputs};
 use crate::startup::{CloseListeners, RunningProcess, listen_http};
 use crate::status::{problem_routes, register_process, retention_text};
@@ -48,6 +49,9 @@ async fn open(flags: &AllFlags, setup: &Setup) -> anyhow::Result<(Node, RunningP
     }
     let retention = if flags.is_agent() { "none: agent mode".to_owned() } else { retention_text(&config) };
     info!(retention = if retention.is_empty() { "for ever" } else { &retention }, "configuration loaded");
+    if let Some(warning) = config.storage.retention().and_then(minutes_warning) {
+        warn!("{warning}");
+    }
     let bucket = flags.bucket.open_to_write(&flags.storage, bucket::Writers::One, process)?;
     let cache = flags.page_cache.open(&flags.storage, bucket.is_remote() || flags.foreign.is_given(), process);
 
