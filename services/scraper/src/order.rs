@@ -23,8 +23,8 @@ pub(crate) enum OlderSamples {
 #[derive(Default)]
 pub(crate) struct NewestSamples {
     by_series: HashMap<SeriesId, Newest, RandomState>,
-    /// Whether storage may lack some of them.
-    is_in_doubt: bool,
+    /// Whether all samples of one of them were dropped, so that the writer has not seen it.
+    pub(crate) has_skipped_series: bool,
 }
 
 struct Newest {
@@ -36,23 +36,19 @@ struct Newest {
 }
 
 impl NewestSamples {
-    /// Removes older, revised and repeated samples from the rows of a good body. Their series stay live.
+    /// Removes older and revised samples from the rows of a good body. Their series stay live.
     pub(crate) fn filter(&mut self, rows: &mut Rows, older: OlderSamples, counts: &mut Counts) {
         rows.samples.retain(|row| !row.has_timestamp || self.admit(row, &SampleValue::Float(row.value), older, counts));
         rows.histograms.retain(|h| !h.row.has_timestamp || self.admit(&h.row, &h.value, older, counts));
         // The writer defines a series only for a sample.
         rows.exemplars.retain(|(id, ..)| self.by_series.get(id).is_none_or(|newest| newest.has_row || !newest.is_seen));
+        self.has_skipped_series = false;
         self.by_series.retain(|_, newest| {
+            self.has_skipped_series |= newest.is_seen && !newest.has_row;
             newest.has_row = false;
             std::mem::take(&mut newest.is_seen)
         });
         self.by_series.shrink_to(self.by_series.len() * 2);
-        self.is_in_doubt = false;
-    }
-
-    /// After a write that failed, in whole or in part, the next body writes repeated samples again.
-    pub(crate) fn forget_written(&mut self) {
-        self.is_in_doubt = true;
     }
 
     fn admit(&mut self, row: &Row, value: &SampleValue, older: OlderSamples, counts: &mut Counts) -> bool {
@@ -69,7 +65,8 @@ impl NewestSamples {
                 newest.value = value.clone();
                 true
             }
-            Ordering::Equal if is_same(value, &newest.value) => self.is_in_doubt,
+            // A repeat may bring a new exemplar, and the last write may have failed.
+            Ordering::Equal if is_same(value, &newest.value) => true,
             Ordering::Equal => {
                 counts.duplicates += 1;
                 false

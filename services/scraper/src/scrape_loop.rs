@@ -247,6 +247,9 @@ impl ScrapeLoop {
         if body_bytes > 0 {
             *expected_bytes = usize::try_from(body_bytes).unwrap_or(0);
         }
+        // Refused and skipped series are not known to the writer.
+        let has_skipped_series = self.memory.lock().newest.has_skipped_series;
+        let last_epoch = self.last_write.lock().as_ref().filter(|last| last.refused.is_none()).map(|last| last.epoch);
         let mut counts = Counts::default();
         let (body, rows, format, error) = match fetched {
             Err(e) => (Vec::new(), self.memory.lock().end_all(at), None, Some(e)),
@@ -272,8 +275,7 @@ impl ScrapeLoop {
             rows,
             report: (self.report.clone(), at.0, report.values()),
             known_labels: OnceLock::new(),
-            // Refused series are not known to the writer.
-            written_at: self.last_write.lock().as_ref().filter(|last| last.refused.is_none()).map(|last| last.epoch),
+            written_at: last_epoch.filter(|_| !has_skipped_series),
         };
         // Only definitions take much memory while they are written.
         let turn = turn.filter(|_| scrape.may_define_many());
@@ -282,9 +284,6 @@ impl ScrapeLoop {
         drop(turn);
         if written.is_none() {
             self.memory.lock().families.forget_written();
-        }
-        if written.as_ref().is_none_or(|written| written.refused.is_some()) {
-            self.memory.lock().newest.forget_written();
         }
         *self.last_write.lock() = written;
         self.status.lock().last_error = self.last_error(&error);

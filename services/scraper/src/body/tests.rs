@@ -156,14 +156,16 @@ impl DatedTarget {
 }
 
 #[test]
-fn older_revised_and_repeated_samples_are_dropped_and_their_series_stay_live() {
+fn older_and_revised_samples_are_dropped_and_their_series_stay_live() {
     let mut target = DatedTarget::new();
     target.check("a 1 10\nb NaN 10\nc 1\n", &[10, 10, 1000], (0, 0, 0));
-    target.check("a 1 10\nb NaN 10\nc 1\n", &[1000], (0, 0, 0));
+    target.check("a 1 10\nb NaN 10\nc 1\n", &[10, 10, 1000], (0, 0, 0));
     target.check("a 2 10\nb 1 9\nc 1\n", &[1000], (1, 1, 0));
+    assert!(target.memory.newest.has_skipped_series);
     target.check("a 2 11\na 3 12\nc 1\n", &[11, 12, 1000], (0, 0, 1));
+    assert!(!target.memory.newest.has_skipped_series);
     // A series that has left the body is forgotten.
-    target.check("a 3 12\nb 1 9\nc 1\n", &[9, 1000], (0, 0, 0));
+    target.check("a 3 12\nb 1 9\nc 1\n", &[12, 9, 1000], (0, 0, 0));
 }
 
 #[test]
@@ -176,11 +178,8 @@ fn two_counters_that_become_one_series_do_not_interleave_and_are_a_problem() {
 }
 
 #[test]
-fn a_sample_that_was_not_written_is_no_repeat() {
+fn the_samples_of_a_rejected_body_are_not_the_newest() {
     let mut target = DatedTarget::new();
     target.check("a 1 10\n!\n", &[], (0, 0, 0));
-    target.check("a 1 10\n", &[10], (0, 0, 0));
-    target.memory.newest.forget_written();
-    target.check("a 1 10\n", &[10], (0, 0, 0));
-    target.check("a 1 10\n", &[], (0, 0, 0));
+    target.check("a 1 9\n", &[9], (0, 0, 0));
 }
