@@ -8,8 +8,8 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
-/// Storage shares the threads that may block. A name server that hangs must not take them all.
-const LOOKUPS_MAX: usize = 64;
+/// Half of tokio's threads that may block. Storage shares them, so a name server that hangs must not take them all.
+const LOOKUPS_MAX: usize = 256;
 
 /// Global, because the threads that it protects belong to the process.
 pub(crate) static SYSTEM: Resolver = Resolver::new(|host| Ok((host, 0).to_socket_addrs()?.collect()));

@@ -74,9 +74,7 @@ impl Tokens {
     /// The header `Authorization` with a valid token. Boxed, because a client can have tokens and tokens have a client.
     pub(crate) fn authorization(&self) -> BoxFuture<'_, Result<HeaderValue, FetchError>> {
         Box::pin(async move {
-            let configured = self.config.client_secret.as_ref();
-            let secret = secret("oauth2 client secret", configured, |s| s.reveal().to_owned()).await?;
-            let secret = secret.unwrap_or_default();
+            let secret = self.secret().await?;
             // Cancel-safe because the token is only replaced as a whole.
             let mut current = self.current.lock().await;
             let is_valid = |token: &&Token| {
@@ -85,19 +83,39 @@ impl Tokens {
             if let Some(token) = current.as_ref().filter(is_valid) {
                 return Ok(token.authorization.clone());
             }
-            // Most servers accept the first form, and some only the second.
-            let token = match self.fetch(&secret, Credentials::InHeader).await {
-                Ok(token) => token,
-                Err(_) => self.fetch(&secret, Credentials::InBody).await.map_err(FetchError::Token)?,
-            };
+            let token = self.fetch_in_either_form(&secret).await?;
             Ok(current.insert(token).authorization.clone())
         })
     }
 
-    /// The header with another token, after a server has answered 401 to `rejected`. `None` if there is no other yet.
-    pub(crate) async fn renew(&self, rejected: &HeaderValue) -> Result<Option<HeaderValue>, FetchError> {
-        self.current.lock().await.take_if(|token| token.authorization == *rejected && self.renewals.try_begin());
-        Ok(Some(self.authorization().await?).filter(|renewed| renewed != rejected))
+    /// The header with another token, after a server has answered 401 to `rejected`. `None` if there is no other.
+    ///
+    /// Other servers may still accept the token, so it stays in use until a new one has arrived.
+    pub(crate) fn renew<'a>(&'a self, rejected: &'a HeaderValue) -> BoxFuture<'a, Option<HeaderValue>> {
+        Box::pin(async move {
+            let current = self.authorization().await.ok()?;
+            if current != *rejected {
+                return Some(current);
+            }
+            if !self.renewals.try_begin() {
+                return None;
+            }
+            let token = self.fetch_in_either_form(&self.secret().await.ok()?).await.ok()?;
+            Some(self.current.lock().await.insert(token).authorization.clone())
+        })
+    }
+
+    async fn secret(&self) -> Result<String, FetchError> {
+        let configured = self.config.client_secret.as_ref();
+        Ok(secret("oauth2 client secret", configured, |s| s.reveal().to_owned()).await?.unwrap_or_default())
+    }
+
+    /// Most servers accept the first form, and some only the second.
+    async fn fetch_in_either_form(&self, secret: &str) -> Result<Token, FetchError> {
+        match self.fetch(secret, Credentials::InHeader).await {
+            Ok(token) => Ok(token),
+            Err(_) => self.fetch(secret, Credentials::InBody).await.map_err(FetchError::Token),
+        }
     }
 
     async fn fetch(&self, secret: &str, credentials: Credentials) -> Result<Token, String> {

@@ -358,7 +358,8 @@ async fn oauth_site(accepts_header: bool, expires_in: u32) -> u16 {
             let basic = "Authorization: Basic aWQlM0E6c2VjcmV0"; // id%3A:secret
             let in_body = "client_id=id%3A&client_secret=secret&grant_type=client_credentials&scope=a+b";
             let is_known = if accepts_header { request.contains(basic) } else { request.contains(in_body) };
-            let (status, body) = match request.starts_with("POST /token ") {
+            let (status, body) = match request.starts_with("POST /token") {
+                true if count > 0 && request.starts_with("POST /token/once ") => ("503 Unavailable", String::new()),
                 true if is_known => {
                     count += 1;
                     let token =
@@ -412,6 +413,18 @@ async fn a_token_that_gets_401_is_renewed_but_not_for_each_request() {
             let head = String::from_utf8(response.read(1 << 20, 0).await.unwrap()).unwrap();
             assert!(head.contains("Authorization: Bearer t2\r\n"), "{head}");
         }
+    }
+}
+
+#[tokio::test]
+async fn a_token_stays_if_it_cannot_be_renewed() {
+    let site = format!("http://127.0.0.1:{}", oauth_site(true, 3600).await);
+    let client = client(&format!(
+        "oauth2: {{client_id: 'id:', client_secret: secret, scopes: [a, b], token_url: '{site}/token/once'}}"
+    ));
+    for (path, status) in [("never", 401), ("metrics", 200)] {
+        let response = client.get(&format!("{site}/{path}"), &HeaderMap::new()).await.unwrap();
+        assert_eq!(response.status(), status);
     }
 }
 
