@@ -12,7 +12,7 @@ help:
 build: setup ## build the program
 	@echo "Building Narthex. The first build takes many minutes."
 	cargo build --release -p narthex
-	@strip -S $(TARGET)/release/narthex
+	@tools/strip.sh $(TARGET)/release/narthex
 
 build-benchmark: setup ## build it for measurements: like a release, but quickly again after a change
 	cargo build --profile benchmark -p narthex
