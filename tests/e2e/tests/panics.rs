@@ -70,6 +70,13 @@ fn has_ended_by(log: &str, task: &str) -> bool {
     log.replace('\\', "").contains(&format!("the task {task:?} has panicked, so the process ends: injected"))
 }
 
+/// Names all tasks that fail the check, not only the first.
+fn check_each(tasks: &BTreeSet<String>, check: impl Fn(&str) -> Result<()>) -> Result<()> {
+    let failures = Vec::from_iter(tasks.iter().filter_map(|task| Some(format!("{task}: {:#}", check(task).err()?))));
+    ensure!(failures.is_empty(), "{}", failures.join("\n\n"));
+    Ok(())
+}
+
 /// A single process with every part that has a task. Nothing listens at the addresses of other systems.
 fn with_all_parts(folder: &Path, s3: &MockS3, task: &str) -> Result<Setup> {
     let mut setup = Setup::narthex(folder)?;
@@ -102,8 +109,9 @@ scrape_configs:
     std::fs::create_dir_all(folder.join("foreign"))?;
     file("store.yml", &format!("{{type: FILESYSTEM, config: {{directory: {}}}}}", folder.join("foreign").display()))?;
     let foreign = "buckets: [{name: other, objstore_config_file: store.yml, layout: thanos}]";
+    let bucket = format!("{}prefix: {:?}", s3.config(""), task.replace(' ', "-"));
     setup.flags = vec![
-        format!("--objstore.config-file={}", file("bucket.yml", &s3.config(&task.replace(' ', "-")))?),
+        format!("--objstore.config-file={}", file("bucket.yml", &bucket)?),
         format!("--objstore.foreign-config-file={}", file("foreign.yml", foreign)?),
         format!("--tenants.file={}", file("tenants.yml", "enabled: false")?),
         format!("--kubernetes.kubeconfig={}", file("kubeconfig", &kubeconfig)?),
@@ -126,17 +134,17 @@ fn a_single_process_ends_with_the_name_of_a_task_that_panics() -> Result<()> {
         ensure!(tasks.remove(task), "there is no task {task:?}");
     }
     ensure!(tasks.len() > 30, "{tasks:?}");
-    for task in &tasks {
+    check_each(&tasks, |task| {
         let folder = tempfile::tempdir()?;
         let setup = with_all_parts(folder.path(), &s3, task)?;
         let mut process = if task == AT_STOP { setup.start()?.process } else { setup.launch()? };
         if task == AT_STOP {
             process.signal(process::Signal::Term)?;
         }
-        let status = process.exit(PATIENCE).with_context(|| format!("{task}: {}", process.log_tail()))?;
-        ensure!(status.code() == Some(1) && has_ended_by(&process.log(), task), "{task}: {}", process.log_tail());
-    }
-    Ok(())
+        let status = process.exit(PATIENCE).with_context(|| process.log_tail())?;
+        ensure!(status.code() == Some(1) && has_ended_by(&process.log(), task), "{}", process.log_tail());
+        Ok(())
+    })
 }
 
 #[test]
@@ -154,7 +162,7 @@ fn a_task_that_reads_foreign_input_restarts_after_a_panic_and_is_a_problem() -> 
     let s3 = MockS3::start()?;
     let tasks = names(&RESTARTING)?;
     ensure!(tasks.len() > 10, "{tasks:?}");
-    for task in &tasks {
+    check_each(&tasks, |task| {
         let folder = tempfile::tempdir()?;
         let mut server = with_all_parts(folder.path(), &s3, task)?.start()?;
         if task == "relabelling of targets" {
@@ -165,13 +173,12 @@ fn a_task_that_reads_foreign_input_restarts_after_a_panic_and_is_a_problem() -> 
         }
         wait::until_ok(&format!("{task} is listed, and targets and rules work"), PATIENCE, || {
             let problems = api::get(&mut server.client, "/api/v1/status/problems")?.to_string();
-            ensure!(problems.contains("NarthexTaskRestarted") && problems.contains(task.as_str()), "{problems}");
+            ensure!(problems.contains("NarthexTaskRestarted") && problems.contains(task), "{problems}");
             ensure!(server.number("max(up{job='own'}) + max(one)", now_ms())? == 2.0);
             Ok(())
         })?;
-        server.stop()?;
-    }
-    Ok(())
+        server.stop().map(drop)
+    })
 }
 
 #[test]

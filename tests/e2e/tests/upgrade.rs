@@ -170,7 +170,7 @@ fn released_parquet_blocks_open_and_a_released_backup_restores() -> Result<()> {
             let flags = history.flags.iter().map(String::as_str).chain(more.iter().copied());
             flags.fold(Setup::narthex(folder)?.with_config(&config), Setup::with_flag).start()
         };
-        let is_parquet = |block: &Block| block.meta["version"] == 2;
+        let is_parquet = |block: &Block| matches!(block.meta["version"].as_u64(), Some(2 | 3));
         ensure!(blocks(&folder.path().join("data/bucket"))?.iter().any(is_parquet), "no Parquet block");
         check_answers(&mut start(folder.path(), &[])?, &history.answers).context("from its directory")?;
 
@@ -382,7 +382,7 @@ fn read_help(help: &str) -> Result<Vec<Role>> {
         role.commands = commands.filter_map(|line| line.split(' ').next()).map(str::to_owned).collect();
         for (at, line) in lines.iter().enumerate().filter(|(_, line)| line.starts_with("--")) {
             let Some((flag, kind)) = line.split_once(" <") else {
-                match line.strip_suffix("[=<BOOL>]") {
+                match line.strip_suffix("[=<BOOL>]").or_else(|| line.strip_suffix(" [<BOOL>]")) {
                     Some(flag) => role.flags.extend(["", "=true", "=false"].map(|value| format!("{flag}{value}"))),
                     None => role.flags.push((*line).to_owned()),
                 }
