@@ -247,11 +247,15 @@ fn check_way_back(released: &Released) -> Result<()> {
     push(&mut server, "orders", "before")?;
     server.stop()?;
 
-    // So much that a snapshot replaces the beginning of the log.
-    let first_segment = std::fs::read_dir(current.data().join("log"))?.next().context("a log")??.path();
+    // So much that a snapshot replaces the beginning of the log, even if that is compressed.
+    let files = std::fs::read_dir(current.data().join("log"))?.flatten();
+    let first_segment = files.map(|file| file.path()).min().context("a log")?;
+    let mut random = harness::Random::new(1);
+    let text =
+        String::from_iter((0..200_000).map(|_| random.pick(b"0123456789abcdefghijklmnopqrstuv")).map(char::from));
     let mut server = current.start()?;
     for n in 0..700 {
-        push(&mut server, "filler", &format!("{n:04}").repeat(50_000))?;
+        push(&mut server, "filler", &format!("{n}{text}"))?;
     }
     wait::until("the log is cut", CLOSE_TIMEOUT, || Ok((!first_segment.exists()).then_some(())))?;
     server.kill()?;

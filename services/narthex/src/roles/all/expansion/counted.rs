@@ -11,13 +11,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use clap::Parser as _;
 use e2e::cluster::PATIENCE;
 use e2e::expansion::Site;
 use e2e::process::{self, Process};
 use tikv_jemallocator::Jemalloc;
 
-use crate::command_line::{Command, CommandLine};
+use crate::command_line::{Command, accepted};
 use crate::roles::all;
 use crate::startup::{block_on, stop_signal};
 
@@ -64,7 +63,7 @@ impl CountedServer {
 #[ignore = "the child of the tests of expansion"]
 fn child() -> Result<()> {
     let Some((arguments, socket)) = harness::variable(ARGUMENTS).zip(harness::variable(SOCKET)) else { return Ok(()) };
-    let line = CommandLine::try_parse_from(["narthex"].into_iter().chain(arguments.lines()))?;
+    let (line, _) = accepted::parse(["narthex"].into_iter().chain(arguments.lines()).map(Into::into).collect())?;
     crate::log::init(line.command.log());
     let Command::All(flags) = line.command else { bail!("not `all`") };
     let setup = all::setup(&flags, flags.cluster.clone(), flags.storage.clone(), line.values);
