@@ -251,10 +251,11 @@ fn check_way_back(released: &Released) -> Result<()> {
     let files = std::fs::read_dir(current.data().join("log"))?.flatten();
     let first_segment = files.map(|file| file.path()).min().context("a log")?;
     let mut random = harness::Random::new(1);
-    let text =
-        String::from_iter((0..200_000).map(|_| random.pick(b"0123456789abcdefghijklmnopqrstuv")).map(char::from));
+    let noise = (0..50_000).map(|_| char::from(random.pick(b"0123456789abcdefghijklmnopqrstuv")));
+    let text = String::from_iter(noise) + &"x".repeat(150_000);
     let mut server = current.start()?;
-    for n in 0..700 {
+    // A plain snapshot is due after 700 of them, and a compact one after 2,800.
+    for n in (0..2900).take_while(|_| first_segment.exists()) {
         push(&mut server, "filler", &format!("{n}{text}"))?;
     }
     wait::until("the log is cut", CLOSE_TIMEOUT, || Ok((!first_segment.exists()).then_some(())))?;
