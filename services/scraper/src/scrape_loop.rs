@@ -431,8 +431,13 @@ impl ScrapeLoop {
             Some(ScrapeError::Body(e @ BodyError::TooLong { limit_bytes }))
                 if (*limit_bytes).try_into() != Ok(of_job) =>
             {
-                let origin = if of_job > 0 { "at most" } else { "without body_size_limit, by its --memory.limit" };
-                format!("{e}: this process allows {} MiB {origin}", limit_bytes >> 20)
+                let mebibytes = limit_bytes >> 20;
+                if of_job > 0 {
+                    return format!("{e}: no body_size_limit allows more than {mebibytes} MiB");
+                }
+                format!(
+                    "{e}: the memory of this process allows {mebibytes} MiB (--memory.limit) without body_size_limit"
+                )
             }
             Some(error) => error.to_string(),
             None => refused().unwrap_or_default(),
