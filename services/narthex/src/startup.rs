@@ -10,6 +10,7 @@
 //! A role of a cluster gets all of this, and its membership, from [`node::run`](crate::node::run).
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -30,6 +31,10 @@ use crate::startup_router::prepared;
 
 /// For tasks that still run when a role has stopped.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a process that fails after a panic waits for the name of the task.
+const UNWIND_TIMEOUT: Duration = Duration::from_secs(2);
+
+static HAS_PANICKED: AtomicBool = AtomicBool::new(false);
 
 /// Runs a future on a new runtime, with TLS set up. Ends the process if a named task fails.
 pub(crate) fn block_on(work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
@@ -41,9 +46,24 @@ pub(crate) fn block_on(work: impl Future<Output = anyhow::Result<()>>) -> anyhow
         .enable_all()
         .build()
         .context("start runtime")?;
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        if !task::is_cancellation(panic.payload()) {
+            HAS_PANICKED.store(true, Ordering::SeqCst);
+            report(panic);
+        }
+    }));
     let result = runtime.block_on(async {
         // Not dropped after a failure, because its parts may wait for the failed task.
         let mut work = std::pin::pin!(work);
+        let ended = async {
+            let result = work.as_mut().await;
+            // A task closes its channels while it unwinds, so the consequences can arrive before its failure.
+            if result.is_err() && HAS_PANICKED.load(Ordering::SeqCst) {
+                tokio::time::sleep(UNWIND_TIMEOUT).await;
+            }
+            result
+        };
         tokio::select! {
             // Cancel-safe because the process ends as in a crash, which loses nothing that was acknowledged.
             biased;
@@ -51,15 +71,9 @@ pub(crate) fn block_on(work: impl Future<Output = anyhow::Result<()>>) -> anyhow
                 error!("{failure}");
                 crate::fail_at_once()
             }
-            result = &mut work => result,
+            result = ended => result,
         }
     });
-    let report = std::panic::take_hook();
-    std::panic::set_hook(Box::new(move |panic| {
-        if !task::is_cancellation(panic.payload()) {
-            report(panic);
-        }
-    }));
     // A write that still waits for replicas blocks a thread, but its client is gone. So does a read of the bucket.
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     result
