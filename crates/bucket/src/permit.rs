@@ -9,7 +9,7 @@ pub struct Permit {
     pub reason: Reason,
 }
 
-/// Only [`Reason::Gate`] removes samples. For the other reasons, another copy has them.
+/// Only [`Reason::Gate`] removes samples from the results of queries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reason {
     /// The compactor's gate has decided it, with this text of the deletion mark.

@@ -179,7 +179,7 @@ impl ClusterMap {
         self.nodes.get(id)
     }
 
-    /// Whatever its data directory is. See also [`crate::is_up`].
+    /// Whether the node is up. Unlike [`crate::is_up`], this does not check which data directory it runs on.
     pub fn is_node_up(&self, id: &NodeId) -> bool {
         self.node(id).is_some_and(|node| node.state == NodeState::Up)
     }

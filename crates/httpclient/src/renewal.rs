@@ -1,11 +1,11 @@
-//! When a token that a server has rejected is replaced before it expires.
+//! Limits how often a token is renewed after the status 401.
 
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// A server that rejects every token must not cause a request for a token with each of its own.
+/// Otherwise a target that always answers 401 would cause a token request at each scrape.
 const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(60);
 
 /// The time of the last such renewal.

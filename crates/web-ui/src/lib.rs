@@ -43,7 +43,7 @@ const CONTENT_SECURITY_POLICY: &str =
 /// The title of the page if the user chooses none.
 pub const TITLE: &str = "Narthex";
 
-/// What the user can set.
+/// The settings of the web page.
 #[derive(Clone, Debug)]
 pub struct Page {
     pub title: String,

@@ -84,7 +84,7 @@ impl Setup {
     }
 }
 
-/// What a user can get wrong, read before anything starts.
+/// The configuration, the tenants and the state of the process, loaded and checked before any role starts.
 pub(crate) struct Basics {
     pub(crate) process: Process,
     pub(crate) config: Option<Arc<ActiveConfig>>,

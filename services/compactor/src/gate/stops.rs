@@ -1,4 +1,5 @@
-//! When no compactor ran. Blocks that fall due in such a time are late although nobody has made a mistake. Pure.
+//! Records the downtime of the compactor. Blocks that expire during a downtime are overdue without a wrong setting, so
+//! they need no alert. This module does no I/O.
 
 use model::{DurationMs, TimestampMs};
 use serde::{Deserialize, Serialize};

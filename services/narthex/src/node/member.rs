@@ -129,7 +129,7 @@ struct Host {
     membership: Handle,
 }
 
-/// Reads what a user can get wrong, then listens, starts the voter and follows the cluster map.
+/// Checks flags and configuration, then listens, starts the voter and follows the cluster map.
 async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
     let Setup { roles, flags, .. } = setup;
     let cluster = &flags.cluster;

@@ -112,7 +112,7 @@ impl Node {
         self.shared.writer.insert(writer).clone()
     }
 
-    /// Reads the own series, and from other systems.
+    /// Returns the read path over this cluster and other systems.
     pub(crate) async fn reads(
         &mut self,
         flags: &QueryFlags,

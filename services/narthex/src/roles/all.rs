@@ -50,7 +50,7 @@ async fn add_roles(node: &mut Node, flags: &AllFlags) -> anyhow::Result<()> {
     super::querier::add(node, &of_role(flags)?).await
 }
 
-/// The compactor of `all` knows what its queries read.
+/// Turns on `--compactor.keep-deletions` if queries read endpoints or foreign buckets.
 pub(super) fn compactor_flags(flags: &AllFlags) -> Result<CompactorFlags, clap::Error> {
     let mut compactor: CompactorFlags = of_role(flags)?;
     compactor.merges.keep_deletions |= flags.query.endpoints.name_endpoints() || flags.foreign.is_given();

@@ -327,7 +327,7 @@ fn forget_deletions(mode: Mode) -> ForgetDeletions {
     })
 }
 
-/// An agent has none.
+/// Creates the task that writes the cluster's state to the bucket. `None` for an agent.
 fn state_keeper(config: &Config, mode: Mode) -> Option<StateKeeper> {
     let Config { blocks, cluster, wall_clock, .. } = config;
     let keeper =

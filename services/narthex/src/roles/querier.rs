@@ -64,7 +64,7 @@ pub(crate) fn run(flags: &QuerierFlags, values: FlagValues) -> anyhow::Result<()
     node::run(setup, async |node| add(node, flags).await)
 }
 
-/// After the other roles of its node.
+/// Adds the querier. Call it after the other roles are added, because it serves their state.
 pub(super) async fn add(node: &mut Node, flags: &QuerierFlags) -> anyhow::Result<()> {
     super::distributor::add(node, &flags.receiver, &flags.query.enable_feature, flags.query.lookback_delta).await?;
     let active_config = node.config();

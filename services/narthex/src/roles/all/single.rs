@@ -82,7 +82,7 @@ async fn open(flags: &AllFlags, setup: &Setup) -> anyhow::Result<(Node, RunningP
     Ok((node, running))
 }
 
-/// What a member of a cluster gets when it joins.
+/// Adds the routes for status, problems and removals. A member of a cluster adds its own when it joins.
 fn add_status(node: &mut Node, local: &LocalStorage, flags: &AllFlags) -> anyhow::Result<()> {
     let bucket = (local.location != BlockLocation::Disk).then(|| local.bucket_status.clone());
     let compaction = local.location.merges().then(|| local.compaction.clone());
