@@ -10,6 +10,8 @@ const SAMPLE = 500;
 export function outlierScores({ steps, metrics, values }: RangeData): Float64Array {
   const scores = new Float64Array(metrics.length);
   const stride = Math.max(1, Math.floor(metrics.length / SAMPLE));
+  const middles = new Float64Array(steps).fill(NaN);
+  const usuals = new Float64Array(steps);
   for (let column = 0; column < steps; column++) {
     const sample: number[] = [];
     for (let row = 0; row < metrics.length; row += stride) {
@@ -18,9 +20,13 @@ export function outlierScores({ steps, metrics, values }: RangeData): Float64Arr
     }
     if (sample.length < 5) continue;
     const middle = median(sample);
-    const usual = median(sample.map((value) => Math.abs(value - middle))) || Math.abs(middle) / 100 || 1e-9;
-    for (let row = 0; row < metrics.length; row++) {
-      const score = Math.abs(values[row * steps + column] - middle) / usual;
+    middles[column] = middle;
+    usuals[column] = median(sample.map((value) => Math.abs(value - middle))) || Math.abs(middle) / 100 || 1e-9;
+  }
+  // Row by row, as the values lie in memory.
+  for (let row = 0; row < metrics.length; row++) {
+    for (let column = 0; column < steps; column++) {
+      const score = Math.abs(values[row * steps + column] - middles[column]) / usuals[column];
       if (score > scores[row]) scores[row] = score;
     }
   }
@@ -28,5 +34,5 @@ export function outlierScores({ steps, metrics, values }: RangeData): Float64Arr
 }
 
 function median(numbers: number[]): number {
-  return numbers.sort((a, b) => a - b)[numbers.length >> 1];
+  return Float64Array.from(numbers).sort()[numbers.length >> 1];
 }

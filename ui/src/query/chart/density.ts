@@ -7,7 +7,13 @@ import { themeColour } from './line-style';
 const WIDTH_MAX = 1600;
 const HEIGHT_MAX = 700;
 
-/** Draws many series as one grey area: the more of them pass a pixel, the darker it is. */
+/** Series that are counted in one task. Ten thousand at once would block the page for half a second. */
+const ROWS_PER_PASS = 1000;
+
+/**
+ * Draws many series as one grey area: the more of them pass a pixel, the darker it is. The canvas first shows an even
+ * sample of the series. Later tasks count the others, paint it again, and redraw the plot.
+ */
 export function drawDensity(
   plot: uPlot,
   data: RangeData,
@@ -15,24 +21,28 @@ export function drawDensity(
   yRange: [number, number],
   isLogarithmic: boolean,
 ): HTMLCanvasElement {
-  const width = Math.min(Math.round(plot.bbox.width), WIDTH_MAX);
-  const height = Math.min(Math.round(plot.bbox.height), HEIGHT_MAX);
+  const canvas = document.createElement('canvas');
+  const width = (canvas.width = Math.min(Math.round(plot.bbox.width), WIDTH_MAX));
+  const height = (canvas.height = Math.min(Math.round(plot.bbox.height), HEIGHT_MAX));
   const scale = width / plot.bbox.width;
   const columnsX = Float64Array.from({ length: data.steps }, (_, column) => {
     return (plot.valToPos(data.start + column * data.stepSeconds, 'x', true) - plot.bbox.left) * scale;
   });
   const log = (value: number) => (value > 0 ? Math.log10(value) : NaN);
-  const counts = isLogarithmic
-    ? countLines(
-        { ...data, values: data.values.map(log) },
-        rows,
-        columnsX,
-        [log(yRange[0]), log(yRange[1])],
-        width,
-        height,
-      )
-    : countLines(data, rows, columnsX, yRange, width, height);
-  return paint(counts, width, height, rows.length);
+  const scaled = isLogarithmic ? { ...data, values: data.values.map(log) } : data;
+  const range: [number, number] = isLogarithmic ? [log(yRange[0]), log(yRange[1])] : yRange;
+  const changes = new Int32Array(width * (height + 1));
+  const passes = Math.ceil(rows.length / ROWS_PER_PASS);
+  const count = (pass: number) => {
+    const share = rows.filter((_, index) => index % passes === pass);
+    countLines(changes, scaled, share, columnsX, range, width, height);
+    const isLast = pass === passes - 1;
+    if (pass === 0 || isLast) paint(canvas, sumUp(changes, height), rows.length);
+    if (!isLast) setTimeout(() => plot.root.isConnected && count(pass + 1));
+    else if (pass > 0) plot.redraw(false);
+  };
+  count(0);
+  return canvas;
 }
 
 /**
@@ -40,14 +50,14 @@ export function drawDensity(
  * where it leaves, so the work does not depend on how steep it is. Columns have one more entry than there are pixels.
  */
 function countLines(
+  changes: Int32Array,
   { values, steps }: RangeData,
   rows: Int32Array,
   columnsX: Float64Array,
   [low, high]: [number, number],
   width: number,
   height: number,
-): Int32Array {
-  const changes = new Int32Array(width * (height + 1));
+): void {
   const scale = (height - 1) / (high - low);
   for (const row of rows) {
     let previousY = NaN;
@@ -74,17 +84,22 @@ function countLines(
       previousX = x;
     }
   }
-  for (let at = 1; at < changes.length; at++) {
+}
+
+function sumUp(changes: Int32Array, height: number): Int32Array {
+  const counts = changes.slice();
+  for (let at = 1; at < counts.length; at++) {
     // Each column of pixels begins anew.
-    if (at % (height + 1) !== 0) changes[at] += changes[at - 1];
+    if (at % (height + 1) !== 0) counts[at] += counts[at - 1];
   }
-  return changes;
+  return counts;
 }
 
 /** A few hundred series are too faint otherwise. */
 const FEW_SERIES = 200;
 
-function paint(counts: Int32Array, width: number, height: number, seriesCount: number): HTMLCanvasElement {
+function paint(canvas: HTMLCanvasElement, counts: Int32Array, seriesCount: number): void {
+  const { width, height } = canvas;
   let most = 1;
   for (const count of counts) if (count > most) most = count;
 
@@ -105,9 +120,5 @@ function paint(counts: Int32Array, width: number, height: number, seriesCount: n
   for (let y = 0; y < height; y++) {
     for (let x = 0; x < width; x++) pixels[y * width + x] = shades[counts[x * (height + 1) + y]];
   }
-  const canvas = document.createElement('canvas');
-  canvas.width = width;
-  canvas.height = height;
   canvas.getContext('2d')!.putImageData(image, 0, 0);
-  return canvas;
 }

@@ -14,7 +14,7 @@ export function linesDrawing(content: ChartContent): Drawing {
   const extent = extentOf([...rowsOf(data, rows), ...earlier.map(({ values }) => values)], limit, yAxis);
   const yRange = rangeOf(extent, yAxis);
   const isLogarithmic = yAxis === 'log';
-  let density: HTMLCanvasElement | undefined;
+  const densities = new WeakMap<uPlot, HTMLCanvasElement>();
   return {
     yRange,
     isLogarithmic,
@@ -22,7 +22,8 @@ export function linesDrawing(content: ChartContent): Drawing {
     yAxis: { values: (_plot, ticks) => ticks.map(formatValue), ...(isLogarithmic && powersOfTen(yRange)) },
     drawBelow: (plot) => {
       if (rows.length > lines.length) {
-        density ??= drawDensity(plot, data, rows, yRange, isLogarithmic);
+        const density = densities.get(plot) ?? drawDensity(plot, data, rows, yRange, isLogarithmic);
+        densities.set(plot, density);
         plot.ctx.drawImage(density, plot.bbox.left, plot.bbox.top, plot.bbox.width, plot.bbox.height);
       }
       for (const line of earlier) drawEarlierLine(plot, data, line, yAxis);
