@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-const FILES: [&str; 11] = [
+const FILES: [&str; 12] = [
     "narthex/v1/frame.proto",
     "narthex/v1/raft.proto",
     "narthex/v1/control_plane.proto",
@@ -14,6 +14,7 @@ const FILES: [&str; 11] = [
     "narthex/v1/scraper.proto",
     "narthex/v1/rules.proto",
     "narthex/v1/usage.proto",
+    "narthex/v1/reloads.proto",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

@@ -139,6 +139,22 @@ check('shows the nodes of a cluster, and what moves', async (page, { url }) => {
   cluster = clusterWithLostIngester;
 });
 
+check('shows a row for each machine, and no roles', async (page, { url }) => {
+  const work = { configuration: '0123abcd', targets: 15, ruleGroups: 4, diskBytes: 2 ** 35, diskFreeBytes: 2 ** 33 };
+  const unknown = Object.fromEntries(Object.keys(work).map((name) => [name, null]));
+  const machines = [
+    { name: 'a', address: 'a:9095', state: 'up', version: '0.6.0', ...work },
+    { name: 'b', address: 'b:9095', state: 'replaced', version: '0.5.0', ...unknown },
+  ];
+  const nodes = machines.map(({ name }) => ({ name, zone: name, state: 'up', roles: ['ingester', 'ruler'] }));
+  cluster = () => ({ ...clusterWithLostIngester(), nodes, machines });
+  await page.goto(`${url}cluster`);
+  await page.getByRole('row', { name: /^a up 0123abcd 0.6.0 15 4 8.* of 32/ }).waitFor();
+  await page.getByRole('row', { name: /^b replaced 0.5.0$/ }).waitFor();
+  assert.equal(await page.locator('.node-table').count(), 0);
+  cluster = clusterWithLostIngester;
+});
+
 check('shows what the compactor merges, and damaged blocks', async (page, { url }) => {
   const merge = { mint: 0, maxt: 172_800_000, blocks: 6, series: 120_000 };
   const damagedBlocks = [{ block: '01HZZZ', problem: 'the index ends early' }];

@@ -70,7 +70,7 @@ pub(super) fn narrow_window(folder: &Path, surroundings: &Surroundings, round: u
 
 fn write_config(folder: &Path, surroundings: &Surroundings, window: &str) -> Result<()> {
     let own = surroundings.address();
-    let target = |i: u32| json!({ "targets": [own], "labels": { "i": i.to_string(), "__metrics_path__": format!("/metrics/{i}") } });
+    let target = |i: u32| json!({ "targets": [own], "labels": { "i": i.to_string(), "instance": i.to_string(), "__metrics_path__": format!("/metrics/{i}") } });
     let targets = Vec::from_iter((0..SERIES).map(target));
     let job =
         json!({ "job_name": "chaos", "fallback_scrape_protocol": "PrometheusText0.0.4", "static_configs": targets });

@@ -12,16 +12,18 @@ use health::Severity;
 use model::{DurationMs, TimestampMs};
 use parking_lot::Mutex;
 use process::{Process, clock, task};
+use proto::v1::Work;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tracing::{debug, error, info, warn};
 
+use crate::digests::{Digests, Scope};
 use crate::metrics::{Block, ReloadMetrics};
 use crate::objects::Refusals;
 use crate::problems::{RELOAD_FAILED, problems};
 use crate::support::unsupported;
 use crate::triggers::Fingerprint;
-use crate::{Cause, Reloaders, Source, SupportedParts};
+use crate::{Cause, Peers, Reloaders, Source, SupportedParts};
 
 /// Why a configuration is not in force.
 #[derive(Debug, thiserror::Error)]
@@ -67,6 +69,10 @@ pub struct ActiveConfig {
     pub(crate) source: Source,
     supported: SupportedParts,
     config: ArcSwap<Config>,
+    /// Of the files in force. No other lock is taken while it is held.
+    pub(crate) digests: Mutex<Digests>,
+    /// Set in a cluster, when the node begins to join.
+    pub(crate) peers: OnceLock<Peers>,
     /// Held during a reload, so that there is one at a time.
     pub(crate) reloaders: tokio::sync::Mutex<Reloaders>,
     /// `max_exemplars` at the start. An ingester does not apply changes of it.
@@ -96,6 +102,8 @@ impl ActiveConfig {
         let hang_ups = signal(SignalKind::hangup()).map_err(ReloadError::Signal)?;
         let config = source.load()?;
         let active = Arc::new(ActiveConfig {
+            digests: Mutex::new(Digests::read(&source.file, &config)),
+            peers: OnceLock::new(),
             source,
             supported,
             exemplars_max: config.storage.max_exemplars,
@@ -121,6 +129,17 @@ impl ActiveConfig {
         self.config.load_full()
     }
 
+    /// Adds the files in force to a heartbeat. Rule files count only where rules are evaluated.
+    pub fn report_files(&self, work: &mut Work) {
+        let digests = self.digests.lock();
+        work.summary.get_or_insert_default().files_digest = digests.total(self.scope());
+        work.files = digests.files(self.scope()).cloned().collect();
+    }
+
+    pub(crate) fn scope(&self) -> Scope {
+        if self.supported.rules { Scope::WithRules } else { Scope::WithoutRules }
+    }
+
     pub fn reloads_on_change(&self) -> bool {
         self.source.auto_reload.is_some()
     }
@@ -144,6 +163,7 @@ impl ActiveConfig {
     ) -> Result<(), ReloadError> {
         let mut own = self.reloaders.lock().await;
         *own = reloaders;
+        self.digests.lock().read_rules_again(&self.source.file, &self.config());
         self.apply(&own, self.config()).await?;
         let active = self.clone();
         let hang_ups = self.hang_ups.lock().take().expect("a configuration starts once");
@@ -179,9 +199,13 @@ impl ActiveConfig {
         self.tenants_file.get_or_init(|| TenantsFile { reload: Box::new(reload), is_refused: Box::new(is_refused) });
     }
 
-    /// Reloads in a task of its own, so that the reload finishes if the client that asked for it disconnects.
-    pub fn spawn_reload(self: Arc<Self>) -> BoxFuture<'static, Result<(), ReloadError>> {
-        let task = task::spawn_short(async move { self.reload().await });
+    /// Reloads this node and its peers in a task of its own, so that the reload finishes if the client that asked for it
+    /// disconnects. Returns a line for each peer.
+    pub fn spawn_reload(self: Arc<Self>) -> BoxFuture<'static, Result<String, ReloadError>> {
+        let task = task::spawn_short(async move {
+            self.reload().await?;
+            Ok(self.reload_peers().await)
+        });
         task.map(|joined| joined.unwrap_or(Err(ReloadError::Panicked))).boxed()
     }
 
@@ -194,7 +218,11 @@ impl ActiveConfig {
                 self.waits_for_tenants.send_replace(result.is_err());
                 result.map_err(|cause| ReloadError::Refused { reloader: "tenants", cause })?;
             }
-            self.apply(&reloaders, Arc::new(self.source.load()?)).await
+            let config = self.source.load()?;
+            let digests = Digests::read(&self.source.file, &config);
+            self.apply(&reloaders, Arc::new(config)).await?;
+            *self.digests.lock() = digests;
+            Ok(())
         };
         // A panic must not end the task that follows SIGHUP, or leave the last reload marked as successful.
         let result = AssertUnwindSafe(apply).catch_unwind().await.unwrap_or(Err(ReloadError::Panicked));

@@ -5,8 +5,10 @@
 //! crate knows no component that it configures.
 
 mod active;
+mod digests;
 mod metrics;
 mod objects;
+mod peers;
 mod problems;
 mod reloader;
 mod rule_files;
@@ -15,6 +17,7 @@ mod support;
 mod triggers;
 
 pub use active::{ActiveConfig, LastReload, Notice, ReloadError};
+pub use peers::{Peers, ReloadService};
 pub use reloader::{Cause, Commit, Reloader, Reloaders, Report};
 pub use source::{Source, files};
 pub use support::{SupportedParts, UnusableBlock, check_clients, check_remote_write, unsupported};

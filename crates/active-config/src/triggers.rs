@@ -14,8 +14,10 @@ const RELOAD_INTERVAL_MIN: Duration = Duration::from_secs(1);
 impl ActiveConfig {
     pub(crate) async fn reload_on_sighup(&self, mut hang_ups: Signal) {
         while hang_ups.recv().await.is_some() {
-            // `reload` logs its errors.
-            drop(self.reload().await);
+            // Both log their outcome.
+            if self.reload().await.is_ok() {
+                self.reload_peers().await;
+            }
         }
     }
 

@@ -54,11 +54,19 @@ impl ControlPlane {
 
     /// The status of the Raft group as one ruler reports it.
     pub(crate) async fn ruler_status(&self, address: &str) -> Result<StatusReply, tonic::Status> {
-        let channel = self.dialer.dial(address, STATUS_TIMEOUT);
-        let channel = channel.map_err(|e| tonic::Status::invalid_argument(e.to_string()))?;
-        let mut client = ControlPlaneClient::new(channel).max_decoding_message_size(SMALL_BYTES_MAX);
-        let reply = client.status(StatusRequest { cluster: self.cluster.clone() }).await?;
+        let reply =
+            self.client(address, STATUS_TIMEOUT)?.status(StatusRequest { cluster: self.cluster.clone() }).await?;
         Ok(reply.into_inner())
+    }
+
+    /// A client for one ruler, whether it leads or not.
+    pub(crate) fn client(
+        &self,
+        address: &str,
+        timeout: Duration,
+    ) -> Result<ControlPlaneClient<Channel>, tonic::Status> {
+        let channel = self.dialer.dial(address, timeout).map_err(|e| tonic::Status::invalid_argument(e.to_string()))?;
+        Ok(ControlPlaneClient::new(channel).max_decoding_message_size(SMALL_BYTES_MAX))
     }
 
     /// The status that the leader reports. Waits until there is a leader.

@@ -10,9 +10,9 @@ const WITHOUT_LEARNERS: &str = "the feature `learners` is not enabled yet: write
     one is filled, and the drained ingester is a spare if it is started again";
 
 impl ControlPlane {
-    /// Replaces an ingester with a spare of its zone, and prints the progress.
-    pub async fn drain_node(&self, node: &NodeId, safety: Safety) -> Result<(), Error> {
-        let id = self.begin_drain(node, safety).await?;
+    /// Replaces an ingester with the spare `to`, or with any of its zone, and prints the progress.
+    pub async fn drain_node(&self, node: &NodeId, to: Option<&NodeId>, safety: Safety) -> Result<(), Error> {
+        let id = self.begin_drain(node, to, safety).await?;
         let mut last = String::new();
         loop {
             let snapshot = self.snapshot().await?;
@@ -48,10 +48,11 @@ impl ControlPlane {
     }
 
     /// Asks for the replacement, unless it has begun already. Returns the group.
-    async fn begin_drain(&self, leaving: &NodeId, safety: Safety) -> Result<GroupId, Error> {
+    async fn begin_drain(&self, leaving: &NodeId, to: Option<&NodeId>, safety: Safety) -> Result<GroupId, Error> {
+        let to = to.map(NodeId::to_string).unwrap_or_default();
         let node = leaving.to_string();
         let force = safety == Safety::Force;
-        let reply = self.request_drain(DrainRequest { node, force, ..DrainRequest::default() }).await?;
+        let reply = self.request_drain(DrainRequest { node, to, force, ..DrainRequest::default() }).await?;
         let map = self.snapshot().await?.map;
         let group = match reply {
             Ok(DrainReply { group, joining }) => {

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster::{ClusterMap, Feature, Group, Node, NodeId, NodeState, ProgramVersion, Replica, Role};
+use cluster::{ClusterMap, Feature, Group, Node, NodeId, NodeState, ProgramVersion, Replica, Role, Roles};
 use membership::{
-    Follower, MapSource as _, add_compactors, add_replication, decode_problems, map_as_json, problems_as_json,
+    Follower, Machine, MapSource as _, add_compactors, add_machines, add_replication, decode_problems, machines,
+    map_as_json, problems_as_json,
 };
 use process::clock;
-use proto::v1::{CompactorReport, MemberStatus, Replication};
+use proto::v1::{CompactorReport, MemberStatus, NodeSummary, Replication};
 use serde_json::json;
 
 use crate::{ControlPlane, Error, groups, print, problems};
@@ -26,6 +27,7 @@ pub(crate) struct Snapshot {
     pub(crate) replication: Replication,
     pub(crate) compactors: Vec<CompactorReport>,
     pub(crate) problems: Vec<health::ListedProblem>,
+    pub(crate) summaries: Vec<NodeSummary>,
 }
 
 impl ControlPlane {
@@ -57,15 +59,23 @@ impl ControlPlane {
         let map = map.map_err(|_| Error::NoMap)?.clone();
         let problems = decode_problems(status.problems, clock::now());
         let replication = status.replication.unwrap_or_default();
-        Ok(Snapshot { map, age: held.age(), problems, replication, compactors: status.compactors })
+        Ok(Snapshot {
+            map,
+            age: held.age(),
+            problems,
+            replication,
+            compactors: status.compactors,
+            summaries: status.summaries,
+        })
     }
 }
 
 fn as_json(snapshot: &Snapshot) -> String {
-    let Snapshot { map, age, replication, compactors, problems } = snapshot;
+    let Snapshot { map, age, replication, compactors, problems, summaries } = snapshot;
     let mut data = map_as_json(map, *age, None);
     add_replication(&mut data, map, Some(replication));
     add_compactors(&mut data, compactors);
+    add_machines(&mut data, map, summaries);
     let members = replication.members.iter().map(|member| {
         let status = member.status.clone().unwrap_or_default();
         json!({
@@ -85,9 +95,12 @@ fn as_json(snapshot: &Snapshot) -> String {
 
 fn as_table(snapshot: &Snapshot) -> String {
     let Snapshot { map, replication, .. } = snapshot;
-    let mut rows = vec![["GROUP", "INGESTER", "ZONE", "STATE", "SAMPLES"].map(str::to_owned)];
+    let noun = if map.has_only_equal_nodes() { "MACHINE" } else { "INGESTER" };
+    let mut rows = vec![["GROUP", noun, "ZONE", "STATE", "SAMPLES"].map(str::to_owned)];
     let row = |group: String, id: &NodeId, node: &Node, samples: String| {
-        [group, id.to_string(), node.zone.to_string(), node.state.as_str().to_owned(), samples]
+        let machine = machines(map, &[]).find(|machine| machine.name == id);
+        let state = machine.map_or(node.state.as_str(), |machine| machine.state);
+        [group, id.to_string(), node.zone.to_string(), state.to_owned(), samples]
     };
     for group in map.groups() {
         let learner = group.learner().map(|learner| learner.replica.clone());
@@ -124,7 +137,33 @@ fn as_table(snapshot: &Snapshot) -> String {
     for hole in map.holes().iter() {
         text.push_str(&format!("group {}: samples {} may be missing\n", hole.group, hole.range));
     }
-    text + &formats(&snapshot.compactors) + &other_nodes(map) + &versions(map)
+    let others = if map.has_only_equal_nodes() { String::new() } else { other_nodes(map) + &versions(map) };
+    text + &formats(&snapshot.compactors) + &equal_nodes(snapshot) + &others
+}
+
+/// A paragraph with a row for each equal node. Empty if there is none.
+fn equal_nodes(snapshot: &Snapshot) -> String {
+    let row = |machine: Machine<'_>| {
+        let disk = machine.summary.filter(|summary| summary.disk_bytes > 0);
+        let gibibytes = |bytes: u64| bytes as f64 / f64::from(1 << 30);
+        let cells = [
+            Some(machine.name.to_string()),
+            Some(machine.state.to_owned()),
+            machine.version.map(ToString::to_string),
+            machine.configuration(),
+            machine.summary.map(|summary| summary.targets.to_string()),
+            machine.summary.map(|summary| summary.rule_groups.to_string()),
+            disk.map(|disk| {
+                format!("{:.1} of {:.1} GiB free", gibibytes(disk.disk_free_bytes), gibibytes(disk.disk_bytes))
+            }),
+            Some(machine.node.address.to_string()),
+        ];
+        cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned()))
+    };
+    let heads = ["MACHINE", "STATE", "VERSION", "CONFIGURATION", "TARGETS", "RULE GROUPS", "DISK", "ADDRESS"];
+    let mut rows = vec![heads.map(str::to_owned)];
+    rows.extend(machines(&snapshot.map, &snapshot.summaries).map(row));
+    if rows.len() > 1 { format!("\n{}", aligned(&rows)) } else { String::new() }
 }
 
 /// A line for each compactor that has `--compactor.format` or sees Parquet blocks.
@@ -152,27 +191,26 @@ fn versions(map: &ClusterMap) -> String {
     format!("\n{}", lines.collect::<String>())
 }
 
-/// A paragraph with the equal nodes, and then the others that are no ingesters, by role. Empty if there is none.
+/// A paragraph with the nodes of single roles that are no ingesters, by role. Empty if there is none.
 fn other_nodes(map: &ClusterMap) -> String {
     let mut rows = vec![["ROLE", "NODE", "ZONE", "STATE", "ADDRESS"].map(str::to_owned)];
-    // An equal node that is stopped keeps two of its roles.
-    let role_of = |node: &cluster::Node| match Vec::from_iter(node.roles.iter())[..] {
-        [role] => role.as_str(),
-        _ => "all",
-    };
-    let separate = Role::ALL.into_iter().filter(|role| *role != Role::Ingester).map(Role::as_str);
-    for role in ["all"].into_iter().chain(separate) {
-        for (id, node) in map.nodes().filter(|(_, node)| role_of(node) == role && node.state != NodeState::Left) {
-            let cells = [role, id.as_str(), node.zone.as_str(), node.state.as_str(), node.address.as_str()];
+    for role in Role::ALL.into_iter().filter(|role| *role != Role::Ingester) {
+        for (id, node) in
+            map.nodes().filter(|(_, node)| node.roles == Roles::one(role) && node.state != NodeState::Left)
+        {
+            let cells = [role.as_str(), id.as_str(), node.zone.as_str(), node.state.as_str(), node.address.as_str()];
             rows.push(cells.map(str::to_owned));
         }
     }
     if rows.len() > 1 { format!("\n{}", aligned(&rows)) } else { String::new() }
 }
 
-fn aligned(rows: &[[String; 5]]) -> String {
-    let [a, b, c, d] = [0, 1, 2, 3].map(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
-    let line = |row: &[String; 5]| format!("{:a$}  {:b$}  {:c$}  {:d$}  {}\n", row[0], row[1], row[2], row[3], row[4]);
+fn aligned<const N: usize>(rows: &[[String; N]]) -> String {
+    let widths: [usize; N] = std::array::from_fn(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
+    let line = |row: &[String; N]| {
+        let cells = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}  "));
+        format!("{}\n", cells.collect::<String>().trim_end())
+    };
     rows.iter().map(line).collect()
 }
 
@@ -335,6 +373,7 @@ mod tests {
             replication,
             compactors: Vec::new(),
             problems: Vec::new(),
+            summaries: Vec::new(),
         };
         let expected = "\
 GROUP  INGESTER    ZONE  STATE  SAMPLES

@@ -7,6 +7,7 @@ mod control_plane;
 mod drain;
 mod groups;
 mod ingesters;
+mod machines;
 mod problems;
 mod recovery;
 #[cfg(test)]
@@ -63,6 +64,14 @@ pub enum Error {
     CannotCancel,
     #[error("group {0} is not emptied any more: the drain was cancelled")]
     Cancelled(GroupId),
+    #[error("no listed node that answers has the name {0}: start it with its disk")]
+    NotRunning(NodeId),
+    #[error("{named} is empty, but {survivor} has kept its disk: name {survivor}")]
+    OtherSurvivor { named: NodeId, survivor: String },
+    #[error("{0} is no further machine that runs: start `narthex all` there, and wait until it has joined the cluster")]
+    NoSuccessor(NodeId),
+    #[error("there is no machine {name}; there are: {machines}")]
+    NoMachine { name: NodeId, machines: String },
     #[error("print to standard output")]
     Print(#[source] std::io::Error),
 }

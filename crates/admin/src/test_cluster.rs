@@ -64,6 +64,13 @@ impl TestCluster {
 
     pub(crate) fn snapshot(&self) -> Snapshot {
         let map = Arc::new(self.state.map().clone());
-        Snapshot { map, age: None, replication: self.replication.clone(), compactors: Vec::new(), problems: Vec::new() }
+        Snapshot {
+            map,
+            age: None,
+            replication: self.replication.clone(),
+            compactors: Vec::new(),
+            problems: Vec::new(),
+            summaries: Vec::new(),
+        }
     }
 }

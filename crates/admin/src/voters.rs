@@ -16,6 +16,11 @@ impl ControlPlane {
 
     /// Makes a voter of the ruler that answers at `address`.
     pub async fn add_voter(&self, address: &str) -> Result<(), Error> {
+        print(&self.admit_voter(address).await?)
+    }
+
+    /// Returns the status of the leader that has the new voter.
+    pub(crate) async fn admit_voter(&self, address: &str) -> Result<StatusReply, Error> {
         let status = self.ruler_status(address).await;
         let status = status.map_err(|e| Error::Unanswered(address.to_owned(), e.into()))?;
         let voter = status.voter.ok_or_else(|| Error::NoRuler(address.to_owned()))?;
@@ -28,7 +33,7 @@ impl ControlPlane {
             async move { client.admit_voter(request).await }
         });
         admitted.await??;
-        self.print_when(|voters| voters.iter().any(|voter| voter.id == id)).await
+        self.status_when(|voters| voters.iter().any(|voter| voter.id == id)).await
     }
 
     /// Takes the vote from the ruler with this name or id.
@@ -60,16 +65,16 @@ impl ControlPlane {
                 }
             }
         }
-        self.print_when(is_gone).await
+        print(&self.status_when(is_gone).await?)
     }
 
-    /// Waits until the leader reports voters that satisfy `is_done`, and prints them.
-    async fn print_when(&self, is_done: impl Fn(&[Voter]) -> bool) -> Result<(), Error> {
+    /// Waits until the leader reports voters that satisfy `is_done`.
+    async fn status_when(&self, is_done: impl Fn(&[Voter]) -> bool) -> Result<StatusReply, Error> {
         let started = Instant::now();
         loop {
             let status = self.status().await?;
             if is_done(&status.voters) {
-                return print(&status);
+                return Ok(status);
             }
             self.wait_to_retry(started, None).await?;
         }

@@ -43,10 +43,13 @@ pub enum Feature {
     Takeover = 14,
     /// Batches in messages and in the log, snapshots of the head, and Parquet blocks have their compact formats.
     CompactFormats = 15,
+    /// Scrapers share targets by job and `instance`, and seed the times of scrapes with the cluster's id. Equal nodes each
+    /// scrape their own `localhost`.
+    StableTargets = 16,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 14] = [
+    pub const ALL: [Feature; 15] = [
         Feature::NodeVersions,
         Feature::Rules,
         Feature::Compaction,
@@ -61,6 +64,7 @@ impl Feature {
         Feature::RetentionBySeries,
         Feature::Takeover,
         Feature::CompactFormats,
+        Feature::StableTargets,
     ];
 
     /// The name in API responses and messages.
@@ -80,6 +84,7 @@ impl Feature {
             Feature::RetentionBySeries => "retention-by-series",
             Feature::Takeover => "takeover",
             Feature::CompactFormats => "compact-formats",
+            Feature::StableTargets => "stable-targets",
         }
     }
 

@@ -1,6 +1,7 @@
 //! Names and ids: clusters, nodes, zones, data directories, roles.
 
 use std::fmt;
+use std::net::IpAddr;
 
 /// Random id of a cluster. It keeps two clusters apart that share a bucket.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -102,6 +103,19 @@ name!(
     /// port).
     Address, 261, |b| b.is_ascii_graphic()
 );
+
+/// Splits `host:port` into the host and the rest with its colon. The port may be missing.
+pub fn split_port(address: &str) -> (&str, &str) {
+    let colon = address.rfind(':').filter(|at| !address[*at..].contains(']'));
+    address.split_at(colon.unwrap_or(address.len()))
+}
+
+/// Whether an address names the own machine without a look-up.
+pub fn is_loopback(address: &str) -> bool {
+    let (host, _) = split_port(address);
+    host.eq_ignore_ascii_case("localhost")
+        || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
 
 impl Zone {
     const HOST_PREFIX: &str = "host.";

@@ -49,7 +49,9 @@ pub use group::{ChangeError, Generation, GenerationNumber, Group, GroupId, Learn
 pub use growth::{next_growth, next_growth_among};
 pub use handover::next_handover;
 pub use hole::{Hole, Holes};
-pub use identity::{Address, ClusterId, Incarnation, NodeId, Replica, Role, Roles, Zone, names};
+pub use identity::{
+    Address, ClusterId, Incarnation, NodeId, Replica, Role, Roles, Zone, is_loopback, names, split_port,
+};
 pub use leases::{HeartbeatOutcome, JoinRefusal, JoiningNode, LeaseTimes, Leases};
 pub use map::{ClusterMap, GroupDrain, MapVersion, Node, NodeState, Ownership, owner};
 pub use moves::{ClosedRanges, MovedPartitions, MovesBlocked, moves, next_forgotten, next_move};
@@ -57,7 +59,9 @@ pub use pairs::{Pair, PairChange, PairKey, PairName, PairStep, Pairs};
 pub use programs::{PendingFeature, Programs};
 pub use promise::{Promise, Shortcoming, shortcomings};
 pub use recovery::{NotRecovered, Recovery, continue_from, recover_group};
-pub use replacement::{Drain, Obstacle, RecentJoins, Replacements, drain, is_up, members_to_replace, next_replacement};
+pub use replacement::{
+    Drain, Obstacle, RecentJoins, Replacements, drain, drain_to, is_up, members_to_replace, next_replacement,
+};
 pub use restart::{RestartStep, has_lost_all_disks, lost_time, restart_group};
 pub use ring::{PointOwner, Ring, SCRAPER_POINTS, live_scrapers, scraper_ring};
 pub use rule_groups::{RuleGroup, RuleGroupCommit, RuleGroupId, RuleGroups, RulerReport};

@@ -175,6 +175,17 @@ impl ClusterMap {
         self.nodes.iter()
     }
 
+    /// Whether there are nodes, and all are [equal](Node::is_equal). Messages then speak of machines.
+    pub fn has_only_equal_nodes(&self) -> bool {
+        let mut nodes = self.nodes().map(|(_, node)| node).filter(|node| node.state != NodeState::Left).peekable();
+        nodes.peek().is_some() && nodes.all(Node::is_equal)
+    }
+
+    /// Whether the node was drained, and has left its group.
+    pub fn is_replaced(&self, node: &NodeId) -> bool {
+        self.is_node_drained(node) && self.group_of(node).is_none()
+    }
+
     pub fn node(&self, id: &NodeId) -> Option<&Node> {
         self.nodes.get(id)
     }
@@ -410,6 +421,11 @@ impl FixedSettings {
 }
 
 impl Node {
+    /// Whether it runs `narthex all`. Such a node keeps these two roles when it stops.
+    pub fn is_equal(&self) -> bool {
+        self.roles.contains(Role::Ingester) && self.roles.contains(Role::Ruler)
+    }
+
     /// The node with its current data directory.
     pub fn replica(&self, id: &NodeId) -> Replica {
         Replica { node: id.clone(), incarnation: self.incarnation }

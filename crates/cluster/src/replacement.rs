@@ -129,6 +129,11 @@ pub fn next_replacement(map: &ClusterMap, may_join: &dyn Fn(&NodeId) -> bool) ->
 
 /// The replacement of a member that an operator names. If it has begun already, the command changes nothing.
 pub fn drain(map: &ClusterMap, node: &NodeId, how: Drain) -> Result<Command, Obstacle> {
+    drain_to(map, node, None, how)
+}
+
+/// The same, with the spare that takes the place. With `None`, any spare will do.
+pub fn drain_to(map: &ClusterMap, node: &NodeId, to: Option<&NodeId>, how: Drain) -> Result<Command, Obstacle> {
     if !map.node(node).is_some_and(|known| known.roles.contains(Role::Ingester)) {
         let ingesters = map.nodes().filter(|(_, n)| n.roles.contains(Role::Ingester) && n.state != NodeState::Left);
         let ingesters = ingesters.map(|(id, _)| id.clone()).collect();
@@ -155,7 +160,7 @@ pub fn drain(map: &ClusterMap, node: &NodeId, how: Drain) -> Result<Command, Obs
         Some(group) => Obstacle::Leaving { group: group.id(), node: node.clone() },
         None => Obstacle::NoMember(node.clone()),
     })?;
-    replace(map, group, &leaving, &|id| id != node, how)
+    replace(map, group, &leaving, &|id| id != node && to.is_none_or(|to| id == to), how)
 }
 
 /// The number of members that have to be replaced.

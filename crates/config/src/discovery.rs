@@ -42,6 +42,26 @@ pub enum ServiceDiscovery {
     Eureka(Box<EurekaDiscovery>),
 }
 
+impl ServiceDiscovery {
+    /// How often it looks for changes. Zero if it learns of them at once.
+    pub fn polling_interval(&self) -> DurationMs {
+        match self {
+            ServiceDiscovery::Static(_) | ServiceDiscovery::File(_) | ServiceDiscovery::Kubernetes(_) => {
+                DurationMs::ZERO
+            }
+            ServiceDiscovery::Http(http) => http.refresh_interval,
+            ServiceDiscovery::Dns(dns) => dns.refresh_interval,
+            ServiceDiscovery::Consul(consul) => consul.refresh_interval,
+            ServiceDiscovery::Docker(docker) => docker.refresh_interval,
+            ServiceDiscovery::Ec2(ec2) => ec2.refresh_interval,
+            ServiceDiscovery::Gce(gce) => gce.refresh_interval,
+            ServiceDiscovery::Azure(azure) => azure.refresh_interval,
+            ServiceDiscovery::Nomad(nomad) => nomad.refresh_interval,
+            ServiceDiscovery::Eureka(eureka) => eureka.refresh_interval,
+        }
+    }
+}
+
 /// `file_sd_configs`
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileDiscovery {

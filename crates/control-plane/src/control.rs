@@ -14,8 +14,8 @@ use proto::v1::control_plane_server::{ControlPlane, ControlPlaneServer};
 use proto::v1::{
     AdmitVoterReply, AdmitVoterRequest, DrainReply, DrainRequest, HeartbeatReply, HeartbeatRequest, JoinReply,
     JoinRequest, LeaveReply, LeaveRequest, RecoverGroupReply, RecoverGroupRequest, RemoveVoterReply,
-    RemoveVoterRequest, ReportReply, ReportRequest, RestoreMapReply, RestoreMapRequest, StatusReply, StatusRequest,
-    Voter,
+    RemoveVoterRequest, ReportReply, ReportRequest, ResetVoterReply, ResetVoterRequest, RestoreMapReply,
+    RestoreMapRequest, StatusReply, StatusRequest, Voter,
 };
 use proto::{LEADER_HEADER, SMALL_BYTES_MAX};
 use raft::{ChangeVotersError, Node, Peer, ProposeError, VoterId};
@@ -25,6 +25,7 @@ use tonic::{Request, Response, Status};
 use crate::clocks::NodeClocks;
 use crate::leader::{DecisionError, Leader, joining_replica};
 use crate::redirects::Redirects;
+use crate::reset::Reset;
 use crate::restoration::Restoration;
 use crate::tenants_files::TenantsFiles;
 
@@ -43,6 +44,7 @@ pub(crate) struct Control {
     problems: ProblemReports,
     tenants_files: Arc<TenantsFiles>,
     redirects: Arc<Redirects>,
+    reset: Arc<Reset>,
 }
 
 impl Control {
@@ -53,6 +55,7 @@ impl Control {
         listed: &[String],
         health: Registry,
         redirects: Arc<Redirects>,
+        reset: Arc<Reset>,
     ) -> ControlPlaneServer<Control> {
         let cluster = cluster.to_owned();
         let listed = listed.to_vec();
@@ -68,6 +71,7 @@ impl Control {
             health,
             problems: ProblemReports::default(),
             redirects,
+            reset,
         })
         .max_decoding_message_size(SMALL_BYTES_MAX)
         .max_encoding_message_size(SMALL_BYTES_MAX)
@@ -212,6 +216,7 @@ impl ControlPlane for Control {
             });
             self.problems.record(&sender.replica.node, request.problems, clock::now());
             self.problems.record_flags(&sender.replica.node, request.flags);
+            self.problems.record_work(&sender.replica.node, request.work);
             let wanted = Features::from_bits(request.wanted_features);
             self.leader.on_demand(&sender.replica.node, wanted);
             self.tenants_files
@@ -228,6 +233,7 @@ impl ControlPlane for Control {
             problems: self.problems.reply(&map, clock::now()),
             standby,
             tenants_files: Some(self.tenants_files.reply(&map)),
+            summaries: self.problems.summaries(&map),
         }))
     }
 
@@ -336,7 +342,8 @@ impl ControlPlane for Control {
             return Ok(Response::new(DrainReply::default()));
         }
         let how = if request.force { Drain::Forced } else { Drain::Safe };
-        let command = self.leader.drain(&node, how).await.map_err(|why| status(&why))?;
+        let to = NodeId::new(&request.to);
+        let command = self.leader.drain(&node, to.as_ref(), how).await.map_err(|why| status(&why))?;
         let joining = joining_replica(&command).map(|joining| joining.node.to_string()).unwrap_or_default();
         match command {
             Command::ReplaceMember { group, .. } | Command::SetLearner { group, .. } => {
@@ -374,6 +381,13 @@ impl ControlPlane for Control {
         Ok(Response::new(RestoreMapReply { source: source.to_string() }))
     }
 
+    async fn reset_voter(&self, request: Request<ResetVoterRequest>) -> Result<Response<ResetVoterReply>, Status> {
+        let request = request.into_inner();
+        let _permit = self.start_request(&request.cluster)?;
+        self.reset.request(request.id).await.map_err(Status::failed_precondition)?;
+        Ok(Response::new(ResetVoterReply {}))
+    }
+
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusReply>, Status> {
         let _permit = self.start_request(&request.into_inner().cluster)?;
         let metrics = self.node.metrics();
@@ -393,6 +407,7 @@ impl ControlPlane for Control {
             compactors: self.leader.compactors(),
             listed: self.listed.clone(),
             problems: encode_problems(&self.health.all(now), now),
+            summaries: self.problems.summaries(&self.leader.map()),
         }))
     }
 }

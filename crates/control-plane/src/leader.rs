@@ -348,13 +348,13 @@ impl Leader {
     }
 
     /// Replaces the member that an operator names, and keeps its node out of all groups. Returns the first command.
-    pub(crate) async fn drain(&self, node: &NodeId, how: Drain) -> Result<Command, DecisionError> {
+    pub(crate) async fn drain(&self, node: &NodeId, to: Option<&NodeId>, how: Drain) -> Result<Command, DecisionError> {
         self.confirm().await?;
         let map = self.map();
         if !map.features().contains(Feature::MemberReplacement) {
             return Err(Refusal::NotEnabled(Feature::MemberReplacement).into());
         }
-        let command = self.replace_member(cluster::drain(&map, node, how)?).await?;
+        let command = self.replace_member(cluster::drain_to(&map, node, to, how)?).await?;
         // In this order, because the leader begins to replace a drained member by itself. If it fails in between, the
         // operator's request is repeated.
         if map.features().contains(Feature::Learners) {

@@ -21,6 +21,7 @@ mod reachability;
 mod recovery;
 mod redirects;
 mod replication;
+mod reset;
 mod restoration;
 pub mod single;
 mod status;

@@ -18,6 +18,7 @@ use crate::admission::{Admission, VoterAdmission};
 use crate::control::Control;
 use crate::leader::{ClusterSettings, Leader};
 use crate::redirects::Redirects;
+use crate::reset::Reset;
 use crate::{VoterStatus, restoration};
 
 /// The configuration of a ruler.
@@ -63,6 +64,7 @@ pub struct ControlPlaneNode {
     status: VoterStatus,
     stop: watch::Sender<bool>,
     admission: JoinHandle<()>,
+    reset: Arc<Reset>,
 }
 
 /// The map as a voter has applied it.
@@ -91,7 +93,7 @@ impl ControlPlaneNode {
         let dir = config.storage.join("raft");
         let name = config.node.clone();
         let address = config.address.clone();
-        let node = Arc::new(Node::open(Options { dir, name, address }, Arc::new(transport)).await?);
+        let node = Arc::new(Node::open(Options { dir: dir.clone(), name, address }, Arc::new(transport)).await?);
         let settings = ClusterSettings {
             partition_count: config.partition_count,
             replication_factor: config.replication_factor,
@@ -109,6 +111,16 @@ impl ControlPlaneNode {
         let redirects = Arc::new(Redirects::default());
         let listed = config.control_plane;
         services.add_service(RaftService::server(&config.cluster, node.clone()));
+        let reset = Arc::new(Reset {
+            cluster: config.cluster.clone(),
+            node: node.clone(),
+            dir,
+            dialer: dialer.clone(),
+            listed: listed.clone(),
+            lease: config.lease_times.lease,
+            has_all_roles: config.has_all_roles,
+            is_requested: watch::Sender::new(false),
+        });
         let health = process.health.clone();
         services.add_service(Control::server(
             &config.cluster,
@@ -117,6 +129,7 @@ impl ControlPlaneNode {
             &listed,
             health,
             redirects.clone(),
+            reset.clone(),
         ));
 
         // These tasks run on the Raft node's threads, so that a heavy query cannot delay elections or heartbeats.
@@ -148,7 +161,7 @@ impl ControlPlaneNode {
             evaluates_rules: config.evaluates_rules,
         };
         crate::metrics::register(&process.metrics, status.clone());
-        Ok(ControlPlaneNode { status, stop, admission })
+        Ok(ControlPlaneNode { status, stop, admission, reset })
     }
 
     /// The Raft node.
@@ -165,6 +178,11 @@ impl ControlPlaneNode {
         &self.status
     }
 
+    /// Resolves when `narthex admin recover` asks for an empty log. The process must then stop this node, and start again.
+    pub async fn reset_requested(&self) {
+        process::stopped(&mut self.reset.is_requested.subscribe()).await;
+    }
+
     /// Transfers leadership. The services must still be served.
     pub async fn hand_over(&self) {
         self.admission.abort();
@@ -178,5 +196,6 @@ impl ControlPlaneNode {
         // The leader's task has the only receivers.
         self.stop.closed().await;
         self.status.node.shutdown().await;
+        self.reset.finish();
     }
 }

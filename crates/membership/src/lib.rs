@@ -13,6 +13,7 @@ mod follow;
 #[doc(hidden)]
 pub mod fuzzing;
 mod held;
+mod machines;
 mod map_file;
 mod pairs;
 mod presence;
@@ -29,9 +30,10 @@ pub use changes::{ShortcomingTimes, log_changes};
 pub use clock::{CLOCK_OFFSET_MAX, ClusterClock};
 pub use follow::{Follower, ReadMapError, read_map};
 pub use held::{AdoptError, HeldMap, MapSource};
+pub use machines::{Machine, add_machines, machines};
 pub use map_file::{MapFile, MapFileError};
 pub use pairs::{decode_pair_reports, encode_pairs_reply};
-pub use presence::{Identity, JoinState, Presence, Reporter, RoleStatus, StatusSource, TenantsSource};
+pub use presence::{Identity, JoinState, Presence, Reporter, RoleStatus, StatusSource, Summaries, TenantsSource};
 pub use problems::{
     NO_LEADER, ProblemReports, decode_problems, encode_problems, flags_notice, flags_problem, lacks_quorum,
     problems_as_json, promise_in_force, scraper_missing,

@@ -9,13 +9,13 @@ use futures::future::BoxFuture;
 use process::task;
 use proto::v1::{
     CompactorReport, CompactorStatus, HeartbeatRequest, IngesterStatus, JoinReply, JoinRequest, LeaveRequest,
-    Replication, ReportReply, ReportRequest, Upgrade,
+    NodeSummary, Replication, ReportReply, ReportRequest, Upgrade,
 };
 use tokio::sync::watch;
 
 use crate::caller::{CallError, Caller, SlowLeader};
 use crate::clock::ClusterClock;
-use crate::problems::ClusterProblems;
+use crate::problems::{self, ClusterProblems};
 use crate::reach::Reach;
 use crate::wire::{self, Sender};
 
@@ -121,9 +121,13 @@ pub struct RoleStatus {
     /// For a ruler that does not lead: the nodes that have just looked for the leader there.
     pub redirected_nodes: u32,
     pub flags: Option<proto::v1::GivenFlags>,
+    pub work: proto::v1::Work,
 }
 
 pub type StatusSource = Arc<dyn Fn() -> RoleStatus + Send + Sync>;
+
+/// See [`Presence::summaries`]. Set when the node begins to join.
+pub type Summaries = Arc<OnceLock<watch::Receiver<Vec<NodeSummary>>>>;
 
 pub type TenantsSource = Arc<dyn TenantsReporter>;
 
@@ -132,6 +136,7 @@ struct News {
     upgrade: watch::Sender<Option<Upgrade>>,
     replication: watch::Sender<Option<Replication>>,
     compactors: watch::Sender<Vec<CompactorReport>>,
+    summaries: watch::Sender<Vec<NodeSummary>>,
     clock: ClusterClock,
     problems: Arc<OnceLock<ClusterProblems>>,
     tenants: Arc<OnceLock<TenantsSource>>,
@@ -146,6 +151,9 @@ pub struct Presence {
     upgrade: watch::Receiver<Option<Upgrade>>,
     replication: watch::Receiver<Option<Replication>>,
     compactors: watch::Receiver<Vec<CompactorReport>>,
+    summaries: watch::Receiver<Vec<NodeSummary>>,
+    /// The roles with which the node joins again.
+    roles: watch::Sender<Roles>,
     clock: ClusterClock,
     problems: Arc<OnceLock<ClusterProblems>>,
     tenants: Arc<OnceLock<TenantsSource>>,
@@ -175,6 +183,8 @@ impl Presence {
         let (publish_upgrade, upgrade) = watch::channel(None);
         let (publish_replication, replication) = watch::channel(None);
         let (publish_compactors, compactors) = watch::channel(Vec::new());
+        let (publish_summaries, summaries) = watch::channel(Vec::new());
+        let (roles, current_roles) = watch::channel(identity.joining.roles);
         let problems = Arc::new(OnceLock::new());
         let tenants = Arc::new(OnceLock::new());
         let reach = Arc::new(OnceLock::new());
@@ -186,9 +196,12 @@ impl Presence {
             upgrade: publish_upgrade,
             replication: publish_replication,
             compactors: publish_compactors,
+            summaries: publish_summaries,
         };
-        let task =
-            task::spawn_owned("heartbeats", run(identity.clone(), caller.clone(), status.clone(), publish, news));
+        let task = task::spawn_owned(
+            "heartbeats",
+            run(identity.clone(), current_roles, caller.clone(), status.clone(), publish, news),
+        );
         Presence {
             reporter: Reporter::new(identity, caller),
             status,
@@ -196,6 +209,8 @@ impl Presence {
             upgrade,
             replication,
             compactors,
+            summaries,
+            roles,
             clock,
             problems,
             tenants,
@@ -241,6 +256,11 @@ impl Presence {
         self.compactors.clone()
     }
 
+    /// The leader's last report of what rulers and equal nodes do.
+    pub fn summaries(&self) -> watch::Receiver<Vec<NodeSummary>> {
+        self.summaries.clone()
+    }
+
     /// Reports what only this node can know. See `ControlPlane.Report`.
     #[inline(never)]
     pub fn report<'a>(&'a self, command: &'a Command) -> BoxFuture<'a, Result<(), CallError>> {
@@ -267,11 +287,11 @@ impl Presence {
     }
 
     /// Stays a member with only these roles, so that other nodes take the rest of its work without waiting for the lease
-    /// to expire. Gives up after `timeout`. Sends no heartbeats afterwards.
+    /// to expire. Gives up after `timeout`. Heartbeats continue.
     #[inline(never)]
-    pub fn keep_roles(self, roles: Roles, timeout: Duration) -> BoxFuture<'static, Result<(), CallError>> {
+    pub fn keep_roles(&self, roles: Roles, timeout: Duration) -> BoxFuture<'_, Result<(), CallError>> {
         Box::pin(async move {
-            drop(self.task);
+            self.roles.send_replace(roles);
             let mut identity = self.reporter.identity.clone();
             identity.joining.roles = roles;
             // Cancel-safe because the control plane also notices missing heartbeats.
@@ -281,8 +301,16 @@ impl Presence {
     }
 }
 
-async fn run(identity: Identity, caller: Caller, status: StatusSource, publish: watch::Sender<JoinState>, news: News) {
+async fn run(
+    mut identity: Identity,
+    roles: watch::Receiver<Roles>,
+    caller: Caller,
+    status: StatusSource,
+    publish: watch::Sender<JoinState>,
+    news: News,
+) {
     loop {
+        identity.joining.roles = *roles.borrow();
         join(&identity, &caller, &status, &publish).await;
         heartbeat(&identity, &caller, &status, &publish, &news).await;
         publish.send_replace(JoinState::Joining);
@@ -355,7 +383,7 @@ async fn heartbeat(
         let map_version = caller.map_version();
         let cluster = cluster.clone();
         let node = Some(node.clone());
-        let RoleStatus { ingester, compactor, wanted, redirected_nodes, flags } = status();
+        let RoleStatus { ingester, compactor, wanted, redirected_nodes, flags, work } = status();
         let held_map = caller.held_map();
         let problems = news.problems.get().map(ClusterProblems::report).unwrap_or_default();
         let clock_ms = news.clock.wall().0;
@@ -375,6 +403,7 @@ async fn heartbeat(
             reach: news.reach.get().and_then(Reach::report),
             redirected_nodes,
             flags,
+            work: Some(problems::work::clipped(work)),
         };
         let reply = caller.call_within(ANSWER_TIMEOUT, SlowLeader::Skip, |mut client| {
             let request = request.clone();
@@ -391,6 +420,7 @@ async fn heartbeat(
                 news.upgrade.send_replace(reply.upgrade);
                 news.replication.send_replace(reply.replication);
                 news.compactors.send_replace(reply.compactors);
+                news.summaries.send_replace(reply.summaries);
                 if let Some(problems) = news.problems.get() {
                     problems.on_reply(reply.problems);
                 }

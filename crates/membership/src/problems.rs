@@ -4,6 +4,7 @@
 mod flags;
 mod judge;
 mod reports;
+pub(crate) mod work;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -99,13 +100,19 @@ impl View {
         if is_alone {
             state.of_others.clear();
         }
-        let mut list = state.onsets.update(judged.into_iter().chain(is_alone.then(no_leader)), now);
+        let mut list = state.onsets.update(judged.into_iter().chain(is_alone.then(|| no_leader(&map))), now);
         list.extend(state.of_others.iter().cloned());
         list
     }
 }
 
-fn no_leader() -> Problem {
+fn no_leader(map: &ClusterMap) -> Problem {
+    if map.has_only_equal_nodes() {
+        let description = "This machine reaches no majority of the machines. It keeps firing alerts alive, but may store no \
+                           samples and raise no new alerts, and this list lacks the problems of the others.";
+        let advice = "Start the other machines, and check that they reach each other's gRPC port.";
+        return Problem::critical(NO_LEADER, "", description, advice);
+    }
     Problem::critical(
         NO_LEADER,
         "",

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{debug, error, warn};
 
-use crate::message::{Message, body};
+use crate::message::{Ends, Message, body, ends_of};
 use crate::metrics::AlertmanagerMetrics;
 use crate::tenant_queues::{BurstBudget, Sender, TenantQueues};
 use crate::transport::Post;
@@ -51,6 +51,8 @@ pub(crate) struct Settings {
 /// A handle to the queue of an Alertmanager. After it is dropped, the task sends the queued alerts and ends.
 pub(crate) struct Alertmanager {
     url: String,
+    post: Arc<dyn Post>,
+    timeout: Duration,
     outbox: Arc<Mutex<Outbox>>,
     metrics: Arc<AlertmanagerMetrics>,
     /// A counter that changes with the queue, to wake the task.
@@ -64,6 +66,8 @@ impl Alertmanager {
         let queue = TenantQueues::new(settings.queue_capacity, settings.burst_max, settings.burst_budget.clone());
         let outbox = Arc::new(Mutex::new(Outbox { queue, last_error: None, overflowed_at: None }));
         let url = settings.url.clone();
+        let post = Arc::clone(&settings.post);
+        let timeout = settings.timeout;
         let metrics = Arc::clone(&settings.metrics);
         let (changes, changed) = watch::channel(0);
         let (is_running, done) = watch::channel(());
@@ -72,7 +76,7 @@ impl Alertmanager {
             sending.run(changed).await;
             drop(is_running);
         });
-        Alertmanager { url, outbox, metrics, changes, done }
+        Alertmanager { url, post, timeout, outbox, metrics, changes, done }
     }
 
     /// Adds alerts to the queue, without waiting.
@@ -108,6 +112,17 @@ impl Alertmanager {
         let has_overflowed = outbox.overflowed_at.is_some_and(|at| at.elapsed() < OVERFLOW_LISTED_FOR);
         let fails = has_overflowed || outbox.last_error.is_some();
         fails.then(|| Failure { url: self.url.clone(), error: outbox.last_error.clone() })
+    }
+
+    /// Reads the active alerts, and returns them with the URL. `None` if that fails.
+    pub(crate) fn active_alerts(&self, sender: Sender) -> impl Future<Output = Option<(String, Ends)>> + use<> {
+        let url = self.url.clone();
+        let post = Arc::clone(&self.post);
+        let timeout = self.timeout;
+        async move {
+            let body = tokio::time::timeout(timeout, post.get(url.clone(), sender)).await.ok()??;
+            Some((url, ends_of(&body)?))
+        }
     }
 
     /// Drops all queued alerts.

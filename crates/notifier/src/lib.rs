@@ -19,5 +19,5 @@ mod transport;
 
 pub use alertmanager::Failure;
 pub use metrics::NotifierMetrics;
-pub use notifier::{Alertmanagers, Notifier, Options, PreparedConfig, RefusedAlerting};
+pub use notifier::{ActiveAlerts, Alertmanagers, Notifier, Options, PreparedConfig, RefusedAlerting, Renewal};
 pub use transport::{HttpTransport, Post, Transport};

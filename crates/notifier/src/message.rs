@@ -1,5 +1,6 @@
 //! Alerts in the format of Alertmanager's API v2. Source: `postableAlerts` in `api/v2/openapi.yaml` of Alertmanager.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use limits::Reservation;
@@ -42,6 +43,19 @@ fn alert(message: &Message) -> Value {
         alert["generatorURL"] = json!(**generator_url);
     }
     alert
+}
+
+/// When each alert that is active at an Alertmanager ends.
+pub(crate) type Ends = HashMap<Labels, TimestampMs>;
+
+/// Decodes the response to `GET /api/v2/alerts`.
+pub(crate) fn ends_of(body: &[u8]) -> Option<Ends> {
+    let end_of = |alert: &Value| {
+        let labels =
+            alert["labels"].as_object()?.iter().filter_map(|(name, value)| Some((name.as_str(), value.as_str()?)));
+        Some((Labels::from_pairs(labels)?, model::date::parse(alert["endsAt"].as_str()?)?))
+    };
+    Some(serde_json::from_slice::<Vec<Value>>(body).ok()?.iter().filter_map(end_of).collect())
 }
 
 /// Formats a time as RFC 3339 with milliseconds.

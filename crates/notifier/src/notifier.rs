@@ -6,10 +6,11 @@ use std::sync::Arc;
 use config::tenants::TenantsFile;
 use config::{AlertingConfig, AlertmanagerConfig};
 use discovery::{Discovery, TargetGroups};
+use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
 use httpclient::UnsupportedOption;
 use limits::Budget;
-use model::{Labels, LabelsBuilder, TenantId};
+use model::{Labels, LabelsBuilder, TenantId, TimestampMs};
 use parking_lot::Mutex;
 use process::task;
 use relabel::{Rule, Verdict};
@@ -18,7 +19,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::alertmanager::{Alertmanager, Failure, Settings};
-use crate::message::{Message, memory_of};
+use crate::message::{Ends, Message, memory_of};
 use crate::metrics::NotifierMetrics;
 use crate::target;
 use crate::tenant_queues::{BurstBudget, Sender};
@@ -69,6 +70,22 @@ pub struct Alertmanagers {
     /// Alertmanagers that relabelling dropped.
     pub dropped: Vec<String>,
 }
+
+/// The active alerts of each Alertmanager whose list could be read, by its URL.
+#[derive(Debug, Default)]
+pub struct ActiveAlerts(BTreeMap<String, Ends>);
+
+/// Which alerts [`Notifier::renew`] sends.
+#[derive(Clone, Copy, Debug)]
+pub struct Renewal<'a> {
+    pub active: &'a ActiveAlerts,
+    pub expiring_before: TimestampMs,
+    /// Whether an Alertmanager whose list could not be read gets all alerts, or none.
+    pub without_list: bool,
+}
+
+/// Whether the Alertmanager with this URL gets the alert with these labels, which are relabelled.
+type IsDue<'a> = &'a dyn Fn(&str, &Labels) -> bool;
 
 /// Sends alerts to all discovered Alertmanagers.
 pub struct Notifier {
@@ -253,20 +270,64 @@ impl Notifier {
 
     /// Relabels the operator's alerts and queues them for the Alertmanagers of `prometheus.yml`, without waiting.
     pub fn send(&self, alerts: Vec<Notification>) {
-        Notifier::queue(&self.state.lock(), &TenantId::anonymous(), alerts, None);
+        Notifier::queue(&self.state.lock(), &TenantId::anonymous(), alerts, None, &|_, _| true);
     }
 
     /// The same for the alerts of a tenant's rules.
     pub fn send_as(&self, tenant: &TenantId, alerts: Vec<Notification>) {
+        self.send_if(tenant, alerts, &|_, _| true);
+    }
+
+    /// Reads which alerts are active at the Alertmanagers of a tenant.
+    pub async fn active_alerts(&self, tenant: &TenantId) -> ActiveAlerts {
+        let mut lists = Vec::new();
+        {
+            let state = self.state.lock();
+            let own_sets = state.tenant_sets.get(tenant);
+            for set in own_sets.unwrap_or(&state.sets) {
+                let sender = state.sender(set, tenant, own_sets);
+                lists.extend(set.found.lock().by_url.values().map(|one| one.active_alerts(sender.clone())));
+            }
+        }
+        ActiveAlerts(join_all(lists).await.into_iter().flatten().collect())
+    }
+
+    /// Sends each alert to the Alertmanagers at which it is active, and about to expire.
+    pub fn renew(&self, tenant: &TenantId, alerts: Vec<Notification>, renewal: Renewal<'_>) {
+        self.send_if(tenant, alerts, &|url, labels| match renewal.active.0.get(url) {
+            Some(ends) => ends.get(labels).is_some_and(|end| *end < renewal.expiring_before),
+            None => renewal.without_list,
+        });
+    }
+
+    /// Whether the last request to some Alertmanager of the tenant has not failed.
+    pub fn delivers(&self, tenant: &TenantId) -> bool {
+        let state = self.state.lock();
+        let works = |alertmanager: &Alertmanager| alertmanager.failure().is_none_or(|failure| failure.error.is_none());
+        state
+            .tenant_sets
+            .get(tenant)
+            .unwrap_or(&state.sets)
+            .iter()
+            .any(|set| set.found.lock().by_url.values().any(works))
+    }
+
+    fn send_if(&self, tenant: &TenantId, alerts: Vec<Notification>, is_due: IsDue<'_>) {
         let state = self.state.lock();
         // The last evaluation of a tenant may end after it was removed.
         if state.tenants.runs(tenant) {
-            Notifier::queue(&state, tenant, alerts, state.tenant_sets.get(tenant));
+            Notifier::queue(&state, tenant, alerts, state.tenant_sets.get(tenant), is_due);
         }
     }
 
     /// `own_sets` replace the Alertmanagers of `prometheus.yml`.
-    fn queue(state: &State, tenant: &TenantId, alerts: Vec<Notification>, own_sets: Option<&Vec<Arc<Set>>>) {
+    fn queue(
+        state: &State,
+        tenant: &TenantId,
+        alerts: Vec<Notification>,
+        own_sets: Option<&Vec<Arc<Set>>>,
+        is_due: IsDue<'_>,
+    ) {
         let is_enabled = state.tenants.enabled;
         let bytes = alerts.iter().map(memory_of).sum();
         let mut memory = state.budget.of_tenant(tenant).reservation();
@@ -288,7 +349,6 @@ impl Notifier {
             Some(Message { labels, alert: Arc::new(alert), memory: Arc::clone(&memory) })
         });
         let alerts: Vec<Message> = alerts.collect();
-        let name: Sender = is_enabled.then(|| TenantId::new(state.tenants.name(tenant))).flatten();
         for set in own_sets.unwrap_or(&state.sets) {
             let of_set = alerts.iter().filter_map(|message| {
                 let labels = relabelled(&set.alert_rules, LabelsBuilder::from_labels(&message.labels))?;
@@ -298,13 +358,13 @@ impl Notifier {
             if of_set.is_empty() {
                 continue;
             }
-            let keeps_header = set.has_tenant_header() && (own_sets.is_some() || tenant.is_anonymous());
-            let sender = name.clone().filter(|_| !keeps_header);
-            for alertmanager in set.found.lock().by_url.values() {
+            let sender = state.sender(set, tenant, own_sets);
+            for (url, alertmanager) in &set.found.lock().by_url {
                 if !fits {
                     alertmanager.drop_late(&sender);
                 }
-                alertmanager.send(sender.clone(), of_set.clone());
+                let due = of_set.iter().filter(|message| is_due(url, &message.labels));
+                alertmanager.send(sender.clone(), due.cloned().collect());
             }
         }
     }
@@ -349,6 +409,12 @@ impl Notifier {
 }
 
 impl State {
+    /// The value of the header that names the tenant, unless the entry has its own.
+    fn sender(&self, set: &Set, tenant: &TenantId, own_sets: Option<&Vec<Arc<Set>>>) -> Sender {
+        let keeps_header = set.has_tenant_header() && (own_sets.is_some() || tenant.is_anonymous());
+        TenantId::new(self.tenants.name(tenant)).filter(|_| self.tenants.enabled && !keeps_header)
+    }
+
     fn all_sets(&self) -> Vec<Arc<Set>> {
         self.sets.iter().chain(self.tenant_sets.values().flatten()).cloned().collect()
     }

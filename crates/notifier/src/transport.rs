@@ -19,6 +19,9 @@ pub(crate) const TENANT_HEADER: &str = "x-scope-orgid";
 /// connection open.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 
+/// Maximum length of a list of active alerts, about 20,000 of them. Protects memory.
+const LIST_BYTES_MAX: usize = 16 << 20;
+
 /// Creates clients for Alertmanagers.
 pub trait Transport: Send + Sync + 'static {
     /// Creates a client with the settings of `config`.
@@ -29,6 +32,11 @@ pub trait Post: Send + Sync + 'static {
     /// Sends JSON in a `POST` request. Returns an error message unless the status is 2xx. `tenant` replaces a
     /// configured `X-Scope-OrgID`.
     fn post(&self, url: String, tenant: Option<TenantId>, body: Bytes) -> BoxFuture<'_, Result<(), String>>;
+
+    /// Returns the body of the response to a `GET` request, or `None` if that fails.
+    fn get(&self, _url: String, _tenant: Option<TenantId>) -> BoxFuture<'_, Option<Vec<u8>>> {
+        futures::future::ready(None).boxed()
+    }
 }
 
 /// Sends requests over HTTP.
@@ -58,12 +66,8 @@ impl Transport for HttpTransport {
 impl Post for HttpPost {
     fn post(&self, url: String, tenant: Option<TenantId>, body: Bytes) -> BoxFuture<'_, Result<(), String>> {
         async move {
-            let mut headers = HeaderMap::new();
+            let mut headers = headers_of(tenant.as_ref());
             headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-            if let Some(tenant) = tenant {
-                headers
-                    .insert(TENANT_HEADER, HeaderValue::from_str(tenant.as_str()).expect("names of tenants are ASCII"));
-            }
             if let Some(signer) = &self.signer {
                 headers = signer.sign_post(&url, headers, &body).await.map_err(|e| format!("sigv4: {e}"))?;
             }
@@ -79,4 +83,20 @@ impl Post for HttpPost {
         }
         .boxed()
     }
+
+    fn get(&self, url: String, tenant: Option<TenantId>) -> BoxFuture<'_, Option<Vec<u8>>> {
+        async move {
+            let response = self.client.get(&url, &headers_of(tenant.as_ref())).await.ok();
+            response.filter(|response| response.status().is_success())?.read(LIST_BYTES_MAX, 0).await.ok()
+        }
+        .boxed()
+    }
+}
+
+fn headers_of(tenant: Option<&TenantId>) -> HeaderMap {
+    let mut headers = HeaderMap::new();
+    if let Some(tenant) = tenant {
+        headers.insert(TENANT_HEADER, HeaderValue::from_str(tenant.as_str()).expect("names of tenants are ASCII"));
+    }
+    headers
 }

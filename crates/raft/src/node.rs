@@ -394,6 +394,11 @@ impl Node {
         state.rule_groups().group(group)?.alerts.get(key).cloned()
     }
 
+    /// A rule group with everything that its owner has committed, as far as this node has applied it.
+    pub fn committed_group(&self, group: RuleGroupId) -> Option<Arc<cluster::RuleGroup>> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner).rule_groups().group(group).cloned()
+    }
+
     /// The node's own runtime. The service for its peers should run there, so that heavy work elsewhere cannot delay
     /// it.
     pub fn threads(&self) -> Handle {

@@ -9,6 +9,7 @@ use cluster::{ClusterMap, Command, Feature, NodeId, Replica, RuleGroup, RuleGrou
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use membership::ClusterClock;
+use model::TenantId;
 use rules::{AlertChange, AlertStates, GroupDefinition, RuleKey, TimeNs};
 use tenants::{Pause, TenantsFile};
 use tokio::sync::watch;
@@ -19,7 +20,7 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::commits::{CommitOutcome, Commits, Evaluation, Propose};
 use crate::gaps::Recorders;
 use crate::grid::{GRID_KEY, Grid};
-use crate::group_loop::{MISSED_ALERTS_MAX, Term};
+use crate::group_loop::{FAILOVER_MAX, MISSED_ALERTS_MAX, Term};
 use crate::outages::Outages;
 use crate::runner::{AssignedGroup, GroupKey, Runner, key_of};
 
@@ -38,6 +39,12 @@ pub trait ControlPlane: Send + Sync {
 
     /// What the owner of a group has last committed under `key`.
     fn committed(&self, group: RuleGroupId, key: &[u8]) -> Option<Vec<u8>>;
+
+    /// A group with everything that its owner has committed. `None` on a node without a vote, whose copy is old.
+    fn committed_group(&self, group: RuleGroupId) -> Option<Arc<RuleGroup>>;
+
+    /// The rulers that deliver the alerts of a tenant to no Alertmanager.
+    fn undelivered(&self) -> Vec<(NodeId, TenantId)>;
 
     /// Whether a ruler is cut off from ingesters or stores that another ruler reaches.
     fn stands_by(&self, ruler: &NodeId) -> bool;
@@ -60,15 +67,15 @@ pub struct ClusterRuler {
 
 /// The groups of this ruler's rule files, some of which it evaluates.
 pub struct ClusterGroups {
-    ruler: ClusterRuler,
+    pub(crate) ruler: ClusterRuler,
     commits: Commits,
     /// `None` until the rule files are loaded. Until then the ruler reports nothing, because the control plane deletes
     /// the state of a group that no ruler has.
-    definitions: watch::Sender<Option<Arc<Definitions>>>,
+    pub(crate) definitions: watch::Sender<Option<Arc<Definitions>>>,
 }
 
-struct Definitions {
-    groups: BTreeMap<RuleGroupId, GroupDefinition>,
+pub(crate) struct Definitions {
+    pub(crate) groups: BTreeMap<RuleGroupId, GroupDefinition>,
     keys: HashSet<GroupKey>,
     recorders: Arc<Recorders>,
     /// A hash of all definitions.
@@ -101,12 +108,16 @@ impl ClusterGroups {
         let mut outages = Outages::default();
         // What the runner was last given. Several things can change at once, so the cause of a wake-up says nothing.
         let mut assigned: Option<(Arc<Definitions>, (u64, bool))> = None;
+        let mut connected_at = runner.now();
         runner.gaps().connect(Arc::clone(&self.ruler.control_plane));
         while !*stopped.borrow() {
             let defined = definitions.borrow_and_update().clone();
             let groups = rule_groups.borrow_and_update().clone();
             let is_enabled = map.borrow_and_update().features().contains(Feature::Rules);
             let is_current = self.ruler.control_plane.is_current();
+            if !is_current {
+                connected_at = runner.now();
+            }
             let loses_scrapes = self.ruler.control_plane.loses_scrapes();
             outages.observe(&map.borrow(), is_current, loses_scrapes, runner.now(), runner.gaps());
             let is_paused = defined.as_ref().is_some_and(|defined| defined.tenants.pause == Some(Pause::FileMissing));
@@ -122,7 +133,7 @@ impl ClusterGroups {
                 let is_same = |(old, old_state): &(_, (u64, bool))| Arc::ptr_eq(old, &defined) && *old_state == state;
                 if !assigned.as_ref().is_some_and(is_same) {
                     runner.gaps().set_recorders(Arc::clone(&defined.recorders));
-                    let mut own = self.assigned(&defined, &groups);
+                    let mut own = self.assigned(&defined, &groups, connected_at);
                     // A node with all roles that is cut off from the leader gets the map from others. It must not go on
                     // beside the next owner: it is slower, skips other evaluations, and gives alerts a second start.
                     own.retain(|own| is_up || self.other_rulers(own.term.group, &groups).next().is_none());
@@ -245,8 +256,10 @@ impl ClusterGroups {
         RulerReport { process: self.ruler.process, is_leaving: false, digest: defined.digest, groups }
     }
 
-    fn assigned(&self, defined: &Definitions, groups: &RuleGroups) -> Vec<AssignedGroup> {
-        let ClusterRuler { replica, process, .. } = &self.ruler;
+    /// `connected_at` is when this ruler has started, or was last without a leader.
+    fn assigned(&self, defined: &Definitions, groups: &RuleGroups, connected_at: TimeNs) -> Vec<AssignedGroup> {
+        let ClusterRuler { replica, process, map, .. } = &self.ruler;
+        let is_equal_node = map.borrow().node(&replica.node).is_some_and(cluster::Node::is_equal);
         let own = defined.groups.iter().filter_map(|(id, definition)| {
             let group = groups.group(*id)?;
             (group.owner == replica.node && group.process == *process).then_some((*id, definition, group))
@@ -255,20 +268,25 @@ impl ClusterGroups {
             let number = group.term;
             let evaluated_at = group.evaluated_at;
             let commits = self.commits.clone();
-            let states = states_of(group);
+            let states = states_of(&group.alerts);
             let mut deletions = states.deletions(definition);
             deletions.retain(|change| change.rule != GRID_KEY);
             let grid = Grid::of(group);
-            let term = Term { group: id, number, commits, evaluated_at, takes_over: true, deletions, grid };
+            // No majority has evaluated the group, and equal nodes store no scrapes without one.
+            let was_unscraped =
+                is_equal_node && connected_at.is_past(TimeNs(evaluated_at) + definition.interval, FAILOVER_MAX);
+            let term =
+                Term { group: id, number, commits, evaluated_at, takes_over: true, was_unscraped, deletions, grid };
             AssignedGroup { definition: definition.clone(), term, states }
         });
         assigned.collect()
     }
 }
 
-fn states_of(group: &RuleGroup) -> AlertStates {
+/// Decodes entries of [`RuleGroup::alerts`].
+pub(crate) fn states_of<'a>(entries: impl IntoIterator<Item = (&'a Vec<u8>, &'a Vec<u8>)>) -> AlertStates {
     let mut states = AlertStates::default();
-    for (key, state) in &group.alerts {
+    for (key, state) in entries {
         match AlertChange::from_entry(key, state) {
             Ok(change) => states.apply(change),
             Err(_) => warn!("the state of an alert cannot be read; the alert begins anew"),

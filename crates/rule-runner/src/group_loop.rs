@@ -63,6 +63,9 @@ const AHEAD_MAX: DurationMs = DurationMs::mins(5);
 /// Evaluations of alerts that were missed for longer are not made up.
 pub(crate) const MISSED_ALERTS_MAX: DurationMs = DurationMs::mins(10);
 
+/// A living ruler takes a group over within this time.
+pub(crate) const FAILOVER_MAX: DurationMs = DurationMs::secs(15);
+
 /// The right of this ruler to evaluate a group, until the cluster gives it to another one.
 pub(crate) struct Term {
     pub(crate) group: RuleGroupId,
@@ -70,8 +73,11 @@ pub(crate) struct Term {
     pub(crate) commits: Commits,
     /// Time of the last evaluation, in nanoseconds.
     pub(crate) evaluated_at: i64,
-    /// Whether the evaluations since then are to be made up.
+    /// Whether another process or term has done that evaluation.
     pub(crate) takes_over: bool,
+    /// Whether nothing was scraped since then. The missed evaluations are then not made up: they would find healthy targets
+    /// absent.
+    pub(crate) was_unscraped: bool,
     /// To be committed with the first evaluation: the alerts of rules that the group no longer has are deleted.
     pub(crate) deletions: Vec<AlertChange>,
     pub(crate) grid: Grid,
@@ -231,8 +237,10 @@ impl GroupLoop {
         let mut slot = schedule.first(self.shared.now());
         if let Some(last) = self.term.as_ref().and_then(last_of_previous_owner) {
             self.suspect_outage_since(last);
-            let Some(last) = self.catch_up(&schedule, last).await else { return };
-            slot = self.next_slot(last, self.on_time(last));
+            if !self.was_unscraped() {
+                let Some(last) = self.catch_up(&schedule, last).await else { return };
+                slot = self.next_slot(last, self.on_time(last));
+            }
         }
         if !self.confirm(slot.at - self.group.definition().interval).await {
             return;
@@ -261,6 +269,10 @@ impl GroupLoop {
                 self.delay = 0;
             }
         }
+    }
+
+    fn was_unscraped(&self) -> bool {
+        self.term.as_ref().is_some_and(|term| term.was_unscraped)
     }
 
     /// Records the evaluation for the time `at`, which has just ended.

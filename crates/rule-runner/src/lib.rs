@@ -4,7 +4,7 @@
 //! (`group_loop.rs`), reloads (`runner.rs`), queries and writes (`storage.rs`), and the stored state of alerts
 //! (`alert_log.rs`), so that they continue after a restart. In a cluster, the control plane decides which ruler
 //! evaluates a group (`assignment.rs`), and has the state (`commits.rs`), so that another ruler can continue.
-//! No failure of the storage ends an alert (`gaps.rs`, `outages.rs`, `keep_firing.rs`).
+//! No failure of the storage ends an alert (`gaps.rs`, `outages.rs`, `keep_firing.rs`), nor one of other rulers (`stand_in.rs`).
 //! Each group belongs to a tenant, whose series it reads and writes (`rule_files.rs` decides whose a file is).
 //! [`Manager`] connects all of this with the sources of rules (`sources.rs`) and the Alertmanagers.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
@@ -32,6 +32,7 @@ mod retries;
 mod rule_files;
 mod runner;
 mod sources;
+mod stand_in;
 mod storage;
 mod stored_groups;
 

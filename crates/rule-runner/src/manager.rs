@@ -20,6 +20,7 @@ use notifier::{HttpTransport, Notifier, NotifierMetrics};
 use parking_lot::Mutex;
 use process::{ComputePool, Priority, Process, clock, task};
 use promql::ParseOptions;
+use proto::v1::NodeSummary;
 use role_api::{AlertmanagerUrls, RulerStatus};
 use rules::{LoadOptions, TimeNs};
 use tenants::{Pause, Tenants};
@@ -32,6 +33,7 @@ use crate::alert_thread::AlertThread;
 use crate::problem_alerts::ProblemAlerts;
 use crate::problems;
 use crate::sources::{self, LoadError, Sources};
+use crate::stand_in::StandIn;
 use crate::stored_groups::StoredGroups;
 use crate::{
     AlertLog, AlertLogError, ClusterGroups, ClusterRuler, Dependencies, EvaluatorStorage, QueryOptions, Runner,
@@ -317,13 +319,29 @@ impl Manager {
         RulerStatus { groups: self.runner.groups(tenant), alertmanagers: AlertmanagerUrls { active, dropped } }
     }
 
+    /// Adds the groups of this ruler to a heartbeat, and the tenants whose alerts it cannot deliver.
+    pub fn summarize(&self, summary: &mut NodeSummary) {
+        let mut tenants = Vec::from_iter(self.runner.all_groups().into_iter().map(|(tenant, _)| tenant));
+        summary.rule_groups = u32::try_from(tenants.len()).unwrap_or(u32::MAX);
+        tenants.dedup();
+        tenants.retain(|tenant| !self.notifier.delivers(tenant));
+        summary.undelivered_tenants = tenants.iter().map(|tenant| tenant.as_str().to_owned()).collect();
+    }
+
     /// Until `stopped` is true: follows stored groups, and records regularly that rules are being evaluated, or evaluates what the cluster
     /// assigns.
     pub async fn run(self: Arc<Manager>, stopped: watch::Receiver<bool>) {
         let evaluate = async {
             match &self.cluster {
                 None => self.runner.keep_alive(stopped.clone()).await,
-                Some(cluster) => cluster.run(&self.runner, stopped.clone()).await,
+                Some(cluster) => {
+                    let stand_in = StandIn { cluster, shared: &self.runner.shared, notifier: &self.notifier };
+                    tokio::select! {
+                        () = cluster.run(&self.runner, stopped.clone()) => {}
+                        // Cancel-safe because it only reads and queues alerts. It never ends.
+                        () = stand_in.run() => {}
+                    }
+                }
             }
         };
         let problems = self.problems.clone().run(Handle::current(), stopped.clone());

@@ -142,6 +142,18 @@ impl Shared {
 
     /// Sends the notifications that `make` returns.
     pub(crate) fn notify(&self, tenant: &TenantId, make: impl FnOnce(&SendSettings<'_>) -> Vec<Notification>) {
+        let notifications = self.notifications(tenant, make);
+        if !notifications.is_empty() {
+            (self.send)(tenant, notifications);
+        }
+    }
+
+    /// The notifications that `make` returns, with links for this tenant.
+    pub(crate) fn notifications(
+        &self,
+        tenant: &TenantId,
+        make: impl FnOnce(&SendSettings<'_>) -> Vec<Notification>,
+    ) -> Vec<Notification> {
         let link_url = Arc::clone(&self.link_url.lock());
         let mut notifications =
             make(&SendSettings { resend_delay: self.settings.resend_delay, external_url: &link_url });
@@ -149,9 +161,7 @@ impl Shared {
         for notification in notifications.iter_mut().filter(|_| !tenant.is_anonymous()) {
             notification.generator_url = format!("{}&tenant={tenant}", notification.generator_url).into();
         }
-        if !notifications.is_empty() {
-            (self.send)(tenant, notifications);
-        }
+        notifications
     }
 
     /// Stores changes of alerts. If that fails, alerts are sent anyway.
@@ -189,7 +199,7 @@ struct RunningGroup {
 }
 
 pub struct Runner {
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
     /// The lock is held only briefly, and never across an await.
     groups: RwLock<BTreeMap<GroupKey, RunningGroup>>,
     /// The stored state of a previous process, until the first call of [`Runner::apply`].
@@ -323,8 +333,8 @@ impl Runner {
         }
     }
 
-    /// Creates a group with the state that its previous owner committed. Missed evaluations are made up, so only a gap
-    /// that is too long for that counts.
+    /// Creates a group with the state that its previous owner committed. Evaluations that are made up do not count as a
+    /// gap.
     fn taken_over(&self, definition: Arc<GroupDefinition>, term: &Term, states: &AlertStates) -> Group {
         if term.evaluated_at == RuleGroup::NEVER {
             return Group::new(definition);
@@ -335,7 +345,8 @@ impl Runner {
         if now.is_past(last, for_outage_tolerance) {
             return Group::started(definition);
         }
-        let gap = DurationMs((now.to_ms() - last.to_ms()).0 - MISSED_ALERTS_MAX.0).max(DurationMs::ZERO);
+        let made_up = if term.was_unscraped { DurationMs::ZERO } else { MISSED_ALERTS_MAX };
+        let gap = DurationMs((now.to_ms() - last.to_ms()).0 - made_up.0).max(DurationMs::ZERO);
         Group::resumed(definition, states, gap, for_grace_period)
     }
 

@@ -101,6 +101,8 @@ struct SimulatedCluster {
     without_leader: Mutex<Option<String>>,
     /// What the leader concludes from the reports of nodes.
     standby: Mutex<Standby>,
+    /// Whether rulers join with all roles.
+    has_equal_nodes: Mutex<bool>,
 }
 
 impl SimulatedCluster {
@@ -130,6 +132,7 @@ impl SimulatedCluster {
             without_storage: Mutex::default(),
             without_leader: Mutex::default(),
             standby: Mutex::default(),
+            has_equal_nodes: Mutex::default(),
         };
         let cluster = ClusterId(1);
         let partition_count = 4;
@@ -167,7 +170,8 @@ impl SimulatedCluster {
         let Replica { node, incarnation } = replica(name);
         let zone = Zone::new("z").unwrap();
         let address = Address::new("r:1").unwrap();
-        self.apply(&Command::Join { node, roles: Roles::one(role), zone, address, incarnation });
+        let roles = if *self.has_equal_nodes.lock().unwrap() { Roles::ALL } else { Roles::one(role) };
+        self.apply(&Command::Join { node, roles, zone, address, incarnation });
     }
 
     fn set_state(&self, name: &str, state: NodeState) {
@@ -246,6 +250,14 @@ impl ControlPlane for Connection {
 
     fn committed(&self, group: RuleGroupId, key: &[u8]) -> Option<Vec<u8>> {
         self.simulated.state.lock().unwrap().rule_groups().group(group)?.alerts.get(key).cloned()
+    }
+
+    fn committed_group(&self, group: RuleGroupId) -> Option<Arc<cluster::RuleGroup>> {
+        self.simulated.state.lock().unwrap().rule_groups().group(group).cloned()
+    }
+
+    fn undelivered(&self) -> Vec<(NodeId, model::TenantId)> {
+        Vec::new()
     }
 
     fn stands_by(&self, ruler: &NodeId) -> bool {

@@ -6,7 +6,7 @@ use model::DurationMs;
 use model::percent::escape_query;
 use rule_status::{Alert, AlertState, Notification, TimeNs};
 
-use crate::GroupStatus;
+use crate::{AlertStates, GroupDefinition, GroupStatus};
 
 /// Settings for notifications.
 #[derive(Clone, Copy, Debug)]
@@ -29,6 +29,21 @@ impl SendSettings<'_> {
         let of_rules = rules.flat_map(|(rule, alerting)| {
             let firing = alerting.alerts.iter().filter(|alert| alert.state == AlertState::Firing);
             self.notifications(firing, &rule.query, now, group.interval)
+        });
+        of_rules.collect()
+    }
+
+    /// The firing and resolved alerts among the stored ones of a group, as if it were evaluated at `now` with the same results.
+    pub fn stored(&self, group: &GroupDefinition, states: &AlertStates, now: TimeNs) -> Vec<Notification> {
+        let alerting = group.rules.iter().enumerate().filter(|(_, rule)| rule.alerting().is_some());
+        let of_rules = alerting.flat_map(|(index, rule)| {
+            let alerts = states.of_rule(group.rule_key(index)).into_iter().flat_map(|alerts| alerts.values());
+            self.notifications(
+                alerts.filter(|alert| alert.state != AlertState::Pending),
+                &rule.query,
+                now,
+                group.interval,
+            )
         });
         of_rules.collect()
     }

@@ -45,6 +45,7 @@ pub use compactor::{Compactor, Error};
 pub use config::{Config, ExpiryScope, ForgetDeletions, Policy};
 pub use contents::BackupSource;
 pub use copies::remove_deleted;
+pub use merging::space;
 pub use metrics::{BackupMetrics, Metrics};
 pub use policy::{BlockLocation, RetentionTooShort};
 pub use progress::{CurrentMerge, DamagedBlock, FormatReport, Progress, ProgressReport};

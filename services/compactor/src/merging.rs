@@ -227,7 +227,7 @@ pub(crate) fn reserve_bytes(disk_bytes: u64) -> u64 {
 }
 
 /// Free space for this process, and size of the disk.
-pub(crate) fn space(path: &Path) -> std::io::Result<(u64, u64)> {
+pub fn space(path: &Path) -> std::io::Result<(u64, u64)> {
     let disk = rustix::fs::statvfs(path)?;
     Ok((disk.f_bavail.saturating_mul(disk.f_frsize), disk.f_blocks.saturating_mul(disk.f_frsize)))
 }

@@ -26,6 +26,10 @@ pub(crate) struct Admin {
 enum Task {
     /// Prints the groups of ingesters: what each member holds, and replacements under way. Then all other nodes.
     Status(Status),
+    /// Gives another equal node the samples and the vote of one, whether that still runs or not.
+    Replace(Replace),
+    /// Continues from the one equal node that has kept its disk. The other listed nodes must run with empty disks.
+    Recover(Recover),
     /// Replaces an ingester with a spare of its zone, or empties a group of ingesters. Shows the progress, and says
     /// when the machines can be switched off.
     Drain(DrainNode),
@@ -89,6 +93,30 @@ struct Status {
 }
 
 #[derive(Args, Debug, Clone)]
+struct Replace {
+    #[command(flatten)]
+    flags: ControlPlaneFlags,
+    /// The name of the node that leaves.
+    #[arg(value_name = "OLD", value_parser = node_id)]
+    old: NodeId,
+    /// The name of a node that has joined the cluster, and holds no samples.
+    #[arg(value_name = "NEW", value_parser = node_id)]
+    new: NodeId,
+}
+
+#[derive(Args, Debug, Clone)]
+struct Recover {
+    #[command(flatten)]
+    flags: ControlPlaneFlags,
+    /// The name of the node that has kept its disk.
+    #[arg(value_name = "NODE", value_parser = node_id)]
+    survivor: NodeId,
+    /// Also while a member of its group that is not listed may come back: samples that only that member has are lost.
+    #[arg(long)]
+    force: bool,
+}
+
+#[derive(Args, Debug, Clone)]
 struct DrainNode {
     #[command(flatten)]
     flags: ControlPlaneFlags,
@@ -137,9 +165,13 @@ pub(crate) fn run(admin: Admin) -> anyhow::Result<()> {
         match admin.task {
             Task::Status(Status { flags, json: true }) => flags.connect().await?.print_status_as_json().await?,
             Task::Status(Status { flags, json: false }) => flags.connect().await?.print_status().await?,
+            Task::Replace(Replace { flags, old, new }) => flags.connect().await?.replace(&old, &new).await?,
+            Task::Recover(Recover { flags, survivor, force }) => {
+                flags.connect().await?.recover(&survivor, safety(force)).await?
+            }
             Task::Drain(DrainNode { flags, node, group, cancel, force }) => match (node, group.map(GroupId)) {
                 (Some(node), _) if cancel => flags.connect().await?.cancel_node_drain(&node).await?,
-                (Some(node), _) => flags.connect().await?.drain_node(&node, safety(force)).await?,
+                (Some(node), _) => flags.connect().await?.drain_node(&node, None, safety(force)).await?,
                 (None, Some(group)) if cancel => flags.connect().await?.cancel_group_drain(group).await?,
                 (None, Some(group)) => flags.connect().await?.drain_group(group).await?,
                 (None, None) => bail!("name an ingester or a group"),

@@ -83,6 +83,10 @@ fn main() -> std::process::ExitCode {
     match ran {
         Ok(()) => std::process::ExitCode::SUCCESS,
         Err(e) => {
+            if e.is::<node::Restart>() {
+                let error = execute_again(&Vec::from_iter(std::env::args_os()), &[]);
+                tracing::error!(%error, "the program cannot execute itself again");
+            }
             let message = storage::chain(e.as_ref());
             if is_server {
                 tracing::error!("{message}");
@@ -104,11 +108,16 @@ fn sample_allocations(arguments: &[OsString]) {
         return;
     }
     let options = given.map_or("prof:true".to_owned(), |given| format!("prof:true,{given}"));
-    let Some((name, arguments)) = arguments.split_first() else { return };
-    let execute =
-        |program| std::process::Command::new(program).arg0(name).args(arguments).env(VARIABLE, options).exec();
-    let error = std::env::current_exe().map_or_else(|error| error, execute);
+    let error = execute_again(arguments, &[(VARIABLE, &options)]);
     tracing::warn!(%error, "the program cannot execute itself again, so /debug/pprof/heap has no profile");
+}
+
+/// Replaces the program by itself, under the same process id. Returns only if that fails.
+fn execute_again(arguments: &[OsString], variables: &[(&str, &str)]) -> std::io::Error {
+    let Some((name, arguments)) = arguments.split_first() else { return std::io::ErrorKind::InvalidInput.into() };
+    let execute =
+        |program| std::process::Command::new(program).arg0(name).args(arguments).envs(variables.iter().copied()).exec();
+    std::env::current_exe().map_or_else(|error| error, execute)
 }
 
 /// SIGHUP asks for a reload, and by default it ends a process. A role that reads a configuration installs a handler

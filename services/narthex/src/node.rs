@@ -3,6 +3,7 @@
 //! It is a [`member`] of a cluster, or a single process with a [`LocalStorage`]. Both get their roles from the same
 //! functions `add`, which ask [`Mode`] where the two differ.
 
+mod disk_space;
 mod local_storage;
 mod member;
 mod metrics;
@@ -36,7 +37,7 @@ use crate::startup::RunningProcess;
 use crate::startup_router::StartupRouter;
 use crate::status::{config_routes, process_routes};
 pub(crate) use local_storage::{LocalStorage, StorageInputs};
-pub(crate) use member::{Member, run, run_until};
+pub(crate) use member::{Member, Restart, run, run_until};
 pub(crate) use mode::Mode;
 
 /// The roles of `narthex ruler`.
@@ -135,6 +136,8 @@ pub(crate) struct Node {
     pub(crate) stop: watch::Sender<bool>,
     /// True once the node stops. The loops of a role end then, unless `wind_down` needs them.
     pub(crate) stopped: watch::Receiver<bool>,
+    /// True once the node accepts no more requests.
+    pub(crate) listeners_closed: watch::Receiver<bool>,
     pub(crate) replay: ReplayProgress,
     pub(crate) http: StartupRouter,
     config: Option<Arc<ActiveConfig>>,
@@ -216,6 +219,7 @@ impl Node {
             access,
             stop: running.stop.clone(),
             stopped: running.stopped.clone(),
+            listeners_closed: running.listeners_closed.clone(),
             replay,
             http,
             config,

@@ -238,8 +238,8 @@ pub trait Administration: Send + Sync + 'static {
 /// Controls the process.
 pub trait Lifecycle: Send + Sync + 'static {
     fn readiness(&self) -> Readiness;
-    /// Reloads the configuration. If that fails, the old one stays in use and the error is returned.
-    fn reload(&self) -> BoxFuture<'static, Result<(), ReloadError>>;
+    /// Reloads the configuration, and returns a line for each other node. If that fails, the old one stays in use.
+    fn reload(&self) -> BoxFuture<'static, Result<String, ReloadError>>;
     /// Starts the shutdown. Returns false if it has already started.
     fn quit(&self) -> bool;
 }

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use active_config::ActiveConfig;
 use axum::Router;
-use cluster::{ClusterMap, NodeId, RuleGroupId, StoredRules};
-use control_plane::{Config, ControlPlaneNode, StartError};
+use cluster::{ClusterMap, NodeId, RuleGroup, RuleGroupId, StoredRules};
+use control_plane::{Config, ControlPlaneNode, StartError, VoterStatus};
 use futures::FutureExt;
 use grpc::{Own, RulesService};
 use limits::{FairSemaphore, Purpose};
-use membership::{CallError, ClusterClock, Reach, Reporter};
+use membership::{CallError, ClusterClock, Reach, Reporter, Summaries};
+use model::TenantId;
 use process::Process;
 use role_api::EvaluatingNode;
 use rule_runner::{AlertState, ClusterRuler, ControlPlane, Manager, Propose, ProposeError};
@@ -65,6 +66,7 @@ impl Ruler {
         reporter: Reporter,
         reach: Reach,
         clock: ClusterClock,
+        summaries: Summaries,
     ) -> AlertState<'static> {
         let node = self.control_plane.node();
         AlertState::Cluster(ClusterRuler {
@@ -72,7 +74,7 @@ impl Ruler {
             process: rand::random(),
             map,
             rule_groups: node.rule_groups(),
-            control_plane: Arc::new(Voter { node, reach }),
+            control_plane: Arc::new(Voter { node, status: self.control_plane.status().clone(), reach, summaries }),
             propose: propose(reporter),
             clock,
         })
@@ -102,7 +104,9 @@ impl Ruler {
 
 struct Voter {
     node: Arc<raft::Node>,
+    status: VoterStatus,
     reach: Reach,
+    summaries: Summaries,
 }
 
 impl ControlPlane for Voter {
@@ -116,6 +120,20 @@ impl ControlPlane for Voter {
 
     fn committed(&self, group: RuleGroupId, key: &[u8]) -> Option<Vec<u8>> {
         self.node.committed_alert(group, key)
+    }
+
+    fn committed_group(&self, group: RuleGroupId) -> Option<Arc<RuleGroup>> {
+        self.node.committed_group(group).filter(|_| self.status.has_vote())
+    }
+
+    fn undelivered(&self) -> Vec<(NodeId, TenantId)> {
+        let Some(summaries) = self.summaries.get() else { return Vec::new() };
+        let mut found = Vec::new();
+        for summary in summaries.borrow().iter() {
+            let tenants = summary.undelivered_tenants.iter();
+            found.extend(tenants.filter_map(|tenant| NodeId::new(&summary.node).zip(TenantId::new(tenant))));
+        }
+        found
     }
 
     fn stands_by(&self, ruler: &NodeId) -> bool {

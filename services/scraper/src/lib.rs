@@ -10,12 +10,13 @@
 //! In a cluster each scraper discovers all targets and scrapes its share ([`ShareInputs`]): `share` decides which these
 //! are, and `pool` starts loops and hands others over. The new scraper of a target does not know which series the old
 //! one wrote. If a series vanishes during the handover, it gets no staleness marker and ends with the lookback, as
-//! after a crash of Prometheus. Configurations are not compared. While scrapers have different ones, a target that only
-//! some of them know is only scraped if it belongs to one of these.
+//! after a crash of Prometheus. While scrapers have different configurations, a target that only some of them know is
+//! only scraped if it belongs to one of these. The leader finds that out by their `coverage`.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
 mod body;
 mod coalesce;
+mod coverage;
 mod end_of_run;
 mod failure_log;
 mod families;

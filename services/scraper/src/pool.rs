@@ -9,12 +9,14 @@ use futures::FutureExt;
 use model::{Labels, TenantId, TimestampMs};
 use parking_lot::Mutex;
 use process::task;
+use proto::v1::JobTargets;
 use target_status::{ActiveTarget, DroppedTarget};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tracing::error;
+use tracing::{error, info};
 
 use crate::body::Memory;
+use crate::coverage::JobCoverage;
 use crate::end_of_run;
 use crate::metrics::{DiscoveryLabels, GaugePart, JobLabel};
 use crate::remote_targets::series_hash;
@@ -23,9 +25,9 @@ use crate::sample_rules::SampleRules;
 use crate::schedule::Schedule;
 use crate::scrape_loop::{ScrapeLoop, Shared, Stop};
 use crate::settings::JobSettings;
-use crate::share::Share;
+use crate::share::{Duty, Share};
 use crate::snapshot::PoolSnapshot;
-use crate::target::{self, DroppedAddress, Relabeling, Target};
+use crate::target::{self, DroppedAddress, Host, Relabeling, Target};
 
 pub(crate) struct Pool {
     shared: Arc<Shared>,
@@ -43,6 +45,8 @@ pub(crate) struct Pool {
     /// Targets that relabelling drops. Each scraper reports its share of them.
     dropped: Vec<DroppedAddress>,
     dropped_count: usize,
+    has_pinned_targets: bool,
+    mixes_machines: bool,
     /// Counts configurations, so that results of discovery for an earlier one are ignored.
     epoch: Epoch,
 }
@@ -86,6 +90,8 @@ impl Pool {
             remote: HashMap::new(),
             dropped: Vec::new(),
             dropped_count: 0,
+            has_pinned_targets: false,
+            mixes_machines: false,
             epoch: Epoch::default(),
         }
     }
@@ -172,30 +178,47 @@ impl Pool {
         self.remote.clear();
         let targets = self.find(&share);
         // A loop may scrape as soon as it is started.
-        let forced_error = self.check_target_limit(&targets);
+        let over_limit = self.check_target_limit(&targets);
+        self.note_loopback(&share, &targets);
         for target in targets {
             let hash = target.hash;
             if self.loops.contains_key(&hash) {
                 continue;
             }
-            let running = held.remove(&hash);
-            if !share.is_mine(hash) {
-                self.remote.insert(hash, series_hash(&target.labels));
-                if let Some(running) = running {
-                    self.hand_over(running);
-                } else if let Some(running) = handed_over.remove(&hash) {
-                    self.handed_over.insert(hash, running);
+            let duty = share.duty(&target);
+            let schedule = share.schedule(&target);
+            // A loop with other ticks overlaps with its successor like that of another scraper, so that no gap arises.
+            let mut running = held.remove(&hash);
+            if let Some(old) = running.take_if(|old| duty == Duty::Remote || old.scrape_loop.schedule != schedule) {
+                handed_over.insert(hash, self.hand_over(old));
+            }
+            let previous = handed_over.remove(&hash);
+            let forced_error = match duty {
+                Duty::Scrape => over_limit.clone(),
+                Duty::ReportDown(error) => Some(error),
+                Duty::Remote => {
+                    self.remote.insert(hash, series_hash(&target.labels));
+                    self.handed_over.extend(previous.map(|previous| (hash, previous)));
+                    continue;
                 }
-                continue;
+            };
+            match previous {
+                Some(previous) if running.is_none() && previous.scrape_loop.schedule == schedule => {
+                    let predecessor = self.predecessor(previous);
+                    self.start(&tenant, target, schedule, Some(predecessor), forced_error);
+                    continue;
+                }
+                Some(previous) => drop(self.handed_over.insert(hash, previous)),
+                None => {}
             }
             match running {
                 Some(running) if existing == ExistingLoops::Keep => {
-                    forced_error.clone_into(&mut running.scrape_loop.forced_error.lock());
+                    *running.scrape_loop.forced_error.lock() = forced_error;
                     self.loops.insert(hash, RunningTarget { discovered: target.discovered, ..running });
                 }
                 running => {
-                    let predecessor = running.or_else(|| handed_over.remove(&hash)).map(|r| self.predecessor(r));
-                    self.start(&tenant, target, predecessor, forced_error.clone());
+                    let predecessor = running.map(|running| self.predecessor(running));
+                    self.start(&tenant, target, schedule, predecessor, forced_error);
                 }
             }
         }
@@ -203,6 +226,18 @@ impl Pool {
         // The scraper that has the target now will end its series.
         handed_over.into_values().for_each(Pool::end_handed_over);
         self.after_change();
+    }
+
+    /// Records what becomes of the job's loopback targets.
+    fn note_loopback(&mut self, share: &Share, targets: &[Target]) {
+        self.mixes_machines = share.mixes_machines() && targets.iter().any(|target| target.host == Host::Loopback);
+        let is_pinned = targets.iter().any(|target| matches!(target.host, Host::Pinned(_)));
+        if !std::mem::replace(&mut self.has_pinned_targets, is_pinned) && is_pinned {
+            info!(
+                scrape_pool = self.settings.config.job_name,
+                "each machine scrapes its own localhost, with its host name in `instance`; series of the instance localhost end"
+            );
+        }
     }
 
     /// The error of every target if the job has too many, including those of other scrapers.
@@ -217,12 +252,14 @@ impl Pool {
 
     /// Hands a target over to another scraper. That scraper may not know the new map yet, so the loop continues for a
     /// while.
-    fn hand_over(&mut self, running: RunningTarget) {
+    fn hand_over(&self, running: RunningTarget) -> RunningTarget {
         let scrape_loop = &running.scrape_loop;
         let last = self.shared.overlap.last_tick_max((self.shared.clock)(), scrape_loop.schedule.interval());
-        scrape_loop.stop.send_replace(Stop::After(last));
+        // `up 0` for a machine that was down must not stand beside its own scrapes.
+        let stands_in = matches!(scrape_loop.target.host, Host::Pinned(_)) && scrape_loop.forced_error.lock().is_some();
+        scrape_loop.stop.send_replace(if stands_in { Stop::Now } else { Stop::After(last) });
         self.shared.metrics.handed_over_targets.inc();
-        self.handed_over.insert(scrape_loop.target.hash, running);
+        running
     }
 
     /// Ends a loop whose target was handed over.
@@ -251,6 +288,7 @@ impl Pool {
         self.epoch.0 += 1;
         self.end_loops();
         self.after_change();
+        self.shared.coverage.remove(&self.settings.config.job_name);
         self.shared.metrics.remove_job(&self.settings.config.job_name);
     }
 
@@ -281,7 +319,7 @@ impl Pool {
         for group in self.groups.iter() {
             for (i, found) in group.targets.iter().enumerate() {
                 match target::find(found, group, job, &self.settings.relabel) {
-                    Ok(Relabeling::Target(target)) => targets.push(*target),
+                    Ok(Relabeling::Target(target)) => share.expand(*target, &mut targets),
                     Ok(Relabeling::Dropped(dropped)) if !share.is_mine(series_hash(&dropped.discovered)) => {}
                     Ok(Relabeling::Dropped(dropped)) => {
                         self.dropped_count += 1;
@@ -305,6 +343,7 @@ impl Pool {
         &mut self,
         tenant: &TenantId,
         target: Target,
+        schedule: Schedule,
         predecessor: Option<Predecessor>,
         forced_error: Option<Arc<str>>,
     ) {
@@ -320,7 +359,7 @@ impl Pool {
         let scrape_loop = Arc::new(ScrapeLoop {
             report: Arc::new(ReportSeries::new(&rules, tenant)),
             tenant: tenant.clone(),
-            schedule: self.schedule(&target),
+            schedule,
             shared: self.shared.clone(),
             rules,
             memory,
@@ -336,13 +375,6 @@ impl Pool {
         let run = self.shared.until_shutdown(run_after(predecessor, scrape_loop.clone()));
         let task = task::spawn_on(&self.shared.threads.next(), "target", run.map(Option::flatten));
         self.loops.insert(hash, RunningTarget { scrape_loop, discovered, task });
-    }
-
-    fn schedule(&self, target: &Target) -> Schedule {
-        match *self.shared.share.lock() {
-            Share::Everything { offset_seed } => Schedule::new(target.interval, target.hash ^ offset_seed),
-            Share::Nothing | Share::Arcs { .. } => Schedule::new(target.interval, target.hash).for_several_scrapers(),
-        }
     }
 
     /// Ends a loop because its target is gone. The current scrape is finished, and the series are ended later.
@@ -367,6 +399,18 @@ impl Pool {
         let labels = DiscoveryLabels { config: label.scrape_job, name: "scrape" };
         metrics.discovered_targets.get_or_create(&labels).set(i64::try_from(found).unwrap_or(i64::MAX));
         self.shared.remote_targets.set(&job.job_name, self.tenant.clone(), self.remote.values().copied().collect());
+        let targets = JobTargets {
+            job: job.job_name.clone(),
+            known: u32::try_from(count + self.remote.len()).unwrap_or(u32::MAX),
+            scraped: u32::try_from(count).unwrap_or(u32::MAX),
+            refresh_ms: job
+                .service_discoveries
+                .iter()
+                .map(|mechanism| mechanism.polling_interval().0)
+                .max()
+                .unwrap_or(0),
+        };
+        self.shared.coverage.set(JobCoverage { targets, mixes_machines: self.mixes_machines });
     }
 
     pub(crate) fn snapshot(&self) -> PoolSnapshot {

@@ -1,7 +1,7 @@
 //! Computes when a target is scraped, and the timestamp of its samples.
 //!
-//! Ticks are at `phase + n * interval` of absolute time. In a cluster, the phase only depends on the hash of the
-//! target. So if two scrapers hold the same target, they write the same timestamps. A single process adds a seed.
+//! Ticks are at `phase + n * interval` of absolute time. The phase only depends on the target and the cluster. So if
+//! two scrapers hold the same target, they write the same timestamps.
 
 use model::{DurationMs, TimestampMs};
 

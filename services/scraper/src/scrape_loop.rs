@@ -16,6 +16,7 @@ use writer::Writer;
 
 use crate::body::{self, Context, Counts, Memory, ReadError, Rows};
 use crate::coalesce::{self, PendingWrites};
+use crate::coverage::Coverage;
 use crate::histograms::HistogramRules;
 use crate::loops::Loops;
 use crate::metrics::{GaugePart, ScraperMetrics};
@@ -62,6 +63,7 @@ pub(crate) struct Shared {
     /// Follows the configuration. No other lock is taken while it is held.
     pub(crate) older_samples: Mutex<OlderSamples>,
     pub(crate) remote_targets: RemoteTargets,
+    pub(crate) coverage: Coverage,
     pub(crate) pending_writes: PendingWrites,
     pub(crate) room: Room,
     pub(crate) health: health::Registry,

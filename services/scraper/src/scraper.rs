@@ -18,6 +18,7 @@ use tracing::{info, warn};
 use writer::Writer;
 
 use crate::coalesce::PendingWrites;
+use crate::coverage::Coverage;
 use crate::loops::Loops;
 use crate::metrics::ScraperMetrics;
 use crate::order::OlderSamples;
@@ -28,7 +29,7 @@ use crate::remote_targets::RemoteTargets;
 use crate::room::Room;
 use crate::scrape_loop::Shared;
 use crate::settings::{JobError, JobSettings};
-use crate::share::{Overlap, Share, ShareInputs};
+use crate::share::{Overlap, Share, ShareInputs, offset_seed};
 use crate::snapshot::PoolSnapshot;
 use crate::threads::Threads;
 
@@ -120,7 +121,7 @@ impl Scraper {
         process: &Process,
         cluster: ClusterId,
     ) -> std::io::Result<Scraper> {
-        let offset_seed = u64::try_from(cluster.0 >> 64).expect("the upper half");
+        let offset_seed = offset_seed(cluster);
         Scraper::build(writer, process_settings, limits, process, Share::Everything { offset_seed }, None)
     }
 
@@ -173,6 +174,7 @@ impl Scraper {
             overlap: Overlap { propagation: limits.propagation, max: limits.handover_max },
             older_samples: Mutex::default(),
             remote_targets: RemoteTargets::default(),
+            coverage: Coverage::default(),
             pending_writes: PendingWrites::default(),
             room,
             health: health.clone(),
@@ -184,7 +186,8 @@ impl Scraper {
         let jobs = Arc::default();
         let pools = Pools::default();
         let weak = Arc::downgrade(&shared);
-        health.add_source(move || weak.upgrade().map(|shared| shared.owners.missing()).unwrap_or_default());
+        let problems = |shared: Arc<Shared>| [shared.owners.missing(), shared.coverage.problems()].concat();
+        health.add_source(move || weak.upgrade().map(problems).unwrap_or_default());
         let follow = follow_tenants(Arc::clone(&jobs), process_settings.tenants.changes());
         // Cancel-safe because pools are updated under their locks on another thread.
         task::spawn("tenants of the jobs", shared.until_shutdown(follow));
@@ -266,8 +269,8 @@ impl Scraper {
     /// called after the control plane has removed this node from the map. Stops at once if there are no other scrapers.
     pub async fn leave(&self) {
         self.left.send_replace(true);
-        let share = std::mem::replace(&mut *self.shared.share.lock(), Share::Nothing);
-        if share.has_others() {
+        if self.shared.share.lock().has_others() {
+            self.shared.share.lock().leave();
             let mut handed_over = Vec::new();
             for job in self.jobs.lock().await.values() {
                 let pool = job.pool.clone();
@@ -306,6 +309,11 @@ impl Scraper {
     /// The targets of this scraper, for the HTTP API. This and the following methods see only the jobs of `tenants`.
     pub fn targets(&self, tenants: &[TenantId], wanted: &TargetFilter) -> TargetsSnapshot {
         self.pools.targets(tenants, wanted)
+    }
+
+    /// The jobs by name, for heartbeats.
+    pub fn job_targets(&self) -> Vec<proto::v1::JobTargets> {
+        self.shared.coverage.jobs()
     }
 
     pub(crate) fn pools(&self) -> &Pools {

@@ -4,13 +4,21 @@
 //! moment two of them may hold a target, or none. So the old scraper of a target continues until the new one must have
 //! received the map. Scraping a tick twice does no harm, because both scrapers write the same timestamps (`schedule`),
 //! and ingesters keep one sample for each. A scraper that receives no maps keeps its targets.
+//!
+//! Among equal nodes, a loopback target stands for one target on each machine, which only that machine's node scrapes.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{ClusterMap, NodeId, Ring, live_scrapers, scraper_ring};
+use cluster::{
+    ClusterId, ClusterMap, Feature, NodeId, NodeState, Ring, Role, is_loopback, live_scrapers, scraper_ring, split_port,
+};
 use model::{DurationMs, TimestampMs};
 use tokio::sync::watch;
+
+use crate::schedule::Schedule;
+use crate::target::{Host, Target};
 
 /// What a scraper needs to share the targets with others.
 #[derive(Clone, Debug)]
@@ -33,13 +41,63 @@ pub(crate) struct Overlap {
 /// The targets of one scraper.
 #[derive(Clone, Debug)]
 pub(crate) enum Share {
-    /// All targets, for a scraper outside of a cluster. Only such a scraper has a seed for the times of its scrapes:
-    /// those of a cluster must agree on the times, whatever their versions.
+    /// All targets, for a scraper outside of a cluster.
     Everything { offset_seed: u64 },
-    /// None: the scraper is not in the map yet, or was removed from it.
+    /// None: the map has no scraper yet.
     Nothing,
-    /// The targets that the ring assigns to it.
-    Arcs { me: NodeId, ring: Arc<Ring<NodeId>> },
+    /// The targets that the ring assigns to it. `me` is `None` once it leaves.
+    Arcs { me: Option<NodeId>, ring: Arc<Ring<NodeId>>, layout: Arc<Layout> },
+}
+
+/// What a scraper does with a target.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Duty {
+    Scrape,
+    /// Writes `up 0` with this error, because the only node that reaches the target is down.
+    ReportDown(Arc<str>),
+    /// Another scraper has the target.
+    Remote,
+}
+
+/// What the cluster map says about targets, beside the live scrapers.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Layout {
+    /// `None` until [`Feature::StableTargets`] is enabled, because scrapers of all versions must agree on owners and times.
+    offset_seed: Option<u64>,
+    /// The hosts of equal nodes, each with a node that is up there.
+    machines: BTreeMap<Arc<str>, Option<NodeId>>,
+    /// Whether separate scrapers run on several hosts, so that `localhost` changes with the owner of a target.
+    mixes_machines: bool,
+}
+
+impl Layout {
+    fn of(map: &ClusterMap) -> Layout {
+        let offset_seed = map.cluster().filter(|_| map.features().contains(Feature::StableTargets)).map(offset_seed);
+        let mut machines = BTreeMap::<Arc<str>, Option<NodeId>>::new();
+        let mut scraper_hosts = BTreeSet::new();
+        for (id, node) in map.nodes().filter(|(_, node)| !is_loopback(node.address.as_str())) {
+            let (host, _) = split_port(node.address.as_str());
+            let is_up = node.state == NodeState::Up;
+            if node.is_equal() && (is_up || node.state != NodeState::Left && !map.is_replaced(id)) {
+                let running = machines.entry(host.into()).or_default();
+                if is_up {
+                    running.get_or_insert_with(|| id.clone());
+                }
+            } else if is_up && node.roles.contains(Role::Scraper) {
+                scraper_hosts.insert(host);
+            }
+        }
+        let mixes_machines = machines.is_empty() && scraper_hosts.len() > 1;
+        if offset_seed.is_none() {
+            machines.clear();
+        }
+        Layout { offset_seed, machines, mixes_machines }
+    }
+}
+
+/// Shifts the times of scrapes, so that two clusters or servers do not scrape a target at the same moment.
+pub(crate) fn offset_seed(cluster: ClusterId) -> u64 {
+    u64::try_from(cluster.0 >> 64).expect("the upper half")
 }
 
 impl Share {
@@ -51,29 +109,77 @@ impl Share {
     /// The share according to a newer map; `None` if it is the same. A map without live scrapers changes nothing: no
     /// other scraper could take over, and a restarted control plane has received no heartbeats yet.
     pub(crate) fn updated(&self, me: &NodeId, map: &ClusterMap) -> Option<Share> {
+        live_scrapers(map).next()?;
+        let new = Layout::of(map);
         let is_same = match self {
-            Share::Everything { .. } | Share::Nothing => live_scrapers(map).next().is_none(),
-            Share::Arcs { ring, .. } => {
-                live_scrapers(map).next().is_none() || ring.owners().iter().eq(live_scrapers(map))
-            }
+            Share::Everything { .. } | Share::Nothing => false,
+            Share::Arcs { ring, layout, .. } => ring.owners().iter().eq(live_scrapers(map)) && **layout == new,
         };
-        (!is_same).then(|| Share::Arcs { me: me.clone(), ring: Arc::new(scraper_ring(map)) })
+        (!is_same).then(|| Share::Arcs {
+            me: Some(me.clone()),
+            ring: Arc::new(scraper_ring(map)),
+            layout: Arc::new(new),
+        })
     }
 
-    /// Whether a target with this hash belongs to the share.
+    /// Gives up all targets.
+    pub(crate) fn leave(&mut self) {
+        if let Share::Arcs { me, .. } = self {
+            *me = None;
+        }
+    }
+
+    /// Whether this point of the ring belongs to the share.
     pub(crate) fn is_mine(&self, hash: u64) -> bool {
         match self {
             Share::Everything { .. } => true,
             Share::Nothing => false,
-            Share::Arcs { me, ring } => ring.owner(hash) == Some(me),
+            Share::Arcs { me, ring, .. } => me.is_some() && ring.owner(hash) == me.as_ref(),
         }
+    }
+
+    /// Appends the target to `targets`. Of a loopback target, it appends a copy for each machine of equal nodes.
+    pub(crate) fn expand(&self, target: Target, targets: &mut Vec<Target>) {
+        match self {
+            Share::Arcs { layout, .. } if target.host == Host::Loopback && !layout.machines.is_empty() => {
+                targets.extend(layout.machines.keys().map(|host| target.pinned_to(host)));
+            }
+            Share::Everything { .. } | Share::Nothing | Share::Arcs { .. } => targets.push(target),
+        }
+    }
+
+    pub(crate) fn duty(&self, target: &Target) -> Duty {
+        let scrape_if = |is_mine| if is_mine { Duty::Scrape } else { Duty::Remote };
+        let Share::Arcs { me, layout, .. } = self else { return scrape_if(self.is_mine(target.hash)) };
+        let is_mine = self.is_mine(if layout.offset_seed.is_some() { target.ring_hash } else { target.hash });
+        let Host::Pinned(host) = &target.host else { return scrape_if(is_mine) };
+        match layout.machines.get(host).and_then(Option::as_ref) {
+            Some(node) => scrape_if(me.as_ref() == Some(node)),
+            None if is_mine => {
+                Duty::ReportDown(format!("the node on {host} is down, and no other reaches its localhost").into())
+            }
+            None => Duty::Remote,
+        }
+    }
+
+    pub(crate) fn schedule(&self, target: &Target) -> Schedule {
+        let seeded = |seed: u64| Schedule::new(target.interval, target.hash ^ seed);
+        match self {
+            Share::Everything { offset_seed } => seeded(*offset_seed),
+            Share::Nothing => seeded(0).for_several_scrapers(),
+            Share::Arcs { layout, .. } => seeded(layout.offset_seed.unwrap_or(0)).for_several_scrapers(),
+        }
+    }
+
+    pub(crate) fn mixes_machines(&self) -> bool {
+        matches!(self, Share::Arcs { layout, .. } if layout.mixes_machines)
     }
 
     /// Whether there are other scrapers.
     pub(crate) fn has_others(&self) -> bool {
         match self {
             Share::Everything { .. } | Share::Nothing => false,
-            Share::Arcs { me, ring } => ring.owners().iter().any(|owner| owner != me),
+            Share::Arcs { me, ring, .. } => ring.owners().iter().any(|owner| Some(owner) != me.as_ref()),
         }
     }
 

@@ -2,17 +2,19 @@
 //! `Target` of Prometheus `scrape/target.go`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use config::{ScrapeConfig, TargetGroup};
 use discovery::Group;
 use exposition::HistogramChoice;
 use model::{DurationMs, Labels, LabelsBuilder, ParseDurationError};
 use relabel::Rule;
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_64_with_seed};
 
 use crate::url;
 
 const ADDRESS: &str = "__address__";
+const INSTANCE: &str = "instance";
 const SCHEME: &str = "__scheme__";
 const METRICS_PATH: &str = "__metrics_path__";
 const SCRAPE_INTERVAL: &str = "__scrape_interval__";
@@ -44,6 +46,37 @@ pub(crate) struct Target {
     pub(crate) histograms: HistogramChoice,
     /// Identifies the target: hash of all labels after relabelling, and of the URL.
     pub(crate) hash: u64,
+    /// Places the target on the ring of scrapers: hash of the job's name and `instance`. So the target keeps its scraper
+    /// while nodes have different versions of its other settings.
+    pub(crate) ring_hash: u64,
+    pub(crate) host: Host,
+}
+
+/// The machine that a target's address leads to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Host {
+    /// The same from every scraper, or `instance` does not come from the address.
+    Fixed,
+    /// The scraper's own, because `instance` is a loopback address.
+    Loopback,
+    /// One copy of a loopback target, for the equal node on this host.
+    Pinned(Arc<str>),
+}
+
+impl Target {
+    /// The copy of a loopback target for the machine `host`.
+    pub(crate) fn pinned_to(&self, host: &Arc<str>) -> Target {
+        let (_, port) = cluster::split_port(self.labels.get(INSTANCE).unwrap_or_default());
+        let mut labels = LabelsBuilder::from_labels(&self.labels);
+        labels.set(INSTANCE, &format!("{host}{port}"));
+        Target {
+            labels: labels.build(),
+            hash: xxh3_64_with_seed(host.as_bytes(), self.hash),
+            ring_hash: xxh3_64_with_seed(host.as_bytes(), self.ring_hash),
+            host: Host::Pinned(host.clone()),
+            ..self.clone()
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -161,13 +194,17 @@ fn find_with(builder: &mut LabelsBuilder, job: &ScrapeConfig, rules: &[Rule]) ->
     for name in &meta {
         builder.del(name);
     }
-    set_if_absent(builder, "instance", &address);
+    let is_loopback = builder.get(INSTANCE).is_empty() && cluster::is_loopback(&address);
+    let host = if is_loopback { Host::Loopback } else { Host::Fixed };
+    set_if_absent(builder, INSTANCE, &address);
+    let ring_hash = xxh3_64_with_seed(builder.get(INSTANCE).as_bytes(), xxh3_64(job.job_name.as_bytes()));
     let full = Labels::from_pairs(builder.iter()).ok_or(TargetError::EmptyName)?;
     let public = full.iter().filter(|l| !l.name.starts_with(RESERVED_PREFIX)).map(|l| (l.name, l.value));
     let labels = Labels::from_pairs(public).expect("a part of a label set is one");
     let url = url_of(&full, &job.params);
     let hash = hash(&full, &url);
-    let target = Target { discovered: before, labels, url, interval, timeout, time_texts, histograms, hash };
+    let target =
+        Target { discovered: before, labels, url, interval, timeout, time_texts, histograms, hash, ring_hash, host };
     Ok(Relabeling::Target(Box::new(target)))
 }
 
@@ -258,4 +295,4 @@ fn hash(labels: &Labels, url: &str) -> u64 {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -124,7 +124,9 @@ impl ScrapingCluster {
             }
         }
         let address = start_target()?;
-        let target = |n| format!("  - {{targets: ['{address}'], labels: {{__metrics_path__: '/{n}', n: '{n}'}}}}\n");
+        let target = |n| {
+            format!("  - {{targets: ['{address}'], labels: {{__metrics_path__: '/{n}', n: '{n}', instance: t{n}}}}}\n")
+        };
         let targets: String = (0..TARGETS).map(target).collect();
         cluster.config = format!(
             "global: {{scrape_interval: {INTERVAL_MS}ms, scrape_timeout: {INTERVAL_MS}ms}}\nscrape_configs:\n- job_name: t\n  \

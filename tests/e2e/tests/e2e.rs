@@ -57,6 +57,7 @@ mod object_store;
 mod one_address;
 mod one_to_three;
 mod openapi;
+mod ordinary_days;
 mod otlp;
 mod overload;
 mod own_status;

@@ -17,15 +17,15 @@ use rig::node::control_plane_flag;
 use crate::clock::set_ahead;
 use crate::cluster_tls::{Authority, write_files};
 
-const NODES: [&str; 3] = ["all-1", "all-2", "all-3"];
-const TARGETS: usize = 24;
-const COUNT: &str = "sum(count_over_time(written[1h]))";
+pub(crate) const NODES: [&str; 3] = ["all-1", "all-2", "all-3"];
+pub(crate) const TARGETS: usize = 24;
+pub(crate) const COUNT: &str = "sum(count_over_time(written[1h]))";
 
-fn sample(number: usize) -> [Series; 1] {
+pub(crate) fn sample(number: usize) -> [Series; 1] {
     [Series::new("written", &[("n", &number.to_string())]).with_sample(now_ms(), 1.0)]
 }
 
-fn admin(cluster: &Cluster, words: &[&str]) -> Result<String> {
+pub(crate) fn admin(cluster: &Cluster, words: &[&str]) -> Result<String> {
     let mut command = process::command(cluster.program());
     command.arg("admin").args(words).args(["--cluster.name=c", &control_plane_flag(cluster.control_plane())]);
     let output = command.output()?;
@@ -40,10 +40,11 @@ fn set_flag(arguments: &mut Vec<String>, name: &str, value: Option<&str>) {
 }
 
 /// Three nodes with targets and an alert that always fires.
-fn monitoring(folder: &Path) -> Result<(Cluster, Alertmanager)> {
+pub(crate) fn monitoring(folder: &Path) -> Result<(Cluster, Alertmanager)> {
     let target =
         fake_server::start(|_| Page { status: "200 OK", content_type: "text/plain", body: b"x 1\n".to_vec() })?;
-    let targets = Vec::from_iter((0..TARGETS).map(|i| format!("{{targets: ['{target}'], labels: {{i: '{i}'}}}}")));
+    let targets =
+        Vec::from_iter((0..TARGETS).map(|i| format!("{{targets: ['{target}'], labels: {{instance: '{i}'}}}}")));
     let (alertmanager, address) = Alertmanager::start()?;
     let rules = folder.join("rules.yml");
     std::fs::write(&rules, "groups: [{name: g, rules: [{alert: Always, expr: vector(1)}]}]")?;
@@ -58,7 +59,7 @@ fn monitoring(folder: &Path) -> Result<(Cluster, Alertmanager)> {
 }
 
 /// Waits until all targets are scraped from now on.
-fn until_scraped(cluster: &Cluster, name: &str) -> Result<()> {
+pub(crate) fn until_scraped(cluster: &Cluster, name: &str) -> Result<()> {
     cluster.until_number(name, &format!("count(timestamp(x) > {})", now_ms() / 1000 + 1), TARGETS as f64)
 }
 
@@ -89,7 +90,7 @@ fn three_nodes_do_all_work_and_a_rolling_restart_fails_no_write() -> Result<()> 
     check_one_page_of_metrics(&cluster, "all-2")?;
     let status = admin(&cluster, &["status"])?;
     // A problem above the table can have an address too, such as a pull from a peer that did not know its group yet.
-    let (_, nodes) = status.split_once("ROLE ").with_context(|| format!("no table of nodes in {status}"))?;
+    let (_, nodes) = status.split_once("CONFIGURATION ").with_context(|| format!("no table of nodes in {status}"))?;
     ensure!(NODES.iter().all(|name| nodes.matches(cluster.grpc(name)).count() == 1), "{status}");
     let targets = cluster.data_of("all-3", "/api/v1/targets")?;
     ensure!(targets["activeTargets"].as_array().map(Vec::len) == Some(TARGETS), "{targets}");
@@ -202,8 +203,10 @@ fn a_further_node_works_at_once_and_replaces_a_lost_machine_and_a_single_role_jo
     let dead_voter = "The node all-1 is not up, but has a vote";
     let page = cluster.until_says(&fourth, dead_voter)?;
     ensure!(!page.contains("The ruler all-1"), "{page}");
-    admin(&cluster, &["add-voter", cluster.grpc(&fourth)])?;
-    admin(&cluster, &["remove-voter", "all-1"])?;
+    // The spare has the samples already, and the second run finds everything done.
+    (0..2).try_for_each(|_| admin(&cluster, &["replace", "all-1", &fourth]).map(drop))?;
+    let status = admin(&cluster, &["status"])?;
+    ensure!(!status.contains(cluster.grpc("all-1")), "a replaced machine is listed: {status}");
     cluster.until_not_said(&fourth, dead_voter)?;
     cluster.until_says(&fourth, "of 1 rule groups")?;
     // The new node has a vote and all samples, so the cluster survives the next loss.
@@ -401,7 +404,6 @@ fn a_node_whose_clock_jumps_ahead_scrapes_by_the_time_of_the_others() -> Result<
     cluster.until_number("all-1", "absent_over_time(x[6h] offset -7h)", 1.0)
 }
 
-/// The steps of `docs/operate/operations.md`, "The disks of the rulers".
 #[test]
 fn the_cluster_continues_from_the_one_machine_that_has_kept_its_disk() -> Result<()> {
     let folder = tempfile::tempdir()?;
@@ -415,11 +417,19 @@ fn the_cluster_continues_from_the_one_machine_that_has_kept_its_disk() -> Result
     cluster.kill(lost[1])?;
     lost.iter().try_for_each(|name| std::fs::remove_dir_all(cluster.data(name)))?;
 
-    cluster.stop(survivor)?;
-    std::fs::rename(cluster.data(survivor).join("node/raft"), folder.path().join("raft"))?;
-    cluster.launch_all()?;
-    wait::until_ok("the map is restored", PATIENCE, || admin(&cluster, &["restore-map", "--force"]))?;
-    wait::until_ok("the group is recovered", PATIENCE, || admin(&cluster, &["recover-group", survivor]))?;
+    cluster.launch(lost[0])?;
+    let refuses = |cluster: &Cluster, name, reason: &str| {
+        wait::until_ok("the command refuses", PATIENCE, || {
+            let error = admin(cluster, &["recover", name]).err().context("it has succeeded")?;
+            ensure!(error.to_string().contains(reason), "{error}");
+            Ok(())
+        })
+    };
+    refuses(&cluster, survivor, &format!("{} does not answer", cluster.grpc(lost[1])))?;
+    cluster.launch(lost[1])?;
+    refuses(&cluster, lost[1], "all-3 is empty, but all-1 has kept its disk")?;
+    admin(&cluster, &["recover", survivor, "--timeout=4m"])?;
+    cluster.ensure_running()?;
     NODES.iter().try_for_each(|name| cluster.until_repaired(name))?;
     cluster.write(lost[0], &sample(1))?;
     let found = cluster.query(lost[1], COUNT)?;

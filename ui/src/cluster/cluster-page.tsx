@@ -8,6 +8,7 @@ import { problems } from '../problems/problems';
 import { BucketNote } from './bucket-note';
 import type { ClusterStatus } from './cluster-status';
 import { CompactorNotes } from './compactor-notes';
+import { MachineRows } from './machine-rows';
 import { MoveRows } from './move-rows';
 import { NodeTable } from './node-table';
 import { readMembers } from './members';
@@ -27,7 +28,8 @@ export function ClusterPage() {
 
   const status = response.data;
   const members = readMembers(status);
-  const { promise, replacements = [] } = status;
+  const { promise, replacements = [], nodes = [], machines = [] } = status;
+  const separate = nodes.filter(({ roles }) => !machines.length || roles.length === 1);
   return (
     <>
       <ProblemReport list={list} more={promise && `${promise.charAt(0).toUpperCase()}${promise.slice(1)}.`}>
@@ -40,14 +42,24 @@ export function ClusterPage() {
       ))}
       <BucketNote bucket={status.bucket} />
       <CompactorNotes compactors={status.compactors} />
-      <h2>Nodes</h2>
-      <NodeTable nodes={status.nodes ?? []} />
+      {machines.length > 0 && (
+        <>
+          <h2>Machines</h2>
+          <MachineRows machines={machines} />
+        </>
+      )}
+      {(separate.length > 0 || !machines.length) && (
+        <>
+          <h2>Nodes</h2>
+          <NodeTable nodes={separate} />
+        </>
+      )}
       {status.moves && status.moves.length > 0 && <MoveRows moves={status.moves} />}
       <h2>Replicas</h2>
       <ReplicaGroupRows status={status} members={members} />
       <p class="hint">
-        {formatCount(status.nodes?.length ?? 0, 'node')}, {formatCount(status.partitions ?? 0, 'partition')}. Cluster
-        map version {status.version}
+        {formatCount(machines.length + separate.length, 'node')}, {formatCount(status.partitions ?? 0, 'partition')}.
+        Cluster map version {status.version}
         {status.ageSeconds != null && `, ${formatElapsed(status.ageSeconds * 1000)} old`}.
       </p>
     </>

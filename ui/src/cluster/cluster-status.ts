@@ -16,6 +16,7 @@ export interface ClusterStatus {
   replacements?: Replacement[];
   moves?: Move[];
   nodes?: ClusterNode[];
+  machines?: Machine[];
   groups?: ReplicaGroup[];
 }
 
@@ -65,6 +66,20 @@ export interface ClusterNode {
   address: string;
   incarnation: string;
   state: string;
+}
+
+/** An equal node. What it has not reported is null. */
+export interface Machine {
+  name: string;
+  address: string;
+  state: 'up' | 'stopping' | 'stopped' | 'down' | 'lost' | 'replaced';
+  version: string | null;
+  /** Equal on machines that have loaded the same files. */
+  configuration: string | null;
+  targets: number | null;
+  ruleGroups: number | null;
+  diskBytes: number | null;
+  diskFreeBytes: number | null;
 }
 
 /** Ingesters that hold the same samples. */

@@ -34,7 +34,7 @@ export function ReplicaGroupRows({ status, members }: ReplicaGroupRowsProps) {
     },
     {
       id: 'ingesters',
-      head: 'ingesters',
+      head: status.machines?.length ? 'members' : 'ingesters',
       width: 'minmax(60px, 1fr)',
       cell: (group) => (
         <span class="labels">

@@ -21,6 +21,8 @@ pub fn lacks_quorum(map: &ClusterMap) -> bool {
 /// For a node whose configuration has jobs. The map alone does not show that a scraper is needed, unless one has failed.
 pub fn scraper_missing(map: &ClusterMap) -> Option<Problem> {
     let is_missing = !map.groups().is_empty() && nodes(map, Role::Scraper).all(|(_, state)| state == NodeState::Left);
+    // Equal nodes give up that role when they stop.
+    let is_missing = is_missing && !map.has_only_equal_nodes();
     let description = "The configuration has jobs, but no scraper runs: no target is scraped.";
     is_missing.then(|| Problem::critical(ROLE_DOWN, "scraper", description, "Start a scraper."))
 }
@@ -33,11 +35,7 @@ pub(super) fn problems_of(map: &ClusterMap) -> Vec<Problem> {
     let short = shortcomings(map);
     let mut problems = Vec::from_iter(incomplete(&short));
     problems.extend(map.groups_in_use().filter_map(|group| of_group(map, group, &short)));
-    problems.extend(Role::ALL.into_iter().flat_map(|role| of_role(map, role)));
-    if map.deletions().next().is_some() && nodes(map, Role::Compactor).all(|(_, state)| state == NodeState::Left) {
-        let description = "No compactor runs, so the bucket has no copy of deletions and stored rule groups.";
-        problems.push(Problem::info("NarthexBucketStateOutdated", "", description, "Start a compactor."));
-    }
+    problems.extend(if map.has_only_equal_nodes() { of_machines(map) } else { of_roles(map) });
     problems.extend(map.holes().iter().map(|hole| {
         Problem::info(
             "NarthexSamplesLost",
@@ -46,6 +44,25 @@ pub(super) fn problems_of(map: &ClusterMap) -> Vec<Problem> {
             "Nothing can be done: answers about that time have a warning.",
         )
     }));
+    problems
+}
+
+/// Members are judged with their groups, and voters by the leader.
+fn of_machines(map: &ClusterMap) -> Vec<Problem> {
+    let problem = |id: &NodeId| {
+        let description = format!("The machine {id} is down. It holds no samples, and the others do its work.");
+        let advice = "Start it again. If it is gone for good, the cluster forgets it after an hour.";
+        Problem::info("NarthexNodeDown", id.as_str(), description, advice)
+    };
+    failed(map, Role::Ingester).into_iter().map(problem).collect()
+}
+
+fn of_roles(map: &ClusterMap) -> Vec<Problem> {
+    let mut problems = Vec::from_iter(Role::ALL.into_iter().flat_map(|role| of_role(map, role)));
+    if map.deletions().next().is_some() && nodes(map, Role::Compactor).all(|(_, state)| state == NodeState::Left) {
+        let description = "No compactor runs, so the bucket has no copy of deletions and stored rule groups.";
+        problems.push(Problem::info("NarthexBucketStateOutdated", "", description, "Start a compactor."));
+    }
     problems
 }
 
@@ -80,11 +97,17 @@ fn of_group(map: &ClusterMap, group: &Group, short: &[Shortcoming]) -> Option<Pr
     let state = format!("{copies} of {factor} complete copies are up ({reasons})");
     if copies <= factor / 2 {
         let description = format!("Writes to group {id} fail, and answers lack its samples: {state}.");
-        let advice = "Start its ingesters with their data directories. If those are lost, see the runbook.";
+        let advice = match map.has_only_equal_nodes() {
+            true => "Start the machines that are missing. If their disks are lost, run `narthex admin recover`.",
+            false => "Start its ingesters with their data directories. If those are lost, see the runbook.",
+        };
         Some(Problem::critical("NarthexGroupWithoutQuorum", subject, description, advice))
     } else if copies < factor {
         let description = format!("Group {id} works, but does not survive another failure: {state}.");
-        let advice = "Start the missing ingester, or a spare in its zone, and wait until it is filled.";
+        let advice = match map.has_only_equal_nodes() {
+            true => "Start the machine that is missing. If it is gone for good, run `narthex admin replace`.",
+            false => "Start the missing ingester, or a spare in its zone, and wait until it is filled.",
+        };
         Some(Problem::warning("NarthexGroupNotRepaired", subject, description, advice))
     } else {
         let description = format!("A group changes, with all its copies up ({reasons}).");
@@ -97,12 +120,16 @@ fn nodes(map: &ClusterMap, role: Role) -> impl Iterator<Item = (&NodeId, NodeSta
     map.nodes().filter(move |(_, node)| node.roles.contains(role)).map(|(id, node)| (id, node.state))
 }
 
-fn of_role(map: &ClusterMap, role: Role) -> Vec<Problem> {
-    // Members are judged with their groups, and a drained ingester may be switched off.
+/// The nodes of a role that have failed. Members are judged with their groups, and a drained ingester may be switched off.
+fn failed(map: &ClusterMap, role: Role) -> Vec<&NodeId> {
     let has_failed = |(id, state): &(&NodeId, NodeState)| {
         matches!(state, NodeState::Down | NodeState::Lost) && map.group_of(id).is_none() && !map.is_node_drained(id)
     };
-    let failed: Vec<&NodeId> = nodes(map, role).filter(has_failed).map(|(id, _)| id).collect();
+    nodes(map, role).filter(has_failed).map(|(id, _)| id).collect()
+}
+
+fn of_role(map: &ClusterMap, role: Role) -> Vec<Problem> {
+    let failed = failed(map, role);
     let is_up = nodes(map, role).any(|(_, state)| state == NodeState::Up);
     // A node with all roles is listed once. The map does not show whether it votes, so the leader reports that.
     let is_listed =

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use proto::v1;
 use tokio::time::Instant;
 
+use super::work::{self, WorkReports};
 use super::{REPORT_AGE_MAX, decode_problems, encode_problems, flags};
 
 /// How long one list answers all heartbeats. Protects the leader of a large cluster.
@@ -26,6 +27,7 @@ struct Reports {
     nodes: BTreeMap<NodeId, (Instant, Vec<ListedProblem>)>,
     /// Of the same nodes.
     flags: BTreeMap<NodeId, v1::GivenFlags>,
+    work: WorkReports,
     onsets: Onsets,
     list: Vec<ListedProblem>,
     listed_at: Option<Instant>,
@@ -51,13 +53,36 @@ impl ProblemReports {
         };
     }
 
+    /// Records what such a node has loaded and scrapes.
+    pub fn record_work(&self, node: &NodeId, work: Option<v1::Work>) {
+        let nodes = &mut self.0.lock().work.nodes;
+        match work {
+            Some(work) => nodes.insert(node.clone(), work::clipped(work)),
+            None => nodes.remove(node),
+        };
+    }
+
+    /// What rulers and equal nodes have reported about their work.
+    pub fn summaries(&self, map: &ClusterMap) -> Vec<v1::NodeSummary> {
+        self.0.lock().work.summaries(map)
+    }
+
     /// The problems for the reply to a heartbeat.
     pub fn reply(&self, map: &ClusterMap, now: TimestampMs) -> Vec<v1::Problem> {
         let reports = &mut *self.0.lock();
+        // This ruler has not led for a while, and does not know whether its problems have lasted.
+        if reports.listed_at.is_some_and(|at| at.elapsed() > REPORT_AGE_MAX) {
+            reports.onsets = Onsets::default();
+            reports.work.shortfalls.clear();
+        }
         if reports.listed_at.is_none_or(|at| at.elapsed() >= LIST_AGE_MAX) {
             reports.nodes.retain(|_, (at, _)| at.elapsed() <= REPORT_AGE_MAX);
             reports.flags.retain(|node, _| reports.nodes.contains_key(node));
-            let mut list = reports.onsets.update(flags::of_cluster(map, &reports.flags), now);
+            reports.work.nodes.retain(|node, _| reports.nodes.contains_key(node));
+            let mut found = reports.work.problems(map, now);
+            found.extend(flags::of_cluster(map, &reports.flags));
+            let mut list = reports.onsets.update(found, now);
+            work::raise_lasting(&mut list, now);
             list.extend(reports.nodes.values().flat_map(|(_, problems)| problems.iter().cloned()));
             (reports.list, reports.listed_at) = (sort_and_fold(list), Some(Instant::now()));
         }

@@ -13,7 +13,7 @@ fn id(name: &str) -> NodeId {
 struct Cluster(cluster::State);
 
 impl Cluster {
-    /// A cluster with these nodes, each named after its role and in its own zone.
+    /// A cluster with these nodes, each in its own zone. One that is not named after a role has all.
     fn of(names: &str) -> Cluster {
         let mut this = Cluster(cluster::State::default());
         let cluster = ClusterId(1);
@@ -24,7 +24,7 @@ impl Cluster {
             bootstrap_ingesters: 3,
         });
         for name in names.split(' ') {
-            let roles = Roles::one(Role::from_name(name.trim_end_matches(char::is_numeric)).unwrap());
+            let roles = Role::from_name(name.trim_end_matches(char::is_numeric)).map_or(Roles::ALL, Roles::one);
             let zone = Zone::new(name).unwrap();
             let address = Address::new(&format!("{name}:1")).unwrap();
             this.apply(&Command::Join { node: id(name), roles, zone, address, incarnation: Incarnation(1) });
@@ -189,4 +189,82 @@ fn messages_are_bounded_and_may_hold_anything() {
     let odd = v1::Problem { severity: "fatal".into(), node: "a\nb".into(), age_ms: i64::MAX, ..Default::default() };
     let list = decode_problems(vec![odd; 1000], NOW);
     assert_eq!((list.len(), list[0].to_string().as_str()), (256, "warning:  since 1970-01-01T00:00:00Z:  "));
+}
+
+#[test]
+fn problems_of_equal_nodes_speak_of_machines() {
+    let cluster = Cluster::of("a b c d").with("a", NodeState::Down).with("d", NodeState::Down);
+    assert_eq!(cluster.problems(), ["warning NarthexGroupNotRepaired group 0", "info NarthexNodeDown d"]);
+    let cluster = cluster.with("b", NodeState::Down).with("c", NodeState::Down);
+    assert_eq!(cluster.problems(), ["critical NarthexGroupWithoutQuorum group 0", "info NarthexNodeDown d"]);
+    let texts = format!("{:?}", judge::problems_of(cluster.0.map()));
+    assert!(Role::ALL.iter().all(|role| !texts.contains(role.as_str())), "{texts}");
+}
+
+/// The problems after `a`, `b` and `c` have reported `work(node, second)` every three seconds for this long.
+async fn after_reports(seconds: u32, work: impl Fn(u32, u32) -> v1::Work) -> Vec<String> {
+    let cluster = Cluster::of("a b c");
+    let leader = ProblemReports::default();
+    let mut list = Vec::new();
+    for second in (0..=seconds).step_by(3) {
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        let now = NOW + DurationMs::secs(second.into());
+        for (node, name) in (0..).zip(["a", "b", "c"]) {
+            leader.record(&id(name), Vec::new(), now);
+            leader.record_work(&id(name), Some(work(node, second)));
+        }
+        list = leader.reply(cluster.0.map(), now);
+    }
+    list.iter().map(|problem| format!("{}: {}", problem.severity, problem.description)).collect()
+}
+
+fn job(known: u32, scraped: u32, refresh_ms: i64) -> v1::Work {
+    v1::Work { jobs: vec![v1::JobTargets { job: "j".into(), known, scraped, refresh_ms }], ..v1::Work::default() }
+}
+
+#[tokio::test(start_paused = true)]
+async fn files_that_differ_are_shown_at_once_and_become_a_warning_after_a_minute() {
+    let files = |node, _| {
+        let digest = if node == 1 { 2 } else { 1 };
+        let files = [("prometheus.yml", 1), ("rules.yml", digest)]
+            .map(|(name, digest)| v1::FileDigest { name: name.into(), digest });
+        let summary = Some(v1::NodeSummary { files_digest: digest, ..v1::NodeSummary::default() });
+        v1::Work { summary, files: files.into(), jobs: Vec::new() }
+    };
+    let text = "Nodes have loaded different versions of rules.yml: one on a, c, and another on b.";
+    assert_eq!(after_reports(0, files).await, [format!("info: {text}")]);
+    assert_eq!(after_reports(57, files).await, [format!("info: {text}")]);
+    assert_eq!(after_reports(60, files).await, [format!("warning: {text}")]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn targets_that_stay_unscraped_are_a_warning_and_churn_is_none() {
+    let lagging = |refresh_ms| move |node, _| if node == 2 { v1::Work::default() } else { job(30, 10, refresh_ms) };
+    let warning = ["warning: No node scrapes 10 of the 30 targets of job j: c knows 0, a knows 30, b knows 30."];
+    assert!(after_reports(57, lagging(0)).await.is_empty());
+    assert_eq!(after_reports(60, lagging(0)).await, warning);
+    assert!(after_reports(117, lagging(60_000)).await.is_empty());
+    assert_eq!(after_reports(120, lagging(60_000)).await, warning);
+    // Three targets come, or go, each second. Each node is ten seconds behind the one before.
+    for seconds in [60, 90, 300] {
+        let growing = |node: u32, second: u32| job(3 * (second + 20 - 10 * node), second + 20 - 10 * node, 0);
+        let shrinking = |node: u32, second: u32| job(3 * (400 - second + 10 * node), 400 - second + 10 * node, 0);
+        assert!(after_reports(seconds, growing).await.is_empty() && after_reports(seconds, shrinking).await.is_empty());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn jobs_beyond_the_limit_of_a_heartbeat_are_not_judged() {
+    let many = |node: u32, _| {
+        // The first node has one more job, so its list ends earlier.
+        let jobs = (u32::from(node > 0)..500).map(|n| v1::JobTargets {
+            job: format!("{n:03}"),
+            known: if n == 0 { 1 } else { 3 },
+            scraped: 1,
+            refresh_ms: 0,
+        });
+        v1::Work { jobs: jobs.collect(), ..v1::Work::default() }
+    };
+    assert_eq!(work::clipped(many(0, 0)).jobs.len(), 400);
+    assert!(after_reports(90, many).await.is_empty());
 }

@@ -3,13 +3,11 @@
 use model::DurationMs;
 use rules::{Gap, TimeNs};
 
-use super::GroupLoop;
+use super::{FAILOVER_MAX, GroupLoop};
 use crate::StorageError;
 use crate::commits::Evaluation;
 use crate::retries::Overcome;
 
-/// A living ruler takes a group over within this time.
-const FAILOVER_MAX: DurationMs = DurationMs::secs(15);
 /// A process that wakes up later than this has stood still.
 const OVERSLEEP_MAX: DurationMs = DurationMs::secs(10);
 
@@ -17,7 +15,8 @@ impl GroupLoop {
     /// Records an outage if the evaluation after `last` was long overdue when this process started. Then all rulers
     /// were down, and in a power failure the other nodes, too.
     pub(super) fn suspect_outage_since(&self, last: TimeNs) {
-        if self.shared.started_at.is_past(last + self.group.definition().interval, FAILOVER_MAX) {
+        if self.was_unscraped() || self.shared.started_at.is_past(last + self.group.definition().interval, FAILOVER_MAX)
+        {
             self.shared.gaps.add_outage(Gap::closed(last, self.shared.now()));
         }
     }

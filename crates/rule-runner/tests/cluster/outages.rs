@@ -144,6 +144,27 @@ async fn a_power_failure_that_no_ruler_has_seen_ends_no_alert() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn equal_nodes_make_up_no_alerts_for_a_time_in_which_all_were_down() {
+    for has_equal_nodes in [false, true] {
+        // The series has no samples from 120 to 250 seconds.
+        let series = "load 5s\n  m 1x23 _x26 1x100\n";
+        let rule = "{alert: Gone, expr: 'absent_over_time(m[15s])', for: 30s}";
+        let text = format!("groups: [{{name: g, interval: 5s, rules: [{rule}]}}]");
+        let simulated =
+            SimulatedCluster::with(1, series, load("r.yml", &text, &LoadOptions::default()).unwrap().groups);
+        *simulated.has_equal_nodes.lock().unwrap() = has_equal_nodes;
+        for _ in 0..2 {
+            let rulers = RULERS.map(|name| start(&simulated, name));
+            seconds(FAILS_AT).await;
+            drop(rulers);
+            seconds(120).await;
+        }
+        let sent = simulated.sent.lock().unwrap();
+        assert_eq!(sent.is_empty(), has_equal_nodes, "{sent:#?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn other_ruler_processes_keep_the_alerts_after_an_outage() {
     for time in [22, 55] {
         let mut scenario = Scenario::of_short_windows("5s", time).await;

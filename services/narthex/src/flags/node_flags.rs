@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use clap::Args;
+use cluster::is_loopback;
 use cluster::{Address, NodeId, Zone};
 use discovery::zone_of_node;
 use process::Process;
 use proto::Dialer;
 use rustls::ServerConfig;
 
-use super::own_address::{self, is_loopback, with_brackets};
+use super::own_address::{self, with_brackets};
 use super::{LogFlags, StorageFlags, TenantFlags, WebFlags};
 use crate::environment;
 

@@ -54,13 +54,6 @@ pub(super) fn with_brackets(address: &str) -> String {
     }
 }
 
-pub(super) fn is_loopback(address: &str) -> bool {
-    match address.parse::<SocketAddr>() {
-        Ok(address) => address.ip().is_loopback(),
-        Err(_) => split(address).0 == "localhost",
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

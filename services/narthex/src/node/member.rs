@@ -1,21 +1,23 @@
 //! A node of a cluster. It listens for HTTP and gRPC, follows the cluster map and passes it on, joins the cluster, sends
 //! heartbeats, and stops in order.
 
+mod stopping;
 #[cfg(test)]
 mod tests;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use anyhow::bail;
+use active_config::Peers;
+use anyhow::anyhow;
 use axum::Router;
 use axum::extract::Request;
 use axum::response::IntoResponse;
-use cluster::{JoiningNode, Replica, Role, Roles};
+use cluster::{JoiningNode, Replica, Roles};
 use grpc::{Connections, Own, TasksService};
 use membership::{
     Caller, ClusterClock, Follower, Identity, JoinState, MapFile, MapService, MapSource, Presence, Reach, Reporter,
-    RoleStatus, ShortcomingTimes, log_changes,
+    RoleStatus, ShortcomingTimes, Summaries, log_changes,
 };
 use model::DurationMs;
 use process::{clock, task};
@@ -26,10 +28,11 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tonic::service::{Routes, RoutesBuilder};
 use tower::ServiceExt;
-use tracing::{info, warn};
+use tracing::info;
 
+use super::disk_space::DiskSpace;
 use super::status_routes::StatusRoutes;
-use super::{Basics, Mode, Node, RULER, Setup, configure, metrics, run_to_stop};
+use super::{Basics, Mode, Node, RULER, Setup, configure, metrics};
 use crate::flags::VoterFlags;
 use crate::route_log::log_routes;
 use crate::startup::{CloseListeners, RunningProcess, block_on, listen_http, own_threads, stop_signal};
@@ -39,8 +42,6 @@ use crate::status::{CompactorReports, problem_routes};
 /// A refusal that lasts longer than a lease is permanent. A node that was killed and restarts with another address is
 /// refused until its old lease has expired; a node with a wrong cluster, zone or name is always refused.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(20);
-/// For telling the control plane that a node leaves. If that fails, the node's lease expires.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How a node reaches its cluster.
 pub(crate) struct Member {
@@ -62,6 +63,9 @@ pub(crate) struct Member {
     /// The leader's last report on the ingesters. Set when the node begins to join.
     pub(crate) replication: Arc<OnceLock<watch::Receiver<Option<proto::v1::Replication>>>>,
     pub(crate) compactors: CompactorReports,
+    pub(crate) summaries: Summaries,
+    /// Becomes true when a node that stops must no longer wait for others to take its targets and requests.
+    pub(crate) hurries: watch::Sender<bool>,
 }
 
 impl Member {
@@ -101,19 +105,31 @@ pub(crate) async fn run_until(
         return started.map(drop);
     }
     let presence = join(&mut node, &mut host, &setup);
-    let refusal = tokio::select! {
-        // Cancel-safe because both only wait.
-        stopping = host.running.wait(stop_signal) => stopping.map(|()| None)?,
-        // The control plane needs the vote of a ruler, too, that is no member.
-        reason = permanent_refusal(presence.join_state()), if setup.roles != RULER => Some(reason),
+    let member = node.member();
+    let reset_requested = async {
+        match &member.ruler {
+            Some(ruler) => ruler.control_plane.reset_requested().await,
+            None => std::future::pending().await,
+        }
     };
-    let JoiningNode { node: name, address, .. } = host.identity.joining.clone();
-    stop(node, host, presence, refusal.is_some()).await?;
-    match refusal {
-        Some(reason) => bail!("the cluster refuses this node: {reason}. This node is {name} at {address}"),
-        None => Ok(()),
-    }
+    let JoiningNode { node: name, address, .. } = &host.identity.joining;
+    let outcome = tokio::select! {
+        // Cancel-safe because all only wait.
+        stopping = host.running.wait(stop_signal) => Ok(stopping?),
+        // The control plane needs the vote of a ruler, too, that is no member.
+        reason = permanent_refusal(presence.join_state()), if setup.roles != RULER => {
+            Err(anyhow!("the cluster refuses this node: {reason}. This node is {name} at {address}"))
+        }
+        () = reset_requested => Err(Restart.into()),
+    };
+    stopping::stop(node, host, outcome.is_ok().then_some(presence)).await?;
+    outcome
 }
+
+/// The node has stopped in order, and the program must be executed again.
+#[derive(Debug, thiserror::Error)]
+#[error("this node must be started again")]
+pub(crate) struct Restart;
 
 /// The parts of a node that its roles do not see.
 struct Host {
@@ -216,6 +232,8 @@ async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
         ruler,
         replication: Arc::default(),
         compactors: Arc::default(),
+        summaries: Arc::default(),
+        hurries: watch::Sender::new(false),
     };
     let node = Node::new(setup, basics, &running, Mode::Cluster(Arc::new(member)));
     Ok((node, Host { running, grpc, follower, identity, caller, noticed, membership }))
@@ -273,6 +291,16 @@ fn join(node: &mut Node, host: &mut Host, setup: &Setup) -> Presence {
         member.connections.set_own(&member.own.replica, |own| own.tasks = Some(tasks.clone()));
         services.add_service(TasksService::server(member.own.clone(), tasks));
     }
+    if let Some(config) = node.config.clone() {
+        let Own { cluster, replica } = member.own.clone();
+        let peers = Peers { cluster, own: replica.node, map: node.map.clone(), dialer: member.dialer.clone() };
+        services.add_service(config.share_reloads(peers));
+        node.parts.status.push(Box::new(move |status| config.report_files(&mut status.work)));
+    }
+    if node.has_all_roles() {
+        let disk = DiskSpace::new(node.flags.storage.path.clone());
+        node.parts.status.push(Box::new(move |status| disk.report(status.work.summary.get_or_insert_default())));
+    }
     host.grpc.get_or_init(|| services.routes().into_axum_router());
     if let Some((listener, router)) = node.parts.otlp.take() {
         host.running.serve(listener, router);
@@ -290,6 +318,7 @@ fn join(node: &mut Node, host: &mut Host, setup: &Setup) -> Presence {
     };
     member.replication.get_or_init(|| presence.replication());
     member.compactors.get_or_init(|| presence.compactors());
+    member.summaries.get_or_init(|| presence.summaries());
     presence.share(&node.process.health, node.map.clone());
     presence.report_reach(member.reach.clone());
     presence.report_tenants(Arc::new(node.access.clone()));
@@ -305,6 +334,7 @@ fn join(node: &mut Node, host: &mut Host, setup: &Setup) -> Presence {
         upgrade: presence.upgrade(),
         replication: presence.replication(),
         compactors: presence.compactors(),
+        summaries: presence.summaries(),
         process: node.process.clone(),
         access: node.access.clone(),
         reach: member.reach.clone(),
@@ -318,42 +348,6 @@ fn join(node: &mut Node, host: &mut Host, setup: &Setup) -> Presence {
     let problems = problem_routes(&node.process, &node.flags.web.given);
     node.http.set_routes(status_routes.router().merge(problems).fallback_service(prepared(router)));
     presence
-}
-
-/// Gives up the roles that other nodes can take, winds down, and stops the roles and the voter.
-async fn stop(node: Node, host: Host, presence: Presence, is_refused: bool) -> anyhow::Result<()> {
-    let member = node.member();
-    let Node { roles, parts, .. } = node;
-    // Ingesters and rulers stay in the cluster map, because they come back with what they hold.
-    let kept = Roles::of(roles.iter().filter(|role| matches!(role, Role::Ingester | Role::Ruler)));
-    let kept = kept.filter(|_| !parts.is_replaced.as_ref().is_some_and(|is_replaced| is_replaced()));
-    // Keeping roles is a request to join, which could take the place of a node with the same name.
-    let is_outside = !matches!(*presence.join_state().borrow(), JoinState::Joined | JoinState::Unanswered);
-    let wind_down = async {
-        let told = match kept {
-            _ if is_refused || kept.is_some_and(|kept| kept == roles || is_outside) => {
-                drop(presence);
-                Ok(())
-            }
-            Some(kept) => presence.keep_roles(kept, LEAVE_TIMEOUT).await,
-            None => presence.leave(LEAVE_TIMEOUT).await,
-        };
-        if let Err(error) = told {
-            warn!(%error, "the control plane was not told that this node leaves");
-        }
-        run_to_stop(parts.wind_down).await;
-        if let Some(ruler) = &member.ruler {
-            ruler.control_plane.hand_over().await;
-        }
-    };
-    let stop_roles = async {
-        run_to_stop(parts.stop.into_iter().rev()).await;
-        drop(host.follower);
-        if let Some(ruler) = &member.ruler {
-            ruler.control_plane.stop().await;
-        }
-    };
-    host.running.stop(wind_down, stop_roles).await
 }
 
 /// Resolves with the reason when the cluster has refused the node for [`REFUSAL_TIMEOUT`].

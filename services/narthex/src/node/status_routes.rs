@@ -10,11 +10,11 @@ use axum::routing::get;
 use cluster::{Replica, Role, Roles};
 use control_plane::VoterStatus;
 use membership::{
-    JoinState, MapSource, Own, Reach, ShortcomingTimes, add_compactors, add_replication, add_status, map_as_json,
-    promise_in_force,
+    JoinState, MapSource, Own, Reach, ShortcomingTimes, add_compactors, add_machines, add_replication, add_status,
+    map_as_json, promise_in_force,
 };
 use process::{Process, clock};
-use proto::v1::{CompactorReport, Replication, Upgrade};
+use proto::v1::{CompactorReport, NodeSummary, Replication, Upgrade};
 use serde_json::json;
 use tenant_access::Access;
 use tokio::sync::watch;
@@ -32,6 +32,7 @@ pub(super) struct StatusRoutes {
     pub(super) upgrade: watch::Receiver<Option<Upgrade>>,
     pub(super) replication: watch::Receiver<Option<Replication>>,
     pub(super) compactors: watch::Receiver<Vec<CompactorReport>>,
+    pub(super) summaries: watch::Receiver<Vec<NodeSummary>>,
     pub(super) process: Process,
     pub(super) access: Access,
     pub(super) reach: Reach,
@@ -125,6 +126,7 @@ async fn cluster(State(node): State<Arc<StatusRoutes>>) -> Response {
     add_status(&mut data, &map, &node.noticed, clock::now(), &own);
     add_replication(&mut data, &map, node.replication.borrow().as_ref());
     add_compactors(&mut data, &node.compactors.borrow());
+    add_machines(&mut data, &map, &node.summaries.borrow());
     if let Some(voter) = &node.voter {
         voter.add_to_json(&mut data);
     }

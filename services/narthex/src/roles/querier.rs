@@ -72,7 +72,13 @@ pub(super) async fn add(node: &mut Node, flags: &QuerierFlags) -> anyhow::Result
         node.page_cache(&flags.page_cache, true);
     }
     let (recent, ReadPath { evaluator, external, .. }) = node.reads(&flags.query, &flags.foreign).await?;
-    let status = QueryApiStatus::new(node.values.clone(), active_config.clone(), recent.clone(), node.stop.clone());
+    let status = QueryApiStatus::new(
+        node.values.clone(),
+        active_config.clone(),
+        recent.clone(),
+        node.stop.clone(),
+        node.listeners_closed.clone(),
+    );
     let sources = match &recent {
         RecentSamples::Local(local) => connect_locally(node, local.clone(), status),
         RecentSamples::Cluster(cluster) => connect_to_cluster(node, flags, cluster.clone(), status),

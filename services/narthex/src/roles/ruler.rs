@@ -90,8 +90,14 @@ async fn add_rules(node: &mut Node, flags: &RulerFlags) -> anyhow::Result<()> {
     let (state, stored) = match &node.mode {
         Mode::Single(local) => (AlertState::Folder(&alerts_folder), local.control_plane.stored_rules()),
         Mode::Cluster(member) => {
-            let Member { reporter, reach, clock, .. } = &**member;
-            let state = member.ruler().alert_state(node.map.clone(), reporter.clone(), reach.clone(), clock.clone());
+            let Member { reporter, reach, clock, summaries, .. } = &**member;
+            let state = member.ruler().alert_state(
+                node.map.clone(),
+                reporter.clone(),
+                reach.clone(),
+                clock.clone(),
+                summaries.clone(),
+            );
             (state, member.ruler().stored_rules())
         }
     };
@@ -116,6 +122,10 @@ async fn add_rules(node: &mut Node, flags: &RulerFlags) -> anyhow::Result<()> {
         Mode::Single(_) => node.route(api),
         Mode::Cluster(member) => {
             member.ruler().set_rules(rules.clone());
+            let reported = rules.clone();
+            node.parts
+                .status
+                .push(Box::new(move |status| reported.summarize(status.work.summary.get_or_insert_default())));
             // A querier has the routes of the rules API, and the pages to which alerts link.
             if !node.has(Role::Querier) {
                 if node.flags.web.external_url.as_deref().is_none_or(str::is_empty) {

@@ -19,9 +19,9 @@ use crate::node::{self, Member, Mode, Node, Setup};
 /// A scraper joins the cluster when it has discovered its targets, or after this time.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a node with all roles goes on scraping when it stops. The others have the new cluster map by then, and its
-/// group should not wait for it longer.
-const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a node with all roles scrapes on at most when it stops. Its ingester's group is short of a member afterwards, and
+/// supervisors give it a minute or more.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(30);
 
 const CONFIG_HELP: &str = "Configuration in the format of prometheus.yml; the same for all scrapers";
 
@@ -73,6 +73,11 @@ pub(super) async fn add(node: &mut Node, flags: &ScraperFlags) -> anyhow::Result
 fn share_targets(node: &mut Node, member: &Member, scraper: Arc<Scraper>) {
     node.parts.services.add_service(ScraperService::server(member.own.clone(), scraper.clone()));
     member.connections.set_own(&member.own.replica, |own| own.scraper = Some(scraper.clone()));
+    let reported = scraper.clone();
+    node.parts.status.push(Box::new(move |status| {
+        status.work.jobs = reported.job_targets();
+        status.work.summary.get_or_insert_default().targets = status.work.jobs.iter().map(|job| job.scraped).sum();
+    }));
     let discovering = scraper.clone();
     node.parts.on_configured.push(Box::pin(async move {
         if tokio::time::timeout(DISCOVERY_TIMEOUT, discovering.discovered()).await.is_err() {
@@ -82,10 +87,12 @@ fn share_targets(node: &mut Node, member: &Member, scraper: Arc<Scraper>) {
     }));
     // Scrapes until the other scrapers must have the new cluster map, and one interval longer.
     let time_max = if node.has_all_roles() { HANDOVER_TIMEOUT } else { Duration::MAX };
+    let mut hurries = member.hurries.subscribe();
     node.parts.wind_down.push(Box::pin(async move {
-        // Cancel-safe because `stop` ends all loops.
-        if tokio::time::timeout(time_max, scraper.leave()).await.is_err() {
-            scraper.stop().await;
+        tokio::select! {
+            // Cancel-safe because `stop` ends all loops.
+            () = scraper.leave() => {}
+            _ = tokio::time::timeout(time_max, process::stopped(&mut hurries)) => scraper.stop().await,
         }
         Ok(())
     }));

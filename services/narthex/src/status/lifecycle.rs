@@ -33,7 +33,7 @@ fn lifecycle_routes(active_config: Arc<ActiveConfig>, stop: watch::Sender<bool>,
         let active_config = active_config.clone();
         async move {
             match active_config.spawn_reload().await {
-                Ok(()) => StatusCode::OK.into_response(),
+                Ok(peers) => peers.into_response(),
                 Err(e) => {
                     (StatusCode::INTERNAL_SERVER_ERROR, format!("failed to reload config: {e}\n")).into_response()
                 }

@@ -41,6 +41,8 @@ pub(crate) struct QueryApiStatus {
     compactors: CompactorReports,
     /// Send `true` to stop the process.
     stop: watch::Sender<bool>,
+    /// A node of a cluster answers queries for a while after it was told to stop.
+    listeners_closed: watch::Receiver<bool>,
 }
 
 impl QueryApiStatus {
@@ -49,6 +51,7 @@ impl QueryApiStatus {
         active_config: Arc<ActiveConfig>,
         recent: RecentSamples,
         stop: watch::Sender<bool>,
+        listeners_closed: watch::Receiver<bool>,
     ) -> QueryApiStatus {
         let process = ProcessStatus::new(flags, Some(active_config.clone()));
         QueryApiStatus {
@@ -59,6 +62,7 @@ impl QueryApiStatus {
             rules_api: None,
             compactors: Arc::default(),
             stop,
+            listeners_closed,
         }
     }
 
@@ -221,7 +225,7 @@ impl StatusSource for QueryApiStatus {
 
 impl Lifecycle for QueryApiStatus {
     fn readiness(&self) -> Readiness {
-        if *self.stop.borrow() {
+        if *self.listeners_closed.borrow() {
             Readiness::Stopping
         } else if self.ready.load(Ordering::Relaxed) {
             Readiness::Ready
@@ -230,7 +234,7 @@ impl Lifecycle for QueryApiStatus {
         }
     }
 
-    fn reload(&self) -> BoxFuture<'static, Result<(), ReloadError>> {
+    fn reload(&self) -> BoxFuture<'static, Result<String, ReloadError>> {
         self.active_config.clone().spawn_reload()
     }
 

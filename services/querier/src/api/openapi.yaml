@@ -1154,13 +1154,13 @@ paths:
       operationId: reload
       tags: [admin]
       summary: Reloads the configuration
-      description: Needs --web.enable-lifecycle.
+      description: Needs --web.enable-lifecycle. In a cluster, the answer has a line of text for each other node.
       responses: {"200": {description: Success.}, default: {$ref: "#/components/responses/Error"}}
     put:
       operationId: reloadPut
       tags: [admin]
       summary: Reloads the configuration
-      description: Needs --web.enable-lifecycle.
+      description: Needs --web.enable-lifecycle. In a cluster, the answer has a line of text for each other node.
       responses: {"200": {description: Success.}, default: {$ref: "#/components/responses/Error"}}
   /-/quit:
     post:

@@ -91,7 +91,8 @@ async fn act(api: &Api, action: Action) -> Response {
     let lifecycle = &api.sources.lifecycle;
     match action {
         Action::Reload => match lifecycle.reload().await {
-            Ok(()) => empty(StatusCode::OK),
+            Ok(peers) if peers.is_empty() => empty(StatusCode::OK),
+            Ok(peers) => text(StatusCode::OK, peers),
             Err(problem) => {
                 error_text(StatusCode::INTERNAL_SERVER_ERROR, format!("failed to reload config: {problem}\n"))
             }

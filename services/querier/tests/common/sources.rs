@@ -134,9 +134,9 @@ impl Lifecycle for FakeProcess {
         if self.stopping.load(Ordering::SeqCst) { Readiness::Stopping } else { Readiness::Ready }
     }
 
-    fn reload(&self) -> BoxFuture<'static, Result<(), active_config::ReloadError>> {
+    fn reload(&self) -> BoxFuture<'static, Result<String, active_config::ReloadError>> {
         let refused = |text: String| active_config::ReloadError::Refused { reloader: "test", cause: text.into() };
-        let result = self.reload_error.lock().unwrap().clone().map(refused).map_or(Ok(()), Err);
+        let result = self.reload_error.lock().unwrap().clone().map(refused).map_or(Ok(String::new()), Err);
         Box::pin(async move { result })
     }
 

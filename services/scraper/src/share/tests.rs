@@ -1,9 +1,9 @@
 //! Tests how maps assign targets, and that no tick is lost while scrapers learn of a new map at different times.
 
-use cluster::NodeState;
+use cluster::Roles;
 
 use super::*;
-use crate::schedule::Schedule;
+use crate::target::tests::target;
 use crate::tests::control_plane::{TestControlPlane, node};
 
 fn hashes(count: u64) -> impl Iterator<Item = u64> {
@@ -107,4 +107,85 @@ fn the_overlap_is_limited() {
     assert_eq!((last(DurationMs::secs(15)), last(DurationMs::mins(60))), (21_000, 61_000));
     let unbounded = Overlap { propagation: Duration::MAX, max: Duration::MAX };
     assert_eq!(unbounded.last_tick_max(TimestampMs(5), DurationMs(1)).0, i64::MAX);
+}
+
+/// Equal nodes `a`, `b` and `c`, whose addresses have this host, or else their names.
+fn equal_nodes(host: Option<&str>) -> TestControlPlane {
+    let mut control_plane = TestControlPlane::of(&[]);
+    for name in ["a", "b", "c"] {
+        control_plane.join_as(name, Roles::ALL, &format!("{}:9095", host.unwrap_or(name)));
+    }
+    control_plane.enable_stable_targets();
+    control_plane
+}
+
+/// What the nodes do with a target, as `node instance`, with `down` if the node only reports that.
+fn duties(map: &ClusterMap, found: &Target) -> Vec<String> {
+    let mut duties = Vec::new();
+    for (id, _) in map.nodes() {
+        let share = Share::of(id, map);
+        let mut targets = Vec::new();
+        share.expand(found.clone(), &mut targets);
+        for target in targets {
+            let instance = target.labels.get("instance").unwrap();
+            match share.duty(&target) {
+                Duty::Scrape => duties.push(format!("{id} {instance}")),
+                Duty::ReportDown(_) => duties.push(format!("{instance} down")),
+                Duty::Remote => {}
+            }
+        }
+    }
+    duties.sort();
+    duties
+}
+
+#[test]
+fn a_target_keeps_its_scraper_when_its_settings_change_once_all_nodes_can_do_that() {
+    let moves = |map: &ClusterMap| {
+        (0..50).any(|n| {
+            let address = format!("host-{n}:9100");
+            let changed = target(&address, &[("team", "x")], "    scrape_timeout: 3s\n    metrics_path: /other\n");
+            duties(map, &target(&address, &[], "")) != duties(map, &changed)
+        })
+    };
+    let mut control_plane = TestControlPlane::of(&["s0", "s1", "s2"]);
+    assert!(moves(control_plane.map()), "older scrapers share by all labels");
+    control_plane.enable_stable_targets();
+    assert!(!moves(control_plane.map()));
+}
+
+#[test]
+fn each_equal_node_scrapes_its_own_localhost_and_another_reports_one_that_is_down() {
+    let mut control_plane = equal_nodes(None);
+    for address in ["localhost:9100", "127.0.0.1:9100", "[::1]:9100"] {
+        assert_eq!(duties(control_plane.map(), &target(address, &[], "")), ["a a:9100", "b b:9100", "c c:9100"]);
+    }
+    assert_eq!(duties(control_plane.map(), &target("localhost", &[], "")), ["a a", "b b", "c c"]);
+    let local = target("localhost:9100", &[], "");
+    // A node that stops keeps its localhost.
+    control_plane.join_as("c", Roles::one(Role::Ingester).with(Role::Ruler), "c:9095");
+    assert_eq!(duties(control_plane.map(), &local), ["a a:9100", "b b:9100", "c c:9100"]);
+    control_plane.set("c", NodeState::Down);
+    assert_eq!(duties(control_plane.map(), &local), ["a a:9100", "b b:9100", "c:9100 down"]);
+    control_plane.set("c", NodeState::Left);
+    assert_eq!(duties(control_plane.map(), &local), ["a a:9100", "b b:9100"]);
+}
+
+#[test]
+fn localhost_stays_one_target_with_its_own_instance_and_on_one_machine() {
+    let probe = target("localhost:9115", &[("instance", "example.com")], "");
+    assert!(matches!(&duties(equal_nodes(None).map(), &probe)[..], [one] if one.ends_with(" example.com")));
+    let local = target("localhost:9100", &[], "");
+    assert!(
+        matches!(&duties(equal_nodes(Some("127.0.0.1")).map(), &local)[..], [one] if one.ends_with(" localhost:9100"))
+    );
+}
+
+#[test]
+fn only_separate_scrapers_on_several_hosts_mix_machines() {
+    let mixes = |control_plane: &TestControlPlane| Share::of(&node("s0"), control_plane.map()).mixes_machines();
+    let mut control_plane = TestControlPlane::of(&["s0", "s1"]);
+    assert!(!mixes(&control_plane) && !mixes(&equal_nodes(None)));
+    control_plane.join_as("s2", Roles::one(Role::Scraper), "other:1");
+    assert!(mixes(&control_plane));
 }

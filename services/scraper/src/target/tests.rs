@@ -15,7 +15,7 @@ fn found(address: &str, labels: &[(&str, &str)], lines: &str) -> Result<Relabeli
     find(&discovery::target(address), &group, &config, &settings.relabel)
 }
 
-fn target(address: &str, labels: &[(&str, &str)], lines: &str) -> Target {
+pub(crate) fn target(address: &str, labels: &[(&str, &str)], lines: &str) -> Target {
     match found(address, labels, lines) {
         Ok(Relabeling::Target(target)) => *target,
         other => panic!("{other:?}"),

@@ -1,7 +1,7 @@
 //! Cluster maps with scrapers, created like those of a control plane.
 
 use cluster::{
-    Address, ClusterId, ClusterMap, Command, Incarnation, NodeId, NodeState, Outcome, Role, Roles, State, Zone,
+    Address, ClusterId, ClusterMap, Command, Feature, Incarnation, NodeId, NodeState, Outcome, Role, Roles, State, Zone,
 };
 
 pub(crate) fn node(name: &str) -> NodeId {
@@ -14,7 +14,7 @@ pub(crate) struct TestControlPlane(State);
 impl TestControlPlane {
     pub(crate) fn of(scrapers: &[&str]) -> TestControlPlane {
         let mut control_plane = TestControlPlane(State::default());
-        let cluster = ClusterId(1);
+        let cluster = ClusterId(333 << 64);
         control_plane.apply(&Command::CreateCluster {
             cluster,
             partition_count: 1,
@@ -33,11 +33,19 @@ impl TestControlPlane {
     }
 
     pub(crate) fn join(&mut self, name: &str) {
+        self.join_as(name, Roles::one(Role::Scraper), "a:1");
+    }
+
+    pub(crate) fn enable_stable_targets(&mut self) {
+        self.apply(&Command::EnableFeature { feature: Feature::StableTargets, seen: self.map().version() });
+    }
+
+    pub(crate) fn join_as(&mut self, name: &str, roles: Roles, address: &str) {
         self.apply(&Command::Join {
             node: node(name),
-            roles: Roles::one(Role::Scraper),
+            roles,
             zone: Zone::new("z").unwrap(),
-            address: Address::new("a:1").unwrap(),
+            address: Address::new(address).unwrap(),
             incarnation: Incarnation(1),
         });
     }

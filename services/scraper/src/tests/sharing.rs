@@ -132,7 +132,9 @@ impl Cluster {
         );
         for n in 0..targets {
             let address = &self.server.address;
-            yaml += &format!("  - {{targets: ['{address}'], labels: {{n: '{n}', __metrics_path__: /{n}}}}}\n");
+            yaml += &format!(
+                "  - {{targets: ['{address}'], labels: {{n: '{n}', instance: t{n}, __metrics_path__: /{n}}}}}\n"
+            );
         }
         yaml
     }
@@ -447,4 +449,33 @@ async fn the_states_of_all_scrapers_contain_all_targets() {
         assert_eq!(rules[0].regex(), "[0-9]|[1-4][0-9]|5[0-3]");
         assert!(scraper.relabel_rules(&[model::TenantId::anonymous()], "x".to_owned()).await.unwrap().is_none());
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_new_ring_and_the_seeded_ticks_begin_without_a_gap() {
+    retry_after_stalls(|| async {
+        let names = ["s0", "s1", "s2"];
+        let mut cluster = Cluster::start(&names).await;
+        cluster.until_each_has("two ticks of each", &names, 2).await?;
+        let before = cluster.held("s0");
+        cluster.control_plane.enable_stable_targets();
+        cluster.publish(&[]);
+        let is_shared = || names.iter().map(|name| cluster.held(name).len()).sum::<usize>() == TARGETS;
+        until("the targets have moved", || cluster.held("s0") != before && is_shared()).await?;
+        cluster.until_each_has("six ticks of each", &names, 6).await?;
+        let counts = names.map(|name| cluster.node(name).fixture.scraper.job_targets().remove(0));
+        cluster.stop().await;
+        assert!(counts.iter().all(|job| job.known as usize == TARGETS), "{counts:?}");
+        assert_eq!(counts.iter().map(|job| job.scraped as usize).sum::<usize>(), TARGETS);
+        for target in 0..TARGETS {
+            let ticks = Vec::from_iter(cluster.ticks(target));
+            let steps = Vec::from_iter(ticks.windows(2).map(|pair| pair[1] - pair[0]));
+            let is_shifted = (ticks[ticks.len() - 1] - ticks[0]) % INTERVAL_MS != 0;
+            let is_right =
+                is_shifted && steps.iter().all(|step| *step <= INTERVAL_MS) && steps.last() == Some(&INTERVAL_MS);
+            check(is_right, || format!("target {target}: {:?}", cluster.by_node(target)))?;
+        }
+        Ok(())
+    })
+    .await;
 }

@@ -1,0 +1,113 @@
+//! Passes a reload on to the other nodes of a cluster. Each reloads if its files on disk have the same content, so a request
+//! through a load balancer reaches all of them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::{Address, ClusterMap, NodeId, NodeState, Roles};
+use futures::future::join_all;
+use process::task;
+use proto::Dialer;
+use proto::v1::reloads_client::ReloadsClient;
+use proto::v1::reloads_server::{Reloads, ReloadsServer};
+use proto::v1::{ReloadReply, ReloadRequest};
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tonic::{Code, Request, Response, Status};
+use tracing::info;
+
+use crate::ActiveConfig;
+use crate::digests::{Digests, Scope};
+
+/// How long the answer to a reload waits for another node.
+const PEER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How a node reaches the others.
+pub struct Peers {
+    /// `--cluster.name`.
+    pub cluster: String,
+    pub own: NodeId,
+    pub map: watch::Receiver<Arc<ClusterMap>>,
+    pub dialer: Dialer,
+}
+
+/// Answers the other nodes.
+pub struct ReloadService {
+    cluster: String,
+    active: Arc<ActiveConfig>,
+    /// A reload starts jobs and rule groups, which must not run on the threads of gRPC.
+    runtime: Handle,
+}
+
+impl ActiveConfig {
+    /// From now on, reloads are passed on to `peers`. Returns the service for theirs, which reloads on the current runtime.
+    pub fn share_reloads(self: &Arc<Self>, peers: Peers) -> ReloadsServer<ReloadService> {
+        let cluster = self.peers.get_or_init(|| peers).cluster.clone();
+        ReloadsServer::new(ReloadService { cluster, active: self.clone(), runtime: Handle::current() })
+    }
+
+    /// Returns a line for each other node that has a configuration.
+    pub(crate) async fn reload_peers(&self) -> String {
+        let Some(peers) = self.peers.get() else { return String::new() };
+        let digests = self.digests.lock().clone();
+        let request = ReloadRequest {
+            cluster: peers.cluster.clone(),
+            digest_without_rules: digests.total(Scope::WithoutRules),
+            digest_with_rules: digests.total(Scope::WithRules),
+        };
+        let map = peers.map.borrow().clone();
+        // A node that is down, or stops, reads its files at its next start.
+        let running = map.nodes().filter(|(id, node)| {
+            **id != peers.own && node.state == NodeState::Up && (!node.is_equal() || node.roles == Roles::ALL)
+        });
+        let lines = running.map(async |(id, node)| match peers.call(&node.address, request.clone()).await {
+            Ok(()) => format!("{id}: reloaded\n"),
+            Err(status) if status.code() != Code::Unimplemented => {
+                format!("{id}: not reloaded: {}\n", status.message())
+            }
+            Err(_) if map.version_of(id) == map.version_of(&peers.own) => String::new(),
+            Err(_) => format!("{id}: not reloaded: it runs an older version\n"),
+        });
+        let text = join_all(lines).await.concat();
+        if !text.is_empty() {
+            info!(nodes = text.trim_end().replace('\n', "; "), "reload passed on");
+        }
+        text
+    }
+
+    async fn reload_if_same(&self, request: &ReloadRequest) -> Result<(), String> {
+        let scope = self.scope();
+        let expected = match scope {
+            Scope::WithoutRules => request.digest_without_rules,
+            Scope::WithRules => request.digest_with_rules,
+        };
+        let on_disk = self.source.load().map(|config| Digests::read(&self.source.file, &config).total(scope));
+        if on_disk.ok() != Some(expected) {
+            return Err("its files differ".to_owned());
+        }
+        self.reload().await.map_err(|error| error.to_string())
+    }
+}
+
+impl Peers {
+    async fn call(&self, address: &Address, request: ReloadRequest) -> Result<(), Status> {
+        let channel =
+            self.dialer.dial(address.as_str(), PEER_TIMEOUT).map_err(|e| Status::unavailable(e.to_string()))?;
+        let reply = tokio::time::timeout(PEER_TIMEOUT, ReloadsClient::new(channel).reload(request)).await;
+        reply.map_err(|_| Status::deadline_exceeded("no answer in time"))?.map(drop)
+    }
+}
+
+#[tonic::async_trait]
+impl Reloads for ReloadService {
+    async fn reload(&self, request: Request<ReloadRequest>) -> Result<Response<ReloadReply>, Status> {
+        let request = request.into_inner();
+        if request.cluster != self.cluster {
+            return Err(Status::permission_denied("it belongs to another cluster"));
+        }
+        let active = self.active.clone();
+        let reloaded = task::spawn_short_on(&self.runtime, async move { active.reload_if_same(&request).await }).await;
+        reloaded.map_err(|panicked| Status::internal(panicked.to_string()))?.map_err(Status::failed_precondition)?;
+        Ok(Response::new(ReloadReply {}))
+    }
+}

@@ -1,0 +1,105 @@
+//! `narthex admin recover` and `replace`: the commands for equal nodes. Each skips the steps that are done, so it can be repeated.
+
+use std::time::Instant;
+
+use cluster::{NodeId, NodeState, names};
+use membership::CallError;
+use proto::v1::{LeaveRequest, ResetVoterRequest, StatusReply, Voter};
+
+use crate::{ControlPlane, Error, Safety, print};
+
+impl ControlPlane {
+    /// Continues from the one machine that has kept its disk, after the others have come back empty.
+    pub async fn recover(&self, survivor: &NodeId, safety: Safety) -> Result<(), Error> {
+        self.reset_voter(survivor).await?;
+        if !self.snapshot().await?.map.groups().is_empty() {
+            return self.recover_group(survivor, safety).await;
+        }
+        self.restore_map(Safety::Force).await?;
+        // The empty nodes take a moment to join the restored cluster.
+        let started = Instant::now();
+        loop {
+            match self.recover_group(survivor, safety).await {
+                Err(Error::Call(CallError::Refused(status))) => self.wait_to_retry(started, Some(status)).await?,
+                recovered => return recovered,
+            }
+        }
+    }
+
+    /// Makes the survivor restart with an empty Raft log, unless that is done or another node has a log too.
+    async fn reset_voter(&self, survivor: &NodeId) -> Result<(), Error> {
+        let mut nodes = Vec::<(Voter, StatusReply)>::new();
+        let mut addresses = self.addresses.clone();
+        let mut asked = 0;
+        while let Some(address) = addresses.get(asked).cloned() {
+            asked += 1;
+            let Ok(status) = self.ruler_status(&address).await else { continue };
+            addresses
+                .extend(Vec::from_iter(status.listed.iter().filter(|listed| !addresses.contains(listed)).cloned()));
+            nodes.extend(status.voter.clone().map(|voter| (voter, status)));
+        }
+        let found = nodes.iter().find(|(voter, _)| voter.name == survivor.as_str());
+        let (voter, status) = found.ok_or_else(|| Error::NotRunning(survivor.clone()))?;
+        match nodes.iter().find(|(other, status)| other.id != voter.id && status.initialized) {
+            Some((other, _)) if !status.initialized => {
+                return Err(Error::OtherSurvivor { named: survivor.clone(), survivor: other.name.clone() });
+            }
+            Some(_) => return Ok(()),
+            None if !status.initialized => return Ok(()),
+            None => {}
+        }
+        let request = ResetVoterRequest { cluster: self.cluster.clone(), id: voter.id };
+        let reply = async { self.client(&voter.address, self.timeout)?.reset_voter(request).await }.await;
+        reply.map_err(|status| Error::Denied(format!("{survivor} keeps its Raft log: {}", status.message())))?;
+        print(&format!("{survivor} restarts with an empty Raft log, and keeps its samples"))?;
+        // Until then it may still call itself the leader.
+        let started = Instant::now();
+        while !self.ruler_status(&voter.address).await.is_ok_and(|now| now.voter.is_some_and(|new| new.id != voter.id))
+        {
+            self.wait_to_retry(started, Some(tonic::Status::unavailable(format!("{survivor} has not restarted"))))
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Gives `new` the samples and the vote of `old`, whether that still runs or not.
+    pub async fn replace(&self, old: &NodeId, new: &NodeId) -> Result<(), Error> {
+        let map = self.snapshot().await?.map;
+        let running = map.node(new).filter(|node| old != new && node.is_equal() && node.state == NodeState::Up);
+        let address = &running.ok_or_else(|| Error::NoSuccessor(new.clone()))?.address;
+        let voters = self.status().await?.voters;
+        let has_vote = |node: &NodeId| voters.iter().any(|voter| voter.name == node.as_str());
+        if map.node(old).is_none() && !has_vote(old) {
+            return Err(Error::NoMachine { name: old.clone(), machines: names(map.nodes().map(|(id, _)| id)) });
+        }
+        if map.group_of(old).is_some() {
+            self.drain_node(old, Some(new), Safety::Check).await?;
+        }
+        if has_vote(old) {
+            if !has_vote(new) {
+                self.admit_voter(address.as_str()).await?;
+            }
+            self.remove_voter(old.as_str(), Safety::Check).await?;
+        }
+        self.forget(old).await?;
+        print(&format!(
+            "{old} is replaced: switch it off for good, and write {address} in its place into --cluster.control-plane"
+        ))
+    }
+
+    /// Removes a node that is gone from the cluster map. One that runs leaves by itself.
+    async fn forget(&self, name: &NodeId) -> Result<(), Error> {
+        let map = self.snapshot().await?.map;
+        let is_gone = |node: &&cluster::Node| matches!(node.state, NodeState::Down | NodeState::Lost);
+        let Some(node) = map.node(name).filter(is_gone) else { return Ok(()) };
+        let address = node.address.to_string();
+        let node = proto::v1::Node { name: name.to_string(), incarnation: node.incarnation.0, address, program: None };
+        let request = LeaveRequest { cluster: self.cluster.clone(), node: Some(node) };
+        let left = self.request(|mut client| {
+            let request = request.clone();
+            async move { client.leave(request).await }
+        });
+        left.await??;
+        Ok(())
+    }
+}

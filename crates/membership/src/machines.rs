@@ -1,0 +1,57 @@
+//! One row for each equal node, for the page *Cluster* and `narthex admin status`.
+
+use cluster::{ClusterMap, Node, NodeId, NodeState, ProgramVersion, Roles};
+use proto::v1::NodeSummary;
+use serde_json::{Value, json};
+
+pub struct Machine<'a> {
+    pub name: &'a NodeId,
+    pub node: &'a Node,
+    /// `up`, `stopping`, `stopped`, `down`, `lost` or `replaced`.
+    pub state: &'static str,
+    pub version: Option<&'a ProgramVersion>,
+    /// `None` if the node is not up, or runs an older version.
+    pub summary: Option<&'a NodeSummary>,
+}
+
+impl Machine<'_> {
+    /// The beginning of the digest of its files. It is equal on machines that have loaded the same.
+    pub fn configuration(&self) -> Option<String> {
+        self.summary.map(|summary| format!("{:08x}", summary.files_digest >> 32))
+    }
+
+    fn as_json(&self) -> Value {
+        let disk = self.summary.filter(|summary| summary.disk_bytes > 0);
+        json!({
+            "name": self.name.as_str(),
+            "address": self.node.address.as_str(),
+            "state": self.state,
+            "version": self.version.map(ProgramVersion::as_str),
+            "configuration": self.configuration(),
+            "targets": self.summary.map(|summary| summary.targets),
+            "ruleGroups": self.summary.map(|summary| summary.rule_groups),
+            "diskBytes": disk.map(|summary| summary.disk_bytes),
+            "diskFreeBytes": disk.map(|summary| summary.disk_free_bytes),
+        })
+    }
+}
+
+/// The equal nodes that have not left, by name.
+pub fn machines<'a>(map: &'a ClusterMap, summaries: &'a [NodeSummary]) -> impl Iterator<Item = Machine<'a>> {
+    let equal = map.nodes().filter(|(_, node)| node.is_equal() && node.state != NodeState::Left);
+    equal.map(|(name, node)| {
+        let state = match node.state {
+            NodeState::Down | NodeState::Lost if map.is_replaced(name) => "replaced",
+            NodeState::Up if node.roles != Roles::ALL => "stopping",
+            NodeState::Down if node.roles != Roles::ALL => "stopped",
+            NodeState::Up | NodeState::Down | NodeState::Lost | NodeState::Left => node.state.as_str(),
+        };
+        let summary = summaries.iter().find(|summary| summary.node == name.as_str() && node.state == NodeState::Up);
+        Machine { name, node, state, version: map.version_of(name), summary }
+    })
+}
+
+/// Adds the machines to the data of `/api/v1/status/cluster`.
+pub fn add_machines(data: &mut Value, map: &ClusterMap, summaries: &[NodeSummary]) {
+    data["machines"] = machines(map, summaries).map(|machine| machine.as_json()).collect();
+}

@@ -1,0 +1,113 @@
+//! Sends the committed alerts of rule groups that other rulers own, when those cannot.
+//!
+//! While an owner reaches no Alertmanager, the other voters send its alerts, firing and resolved. A voter without a majority
+//! cannot tell dead owners from a cut. So it only renews alerts that are still active at the Alertmanager and about to expire.
+//! Annotations are those of an alert's last change of state.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::{RuleGroup, RuleGroupId};
+use model::DurationMs;
+use notifier::{Notifier, Renewal};
+use rules::TimeNs;
+use tokio::time::{Instant, sleep};
+
+use crate::ClusterGroups;
+use crate::assignment::{Definitions, states_of};
+use crate::runner::Shared;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A voter that has not heard a leader for this long has no majority. An election takes less.
+const ALONE_AFTER: Duration = Duration::from_secs(10);
+
+pub(crate) struct StandIn<'a> {
+    pub(crate) cluster: &'a ClusterGroups,
+    pub(crate) shared: &'a Shared,
+    pub(crate) notifier: &'a Notifier,
+}
+
+/// The state of a group as it was last sent, and when all of its alerts were.
+struct Sent {
+    group: Arc<RuleGroup>,
+    all_at: TimeNs,
+}
+
+impl StandIn<'_> {
+    /// Never returns.
+    pub(crate) async fn run(&self) {
+        let ruler = &self.cluster.ruler;
+        let mut sent = HashMap::new();
+        let mut renew_at = Instant::now() + ALONE_AFTER;
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let Some(defined) = self.cluster.definitions.borrow().clone() else { continue };
+            if ruler.control_plane.hears_leader() {
+                renew_at = Instant::now() + ALONE_AFTER;
+                sent = self.send_undelivered(&defined, sent);
+            // A ruler that the map shows as down knows that the others have a leader.
+            } else if Instant::now() >= renew_at && ruler.map.borrow().is_node_up(&ruler.replica.node) {
+                self.renew(&defined).await;
+                renew_at = Instant::now() + self.shared.settings.resend_delay.to_std() / 4;
+            }
+        }
+    }
+
+    /// Sends changes at once, and all alerts as often as their owner would.
+    fn send_undelivered(
+        &self,
+        defined: &Definitions,
+        mut before: HashMap<RuleGroupId, Sent>,
+    ) -> HashMap<RuleGroupId, Sent> {
+        let ruler = &self.cluster.ruler;
+        let mut undelivered = ruler.control_plane.undelivered();
+        undelivered.retain(|(owner, tenant)| {
+            *owner != ruler.replica.node && !self.notifier.alertmanagers(tenant).active.is_empty()
+        });
+        let now = self.shared.now();
+        let mut sent = HashMap::new();
+        for (owner, tenant) in undelivered {
+            for (id, definition) in defined.groups.iter().filter(|(_, definition)| definition.tenant == tenant) {
+                let Some(group) = ruler.control_plane.committed_group(*id).filter(|group| group.owner == owner) else {
+                    continue;
+                };
+                let before =
+                    before.remove(id).filter(|sent| !now.is_past(sent.all_at, self.shared.period(definition.interval)));
+                let is_new = |key, state| before.as_ref().is_none_or(|sent| sent.group.alerts.get(key) != Some(state));
+                let states = states_of(group.alerts.iter().filter(|(key, state)| is_new(*key, *state)));
+                self.shared.notify(&tenant, |sending| sending.stored(definition, &states, now));
+                let all_at = before.map_or(now, |sent| sent.all_at);
+                sent.insert(*id, Sent { group, all_at });
+            }
+        }
+        sent
+    }
+
+    async fn renew(&self, defined: &Definitions) {
+        let ruler = &self.cluster.ruler;
+        let is_foreign = |group: &Arc<RuleGroup>| group.owner != ruler.replica.node || group.process != ruler.process;
+        let mut lists = HashMap::new();
+        for (id, definition) in &defined.groups {
+            let Some(group) = ruler.control_plane.committed_group(*id).filter(is_foreign) else { continue };
+            let tenant = &definition.tenant;
+            let now = self.shared.now();
+            let states = states_of(&group.alerts);
+            let mut firing = self.shared.notifications(tenant, |sending| sending.stored(definition, &states, now));
+            firing.retain(|alert| alert.ends_at > now);
+            if firing.is_empty() {
+                continue;
+            }
+            let active = match lists.entry(tenant) {
+                Entry::Occupied(list) => list.into_mut(),
+                Entry::Vacant(list) => list.insert(self.notifier.active_alerts(tenant).await),
+            };
+            // An owner that lives leaves an alert at least two periods.
+            let period = self.shared.period(definition.interval);
+            let expiring_before = now.to_ms() + period + DurationMs(period.0 / 2);
+            let without_list = !now.is_past(TimeNs(group.evaluated_at), self.shared.settings.for_outage_tolerance);
+            self.notifier.renew(tenant, firing, Renewal { active, expiring_before, without_list });
+        }
+    }
+}

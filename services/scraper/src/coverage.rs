@@ -1,0 +1,47 @@
+//! How many targets of each job this scraper knows and scrapes. Heartbeats read that, and must not wait for a pool.
+
+use std::collections::BTreeMap;
+
+use health::Problem;
+use parking_lot::Mutex;
+use proto::v1::JobTargets;
+
+/// Never held across an await; only the lock of a pool may be held while it is taken.
+#[derive(Default)]
+pub(crate) struct Coverage(Mutex<BTreeMap<String, JobCoverage>>);
+
+pub(crate) struct JobCoverage {
+    pub(crate) targets: JobTargets,
+    /// Whether the job has loopback targets that move between machines.
+    pub(crate) mixes_machines: bool,
+}
+
+impl Coverage {
+    pub(crate) fn set(&self, job: JobCoverage) {
+        self.0.lock().insert(job.targets.job.clone(), job);
+    }
+
+    pub(crate) fn remove(&self, job: &str) {
+        self.0.lock().remove(job);
+    }
+
+    /// Sorted by name.
+    pub(crate) fn jobs(&self) -> Vec<JobTargets> {
+        self.0.lock().values().map(|job| job.targets.clone()).collect()
+    }
+
+    pub(crate) fn problems(&self) -> Vec<Problem> {
+        let problem = |job: &String| {
+            let description = format!(
+                "Job {job} has a target on localhost, and scrapers run on several machines. Its series mix those machines."
+            );
+            Problem::warning(
+                "NarthexSeriesMixed",
+                format!("{job} on localhost"),
+                description,
+                "List its targets by their host names.",
+            )
+        };
+        self.0.lock().iter().filter(|(_, job)| job.mixes_machines).map(|(name, _)| problem(name)).collect()
+    }
+}
