@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{Address, ClusterMap, NodeId, NodeState, Roles};
-use futures::future::join_all;
+use futures::StreamExt;
+use futures::stream::FuturesOrdered;
 use process::task;
 use proto::Dialer;
 use proto::v1::reloads_client::ReloadsClient;
@@ -68,7 +69,7 @@ impl ActiveConfig {
             Err(_) if map.version_of(id) == map.version_of(&peers.own) => String::new(),
             Err(_) => format!("{id}: not reloaded: it runs an older version\n"),
         });
-        let text = join_all(lines).await.concat();
+        let text: String = FuturesOrdered::from_iter(lines).collect().await;
         if !text.is_empty() {
             info!(nodes = text.trim_end().replace('\n', "; "), "reload passed on");
         }

@@ -11,23 +11,26 @@ use crate::{ControlPlane, Error, Safety, print};
 impl ControlPlane {
     /// Continues from the one machine that has kept its disk, after the others have come back empty.
     pub async fn recover(&self, survivor: &NodeId, safety: Safety) -> Result<(), Error> {
-        self.reset_voter(survivor).await?;
-        if !self.snapshot().await?.map.groups().is_empty() {
-            return self.recover_group(survivor, safety).await;
-        }
-        self.restore_map(Safety::Force).await?;
-        // The empty nodes take a moment to join the restored cluster.
+        let mut has_begun = self.reset_voter(survivor).await?;
         let started = Instant::now();
         loop {
+            // The leader refuses this if it has a map with groups already.
+            match self.restore_map(Safety::Force).await {
+                Err(Error::Call(CallError::Refused(_))) => {}
+                restored => has_begun = restored.map(|()| true)?,
+            }
             match self.recover_group(survivor, safety).await {
-                Err(Error::Call(CallError::Refused(status))) => self.wait_to_retry(started, Some(status)).await?,
+                // The empty nodes take a moment to join the restored cluster.
+                Err(Error::Call(CallError::Refused(status))) if has_begun => {
+                    self.wait_to_retry(started, Some(status)).await?
+                }
                 recovered => return recovered,
             }
         }
     }
 
-    /// Makes the survivor restart with an empty Raft log, unless that is done or another node has a log too.
-    async fn reset_voter(&self, survivor: &NodeId) -> Result<(), Error> {
+    /// Makes the survivor restart with an empty Raft log, unless that is done. Returns false if another node has a log too.
+    async fn reset_voter(&self, survivor: &NodeId) -> Result<bool, Error> {
         let mut nodes = Vec::<(Voter, StatusReply)>::new();
         let mut addresses = self.addresses.clone();
         let mut asked = 0;
@@ -44,8 +47,8 @@ impl ControlPlane {
             Some((other, _)) if !status.initialized => {
                 return Err(Error::OtherSurvivor { named: survivor.clone(), survivor: other.name.clone() });
             }
-            Some(_) => return Ok(()),
-            None if !status.initialized => return Ok(()),
+            Some(_) => return Ok(false),
+            None if !status.initialized => return Ok(true),
             None => {}
         }
         let request = ResetVoterRequest { cluster: self.cluster.clone(), id: voter.id };
@@ -59,7 +62,7 @@ impl ControlPlane {
             self.wait_to_retry(started, Some(tonic::Status::unavailable(format!("{survivor} has not restarted"))))
                 .await?;
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Gives `new` the samples and the vote of `old`, whether that still runs or not.

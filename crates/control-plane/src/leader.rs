@@ -464,7 +464,9 @@ impl Leader {
             let mut state = self.state.lock();
             let Some(state) = state.as_mut() else { return Ok(()) };
             state.pending = state.programs.pending(&map, &voters, window, now);
-            state.pending.iter().find_map(|pending| pending.command(&map))
+            // Scrapers of a new cluster rely on this order, so that they begin with their final targets.
+            let due = state.pending.iter().filter_map(|pending| Some((pending.feature, pending.command(&map)?)));
+            due.min_by_key(|(feature, _)| *feature != Feature::StableTargets).map(|(_, command)| command)
         };
         let Some(command) = command else { return Ok(()) };
         let text = command.to_string();

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use config::tenants::TenantsFile;
 use config::{AlertingConfig, AlertmanagerConfig};
 use discovery::{Discovery, TargetGroups};
-use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
 use httpclient::UnsupportedOption;
 use limits::Budget;
@@ -280,7 +279,7 @@ impl Notifier {
 
     /// Reads which alerts are active at the Alertmanagers of a tenant.
     pub async fn active_alerts(&self, tenant: &TenantId) -> ActiveAlerts {
-        let mut lists = Vec::new();
+        let mut lists = FuturesUnordered::new();
         {
             let state = self.state.lock();
             let own_sets = state.tenant_sets.get(tenant);
@@ -289,7 +288,7 @@ impl Notifier {
                 lists.extend(set.found.lock().by_url.values().map(|one| one.active_alerts(sender.clone())));
             }
         }
-        ActiveAlerts(join_all(lists).await.into_iter().flatten().collect())
+        ActiveAlerts(lists.filter_map(std::future::ready).collect().await)
     }
 
     /// Sends each alert to the Alertmanagers at which it is active, and about to expire.

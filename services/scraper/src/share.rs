@@ -72,7 +72,10 @@ pub(crate) struct Layout {
 
 impl Layout {
     fn of(map: &ClusterMap) -> Layout {
-        let offset_seed = map.cluster().filter(|_| map.features().contains(Feature::StableTargets)).map(offset_seed);
+        // Equal nodes that have just founded a cluster are about to enable the feature, before any other.
+        let is_new = |cluster: &ClusterId| cluster.is_of_equal_nodes() && map.features().is_empty();
+        let is_stable = |cluster: &ClusterId| map.features().contains(Feature::StableTargets) || is_new(cluster);
+        let offset_seed = map.cluster().filter(is_stable).map(offset_seed);
         let mut machines = BTreeMap::<Arc<str>, Option<NodeId>>::new();
         let mut scraper_hosts = BTreeSet::new();
         for (id, node) in map.nodes().filter(|(_, node)| !is_loopback(node.address.as_str())) {

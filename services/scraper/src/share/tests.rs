@@ -189,3 +189,10 @@ fn only_separate_scrapers_on_several_hosts_mix_machines() {
     control_plane.join_as("s2", Roles::one(Role::Scraper), "other:1");
     assert!(mixes(&control_plane));
 }
+
+#[test]
+fn a_new_cluster_of_equal_nodes_never_has_the_instance_localhost() {
+    let mut control_plane = TestControlPlane::with_id(ClusterId::of_equal_nodes(1), &[]);
+    control_plane.join_as("a", Roles::ALL, "a:9095");
+    assert_eq!(duties(control_plane.map(), &target("localhost:9100", &[], "")), ["a a:9100"]);
+}

@@ -13,8 +13,11 @@ pub(crate) struct TestControlPlane(State);
 
 impl TestControlPlane {
     pub(crate) fn of(scrapers: &[&str]) -> TestControlPlane {
+        TestControlPlane::with_id(ClusterId(333 << 64), scrapers)
+    }
+
+    pub(crate) fn with_id(cluster: ClusterId, scrapers: &[&str]) -> TestControlPlane {
         let mut control_plane = TestControlPlane(State::default());
-        let cluster = ClusterId(333 << 64);
         control_plane.apply(&Command::CreateCluster {
             cluster,
             partition_count: 1,

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::routing::get;
 use clap::Parser as _;
-use cluster::{Address, Incarnation, LeaseTimes, NodeId, NodeState, Zone};
+use cluster::{Address, Incarnation, LeaseTimes, NodeId, NodeState, Role, Zone};
 use futures::StreamExt as _;
 use harness::free_address;
 use limits::Memory;
