@@ -62,6 +62,8 @@ pub struct Policy {
     pub listing_age_max: DurationMs,
     /// Whether deletions stay in force after their samples have left the blocks.
     pub keeps_deletions: bool,
+    /// Whether the log of this process finds no space on the file system of the bucket, whatever earlier removals have deleted.
+    pub is_log_out_of_space: bool,
 }
 
 /// What a compactor needs.

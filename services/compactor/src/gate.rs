@@ -153,7 +153,7 @@ impl Compactor {
         self.mark_merged(view).await;
         self.expire(view, ages).await;
         self.delete_marked(view, ages, &due).await;
-        self.make_room(view, ages).await;
+        self.make_room(view, ages, step).await;
         self.write_note(view).await;
         Ok(())
     }

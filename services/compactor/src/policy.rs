@@ -56,6 +56,15 @@ impl Policy {
         Policy { expires_series, format_max: bucket::format_max(map.features()), ..self }
     }
 
+    /// The policy while the log in the data directory `storage` finds no space. Removing blocks helps it only if `bucket` is a
+    /// folder on the same file system.
+    #[must_use]
+    pub fn with_log_out_of_space(self, storage: &Path, bucket: Option<&Path>) -> Policy {
+        let device = |folder: &Path| Some(std::fs::metadata(folder).ok()?.dev());
+        let devices = device(&storage.join("log")).zip(bucket.and_then(device));
+        Policy { is_log_out_of_space: devices.is_some_and(|(log, bucket)| log == bucket), ..self }
+    }
+
     /// [`Policy::format`], unless it waits for its feature.
     pub(crate) fn usable_format(&self) -> Option<Format> {
         self.format.filter(|format| *format <= self.format_max)
@@ -104,6 +113,7 @@ impl Policy {
             removal_delay: REMOVAL_DELAY,
             listing_age_max: LISTING_AGE_MAX,
             keeps_deletions: false,
+            is_log_out_of_space: false,
         })
     }
 
@@ -133,6 +143,7 @@ impl Policy {
             removal_delay: REMOVAL_DELAY,
             listing_age_max: DurationMs::ZERO,
             keeps_deletions: false,
+            is_log_out_of_space: false,
         }
     }
 }
@@ -156,6 +167,15 @@ fn head_bytes(storage: &Path) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_log_without_space_counts_only_on_the_file_system_of_the_bucket() {
+        let storage = tempfile::tempdir().unwrap();
+        std::fs::create_dir(storage.path().join("log")).unwrap();
+        let policy = Policy::of_cluster(DurationMs::ZERO, ByteSize(0), DELETE_DELAY, ByteSize(0)).unwrap();
+        let counts = |bucket| policy.with_log_out_of_space(storage.path(), bucket).is_log_out_of_space;
+        assert_eq!([Some(storage.path()), Some(Path::new("/dev")), None].map(counts), [true, false, false]);
+    }
 
     #[test]
     fn sparse_files_count_with_the_space_they_use_and_files_of_the_user_do_not_count() {

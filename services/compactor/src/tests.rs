@@ -60,6 +60,7 @@ fn policy() -> Policy {
         removal_delay: DurationMs::ZERO,
         listing_age_max: DurationMs::ZERO,
         keeps_deletions: false,
+        is_log_out_of_space: false,
     }
 }
 

@@ -394,6 +394,12 @@ impl Ingester {
         }
     }
 
+    /// Whether the log fails for a full disk or quota, and continues once there is space.
+    pub fn is_log_out_of_space(&self) -> bool {
+        let failures = self.shared.failures.lock();
+        failures.log.is_some() && failures.is_log_out_of_space
+    }
+
     /// Stops accepting batches, and syncs and applies the accepted ones. Blocks the thread.
     pub fn stop(&self) {
         self.pipeline.write().stop();

@@ -1,6 +1,7 @@
 //! The two threads of an ingester: the log thread writes and syncs records, the apply thread adds them to the head.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -46,6 +47,8 @@ const LOG_WAIT_MAX: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub(crate) struct Failures {
     pub(crate) log: Option<String>,
+    /// Whether free space would end the failure of the log.
+    pub(crate) is_log_out_of_space: bool,
     pub(crate) apply: Option<String>,
 }
 
@@ -455,6 +458,7 @@ impl LogThread {
         let mut failures = self.shared.failures.lock();
         // After a failed sync all later errors only say that a sync has failed, so the first error is kept.
         let is_poisoned = self.log.is_poisoned();
+        failures.is_log_out_of_space = !is_poisoned && is_out_of_space(e);
         if failures.log.is_none() || !is_poisoned && failures.log.as_deref() != Some(&why) {
             error!(error = %why, "write log failed");
             failures.log = Some(why);
@@ -514,6 +518,11 @@ impl LogThread {
         // The records of a commit that waits for a retry may have a table already.
         self.encoder.tables().keep_for(self.log.first(), Position::MAX)
     }
+}
+
+fn is_out_of_space(e: &wal::Error) -> bool {
+    let wal::Error::Io { source, .. } = e else { return false };
+    matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
 /// The head cannot apply a logged commit. Fails its callers, and rejects all batches until it is applied.

@@ -376,12 +376,23 @@ async fn a_full_disk_is_unavailable_until_it_has_room_again() {
     let refused = write(&writer, vec![(1, NOW.0 + 1, 1.0)]).await;
     assert!(matches!(refused, Err(AppendError::Unavailable(_))));
     assert!(ingester.status().log_failure.is_some_and(|why| why.contains("no storage space")));
+    assert!(ingester.is_log_out_of_space());
     assert!(ingester.write_snapshot().is_err(), "no room for a snapshot either");
     disk.set_capacity(None);
     write(&writer, vec![(1, NOW.0 + 1, 1.0)]).await.unwrap();
     assert_eq!(read(&ingester).await.len(), 2);
-    assert_eq!(ingester.status().log_failure, None);
+    assert_eq!((ingester.status().log_failure, ingester.is_log_out_of_space()), (None, false));
     assert_eq!(ingester.status().in_flight_bytes, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_log_whose_sync_has_failed_is_not_out_of_space() {
+    let disk = SimDisk::new();
+    let (ingester, writer) = open(&disk);
+    write(&writer, vec![(1, NOW.0, 1.0)]).await.unwrap();
+    disk.fail_after_syncs(0);
+    write(&writer, vec![(1, NOW.0 + 1, 1.0)]).await.unwrap_err();
+    assert!(ingester.status().log_failure.is_some() && !ingester.is_log_out_of_space());
 }
 
 #[tokio::test(flavor = "multi_thread")]

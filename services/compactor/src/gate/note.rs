@@ -30,8 +30,9 @@ pub(super) struct Note {
     stops: Stops,
     /// For how long no block has needed a deletion, by its id.
     pub(super) deletions: BTreeMap<u64, i64>,
-    /// The disk is short of space, and a removal has freed none.
-    pub(super) frees_nothing: bool,
+    /// While the disk is short of space: the free bytes before the first early removal, plus all bytes deleted since,
+    /// less their decay.
+    pub(super) expected_free_bytes: Option<u64>,
     /// The latest is the last.
     pub(super) removed: Vec<Line>,
 }

@@ -7,6 +7,7 @@ use std::path::Path;
 use tracing::warn;
 
 use super::Permit;
+use super::note::Step;
 use crate::Compactor;
 use crate::compactor::View;
 use crate::merging::reserve_bytes;
@@ -18,20 +19,25 @@ pub(crate) type DiskSpace = Box<dyn Fn(&Path) -> io::Result<(u64, u64)> + Send +
 
 impl Compactor {
     /// Deletes blocks that are due and wait, the oldest first, until the disk has its reserve again.
-    pub(super) async fn make_room(&mut self, view: &View, ages: &Ages) {
+    ///
+    /// Deleted bytes count as free. A file system may show them late, or never, as when a snapshot holds the files. So one
+    /// shortage costs one reserve of blocks, and one more in each removal delay, and one more in each round in which the log finds
+    /// no space.
+    pub(super) async fn make_room(&mut self, view: &View, ages: &Ages, step: Step) {
         let Some(folder) = self.bucket().folder().map(Path::to_owned) else { return };
         let Ok((mut free_bytes, disk_bytes)) = (self.gate.disk_space)(&folder) else { return };
         let needed_bytes = reserve_bytes(disk_bytes);
-        if free_bytes >= needed_bytes {
-            self.gate.note.frees_nothing = false;
-            return;
-        }
+        let still_counts = free_bytes < needed_bytes && !view.policy.is_log_out_of_space;
+        let expected = self.gate.note.expected_free_bytes.filter(|_| still_counts);
+        let expected = expected.map(|bytes| bytes.saturating_sub(decay_bytes(needed_bytes, step)));
+        self.gate.note.expected_free_bytes = expected.filter(|bytes| *bytes > free_bytes);
         let waiting = self.gate.announced.iter().map(|announced| &announced.removal);
         let mut due: Vec<Removal> =
             waiting.filter(|one| one.reason != Reason::Series && one.is_due()).cloned().collect();
         due.dedup_by_key(|removal| removal.meta.ulid);
         for removal in due {
-            if free_bytes >= needed_bytes || self.gate.note.frees_nothing {
+            let expected_bytes = self.gate.note.expected_free_bytes.unwrap_or(free_bytes);
+            if free_bytes.max(expected_bytes) >= needed_bytes {
                 return;
             }
             let block = removal.meta.ulid;
@@ -48,13 +54,18 @@ impl Compactor {
             }
             self.note_removed(view, &removal);
             self.gate.announced.retain(|announced| announced.removal.meta.ulid != block);
-            let before = free_bytes;
-            free_bytes = (self.gate.disk_space)(&folder).map_or(before, |(free_bytes, _)| free_bytes);
-            // A snapshot of the file system may hold the files. Other writers blur the measurement.
-            self.gate.note.frees_nothing = free_bytes <= before.saturating_add(removal.bytes / 2);
+            free_bytes = (self.gate.disk_space)(&folder).map_or(free_bytes, |(free_bytes, _)| free_bytes);
+            let is_short = free_bytes < needed_bytes;
+            self.gate.note.expected_free_bytes = is_short.then(|| expected_bytes.saturating_add(removal.bytes));
             self.bucket().write_change_notice().await;
         }
     }
+}
+
+/// New writes use up deleted bytes, also while the file system shows neither. So a reserve of them counts for one delay.
+fn decay_bytes(reserve_bytes: u64, step: Step) -> u64 {
+    let elapsed_ms = step.elapsed_ms.min(step.delay_ms).unsigned_abs();
+    reserve_bytes.saturating_mul(elapsed_ms).checked_div(step.delay_ms.unsigned_abs()).unwrap_or(u64::MAX)
 }
 
 /// Whether a snapshot or an imported folder shares files with a block.

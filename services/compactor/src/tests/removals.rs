@@ -383,7 +383,7 @@ async fn one_process_leaves_the_blocks_of_a_cluster_that_still_writes_its_state(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk_takes_the_oldest_waiting_blocks_that_make_room() {
-    for (freed_bytes, expected) in [(600 << 20, vec![0, 3, 4]), (1 << 20, vec![0, 4]), (0, vec![0, 2, 3, 4])] {
+    for (freed_bytes, expected) in [(600 << 20, vec![0, 3, 4]), (1 << 20, vec![0, 4]), (0, vec![0, 4])] {
         let mut server = Server::new(Shape::OneProcess, &[]).await;
         let root = server.place.folder.path().join("bucket");
         server.bucket = Bucket::local(&root).unwrap();
@@ -402,6 +402,42 @@ async fn a_full_disk_takes_the_oldest_waiting_blocks_that_make_room() {
             compactor.run_round().await.unwrap();
         }
         assert_eq!(Vec::from_iter((0..5).filter(|at| folders[*at].exists())), expected);
+    }
+}
+
+/// Seven of eight blocks are due. Also returns the size of a disk whose reserve is one and a half blocks.
+async fn server_on_a_small_disk() -> (Server, u64) {
+    let mut server = Server::new(Shape::OneProcess, &[]).await;
+    server.bucket = Bucket::local(&server.place.folder.path().join("bucket")).unwrap();
+    for day in [10, 20, 30, 40, 50, 60, 70, 99] {
+        server.place.put_into(&server.bucket, cut(day * 24, 0)).await;
+    }
+    let block_bytes = server.bucket.inventory().await.unwrap().values().map(|listed| listed.bytes).max().unwrap();
+    server.policy = Policy { retention: days(15), merges: false, ..server.policy };
+    (server, 30 * block_bytes)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deleted_bytes_that_the_disk_does_not_show_count_for_less_as_time_passes() {
+    let (mut server, disk_bytes) = server_on_a_small_disk().await;
+    server.compactor = server.another_compactor();
+    server.compactor.gate.disk_space = Box::new(move |_| Ok((0, disk_bytes)));
+    for (hours, blocks) in [(0, 6), (4, 6), (8, 5), (4, 5)] {
+        assert_eq!(server.blocks_after(hours).await, blocks);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disk_that_shows_no_freed_space_loses_one_reserve_of_blocks_and_more_while_the_log_has_no_space() {
+    let (mut server, disk_bytes) = server_on_a_small_disk().await;
+    for (free_bytes, is_log_out_of_space, blocks) in
+        [(0, false, 6), (0, false, 6), (0, true, 4), (0, false, 4), (disk_bytes, true, 4), (0, false, 2), (0, true, 1)]
+    {
+        server.policy.is_log_out_of_space = is_log_out_of_space;
+        let mut compactor = server.another_compactor();
+        compactor.gate.disk_space = Box::new(move |_| Ok((free_bytes, disk_bytes)));
+        compactor.run_round().await.unwrap();
+        assert_eq!(server.bucket.inventory().await.unwrap().len(), blocks);
     }
 }
 

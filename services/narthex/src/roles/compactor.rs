@@ -219,9 +219,17 @@ fn local_inputs(node: &Node, local: Arc<LocalStorage>) -> Inputs {
     let config = node.config();
     let location = local.location;
     let folder = local.folder.clone();
+    let blocks = local.blocks.clone();
+    let ingester = Arc::downgrade(&local.ingester);
     Inputs {
         blocks: local.blocks.clone(),
-        policy: Arc::new(move || Policy::of_single_process(&config.config().storage, location, &folder)),
+        policy: Arc::new(move || {
+            let policy = Policy::of_single_process(&config.config().storage, location, &folder);
+            if ingester.upgrade().is_some_and(|ingester| ingester.is_log_out_of_space()) {
+                return policy.with_log_out_of_space(&folder, blocks.bucket().folder());
+            }
+            policy
+        }),
         cluster: futures::future::ready(Some(local.cluster)).boxed(),
         is_own_task: Arc::new(|_| true),
         wake: local.compact.clone(),
