@@ -142,6 +142,13 @@ impl Compactor {
             newest: removals::newest_end(blocks.iter().map(|block| &block.meta), view.now),
             retentions: (!self.tenancy.is_starting(view.now)).then(|| age_limits(&blocks, view, ages)),
             size: removals::size_limit(view),
+            cut: view
+                .metas
+                .values()
+                .filter(|meta| self.has_written(meta) && is_unmerged(meta))
+                .map(|meta| meta.ulid)
+                .collect(),
+            is_new: !self.config.blocks.has_unknown() && !view.metas.values().any(|meta| self.has_written(meta)),
             uncounted: blocks.iter().filter(|block| block.series.is_none()).map(|block| block.meta.ulid).collect(),
         };
         self.gate.announced = self.gate.note.follow(round);
@@ -214,6 +221,11 @@ impl Compactor {
         self.gate.note.deletions.get(&deletion).copied().unwrap_or(0) >= view.policy.forgetting_delay().0
     }
 
+    /// Whether this cluster has cut or merged a block.
+    fn has_written(&self, meta: &BlockMeta) -> bool {
+        bucket::written_by(meta) == Some(&*self.config.cluster) && bucket::import_owner(meta).is_none()
+    }
+
     /// `None` if there can be none.
     fn expired_series(&self, view: &View, metas: &[Arc<BlockMeta>]) -> Option<ExpiredSeries> {
         let change = view.series.changes.get(tenant_of(metas.first()?))?.clone();
@@ -269,6 +281,10 @@ impl Compactor {
         }
         self.gate.is_write_failing = written.is_err();
     }
+}
+
+fn is_unmerged(meta: &BlockMeta) -> bool {
+    bucket::sources(meta) == [meta.ulid]
 }
 
 fn age_limits(blocks: &[StoredBlock], view: &View, ages: &Ages) -> BTreeMap<String, i64> {

@@ -27,6 +27,8 @@ pub(super) struct Note {
     retentions: BTreeMap<String, Setting>,
     /// In bytes.
     size: Option<Setting>,
+    /// The blocks that a new cluster has cut under its first settings. `None` once those have held for the delay.
+    first_blocks: Option<BTreeSet<String>>,
     stops: Stops,
     /// For how long no block has needed a deletion, by its id.
     pub(super) deletions: BTreeMap<u64, i64>,
@@ -87,6 +89,10 @@ pub(super) struct Round {
     /// By tenant; `None` in the moment after a start in which tenants are not known.
     pub(super) retentions: Option<BTreeMap<String, i64>>,
     pub(super) size: i64,
+    /// The blocks that ingesters of this cluster have cut.
+    pub(super) cut: Vec<Ulid>,
+    /// Whether the bucket is known to have no block that this cluster has cut or merged.
+    pub(super) is_new: bool,
     /// Blocks whose series are not counted yet.
     pub(super) uncounted: BTreeSet<Ulid>,
 }
@@ -154,7 +160,9 @@ impl Note {
                 if !is_young || with_older_waiting.contains(tenant) {
                     left_ms = left_ms.max(step.delay_ms - waited_ms);
                 }
-                if left_ms > 0 && removal.reached >= removal.limit {
+                // Imports that wait for the first settings do not hold back the cluster's own blocks.
+                let holds_back = self.first_blocks.is_none() || self.is_first(&removal);
+                if left_ms > 0 && removal.reached >= removal.limit && holds_back {
                     with_older_waiting.insert(tenant.to_owned());
                 }
             }
@@ -196,11 +204,21 @@ impl Note {
         if round.step.delay_ms == 0 {
             self.size = None;
             self.retentions.clear();
+            self.first_blocks = None;
             self.stops = Stops::default();
             return;
         }
         self.stops.follow(round.step.now, round.step.slept);
-        self.size = Some(Setting::next(self.size.take(), round.size, round.step));
+        // Blocks without a recorded setting were cut under an unknown one, as before an upgrade or the loss of the note.
+        if self.size.is_none() && round.is_new {
+            self.first_blocks = Some(BTreeSet::new());
+        }
+        let size = Setting::next(self.size.take(), round.size, round.step);
+        self.first_blocks.take_if(|_| size.known_ms >= round.step.delay_ms);
+        self.size = Some(size);
+        if let Some(blocks) = &mut self.first_blocks {
+            blocks.extend(round.cut.iter().map(Ulid::to_string));
+        }
         let Some(retentions) = &round.retentions else { return };
         let mut before = std::mem::take(&mut self.retentions);
         for (tenant, value) in retentions {
@@ -219,8 +237,15 @@ impl Note {
         // The earlier retentions of series are in `in_force`.
         let earlier = setting.earlier.iter().filter(|earlier| removal.reason != Reason::Series && keeps(earlier.value));
         let since_lowered = earlier.map(|earlier| earlier.waited_ms).min();
-        let held_ms = since_lowered.unwrap_or(step.delay_ms).min(setting.known_ms);
+        let known_ms = if self.is_first(removal) { step.delay_ms } else { setting.known_ms };
+        let held_ms = since_lowered.unwrap_or(step.delay_ms).min(known_ms);
         (step.delay_ms - held_ms, since_lowered.is_some())
+    }
+
+    /// Whether all samples of the block were cut under the first settings.
+    fn is_first(&self, removal: &Removal) -> bool {
+        let Some(blocks) = &self.first_blocks else { return false };
+        bucket::sources(&removal.meta).iter().all(|source| blocks.contains(&source.to_string()))
     }
 }
 

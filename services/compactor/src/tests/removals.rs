@@ -126,6 +126,16 @@ impl Server {
         server
     }
 
+    /// One process that has run a round before its first block.
+    async fn with_first_settings(change: impl FnOnce(&mut Policy)) -> Server {
+        let mut server = Server::new(Shape::OneProcess, &[]).await;
+        server.place.objects = Arc::default();
+        server.bucket = server.place.bucket();
+        change(&mut server.policy);
+        server.restart().await;
+        server
+    }
+
     /// Moves the clock, and not the uptime.
     fn skip(&self, hours: i64) {
         self.place.now.fetch_add(hours * HOUR, Ordering::SeqCst);
@@ -312,6 +322,43 @@ async fn a_size_that_has_held_acts_at_once_also_while_a_lower_one_waits() {
     server.restart().await;
     assert_eq!((server.blocks_after(0).await, server.problems().len()), (3, 1));
     assert_eq!([server.blocks_after(23).await, server.blocks_after(1).await], [3, 1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_retention_holds_at_once_for_blocks_cut_under_it_and_a_lowered_one_waits() {
+    let mut server = Server::with_first_settings(|policy| {
+        *policy = Policy { retention: Some(DurationMs::hours(6)), merges: false, ..*policy };
+    })
+    .await;
+    let imported = serde_json::json!({ "narthex": { "cluster": CLUSTER, "imported": true } });
+    server.place.put_with(&server.bucket, START / HOUR - 2, 0, imported).await;
+    server.place.put(Cut { cluster: "earlier", ..cut(START / HOUR - 4, 0) }).await;
+    server.work().await;
+    server.restart().await;
+    assert_eq!((server.severities_during(12).await, server.blocks_after(0).await), (vec![], 2 + 3));
+    server.policy.retention = Some(DurationMs::hours(2));
+    server.restart().await;
+    assert_eq!((server.severities_during(4).await, server.blocks_after(0).await), (vec![Severity::Warning], 2 + 3));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_size_holds_at_once_for_a_merged_block_unless_it_has_imported_samples() {
+    for has_import in [false, true] {
+        let mut server = Server::with_first_settings(|policy| policy.retention_bytes = Some(1 << 20)).await;
+        if has_import {
+            let imported = serde_json::json!({ "narthex": { "cluster": CLUSTER, "imported": true } });
+            server.place.put_with(&server.bucket, START / HOUR, 1, imported).await;
+        }
+        server.severities_during(8).await;
+        // Blocks are merged on their second day, and a stop does not count for the delay.
+        server.skip(40);
+        server.restart().await;
+        assert!(server.compactor.config.metrics.merges.get() > 0);
+        server.policy.other_bytes = 1 << 20;
+        server.restart().await;
+        let left = read(&server.place.blocks().await).await.0;
+        assert_eq!([left.contains_key("of group 1"), !left.is_empty()], [has_import; 2]);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
