@@ -15,7 +15,7 @@ use ulid::Ulid;
 use super::uploads::Purpose;
 use super::{CloseError, CloseState, Closer, cluster_text, marked_blocks};
 
-const PROBLEM_LASTS: DurationMs = DurationMs::hours(24);
+pub(super) const PROBLEM_LASTS: DurationMs = DurationMs::hours(24);
 
 impl Closer {
     /// Uploads the samples of the range as further blocks, unless the manifest is known to cover them.
@@ -37,18 +37,29 @@ impl Closer {
         let uploaded = self.cut(closing, start, Purpose::Further).await?;
         self.record_holes(&Manifest { holes: uploaded.holes, ..manifest.clone() }).await?;
         if !uploaded.blocks.is_empty() {
-            warn!(start = start.0, "the range was closed without this ingester, whose samples are in further blocks");
-            let description = format!(
-                "Something else has closed the range {} under this node's name. The node has stored its own samples in \
-                 further blocks.",
-                span_of(start)
-            );
-            let advice = "Stop any clone that uses this bucket. After a wrong clock, or a data directory that was put \
-                          back, nothing has to be done.";
-            let problem = Problem::warning("NarthexRangeClosedTwice", "", description, advice);
-            self.health.report(problem, process::clock::now(), PROBLEM_LASTS);
+            self.health.report(self.closed_twice(start), process::clock::now(), PROBLEM_LASTS);
         }
         Ok(uploaded.blocks.into_keys().collect())
+    }
+
+    /// Without a reopening it is a warning, because nothing else reveals a clone.
+    fn closed_twice(&self, start: TimestampMs) -> Problem {
+        const NAME: &str = "NarthexRangeClosedTwice";
+        let span = span_of(start);
+        if self.reopened().contains(&start.0) {
+            let description = format!(
+                "The range {span} was reopened after the clock was set back. Its samples are in further blocks."
+            );
+            return Problem::info(NAME, "reopened", description, "Nothing has to be done.");
+        }
+        warn!(start = start.0, "the range was closed without this ingester, whose samples are in further blocks");
+        let description = format!(
+            "Something else has closed the range {span} under this node's name. The node has stored its own samples in \
+             further blocks."
+        );
+        let advice = "Stop any clone that uses this bucket. After a wrong clock, or a data directory that was put \
+                      back, nothing has to be done.";
+        Problem::warning(NAME, "", description, advice)
     }
 
     /// A member that the manifest does not name relies on those that it names: one of them has each acknowledged sample.

@@ -3,13 +3,15 @@
 //! The manifests and blocks of that time stay, and new samples become further blocks. A cluster cannot do this: its
 //! queriers read only the blocks of dropped ranges, and a member would discard what it pulls from one that has reopened.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use disk::{Disk, RealDisk};
 use health::Problem;
-use model::{Clock, DurationMs, date};
+use model::{Clock, DurationMs, TimestampMs, date};
 use process::clock::SETTLING;
-use replication::range::range_of;
+use replication::State;
+use replication::range::{end_of, range_of};
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -18,6 +20,8 @@ use crate::Ingester;
 
 /// How much of the past is opened too, for the backlog of senders. A longer window would open years of history.
 const REOPENED_PAST_MAX: DurationMs = DurationMs::hours(3);
+/// In the scratch folder.
+const REOPENED_FILE: &str = "reopened.json";
 
 impl Closer {
     /// For a single process. It goes by the wall clock, because the settled one stays behind after a jump.
@@ -31,8 +35,38 @@ impl Closer {
         self.reopen_present(&mut *self.state.lock().await).await
     }
 
+    /// The starts of the ranges that had a manifest when they were reopened, and are not freed again. The head lacks their
+    /// earlier samples.
+    pub(super) fn reopened(&self) -> BTreeSet<i64> {
+        let read = std::fs::read(self.scratch.join(REOPENED_FILE)).ok();
+        read.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
+    }
+
+    /// Drops the ranges that are freed by `state`, and adds `starts`.
+    fn note_reopened(&self, state: &State, starts: impl IntoIterator<Item = TimestampMs>) {
+        let before = self.reopened();
+        let is_freed = |start| state.dropped.get(&start).map_or(start < state.watermark, |drop| drop.freed);
+        let mut all: BTreeSet<i64> = before.iter().copied().filter(|start| !is_freed(TimestampMs(*start))).collect();
+        all.extend(starts.into_iter().map(|start| start.0));
+        if all == before {
+            return;
+        }
+        let path = self.scratch.join(REOPENED_FILE);
+        let write = || {
+            if all.is_empty() {
+                return RealDisk.remove(&path);
+            }
+            std::fs::create_dir_all(&self.scratch)?;
+            RealDisk.replace(&path, &serde_json::to_vec(&all)?)
+        };
+        if let Err(error) = write() {
+            warn!(%error, "note the reopened ranges failed: closing them again may raise a warning");
+        }
+    }
+
     pub(super) async fn reopen_present(&self, closing: &mut CloseState) -> Result<(), CloseError> {
         let state = self.ingester.state();
+        self.note_reopened(&state, []);
         let Some(now) = self.wall_clock.as_ref().map(|clock| clock()).filter(|now| *now < state.sealed_before) else {
             closing.closed_ahead_since = None;
             return Ok(());
@@ -44,6 +78,10 @@ impl Closer {
             return Ok(());
         }
         let from = range_of(now - (self.ingester.window)().min(REOPENED_PAST_MAX));
+        // The log does not name the ranges before its watermark.
+        let unnamed = std::iter::successors(Some(from), |start| Some(end_of(*start))).take_while(|start| *start <= now);
+        let named = state.dropped.range(from..).map(|(start, _)| *start);
+        self.note_reopened(&state, unnamed.filter(|start| state.is_dropped(*start)).chain(named));
         // An attempt under way has cut its range without the samples to come.
         *closing = CloseState::new(self.cluster, &self.ingester);
         self.closed.set(BTreeMap::new());

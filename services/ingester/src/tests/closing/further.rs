@@ -1,6 +1,15 @@
 //! Ranges that are closed a second time.
 
+use health::Severity;
+
 use super::*;
+
+/// A new closer, and the severities of its problems.
+fn closer_with_health(closers: &Closers, n: usize) -> (Arc<Closer>, impl Fn() -> Vec<Severity> + use<>) {
+    let health = health::Registry::default();
+    let closer = Arc::into_inner(closers.closer(n).1).unwrap().with_health(&health);
+    (Arc::new(closer), move || health.own(process::clock::now()).iter().map(|listed| listed.problem.severity).collect())
+}
 
 /// The number of samples in each block that no manifest lists.
 async fn further_samples(closers: &Closers) -> Vec<u64> {
@@ -31,8 +40,10 @@ async fn samples_of_a_range_that_a_clone_has_closed_become_further_blocks_withou
     original.stores[1].refuses_index.store(true, Ordering::SeqCst);
     original.closers[1].run().await.unwrap_err();
     original.restart(1);
+    let (closer, severities) = closer_with_health(&original, 1);
+    original.closers[1] = closer;
     original.close_all(&[1]).await;
-    assert_eq!(further_samples(&original).await, [3]);
+    assert_eq!((further_samples(&original).await, severities()), (vec![3], vec![Severity::Warning]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -52,8 +63,18 @@ async fn a_range_that_was_freed_by_a_clock_ahead_takes_samples_again_and_keeps_t
         }
         assert_eq!(closers.group.read(0).await.len(), 1);
         closers.group.set_clock(closers.due(0));
-        closers.closer(0).1.run().await.unwrap();
-        assert_eq!(further_samples(&closers).await, [1]);
+        let (closer, severities) = closer_with_health(&closers, 0);
+        closer.run().await.unwrap();
+        assert_eq!((further_samples(&closers).await, severities()), (vec![1], vec![Severity::Info]));
+
+        let noted = || std::fs::read_to_string(closers.scratch.path().join("0/reopened.json")).unwrap_or_default();
+        let start = range_of(TimestampMs(NOW)).0.to_string();
+        assert!(noted().contains(&start));
+        closers.group.set_clock(closers.due(0) + DurationMs::hours(1));
+        for _ in 0..2 {
+            closer.run().await.unwrap();
+        }
+        assert!(!noted().contains(&start), "the range is freed again");
     }
 }
 
