@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use tracing::warn;
 use ulid::Ulid;
 
-use crate::{Bucket, Error};
+use crate::{Bucket, Error, Manifest};
 pub use moving::Move;
 
 const FILE: &str = "binding.json";
@@ -411,6 +411,33 @@ impl Bucket {
             binding.0.state.lock().record.newest = Some(manifest);
             binding.save().await
         })
+    }
+
+    /// Whether this is `bucket/` of the data directory, and has had all of its manifests: it has the directory's first mark.
+    pub async fn is_of_directory(&self) -> Result<bool, Error> {
+        let Some(binding) = &self.binding else { return Ok(false) };
+        let State { record, local, .. } = binding.0.state.lock().clone();
+        let Some(mark) = record.mark.filter(|mark| mark.accepted == 0) else { return Ok(false) };
+        Ok(matches!(local, moving::LocalBucket::InUse) && self.mark(&record.cluster).await? == Some(mark))
+    }
+
+    /// Accepts that the bucket lacks the manifests after `kept`. The caller must write them again.
+    pub async fn forget_manifests_after(&self, kept: Option<ManifestId>) -> Result<(), Error> {
+        let Some(binding) = &self.binding else { return Ok(()) };
+        {
+            let record = &mut binding.0.state.lock().record;
+            if record.newest <= kept {
+                return Ok(());
+            }
+            record.newest = kept;
+        }
+        self.check_binding().await
+    }
+
+    /// Writes the manifest of a closed range, whether it exists or not. Only for a bucket that [`Bucket::is_of_directory`].
+    pub async fn replace_manifest(&self, manifest: &Manifest) -> Result<(), Error> {
+        let name = Bucket::manifest_name(&manifest.cluster, manifest.group, manifest.start);
+        self.write_json(&Key::from(name), manifest).await
     }
 
     async fn mark(&self, cluster: &str) -> Result<Option<BucketMark>, Error> {

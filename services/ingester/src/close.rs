@@ -7,6 +7,7 @@
 //! deleted only after the manifest was read, because until then a manifest that lists them might still have been
 //! created.
 
+mod copied;
 mod further;
 mod inherit;
 mod reopen;
@@ -129,6 +130,8 @@ struct CloseState {
     created: Option<Manifest>,
     /// Since when the present is closed, and waits to be reopened.
     closed_ahead_since: Option<tokio::time::Instant>,
+    /// Whether the bucket was searched for closed ranges that it lacks.
+    is_copy_checked: bool,
 }
 
 impl CloseState {
@@ -141,6 +144,7 @@ impl CloseState {
             unclosed_since: None,
             created: None,
             closed_ahead_since: None,
+            is_copy_checked: false,
         }
     }
 }
@@ -196,6 +200,7 @@ impl Closer {
     /// error.
     pub async fn run(&self) -> Result<usize, CloseError> {
         let mut closing = self.state.lock().await;
+        self.check_copy(&mut closing).await;
         self.reopen_present(&mut closing).await?;
         closing.core.set_window((self.ingester.window)());
         closing.closed = 0;

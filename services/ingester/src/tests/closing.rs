@@ -1,6 +1,7 @@
 //! Closes ranges with three ingesters and one bucket. Its store can be down, lose responses, and stop a process at any
 //! step.
 
+mod copied;
 mod further;
 mod inheriting;
 mod tenants;

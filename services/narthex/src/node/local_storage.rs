@@ -124,6 +124,7 @@ impl LocalStorage {
         let closer = Closer::new(ingester.clone(), member, blocks.clone(), cut, cluster, record_loss.clone());
         let closer = if flags.is_agent() { closer.discarding() } else { closer };
         let closer = closer.with_health(&process.health).reopening(process.clock.clone());
+        closer.complete_copy().await;
         // After an error, the upkeep tries again and logs it.
         drop(closer.reopen().await);
         let recent = Recent { ingester: ingester.clone(), blocks: blocks.clone(), closed: closer.closed() };
