@@ -1,6 +1,7 @@
 //! The data directory of a node: its lock, its incarnation, its settled clock, and the marks that say whether its log
 //! can be trusted. It knows the names of an ingester's folders, and none of their formats.
 
+mod ballast;
 mod lock;
 mod owner;
 mod quarantine;
@@ -10,6 +11,7 @@ pub mod unsynced;
 use std::io;
 use std::path::{Path, PathBuf};
 
+pub use ballast::allocate_ballast;
 pub use lock::DataDir;
 pub use owner::{NODE_FOLDER, claim_for_cluster, claim_for_node, claim_for_role};
 pub use quarantine::{quarantine, retire};

@@ -16,7 +16,7 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Creates the directory if it does not exist, and locks it.
+    /// Creates the directory if it does not exist, locks it, and releases its ballast.
     pub fn open(path: &Path) -> Result<DataDir, Error> {
         fs::create_dir_all(path).map_err(Error::io("create data directory", path))?;
         let lock = File::create(path.join("lock")).map_err(Error::io("open", &path.join("lock")))?;
@@ -25,6 +25,7 @@ impl DataDir {
             Err(TryLockError::WouldBlock) => return Err(Error::InUse(path.into())),
             Err(TryLockError::Error(e)) => return Err(e).map_err(Error::io("lock", path)),
         }
+        crate::ballast::release(path);
         Ok(DataDir { _lock: lock, incarnation: incarnation(path)? })
     }
 }

@@ -241,8 +241,10 @@ impl StorageParts {
         node.parts.start_when_configured(move || {
             let mut tasks = Vec::from(local.ingester.start_loops(deletions, &stopped));
             let compact_later = single::compact_after(local.control_plane.clone(), window, stopped.clone());
+            let ballast = data_dir::allocate_ballast(local.folder.clone(), stopped.clone());
+            let upkeep = futures::future::join(upkeep.run(stopped.clone()), ballast);
             tasks.extend([
-                task::spawn_loop("closing ranges", &stopped, upkeep.run(stopped.clone())),
+                task::spawn_loop("closing ranges", &stopped, upkeep.map(drop)),
                 task::spawn_loop("settled clock", &stopped, local.time.clone().keep(stopped.clone())),
                 task::spawn("downgrade window", compact_later),
                 task::spawn("copies to the object store", copying.map(drop)),
