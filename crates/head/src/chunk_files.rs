@@ -320,6 +320,14 @@ impl ChunkFiles {
         synced.map_err(Error::io("sync", &path(&self.folder, n)))
     }
 
+    /// Makes the next chunk begin a file, if the current one has at least `bytes` and is synced.
+    pub(crate) fn close_file_above(&self, bytes: u64) {
+        let mut inner = self.inner.lock();
+        if inner.end >= bytes && inner.buffer.is_empty() && !inner.unsynced {
+            inner.current = None;
+        }
+    }
+
     /// Whether a sync has failed. Then only the log has the chunks stored since the last successful one.
     pub(crate) fn has_failed(&self) -> bool {
         self.inner.lock().sync_failed

@@ -13,6 +13,11 @@ use tenants::Tenants;
 
 use crate::ReplayProgress;
 
+/// The oldest segment and the oldest chunk file may hold only closed ranges. Together they take a 16th of a retention by size.
+const FILES_PER_RETENTION: u64 = 32;
+/// Each new file costs several syncs.
+const FILE_BYTES_MIN: u64 = 64 << 10;
+
 /// When the log is synced, so that it survives power loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sync {
@@ -53,6 +58,8 @@ pub struct Config {
     /// batches are rejected, and writers retry them.
     pub log_bytes_max: u64,
     pub log: wal::Limits,
+    /// A snapshot closes a chunk file of this size, although it is not full.
+    pub chunk_file_bytes: u64,
     /// The budgets of the process: for series, metadata, batches and the replay.
     pub memory: Memory,
     /// The series of all groups together. Nothing is refused below it, and everything at a quarter more.
@@ -81,11 +88,20 @@ impl Config {
             snapshot_after_bytes: 128 << 20,
             log_bytes_max: 8 << 30,
             log: wal::Limits::default(),
+            chunk_file_bytes: u64::MAX,
             memory: Memory::default(),
             series_max: None,
             tenants: Tenants::default(),
             progress: ReplayProgress::default(),
         }
+    }
+
+    /// Keeps segments and chunk files far smaller than a retention of this size. They count against it, and are deleted only
+    /// as a whole.
+    pub(crate) fn fit_retention(&mut self, retention_bytes: u64) {
+        let file_bytes = (retention_bytes / FILES_PER_RETENTION).max(FILE_BYTES_MIN);
+        self.log.segment_bytes = self.log.segment_bytes.min(file_bytes);
+        self.chunk_file_bytes = file_bytes;
     }
 }
 

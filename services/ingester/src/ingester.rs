@@ -128,6 +128,7 @@ pub struct Ingester {
     pub(crate) uploading: WaitTimer,
     recovery: Recovery,
     snapshot_after_bytes: usize,
+    chunk_file_bytes: u64,
     is_compact: IsCompact,
     conflicts: AtomicU64,
     pub(crate) failed_snapshots: AtomicU64,
@@ -236,6 +237,7 @@ impl Ingester {
             uploading: WaitTimer::default(),
             recovery: opened.recovery,
             snapshot_after_bytes: config.snapshot_after_bytes,
+            chunk_file_bytes: config.chunk_file_bytes,
             is_compact: config.is_compact,
             conflicts: AtomicU64::new(0),
             failed_snapshots: AtomicU64::new(0),
@@ -462,6 +464,7 @@ impl Ingester {
         let durable = || records::encode_state(self.shared.lock().core.durable());
         let format = if (self.is_compact)() { SnapshotFormat::Compact } else { SnapshotFormat::Plain };
         let older = self.shared.head.write_snapshot(format, covered, durable)?;
+        self.shared.head.close_chunk_file_above(self.chunk_file_bytes);
         self.shared.logged_bytes.fetch_sub(logged, Ordering::Relaxed);
         *self.shared.snapshot_position.lock() = older;
         self.shared.request_truncation();

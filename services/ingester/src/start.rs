@@ -38,6 +38,11 @@ pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError
     let exemplars_max = options.config.borrow().storage.max_exemplars.map_or(0, |n| usize::try_from(n).unwrap_or(0));
     let window = options.config;
     let mut defaults = Config::new(options.storage.to_path_buf());
+    // The log of a member is kept for its peers, and does not count against the retention.
+    let is_alone = options.entry.newest().members.len() == 1;
+    if let Some(retention_bytes) = window.borrow().storage.retention_bytes(None).filter(|_| is_alone) {
+        defaults.fit_retention(retention_bytes);
+    }
     if let Some(log_bytes_max) = options.log_bytes_max {
         // The log keeps whole segments, and all records since the last but one snapshot. Both must be far smaller than
         // the limit, or a full log would stay full.

@@ -90,6 +90,12 @@ impl Head {
         self.files.has_failed()
     }
 
+    /// Closes the current chunk file if it has at least `bytes`, so that it can be deleted earlier. To be called after a
+    /// snapshot, which has synced it.
+    pub fn close_chunk_file_above(&self, bytes: u64) {
+        self.files.close_file_above(bytes);
+    }
+
     /// Deletes chunk files that end before `t`. The older of the kept snapshots must no longer refer to them.
     pub fn remove_chunk_files_before(&self, t: TimestampMs) -> Result<(), Error> {
         self.files.remove_before(t)

@@ -79,3 +79,37 @@ async fn a_short_log_gets_a_compact_snapshot_after_four_intervals() {
         tokio::time::resume();
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_small_retention_keeps_no_log_and_no_chunks_of_ranges_that_are_long_closed() {
+    let disk = SimDisk::new();
+    let mut config = config(&disk);
+    config.fit_retention(1 << 20);
+    let ingester = Ingester::open(config).unwrap();
+    let writer = writer::testing::alone(ingester.clone(), Limits::default());
+    let mut random = harness::Random::new(1);
+    let mut start = replication::range::range_of(NOW);
+    for _ in 0..6 {
+        let end = start + RANGE;
+        let times = (0..400).map(|i| start.0 + i * 18_000);
+        let samples = times.flat_map(|t| (0..40).map(move |n| (n, t))).map(|(n, t)| (n, t, random.bits() as f64));
+        writer.write(&TenantId::anonymous(), &Samples(samples.collect()), end).await.unwrap();
+        let closed = start - RANGE;
+        ingester.seal_at(None, closed, DurationMs::ZERO, end).await.unwrap();
+        ingester.change(|core| core.drop_range(closed, "closed/x".into(), end)).await.unwrap();
+        ingester.change(|core| core.free(closed)).await.unwrap();
+        ingester.collect().await.unwrap();
+        ingester.write_snapshot().unwrap();
+        start = end;
+    }
+    // The log thread truncates after its next commit at the latest.
+    for _ in 0..2 {
+        ingester.change(|_| replication::replica::Effects::default()).await.unwrap();
+    }
+    for first in ["/data/log/00000000000000000001", "/data/chunks/00000001"] {
+        assert!(disk.open(Path::new(first)).is_err(), "{first}");
+    }
+    let samples = read(&ingester).await;
+    assert_eq!(samples.len(), 400 * 40);
+    assert!(read(&open(&disk.after_power_loss()).0).await == samples);
+}
