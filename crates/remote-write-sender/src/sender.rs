@@ -25,7 +25,7 @@ use crate::sample_log::SampleLog;
 use crate::transport::Transport;
 use crate::turn::Turn;
 
-/// How often changed positions are written to the disk.
+/// The default of [`Options::save_interval`].
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug)]
@@ -34,11 +34,13 @@ pub struct Options {
     pub flush_deadline: Duration,
     /// Maximum size of the log that waits for one entry. The oldest samples above it are not sent.
     pub backlog_bytes_max: u64,
+    /// How often changed positions are written to the disk. After a kill, the samples of that time are sent again.
+    pub save_interval: Duration,
 }
 
 impl Default for Options {
     fn default() -> Options {
-        Options { flush_deadline: Duration::from_secs(60), backlog_bytes_max: 4 << 30 }
+        Options { flush_deadline: Duration::from_secs(60), backlog_bytes_max: 4 << 30, save_interval: SAVE_INTERVAL }
     }
 }
 
@@ -168,8 +170,8 @@ impl Sender {
         let mut next = *self.shared.log.end().borrow() + 1;
         if state.saving.is_none() {
             next = self.first_position;
-            state.saving =
-                Some(task::spawn("positions of remote write", save_positions(self.shared.positions.clone())));
+            let saving = save_positions(self.shared.positions.clone(), self.shared.options.save_interval);
+            state.saving = Some(task::spawn("positions of remote write", saving));
             self.continue_remembered(&mut state, &wanted, turn, origin);
         }
         let ids = |settings: &Arc<Settings>| settings.id.clone();
@@ -309,9 +311,9 @@ impl Task {
     }
 }
 
-async fn save_positions(positions: Arc<Positions>) {
+async fn save_positions(positions: Arc<Positions>, interval: Duration) {
     loop {
-        tokio::time::sleep(SAVE_INTERVAL).await;
+        tokio::time::sleep(interval).await;
         if positions.have_changed() {
             save_in_background(&positions).await;
         }

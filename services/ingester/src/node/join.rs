@@ -113,7 +113,8 @@ impl Context {
         }
         ingester.follow_owners(map);
         let backlog_bytes_max = BACKLOG_BYTES_MAX.min(self.config.log_bytes_max / 2);
-        let options = remote_write_sender::Options { flush_deadline: FLUSH_DEADLINE, backlog_bytes_max };
+        let options =
+            remote_write_sender::Options { flush_deadline: FLUSH_DEADLINE, backlog_bytes_max, ..Default::default() };
         let sender =
             open_sender(&ingester, storage, options, self.config.transport.clone(), &self.config.process).await?;
         // Only a group with one member opens a log with lost records; other members go to quarantine above.

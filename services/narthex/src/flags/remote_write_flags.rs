@@ -23,7 +23,7 @@ pub(crate) struct RemoteWriteFlags {
 
 impl RemoteWriteFlags {
     pub(crate) fn options(&self) -> Options {
-        Options { flush_deadline: self.flush_deadline, backlog_bytes_max: self.backlog_bytes() }
+        Options { flush_deadline: self.flush_deadline, backlog_bytes_max: self.backlog_bytes(), ..Options::default() }
     }
 
     pub(crate) fn backlog_bytes(&self) -> u64 {

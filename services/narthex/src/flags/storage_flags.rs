@@ -11,8 +11,6 @@ use model::DurationMs;
 use super::{byte_size, model_duration};
 use crate::environment;
 
-/// How often the log is synced with `--wal.sync=interval`.
-const SYNC_INTERVAL: Duration = Duration::from_millis(100);
 const RETENTION_DEFAULT: DurationMs = DurationMs::hours(15 * 24);
 
 #[derive(Args, Debug, Clone)]
@@ -118,10 +116,13 @@ pub(crate) fn minutes_warning(retention: DurationMs) -> Option<String> {
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct WalFlags {
-    /// When what was written is made to survive power loss: before each acknowledgement, or every 100 ms (a killed
+    /// When what was written is made to survive power loss: before each acknowledgement, or at an interval (a killed
     /// process loses nothing either way).
     #[arg(long = "wal.sync", value_name = "WHEN", default_value = "commit")]
     pub(crate) sync: WalSync,
+    /// The interval of --wal.sync=interval. 30s spares an SD card.
+    #[arg(long = "wal.sync-interval", value_name = "DURATION", default_value = "100ms", value_parser = sync_interval)]
+    sync_interval: Duration,
 }
 
 /// See `--wal.sync`.
@@ -129,7 +130,7 @@ pub(crate) struct WalFlags {
 pub(crate) enum WalSync {
     /// Before each acknowledgement.
     Commit,
-    /// Every 100 ms.
+    /// At --wal.sync-interval.
     Interval,
 }
 
@@ -137,14 +138,28 @@ impl WalFlags {
     pub(crate) fn sync(&self) -> ingester::Sync {
         match self.sync {
             WalSync::Commit => ingester::Sync::EveryCommit,
-            WalSync::Interval => ingester::Sync::Interval(SYNC_INTERVAL),
+            WalSync::Interval => ingester::Sync::Interval(self.sync_interval),
         }
     }
+}
+
+fn sync_interval(text: &str) -> Result<Duration, String> {
+    let interval = model_duration(text)?;
+    if interval <= DurationMs::ZERO {
+        return Err("it must be above 0s; --wal.sync=commit syncs before each acknowledgement".to_owned());
+    }
+    Ok(interval.to_std())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_sync_interval_is_above_zero() {
+        assert_eq!(sync_interval("30s"), Ok(Duration::from_secs(30)));
+        assert!(sync_interval("0s").is_err());
+    }
 
     #[test]
     fn a_retention_of_minutes_gets_a_warning() {

@@ -94,7 +94,10 @@ impl LocalStorage {
         let cluster = control_plane.map().borrow().cluster().context("the cluster map has no cluster id")?;
         data_dir::claim_for_cluster(storage, cluster)?;
         let ingester = start_ingester(&inputs, &control_plane, &time).await?;
-        let options = flags.remote_write.options();
+        let mut options = flags.remote_write.options();
+        if let ingester::Sync::Interval(interval) = flags.wal.sync() {
+            options.save_interval = options.save_interval.max(interval);
+        }
         let transport = remote_write_transport();
         let sender = ingester::open_sender(&ingester, storage, options, transport, process).await?;
         let member = Arc::new(SingleMember(ingester.clone()));
