@@ -15,8 +15,10 @@ use crate::Error;
 /// Name of the file with the settled time in ms.
 const FILE: &str = "clock";
 
-/// How often the clock is observed and the file written.
+/// How often the clock is observed.
 const INTERVAL: Duration = Duration::from_secs(30);
+/// The file is written when it is off by this much. After a crash, the clock takes up to five minutes for no jump.
+const FILE_LAG_MAX: DurationMs = DurationMs::mins(3);
 
 /// The clock by which ranges of a data directory are closed. Clones share it.
 #[derive(Clone)]
@@ -79,6 +81,7 @@ impl SettledTime {
     pub async fn keep(self, mut stop: watch::Receiver<bool>) {
         let mut was_pending = false;
         let mut was_written = true;
+        let mut in_file = None::<TimestampMs>;
         loop {
             let message = self.message();
             match &message {
@@ -87,17 +90,22 @@ impl SettledTime {
                 _ => {}
             }
             was_pending = message.is_some();
-            // A disk that hangs must not take a thread that sends the alert about it.
-            let time = self.clone();
-            let written = tokio::task::spawn_blocking(move || time.write()).await.unwrap_or_else(|e| Err(e.into()));
-            if let Err(error) = written.as_ref()
-                && was_written
-            {
-                let file = self.file.display();
-                warn!(%error, %file, "write the current time failed: a wrong clock at the next start could close ranges too early");
+            let now = self.now();
+            let is_last = *stop.borrow();
+            if is_last || in_file.is_none_or(|written| (now - written).0.abs() >= FILE_LAG_MAX.0) {
+                // A disk that hangs must not take a thread that sends the alert about it.
+                let time = self.clone();
+                let written = tokio::task::spawn_blocking(move || time.write()).await.unwrap_or_else(|e| Err(e.into()));
+                if let Err(error) = written.as_ref()
+                    && was_written
+                {
+                    let file = self.file.display();
+                    warn!(%error, %file, "write the current time failed: a wrong clock at the next start could close ranges too early");
+                }
+                was_written = written.is_ok();
+                in_file = was_written.then_some(now);
             }
-            was_written = written.is_ok();
-            if *stop.borrow() {
+            if is_last {
                 return;
             }
             tokio::select! {
@@ -163,6 +171,22 @@ mod tests {
         later.keep(watch::channel(true).1).await;
         let again = SettledTime::open(dir.path()).unwrap();
         assert!(clock::now() - again.now() > DurationMs::hours(23));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_file_is_not_written_at_each_observation_but_at_the_stop() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join(FILE);
+        let (stop, stopped) = watch::channel(false);
+        let check = async {
+            tokio::time::sleep(INTERVAL / 2).await;
+            std::fs::remove_file(&file).unwrap();
+            tokio::time::sleep(INTERVAL * 3).await;
+            assert!(!file.exists());
+            stop.send_replace(true);
+        };
+        tokio::join!(SettledTime::open(dir.path()).unwrap().keep(stopped), check);
+        assert!(file.exists());
     }
 
     #[test]

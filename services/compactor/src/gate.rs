@@ -33,6 +33,9 @@ use crate::retention::Ages;
 use crate::schedule::age;
 use crate::{Compactor, Error, ExpiryScope};
 
+/// The time for which a note in which only times of waiting have changed stays unwritten. A restart adds it to the wait.
+const UNSAVED_MAX: DurationMs = DurationMs::mins(10);
+
 /// Allows marking and deleting one block.
 struct Permit {
     block: Ulid,
@@ -65,8 +68,12 @@ pub(crate) struct Gate {
     /// `None` unless this process did the chores in the last round.
     last_round: Option<Clocks>,
     note: Note,
-    /// What the bucket has. It differs from `note` while writing fails.
+    /// What the bucket has. It differs from `note` while writing fails, and by `unsaved_ms`.
     stored: Note,
+    /// The time of waiting that only `note` has.
+    unsaved_ms: i64,
+    /// The time of waiting that this process has written.
+    saved_ms: i64,
     is_write_failing: bool,
     /// The removals of this round that have not happened.
     announced: Vec<Announced>,
@@ -93,6 +100,8 @@ impl Default for Gate {
             last_round: None,
             note: Note::default(),
             stored: Note::default(),
+            unsaved_ms: 0,
+            saved_ms: 0,
             is_write_failing: false,
             announced: Vec::new(),
             series_ages: BTreeMap::new(),
@@ -252,9 +261,11 @@ impl Compactor {
         if last_round.is_none() {
             gate.note = stored.clone();
             gate.stored = stored;
+            gate.unsaved_ms = 0;
         }
         let elapsed = last_round.map_or(Duration::ZERO, |last| now.uptime.saturating_sub(last.uptime));
         let elapsed_ms = i64::try_from(elapsed.as_millis()).unwrap_or(0);
+        gate.unsaved_ms = gate.unsaved_ms.saturating_add(elapsed_ms);
         // A suspend moves both clocks at once. A jump of the wall clock reaches the settled one only later.
         let passed = last_round.map(|last| (now.settled - last.settled).min(now.wall - last.wall));
         Ok(Step {
@@ -273,9 +284,18 @@ impl Compactor {
         if self.gate.note == self.gate.stored || is_unused && self.gate.stored == Note::default() {
             return;
         }
+        // The interval doubles, so that the wait also adds up in a process that restarts often.
+        let is_due = self.gate.unsaved_ms >= self.gate.saved_ms.min(UNSAVED_MAX.0);
+        let may_wait = !is_due && !view.ends_wait && !self.gate.is_write_failing;
+        if may_wait && self.gate.note.without_times() == self.gate.stored.without_times() {
+            return;
+        }
         let written = self.bucket().set_removals(&self.config.cluster, &self.gate.note).await;
         match &written {
-            Ok(()) => self.gate.stored = self.gate.note.clone(),
+            Ok(()) => {
+                self.gate.stored = self.gate.note.clone();
+                self.gate.saved_ms = self.gate.saved_ms.saturating_add(std::mem::take(&mut self.gate.unsaved_ms));
+            }
             Err(_) if self.gate.is_write_failing => {}
             Err(e) => warn!(error = chain(e), "note the announced removals failed, and is tried again"),
         }

@@ -200,6 +200,24 @@ impl Note {
         self.removed.drain(..self.removed.len().saturating_sub(REMOVED_MAX));
     }
 
+    /// The note with all times of waiting at zero.
+    pub(super) fn without_times(&self) -> Note {
+        let mut note = self.clone();
+        for announcement in &mut note.announced {
+            announcement.waited_ms = 0;
+        }
+        for waited_ms in note.deletions.values_mut() {
+            *waited_ms = 0;
+        }
+        for setting in note.retentions.values_mut().chain(&mut note.size) {
+            setting.known_ms = 0;
+            for earlier in &mut setting.earlier {
+                earlier.waited_ms = 0;
+            }
+        }
+        note
+    }
+
     fn follow_settings(&mut self, round: &Round) {
         if round.step.delay_ms == 0 {
             self.size = None;

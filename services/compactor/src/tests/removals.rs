@@ -185,6 +185,22 @@ async fn the_delay_adds_up_over_restarts_without_the_downtime_and_leaves_no_trac
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_note_in_which_only_time_passes_is_written_at_doubling_intervals_of_up_to_ten_minutes() {
+    let mut server = Server::with_waiting_blocks().await;
+    let key = Key::from(format!("closed/{CLUSTER}/removals.json"));
+    let mut written = Vec::new();
+    for minute in 1..=40 {
+        let before = server.place.objects.head(&key).await.unwrap().e_tag;
+        server.compactor.gate.uptime = Box::new(move || Duration::from_secs(60 * minute));
+        server.work().await;
+        if server.place.objects.head(&key).await.unwrap().e_tag != before {
+            written.push(minute);
+        }
+    }
+    assert_eq!(written, [1, 2, 4, 8, 16, 26, 36]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn two_compactors_that_both_do_the_chores_count_no_time_twice() {
     let mut server = Server::with_waiting_blocks().await;
     let mut other = server.another_compactor();
