@@ -6,6 +6,7 @@ mod formats;
 mod imports;
 mod lost_clusters;
 mod mistakes;
+mod ordinary;
 mod removals;
 mod series_model;
 mod skeletons;

@@ -105,7 +105,7 @@ impl Server {
     }
 
     /// Closes a range every two hours. Returns the severities of the problems meanwhile.
-    async fn severities_during(&mut self, hours: i64) -> Vec<Severity> {
+    pub(super) async fn severities_during(&mut self, hours: i64) -> Vec<Severity> {
         let mut severities = Vec::new();
         for _ in 0..hours / 2 {
             self.advance(2);
@@ -137,7 +137,7 @@ impl Server {
     }
 
     /// Moves the clock, and not the uptime.
-    fn skip(&self, hours: i64) {
+    pub(super) fn skip(&self, hours: i64) {
         self.place.now.fetch_add(hours * HOUR, Ordering::SeqCst);
     }
 
@@ -261,23 +261,6 @@ async fn a_stop_or_sleep_of_under_a_week_is_an_info_and_its_blocks_still_wait() 
         assert_eq!(server.blocks_after(0).await, 6 + 6, "the blocks since the stop, and those that wait");
         assert_eq!(server.severities_during(12).await, [expected], "{hours}h, {restarts}");
         assert_eq!((server.blocks_after(0).await, server.problems()), (12, vec![]));
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn weeks_of_nights_and_weekends_off_raise_no_alert() {
-    let mut random = harness::Random::new(harness::seed("stops"));
-    let mut server = Server::with_settled_retention().await;
-    for _ in 0..12 {
-        server.skip(random.pick(&[0, 2, 14, 16, 64, 160]));
-        if random.one_in(2) {
-            server.restart().await
-        } else {
-            server.work().await
-        }
-        let severities = server.severities_during(random.between(2, 12)).await;
-        assert!(!severities.contains(&Severity::Warning), "{:?}", server.problems());
-        assert!(server.blocks_after(0).await <= 12, "no more than the blocks of a day of running");
     }
 }
 
