@@ -79,6 +79,7 @@ mod series_retention;
 mod sighup;
 mod skeletons;
 mod slow_bucket;
+mod small_machine;
 mod start_pages;
 mod takeover;
 mod tasks;
