@@ -17,6 +17,7 @@ mod metrics_page;
 mod raw_target;
 mod route_prefix;
 mod stall;
+mod throttle;
 mod unknown_routes;
 mod web;
 

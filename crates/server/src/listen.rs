@@ -31,6 +31,7 @@ use crate::body::ReadTimeout;
 use crate::connections::{Connections, ListenerMetrics, OpenRequest, Slot};
 use crate::raw_target::EscapedStream;
 use crate::stall::Stall;
+use crate::throttle::Throttle;
 use crate::{Login, Tokens, Web, bind};
 
 /// Largest accepted HTTP/2 frame. A batch of samples takes one or two of them, instead of a dozen of the default 16
@@ -112,6 +113,7 @@ struct Settings {
     limits: Limits,
     probes: Probes,
     metrics: ListenerMetrics,
+    refused_certificates: Throttle,
 }
 
 impl Server {
@@ -138,6 +140,7 @@ impl Server {
                     limits,
                     probes,
                     metrics,
+                    refused_certificates: Throttle::default(),
                 },
             })
         })
@@ -243,7 +246,7 @@ impl Connection {
 
     async fn serve(self: Arc<Connection>, stream: TcpStream, draining: watch::Receiver<bool>) {
         let peer = self.peer;
-        let Settings { tls, web, limits, .. } = &*self.settings;
+        let Settings { tls, web, limits, refused_certificates, .. } = &*self.settings;
         if let Err(e) = stream.set_nodelay(true) {
             debug!(error = %e, "set nodelay failed");
         }
@@ -260,7 +263,12 @@ impl Connection {
         };
         match handshake {
             Ok(Ok(stream)) => self.serve_stream(stream, draining).await,
-            Ok(Err(e)) => debug!(%peer, error = %e, "TLS handshake failed"),
+            Ok(Err(e)) => match e.get_ref().and_then(|cause| cause.downcast_ref()) {
+                Some(rustls::Error::InvalidCertificate(_)) if refused_certificates.admit(Instant::now()) => {
+                    warn!(%peer, error = %e, "client certificate refused");
+                }
+                _ => debug!(%peer, error = %e, "TLS handshake failed"),
+            },
             Err(_) => debug!(%peer, "TLS handshake timed out"),
         }
     }

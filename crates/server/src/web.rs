@@ -25,7 +25,9 @@ use crate::{Login, Tokens};
 use auth::Passwords;
 
 mod auth;
+mod clients;
 mod tls;
+pub(crate) mod x509;
 
 #[derive(Debug, thiserror::Error)]
 pub enum WebError {

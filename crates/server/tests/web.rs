@@ -9,9 +9,15 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::routing::get;
-use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use rcgen::{
+    BasicConstraints, CertificateParams, CustomExtension, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose,
+};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore};
 use server::{Limits, Server, Web};
 use tempfile::TempDir;
@@ -81,14 +87,17 @@ impl Running {
         let mut store = RootCertStore::empty();
         store.add(CertificateDer::from_pem_slice(roots.as_bytes()).unwrap()).unwrap();
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
+        let builder =
+            ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions().unwrap();
         let builder = builder.with_root_certificates(store);
         let config = match identity {
             None => builder.with_no_client_auth(),
             Some(identity) => {
                 let chain = vec![CertificateDer::from_pem_slice(identity.cert.as_bytes()).unwrap()];
                 let key = PrivateKeyDer::from_pem_slice(identity.key.as_bytes()).unwrap();
-                builder.with_client_auth_cert(chain, key).unwrap()
+                // Whether certificate and key match is left to the server.
+                let certified = CertifiedKey::new(chain, provider.key_provider.load_private_key(key).unwrap());
+                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)))
             }
         };
         let stream = TcpStream::connect(self.address).await.unwrap();
@@ -174,6 +183,130 @@ async fn clients_without_the_right_certificate_are_refused() {
             }
         }
     }
+}
+
+/// Made by OpenSSL 3.0 with its default extensions, and valid from 2020 to 2126, or to 2021. The first is marked as an
+/// authority; those that it has signed are of version 1.
+const OPENSSL_CA: &str = include_str!("openssl/ca.crt");
+const OPENSSL_CA_KEY: &str = include_str!("openssl/ca.key");
+const OPENSSL_CLIENT: &str = include_str!("openssl/client.crt");
+const OPENSSL_EXPIRED: &str = include_str!("openssl/expired.crt");
+const OPENSSL_CLIENT_KEY: &str = include_str!("openssl/client.key");
+
+/// Whether a server with this `client_ca_file` serves each client, given as certificate and key. TLS 1.2 and 1.3 must agree.
+async fn are_served(listed: &str, clients: &[(&str, &str)]) -> Vec<bool> {
+    let authority = Authority::new();
+    let server = authority.sign(NAME);
+    let mut served = [Vec::new(), Vec::new()];
+    for (version, served) in ["TLS12", "TLS13"].into_iter().zip(&mut served) {
+        let web = format!(
+            "tls_server_config: {{cert_file: server.crt, key_file: server.key, max_version: {version}, \
+             client_auth_type: RequireAndVerifyClientCert, client_ca_file: ca.crt}}"
+        );
+        let running =
+            Running::start(&web, &[("server.crt", &server.cert), ("server.key", &server.key), ("ca.crt", listed)])
+                .await;
+        for &(cert, key) in clients {
+            let identity = Identity { cert: cert.to_owned(), key: key.to_owned() };
+            served.push(
+                running
+                    .get_tls(&authority.pem, Some(&identity), "")
+                    .await
+                    .is_ok_and(|answer| answer.ends_with("hello")),
+            );
+        }
+    }
+    let [old, new] = served;
+    assert_eq!(old, new);
+    new
+}
+
+#[tokio::test]
+async fn default_certificates_of_openssl_are_accepted_while_valid_and_with_their_keys() {
+    let good = [(OPENSSL_CLIENT, OPENSSL_CLIENT_KEY), (OPENSSL_CA, OPENSSL_CA_KEY)];
+    assert_eq!(are_served(OPENSSL_CA, &good).await, [true; 2]);
+    assert_eq!(are_served(OPENSSL_CLIENT, &good).await, [true, false]);
+    assert_eq!(are_served(&Authority::new().pem, &good).await, [false; 2]);
+    let bad =
+        [(OPENSSL_EXPIRED, OPENSSL_CLIENT_KEY), (OPENSSL_CLIENT, OPENSSL_CA_KEY), (OPENSSL_CA, OPENSSL_CLIENT_KEY)];
+    assert_eq!(are_served(OPENSSL_CA, &bad).await, [false; 3]);
+}
+
+#[tokio::test]
+async fn a_listed_certificate_must_be_fit_for_its_use() {
+    type Change = fn(&mut CertificateParams);
+    // Whether a client that it has signed is served, and one that shows the listed certificate itself.
+    let cases: [(Change, [bool; 2]); 9] = [
+        (|_| {}, [true, true]),
+        (
+            |ca| {
+                ca.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]
+            },
+            [true, true],
+        ),
+        (|ca| ca.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth], [false, false]),
+        (|ca| ca.not_after = rcgen::date_time_ymd(2001, 1, 1), [false, false]),
+        (|ca| ca.not_before = rcgen::date_time_ymd(4000, 1, 1), [false, false]),
+        (|ca| ca.is_ca = IsCa::ExplicitNoCa, [false, true]),
+        (|ca| ca.key_usages = vec![KeyUsagePurpose::DigitalSignature], [false, true]),
+        (|ca| ca.distinguished_name.push(DnType::CommonName, "other"), [false, true]),
+        (
+            |ca| {
+                ca.custom_extensions = vec![CustomExtension::from_oid_content(&[1, 2, 3], vec![5, 0])];
+                ca.custom_extensions[0].set_criticality(true);
+            },
+            [false, false],
+        ),
+    ];
+    let listed = |change: Change, key: &str| {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, "ca");
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        change(&mut params);
+        params.self_signed(&KeyPair::from_pem(key).unwrap()).unwrap().pem()
+    };
+    let client = (OPENSSL_CLIENT, OPENSSL_CLIENT_KEY);
+    let modern = authority_named("ca", OPENSSL_CA_KEY).sign("client");
+    for (number, (change, expected)) in cases.into_iter().enumerate() {
+        let listed = listed(change, OPENSSL_CA_KEY);
+        assert_eq!(are_served(&listed, &[client, (&listed, OPENSSL_CA_KEY)]).await, expected, "case {number}");
+        assert_eq!(
+            are_served(&listed, &[(&modern.cert, &modern.key)]).await,
+            expected[..1],
+            "case {number}, version 3"
+        );
+    }
+    assert_eq!(are_served(&listed(|_| {}, OPENSSL_CLIENT_KEY), &[client]).await, [false], "the same name, another key");
+}
+
+/// Signs as the certificate with this name and key would.
+fn authority_named(name: &str, key: &str) -> Authority {
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, name);
+    Authority { pem: String::new(), issuer: Issuer::new(params, KeyPair::from_pem(key).unwrap()) }
+}
+
+#[tokio::test]
+async fn a_listed_certificate_of_version_1_is_an_authority_while_it_is_valid() {
+    let client = authority_named("client", OPENSSL_CLIENT_KEY).sign("signed");
+    for (listed, is_served) in [(OPENSSL_CLIENT, true), (OPENSSL_EXPIRED, false)] {
+        assert_eq!(are_served(listed, &[(&client.cert, &client.key)]).await, [is_served]);
+    }
+}
+
+#[tokio::test]
+async fn no_byte_of_a_certificate_of_version_1_may_change() {
+    let der = CertificateDer::from_pem_slice(OPENSSL_CLIENT.as_bytes()).unwrap();
+    let mut damaged = vec![[&der[..], &[0]].concat(), der[..der.len() - 1].to_vec()];
+    for at in 0..der.len() {
+        damaged.push(der.to_vec());
+        damaged.last_mut().unwrap()[at] ^= 1 << (at % 8);
+    }
+    let pem =
+        |der| format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", BASE64_STANDARD.encode(der));
+    let damaged = Vec::from_iter(damaged.iter().map(pem));
+    let clients = Vec::from_iter(damaged.iter().map(|cert| (cert.as_str(), OPENSSL_CLIENT_KEY)));
+    assert!(!are_served(OPENSSL_CA, &clients).await.contains(&true));
 }
 
 #[tokio::test]

@@ -89,6 +89,7 @@ pub const TARGETS: &[(&str, Run)] = &[
     ("scraper_messages", scraper::fuzzing::fuzz_messages),
     ("scraper_bodies", scraper::fuzzing::fuzz_bodies),
     ("scraper_targets", scraper::fuzzing::fuzz_targets),
+    ("server_certificate", server::fuzzing::fuzz_certificate),
     ("server_request_lines", server::fuzzing::fuzz_request_lines),
     ("takeover_chunk_file", prometheus_import::fuzzing::fuzz_chunk_file),
     ("takeover_log", prometheus_import::fuzzing::fuzz_log),

@@ -6,17 +6,14 @@ use std::sync::Arc;
 use config::Secret;
 use config::http_client::{Source, TlsVersion};
 use config::web::{ClientAuth, Curve, ServerTls};
-use rustls::client::danger::HandshakeSignatureValid;
+use rustls::crypto::CryptoProvider;
 use rustls::crypto::aws_lc_rs::kx_group;
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
-use rustls::server::WebPkiClientVerifier;
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{
-    DigitallySignedStruct, DistinguishedName, RootCertStore, ServerConfig, SignatureScheme, SupportedProtocolVersion,
-};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::{ServerConfig, SupportedProtocolVersion};
 
+use super::clients::{ClientVerifier, Trust};
 use super::{WebError, read};
 
 /// The TLS settings of the listener. Errors name `file`.
@@ -91,29 +88,23 @@ fn client_verifier(
     if tls.client_allowed_sans.is_some() {
         return unsupported(file, "client_allowed_sans");
     }
-    let unverified = |mandatory| -> Arc<dyn ClientCertVerifier> {
-        Arc::new(AnyCertificate { mandatory, provider: provider.clone() })
+    let verifier = |is_mandatory, trust| -> Arc<dyn ClientCertVerifier> {
+        Arc::new(ClientVerifier { is_mandatory, trust, algorithms: provider.signature_verification_algorithms })
     };
-    let is_optional = match tls.client_auth {
+    let is_mandatory = match tls.client_auth {
         ClientAuth::NoClientCert => return Ok(None),
-        ClientAuth::RequestClientCert => return Ok(Some(unverified(false))),
-        ClientAuth::RequireAnyClientCert => return Ok(Some(unverified(true))),
-        ClientAuth::VerifyClientCertIfGiven => true,
-        ClientAuth::RequireAndVerifyClientCert => false,
+        ClientAuth::RequestClientCert => return Ok(Some(verifier(false, None))),
+        ClientAuth::RequireAnyClientCert => return Ok(Some(verifier(true, None))),
+        ClientAuth::VerifyClientCertIfGiven => false,
+        ClientAuth::RequireAndVerifyClientCert => true,
     };
     let Some(ca) = &tls.client_ca else {
         return unsupported(file, "checking clients' certificates without client_ca_file");
     };
     let unusable = |why: String| WebError::Tls { path: file.to_owned(), what: "client_ca", why };
-    let mut roots = RootCertStore::empty();
-    for certificate in certificates(file, "client_ca", &source(ca, |text: &String| text.clone())?)? {
-        roots.add(certificate).map_err(|e| unusable(e.to_string()))?;
-    }
-    let mut builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone());
-    if is_optional {
-        builder = builder.allow_unauthenticated();
-    }
-    builder.build().map(|v| Some(v as Arc<dyn ClientCertVerifier>)).map_err(|e| unusable(e.to_string()))
+    let listed = certificates(file, "client_ca", &source(ca, |text: &String| text.clone())?)?;
+    let trust = Trust::new(listed, provider.clone()).map_err(|e| unusable(e.to_string()))?;
+    Ok(Some(verifier(is_mandatory, Some(trust))))
 }
 
 fn source<T>(source: &Source<T>, inline: impl Fn(&T) -> String) -> Result<String, WebError> {
@@ -128,52 +119,4 @@ fn certificates(file: &Path, what: &'static str, pem: &str) -> Result<Vec<Certif
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
     let all = all.map_err(|e| unusable(e.to_string()))?;
     if all.is_empty() { Err(unusable("no certificate in it".to_owned())) } else { Ok(all) }
-}
-
-/// Accepts any certificate whose key the client holds: for `RequestClientCert` and `RequireAnyClientCert`.
-#[derive(Debug)]
-struct AnyCertificate {
-    mandatory: bool,
-    provider: Arc<CryptoProvider>,
-}
-
-impl ClientCertVerifier for AnyCertificate {
-    fn client_auth_mandatory(&self) -> bool {
-        self.mandatory
-    }
-
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &[]
-    }
-
-    fn verify_client_cert(
-        &self,
-        _end_entity: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
-        _now: UnixTime,
-    ) -> Result<ClientCertVerified, rustls::Error> {
-        Ok(ClientCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
-    }
 }
