@@ -1,12 +1,14 @@
 //! Entry points for fuzzing: responses of servers.
 
 use config::url::Url;
+use futures::FutureExt;
+use hyper::Uri;
 
-use crate::Inflate;
 use crate::address::{port, uri_of};
 use crate::body::BodyError;
 use crate::oauth2::token_in_form;
 use crate::proxy::spares;
+use crate::{Inflate, socks};
 
 const LIMIT_BYTES: usize = 64 << 10;
 
@@ -48,4 +50,20 @@ pub fn fuzz_location(bytes: &[u8]) {
         assert!(port(&uri).is_err() || uri.host().is_some_and(|host| !host.is_empty()), "{uri:?}");
     }
     spares(rule, location, 80, location.parse().ok());
+}
+
+/// Reads the replies of a SOCKS5 proxy. A handshake that succeeds needs every byte that it has read, and no other.
+pub fn fuzz_socks(replies: &[u8]) {
+    for proxy in ["socks5://proxy", "socks5://user:password@proxy"].map(Uri::from_static) {
+        let unread_bytes = |mut replies: &[u8]| {
+            let mut stream = tokio::io::join(&mut replies, Vec::<u8>::new());
+            let connected = socks::connect(&mut stream, &proxy, "target", 80).now_or_never();
+            connected.expect("memory does not block").ok().map(|()| replies.len())
+        };
+        if let Some(unread) = unread_bytes(replies) {
+            let read = replies.len() - unread;
+            assert_eq!(unread_bytes(&replies[..read]), Some(0));
+            assert_eq!(unread_bytes(&replies[..read - 1]), None);
+        }
+    }
 }

@@ -1,12 +1,13 @@
 //! Opens a connection through a SOCKS5 proxy. Source: RFC 1928, and RFC 1929 for passwords.
+//!
+//! The client of hyper-util offers only one way to log in. Go offers both, so a proxy may ignore the password.
 
 use std::io;
 use std::net::IpAddr;
 
 use hyper::Uri;
 use percent_encoding::percent_decode_str;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 const VERSION: u8 = 5;
 const NO_LOGIN: u8 = 0;
@@ -23,7 +24,12 @@ pub(crate) fn is_socks(proxy: &Uri) -> bool {
 }
 
 /// Asks `proxy`, to which `stream` leads, for a connection. All later bytes belong to the target.
-pub(crate) async fn connect(stream: &mut TcpStream, proxy: &Uri, host: &str, port: u16) -> io::Result<()> {
+pub(crate) async fn connect(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    proxy: &Uri,
+    host: &str,
+    port: u16,
+) -> io::Result<()> {
     log_in(stream, proxy).await?;
     let address = match host.parse() {
         Ok(IpAddr::V4(ip)) => [&[IPV4][..], &ip.octets()].concat(),
@@ -45,7 +51,7 @@ pub(crate) async fn connect(stream: &mut TcpStream, proxy: &Uri, host: &str, por
     stream.read_exact(&mut vec![0; usize::from(address_bytes) + 2]).await.map(drop)
 }
 
-async fn log_in(stream: &mut TcpStream, proxy: &Uri) -> io::Result<()> {
+async fn log_in(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), proxy: &Uri) -> io::Result<()> {
     let user = proxy.authority().and_then(|authority| authority.as_str().rsplit_once('@')).map(|(user, _)| user);
     stream.write_all(if user.is_some() { &[VERSION, 2, NO_LOGIN, PASSWORD] } else { &[VERSION, 1, NO_LOGIN] }).await?;
     let user = match (stream.read_u16().await?.to_be_bytes(), user) {

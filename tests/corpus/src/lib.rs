@@ -56,6 +56,7 @@ pub const TARGETS: &[(&str, Run)] = &[
     ("head_snapshot", head::fuzzing::fuzz_snapshot),
     ("httpclient_body", httpclient::fuzzing::fuzz_body),
     ("httpclient_location", httpclient::fuzzing::fuzz_location),
+    ("httpclient_socks", httpclient::fuzzing::fuzz_socks),
     ("ingester_change", ingester::fuzzing::fuzz_change),
     ("ingester_control", ingester::fuzzing::fuzz_control),
     ("ingester_replay", ingester::fuzzing::fuzz_replay),
