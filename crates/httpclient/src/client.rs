@@ -23,15 +23,16 @@ use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, percent_encode};
 use tower::util::BoxCloneSyncService;
 
-use crate::address::{self, host_and_port, uri_of};
+use crate::address::{host_and_port, uri_of};
 use crate::body::{BodyError, Inflate};
 use crate::connect::{CleanedStream, ConnectError, Connector, ReuseFlag, proxy_authorization};
 use crate::late_dials::LateDials;
+use crate::lookup::AwaitedNames;
 use crate::oauth2::Tokens;
 use crate::proxy::{EnvironmentProxy, ProxyRule};
 use crate::tls::{Stamp, Tls, TlsError, is_too_old};
 use crate::userinfo::{self, without_password};
-use crate::{lookup, redirect, socks};
+use crate::{redirect, socks};
 
 /// As in Go, a request fails after ten redirects.
 const REDIRECTS_MAX: usize = 10;
@@ -137,6 +138,7 @@ type HyperClient = legacy::Client<BoxCloneSyncService<Uri, TokioIo<CleanedStream
 pub struct Client {
     config: HttpClientConfig,
     proxy: ProxyRule,
+    awaited: AwaitedNames,
     /// For requests without TLS. It reads no files.
     plain: HyperClient,
     /// For requests with TLS. It is created at the first request and again when a file has changed. The lock is held
@@ -169,7 +171,9 @@ impl Client {
     ) -> Result<Client, UnsupportedOption> {
         refuse_unsupported(config)?;
         let proxy = ProxyRule::new(&config.proxy, environment)?;
-        let plain = hyper_client(Connector { proxy: proxy.clone(), tls: None, socket: None }, Protocol::Negotiated);
+        let awaited = AwaitedNames::default();
+        let connector = Connector { proxy: proxy.clone(), tls: None, socket: None, awaited: awaited.clone() };
+        let plain = hyper_client(connector, Protocol::Negotiated);
         let tokens = match &config.authentication {
             Some(Authentication::OAuth2(oauth2)) => Some(Box::new(Tokens::new(oauth2, environment, user_agent)?)),
             _ => None,
@@ -179,6 +183,7 @@ impl Client {
         Ok(Client {
             config: config.clone(),
             proxy,
+            awaited,
             plain,
             with_tls: Mutex::new(None),
             tokens,
@@ -190,22 +195,21 @@ impl Client {
     /// The same client with HTTP/2 only, even without TLS, as gRPC needs it.
     pub fn for_grpc(mut self) -> Client {
         (self.config.enable_http2, self.config.follow_redirects, self.protocol) = (true, false, Protocol::Http2);
-        self.plain = hyper_client(Connector { proxy: self.proxy.clone(), tls: None, socket: None }, self.protocol);
+        self.plain = hyper_client(self.connector(None), self.protocol);
         self
     }
 
     /// A client whose `http` URLs all lead to a Unix socket.
     pub fn of_socket(config: &HttpClientConfig, path: &str, user_agent: &str) -> Result<Client, UnsupportedOption> {
         let client = Client::new(config, &EnvironmentProxy::default(), user_agent)?;
-        let connector = Connector { proxy: ProxyRule::default(), tls: None, socket: Some(path.to_owned()) };
+        let connector =
+            Connector { proxy: ProxyRule::default(), socket: Some(path.to_owned()), ..client.connector(None) };
         Ok(Client { plain: hyper_client(connector, client.protocol), proxy: ProxyRule::default(), ..client })
     }
 
     /// The name whose look-up holds up requests to `url`, for the error after a timeout.
     pub fn pending_lookup(&self, url: &str) -> Option<String> {
-        let uri = uri_of(&parse(url).ok()?).ok()?;
-        let host = address::host(self.proxy.proxy_of(&uri).unwrap_or(&uri)).ok()?;
-        lookup::SYSTEM.is_pending(&host).then(|| host.into_owned())
+        self.awaited.get(&uri_of(&parse(url).ok()?).ok()?)
     }
 
     /// Sends a `GET` request. `headers` replace those of the configuration.
@@ -313,6 +317,10 @@ impl Client {
         Ok(request)
     }
 
+    fn connector(&self, tls: Option<Tls>) -> Connector {
+        Connector { proxy: self.proxy.clone(), tls, socket: None, awaited: self.awaited.clone() }
+    }
+
     fn client_for(&self, uri: &Uri) -> Result<HyperClient, FetchError> {
         let proxy_speaks_tls = self.proxy.proxy_of(uri).is_some_and(|p| p.scheme_str() == Some("https"));
         if uri.scheme_str() != Some("https") && !proxy_speaks_tls {
@@ -327,7 +335,7 @@ impl Client {
         }
         let tls =
             Tls::new(&self.config.tls, self.config.enable_http2).map_err(|e: TlsError| FetchError::Tls(Box::new(e)))?;
-        let client = hyper_client(Connector { proxy: self.proxy.clone(), tls: Some(tls), socket: None }, self.protocol);
+        let client = hyper_client(self.connector(Some(tls)), self.protocol);
         *made = Some((stamp, client.clone()));
         Ok(client)
     }

@@ -22,6 +22,7 @@ use tokio_rustls::client::TlsStream;
 use tower::ServiceExt;
 
 use crate::late_dials::LateDials;
+use crate::lookup::AwaitedNames;
 use crate::proxy::ProxyRule;
 use crate::status_line::StatusLine;
 use crate::tls::Tls;
@@ -44,8 +45,8 @@ const CONNECT_ANSWER_BYTES_MAX: usize = 16 << 10;
 pub(crate) enum ConnectError {
     #[error("no host in the URL")]
     NoHost,
-    #[error("dial tcp: lookup {host}: {text}")]
-    Lookup { host: String, text: String },
+    #[error("dial tcp: lookup {host}: {error}")]
+    Lookup { host: String, error: Arc<io::Error> },
     #[error("dial tcp: lookup {host}: no such host")]
     NoAddress { host: String },
     #[error("dial tcp: address {0}: invalid port")]
@@ -94,6 +95,7 @@ pub(crate) struct Connector {
     pub(crate) tls: Option<Tls>,
     /// A Unix socket that stands for every host.
     pub(crate) socket: Option<String>,
+    pub(crate) awaited: AwaitedNames,
 }
 
 impl Connector {
@@ -115,8 +117,10 @@ impl Connector {
         let is_https = target.scheme_str() == Some("https");
         let mut proxy = self.proxy.proxy_of(&target);
         let mut tcp = match proxy {
-            Some(proxy) => dial(proxy).await.map_err(|e| ConnectError::DialProxy(Box::new(e)))?,
-            None => dial(&target).await?,
+            Some(proxy) => {
+                dial(proxy, &target, &self.awaited).await.map_err(|e| ConnectError::DialProxy(Box::new(e)))?
+            }
+            None => dial(&target, &target, &self.awaited).await?,
         };
         // After this, the connection is like a direct one.
         if let Some(proxy) = proxy.take_if(|proxy| socks::is_socks(proxy)) {
@@ -193,11 +197,14 @@ pub(crate) fn proxy_authorization(proxy: &Uri) -> Option<String> {
     Some(basic(user))
 }
 
-async fn dial(uri: &Uri) -> Result<TcpStream, ConnectError> {
+/// Connects to `uri`, which is `target` or its proxy.
+async fn dial(uri: &Uri, target: &Uri, awaited: &AwaitedNames) -> Result<TcpStream, ConnectError> {
     let host = address::host(uri)?;
     let port = address::port(uri)?;
+    let listed = awaited.insert(target, &host);
     let found = lookup::SYSTEM.addresses(&host).await;
-    let mut addresses = found.map_err(|text| ConnectError::Lookup { host: host.to_string(), text })?;
+    drop(listed);
+    let mut addresses = found.map_err(|error| ConnectError::Lookup { host: host.to_string(), error })?;
     for address in &mut addresses {
         address.set_port(port);
     }

@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::sync::{Arc, Weak};
 
+use hyper::Uri;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
@@ -14,14 +16,37 @@ const LOOKUPS_MAX: usize = 256;
 /// Global, because the threads that it protects belong to the process.
 pub(crate) static SYSTEM: Resolver = Resolver::new(|host| Ok((host, 0).to_socket_addrs()?.collect()));
 
-/// Addresses without a port, or the text of the error.
-type Answer = Result<Vec<SocketAddr>, String>;
+/// Addresses without a port.
+type Answer = Result<Vec<SocketAddr>, Arc<io::Error>>;
 
 pub(crate) struct Resolver {
     resolve: fn(&str) -> io::Result<Vec<SocketAddr>>,
     threads: Semaphore,
     /// Never held across an await.
     pending: Mutex<BTreeMap<String, watch::Receiver<Option<Answer>>>>,
+}
+
+/// The names that the dials of one client wait for, by the authority of their target. Clones share them.
+#[derive(Clone, Default)]
+pub(crate) struct AwaitedNames(Arc<Mutex<BTreeMap<String, Weak<str>>>>);
+
+impl AwaitedNames {
+    /// Lists `host` until the result is dropped.
+    pub(crate) fn insert(&self, target: &Uri, host: &str) -> Arc<str> {
+        let mut names = self.0.lock();
+        names.retain(|_, name| name.strong_count() > 0);
+        let name = names.get(authority(target)).and_then(Weak::upgrade).unwrap_or_else(|| host.into());
+        names.insert(authority(target).to_owned(), Arc::downgrade(&name));
+        name
+    }
+
+    pub(crate) fn get(&self, target: &Uri) -> Option<String> {
+        self.0.lock().get(authority(target))?.upgrade().map(|name| name.to_string())
+    }
+}
+
+fn authority(uri: &Uri) -> &str {
+    uri.authority().map_or("", |authority| authority.as_str())
 }
 
 impl Resolver {
@@ -46,11 +71,6 @@ impl Resolver {
         }
     }
 
-    /// Whether a new connection to `host` would wait for a look-up that has already begun, or for a thread.
-    pub(crate) fn is_pending(&self, host: &str) -> bool {
-        self.join(host).is_some() || (self.threads.available_permits() == 0 && host.parse::<IpAddr>().is_err())
-    }
-
     fn join(&self, host: &str) -> Option<watch::Receiver<Option<Answer>>> {
         self.pending.lock().get(host).filter(|answer| answer.has_changed().is_ok()).cloned()
     }
@@ -65,7 +85,7 @@ impl Resolver {
         let host = host.to_owned();
         self.pending.lock().insert(host.clone(), answer.clone());
         tokio::task::spawn_blocking(move || {
-            let found = (self.resolve)(&host).map_err(|e| e.to_string());
+            let found = (self.resolve)(&host).map_err(Arc::new);
             self.pending.lock().remove(&host);
             drop(thread);
             sender.send_replace(Some(found));
@@ -96,7 +116,6 @@ mod tests {
             give_up("a");
         }
         let for_one_name = LOOKUPS_MAX - RESOLVER.threads.available_permits();
-        let are_pending = ["a", "b"].map(|host| RESOLVER.is_pending(host));
         for number in 0..2 * LOOKUPS_MAX {
             give_up(&format!("host-{number}"));
         }
@@ -105,10 +124,23 @@ mod tests {
         let early = (&mut joined).now_or_never();
         // Before any assertion, because the runtime waits for its threads.
         NAME_SERVER.close();
-        assert_eq!((for_one_name, are_pending, early), (1, [true, false], None));
-        assert_eq!(literal, Some(Ok(vec!["127.0.0.1:0".parse().unwrap()])));
-        assert_eq!(joined.await, Err("no answer".to_owned()));
+        assert_eq!((for_one_name, early.is_none()), (1, true));
+        assert_eq!(literal.unwrap().unwrap(), [SocketAddr::from(([127, 0, 0, 1], 0))]);
+        assert_eq!(joined.await.unwrap_err().to_string(), "no answer");
         drop(RESOLVER.threads.acquire_many(LOOKUPS_MAX.try_into().unwrap()).await);
-        assert_eq!((CALLS.load(Ordering::SeqCst), RESOLVER.is_pending("a")), (LOOKUPS_MAX, false));
+        assert_eq!((CALLS.load(Ordering::SeqCst), RESOLVER.join("a").is_some()), (LOOKUPS_MAX, false));
+    }
+
+    #[test]
+    fn a_look_up_is_blamed_only_for_a_target_whose_dial_waits_for_it() {
+        let names = AwaitedNames::default();
+        let dialled = Uri::from_static("http://a:1");
+        let first = names.insert(&dialled, "a");
+        let second = names.insert(&dialled, "a");
+        drop(first);
+        assert_eq!(names.get(&Uri::from_static("http://a:1/metrics")).as_deref(), Some("a"));
+        assert_eq!(names.get(&Uri::from_static("http://a:2/metrics")), None);
+        drop(second);
+        assert_eq!(names.get(&dialled), None);
     }
 }
