@@ -514,7 +514,9 @@ impl Reader<'_> {
     /// Adds a zero at the start time of the sample that was just added, unless its series may have a later sample.
     #[cold]
     fn add_zero(&mut self, id: SeriesId) {
-        let Some(start) = self.extras.start() else { return };
+        let Some(start) = self.extras.start().filter(|start| self.memory.newest.end_before(id, start.0)) else {
+            return;
+        };
         let Rows { samples, histograms, .. } = &mut self.rows;
         let zero_before = |row: &Row| {
             let is_due = start.0 < row.at && (row.fresh != REMEMBERED || start > self.memory.last_good);

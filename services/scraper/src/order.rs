@@ -51,6 +51,11 @@ impl NewestSamples {
         self.by_series.shrink_to(self.by_series.len() * 2);
     }
 
+    /// Whether a sample at `at` would be newer than all that the series has had.
+    pub(crate) fn end_before(&self, id: SeriesId, at: i64) -> bool {
+        self.by_series.get(&id).is_none_or(|newest| newest.at < at)
+    }
+
     fn admit(&mut self, row: &Row, value: &SampleValue, older: OlderSamples, counts: &mut Counts) -> bool {
         let newest = match self.by_series.entry(row.id) {
             Entry::Occupied(entry) => entry.into_mut(),
@@ -66,7 +71,7 @@ impl NewestSamples {
                 true
             }
             // A repeat may bring a new exemplar, and the last write may have failed.
-            Ordering::Equal if is_same(value, &newest.value) => true,
+            Ordering::Equal if value.means(&newest.value) => true,
             Ordering::Equal => {
                 counts.duplicates += 1;
                 false
@@ -83,10 +88,21 @@ impl NewestSamples {
     }
 }
 
-/// NaN repeats NaN.
-fn is_same(value: &SampleValue, other: &SampleValue) -> bool {
-    match (value, other) {
-        (SampleValue::Float(value), SampleValue::Float(other)) => value.to_bits() == other.to_bits(),
-        _ => value == other,
+#[cfg(test)]
+mod tests {
+    use model::Histogram;
+
+    use super::*;
+
+    #[test]
+    fn the_repeat_of_a_histogram_whose_sum_is_nan_is_no_revision() {
+        let row = Row { id: SeriesId(1), at: 1, value: 0.0, fresh: 0, has_timestamp: true };
+        let mut newest = NewestSamples::default();
+        let mut counts = Counts::default();
+        for (count, is_written) in [(1, true), (1, true), (2, false)] {
+            let value = SampleValue::Histogram(Box::new(Histogram { count, sum: f64::NAN, ..Histogram::default() }));
+            assert_eq!(newest.admit(&row, &value, OlderSamples::Drop, &mut counts), is_written);
+        }
+        assert_eq!(counts.duplicates, 1);
     }
 }

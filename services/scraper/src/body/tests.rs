@@ -74,8 +74,10 @@ fn with_start_zeros(format: Format, bodies: &[(i64, Vec<u8>)]) -> Vec<(i64, f64)
             histograms: HistogramRules::new(&rules.job.config, choice),
             older: OlderSamples::Drop,
         };
-        let (_, rows, outcome) = read(&mut memory, context, body.clone(), format, &mut Counts::default());
+        let mut counts = Counts::default();
+        let (_, rows, outcome) = read(&mut memory, context, body.clone(), format, &mut counts);
         outcome.unwrap();
+        assert_eq!((counts.out_of_order, counts.duplicates), (0, 0));
         assert!(rows.fresh.iter().all(|labels| labels.get("__type__").is_some()));
         found.extend(rows.samples.iter().map(|row| (row.at / 1000, row.value)));
         found.extend(rows.histograms.iter().map(|HistogramRow { row, value }| match value {
@@ -93,6 +95,13 @@ fn a_zero_is_added_once_for_each_start_and_never_between_samples() {
     let expected = [(190, 0.0), (200, 3.0), (210, 3.0), (215, 0.0), (220, 3.0), (230, 3.0), (240, 3.0)];
     assert_eq!(with_start_zeros(Format::OpenMetrics, &bodies), expected);
     assert_eq!(with_start_zeros(Format::OpenMetrics, &[(200, body(30))]), [(200, 3.0)], "too old");
+}
+
+#[test]
+fn a_zero_before_the_newest_sample_is_left_out_and_not_counted() {
+    let body = |at: i64| format!("# TYPE c counter\nc_total 3 {at}\nc_created 205 {at}\n# EOF\n").into_bytes();
+    let expected = [(205, 0.0), (230, 3.0), (240, 3.0)];
+    assert_eq!(with_start_zeros(Format::OpenMetrics, &[(200, body(230)), (210, body(240))]), expected);
 }
 
 #[test]
