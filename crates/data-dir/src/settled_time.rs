@@ -102,6 +102,7 @@ impl SettledTime {
                     let file = self.file.display();
                     warn!(%error, %file, "write the current time failed: a wrong clock at the next start could close ranges too early");
                 }
+                process::rounds::record("settled clock", &written);
                 was_written = written.is_ok();
                 in_file = was_written.then_some(now);
             }

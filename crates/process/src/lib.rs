@@ -6,6 +6,7 @@ pub mod clock;
 mod line_log;
 mod metrics;
 mod pool;
+pub mod rounds;
 pub mod task;
 mod timers;
 

@@ -136,7 +136,7 @@ pub async fn failure() -> Failure {
     first.clone().expect("it was awaited")
 }
 
-/// The tasks that [`survive`] has restarted lately.
+/// The tasks that [`survive`] has restarted lately, and those whose [rounds](crate::rounds) keep failing.
 pub fn problems() -> Vec<Problem> {
     let mut restarts = LAST_RESTARTS.lock();
     restarts.retain(|_, at| at.elapsed() < RESTART_LISTED_FOR);
@@ -145,7 +145,7 @@ pub fn problems() -> Vec<Problem> {
         let advice = "This is a bug in Narthex. Please report it with the lines of the log that say \"panicked\".";
         Problem::warning("NarthexTaskRestarted", *name, description, advice)
     };
-    restarts.keys().map(problem).collect()
+    restarts.keys().map(problem).chain(crate::rounds::problems()).collect()
 }
 
 /// For tests of whole processes: the next task with this name panics when it begins.

@@ -217,7 +217,9 @@ async fn write_annotations(exemplars: &[(Labels, Exemplar)], metadata: &BTreeMap
 pub async fn upload(storage: PathBuf, waiting: Arc<Blocks>, blocks: Arc<Blocks>, mut stop: watch::Receiver<bool>) {
     let uploading = async {
         for meta in waiting.metas() {
-            while let Err(error) = upload_one(&storage.join(UPLOADS), &meta, &waiting, &blocks).await {
+            let folder = storage.join(UPLOADS);
+            let upload = || upload_one(&folder, &meta, &waiting, &blocks);
+            while let Err(error) = process::rounds::recorded("upload of imported blocks", upload().await) {
                 warn!(block_ulid = %meta.ulid, error = chain(&error), "upload imported block failed");
                 tokio::time::sleep(bucket::RETRY_INTERVAL).await;
             }

@@ -76,6 +76,7 @@ impl MovedIn {
                     warn!(error = chain(e), "import blocks of the data directory failed, and is tried again");
                 }
                 was_failing = looked.is_err();
+                process::rounds::record("imports", &looked);
             }
         };
         tokio::select! {

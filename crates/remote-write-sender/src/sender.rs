@@ -328,7 +328,7 @@ async fn save_in_background(positions: &Arc<Positions>) {
 }
 
 fn save(positions: &Positions) {
-    if let Err(e) = positions.save()
+    if let Err(e) = process::rounds::recorded("saving remote_write.json", positions.save())
         && positions.failures_in_a_row() == 1
     {
         warn!(error = %e, "write remote_write.json failed: a restart sends samples again");

@@ -155,6 +155,7 @@ impl Compactor {
                 Ok(_) | Err(_) => {}
             }
             was_failing = round.is_err();
+            process::rounds::record("compactor", &round);
             if matches!(round, Ok(true)) {
                 // There may be more to merge.
                 continue;

@@ -661,6 +661,9 @@ impl Ingester {
             let written = tokio::task::spawn_blocking(move || this.write_snapshot()).await;
             pause = if matches!(written, Ok(Ok(()))) { SNAPSHOT_CHECK_INTERVAL } else { SNAPSHOT_RETRY_INTERVAL };
             self.failed_snapshots.fetch_add(u64::from(!matches!(written, Ok(Ok(())))), Ordering::Relaxed);
+            if let Ok(written) = &written {
+                process::rounds::record("snapshots", written);
+            }
             match written {
                 Ok(Ok(())) => tracing::info!(elapsed_ms = began.elapsed().as_millis() as u64, "head snapshot written"),
                 Ok(Err(e)) => tracing::warn!(error = %chain(&e), "write head snapshot failed"),

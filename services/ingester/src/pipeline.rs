@@ -500,7 +500,7 @@ impl LogThread {
         let held = self.shared.held.lock().values().min().copied();
         let first = held.map_or(to + 1, |held| held.min(to + 1));
         if self.log.first_after_truncation(first) > self.log.first()
-            && let Err(e) = self.delete_before(first)
+            && let Err(e) = process::rounds::recorded("truncating the log", self.delete_before(first))
         {
             warn!(error = %chain(&e), "truncate log failed");
             floor = self.log.first() - 1;

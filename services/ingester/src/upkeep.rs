@@ -92,6 +92,10 @@ impl Upkeep {
                 Err(CloseError::Bucket(bucket::Error::Moving)) => {}
                 Err(_) => drop(metrics.failed_closings.inc()),
             }
+            // A bucket that cannot be used has its own problem.
+            let failure = closed.as_ref().err().filter(|_| is_reachable);
+            let failure = failure.filter(|e| !matches!(e, CloseError::Bucket(bucket::Error::Moving)));
+            process::rounds::record("closing ranges", &failure.map_or(Ok(()), Err));
             match closed {
                 Ok(0) => {}
                 Ok(_) => {
