@@ -52,6 +52,8 @@ pub struct Head {
     pub(crate) snapshot_bytes: AtomicU64,
     /// Snapshots that could not be read. They do not count as kept snapshots.
     pub(crate) damaged_snapshots: Mutex<Vec<PathBuf>>,
+    /// See [`Head::skipped_range`]. No other lock is taken while this is held.
+    pub(crate) skipped_range: Mutex<Option<TimeRange>>,
     pub(crate) tenants: RwLock<BTreeMap<TenantId, Arc<Tenant>>>,
     pub(crate) files: ChunkFiles,
     /// Position of the last applied batch. The lock is held while a batch is applied, and while a reader records what

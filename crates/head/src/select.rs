@@ -78,6 +78,7 @@ pub struct Selection {
     batch_bytes: usize,
     /// Number of damaged chunks that were skipped. `None` means that they are errors.
     skipped_chunks: Option<usize>,
+    skipped_range: Option<TimeRange>,
 }
 
 impl Head {
@@ -102,7 +103,14 @@ impl Head {
             batch_series: BATCH_SERIES_FIRST,
             batch_bytes: 0,
             skipped_chunks: None,
+            skipped_range: None,
         })
+    }
+
+    /// A time range that includes the damaged chunks that selections have skipped. `None` once the head has dropped them.
+    pub fn skipped_range(&self) -> Option<TimeRange> {
+        let range = *self.skipped_range.lock();
+        range.filter(|range| self.overlaps(*range))
     }
 
     /// Lets `has_room` refuse long lists of labels, and large selections for queries: each holds a list of its series
@@ -362,6 +370,12 @@ impl ValueSet for Texts<'_> {
     }
 }
 
+fn widen(range: &mut Option<TimeRange>, chunk: SealedChunk) {
+    let own = TimeRange::new(TimestampMs(chunk.mint()), TimestampMs(chunk.maxt() + 1));
+    let known = range.unwrap_or(own);
+    *range = Some(TimeRange::new(known.mint.min(own.mint), known.maxt.max(own.maxt)));
+}
+
 fn overlaps(mint: i64, maxt: i64, range: TimeRange) -> bool {
     mint < range.maxt.0 && maxt >= range.mint.0
 }
@@ -401,6 +415,11 @@ impl Selection {
     /// Number of damaged chunks that were skipped.
     pub fn skipped_chunks(&self) -> usize {
         self.skipped_chunks.unwrap_or(0)
+    }
+
+    /// A time range that includes those chunks.
+    pub fn skipped_range(&self) -> Option<TimeRange> {
+        self.skipped_range
     }
 
     /// Maximum number of remaining series.
@@ -477,10 +496,7 @@ impl Selection {
                 }
             }
             self.series.drain(..at);
-            if let Some(skipped_chunks) = &mut self.skipped_chunks {
-                *skipped_chunks += gathered.skip_damaged(&self.head.files);
-            }
-            let batch = gathered.resolve(&self.head.files, &mut self.batch_bytes);
+            let batch = self.read_sealed(gathered);
             self.batch_bytes *= if grows { 2 } else { 1 };
             let batch = batch.map_err(|e| SelectError::Unreadable { what: "head".to_owned(), reason: chain(&e) })?;
             if !batch.is_empty() {
@@ -488,6 +504,23 @@ impl Selection {
             }
         }
         Ok(None)
+    }
+
+    fn read_sealed(&mut self, mut gathered: BatchBuffer) -> Result<SeriesBatch, Error> {
+        let files = &self.head.files;
+        let read = files.read(&gathered.sealed, &mut gathered.data);
+        let (Err(_), Some(skipped_chunks)) = (&read, &mut self.skipped_chunks) else {
+            return Ok(gathered.resolve(read?, &mut self.batch_bytes));
+        };
+        for chunk in gathered.skip_damaged(files) {
+            *skipped_chunks += 1;
+            widen(&mut self.skipped_range, chunk);
+            widen(&mut self.head.skipped_range.lock(), chunk);
+        }
+        let read = files.read(&gathered.sealed, &mut gathered.data)?;
+        let mut batch = gathered.resolve(read, &mut self.batch_bytes);
+        batch.retain(|series| !series.chunks.is_empty());
+        Ok(batch)
     }
 
     /// The timestamp of the newest sample in the range, if only that is needed and no chunk must be read for it.
@@ -593,8 +626,9 @@ fn newest_in_open_chunk(s: &MemSeries, visible: Visible) -> Option<i64> {
 }
 
 impl BatchBuffer {
-    /// Removes sealed chunks that cannot be read. Returns their number.
-    fn skip_damaged(&mut self, files: &ChunkFiles) -> usize {
+    /// Removes sealed chunks that cannot be read, and returns them.
+    fn skip_damaged(&mut self, files: &ChunkFiles) -> Vec<SealedChunk> {
+        let mut damaged = Vec::new();
         let mut data = Vec::new();
         let mut good = Vec::with_capacity(self.sealed.len());
         // The new index of each chunk.
@@ -605,6 +639,8 @@ impl BatchBuffer {
             places.push(is_good.then_some(good.len()));
             if is_good {
                 good.push(*chunk);
+            } else {
+                damaged.push(*chunk);
             }
         }
         self.parts.retain_mut(|(_, part)| match &mut part.place {
@@ -614,13 +650,13 @@ impl BatchBuffer {
             }),
             Place::Copied(_) => true,
         });
-        let all = std::mem::replace(&mut self.sealed, good).len();
-        all - self.sealed.len()
+        self.sealed = good;
+        damaged
     }
 
-    fn resolve(self, files: &ChunkFiles, batch_bytes: &mut usize) -> Result<SeriesBatch, Error> {
-        let BatchBuffer { mut series, parts, sealed, mut data } = self;
-        let mut read = files.read(&sealed, &mut data)?;
+    /// `read` has the content of the sealed chunks.
+    fn resolve(self, mut read: Vec<(ChunkEncoding, ChunkData)>, batch_bytes: &mut usize) -> SeriesBatch {
+        let BatchBuffer { mut series, parts, mut data, .. } = self;
         for (_, part) in &parts {
             if let Place::Sealed(at, Some(first)) = part.place {
                 let place = read[at].1.copy_to(&mut data);
@@ -650,7 +686,7 @@ impl BatchBuffer {
                 chunks.sort_by_key(|c| c.mint);
             }
         }
-        Ok(series)
+        series
     }
 }
 

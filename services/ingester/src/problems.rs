@@ -12,7 +12,7 @@ use crate::{BucketStatus, Ingester};
 const UPLOAD_WAIT_MAX: Duration = Duration::from_secs(10 * 60);
 
 impl Ingester {
-    /// Lists a log that takes no samples, and slow uploads. `log_bytes_max` is the limit of the log, if it has one.
+    /// Lists a log that takes no samples, damaged chunks and slow uploads. `log_bytes_max` is the limit of the log, if it has one.
     pub(crate) fn report_to(self: &Arc<Ingester>, health: &Registry, log_bytes_max: Option<u64>) {
         let ingester = Arc::downgrade(self);
         health.add_source(move || {
@@ -25,6 +25,13 @@ impl Ingester {
                 description,
                 "Check the object store, the network and the disk.",
             ))
+        });
+        let head = Arc::downgrade(self.head());
+        health.add_source(move || {
+            let range = head.upgrade()?.skipped_range()?;
+            let description = format!("A file in chunks/ is damaged: answers and rules lack some samples {range}.");
+            let advice = "Check the disk. Do not delete the file, which has other samples too.";
+            Some(Problem::warning("NarthexSamplesLost", "head", description, advice))
         });
         let ingester = Arc::downgrade(self);
         health.add_source(move || {

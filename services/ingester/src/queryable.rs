@@ -26,7 +26,17 @@ const INLINE_READ_MAX: usize = 2048;
 const INLINE_CHUNKS_MAX: usize = 6144;
 
 /// Selects series of the head. The response contains at least everything that was visible at the call.
+/// A damaged chunk is an error, so that the reader asks another member.
 pub(crate) fn select(head: Arc<Head>, request: SelectRequest) -> BoxStream<'static, Result<SeriesBatch, SelectError>> {
+    select_around_damage(head, request, None)
+}
+
+/// With `holes`, damaged chunks are skipped and named there.
+fn select_around_damage(
+    head: Arc<Head>,
+    request: SelectRequest,
+    holes: Option<Missing>,
+) -> BoxStream<'static, Result<SeriesBatch, SelectError>> {
     let is_few = head.knows_few(&request, INLINE_SELECT_MAX)
         || head.selects_few(&request.tenant, &request.matchers, INLINE_SELECT_MAX);
     let found = is_few.then(|| head.select(&request, Order::Id));
@@ -41,14 +51,14 @@ pub(crate) fn select(head: Arc<Head>, request: SelectRequest) -> BoxStream<'stat
         |chunks| chunks == 0 || chunks <= INLINE_CHUNKS_MAX && head.recent_reads().has(0, &request, Instant::now());
     if chunks.is_some_and(is_in_memory) {
         note(&head, &request);
-        return futures::stream::iter(found.into_iter().flat_map(batches)).boxed();
+        return futures::stream::iter(found.into_iter().flat_map(move |found| batches(found, holes.clone()))).boxed();
     }
     let (sender, receiver) = mpsc::channel(READ_AHEAD);
     // Selecting many series takes CPU time and locks, so it must not run on a thread of the async runtime. If the
     // reader goes away, the channel closes.
     tokio::task::spawn_blocking(move || {
         let found = found.unwrap_or_else(|| head.select(&request, Order::Id));
-        if batches(found).all(|item| sender.blocking_send(item).is_ok()) {
+        if batches(found, holes).all(|item| sender.blocking_send(item).is_ok()) {
             note(&head, &request);
         }
     });
@@ -56,14 +66,22 @@ pub(crate) fn select(head: Arc<Head>, request: SelectRequest) -> BoxStream<'stat
 }
 
 /// Reads a batch at each call. An error is the last item.
-fn batches(found: Result<head::Selection, SelectError>) -> impl Iterator<Item = Result<SeriesBatch, SelectError>> {
-    let mut rest = Some(found);
+fn batches(
+    found: Result<head::Selection, SelectError>,
+    holes: Option<Missing>,
+) -> impl Iterator<Item = Result<SeriesBatch, SelectError>> {
+    let mut rest = Some(if holes.is_some() { found.map(head::Selection::without_damaged) } else { found });
     std::iter::from_fn(move || {
         let mut selection = match rest.take()? {
             Ok(selection) => selection,
             Err(e) => return Some(Err(e)),
         };
-        let item = selection.next_batch().transpose()?;
+        let Some(item) = selection.next_batch().transpose() else {
+            if let Some((holes, range)) = holes.as_ref().zip(selection.skipped_range()) {
+                holes.add_permanent(format!("some samples {range} are lost, because a file in chunks/ is damaged"));
+            }
+            return None;
+        };
         rest = item.is_ok().then_some(Ok(selection));
         Some(item)
     })
@@ -101,7 +119,13 @@ impl Ingester {
         self.lost(request.range).into_iter().for_each(|hole| missing.add_permanent(hole));
         request.range.mint = request.range.mint.max(since);
         let is_empty = request.range.mint >= request.range.maxt;
-        let series = if is_empty { futures::stream::empty().boxed() } else { select(self.head().clone(), request) };
+        // What only the log has is not lost: a restart restores it.
+        let holes = (!self.head().needs_log()).then(|| missing.clone());
+        let series = if is_empty {
+            futures::stream::empty().boxed()
+        } else {
+            select_around_damage(self.head().clone(), request, holes)
+        };
         Selection::new(series, missing)
     }
 

@@ -2,6 +2,7 @@ mod alone;
 mod backlog;
 mod closing;
 mod compact;
+mod damage;
 mod filling;
 mod groups;
 mod growth;
@@ -72,8 +73,8 @@ async fn write(writer: &Writer, samples: Vec<(u32, i64, f64)>) -> Result<storage
     writer.write(&TenantId::anonymous(), &Samples(samples), NOW).await
 }
 
-async fn read(ingester: &Ingester) -> BTreeMap<(String, i64), f64> {
-    let request = SelectRequest {
+fn request() -> SelectRequest {
+    SelectRequest {
         tenant: TenantId::anonymous(),
         range: TimeRange::new(TimestampMs::MIN, TimestampMs::MAX),
         matchers: vec![Matcher::equal("__name__", "m")],
@@ -83,9 +84,12 @@ async fn read(ingester: &Ingester) -> BTreeMap<(String, i64), f64> {
         series_max: 1_000_000,
         deadline: None,
         sources: None,
-    };
+    }
+}
+
+async fn read(ingester: &Ingester) -> BTreeMap<(String, i64), f64> {
     let mut out = BTreeMap::new();
-    let mut stream = ingester.select(request);
+    let mut stream = ingester.select(request());
     while let Some(batch) = stream.next().await {
         for s in batch.unwrap() {
             for c in s.chunks {

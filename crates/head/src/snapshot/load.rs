@@ -62,6 +62,7 @@ fn empty_head(disk: Arc<dyn Disk>, snapshots: SnapshotFiles, limits: Limits, fil
         snapshots,
         snapshot_bytes: AtomicU64::new(0),
         damaged_snapshots: Mutex::default(),
+        skipped_range: Mutex::default(),
         tenants: RwLock::default(),
         files,
         gate: Mutex::new(position),
