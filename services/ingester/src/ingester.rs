@@ -359,7 +359,8 @@ impl Ingester {
         if self.recovery().lost_beginning {
             // A range is closed when the window has passed. So everything older than the window and two ranges is in
             // blocks.
-            let held = self.shared.head.time_bounds().map_or(now, |(mint, _)| mint.min(now));
+            // After a long stop, the own clock still has the time before it.
+            let held = self.shared.head.time_bounds().map_or(now, |(mint, _)| mint.min(now)).min(self.now());
             let oldest = held - (self.window)() - DurationMs(2 * RANGE.0);
             return TimeRange::new(range_of(oldest), end);
         }

@@ -21,6 +21,7 @@ mod group;
 mod id_tables;
 mod ingester;
 mod last_blocks;
+mod log_mark;
 mod log_reader;
 mod member;
 mod member_slot;

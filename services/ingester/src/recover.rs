@@ -22,6 +22,7 @@ use crate::config::Config;
 use crate::group::Core;
 use crate::id_tables::{TableFiles, TableReader};
 use crate::ingester::OpenError;
+use crate::log_mark;
 use crate::records::{self, RecordError};
 use crate::series_limits::Shares;
 
@@ -50,6 +51,8 @@ pub struct Recovery {
     pub torn_bytes: u64,
     /// Whether the beginning of the log is lost, and with it the state of closed ranges.
     pub lost_beginning: bool,
+    /// Whether the files of the log were deleted.
+    pub log_was_emptied: bool,
     /// Number of records with a correct checksum that were damaged before they were logged, or whose table of ids is
     /// damaged in both copies. They also count as lost.
     pub refused_records: u64,
@@ -121,6 +124,9 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
     let mut reservation = config.memory.budget(Purpose::Replay).reservation();
     reservation.force(wal::READER_BYTES + queue_max * QUEUED_BYTES_MAX);
     let mut failure = None;
+    // A member of a larger group learns from its peers that its log is gone.
+    recovery.log_was_emptied =
+        alone && log_mark::exists(config) && wal::bytes_from(&*config.disk, &folder.join("log"), 1)? == 0;
     config.progress.begin(wal::bytes_from(&*config.disk, &folder.join("log"), read_from)?);
     let tables = TableFiles::new(config.disk.clone(), &folder.join("log"));
     let mut log = std::thread::scope(|scope| -> Result<Log, OpenError> {
@@ -156,6 +162,9 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
     }
     config.progress.finish();
     let seen = base.as_ref().map_or(0, |base| base.position.max(base.state.data_position)).max(head.newest_held());
+    // An emptied log had at least the entry of its group.
+    let seen = seen.max(recovery.log_was_emptied.into());
+    recovery.lost_beginning = recovery.log_was_emptied && head.time_bounds().is_none();
     if !alone && log.last() < seen {
         return Err(Damage::Short { last: log.last(), seen }.into());
     }
@@ -196,6 +205,7 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
         }
     };
     assert_eq!(core.synced_position(), log.last(), "the replica and the log count the same records");
+    log_mark::write(config);
     // The replay may have restored samples of freed ranges.
     let freed_before = collectable(core.durable(), &head).unwrap_or(TimestampMs::MIN);
     if freed_before > TimestampMs::MIN {

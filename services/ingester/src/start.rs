@@ -95,6 +95,9 @@ pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError
             "log ended in bytes that form no record; they were dropped, nobody was told of them"
         );
     }
+    if r.log_was_emptied {
+        error!("the folder log/ was emptied: samples that are neither in blocks nor in a snapshot are lost");
+    }
     for (first, last) in &r.lost {
         error!(first, last, records = last - first + 1, "log is damaged: these records are lost");
     }

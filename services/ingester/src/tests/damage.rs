@@ -29,3 +29,23 @@ async fn a_damaged_chunk_is_a_hole_with_a_warning_and_a_problem() {
     after.head().collect_garbage(NOW + DurationMs(120));
     assert_eq!(health.own(NOW), []);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_emptied_log_is_a_loss_even_without_a_snapshot() {
+    let disk = SimDisk::new();
+    let (ingester, writer) = open(&disk);
+    write(&writer, vec![(1, NOW.0, 1.0)]).await.unwrap();
+    assert_eq!(ingester.recovery().lost, []);
+    let disk = disk.after_power_loss();
+    for path in disk.list(Path::new("/data/log")).unwrap() {
+        disk.remove(&path).unwrap();
+    }
+
+    let (after, writer) = open(&disk);
+    assert_eq!(after.recovery().lost, [(1, 1)]);
+    assert!(after.unclosed_range(NOW + DurationMs::hours(1)).contains(NOW));
+    after.write_snapshot().unwrap();
+    write(&writer, vec![(1, NOW.0 + 1, 1.0)]).await.unwrap();
+    let (again, _) = open(&disk.after_power_loss());
+    assert_eq!((read(&again).await.len(), again.recovery().lost.len()), (1, 0));
+}

@@ -1,0 +1,28 @@
+//! The file `log-begun`, which tells an emptied log from a new one. It has the incarnation, so it does not count after a
+//! node has put its files aside. Earlier versions ignore it.
+
+use tracing::warn;
+
+use crate::config::Config;
+
+const FILE: &str = "log-begun";
+
+/// A file that cannot be read proves nothing.
+pub(crate) fn exists(config: &Config) -> bool {
+    let expected = content(config);
+    let read = config.disk.open(&config.folder.join(FILE)).and_then(|file| file.bytes(0, expected.len()));
+    read.is_ok_and(|bytes| bytes == expected.as_bytes())
+}
+
+/// To be called when the log has a durable segment. A full disk must not prevent a start, so an error is only logged.
+pub(crate) fn write(config: &Config) {
+    if !exists(config)
+        && let Err(error) = config.disk.replace(&config.folder.join(FILE), content(config).as_bytes())
+    {
+        warn!(%error, "write {FILE} failed: the next start may not notice if log/ is emptied");
+    }
+}
+
+fn content(config: &Config) -> String {
+    format!("{:016x}\n", config.replica.incarnation.0)
+}
