@@ -18,6 +18,7 @@ mod held_ranges;
 mod label_order;
 mod matches;
 mod metadata;
+mod mixed;
 mod open_chunks;
 mod partition;
 mod postings;

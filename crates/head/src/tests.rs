@@ -1,5 +1,6 @@
 mod formats;
 mod histograms;
+mod mixed;
 mod snapshots;
 mod tenants;
 mod work;

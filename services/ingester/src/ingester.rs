@@ -141,6 +141,7 @@ pub struct Ingester {
     pub(crate) owners: RwLock<Option<Owners>>,
     pub(crate) admission: SeriesLimiter,
     closed: Mutex<Option<ClosedRanges>>,
+    pub(crate) health: std::sync::OnceLock<health::Registry>,
 }
 
 #[derive(Default)]
@@ -246,6 +247,7 @@ impl Ingester {
             owners: RwLock::default(),
             admission: SeriesLimiter::new(config.memory, config.series_max, shares),
             closed: Mutex::default(),
+            health: std::sync::OnceLock::new(),
         }))
     }
 

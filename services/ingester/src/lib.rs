@@ -39,6 +39,7 @@ mod record_encoder;
 mod records;
 mod recover;
 mod sample_log;
+mod senders;
 mod sending_group;
 mod series_limits;
 mod single;

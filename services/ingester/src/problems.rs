@@ -14,6 +14,7 @@ const UPLOAD_WAIT_MAX: Duration = Duration::from_secs(10 * 60);
 impl Ingester {
     /// Lists a log that takes no samples, damaged chunks and slow uploads. `log_bytes_max` is the limit of the log, if it has one.
     pub(crate) fn report_to(self: &Arc<Ingester>, health: &Registry, log_bytes_max: Option<u64>) {
+        self.health.get_or_init(|| health.clone());
         let ingester = Arc::downgrade(self);
         health.add_source(move || {
             let wait = Some(ingester.upgrade()?.uploading.age()).filter(|wait| *wait >= UPLOAD_WAIT_MAX)?;

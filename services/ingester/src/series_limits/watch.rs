@@ -48,7 +48,7 @@ impl Ingester {
     pub async fn limits_loop(self: Arc<Ingester>, deletions: Deletions, mut stop: watch::Receiver<bool>) {
         tokio::select! {
             // Cancel-safe because emptied series are also removed by the next garbage collection.
-            _ = async { tokio::join!(self.watch_memory(), self.free_deleted_series(deletions)) } => {}
+            _ = async { tokio::join!(self.watch_memory(), self.free_deleted_series(deletions), self.watch_senders()) } => {}
             () = process::stopped(&mut stop) => {}
         }
     }

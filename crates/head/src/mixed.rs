@@ -1,0 +1,148 @@
+//! Finds counters that two senders write. Their samples arrive out of order, and sorted by time they jump between two
+//! rising rows of values. The late samples of retries and backlogs fit between the timely ones.
+
+use chunkenc::XorDecoder;
+use model::{DurationMs, Labels, TenantId, TimestampMs};
+use storage::ChunkEncoding;
+
+use crate::chunk_files::{ChunkFiles, SealedChunk};
+use crate::head::Head;
+use crate::partition::Partition;
+use crate::postings::SeriesRef;
+
+/// Series that one call examines, and of these in one partition. They bound its work and the time of each lock.
+const SERIES_MAX: usize = 256;
+const SERIES_PER_PARTITION_MAX: usize = 16;
+/// Sealed chunks of each kind that are read of a series.
+const CHUNKS_MAX: usize = 8;
+
+/// Older samples are not examined.
+const WINDOW: DurationMs = DurationMs::mins(30);
+/// The last fall must be this recent.
+const FALL_AGE_MAX: DurationMs = DurationMs::mins(10);
+const FALLS_MIN: u32 = 10;
+
+const COUNTER_SUFFIXES: [&str; 3] = ["_total", "_count", "_bucket"];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Arrival {
+    Timely,
+    Late,
+}
+
+type Sample = (i64, Arrival, f64);
+
+/// What is copied of a series under the lock of its partition.
+struct Candidate {
+    labels: Labels,
+    samples: Vec<Sample>,
+    sealed: Vec<(SealedChunk, Arrival)>,
+}
+
+impl Head {
+    /// Examines some counters with late samples, and returns those that have two senders. `seed` chooses where the search
+    /// begins, so that calls with random seeds reach all series. May read the disk.
+    pub fn mixed_series(&self, now: TimestampMs, seed: u32) -> Vec<(TenantId, Labels)> {
+        let since = (now - WINDOW).0;
+        let tenants = self.all_tenants();
+        let mut candidates = Vec::new();
+        for (id, tenant) in rotated(tenants.len(), seed).map(|at| &tenants[at]) {
+            let partition_count = if tenant.is_split() { self.limits.partition_count } else { 1 };
+            for number in rotated(partition_count as usize, seed) {
+                let room = SERIES_PER_PARTITION_MAX.min(SERIES_MAX - candidates.len());
+                let partition = tenant.lock(number as u32);
+                let refs = rotated(partition.series().len(), seed / partition_count).map(|r| r as SeriesRef);
+                let found = refs.filter_map(|r| Candidate::of(&partition, r, since)).take(room);
+                candidates.extend(found.map(|candidate| (id, candidate)));
+            }
+        }
+        let mut mixed = Vec::new();
+        for (id, mut candidate) in candidates {
+            candidate.read_sealed(&self.files);
+            candidate.samples.retain(|(t, _, value)| *t >= since && !value.is_nan());
+            if last_jump(candidate.samples).is_some_and(|at| at >= (now - FALL_AGE_MAX).0) {
+                mixed.push((id.clone(), candidate.labels));
+            }
+        }
+        mixed
+    }
+}
+
+/// Each number below `len` once.
+fn rotated(len: usize, seed: u32) -> impl Iterator<Item = usize> {
+    let first = seed as usize % len.max(1);
+    (first..len).chain(0..first)
+}
+
+impl Candidate {
+    /// `None` unless the series is a counter with late samples from `since` on.
+    fn of(partition: &Partition, r: SeriesRef, since: i64) -> Option<Candidate> {
+        let series = partition.get(r);
+        let late = series.rare.as_deref().filter(|_| !series.had_histograms)?;
+        let is_recent = |chunk: &&SealedChunk| chunk.maxt() >= since;
+        let has_late = late.samples.iter().any(|(t, _)| *t >= since) || late.chunks.iter().any(|c| is_recent(&c));
+        if !has_late || !COUNTER_SUFFIXES.iter().any(|end| partition.postings().metric_name(r).ends_with(end)) {
+            return None;
+        }
+        let mut samples = Vec::from_iter(late.samples.iter().map(|(t, value)| (*t, Arrival::Late, *value)));
+        let mut open = Vec::new();
+        series.open.copy_first(partition.open_chunk(r), u16::MAX, &mut open);
+        decode(&open, Arrival::Timely, &mut samples);
+        let mut sealed = Vec::new();
+        for (chunks, arrival) in [(&series.sealed[..], Arrival::Timely), (&late.chunks[..], Arrival::Late)] {
+            sealed.extend(chunks.iter().rev().filter(is_recent).take(CHUNKS_MAX).map(|chunk| (*chunk, arrival)));
+        }
+        Some(Candidate { labels: partition.postings().labels(r), samples, sealed })
+    }
+
+    /// Leaves damaged chunks to queries, which report them.
+    fn read_sealed(&mut self, files: &ChunkFiles) {
+        for (chunk, arrival) in &self.sealed {
+            let mut bytes = Vec::new();
+            if let Ok([(ChunkEncoding::Xor, data)]) = files.read(&[*chunk], &mut bytes).as_deref_mut() {
+                let place = data.copy_to(&mut bytes);
+                decode(&bytes[place], *arrival, &mut self.samples);
+            }
+        }
+    }
+}
+
+fn decode(chunk: &[u8], arrival: Arrival, samples: &mut Vec<Sample>) {
+    let Ok(mut decoder) = XorDecoder::new(chunk) else { return };
+    while let Ok(Some((t, value))) = decoder.next() {
+        samples.push((t, arrival, value));
+    }
+}
+
+/// The time of the last fall between a late and a timely sample, if there are enough of them. A gauge with the name of a
+/// counter falls too, so the values must also form two rows that never fall, and that rise.
+fn last_jump(mut samples: Vec<Sample>) -> Option<i64> {
+    samples.sort_by_key(|(t, arrival, _)| (*t, *arrival));
+    samples.dedup_by_key(|(t, ..)| *t);
+    // The last values of the two rows.
+    let mut high = samples.first()?.2;
+    let mut low: Option<f64> = None;
+    let mut rises = 0;
+    let mut falls = 0;
+    let mut last_fall = None;
+    for (&(_, arrival_before, before), &(t, arrival, value)) in samples.iter().zip(&samples[1..]) {
+        if value >= high {
+            rises += u32::from(value > high);
+            high = value;
+        } else if low.is_none_or(|low| value >= low) {
+            rises += u32::from(low.is_some_and(|low| value > low));
+            low = Some(value);
+        } else {
+            // A gauge, or the reset of a counter. The count begins again.
+            high = value;
+            low = None;
+            rises = 0;
+            falls = 0;
+        }
+        if value < before && arrival != arrival_before {
+            falls += 1;
+            last_fall = Some(t);
+        }
+    }
+    last_fall.filter(|_| falls >= FALLS_MIN && rises >= FALLS_MIN)
+}

@@ -1,0 +1,39 @@
+//! Lists series that two senders write. Samples are accepted in any order, so no sender gets an error for them.
+
+use std::time::Duration;
+
+use health::Problem;
+use model::{DurationMs, Labels, TenantId};
+
+use crate::Ingester;
+
+const INTERVAL: Duration = Duration::from_mins(1);
+/// Several rounds, because each examines only some series.
+const LISTED_FOR: DurationMs = DurationMs::mins(10);
+
+impl Ingester {
+    /// Never ends.
+    pub(crate) async fn watch_senders(&self) {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            let Some(health) = self.health.get() else { continue };
+            let head = self.head().clone();
+            let now = process::clock::now();
+            let mixed = tokio::task::spawn_blocking(move || head.mixed_series(now, rand::random())).await;
+            for (tenant, labels) in mixed.unwrap_or_default() {
+                health.report(problem(&tenant, &labels), now, LISTED_FOR);
+            }
+        }
+    }
+}
+
+/// One for each job, because two senders usually mix all its metrics.
+fn problem(tenant: &TenantId, labels: &Labels) -> Problem {
+    let of_job = labels.get("job").map(|job| format!(" of job {job}")).unwrap_or_default();
+    let of_tenant = if tenant.is_anonymous() { String::new() } else { format!(" of tenant {tenant}") };
+    let subject = format!("senders{of_job}{of_tenant}");
+    let description =
+        format!("Two {subject} write the same series, whose values jump between theirs, such as {labels}.");
+    let advice = "Give each sender its own external_labels, or each target its own instance.";
+    Problem::warning("NarthexSeriesMixed", subject, description, advice)
+}
