@@ -26,6 +26,8 @@ use crate::{Bucket, Error, Manifest};
 pub use moving::Move;
 
 const FILE: &str = "binding.json";
+const DAMAGE_ADVICE: &str =
+    "It may be deleted. Then only the newest manifest shows whether the bucket is the right one";
 /// How long after its start a node that knows no bucket waits for the leader to name one.
 const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 const ANNOUNCEMENT_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -127,7 +129,7 @@ impl Binding {
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(Record::default()),
             read => read.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
         }
-        .map_err(|source| Error::Local { path, source })?;
+        .map_err(|source| Error::Local { path, source: disk::with_advice(source, DAMAGE_ADVICE) })?;
         Ok(Binding(Arc::new(Inner {
             storage: storage.to_owned(),
             announcement: Box::new(announcement),

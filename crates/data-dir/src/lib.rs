@@ -17,15 +17,18 @@ pub use owner::{NODE_FOLDER, claim_for_cluster, claim_for_node, claim_for_role};
 pub use quarantine::{quarantine, retire};
 pub use settled_time::SettledTime;
 
+const INCARNATION_ADVICE: &str = "put back a copy of the file. Or delete it and move log/ and chunks/ away, which loses the \
+    samples that are neither in blocks nor on other ingesters";
+
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Prometheus locks the same file.
     #[error("data directory {} is in use by another Narthex or Prometheus; stop it first", .0.display())]
     InUse(PathBuf),
-    #[error("{} is damaged", .0.display())]
+    #[error("{} is damaged ({INCARNATION_ADVICE})", .0.display())]
     BadIncarnation(PathBuf, #[source] std::num::ParseIntError),
-    #[error("{} is missing beside a log: the directory is damaged", .0.display())]
+    #[error("{} is missing beside a log: the directory is damaged ({INCARNATION_ADVICE})", .0.display())]
     NoIncarnation(PathBuf),
     #[error(
         "data directory {} belongs to `narthex {owner}`, and `narthex {role}` cannot take it over; give another \
@@ -60,5 +63,11 @@ impl Error {
     pub fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error + use<> {
         let path = path.to_owned();
         move |source| Error::Io { action, path, source }
+    }
+
+    /// For `map_err`: reading a small file failed. See [`disk::with_advice`].
+    pub fn read(path: &Path, advice: &'static str) -> impl FnOnce(io::Error) -> Error + use<> {
+        let error = Error::io("read", path);
+        move |source| error(disk::with_advice(source, advice))
     }
 }

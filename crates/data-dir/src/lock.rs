@@ -32,9 +32,9 @@ impl DataDir {
 
 fn incarnation(path: &Path) -> Result<Incarnation, Error> {
     let file = path.join("incarnation");
-    match fs::read_to_string(&file) {
-        Ok(text) => {
-            let number = u64::from_str_radix(text.trim(), 16);
+    match fs::read(&file) {
+        Ok(bytes) => {
+            let number = u64::from_str_radix(String::from_utf8_lossy(&bytes).trim(), 16);
             Ok(Incarnation(number.map_err(|e| Error::BadIncarnation(file, e))?))
         }
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
@@ -75,5 +75,24 @@ mod tests {
         fs::write(dir.path().join("log/x"), "").unwrap();
         fs::remove_file(dir.path().join("incarnation")).unwrap();
         assert!(DataDir::open(dir.path()).err().unwrap().to_string().contains("damaged"));
+    }
+
+    #[test]
+    fn a_damaged_file_is_ignored_or_its_error_says_what_deleting_it_costs() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path();
+        let check = |error: Option<Error>, advice: &str| {
+            let error = error.unwrap();
+            let text = format!("{error}: {}", std::error::Error::source(&error).unwrap());
+            assert!(text.contains(advice), "{text}");
+        };
+        for bytes in [[0; 8], [0xff; 8]] {
+            for name in ["incarnation", "owner", "clock"] {
+                fs::write(path.join(name), bytes).unwrap();
+            }
+            check(DataDir::open(path).err(), "which loses the samples");
+            check(crate::claim_for_role(path, "all").err(), "It may be deleted");
+            assert!(crate::SettledTime::open(path).is_ok());
+        }
     }
 }

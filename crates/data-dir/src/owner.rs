@@ -10,6 +10,7 @@ use crate::Error;
 
 /// Has the subcommand, and after a space the cluster of the samples.
 const FILE: &str = "owner";
+const ADVICE: &str = "It may be deleted. The next start then cannot check that the directory is of this cluster";
 
 /// A node with all roles keeps everything in this folder. The names beside it are those of a single process.
 pub const NODE_FOLDER: &str = "node";
@@ -72,10 +73,15 @@ fn read(storage: &Path) -> Result<(String, String), Error> {
     let file = storage.join(FILE);
     let text = match std::fs::read_to_string(&file) {
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => String::new(),
-        read => read.map_err(Error::io("read", &file))?,
+        read => read.and_then(printable).map_err(Error::read(&file, ADVICE))?,
     };
     let (role, cluster) = text.split_once(' ').unwrap_or((&text, ""));
     Ok((role.trim().to_owned(), cluster.trim().to_owned()))
+}
+
+fn printable(text: String) -> std::io::Result<String> {
+    let is_printable = text.trim().bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic());
+    if is_printable { Ok(text) } else { Err(std::io::ErrorKind::InvalidData.into()) }
 }
 
 fn write(storage: &Path, line: &str) -> Result<(), Error> {

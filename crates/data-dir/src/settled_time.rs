@@ -34,7 +34,7 @@ impl SettledTime {
         let last_known = match std::fs::read_to_string(&file) {
             // The file is written without a sync, so it can be empty after a power loss.
             Ok(text) => text.trim().parse().ok().map(TimestampMs),
-            Err(e) if e.kind() == std::io::ErrorKind::NotFound => None,
+            Err(e) if matches!(e.kind(), std::io::ErrorKind::NotFound | std::io::ErrorKind::InvalidData) => None,
             Err(e) => return Err(e).map_err(Error::io("read", &file)),
         };
         let last_known = match last_known {

@@ -43,6 +43,7 @@ pub fn may_be_lost(storage: &Path, boot_id: &str) -> Result<bool, Error> {
     match std::fs::read_to_string(&path) {
         Ok(marked) => Ok(marked.trim() != boot_id),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(e) if e.kind() == io::ErrorKind::InvalidData => Ok(true),
         Err(e) => Err(e).map_err(Error::io("read", &path)),
     }
 }

@@ -106,6 +106,16 @@ pub trait File: Send + Sync {
     }
 }
 
+/// If `error` says that the content of a file is damaged, adds `advice`: whether it may be deleted, and what that costs.
+pub fn with_advice(error: io::Error, advice: &str) -> io::Error {
+    match error.kind() {
+        kind @ (io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof) => {
+            io::Error::new(kind, format!("{error}. The file is damaged. {advice}"))
+        }
+        _ => error,
+    }
+}
+
 fn folder_of(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }

@@ -12,6 +12,8 @@ use ulid::Ulid;
 use xxhash_rust::xxh3::xxh3_64;
 
 const FILE: &str = "imported";
+const ADVICE: &str = "It may be deleted. Data of Prometheus that is still in the directory is then imported again, also \
+    samples that were deleted since";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ImportRecord {
@@ -36,7 +38,7 @@ impl ImportRecord {
         let file = storage.join(FILE);
         let text = match std::fs::read_to_string(&file) {
             Err(e) if e.kind() == ErrorKind::NotFound => String::new(),
-            read => read.map_err(DirError::io("read", &file))?,
+            read => read.map_err(DirError::read(&file, ADVICE))?,
         };
         let mut record = ImportRecord::default();
         for line in text.lines() {

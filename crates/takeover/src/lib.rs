@@ -117,7 +117,9 @@ impl Takeover {
             Err(e) if e.kind() == ErrorKind::NotFound => return Ok(None),
             read => read.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
         };
-        let record = record.map_err(data_dir::Error::io("read", &file))?;
+        let advice =
+            "Put back a copy. If it is deleted while raft/ and log/ lie beside node/, the takeover begins again";
+        let record = record.map_err(data_dir::Error::read(&file, advice))?;
         Ok(Some(Takeover { storage: storage.to_owned(), bucket: bucket.clone(), record, remainder: Mutex::default() }))
     }
 
