@@ -47,6 +47,26 @@ impl Contents {
     }
 }
 
+/// The files and folders in `folder` that an import of its blocks and logs does not read. Files of Prometheus that have no
+/// samples are not among them, and neither are those of Narthex' own tools.
+pub fn unread_entries(folder: &Path) -> Vec<PathBuf> {
+    if folder.join("meta.json").exists() {
+        return Vec::new();
+    }
+    let is_known = |path: &PathBuf| {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let is_block = name.parse::<Ulid>().is_ok() && path.join("meta.json").exists();
+        is_block
+            || FOLDERS.contains(&&*name)
+            || ["lock", "queries.active"].contains(&&*name)
+            || name.starts_with(".narthex-")
+    };
+    let entries = folder.read_dir().into_iter().flatten().flatten();
+    let mut unread = Vec::from_iter(entries.map(|entry| entry.path()).filter(|path| !is_known(path)));
+    unread.sort();
+    unread
+}
+
 /// An import from a data directory of Prometheus, which the caller has locked.
 pub struct Import {
     pub from: PathBuf,

@@ -1,6 +1,6 @@
 //! Files with a line or row for each sample as the source.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use block::Block;
@@ -9,7 +9,7 @@ use storage::chunks::{Sample, encode};
 use transfer::{DAY, Progress, RawSeries};
 
 use crate::import::naming::Unmatched;
-use crate::import::run::{Loaded, Origin, Samples, length, say};
+use crate::import::run::{Loaded, Origin, Samples, length};
 use crate::import::{Error, TextFault, parquet, text};
 use crate::intake::{self, Batch, Part, PartBuilder, Reason, block_bytes};
 
@@ -32,16 +32,22 @@ struct Sorted<'a> {
 }
 
 /// The files of a source: itself, or those that `narthex tool export` has written into it. None if it has blocks.
-pub(crate) fn of(from: &Path) -> Vec<PathBuf> {
+/// `warn` gets a line for each entry of a folder that is left out.
+pub(crate) fn of(from: &Path, mut warn: impl FnMut(&str)) -> Vec<PathBuf> {
     let Ok(entries) = from.read_dir() else { return vec![from.to_owned()] };
-    let is_known =
-        |path: &PathBuf| [".om", ".om.gz", ".parquet"].iter().any(|end| path.to_string_lossy().ends_with(end));
-    let paths = BTreeSet::from_iter(entries.flatten().map(|entry| entry.path()));
-    let has_blocks = paths.iter().any(|path| path.ends_with("wal") || path.join("meta.json").exists());
-    let mut files = Vec::from_iter(paths.into_iter().filter(is_known));
-    if has_blocks {
-        for file in files.drain(..) {
-            say(&format!("WARNING: {} lies among blocks, and is left out; import it by itself", file.display()));
+    let has_blocks =
+        entries.flatten().any(|entry| entry.file_name() == "wal" || entry.path().join("meta.json").exists());
+    let mut files = Vec::new();
+    for path in prometheus_import::unread_entries(from) {
+        let name = path.display().to_string();
+        if ![".om", ".om.gz", ".parquet"].iter().any(|end| name.ends_with(end)) {
+            warn(&format!(
+                "WARNING: {name} is left out: it is no block, and its name does not end with .om, .om.gz or .parquet"
+            ));
+        } else if has_blocks {
+            warn(&format!("WARNING: {name} lies among blocks, and is left out; import it by itself"));
+        } else {
+            files.push(path);
         }
     }
     files
@@ -120,5 +126,35 @@ impl Samples for Sorted<'_> {
 
     fn failures(&self) -> Vec<String> {
         Vec::new()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[track_caller]
+    fn check(names: &[&str], read: &[&str], left_out: &[&str]) {
+        let folder = tempfile::tempdir().unwrap();
+        for path in names.iter().map(|name| folder.path().join(name)) {
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, "").unwrap();
+        }
+        let mut warnings = Vec::new();
+        let files = of(folder.path(), |line| warnings.push(line.to_owned()));
+        assert_eq!(files, Vec::from_iter(read.iter().map(|name| folder.path().join(name))));
+        assert_eq!(warnings.len(), left_out.len(), "{warnings:?}");
+        for (warning, name) in warnings.iter().zip(left_out) {
+            assert!(warning.contains(&format!("/{name} ")), "{warning}");
+        }
+    }
+
+    #[test]
+    fn each_entry_of_a_folder_is_read_or_named() {
+        const BLOCK: &str = "01ARZ3NDEKTSV4RRFFQ69G5FAV/meta.json";
+        check(&["a.om", "b.csv", "c/d.om", ".narthex-export.json"], &["a.om"], &["b.csv", "c"]);
+        check(&[BLOCK, "wal/0", "lock", "a.om", "renamed/meta.json"], &[], &["a.om", "renamed"]);
+        check(&[BLOCK, "01ARZ3NDEKTSV4RRFFQ69G5FAW/index"], &[], &["01ARZ3NDEKTSV4RRFFQ69G5FAW"]);
+        check(&["meta.json", "index"], &[], &[]);
     }
 }

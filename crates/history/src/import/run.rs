@@ -102,7 +102,7 @@ impl Import<'_> {
         let scratch = scratch.path();
         let origins = match source {
             Source::Server(source) => vec![Server::open(source, scratch)?],
-            Source::Path(path) => match &files::of(path)[..] {
+            Source::Path(path) => match &files::of(path, say)[..] {
                 [] => folder::open(path, scratch, retention, &mut summary.account)?,
                 paths => vec![files::open(paths, scratch, self.now)?],
             },

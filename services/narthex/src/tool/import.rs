@@ -227,6 +227,9 @@ impl ImportFlags {
             let target = BucketTarget { bucket: target.bucket()?, tenant, cluster: target.cluster, held };
             let imported = prometheus_import::into_bucket(&self.from, target, print_progress()).await?;
             let mut out = io::stderr();
+            for path in prometheus_import::unread_entries(&self.from) {
+                writeln!(out, "WARNING: {} is left out: it is no block", path.display())?;
+            }
             for problem in &imported.problems {
                 writeln!(out, "WARNING: {problem}")?;
             }
