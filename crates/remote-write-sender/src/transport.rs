@@ -93,6 +93,9 @@ impl Post for HttpPost {
             }
             let sent = self.client.send(Method::POST, &self.url, &all, body).await;
             let response = sent.map_err(|e| PostError(e.to_string()))?;
+            if let Some(login) = &self.login {
+                login.record_status(response.status().as_u16());
+            }
             let header = |name: &'static str| response.header(&HeaderName::from_static(name)).to_owned();
             let mut found = Response {
                 status: response.status().as_u16(),
@@ -112,5 +115,48 @@ impl Post for HttpPost {
             Ok(PostOutcome { response: found, text })
         }
         .boxed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    /// Issues numbered tokens, and is a store that refuses the first.
+    async fn serve(listener: TcpListener) {
+        let mut tokens = 0;
+        while let Ok((stream, _)) = listener.accept().await {
+            let mut stream = BufReader::new(stream);
+            let mut head = String::new();
+            while stream.read_line(&mut head).await.unwrap() > "\r\n".len() {}
+            let head = head.to_lowercase();
+            let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+            stream.read_exact(&mut vec![0; length.unwrap_or(0)]).await.unwrap();
+            tokens += usize::from(!head.starts_with("post /write "));
+            let status = if head.contains("bearer t1") { 401 } else { 200 };
+            let body = format!(r#"{{"access_token": "t{tokens}", "expires_in": 86400}}"#);
+            let response = format!("HTTP/1.1 {status} X\r\nConnection: close\r\n\r\n{body}");
+            stream.write_all(response.as_bytes()).await.unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn a_token_of_a_cloud_that_gets_401_is_renewed() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/", listener.local_addr().unwrap());
+        let oauth = "client_id: 00000000-0000-0000-0000-000000000001, tenant_id: t, client_secret: s";
+        let text = format!("remote_write: [{{url: '{url}write', azuread: {{oauth: {{{oauth}}}}}}}]");
+        let config = config::parse(&text, "", &config::Defaults::default(), &|_| None).unwrap();
+        let logins =
+            cloud_login::Environment::read(&|name: &str| (name == "AZURE_AUTHORITY_HOST").then(|| url.clone()));
+        let store = HttpTransport { logins, ..HttpTransport::default() }.open(&config.remote_write[0]).unwrap();
+        let status = async || store.post(BTreeMap::new(), Bytes::new()).await.unwrap().response.status;
+        tokio::select! {
+            statuses = async { [status().await, status().await] } => assert_eq!(statuses, [401, 200]),
+            () = serve(listener) => panic!("the listener has failed"),
+        }
     }
 }
