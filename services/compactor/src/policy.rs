@@ -25,9 +25,14 @@ const REMOVAL_DELAY: DurationMs = DurationMs::hours(24);
 /// The retention of a cluster is shorter than ingesters name their blocks.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "--storage.tsdb.retention.time={0} is less than 2d: ingesters still name younger blocks. Give 0s to keep all blocks"
+    "--storage.tsdb.retention.time={0} is less than 2d: ingesters still name younger blocks. Give 0s to keep all blocks{hint}",
+    hint = minutes_hint(*.0)
 )]
 pub struct RetentionTooShort(DurationMs);
+
+fn minutes_hint(retention: DurationMs) -> &'static str {
+    if retention.to_string().ends_with('m') { ". The unit m means minutes, not months" } else { "" }
+}
 
 /// Where a single process has its blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -175,6 +180,13 @@ mod tests {
         let policy = Policy::of_cluster(DurationMs::ZERO, ByteSize(0), DELETE_DELAY, ByteSize(0)).unwrap();
         let counts = |bucket| policy.with_log_out_of_space(storage.path(), bucket).is_log_out_of_space;
         assert_eq!([Some(storage.path()), Some(Path::new("/dev")), None].map(counts), [true, false, false]);
+    }
+
+    #[test]
+    fn a_cluster_that_refuses_a_retention_of_minutes_says_what_m_means() {
+        let refusal = |time| Policy::check_cluster_retention(Some(time)).unwrap_err().to_string();
+        assert!(refusal(DurationMs::mins(6)).ends_with("m means minutes, not months"));
+        assert!(refusal(DurationMs::hours(6)).ends_with("keep all blocks"));
     }
 
     #[test]
