@@ -8,10 +8,10 @@ use cluster::{Address, ClusterMap, NodeId, NodeState, Roles};
 use futures::StreamExt;
 use futures::stream::FuturesOrdered;
 use process::task;
-use proto::Dialer;
 use proto::v1::reloads_client::ReloadsClient;
 use proto::v1::reloads_server::{Reloads, ReloadsServer};
 use proto::v1::{ReloadReply, ReloadRequest};
+use proto::{Dialer, SMALL_BYTES_MAX};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tonic::{Code, Request, Response, Status};
@@ -45,6 +45,7 @@ impl ActiveConfig {
     pub fn share_reloads(self: &Arc<Self>, peers: Peers) -> ReloadsServer<ReloadService> {
         let cluster = self.peers.get_or_init(|| peers).cluster.clone();
         ReloadsServer::new(ReloadService { cluster, active: self.clone(), runtime: Handle::current() })
+            .max_decoding_message_size(SMALL_BYTES_MAX)
     }
 
     /// Returns a line for each other node that has a configuration.

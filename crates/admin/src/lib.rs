@@ -68,8 +68,12 @@ pub enum Error {
     NotRunning(NodeId),
     #[error("{named} is empty, but {survivor} has kept its disk: name {survivor}")]
     OtherSurvivor { named: NodeId, survivor: String },
-    #[error("{0} is no further machine that runs: start `narthex all` there, and wait until it has joined the cluster")]
+    #[error("{0} is not another running machine: start `narthex all` there, and wait until it has joined the cluster")]
     NoSuccessor(NodeId),
+    #[error("{new} has a vote already, so that of {old} would be lost: name a new machine")]
+    BothVote { old: NodeId, new: NodeId },
+    #[error("{new} has not taken the samples of {old}: name the machine that has, which `admin status` shows")]
+    OtherSuccessor { old: NodeId, new: NodeId },
     #[error("there is no machine {name}; there are: {machines}")]
     NoMachine { name: NodeId, machines: String },
     #[error("print to standard output")]

@@ -2,10 +2,11 @@
 
 use std::time::Instant;
 
-use cluster::{NodeId, NodeState, names};
+use cluster::{Group, NodeId, NodeState, names};
 use membership::CallError;
 use proto::v1::{LeaveRequest, ResetVoterRequest, StatusReply, Voter};
 
+use crate::recovery::progress;
 use crate::{ControlPlane, Error, Safety, print};
 
 impl ControlPlane {
@@ -20,8 +21,16 @@ impl ControlPlane {
                 restored => has_begun = restored.map(|()| true)?,
             }
             match self.recover_group(survivor, safety).await {
-                // The empty nodes take a moment to join the restored cluster.
-                Err(Error::Call(CallError::Refused(status))) if has_begun => {
+                Err(Error::Call(CallError::Refused(status))) => {
+                    let snapshot = self.snapshot().await?;
+                    let group = snapshot.map.group_of(survivor).map(Group::id);
+                    if let Some(id) = group.filter(|id| progress(&snapshot, *id).is_none()) {
+                        return print(&format!("group {id} of {survivor} takes writes: nothing is left to recover"));
+                    }
+                    if !has_begun {
+                        return Err(CallError::Refused(status).into());
+                    }
+                    // The empty nodes take a moment to join the restored cluster.
                     self.wait_to_retry(started, Some(status)).await?
                 }
                 recovered => return recovered,
@@ -75,10 +84,17 @@ impl ControlPlane {
         if map.node(old).is_none() && !has_vote(old) {
             return Err(Error::NoMachine { name: old.clone(), machines: names(map.nodes().map(|(id, _)| id)) });
         }
+        // An interrupted run leaves both with a vote, and so an even number of voters.
+        if has_vote(old) && has_vote(new) && !voters.len().is_multiple_of(2) {
+            return Err(Error::BothVote { old: old.clone(), new: new.clone() });
+        }
         if map.group_of(old).is_some() {
             self.drain_node(old, Some(new), Safety::Check).await?;
         }
         if has_vote(old) {
+            if self.snapshot().await?.map.group_of(new).is_none() {
+                return Err(Error::OtherSuccessor { old: old.clone(), new: new.clone() });
+            }
             if !has_vote(new) {
                 self.admit_voter(address.as_str()).await?;
             }

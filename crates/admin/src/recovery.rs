@@ -77,7 +77,7 @@ impl ControlPlane {
 }
 
 /// What a group waits for. `None` if it takes writes.
-fn progress(snapshot: &Snapshot, id: GroupId) -> Option<String> {
+pub(crate) fn progress(snapshot: &Snapshot, id: GroupId) -> Option<String> {
     let Snapshot { map, .. } = snapshot;
     let group = map.group(id)?;
     let acknowledges = |member: &&Member| member.filled && cluster::is_up(map, &member.replica);

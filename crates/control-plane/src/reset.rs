@@ -1,6 +1,7 @@
 //! Lets the one equal node that has kept its disk found the control plane anew with the empty ones. Its Raft log can never get
 //! a majority again, so the node moves it away and restarts. The new leader then restores the node's cluster map.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,10 +38,18 @@ impl Reset {
         if self.node.map_age().is_some_and(|age| age < self.lease) {
             return Err(format!("{} has just reached a majority of the voters", own.name));
         }
-        let replies = founders::ask(&self.dialer, &self.cluster, &self.listed).await;
-        for (address, reply) in self.listed.iter().zip(replies) {
+        // After `admin replace`, a voter can be missing in the list with which this process was started.
+        let voters =
+            self.node.metrics().voters.into_iter().filter(|voter| voter.id != own.id).map(|voter| voter.address);
+        let addresses = Vec::from_iter(BTreeSet::from_iter(self.listed.iter().cloned().chain(voters)));
+        let replies = founders::ask(&self.dialer, &self.cluster, &addresses).await;
+        for (address, reply) in addresses.iter().zip(replies) {
             let reply = reply.map_err(|reason| {
-                format!("{address} does not answer ({reason}), and may still have its data: start it, with an empty disk if that is lost")
+                format!(
+                    "{address} does not answer ({reason}), and may still have its data: start it, with an empty disk if that is \
+                     lost. If it was replaced, restart {} with the current --cluster.control-plane",
+                    own.name
+                )
             })?;
             if reply.initialized && reply.voter.is_none_or(|voter| voter.id != id) {
                 return Err(format!("the node at {address} is not empty"));

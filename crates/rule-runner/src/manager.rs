@@ -325,6 +325,8 @@ impl Manager {
         summary.rule_groups = u32::try_from(tenants.len()).unwrap_or(u32::MAX);
         tenants.dedup();
         tenants.retain(|tenant| !self.notifier.delivers(tenant));
+        // The list is clipped, and a tenant without an Alertmanager probably has none elsewhere either.
+        tenants.sort_by_cached_key(|tenant| self.notifier.alertmanagers(tenant).active.is_empty());
         summary.undelivered_tenants = tenants.iter().map(|tenant| tenant.as_str().to_owned()).collect();
     }
 

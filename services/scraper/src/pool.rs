@@ -179,6 +179,7 @@ impl Pool {
         let targets = self.find(&share);
         // A loop may scrape as soon as it is started.
         let over_limit = self.check_target_limit(&targets);
+        let targets = share.expand(targets);
         self.note_loopback(&share, &targets);
         for target in targets {
             let hash = target.hash;
@@ -319,7 +320,7 @@ impl Pool {
         for group in self.groups.iter() {
             for (i, found) in group.targets.iter().enumerate() {
                 match target::find(found, group, job, &self.settings.relabel) {
-                    Ok(Relabeling::Target(target)) => share.expand(*target, &mut targets),
+                    Ok(Relabeling::Target(target)) => targets.push(*target),
                     Ok(Relabeling::Dropped(dropped)) if !share.is_mine(series_hash(&dropped.discovered)) => {}
                     Ok(Relabeling::Dropped(dropped)) => {
                         self.dropped_count += 1;

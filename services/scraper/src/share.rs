@@ -7,7 +7,7 @@
 //!
 //! Among equal nodes, a loopback target stands for one target on each machine, which only that machine's node scrapes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -141,14 +141,17 @@ impl Share {
         }
     }
 
-    /// Appends the target to `targets`. Of a loopback target, it appends a copy for each machine of equal nodes.
-    pub(crate) fn expand(&self, target: Target, targets: &mut Vec<Target>) {
-        match self {
-            Share::Arcs { layout, .. } if target.host == Host::Loopback && !layout.machines.is_empty() => {
-                targets.extend(layout.machines.keys().map(|host| target.pinned_to(host)));
-            }
-            Share::Everything { .. } | Share::Nothing | Share::Arcs { .. } => targets.push(target),
+    /// Replaces each loopback target by a copy for each machine of equal nodes, unless the job has that target already.
+    pub(crate) fn expand(&self, mut targets: Vec<Target>) -> Vec<Target> {
+        let Share::Arcs { layout, .. } = self else { return targets };
+        let is_expanded = |target: &mut Target| target.host == Host::Loopback && !layout.machines.is_empty();
+        let local = Vec::from_iter(targets.extract_if(.., is_expanded));
+        if !local.is_empty() {
+            let mut known = HashSet::<_>::from_iter(targets.iter().map(Target::page_hash));
+            let copies = local.iter().flat_map(|target| layout.machines.keys().map(|host| target.pinned_to(host)));
+            targets.extend(copies.filter(|copy| known.insert(copy.page_hash())));
         }
+        targets
     }
 
     pub(crate) fn duty(&self, target: &Target) -> Duty {

@@ -77,6 +77,11 @@ impl Target {
             ..self.clone()
         }
     }
+
+    /// Equal for targets that write the same page into the same series, at whatever address they fetch it.
+    pub(crate) fn page_hash(&self) -> u64 {
+        hash(&self.labels, self.url.splitn(4, '/').nth(3).unwrap_or_default())
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -431,6 +431,8 @@ fn the_cluster_continues_from_the_one_machine_that_has_kept_its_disk() -> Result
     admin(&cluster, &["recover", survivor, "--timeout=4m"])?;
     cluster.ensure_running()?;
     NODES.iter().try_for_each(|name| cluster.until_repaired(name))?;
+    let repeated = admin(&cluster, &["recover", survivor])?;
+    ensure!(repeated.contains("nothing is left to recover"), "{repeated}");
     cluster.write(lost[0], &sample(1))?;
     let found = cluster.query(lost[1], COUNT)?;
     ensure!(found.answer.series().iter().map(|one| one.samples[0].1).eq([2.0]), "{found:?}");

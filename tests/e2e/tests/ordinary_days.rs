@@ -210,8 +210,10 @@ fn replace_gives_the_named_machine_the_samples_and_the_vote_of_one_that_runs() -
         cluster.until_metric(spare, "narthex_cluster_joined", 1.0)?;
     }
     NODES.iter().try_for_each(|name| cluster.until_repaired(name))?;
-    let refused = admin(&cluster, &["replace", "all-1", "all-9"]).err().context("all-9 is accepted")?;
-    ensure!(refused.to_string().contains("all-9 is no further machine that runs"), "{refused}");
+    for (new, reason) in [("all-9", "is not another running machine"), ("all-2", "has a vote already")] {
+        let refused = admin(&cluster, &["replace", "all-1", new]).err().context("it is accepted")?;
+        ensure!(refused.to_string().contains(&format!("{new} {reason}")), "{refused}");
+    }
     admin(&cluster, &["replace", "all-1", "all-5"])?;
     cluster.until_ended("all-1")?;
     cluster.until_repaired("all-5")?;

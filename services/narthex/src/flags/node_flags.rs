@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use clap::Args;
-use cluster::is_loopback;
-use cluster::{Address, NodeId, Zone};
+use cluster::{Address, NodeId, Zone, is_loopback};
 use discovery::zone_of_node;
 use process::Process;
 use proto::Dialer;

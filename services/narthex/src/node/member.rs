@@ -64,8 +64,8 @@ pub(crate) struct Member {
     pub(crate) replication: Arc<OnceLock<watch::Receiver<Option<proto::v1::Replication>>>>,
     pub(crate) compactors: CompactorReports,
     pub(crate) summaries: Summaries,
-    /// Becomes true when a node that stops must no longer wait for others to take its targets and requests.
-    pub(crate) hurries: watch::Sender<bool>,
+    /// Becomes true when a node that stops must no longer wait for others to take its targets.
+    pub(crate) skips_handover: watch::Sender<bool>,
 }
 
 impl Member {
@@ -233,7 +233,7 @@ async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
         replication: Arc::default(),
         compactors: Arc::default(),
         summaries: Arc::default(),
-        hurries: watch::Sender::new(false),
+        skips_handover: watch::Sender::new(false),
     };
     let node = Node::new(setup, basics, &running, Mode::Cluster(Arc::new(member)));
     Ok((node, Host { running, grpc, follower, identity, caller, noticed, membership }))

@@ -101,7 +101,7 @@ pub(super) async fn add(node: &mut Node, flags: &QuerierFlags) -> anyhow::Result
         ..flags.query.api_options(&active_config)
     };
     let api = Arc::new(Api::new(evaluator, sources, options));
-    flags.api.raw_reads.serve_store_api(&api, &node.access, &node.stopped).await?;
+    flags.api.raw_reads.serve_store_api(&api, &node.access, &node.listeners_closed).await?;
     node.route(flags.api.guard(api.router(), &node.flags.web)?);
     Ok(())
 }

@@ -87,12 +87,12 @@ fn share_targets(node: &mut Node, member: &Member, scraper: Arc<Scraper>) {
     }));
     // Scrapes until the other scrapers must have the new cluster map, and one interval longer.
     let time_max = if node.has_all_roles() { HANDOVER_TIMEOUT } else { Duration::MAX };
-    let mut hurries = member.hurries.subscribe();
+    let mut skips_handover = member.skips_handover.subscribe();
     node.parts.wind_down.push(Box::pin(async move {
         tokio::select! {
             // Cancel-safe because `stop` ends all loops.
             () = scraper.leave() => {}
-            _ = tokio::time::timeout(time_max, process::stopped(&mut hurries)) => scraper.stop().await,
+            _ = tokio::time::timeout(time_max, process::stopped(&mut skips_handover)) => scraper.stop().await,
         }
         Ok(())
     }));

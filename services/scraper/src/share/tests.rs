@@ -124,9 +124,7 @@ fn duties(map: &ClusterMap, found: &Target) -> Vec<String> {
     let mut duties = Vec::new();
     for (id, _) in map.nodes() {
         let share = Share::of(id, map);
-        let mut targets = Vec::new();
-        share.expand(found.clone(), &mut targets);
-        for target in targets {
+        for target in share.expand(vec![found.clone()]) {
             let instance = target.labels.get("instance").unwrap();
             match share.duty(&target) {
                 Duty::Scrape => duties.push(format!("{id} {instance}")),
@@ -179,6 +177,17 @@ fn localhost_stays_one_target_with_its_own_instance_and_on_one_machine() {
     assert!(
         matches!(&duties(equal_nodes(Some("127.0.0.1")).map(), &local)[..], [one] if one.ends_with(" localhost:9100"))
     );
+}
+
+#[test]
+fn localhost_doubles_no_target_that_the_job_has_already() {
+    let share = Share::of(&node("a"), equal_nodes(None).map());
+    let mut targets = Vec::from(["localhost:9100", "127.0.0.1:9100", "a:9100"].map(|address| target(address, &[], "")));
+    let urls = |targets| Vec::from_iter(share.expand(targets).into_iter().map(|target| target.url));
+    let local = "http://localhost:9100/metrics";
+    assert_eq!(urls(targets.clone()), ["http://a:9100/metrics", local, local]);
+    targets.push(target("localhost:9100", &[], "    metrics_path: /other\n"));
+    assert_eq!(urls(targets).len(), 6);
 }
 
 #[test]

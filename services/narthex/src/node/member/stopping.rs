@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use cluster::{ClusterMap, NodeState, Role, Roles};
 use membership::{JoinState, Presence};
+use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::Host;
@@ -17,18 +18,19 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 const SERVING_TIME: Duration = Duration::from_secs(7);
 
 /// Gives up the roles that other nodes can take, winds down, and stops the roles and the voter. Without a `presence`, the node
-/// tells and awaits nobody.
+/// neither notifies nor waits for other nodes.
 pub(super) async fn stop(node: Node, host: Host, presence: Option<Presence>) -> anyhow::Result<()> {
     let member = node.member();
     let Node { roles, parts, mut map, .. } = node;
     // Ingesters and rulers stay in the cluster map, because they come back with what they hold.
     let kept = Roles::of(roles.iter().filter(|role| matches!(role, Role::Ingester | Role::Ruler)));
     let kept = kept.filter(|_| !parts.is_replaced.as_ref().is_some_and(|is_replaced| is_replaced()));
-    member.hurries.send_replace(presence.is_none());
+    member.skips_handover.send_replace(presence.is_none());
+    let (skip_serving, mut skips_serving) = watch::channel(presence.is_none());
     let hand_over = async {
         let heartbeats = give_up_roles(presence, roles, kept).await.unwrap_or_else(|error| {
             warn!(%error, "the control plane was not told that this node leaves");
-            member.hurries.send_replace(true);
+            member.skips_handover.send_replace(true);
             None
         });
         run_to_stop(parts.wind_down).await;
@@ -36,7 +38,7 @@ pub(super) async fn stop(node: Node, host: Host, presence: Option<Presence>) -> 
     };
     let serve = async {
         if roles.contains(Role::Querier) {
-            drop(tokio::time::timeout(SERVING_TIME, process::stopped(&mut member.hurries.subscribe())).await);
+            drop(tokio::time::timeout(SERVING_TIME, process::stopped(&mut skips_serving)).await);
         }
     };
     let is_last = |map: &ClusterMap| {
@@ -45,20 +47,21 @@ pub(super) async fn stop(node: Node, host: Host, presence: Option<Presence>) -> 
             other.state == NodeState::Up && roles.iter().any(|role| is_shared(role) && other.roles.contains(role))
         })
     };
-    let cut_short = async {
+    let end_waits = async {
         tokio::select! {
             // Cancel-safe because both only wait.
             Ok(()) = stop_signal() => info!("second signal: no longer waiting for other nodes"),
             _ = map.wait_for(|map| is_last(map)) => {}
         }
-        member.hurries.send_replace(true);
+        member.skips_handover.send_replace(true);
+        skip_serving.send_replace(true);
         std::future::pending().await
     };
     let wind_down = async {
         let (_heartbeats, ()) = tokio::select! {
             wound_down = futures::future::join(hand_over, serve) => wound_down,
             // Cancel-safe because it only waits. It never ends.
-            never = cut_short => never,
+            never = end_waits => never,
         };
         if let Some(ruler) = &member.ruler {
             ruler.control_plane.hand_over().await;
