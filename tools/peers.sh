@@ -15,7 +15,7 @@ set -u -o pipefail
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/narthex-peers
 # Part of every stamp: raise it when what a peer's folder holds changes, and each is fetched anew.
 recipe=1
-all="prometheus alertmanager node-exporter pushgateway blackbox-exporter victoria-metrics fastapi opentelemetry moto libfaketime parquet-readers helm"
+all="prometheus alertmanager node-exporter pushgateway blackbox-exporter victoria-metrics fastapi opentelemetry moto libfaketime haproxy parquet-readers helm"
 
 # What a peer is: "deb PACKAGE", "pip REQUIREMENT…" or "conda PACKAGE…". Versions are fixed so that a run next year compares the same.
 source_of() {
@@ -23,6 +23,7 @@ source_of() {
     prometheus) echo deb prometheus ;;
     victoria-metrics) echo deb victoria-metrics ;;
     libfaketime) echo deb libfaketime ;;
+    haproxy) echo deb haproxy ;;
     alertmanager | node-exporter | pushgateway | blackbox-exporter) echo deb "prometheus-$1" ;;
     fastapi) echo pip prometheus-fastapi-instrumentator==7.1.0 fastapi==0.115.14 uvicorn==0.35.0 ;;
     opentelemetry) echo pip opentelemetry-sdk==1.38.0 opentelemetry-exporter-otlp-proto-http==1.38.0 ;;
@@ -47,6 +48,7 @@ variables_of() {
     parquet-readers) echo PARQUET_PYTHON=bin/python ;;
     helm) echo HELM=bin/helm KUBECTL=bin/kubectl ;;
     moto) echo MOTO_SERVER=bin/moto_server ;;
+    haproxy) echo HAPROXY=usr/sbin/haproxy ;;
     libfaketime) echo "LIBFAKETIME=usr/lib/$(uname -m)-linux-gnu/faketime/libfaketimeMT.so.1" ;;
   esac
 }
@@ -94,16 +96,26 @@ depends_of() {
     sed 's/|.*//; s/(.*)//; s/:any//; s/[[:space:]]//g' | grep -E '^lib'
 }
 
+# The libraries that the downloaded packages depend on, and that are neither installed nor downloaded.
+absent_libraries() {
+  local path name
+  for name in $(for path in "$work"/*.deb; do depends_of "$path"; done | sort -u); do
+    compgen -G "$work/${name}_*.deb" >/dev/null || dpkg-query -W -f '${db:Status-Status}\n' "$name" 2>/dev/null | grep -x installed >/dev/null ||
+      echo "$name"
+  done
+}
+
 # A binary that lacks shared libraries gets them from its dependencies, unpacked beside it, and a wrapper that execs it,
 # so that the process keeps its id and the machine stays as it was.
 supply_libraries() {
-  local deb=$1 root=$2 pair binary path missing=no
+  local root=$1 pair binary path missing=no
   for pair in $(variables_of "$peer"); do
     ldd "$root/${pair#*=}" 2>/dev/null | grep -q 'not found' && missing=yes
   done
   [ "$missing" = yes ] || return 0
-  mapfile -t libraries < <(depends_of "$deb")
-  [ "${#libraries[@]}" -gt 0 ] && download "${libraries[@]}" || return 1
+  while mapfile -t libraries < <(absent_libraries) && [ "${#libraries[@]}" -gt 0 ]; do
+    download "${libraries[@]}" && [ "$(absent_libraries | head -n 1)" != "${libraries[0]}" ] || return 1
+  done
   for path in "$work"/lib*.deb; do dpkg -x "$path" "$root" || return 1; done
   for pair in $(variables_of "$peer"); do
     binary=${pair#*=}
@@ -123,7 +135,7 @@ fetch_deb() {
   command -v apt-get dpkg >>"$log" 2>&1 || { echo "error: apt-get and dpkg are not on this machine" >>"$log"; because; return 1; }
   download "$package" || { refresh_lists && download "$package"; } || { because; return 1; }
   deb=$(echo "$work/$package"_*.deb)
-  mkdir "$work/root" && dpkg -x "$deb" "$work/root" >>"$log" 2>&1 && supply_libraries "$deb" "$work/root" || { because; return 1; }
+  mkdir "$work/root" && dpkg -x "$deb" "$work/root" >>"$log" 2>&1 && supply_libraries "$work/root" || { because; return 1; }
   # From Debian 13 on, promtool is a package of its own.
   if [ "$package" = prometheus ] && [ ! -e "$work/root/usr/bin/promtool" ]; then
     download promtool && dpkg -x "$work"/promtool_*.deb "$work/root" >>"$log" 2>&1 || { because; return 1; }
