@@ -6,7 +6,8 @@
 //! compare. The tests of the ledger put [`fault`] between it and a [`fake_prometheus`], to change one sample.
 //!
 //! The [`random`] run (`chaos-random`) switches every feature of a cluster on, draws its faults from a seed, and checks
-//! every promise.
+//! every promise. The [`ordinary`] run (`chaos-ordinary`) plays reloads and restarts, and compares with an undisturbed
+//! process.
 #![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 
 pub mod block_pass;
@@ -15,6 +16,7 @@ pub mod fake_prometheus;
 pub mod fault;
 pub mod features;
 pub mod load;
+pub mod ordinary;
 pub mod owner;
 pub mod plan;
 pub mod proxy;
@@ -24,6 +26,7 @@ pub mod record;
 pub mod requests;
 pub mod run;
 pub mod scenario;
+pub mod seeds;
 pub mod serve;
 pub mod system;
 pub mod table;

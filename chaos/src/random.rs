@@ -6,7 +6,7 @@
 
 mod bucket;
 pub mod check;
-mod config;
+pub(crate) mod config;
 mod end;
 mod formats;
 pub mod history;
@@ -14,7 +14,7 @@ mod nemesis;
 mod nodes;
 mod refresh;
 pub mod schedule;
-mod surroundings;
+pub(crate) mod surroundings;
 mod tenants;
 mod workload;
 

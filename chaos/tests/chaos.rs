@@ -2,6 +2,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 
 mod faults;
+mod ordinary;
 mod rules;
 mod scenarios;
 #[cfg(target_os = "linux")]

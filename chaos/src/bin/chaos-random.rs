@@ -7,7 +7,6 @@ use std::fmt::Write as _;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -15,6 +14,7 @@ use benches::machine;
 use chaos::random::history::History;
 use chaos::random::schedule::{self, Kind};
 use chaos::random::{Programs, Run, check};
+use chaos::seeds;
 use clap::Parser;
 use rig::process::built_binary;
 
@@ -26,7 +26,7 @@ const SHOWN_MAX: usize = 2;
 #[command(name = "chaos-random", version)]
 struct Arguments {
     /// A seed, or a range such as 1-20.
-    #[arg(long, default_value = "1", value_parser = parse_seeds)]
+    #[arg(long, default_value = "1", value_parser = seeds::parse)]
     seeds: RangeInclusive<u64>,
     /// Runs at the same time.
     #[arg(long, default_value_t = 1)]
@@ -80,34 +80,12 @@ fn main() -> Result<ExitCode> {
         Some(work) => std::path::absolute(work)?,
         None => machine::cache_folder()?.join("narthex-chaos"),
     };
-    let seeds = Mutex::new(arguments.seeds.clone());
-    let failed = Mutex::new(Vec::new());
-    let next_seed = || seeds.lock().unwrap_or_else(PoisonError::into_inner).next();
-    std::thread::scope(|scope| {
-        for _ in 0..arguments.jobs.max(1) {
-            scope.spawn(|| {
-                while let Some(seed) = next_seed() {
-                    let passed = run_seed(&arguments, &programs, &work, seed);
-                    if !passed.inspect_err(|error| println!("seed {seed}: FAILED: {error:#}")).unwrap_or(false) {
-                        failed.lock().unwrap_or_else(PoisonError::into_inner).push(seed);
-                    }
-                }
-            });
-        }
-    });
-    let mut failed = failed.into_inner().unwrap_or_else(PoisonError::into_inner);
-    failed.sort_unstable();
-    println!("{} of {} seeds failed {failed:?}", failed.len(), arguments.seeds.count());
-    Ok(if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(seeds::run(arguments.seeds.clone(), arguments.jobs, |seed| run_seed(&arguments, &programs, &work, seed)))
 }
 
 /// Prints the verdict, and returns whether the run has passed.
 fn run_seed(arguments: &Arguments, programs: &Programs, work: &Path, seed: u64) -> Result<bool> {
-    let folder = work.join(format!("seed-{seed}"));
-    if folder.exists() {
-        std::fs::remove_dir_all(&folder).with_context(|| format!("empty {}", folder.display()))?;
-    }
-    std::fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
+    let folder = seeds::empty_folder(work, seed)?;
     let of_slowness: &[Kind] = if arguments.slow { &schedule::OF_SLOWNESS } else { &[] };
     let of_links: &[Kind] = if arguments.links { &schedule::OF_LINKS } else { &[] };
     let rounds = schedule::rounds(seed, arguments.rounds, &arguments.faults, &[of_links, of_slowness].concat());
@@ -167,11 +145,6 @@ fn describe_violations(history: &History, shown_max: usize) -> String {
         }
     }
     text
-}
-
-fn parse_seeds(text: &str) -> Result<RangeInclusive<u64>> {
-    let (first, last) = text.split_once('-').unwrap_or((text, text));
-    Ok(first.parse()?..=last.parse()?)
 }
 
 fn parse_node_count(text: &str) -> Result<usize> {

@@ -114,7 +114,7 @@ pub(super) fn are_rules_firing(history: &History) -> bool {
 }
 
 /// Nodes read their files at any time, so a file is replaced at once. JSON is YAML.
-pub(super) fn replace(file: &Path, content: &(impl Display + ?Sized)) -> Result<()> {
+pub(crate) fn replace(file: &Path, content: &(impl Display + ?Sized)) -> Result<()> {
     let unfinished = file.with_extension("new");
     std::fs::write(&unfinished, format!("{content:#}\n")).with_context(|| format!("write {}", unfinished.display()))?;
     std::fs::rename(unfinished, file).with_context(|| format!("replace {}", file.display()))

@@ -127,7 +127,7 @@ impl Routes {
         }
         match request.path.as_str() {
             "/api/v1/write" => return self.relay(&request.body),
-            "/api/v2/alerts" => self.record_notifications(&serde_json::from_slice(&request.body)?)?,
+            "/api/v2/alerts" => self.recorder.lock().notifications.extend(parse_notifications(&request.body)?),
             "/webhook" => self.record_pages(&serde_json::from_slice(&request.body)?)?,
             _ => return Ok(Reply::text(404, "not found")),
         }
@@ -149,18 +149,6 @@ impl Routes {
         Ok(Reply { status: response.status, body: response.body })
     }
 
-    fn record_notifications(&self, alerts: &Value) -> Result<()> {
-        for alert in alerts.as_array().context("no list of alerts")? {
-            let time = |name: &str| alert[name].as_str().and_then(parse_time).with_context(|| format!("{alert}"));
-            let (name, labels) = name_and_labels(alert);
-            let starts_ms = time("startsAt")?;
-            let ends_ms = time("endsAt")?;
-            let received_ms = now_ms();
-            self.recorder.lock().notifications.push(Notification { name, labels, starts_ms, ends_ms, received_ms });
-        }
-        Ok(())
-    }
-
     fn record_pages(&self, message: &Value) -> Result<()> {
         for alert in message["alerts"].as_array().context("no list of alerts")? {
             let (name, labels) = name_and_labels(alert);
@@ -169,6 +157,16 @@ impl Routes {
         }
         Ok(())
     }
+}
+
+/// The alerts of a request to an Alertmanager that has just arrived.
+pub(crate) fn parse_notifications(body: &[u8]) -> Result<Vec<Notification>> {
+    let parse = |alert: &Value| {
+        let time = |name: &str| alert[name].as_str().and_then(parse_time).with_context(|| format!("{alert}"));
+        let (name, labels) = name_and_labels(alert);
+        Ok(Notification { name, labels, starts_ms: time("startsAt")?, ends_ms: time("endsAt")?, received_ms: now_ms() })
+    };
+    serde_json::from_slice::<Vec<Value>>(body).context("no list of alerts")?.iter().map(parse).collect()
 }
 
 fn name_and_labels(alert: &Value) -> (String, String) {

@@ -1,0 +1,69 @@
+//! A short ordinary life in each layout, and the load balancer of the guide.
+
+use anyhow::{Result, ensure};
+use chaos::ordinary::events::{Kind, Reloads, Step};
+use chaos::ordinary::site::{Balancer, Layout};
+use chaos::ordinary::{Run, check};
+use harness::{Client, now_ms, peer};
+use rig::cluster::{Cluster, PATIENCE};
+use rig::write::Series;
+use rig::{api, process, wait};
+
+fn check_life(layout: Layout, kinds: &[Kind]) -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let step = |(node, kind): (usize, &Kind)| Step {
+        kind: *kind,
+        node,
+        reloads: if *kind == Kind::AddJob { Reloads::One } else { Reloads::Each },
+    };
+    let steps = kinds.iter().enumerate().map(step).collect();
+    let program = std::path::absolute(process::binary()?)?;
+    let history = Run { layout, steps, program, folder: folder.path().to_owned() }.perform()?;
+    let violations = check::describe_violations(&history, 10);
+    ensure!(violations.is_empty(), "{violations}since {}: {:?}", history.began_ms, history.events);
+    Ok(())
+}
+
+#[test]
+fn an_ordinary_life_costs_one_process_no_more_than_a_prometheus() -> Result<()> {
+    let mut kinds = vec![Kind::AddJob, Kind::Label, Kind::Threshold, Kind::DestinationAway, Kind::Crash, Kind::StopAll];
+    if e2e::released::newest().is_some() {
+        kinds.insert(0, Kind::Upgrade);
+    }
+    check_life(Layout::One, &kinds)
+}
+
+#[test]
+fn an_ordinary_life_costs_three_nodes_no_more_than_a_pair() -> Result<()> {
+    if peer::find("HAPROXY")?.is_none() {
+        return Ok(());
+    }
+    check_life(Layout::Three, &[Kind::AddJob, Kind::Timeout, Kind::Reboot, Kind::DiscoveryLag, Kind::PowerCut])
+}
+
+#[test]
+fn the_last_node_answers_queries_through_the_load_balancer() -> Result<()> {
+    if peer::find("HAPROXY")?.is_none() {
+        return Ok(());
+    }
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
+    cluster.start_all()?;
+    let nodes = ["all-1", "all-2", "all-3"];
+    nodes.iter().try_for_each(|name| cluster.until_repaired(name))?;
+    let balancer = Balancer::start(folder.path(), &nodes.map(|name| cluster.http(name)))?;
+    let written_ms = now_ms();
+    cluster.write("all-3", &[Series::new("m", &[]).with_sample(written_ms, 7.0)])?;
+    cluster.until_number("all-3", "m", 7.0)?;
+
+    cluster.kill("all-1")?;
+    cluster.kill("all-2")?;
+    let mut client = Client::new(&balancer.address, PATIENCE);
+    wait::until_ok("the last node answers as a backup server", PATIENCE, || {
+        ensure!(cluster.get("all-3", "/-/ready")?.status == 503, "the last node is ready");
+        ensure!(balancer.process.log().contains("Running on backup"), "{}", balancer.process.log_tail());
+        let found = api::query(&mut client, "m", written_ms)?;
+        ensure!(found.answer.number() == Some(7.0), "{found:?}");
+        Ok(())
+    })
+}
