@@ -60,6 +60,8 @@ struct RunningTarget {
     /// The labels before relabelling. They may change while the target stays the same.
     discovered: Labels,
     task: JoinHandle<Option<TimestampMs>>,
+    /// The last tick that the previous scraper of the target may scrape. Staleness markers must come after it.
+    shared_until: TimestampMs,
 }
 
 /// A loop that another one replaces.
@@ -175,7 +177,7 @@ impl Pool {
         let share = self.shared.share.lock().clone();
         let mut held = std::mem::take(&mut self.loops);
         let mut handed_over = std::mem::take(&mut self.handed_over);
-        self.remote.clear();
+        let was_remote = std::mem::take(&mut self.remote);
         let targets = self.find(&share);
         // A loop may scrape as soon as it is started.
         let over_limit = self.check_target_limit(&targets);
@@ -223,9 +225,14 @@ impl Pool {
                 }
             }
         }
-        held.into_values().for_each(Pool::end);
-        // The scraper that has the target now will end its series.
-        handed_over.into_values().for_each(Pool::end_handed_over);
+        if share.has_others() {
+            let now = (self.shared.clock)();
+            for (_, running) in self.loops.iter_mut().filter(|(hash, _)| was_remote.contains_key(hash)) {
+                running.shared_until = self.shared.overlap.last_tick_max(now, running.scrape_loop.schedule.interval());
+            }
+        }
+        // The next scraper of a target that was handed over may not have scraped it yet, and then ends no series.
+        held.into_values().chain(handed_over.into_values()).for_each(Pool::end);
         self.after_change();
     }
 
@@ -263,11 +270,6 @@ impl Pool {
         running
     }
 
-    /// Ends a loop whose target was handed over.
-    fn end_handed_over(running: RunningTarget) {
-        running.scrape_loop.stop.send_replace(Stop::Now);
-    }
-
     fn predecessor(&self, running: RunningTarget) -> Predecessor {
         let continues_series = self.settings.reads_bodies_like(&running.scrape_loop.rules.job);
         Predecessor { continues_series, was_handed_over: running.task.is_finished(), running }
@@ -294,8 +296,7 @@ impl Pool {
     }
 
     fn end_loops(&mut self) {
-        self.loops.drain().for_each(|(_, running)| Pool::end(running));
-        self.handed_over.drain().for_each(|(_, running)| Pool::end_handed_over(running));
+        self.loops.drain().chain(self.handed_over.drain()).for_each(|(_, running)| Pool::end(running));
         self.remote.clear();
     }
 
@@ -375,17 +376,17 @@ impl Pool {
         self.shared.loops.add(&scrape_loop);
         let run = self.shared.until_shutdown(run_after(predecessor, scrape_loop.clone()));
         let task = task::spawn_on(&self.shared.threads.next(), "target", run.map(Option::flatten));
-        self.loops.insert(hash, RunningTarget { scrape_loop, discovered, task });
+        self.loops.insert(hash, RunningTarget { scrape_loop, discovered, task, shared_until: TimestampMs::MIN });
     }
 
     /// Ends a loop because its target is gone. The current scrape is finished, and the series are ended later.
     fn end(running: RunningTarget) {
-        let RunningTarget { scrape_loop, task, .. } = running;
+        let RunningTarget { scrape_loop, task, shared_until, .. } = running;
         scrape_loop.stop.send_replace(Stop::Now);
         let shared = scrape_loop.shared.clone();
         shared.spawn_write(async move {
             let last = task.await.ok().flatten();
-            end_of_run::run(scrape_loop, last).await;
+            end_of_run::run(scrape_loop, last.map(|last| last.max(shared_until))).await;
         });
     }
 

@@ -199,9 +199,11 @@ fn find_with(builder: &mut LabelsBuilder, job: &ScrapeConfig, rules: &[Rule]) ->
     for name in &meta {
         builder.del(name);
     }
-    let is_loopback = builder.get(INSTANCE).is_empty() && cluster::is_loopback(&address);
-    let host = if is_loopback { Host::Loopback } else { Host::Fixed };
     set_if_absent(builder, INSTANCE, &address);
+    // Relabelling often copies the address into `instance`, without the port.
+    let is_loopback =
+        before.get(INSTANCE).is_none() && [&address, builder.get(INSTANCE)].into_iter().all(cluster::is_loopback);
+    let host = if is_loopback { Host::Loopback } else { Host::Fixed };
     let ring_hash = xxh3_64_with_seed(builder.get(INSTANCE).as_bytes(), xxh3_64(job.job_name.as_bytes()));
     let full = Labels::from_pairs(builder.iter()).ok_or(TargetError::EmptyName)?;
     let public = full.iter().filter(|l| !l.name.starts_with(RESERVED_PREFIX)).map(|l| (l.name, l.value));

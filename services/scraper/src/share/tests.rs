@@ -159,6 +159,9 @@ fn each_equal_node_scrapes_its_own_localhost_and_another_reports_one_that_is_dow
         assert_eq!(duties(control_plane.map(), &target(address, &[], "")), ["a a:9100", "b b:9100", "c c:9100"]);
     }
     assert_eq!(duties(control_plane.map(), &target("localhost", &[], "")), ["a a", "b b", "c c"]);
+    let without_port =
+        "    relabel_configs: [{source_labels: [__address__], regex: '(.*):.*', target_label: instance}]\n";
+    assert_eq!(duties(control_plane.map(), &target("localhost:9100", &[], without_port)), ["a a", "b b", "c c"]);
     let local = target("localhost:9100", &[], "");
     // A node that stops keeps its localhost.
     control_plane.join_as("c", Roles::one(Role::Ingester).with(Role::Ruler), "c:9095");

@@ -409,6 +409,40 @@ async fn series_of_removed_targets_are_ended_and_those_of_moved_ones_are_not() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn targets_that_are_removed_while_they_move_are_ended() {
+    for new_scraper_scrapes in [false, true] {
+        retry_after_stalls(|| async {
+            let mut cluster = Cluster::start(&["s0"]).await;
+            cluster.until_each_has("a tick of each", &["s0"], 1).await?;
+            cluster.add("s1").await;
+            cluster.control_plane.join("s1");
+            cluster.publish(if new_scraper_scrapes { &[] } else { &["s1"] });
+            until("it gives", || cluster.held("s0").len() < TARGETS).await?;
+            let none = cluster.yaml(0);
+            let mut moved = BTreeSet::from_iter(0..TARGETS);
+            if new_scraper_scrapes {
+                // The discovery of the old scraper lags until its overlap is over.
+                until("it scrapes", || (0..TARGETS).any(|n| !cluster.node("s1").ticks(n).is_empty())).await?;
+                moved = cluster.held("s1");
+                cluster.node("s1").fixture.apply(&none).await;
+                moved.retain(|n| !cluster.node("s1").ticks(*n).is_empty());
+                cluster.until_each_has("three more ticks", &["s0"], 3).await?;
+            }
+            cluster.node("s0").fixture.apply(&none).await;
+            let is_ended = |n: &usize| {
+                let series = |node: &Node| node.fixture.replica.series(&[("__name__", "up"), ("n", &n.to_string())]);
+                let last = cluster.nodes.iter().flat_map(series).max_by_key(|(at, value)| (*at, value.is_some()));
+                last.is_some_and(|(_, value)| value.is_none())
+            };
+            until("the end of each series", || !moved.is_empty() && moved.iter().all(is_ended)).await?;
+            cluster.stop().await;
+            Ok(())
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_states_of_all_scrapers_contain_all_targets() {
     let cluster = Cluster::start(&["s0", "s1", "s2"]).await;
     let yaml = cluster.yaml(TARGETS).replace(
