@@ -70,6 +70,8 @@ pub enum Error {
     OtherSurvivor { named: NodeId, survivor: String },
     #[error("{0} is not another running machine: start `narthex all` there, and wait until it has joined the cluster")]
     NoSuccessor(NodeId),
+    #[error("{0} holds neither samples nor a vote: name the machine that goes first")]
+    NothingToReplace(NodeId),
     #[error("{new} has a vote already, so that of {old} would be lost: name a new machine")]
     BothVote { old: NodeId, new: NodeId },
     #[error("{new} has not taken the samples of {old}: name the machine that has, which `admin status` shows")]

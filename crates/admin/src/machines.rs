@@ -84,20 +84,31 @@ impl ControlPlane {
         if map.node(old).is_none() && !has_vote(old) {
             return Err(Error::NoMachine { name: old.clone(), machines: names(map.nodes().map(|(id, _)| id)) });
         }
+        let is_spare = map.is_node_up(old) && map.group_of(old).is_none() && !map.is_node_drained(old);
+        if is_spare && !has_vote(old) && has_vote(new) {
+            return Err(Error::NothingToReplace(old.clone()));
+        }
         // An interrupted run leaves both with a vote, and so an even number of voters.
         if has_vote(old) && has_vote(new) && !voters.len().is_multiple_of(2) {
             return Err(Error::BothVote { old: old.clone(), new: new.clone() });
         }
         if map.group_of(old).is_some() {
+            // A machine that was replaced earlier comes back.
+            if map.is_node_drained(new) && map.group_of(new).is_none() {
+                self.cancel_node_drain(new).await?;
+            }
             self.drain_node(old, Some(new), Safety::Check).await?;
         }
-        if has_vote(old) {
+        // An even number means that the vote of `old` was removed by hand.
+        if has_vote(old) || voters.len().is_multiple_of(2) {
             if self.snapshot().await?.map.group_of(new).is_none() {
                 return Err(Error::OtherSuccessor { old: old.clone(), new: new.clone() });
             }
             if !has_vote(new) {
                 self.admit_voter(address.as_str()).await?;
             }
+        }
+        if has_vote(old) {
             self.remove_voter(old.as_str(), Safety::Check).await?;
         }
         self.forget(old).await?;

@@ -110,7 +110,8 @@ fn no_leader(map: &ClusterMap) -> Problem {
     if map.has_only_equal_nodes() {
         let description = "This machine reaches no majority of the machines. It keeps firing alerts alive, but may store no \
                            samples and raise no new alerts, and this list lacks the problems of the others.";
-        let advice = "Start the other machines, and check that they reach each other's gRPC port.";
+        let advice = "Start the other machines, and check that they reach each other's gRPC port. If only one has kept its \
+                      disk, run `narthex admin recover` with its name.";
         return Problem::critical(NO_LEADER, "", description, advice);
     }
     Problem::critical(

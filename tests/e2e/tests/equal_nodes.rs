@@ -427,6 +427,7 @@ fn the_cluster_continues_from_the_one_machine_that_has_kept_its_disk() -> Result
     };
     refuses(&cluster, survivor, &format!("{} does not answer", cluster.grpc(lost[1])))?;
     cluster.launch(lost[1])?;
+    cluster.until_says(survivor, "run `narthex admin recover`")?;
     refuses(&cluster, lost[1], "all-3 is empty, but all-1 has kept its disk")?;
     admin(&cluster, &["recover", survivor, "--timeout=4m"])?;
     cluster.ensure_running()?;

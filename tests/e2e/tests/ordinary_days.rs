@@ -214,6 +214,8 @@ fn replace_gives_the_named_machine_the_samples_and_the_vote_of_one_that_runs() -
         let refused = admin(&cluster, &["replace", "all-1", new]).err().context("it is accepted")?;
         ensure!(refused.to_string().contains(&format!("{new} {reason}")), "{refused}");
     }
+    let swapped = admin(&cluster, &["replace", "all-5", "all-1"]).err().context("swapped names are accepted")?;
+    ensure!(swapped.to_string().contains("all-5 holds neither samples nor a vote"), "{swapped}");
     admin(&cluster, &["replace", "all-1", "all-5"])?;
     cluster.until_ended("all-1")?;
     cluster.until_repaired("all-5")?;
@@ -223,7 +225,11 @@ fn replace_gives_the_named_machine_the_samples_and_the_vote_of_one_that_runs() -
         Vec::from_iter(voters.lines().filter_map(|line| line.split(' ').nth(1))) == ["all-2", "all-3", "all-5"],
         "{voters}"
     );
-    Ok(())
+    cluster.start("all-1")?;
+    cluster.until_metric("all-1", "narthex_cluster_joined", 1.0)?;
+    admin(&cluster, &["replace", "all-5", "all-1"])?;
+    cluster.until_ended("all-5")?;
+    cluster.until_repaired("all-1")
 }
 
 #[test]
