@@ -36,7 +36,7 @@ export function MachineRows({ machines }: { machines: Machine[] }) {
     },
   ];
   const more: Column<Machine>[] = [
-    { id: 'version', head: 'version', width: '70px', cell: ({ version }) => version },
+    { id: 'version', head: 'version', width: '150px', cell: ({ version }) => version },
     { id: 'targets', head: 'targets', width: '70px', alignRight: true, cell: ({ targets }) => countOf(targets) },
     {
       id: 'groups',
