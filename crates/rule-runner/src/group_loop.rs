@@ -4,6 +4,7 @@ mod missing_data;
 mod shares;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster::{RuleGroup, RuleGroupId};
@@ -521,6 +522,9 @@ impl GroupLoop {
         let late = self.shared.now().to_ms() - at.to_ms();
         self.shared.notify(&self.tenant, |sending| {
             let mut notifications = self.group.notify(rule, at, sending);
+            if self.group.gap(rule).is_some() && self.shared.is_alone.load(Ordering::Relaxed) {
+                notifications.retain(|n| n.starts_at >= at || n.ends_at <= at);
+            }
             // After a late evaluation, firing alerts must not arrive expired.
             if late > sending.period(self.group.definition().interval) {
                 notifications.iter_mut().filter(|n| n.ends_at > at).for_each(|n| n.ends_at = n.ends_at + late);

@@ -57,7 +57,7 @@ impl KeepFiring {
             let now = self.shared.now();
             let is_overdue = now.is_past(TimeNs(self.sent_at.load(Ordering::Relaxed)), overdue_after);
             // One more check gives a process that stood still the time to learn that it has lost the group.
-            if is_overdue && was_overdue && !*stop.borrow() {
+            if is_overdue && was_overdue && !*stop.borrow() && !self.shared.is_alone.load(Ordering::Relaxed) {
                 let status = Arc::clone(&self.status.lock());
                 self.shared.notify(&tenant, |sending| sending.firing(&status, now));
                 self.sent(now);

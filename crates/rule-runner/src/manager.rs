@@ -337,7 +337,7 @@ impl Manager {
             match &self.cluster {
                 None => self.runner.keep_alive(stopped.clone()).await,
                 Some(cluster) => {
-                    let stand_in = StandIn { cluster, shared: &self.runner.shared, notifier: &self.notifier };
+                    let stand_in = StandIn { cluster, runner: &self.runner, notifier: &self.notifier };
                     tokio::select! {
                         () = cluster.run(&self.runner, stopped.clone()) => {}
                         // Cancel-safe because it only reads and queues alerts. It never ends.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use cluster::RuleGroup;
@@ -102,6 +103,9 @@ pub(crate) struct Shared {
     pub(crate) gaps: Arc<Gaps>,
     /// This process knows no outage before this time.
     pub(crate) started_at: TimeNs,
+    /// True while the ruler has no majority. Another one may then have resolved its alerts, so it repeats none that it
+    /// cannot evaluate, and `stand_in` renews them.
+    pub(crate) is_alone: AtomicBool,
     pub(crate) metrics: AlerterMetrics,
     /// Permits for rules that are evaluated beside others of their group.
     pub(crate) concurrent_rules: Arc<Semaphore>,
@@ -225,6 +229,7 @@ impl Runner {
             late,
             gaps: Arc::default(),
             started_at: (dependencies.now)(),
+            is_alone: AtomicBool::new(false),
             external_url: external_url(&settings.external_url),
             concurrent_rules: Arc::new(Semaphore::new(settings.concurrent_rules_max)),
             template_threads: FairSemaphore::new(TEMPLATE_THREADS_MAX, dependencies.tenants.clone()),

@@ -1,12 +1,13 @@
 //! Sends the committed alerts of rule groups that other rulers own, when those cannot.
 //!
 //! While an owner reaches no Alertmanager, the other voters send its alerts, firing and resolved. A voter without a majority
-//! cannot tell dead owners from a cut. So it only renews alerts that are still active at the Alertmanager and about to expire.
-//! Annotations are those of an alert's last change of state.
+//! cannot tell dead owners from a cut. So it only renews alerts that are still active at the Alertmanager and about to expire,
+//! also those of its own groups. Annotations are those of an alert's last change of state.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster::{RuleGroup, RuleGroupId};
@@ -17,7 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::ClusterGroups;
 use crate::assignment::{Definitions, states_of};
-use crate::runner::Shared;
+use crate::runner::Runner;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A voter that has not heard a leader for this long has no majority. An election takes less.
@@ -25,7 +26,7 @@ const ALONE_AFTER: Duration = Duration::from_secs(10);
 
 pub(crate) struct StandIn<'a> {
     pub(crate) cluster: &'a ClusterGroups,
-    pub(crate) shared: &'a Shared,
+    pub(crate) runner: &'a Runner,
     pub(crate) notifier: &'a Notifier,
 }
 
@@ -45,12 +46,14 @@ impl StandIn<'_> {
             sleep(CHECK_INTERVAL).await;
             let Some(defined) = self.cluster.definitions.borrow().clone() else { continue };
             if ruler.control_plane.hears_leader() {
+                self.runner.shared.is_alone.store(false, Ordering::Relaxed);
                 renew_at = Instant::now() + ALONE_AFTER;
                 sent = self.send_undelivered(&defined, sent);
             // A ruler that the map shows as down knows that the others have a leader.
             } else if Instant::now() >= renew_at && ruler.map.borrow().is_node_up(&ruler.replica.node) {
+                self.runner.shared.is_alone.store(true, Ordering::Relaxed);
                 self.renew(&defined).await;
-                renew_at = Instant::now() + self.shared.settings.resend_delay.to_std() / 4;
+                renew_at = Instant::now() + self.runner.shared.settings.resend_delay.to_std() / 4;
             }
         }
     }
@@ -66,18 +69,19 @@ impl StandIn<'_> {
         undelivered.retain(|(owner, tenant)| {
             *owner != ruler.replica.node && !self.notifier.alertmanagers(tenant).active.is_empty()
         });
-        let now = self.shared.now();
+        let now = self.runner.shared.now();
         let mut sent = HashMap::new();
         for (owner, tenant) in undelivered {
             for (id, definition) in defined.groups.iter().filter(|(_, definition)| definition.tenant == tenant) {
                 let Some(group) = ruler.control_plane.committed_group(*id).filter(|group| group.owner == owner) else {
                     continue;
                 };
-                let before =
-                    before.remove(id).filter(|sent| !now.is_past(sent.all_at, self.shared.period(definition.interval)));
+                let before = before
+                    .remove(id)
+                    .filter(|sent| !now.is_past(sent.all_at, self.runner.shared.period(definition.interval)));
                 let is_new = |key, state| before.as_ref().is_none_or(|sent| sent.group.alerts.get(key) != Some(state));
                 let states = states_of(group.alerts.iter().filter(|(key, state)| is_new(*key, *state)));
-                self.shared.notify(&tenant, |sending| sending.stored(definition, &states, now));
+                self.runner.shared.notify(&tenant, |sending| sending.stored(definition, &states, now));
                 let all_at = before.map_or(now, |sent| sent.all_at);
                 sent.insert(*id, Sent { group, all_at });
             }
@@ -87,27 +91,35 @@ impl StandIn<'_> {
 
     async fn renew(&self, defined: &Definitions) {
         let ruler = &self.cluster.ruler;
+        let shared = &self.runner.shared;
+        let now = shared.now();
+        // For each group its tenant, interval and alerts, and whether they are renewed without the Alertmanager's list.
+        let mut groups = Vec::new();
+        for (tenant, status) in self.runner.all_groups() {
+            let firing = shared.notifications(&tenant, |sending| sending.firing(&status, now));
+            groups.push((tenant, status.interval, firing, true));
+        }
         let is_foreign = |group: &Arc<RuleGroup>| group.owner != ruler.replica.node || group.process != ruler.process;
-        let mut lists = HashMap::new();
         for (id, definition) in &defined.groups {
             let Some(group) = ruler.control_plane.committed_group(*id).filter(is_foreign) else { continue };
-            let tenant = &definition.tenant;
-            let now = self.shared.now();
             let states = states_of(&group.alerts);
-            let mut firing = self.shared.notifications(tenant, |sending| sending.stored(definition, &states, now));
+            let mut firing =
+                shared.notifications(&definition.tenant, |sending| sending.stored(definition, &states, now));
             firing.retain(|alert| alert.ends_at > now);
-            if firing.is_empty() {
-                continue;
-            }
-            let active = match lists.entry(tenant) {
+            let is_recent = !now.is_past(TimeNs(group.evaluated_at), shared.settings.for_outage_tolerance);
+            groups.push((definition.tenant.clone(), definition.interval, firing, is_recent));
+        }
+        groups.retain(|(_, _, firing, _)| !firing.is_empty());
+        let mut lists = HashMap::new();
+        for (tenant, interval, firing, without_list) in groups {
+            let active = match lists.entry(tenant.clone()) {
                 Entry::Occupied(list) => list.into_mut(),
-                Entry::Vacant(list) => list.insert(self.notifier.active_alerts(tenant).await),
+                Entry::Vacant(list) => list.insert(self.notifier.active_alerts(&tenant).await),
             };
             // An owner that lives leaves an alert at least two periods.
-            let period = self.shared.period(definition.interval);
+            let period = shared.period(interval);
             let expiring_before = now.to_ms() + period + DurationMs(period.0 / 2);
-            let without_list = !now.is_past(TimeNs(group.evaluated_at), self.shared.settings.for_outage_tolerance);
-            self.notifier.renew(tenant, firing, Renewal { active, expiring_before, without_list });
+            self.notifier.renew(&tenant, firing, Renewal { active, expiring_before, without_list });
         }
     }
 }

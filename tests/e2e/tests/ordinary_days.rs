@@ -194,7 +194,18 @@ fn the_last_machine_renews_the_alerts_that_are_still_active_and_no_others() -> R
     wait::until("all others are renewed", PATIENCE, || {
         Ok((alerts.ending_after(killed_ms + VALIDITY_MS).len() >= GROUPS - 1).then_some(()))
     })?;
-    ensure!(alerts.active().iter().all(|alert| alert["labels"]["alertname"] != resolved), "{resolved} fires again");
+    // As if the others had taken over a group of this machine, too.
+    let own = (0..GROUPS).map(|n| format!("A{n}")).find(|name| !is_foreign(name)).context("all-1 has no group")?;
+    let fires = |name: &String| alerts.active().iter().any(|alert| alert["labels"]["alertname"] == *name);
+    let resolved_ms = now_ms();
+    wait::until("the rest is renewed again", PATIENCE, || {
+        // A renewal can be under way.
+        if now_ms() < resolved_ms + VALIDITY_MS / 10 {
+            alerts.put(json!({ "labels": { "alertname": own } }));
+        }
+        Ok((alerts.ending_after(resolved_ms + VALIDITY_MS * 3 / 2).len() >= GROUPS - 2).then_some(()))
+    })?;
+    ensure!(!fires(&resolved) && !fires(&own), "{resolved} or {own} fires again: {:?}", alerts.active());
     cluster.until_says("all-1", "This machine reaches no majority of the machines").map(drop)
 }
 
