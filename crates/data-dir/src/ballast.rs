@@ -7,23 +7,25 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use disk::{Disk, RealDisk};
-use rustix::fs::{FallocateFlags, fallocate};
+use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
 use tokio::sync::watch;
 use tracing::debug;
 
 const FILE: &str = "ballast";
 /// RocksDB allocates 9 MiB in advance when Raft opens it. The rest is for the log and small files.
 const BYTES: u64 = 16 << 20;
-/// A smaller ballast is of no use.
-const BYTES_MIN: u64 = 512 << 10;
+/// With less free space the ballast does not grow, because the log needs what a retention or the operator has freed.
+const AMPLE_BYTES: u64 = 4 * BYTES;
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Allocates the ballast, or as much of it as the disk has. Ends when it is whole, or `stop` is true.
+/// Allocates the ballast. Ends when it is whole, or `stop` is true.
 pub async fn allocate_ballast(storage: PathBuf, mut stop: watch::Receiver<bool>) {
-    loop {
+    for attempt in 0.. {
         let path = storage.join(FILE);
-        match tokio::task::spawn_blocking(move || allocate(&path)).await.unwrap_or_else(|e| Err(e.into())) {
-            Ok(()) => return,
+        let allocated = tokio::task::spawn_blocking(move || allocate(&path, attempt)).await;
+        match allocated.unwrap_or_else(|e| Err(e.into())) {
+            Ok(BYTES) => return,
+            Ok(_) => {}
             Err(e) if matches!(e.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {}
             Err(error) => return debug!(%error, "the file system holds no ballast"),
         }
@@ -41,16 +43,20 @@ pub(crate) fn release(storage: &Path) {
     }
 }
 
-/// Writes no data, so it costs neither time nor wear.
-fn allocate(path: &Path) -> io::Result<()> {
+/// Writes no data, so it costs neither time nor wear. Returns the bytes that it has allocated.
+fn allocate(path: &Path, attempt: u64) -> io::Result<u64> {
     let file = File::options().write(true).create(true).truncate(false).open(path)?;
-    let grow_to = |bytes| fallocate(&file, FallocateFlags::empty(), 0, bytes);
-    let Err(error) = grow_to(BYTES) else { return Ok(()) };
-    let mut bytes = BYTES / 2;
-    while bytes >= BYTES_MIN && grow_to(bytes).is_err() {
-        bytes /= 2;
+    let space = fstatvfs(&file)?;
+    let bytes = affordable_bytes(space.f_bavail.saturating_mul(space.f_frsize), attempt);
+    if bytes > 0 {
+        fallocate(&file, FallocateFlags::empty(), 0, bytes)?;
     }
-    Err(error.into())
+    Ok(bytes)
+}
+
+/// The first attempt takes back half of what the start has left.
+fn affordable_bytes(free_bytes: u64, attempt: u64) -> u64 {
+    if attempt == 0 || free_bytes >= AMPLE_BYTES { BYTES.min(free_bytes / 2) } else { 0 }
 }
 
 #[cfg(test)]
@@ -59,6 +65,12 @@ mod tests {
 
     use super::*;
     use crate::DataDir;
+
+    #[test]
+    fn the_ballast_leaves_scarce_space_to_the_log() {
+        let mebibytes = |attempt| [0, 6, 40, 64].map(|free| affordable_bytes(free << 20, attempt) >> 20);
+        assert_eq!([mebibytes(0), mebibytes(1)], [[0, 3, 16, 16], [0, 0, 0, 16]]);
+    }
 
     #[tokio::test]
     async fn the_ballast_takes_space_until_the_next_start_has_the_lock() {
