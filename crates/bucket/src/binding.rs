@@ -443,7 +443,10 @@ impl Bucket {
     }
 
     async fn mark(&self, cluster: &str) -> Result<Option<BucketMark>, Error> {
-        self.read_json(&mark_key(cluster)).await
+        self.read_json(&mark_key(cluster)).await.map_err(|error| match error {
+            Error::Json { key, source } => Error::Mark { key, source },
+            other => other,
+        })
     }
 
     /// True if none is wanted.

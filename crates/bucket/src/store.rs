@@ -82,6 +82,10 @@ pub enum Error {
     CopyDiffers { key: String },
     #[error("write {path}")]
     SaveBinding { path: PathBuf, source: std::io::Error },
+    #[error(
+        "{key} of the bucket is malformed. It may be deleted: an ingester writes it again if the bucket has its newest blocks"
+    )]
+    Mark { key: String, source: serde_json::Error },
     /// An object has other contents than it should have.
     #[error("{key} is malformed")]
     Json {

@@ -27,6 +27,13 @@ impl Ingester {
                 "Check the object store, the network and the disk.",
             ))
         });
+        if self.recovery().log_was_emptied {
+            let description =
+                "The folder log/ was emptied: samples that are neither in blocks nor in a snapshot are lost.";
+            let advice = "Find out what has deleted its files. It holds samples, and no messages.";
+            let problem = Problem::warning("NarthexSamplesLost", "log", description, advice);
+            health.report(problem, process::clock::now(), model::DurationMs::hours(24));
+        }
         let head = Arc::downgrade(self.head());
         health.add_source(move || {
             let range = head.upgrade()?.skipped_range()?;

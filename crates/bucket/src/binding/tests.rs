@@ -98,7 +98,8 @@ async fn the_newest_manifest_binds_where_no_mark_is_and_an_unreadable_mark_is_no
     let mark = site.path("first/closed/c/mark.json");
     std::fs::write(&mark, "{").unwrap();
     let (bucket, _) = site.start("first", Some(1)).await;
-    assert!(bucket.check_binding().await.is_err() && !bucket.is_refused());
+    let error = bucket.check_binding().await.unwrap_err().to_string();
+    assert!(error.contains("may be deleted") && !bucket.is_refused(), "{error}");
     std::fs::remove_file(&mark).unwrap();
     assert!(bucket.check_binding().await.is_ok() && mark.exists());
 }

@@ -52,6 +52,11 @@ impl Closer {
             );
             return Problem::info(NAME, "reopened", description, "Nothing has to be done.");
         }
+        if self.ingester.recovery().log_was_emptied {
+            let description =
+                format!("The emptied log had closed the range {span}. Its samples are also in further blocks.");
+            return Problem::info(NAME, "emptied", description, "Nothing has to be done.");
+        }
         warn!(start = start.0, "the range was closed without this ingester, whose samples are in further blocks");
         let description = format!(
             "Something else has closed the range {span} under this node's name. The node has stored its own samples in \

@@ -43,6 +43,10 @@ async fn an_emptied_log_is_a_loss_even_without_a_snapshot() {
 
     let (after, writer) = open(&disk);
     assert_eq!(after.recovery().lost, [(1, 1)]);
+    let health = health::Registry::default();
+    after.report_to(&health, None);
+    let listed = health.own(process::clock::now());
+    assert!(format!("{listed:?}").contains("log/ was emptied"), "{listed:?}");
     assert!(after.unclosed_range(NOW + DurationMs::hours(1)).contains(NOW));
     after.write_snapshot().unwrap();
     write(&writer, vec![(1, NOW.0 + 1, 1.0)]).await.unwrap();
