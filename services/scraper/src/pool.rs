@@ -42,6 +42,8 @@ pub(crate) struct Pool {
     handed_over: HashMap<u64, RunningTarget>,
     /// Targets of other scrapers: the hash of each, and the hash of the labels of its series.
     remote: HashMap<u64, u64>,
+    /// How many of them no scraper reports, although nothing is wrong.
+    unreported_count: usize,
     /// Targets that relabelling drops. Each scraper reports its share of them.
     dropped: Vec<DroppedAddress>,
     dropped_count: usize,
@@ -90,6 +92,7 @@ impl Pool {
             loops: HashMap::new(),
             handed_over: HashMap::new(),
             remote: HashMap::new(),
+            unreported_count: 0,
             dropped: Vec::new(),
             dropped_count: 0,
             has_pinned_targets: false,
@@ -183,6 +186,7 @@ impl Pool {
         let over_limit = self.check_target_limit(&targets);
         let targets = share.expand(targets);
         self.note_loopback(&share, &targets);
+        self.unreported_count = targets.iter().filter(|target| share.is_unreported(target)).count();
         for target in targets {
             let hash = target.hash;
             if self.loops.contains_key(&hash) {
@@ -403,7 +407,7 @@ impl Pool {
         self.shared.remote_targets.set(&job.job_name, self.tenant.clone(), self.remote.values().copied().collect());
         let targets = JobTargets {
             job: job.job_name.clone(),
-            known: u32::try_from(count + self.remote.len()).unwrap_or(u32::MAX),
+            known: u32::try_from(count + self.remote.len().saturating_sub(self.unreported_count)).unwrap_or(u32::MAX),
             scraped: u32::try_from(count).unwrap_or(u32::MAX),
             refresh_ms: job
                 .service_discoveries

@@ -168,6 +168,12 @@ impl Share {
         }
     }
 
+    /// Whether the target is the localhost of a node that stops or starts, and so reports no targets.
+    pub(crate) fn is_unreported(&self, target: &Target) -> bool {
+        let (Share::Arcs { ring, layout, .. }, Host::Pinned(host)) = (self, &target.host) else { return false };
+        layout.machines.get(host).and_then(Option::as_ref).is_some_and(|node| !ring.owners().contains(node))
+    }
+
     pub(crate) fn schedule(&self, target: &Target) -> Schedule {
         let seeded = |seed: u64| Schedule::new(target.interval, target.hash ^ seed);
         match self {

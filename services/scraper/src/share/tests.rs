@@ -166,6 +166,9 @@ fn each_equal_node_scrapes_its_own_localhost_and_another_reports_one_that_is_dow
     // A node that stops keeps its localhost.
     control_plane.join_as("c", Roles::one(Role::Ingester).with(Role::Ruler), "c:9095");
     assert_eq!(duties(control_plane.map(), &local), ["a a:9100", "b b:9100", "c c:9100"]);
+    let share = Share::of(&node("a"), control_plane.map());
+    let copies = share.expand(vec![local.clone()]);
+    assert_eq!(Vec::from_iter(copies.iter().map(|copy| share.is_unreported(copy))), [false, false, true]);
     control_plane.set("c", NodeState::Down);
     assert_eq!(duties(control_plane.map(), &local), ["a a:9100", "b b:9100", "c:9100 down"]);
     control_plane.set("c", NodeState::Left);
