@@ -13,6 +13,7 @@ use model::{Clock, DurationMs, TimestampMs, date};
 use parking_lot::Mutex;
 use storage::chain;
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 use tracing::warn;
 
 /// Until the first write, a data directory that was put back shows deleted samples.
@@ -58,6 +59,8 @@ pub struct StateKeeper {
 pub(crate) struct StateStatus {
     /// The last complete write, or the start.
     current_at: TimestampMs,
+    /// The same on the monotonic clock, which leaves out a sleep of the machine.
+    current_instant: Instant,
     error: Option<String>,
     pub(crate) of_others: Vec<Problem>,
     /// With the time at which it was found.
@@ -86,6 +89,7 @@ impl StateKeeper {
     ) -> StateKeeper {
         let status = Arc::new(Mutex::new(StateStatus {
             current_at: clock(),
+            current_instant: Instant::now(),
             error: None,
             of_others: Vec::new(),
             put_back: None,
@@ -157,7 +161,7 @@ impl StateKeeper {
         let error = match self.write_state(now).await {
             // The move has a problem of its own, and the default bucket needs no state.
             Err(StateError::Bucket(bucket::Error::Moving)) => {
-                self.status.lock().current_at = now;
+                self.status.lock().set_current(now);
                 return false;
             }
             written => written.err().map(|e| chain(&e)),
@@ -166,7 +170,7 @@ impl StateKeeper {
         let was_failing = {
             let mut status = self.status.lock();
             if error.is_none() {
-                status.current_at = now;
+                status.set_current(now);
             }
             std::mem::replace(&mut status.error, error.clone()).is_some()
         };
@@ -260,12 +264,18 @@ impl StateKeeper {
 }
 
 impl StateStatus {
+    fn set_current(&mut self, now: TimestampMs) {
+        self.current_at = now;
+        self.current_instant = Instant::now();
+    }
+
     pub(crate) fn problems(&self, now: TimestampMs) -> Vec<Problem> {
         let mut problems = self.of_others.clone();
         if let Some((_, problem)) = self.put_back.as_ref().filter(|(found, _)| now < *found + PUT_BACK_LISTED) {
             problems.push(problem.clone());
         }
-        if self.current_at + ClusterState::FRESH_FOR <= now {
+        let is_failing = self.error.is_some() || self.current_instant.elapsed() >= ClusterState::FRESH_FOR.to_std();
+        if is_failing && self.current_at + ClusterState::FRESH_FOR <= now {
             let since = date::format(self.current_at);
             let error = self.error.as_deref().unwrap_or("no answer");
             let description = format!(
@@ -280,4 +290,25 @@ impl StateStatus {
 
 fn deletion_ids(map: &ClusterMap) -> Vec<u64> {
     map.deletions().map(|deletion| deletion.id).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_sleep_of_the_machine_makes_no_state_outdated_and_a_hanging_write_does() {
+        let current_at = TimestampMs(0);
+        let status = StateStatus {
+            current_at,
+            current_instant: Instant::now(),
+            error: None,
+            of_others: Vec::new(),
+            put_back: None,
+        };
+        let woken = current_at + DurationMs::hours(9);
+        assert!(status.problems(woken).is_empty());
+        tokio::time::advance(ClusterState::FRESH_FOR.to_std()).await;
+        assert_eq!(status.problems(woken)[0].name, "NarthexBucketStateOutdated");
+    }
 }
