@@ -42,17 +42,19 @@ impl StandIn<'_> {
         let ruler = &self.cluster.ruler;
         let mut sent = HashMap::new();
         let mut renew_at = Instant::now() + ALONE_AFTER;
+        let mut alone_since = None;
         loop {
             sleep(CHECK_INTERVAL).await;
             let Some(defined) = self.cluster.definitions.borrow().clone() else { continue };
             if ruler.control_plane.hears_leader() {
                 self.runner.shared.is_alone.store(false, Ordering::Relaxed);
+                alone_since = None;
                 renew_at = Instant::now() + ALONE_AFTER;
                 sent = self.send_undelivered(&defined, sent);
             // A ruler that the map shows as down knows that the others have a leader.
             } else if Instant::now() >= renew_at && ruler.map.borrow().is_node_up(&ruler.replica.node) {
                 self.runner.shared.is_alone.store(true, Ordering::Relaxed);
-                self.renew(&defined).await;
+                self.renew(&defined, alone_since.get_or_insert_with(Instant::now).elapsed()).await;
                 renew_at = Instant::now() + self.runner.shared.settings.resend_delay.to_std() / 4;
             }
         }
@@ -89,7 +91,7 @@ impl StandIn<'_> {
         sent
     }
 
-    async fn renew(&self, defined: &Definitions) {
+    async fn renew(&self, defined: &Definitions, alone_for: Duration) {
         let ruler = &self.cluster.ruler;
         let shared = &self.runner.shared;
         let now = shared.now();
@@ -119,6 +121,8 @@ impl StandIn<'_> {
             // An owner that lives leaves an alert at least two periods.
             let period = shared.period(interval);
             let expiring_before = now.to_ms() + period + DurationMs(period.0 / 2);
+            // No alert expires sooner, so a short cut or pause revives none.
+            let without_list = without_list && alone_for >= period.to_std();
             self.notifier.renew(&tenant, firing, Renewal { active, expiring_before, without_list });
         }
     }
