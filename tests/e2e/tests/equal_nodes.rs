@@ -150,6 +150,8 @@ fn queries_on_all_nodes_starve_neither_raft_nor_heartbeats() -> Result<()> {
         std::thread::sleep(Duration::from_secs(1));
         Ok((state("all-1")? == before).then_some(before))
     })?;
+    // Only the time of the queries counts.
+    let logged_bytes = NODES.map(|name| cluster.log(name).len());
     // Longer than an election, and than a lease.
     let end = Instant::now() + Duration::from_secs(12);
     std::thread::scope(|scope| {
@@ -169,9 +171,10 @@ fn queries_on_all_nodes_starve_neither_raft_nor_heartbeats() -> Result<()> {
         }
         anyhow::Ok(())
     })?;
-    for name in NODES {
-        ensure!(!cluster.log(name).contains("no ruler answers"), "{name} has missed the leader");
-        ensure!(!cluster.log(name).contains("pending-accept"), "{name} has closed a connection for cancelled calls");
+    for (name, from) in NODES.into_iter().zip(logged_bytes) {
+        let log = cluster.log(name);
+        ensure!(!log[from..].contains("no ruler answers"), "{name} has missed the leader: {}", &log[from..]);
+        ensure!(!log.contains("pending-accept"), "{name} has closed a connection for cancelled calls");
     }
     let after = state("all-1")?;
     ensure!(after == before, "the term and the version of the map were {before:?}, and are {after:?}");

@@ -113,6 +113,10 @@ impl Site {
         let mut files = BTreeMap::new();
         let mut pending = vec![self.cluster.data(OLD)];
         while let Some(path) = pending.pop() {
+            // It holds no data, and each start releases it.
+            if path.ends_with("data/ballast") {
+                continue;
+            }
             if path.is_file() {
                 files.insert(path.clone(), xxhash_rust::xxh64::xxh64(&std::fs::read(&path)?, 0));
             } else if !path.ends_with("data/node") {
