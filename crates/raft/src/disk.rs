@@ -268,6 +268,8 @@ fn open_rocks(path: &Path, existing: Existence) -> Result<DB, rocksdb::Error> {
     // RocksDB's default would silently restore the state before it, and the voter would have forgotten a vote.
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     options.set_max_total_wal_size(WAL_BYTES_MAX);
+    // By default it takes 4 MiB in advance, and on a nearly full disk leaves no room for the other files of the start.
+    options.set_manifest_preallocation_size(64 << 10);
     options.set_max_open_files(64);
     options.set_max_background_jobs(2);
     // The least there is. A message that does not fit on the disk aborts a build with assertions.

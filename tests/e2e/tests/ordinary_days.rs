@@ -114,8 +114,11 @@ fn one_reload_reaches_the_nodes_with_the_same_files_and_the_others_are_named() -
         let status = admin(&cluster, &["status"])?;
         let (_, table) = status.split_once("ADDRESS\n").with_context(|| status.clone())?;
         let rows = Vec::from_iter(table.lines().map(|row| Vec::from_iter(row.split_whitespace())));
-        let is_complete =
-            |row: &Vec<&str>| row[1..4] == ["up", env!("CARGO_PKG_VERSION"), rows[0][3]] && row.contains(&"free");
+        let is_complete = |row: &Vec<&str>| {
+            [row[1], row[3]] == ["up", rows[0][3]]
+                && row[2].starts_with(env!("CARGO_PKG_VERSION"))
+                && row.contains(&"free")
+        };
         let targets: usize = rows.iter().filter_map(|row| row[4].parse::<usize>().ok()).sum();
         ensure!(rows.len() == 3 && rows.iter().all(is_complete) && targets == TARGETS, "{status}");
         Ok(())

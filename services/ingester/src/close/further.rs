@@ -52,7 +52,7 @@ impl Closer {
             );
             return Problem::info(NAME, "reopened", description, "Nothing has to be done.");
         }
-        if self.ingester.recovery().log_was_emptied {
+        if self.ingester.recovery().log_was_emptied && self.ingester.holes().iter().any(|hole| start < hole.maxt) {
             let description =
                 format!("The emptied log had closed the range {span}. Its samples are also in further blocks.");
             return Problem::info(NAME, "emptied", description, "Nothing has to be done.");
