@@ -302,7 +302,7 @@ async fn a_new_cluster_has_no_downgrade_window_under_its_second_leader() {
         join(&second, name, Program::this()).await.unwrap();
     }
     check_cluster(&second).await;
-    assert!(second.map().features().contains(Feature::NodeVersions));
+    assert!(second.map().features().contains(Feature::StableTargets));
     for ruler in &rulers {
         ruler.node.shutdown().await;
     }
