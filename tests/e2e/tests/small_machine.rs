@@ -48,7 +48,8 @@ impl Machine {
         for path in [folder, &script] {
             fs::set_permissions(path, Permissions::from_mode(0o755))?;
         }
-        let make = "chown -R 65534:65534 content && truncate -s 128M disk.img && \
+        // A disk is nearly full below a twentieth of its size, which must be more than a released ballast.
+        let make = "chown -R 65534:65534 content && truncate -s 400M disk.img && \
                     mkfs.ext4 -q -E root_owner=65534:65534 -d content disk.img && PROGRAM=/bin/true ./machine";
         if !Command::new("sh").args(["-c", make]).current_dir(folder).output()?.status.success() {
             harness::skip("root, mkfs.ext4 and a loop device");
