@@ -54,7 +54,7 @@ fn allocate(path: &Path, attempt: u64) -> io::Result<u64> {
     Ok(bytes)
 }
 
-/// The first attempt takes back half of what the start has left.
+/// The first attempt uses at most half of the free space. Later ones allocate only if [`AMPLE_BYTES`] are free.
 fn affordable_bytes(free_bytes: u64, attempt: u64) -> u64 {
     if attempt == 0 || free_bytes >= AMPLE_BYTES { BYTES.min(free_bytes / 2) } else { 0 }
 }

@@ -17,7 +17,7 @@ const FILE: &str = "clock";
 
 /// How often the clock is observed.
 const INTERVAL: Duration = Duration::from_secs(30);
-/// The file is written when it is off by this much. After a crash, the clock takes up to five minutes for no jump.
+/// The file is rewritten when its time is off by this much. After a crash, a gap of up to five minutes is no clock jump.
 const FILE_LAG_MAX: DurationMs = DurationMs::mins(3);
 
 /// The clock by which ranges of a data directory are closed. Clones share it.

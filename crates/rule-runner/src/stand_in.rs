@@ -21,7 +21,7 @@ use crate::assignment::{Definitions, states_of};
 use crate::runner::Runner;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// A voter that has not heard a leader for this long has no majority. An election takes less.
+/// Without contact to a Raft leader for this long, a voter assumes that it has no quorum. Elections are shorter.
 const ALONE_AFTER: Duration = Duration::from_secs(10);
 
 pub(crate) struct StandIn<'a> {

@@ -1,5 +1,5 @@
-//! The file `log-begun`, which tells an emptied log from a new one. It has the incarnation, so it does not count after a
-//! node has put its files aside. Earlier versions ignore it.
+//! The marker file `log-begun` shows that the write-ahead log has existed, so that recovery detects a deleted log. It contains
+//! the incarnation, and is ignored if that has changed. Earlier versions do not read it.
 
 use tracing::warn;
 

@@ -20,7 +20,7 @@ const MEBIBYTES: u64 = 512;
 const DAY_MS: i64 = 86_400_000;
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Starts Narthex as `nobody`, after the commands in `BEFORE`. The mounts are in a namespace that ends with the process.
+/// Runs the shell commands in `$BEFORE` and then Narthex, as the user `nobody` in a private mount namespace.
 const MACHINE: &str = r#"#!/bin/sh
 cd "$(dirname "$0")" && exec unshare --mount sh -ec '
 mount -o loop disk.img data
