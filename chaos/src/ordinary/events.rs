@@ -111,10 +111,7 @@ const ALL_AWAY: &[&str] = &[
     "NarthexGroupWithoutQuorum",
     "NarthexRoleDown",
 ];
-/// The next sender of `remote_write` repeats samples, and reports their refusal as a loss. The check of the destination
-/// shows that none is lost.
-const REPEATS: &[&str] = &["NarthexRemoteWriteLosesSamples"];
-const LATE_WORK: &[&str] = &["NarthexRemoteWriteLosesSamples", "NarthexRulesMissed", "NarthexScrapesLost"];
+const LATE_WORK: &[&str] = &["NarthexRulesMissed", "NarthexScrapesLost"];
 
 impl Kind {
     pub fn allowance(self, layout: Layout) -> Allowance {
@@ -132,11 +129,8 @@ impl Kind {
             (Timeout, _) => Allowance { gap_ms: INTERVAL_MS, ..NOTHING },
             (DestinationAway, _) => NOTHING,
             // A single Prometheus would be down as well.
-            (Restart | Reboot | Upgrade | StopAll, Layout::One) => down,
-            (Crash | PowerCut, Layout::One) => Allowance { lasting_problems: REPEATS, ..down },
-            (Restart | Reboot, Layout::Three) => {
-                Allowance { problems: NODE_AWAY, lasting_problems: REPEATS, ..NOTHING }
-            }
+            (Restart | Reboot | Upgrade | StopAll | Crash | PowerCut, Layout::One) => down,
+            (Restart | Reboot, Layout::Three) => Allowance { problems: NODE_AWAY, ..NOTHING },
             // The last release refuses requests as soon as it stops, and hands its targets over for two seconds only.
             (Upgrade, Layout::Three) => Allowance { gap_ms: 5000, ..outage },
             // The query and the write that are under way at the node fail.

@@ -145,6 +145,22 @@ impl Link {
         read.await.map_err(|error| self.unanswered(&error))
     }
 
+    /// Like [`Link::unary`], for a method that earlier versions lack. Returns `None` for these.
+    async fn unary_if_known<R: Record>(
+        &self,
+        timeout: Duration,
+        call: impl Future<Output = Result<Response<PeerReply>, Status>>,
+    ) -> Result<Option<R>, Unanswered> {
+        let mut is_unknown = false;
+        let call = async {
+            let response = call.await;
+            is_unknown = response.as_ref().is_err_and(|status| status.code() == tonic::Code::Unimplemented);
+            response
+        };
+        let reply = self.unary(timeout, call).await;
+        if is_unknown { Ok(None) } else { reply.map(Some) }
+    }
+
     /// The remaining time for a selection, at most that of any stream.
     fn time_for(&self, request: &SelectRequest) -> Duration {
         self.time_until(request.deadline)

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use batch::{Batch, Column, Section};
 use disk::Disk;
 use limits::Budget;
-use model::{Exemplar, ExemplarSeries, Matcher, Metadata, SeriesId, TenantId, TimeRange, TimestampMs};
+use model::{Exemplar, ExemplarSeries, Matcher, Metadata, PackedLabels, SeriesId, TenantId, TimeRange, TimestampMs};
 use parking_lot::{Mutex, RwLock};
 
 use crate::chunk_files::ChunkFiles;
@@ -437,7 +437,16 @@ impl Head {
     /// Drops samples that end before `t`. A series without samples is removed by the next call, unless it gets new
     /// ones before. A named tenant is forgotten with its last series.
     pub fn collect_garbage(&self, t: TimestampMs) -> usize {
-        let gone = self.drop_before(t);
+        self.collect_garbage_with(t, |_, _, _| {})
+    }
+
+    /// Like [`Head::collect_garbage`], and passes each removed series to `on_removed`.
+    pub fn collect_garbage_with(
+        &self,
+        t: TimestampMs,
+        on_removed: impl FnMut(&TenantId, SeriesId, PackedLabels<'_>),
+    ) -> usize {
+        let gone = self.drop_before(t, on_removed);
         self.mint.fetch_max(t.0.min(self.maxt.load(Ordering::Relaxed)), Ordering::Relaxed);
         for (id, tenant) in self.all_tenants().iter().filter(|(id, tenant)| !id.is_anonymous() && tenant.has_ended()) {
             // Without the gate, a batch could be applied to a tenant that the head no longer has.
@@ -454,14 +463,19 @@ impl Head {
         gone
     }
 
-    pub(crate) fn drop_before(&self, t: TimestampMs) -> usize {
+    pub(crate) fn drop_before(
+        &self,
+        t: TimestampMs,
+        mut on_removed: impl FnMut(&TenantId, SeriesId, PackedLabels<'_>),
+    ) -> usize {
         let mut gone = 0;
-        for (_, tenant) in self.all_tenants() {
+        for (name, tenant) in self.all_tenants() {
             for mut index in tenant.indexes() {
                 let scope = index.scope;
                 gone += index.collect_garbage(t.0, |id, labels| {
                     tenant.usage.lock().remove(scope.partition_of(id), labels);
                     self.usage.lock().remove(scope.partition_of(id), labels);
+                    on_removed(&name, id, labels);
                 });
             }
         }

@@ -15,6 +15,6 @@ impl Head {
     /// Removes emptied series that got no sample since. Every batch that was checked before they were emptied must be
     /// applied. Returns the number of removed series.
     pub fn remove_empty_series(&self) -> usize {
-        self.drop_before(model::TimestampMs::MIN)
+        self.drop_before(model::TimestampMs::MIN, |_, _, _| {})
     }
 }

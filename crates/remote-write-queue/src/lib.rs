@@ -4,11 +4,14 @@
 //! [`Selector`] turns logged batches into samples with the labels that the store gets. [`Queue`] distributes them over
 //! shards, each of which sends one request at a time, so that the samples of a series stay in order. A sample that
 //! the store refuses costs no others. The queue also knows up to which position of the log everything was delivered
-//! or dropped.
+//! or dropped. With its [`Checkpoint`], another queue continues where it was.
 //!
 //! This crate has no clock, network or task: callers pass the time and the responses.
 
+mod batches;
+mod checkpoint;
 mod counts;
+mod doubt;
 mod load;
 mod order;
 mod parts;
@@ -18,6 +21,8 @@ mod selector;
 mod shard;
 mod witness;
 
+pub use batches::ReadBatch;
+pub use checkpoint::{BatchName, Checkpoint};
 pub use counts::Counts;
 pub use queue::{Now, Queue, Report, Request};
 pub use response::{Backoff, Outcome, Response};

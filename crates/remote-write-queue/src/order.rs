@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use foldhash::fast::FixedState;
 
-use crate::Position;
+use crate::batches::BatchNumber;
 use crate::shard::{QueueEntry, QueuedItem, Tag};
 
 /// Maximum number of samples that are held back. It bounds the memory, and how far a backlog is searched for older
@@ -24,6 +24,8 @@ pub(crate) struct Sorter {
     series: HashMap<u64, Series, FixedState>,
     /// Keys of series whose held samples are not sorted.
     unsorted: HashSet<u64, FixedState>,
+    /// Number of held samples, from the first on, that a sort may have moved.
+    moved: usize,
     /// Everything that the log held at this time was read.
     complete_at: Duration,
     /// When series were last forgotten.
@@ -54,6 +56,7 @@ impl Sorter {
             held: VecDeque::new(),
             series: HashMap::default(),
             unsorted: HashSet::default(),
+            moved: 0,
             complete_at: Duration::ZERO,
             forgot_at: Duration::ZERO,
         }
@@ -63,18 +66,23 @@ impl Sorter {
         self.held.len()
     }
 
+    /// The first batch of which a sample is held.
+    pub(crate) fn first_batch(&self) -> Option<BatchNumber> {
+        self.held.iter().take(self.moved + 1).map(|(_, waiting)| waiting.tag.batch).min()
+    }
+
     /// The number of samples that [`Sorter::pop`] may keep.
     pub(crate) fn capacity(&self) -> usize {
         if self.delay.is_zero() { 0 } else { HELD_MAX }
     }
 
-    pub(crate) fn push(&mut self, now: Duration, position: Position, queued: QueuedItem) {
+    pub(crate) fn push(&mut self, now: Duration, batch: BatchNumber, queued: QueuedItem) {
         if now.saturating_sub(self.forgot_at) >= FORGET_AFTER {
             self.forgot_at = now;
             self.series.retain(|_, series| std::mem::take(&mut series.is_active));
         }
         let QueuedItem { key, item } = queued;
-        let mut waiting = QueueEntry { tag: Tag { position, key, at: item.timestamp, is_late: false }, item };
+        let mut waiting = QueueEntry { tag: Tag { batch, key, at: item.timestamp, is_late: false }, item };
         let series = self.series.entry(key).or_default();
         series.is_active = true;
         if !waiting.is_exemplar() {
@@ -110,6 +118,7 @@ impl Sorter {
             self.sort();
         }
         let (_, mut waiting) = self.held.pop_front()?;
+        self.moved = self.moved.saturating_sub(1);
         let series = self.series.entry(waiting.tag.key).or_default();
         if !waiting.is_exemplar() {
             series.was_late = waiting.tag.at <= series.released;
@@ -121,6 +130,7 @@ impl Sorter {
 
     /// Sorts the samples of each unsorted series among the places that the series has.
     fn sort(&mut self) {
+        self.moved = self.held.len();
         let mut places: HashMap<u64, Vec<usize>, FixedState> =
             self.unsorted.drain().map(|key| (key, Vec::new())).collect();
         for (place, (_, waiting)) in self.held.iter().enumerate() {

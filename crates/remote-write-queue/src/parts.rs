@@ -1,8 +1,8 @@
 //! Divides samples into requests so that a sample that the store refuses costs no others.
 //!
 //! Prometheus refuses a whole request with 400 if one sample is older than the newest of its series, or than an hour.
-//! Samples that are likely to be refused get requests of their own. Any other refused request is sorted as in the log and
-//! halved, until the refused samples are alone.
+//! Late samples get requests of their own. A refused request is divided into old and current samples, or else sorted as in
+//! the log and halved, until the refused samples are alone. A shard [in doubt](crate::doubt) sends a probe instead.
 //!
 //! Halving a request of which nothing is accepted takes two requests per sample, so a [`Budget`] limits it. Without
 //! budget, two series are tried first: that of the request's newest sample, and that of the sample that was logged last. If
@@ -11,11 +11,12 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
+use crate::doubt::choose_probe;
 use crate::shard::QueueEntry;
 
-/// Samples that are this much older than the newest of their request go first, in a request of their own.
+/// Samples that are this much older than the newest of a refused request go first, in a request of their own.
 const OLD_AFTER_MS: i64 = 30 * 60_000;
-/// Number of splits that a queue may make at once. It covers what is sent again after a change of the sender.
+/// Number of splits that a queue may make at once. It covers what is sent again without a checkpoint.
 const BUDGET_MAX: u32 = 4096;
 /// The budget grows by one split per interval.
 const BUDGET_INTERVAL: Duration = Duration::from_millis(500);
@@ -33,6 +34,12 @@ pub(crate) struct Part {
     pub(crate) is_repeated: bool,
 }
 
+impl Part {
+    fn can_be_split(&self) -> bool {
+        self.kind != Kind::Late && self.samples.iter().filter(|waiting| !waiting.is_exemplar()).count() > 1
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// Each sample is newer than those of its series that this queue has sent.
@@ -41,8 +48,10 @@ pub(crate) enum Kind {
     Late,
     /// Samples of one series of a refused request.
     Probe,
-    /// The other samples of that request.
+    /// Samples of that request that are dropped if the store refuses the probe.
     AfterProbe,
+    /// The rest of a request in doubt. If the store refuses the probe, the next probe is taken from these.
+    InDoubt,
     /// A [witness](crate::witness), before a request with its series.
     WitnessBefore,
     /// The same sample, after that request was refused.
@@ -98,22 +107,10 @@ pub(crate) struct Parts {
 }
 
 impl Parts {
-    pub(crate) fn new(samples: Vec<QueueEntry>) -> Parts {
-        let newest = samples.iter().map(|waiting| waiting.tag.at).max().unwrap_or(i64::MIN);
-        let mut old = Vec::new();
-        let mut current = Vec::with_capacity(samples.len());
-        let mut late = Vec::new();
-        for waiting in samples {
-            if waiting.tag.is_late {
-                late.push(waiting);
-            } else if waiting.tag.at < newest.saturating_sub(OLD_AFTER_MS) {
-                old.push(waiting);
-            } else {
-                current.push(waiting);
-            }
-        }
+    pub(crate) fn new(mut samples: Vec<QueueEntry>) -> Parts {
+        let late: Vec<_> = samples.extract_if(.., |waiting| waiting.tag.is_late).collect();
         // A store that accepted a late sample earlier would refuse older ones of its series.
-        let parts = [(Kind::InOrder, old), (Kind::InOrder, current), (Kind::Late, late)].into_iter();
+        let parts = [(Kind::InOrder, samples), (Kind::Late, late)].into_iter();
         let parts = parts.filter(|(_, samples)| !samples.is_empty());
         Parts {
             parts: parts.map(|(kind, samples)| Part { kind, samples, is_repeated: false }).collect(),
@@ -135,19 +132,41 @@ impl Parts {
         self.parts.is_empty()
     }
 
-    pub(crate) fn pop(&mut self) -> Option<Next> {
+    /// All samples but witnesses.
+    pub(crate) fn samples(&self) -> impl Iterator<Item = &QueueEntry> {
+        self.parts.iter().filter(|part| !part.kind.is_witness()).flat_map(|part| &part.samples)
+    }
+
+    /// `waiting` are the shard's samples that follow its parts.
+    pub(crate) fn pop(&mut self, waiting: &VecDeque<QueueEntry>) -> Option<Next> {
         let part = self.parts.pop_front()?;
-        if part.kind != Kind::AfterProbe {
-            return Some(Next::Send(part));
+        match (part.kind, self.is_probe_accepted) {
+            (Kind::AfterProbe, false) => return Some(Next::Drop(part.samples)),
+            // The probe may have held the only samples that the store refuses.
+            (Kind::AfterProbe, true) => self.push_halves(Kind::InOrder, part.samples),
+            (Kind::InDoubt, false) => self.push_probe(part.samples, waiting),
+            (Kind::InDoubt, true) => self.push_front(Kind::InOrder, part.samples),
+            (Kind::InOrder | Kind::Late | Kind::Probe | Kind::WitnessBefore | Kind::WitnessAfter, _) => {
+                return Some(Next::Send(part));
+            }
         }
-        if !self.is_probe_accepted {
-            return Some(Next::Drop(part.samples));
+        self.pop(waiting)
+    }
+
+    /// The store has refused a part of a shard in doubt as a whole. Returns the samples that are not tried again.
+    pub(crate) fn refused_in_doubt(&mut self, part: Part, waiting: &VecDeque<QueueEntry>) -> Vec<QueueEntry> {
+        if !part.can_be_split() {
+            return part.samples;
         }
-        // The probe may have held the only samples that the store refuses.
-        let (older, newer) = halves(part.samples);
-        self.push_front(Kind::InOrder, newer);
-        self.push_front(Kind::InOrder, older);
-        self.pop()
+        self.push_probe(part.samples, waiting);
+        Vec::new()
+    }
+
+    /// Ends the probes of a doubt that is given up.
+    pub(crate) fn cancel_probes(&mut self) {
+        for part in self.parts.iter_mut().filter(|part| matches!(part.kind, Kind::AfterProbe | Kind::InDoubt)) {
+            part.kind = Kind::InOrder;
+        }
     }
 
     /// The store has accepted a part of this kind.
@@ -157,9 +176,19 @@ impl Parts {
 
     /// The store has refused a part as a whole. Returns the samples that are not tried again.
     pub(crate) fn refused(&mut self, part: Part, budget: &mut Budget, now: Duration) -> Vec<QueueEntry> {
-        let Part { kind, samples, .. } = part;
-        if kind == Kind::Late || samples.iter().filter(|waiting| !waiting.is_exemplar()).count() < 2 {
-            return samples;
+        if !part.can_be_split() {
+            return part.samples;
+        }
+        let Part { kind, mut samples, is_repeated } = part;
+        if !is_repeated {
+            let newest = samples.iter().map(|waiting| waiting.tag.at).max().unwrap_or(i64::MIN);
+            let is_old = |waiting: &mut QueueEntry| waiting.tag.at < newest.saturating_sub(OLD_AFTER_MS);
+            let old: Vec<_> = samples.extract_if(.., is_old).collect();
+            if !old.is_empty() {
+                self.push_front(kind, samples);
+                self.push_front(kind, old);
+                return Vec::new();
+            }
         }
         let has_budget = budget.take(now);
         if !has_budget {
@@ -175,9 +204,7 @@ impl Parts {
         let samples = in_log_order(samples);
         let newest = samples.iter().max_by_key(|waiting| waiting.tag.at).map(|waiting| waiting.tag.key);
         if has_budget || samples.iter().all(|waiting| Some(waiting.tag.key) == newest) {
-            let (older, newer) = halves(samples);
-            self.push_front(kind, newer);
-            self.push_front(kind, older);
+            self.push_halves(kind, samples);
         } else {
             let last_logged = samples.last().map(|waiting| waiting.tag.key);
             let (probe, others): (_, Vec<_>) = samples.into_iter().partition(|waiting| Some(waiting.tag.key) == newest);
@@ -195,27 +222,41 @@ impl Parts {
             self.parts.push_front(Part { kind, samples, is_repeated: true });
         }
     }
+
+    /// Cuts in front of the middle sample, so never between a sample and its exemplar.
+    fn push_halves(&mut self, kind: Kind, mut samples: Vec<QueueEntry>) {
+        let starts: Vec<usize> = (0..samples.len()).filter(|at| !samples[*at].is_exemplar()).collect();
+        let newer = samples.split_off(starts.get(starts.len() / 2).copied().unwrap_or(0));
+        self.push_front(kind, newer);
+        self.push_front(kind, samples);
+    }
+
+    fn push_probe(&mut self, mut samples: Vec<QueueEntry>, waiting: &VecDeque<QueueEntry>) {
+        let Some(at) = choose_probe(&samples, self.samples().chain(waiting)) else {
+            return self.push_front(Kind::InOrder, samples);
+        };
+        let exemplars = samples[at + 1..].iter().take_while(|waiting| waiting.is_exemplar()).count();
+        let rest = samples.split_off(at + 1 + exemplars);
+        let probe = samples.split_off(at);
+        self.is_probe_accepted = false;
+        self.push_front(Kind::InDoubt, rest);
+        self.push_front(Kind::AfterProbe, samples);
+        self.push_front(Kind::Probe, probe);
+    }
 }
 
-/// Sorts by record and then by time, and keeps the order of each series. An earlier sender has stopped at a place in the log,
+/// Sorts by batch and then by time, and keeps the order of each series. An earlier sender has stopped at a place in the log,
 /// so what it has sent comes first, even if the timestamps of other series lag.
 fn in_log_order(samples: Vec<QueueEntry>) -> Vec<QueueEntry> {
-    let mut next_positions = HashMap::new();
+    let mut next_batches = HashMap::new();
     let mut placed = Vec::with_capacity(samples.len());
     for waiting in samples.into_iter().rev() {
-        let position = next_positions.entry(waiting.tag.key).or_insert(waiting.tag.position);
-        *position = waiting.tag.position.min(*position);
-        placed.push((*position, waiting));
+        let batch = next_batches.entry(waiting.tag.key).or_insert(waiting.tag.batch);
+        *batch = waiting.tag.batch.min(*batch);
+        placed.push((*batch, waiting));
     }
     placed.reverse();
     // Stable, so that exemplars stay behind their samples.
-    placed.sort_by_key(|(position, waiting)| (*position, waiting.tag.at));
+    placed.sort_by_key(|(batch, waiting)| (*batch, waiting.tag.at));
     placed.into_iter().map(|(_, waiting)| waiting).collect()
-}
-
-/// Cuts in front of the middle sample, so never between a sample and its exemplar.
-fn halves(mut samples: Vec<QueueEntry>) -> (Vec<QueueEntry>, Vec<QueueEntry>) {
-    let starts: Vec<usize> = (0..samples.len()).filter(|at| !samples[*at].is_exemplar()).collect();
-    let newer = samples.split_off(starts.get(starts.len() / 2).copied().unwrap_or(0));
-    (samples, newer)
 }

@@ -1,6 +1,5 @@
 //! The queue of a `remote_write` entry.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,16 +7,23 @@ use config::{QueueConfig, RemoteWriteMessage};
 use model::{DurationMs, TimestampMs};
 use remote_write::SentItem;
 
+use crate::batches::{Batches, ReadBatch, Resumption};
+use crate::checkpoint::{BatchName, Checkpoint};
+use crate::doubt::Doubt;
 use crate::load::{self, Load, next_shards};
 use crate::order::Sorter;
 use crate::parts::{Budget, Kind, Next};
 use crate::response::{Outcome, Response};
-use crate::shard::{QueueEntry, QueuedItem, Shard, Tag};
+use crate::shard::{OpenRequest, QueueEntry, Shard, Tag, shard_of};
 use crate::witness::{self, StoreTests};
 use crate::{Counts, Position};
 
 /// Minimum of `batch_send_deadline`, for which the configuration allows zero.
 const DEADLINE_MIN: Duration = Duration::from_millis(1);
+/// Pause after the number of shards has changed. Meanwhile the checkpoint with that number reaches the disk and peers.
+const RESHARDING_PAUSE: Duration = Duration::from_secs(1);
+/// Checkpoints allow no probes until the store has refused no new sample for this long.
+const REFUSAL_COUNTS_FOR: Duration = Duration::from_secs(600);
 
 /// The time.
 #[derive(Clone, Copy, Debug)]
@@ -46,6 +52,8 @@ pub struct Report {
     pub retried: Counts,
     /// Refused for good, or not written as far as the store says.
     pub failed: Counts,
+    /// Refused or skipped, because the store has them already.
+    pub repeated: Counts,
     /// Dropped because of `sample_age_limit`.
     pub too_old: Counts,
     /// The newest timestamp of finished requests, in ms.
@@ -60,15 +68,21 @@ pub struct Queue {
     budget: Budget,
     store_tests: StoreTests,
     shards: Vec<Shard>,
-    /// Differs from the length of `shards` while the queue waits for open requests before it changes the shards.
+    /// Differs from the length of `shards` while the shards send what they have, before their number changes.
     shards_wanted: usize,
+    /// No samples pass to the shards before this time.
+    paused_until: Option<Duration>,
     /// As calculated from the load, without minimum and maximum.
     shards_desired: f64,
     /// Number of samples that wait in shards.
     waiting: usize,
     pending: Counts,
-    /// Number of samples that are not finished, by their position in the log.
-    unfinished: BTreeMap<Position, usize>,
+    batches: Batches,
+    resumption: Option<Resumption>,
+    /// Up to this position, a sender with unknown shards may have sent samples.
+    unknown_until: Position,
+    /// When the store last refused a sample that it does not have.
+    refused_at: Option<Duration>,
     /// Where reading the log continues.
     next: Position,
     is_flushing: bool,
@@ -92,11 +106,15 @@ impl Queue {
             store_tests: StoreTests::default(),
             shards: (0..shards).map(|_| Shard::new(now.elapsed)).collect(),
             shards_wanted: shards,
+            paused_until: None,
             shards_desired: shards as f64,
             config,
             waiting: 0,
             pending: Counts::default(),
-            unfinished: BTreeMap::new(),
+            batches: Batches::default(),
+            resumption: None,
+            unknown_until: 0,
+            refused_at: None,
             next,
             is_flushing: false,
             load: Load::default(),
@@ -111,24 +129,55 @@ impl Queue {
         Queue { sorter: Sorter::new(delay), ..self }
     }
 
+    /// Continues after an earlier sender, which may have sent anything up to the position `end`.
+    pub fn resuming(mut self, checkpoint: Option<Checkpoint>, end: Position) -> Queue {
+        self.unknown_until = end;
+        let Some(checkpoint) = checkpoint else { return self };
+        self.shards = checkpoint.shards.iter().map(|_| Shard::new(self.calculated)).collect();
+        self.shards_wanted = self.shards.len().clamp(self.config.shards_min, self.config.shards_max);
+        if checkpoint.allows_probes {
+            self.unknown_until = 0;
+            for shard in &mut self.shards {
+                shard.doubt = Some(Doubt::new(end));
+            }
+        }
+        self.batches = Batches::after(&checkpoint, self.next);
+        self.resumption = Some(Resumption::new(checkpoint));
+        self
+    }
+
+    /// `None` while the checkpoint of the earlier sender says more.
+    pub fn checkpoint(&self) -> Option<Checkpoint> {
+        if self.resumption.as_ref().is_some_and(Resumption::is_gathering) {
+            return None;
+        }
+        let unassigned = self.sorter.first_batch().unwrap_or(self.batches.next_number());
+        let shards = self.shards.iter().map(|shard| shard.first_batch().unwrap_or(unassigned).min(unassigned));
+        Some(self.batches.checkpoint(shards, self.allows_probes()))
+    }
+
+    /// Checkpoints need not list finished batches before this position.
+    pub fn forget_finished_before(&mut self, position: Position) {
+        self.batches.forget_finished_before(position);
+    }
+
     /// Whether more may be read from the log. One read can exceed the capacity.
     pub fn has_room(&self) -> bool {
         let capacity = self.config.capacity.saturating_mul(self.shards.len());
         self.waiting + self.sorter.len() < capacity.saturating_add(self.sorter.capacity())
     }
 
-    /// Adds samples of the log's record at `position`.
-    pub fn push(&mut self, now: Now, position: Position, items: Vec<QueuedItem>) {
-        if items.is_empty() {
-            return;
+    /// Adds the next batch of the log.
+    pub fn push(&mut self, now: Now, batch: ReadBatch) {
+        if batch.name == BatchName::COPIED {
+            // Another sender has sent these samples in another order.
+            self.unknown_until = self.unknown_until.max(batch.position);
+            (0..self.shards.len()).for_each(|shard| self.give_up_doubt(shard));
         }
-        *self.unfinished.entry(position).or_default() += items.len();
-        self.load.read(items.len());
-        for queued in items {
-            self.pending += Counts::of(&queued.item);
-            self.sorter.push(now.elapsed, position, queued);
+        match &mut self.resumption {
+            Some(resumption) => resumption.push(batch).into_iter().for_each(|batch| self.add(now.elapsed, batch)),
+            None => self.add(now.elapsed, batch),
         }
-        self.release(now.elapsed);
     }
 
     /// Everything before `next` was read from the log.
@@ -138,6 +187,9 @@ impl Queue {
 
     /// Everything that the log held at this time was read.
     pub fn read_all(&mut self, elapsed: Duration) {
+        for batch in self.resumption.as_mut().map(Resumption::end_gathering).unwrap_or_default() {
+            self.add(elapsed, batch);
+        }
         self.sorter.complete(elapsed);
     }
 
@@ -148,11 +200,12 @@ impl Queue {
 
     /// The first position of the log that is still needed: everything before it was delivered or dropped.
     pub fn needed_from(&self) -> Position {
-        self.unfinished.keys().next().copied().unwrap_or(self.next)
+        let gathered = self.resumption.as_ref().and_then(Resumption::needed_from);
+        gathered.or(self.batches.needed_from()).unwrap_or(self.next)
     }
 
     pub fn is_empty(&self) -> bool {
-        self.unfinished.is_empty()
+        self.batches.needed_from().is_none()
     }
 
     /// Numbers of samples that wait or are on their way.
@@ -182,10 +235,16 @@ impl Queue {
 
     /// Returns a request that is due. Call it until it returns `None`.
     pub fn next_request(&mut self, now: Now) -> Option<Request> {
-        self.release(now.elapsed);
-        if self.shards_wanted != self.shards.len() && self.shards.iter().all(Shard::is_idle) {
-            self.change_shards(now.elapsed);
+        let needed_from = self.needed_from();
+        for shard in self.shards.iter_mut().filter(|shard| shard.is_idle()) {
+            shard.doubt.take_if(|doubt| doubt.until < needed_from);
         }
+        self.paused_until.take_if(|until| *until <= now.elapsed);
+        if self.is_resharding() && self.waiting == 0 && self.shards.iter().all(Shard::is_idle) {
+            self.shards = (0..self.shards_wanted).map(|_| Shard::new(now.elapsed)).collect();
+            self.paused_until = Some(now.elapsed + RESHARDING_PAUSE);
+        }
+        self.release(now.elapsed);
         (0..self.shards.len()).find_map(|shard| self.request_of(shard, now))
     }
 
@@ -193,23 +252,34 @@ impl Queue {
     pub fn wake_at(&self) -> Option<Duration> {
         let retries = self.shards.iter().filter_map(|shard| shard.request.as_ref()?.next_attempt);
         let due = self.shards.iter().filter_map(|shard| shard.due_at(self.deadline));
-        // Until the shards have changed, no request starts.
-        let is_changing = self.shards_wanted != self.shards.len();
-        retries.chain(due.filter(|_| !is_changing)).min()
+        retries.chain(due).chain(self.paused_until).min()
     }
 
     /// Takes the response to the request of a shard; `None` if there was none.
     pub fn answered(&mut self, now: Now, shard: usize, response: Option<&Response>) -> Outcome {
         let outcome =
             response.map_or(Outcome::Retry(None), |response| response.outcome(self.config.retry_on_http_429, now.wall));
-        let Some(open) = self.shards[shard].request.as_mut() else { return outcome };
+        let allows_probes = self.allows_probes();
+        let Shard { request: Some(open), doubt, .. } = &mut self.shards[shard] else { return outcome };
         if let Some(written) = response.and_then(Response::written) {
             *open.written.get_or_insert_default() += written;
         }
         if let Outcome::Retry(requested) = outcome {
             open.next_attempt = Some(now.elapsed + open.backoff.pause(requested));
-            return outcome;
+            let may_have_arrived = response.is_none_or(|response| response.status == 504);
+            let last = open.tags.iter().map(|tag| tag.batch).max().filter(|_| open.kind == Kind::InOrder);
+            if let Some(last) = last.filter(|_| may_have_arrived && allows_probes && doubt.is_none()) {
+                *doubt = Some(Doubt::new(self.batches.position(last)));
+            }
+        } else if let (Some(response), Some(open)) = (response, self.shards[shard].close(now.elapsed)) {
+            self.finished_at = Some(now.elapsed);
+            self.settle(now.elapsed, shard, open, response, outcome);
         }
+        outcome
+    }
+
+    /// Takes the final response to a request.
+    fn settle(&mut self, now: Duration, n: usize, open: OpenRequest, response: &Response, outcome: Outcome) {
         let all = Counts::of_all(&open.items);
         let written = match (open.written, self.message) {
             (Some(written), _) => written,
@@ -219,41 +289,54 @@ impl Queue {
         };
         // A receiver of 2.0 that counts has stored what it could.
         let has_counted = self.message == RemoteWriteMessage::V2 && open.written.is_some();
-        let refusal = response.filter(|r| r.status == 400 && written.total() == 0 && !has_counted);
-        let is_refused_whole =
-            refusal.is_some_and(|r| !r.has_kept_valid_samples()) && !self.store_tests.keeps_valid_samples(now.elapsed);
-        self.finished_at = Some(now.elapsed);
-        let shard = &mut self.shards[shard];
-        let Some(open) = shard.close(now.elapsed) else { return outcome };
-        let took = now.elapsed.saturating_sub(open.sent_at);
+        let is_refused = response.status == 400 && written.total() == 0 && !has_counted;
+        let took = now.saturating_sub(open.sent_at);
         if open.kind.is_witness() {
             if open.kind == Kind::WitnessAfter {
-                self.store_tests.record(now.elapsed, refusal.is_some());
+                self.store_tests.record(now, is_refused);
             } else if outcome == Outcome::Delivered {
-                shard.parts.accepted_witness = open.into_part().samples;
+                self.shards[n].parts.accepted_witness = open.into_part().samples;
             }
-            return outcome;
+            return;
         }
+        // Thanos answers repeated samples with 409.
+        let may_be_repeat = matches!(response.status, 400 | 409);
+        if let Some(doubt) = self.shards[n].doubt.as_mut().filter(|_| outcome != Outcome::Delivered)
+            && (!may_be_repeat || doubt.refused(response.is_about_age()))
+        {
+            self.give_up_doubt(n);
+        }
+        let shard = &mut self.shards[n];
         let accepted_witness = std::mem::take(&mut shard.parts.accepted_witness);
-        if is_refused_whole {
-            let refused = shard.parts.refused(open.into_part(), &mut self.budget, now.elapsed);
+        if is_refused && !response.has_kept_valid_samples() && !self.store_tests.keeps_valid_samples(now) {
+            let refused = match shard.doubt {
+                Some(_) => shard.parts.refused_in_doubt(open.into_part(), &shard.waiting),
+                None => shard.parts.refused(open.into_part(), &mut self.budget, now),
+            };
             shard.parts.push_front(Kind::WitnessAfter, accepted_witness);
             self.load.sent(refused.len(), took);
-            self.drop_refused(&refused);
-            return outcome;
+            return self.drop_refused(now, n, &refused);
         }
         if outcome == Outcome::Delivered {
             shard.parts.accepted(open.kind);
             if open.is_repeated {
                 witness::choose(&mut shard.witness, &open);
             }
+            // A probe overtakes other samples, which the store may still refuse.
+            shard.doubt.take_if(|doubt| doubt.accepted(&open) && open.kind != Kind::Probe);
+            self.refused_at.take_if(|at| now.saturating_sub(*at) >= REFUSAL_COUNTS_FOR);
+            self.report.failed += all - written;
+        } else {
+            // Only the refusal of a whole request proves something about other samples.
+            if open.kind == Kind::Probe && shard.doubt.is_some() {
+                shard.parts.cancel_probes();
+            }
+            self.count_refused(now, n, all - written);
         }
-        self.report.failed += all - written;
         self.load.sent(open.items.len(), took);
         let newest = open.items.iter().map(|item| item.timestamp).max();
         self.report.newest_sent = self.report.newest_sent.max(newest);
         self.finish(all, open.tags);
-        outcome
     }
 
     /// Calculates the number of shards every 10 seconds. `delay` says how far the newest sample that was sent is behind
@@ -274,33 +357,51 @@ impl Queue {
         }
     }
 
-    /// Passes samples that need not be held back any longer to their shards.
-    fn release(&mut self, now: Duration) {
-        while let Some(sorted) = self.sorter.pop() {
-            self.waiting += 1;
-            self.assign(now, sorted);
+    fn allows_probes(&self) -> bool {
+        self.needed_from() > self.unknown_until && self.refused_at.is_none()
+    }
+
+    /// The number of shards changes only when they are empty and not in doubt. So each has always sent a prefix of its
+    /// samples, which probes rely on.
+    fn is_resharding(&self) -> bool {
+        self.shards_wanted != self.shards.len() && self.shards.iter().all(|shard| shard.doubt.is_none())
+    }
+
+    /// The samples that counted as repeated may be lost after all.
+    fn give_up_doubt(&mut self, shard: usize) {
+        if let Some(doubt) = self.shards[shard].doubt.take() {
+            self.shards[shard].parts.cancel_probes();
+            self.report.failed += doubt.repeated;
         }
     }
 
-    fn assign(&mut self, now: Duration, item: QueueEntry) {
-        let shard = item.tag.key % self.shards.len() as u64;
-        self.shards[usize::try_from(shard).expect("less than the number of shards")].push(now, self.deadline, item);
+    fn add(&mut self, now: Duration, batch: ReadBatch) {
+        let number = self.batches.next_number();
+        self.batches.push(&batch);
+        self.load.read(batch.items.len());
+        for queued in batch.items {
+            self.pending += Counts::of(&queued.item);
+            self.sorter.push(now, number, queued);
+        }
+        self.release(now);
     }
 
-    /// Distributes the waiting samples over another number of shards. Samples of a series stay in order, because they
-    /// come from one shard and no request is open.
-    fn change_shards(&mut self, now: Duration) {
-        let old = std::mem::take(&mut self.shards);
-        self.shards = (0..self.shards_wanted).map(|_| Shard::new(now)).collect();
-        for item in old.into_iter().flat_map(|shard| shard.waiting) {
-            self.assign(now, item);
+    /// Passes samples that need not be held back any longer to their shards.
+    fn release(&mut self, now: Duration) {
+        if self.paused_until.is_some() || self.is_resharding() {
+            return;
+        }
+        while let Some(sorted) = self.sorter.pop() {
+            self.waiting += 1;
+            let shard = shard_of(sorted.tag.key, self.shards.len());
+            self.shards[shard].push(now, self.deadline, sorted);
         }
     }
 
     /// Returns the next attempt of the shard's open request, or starts one if that is due.
     fn request_of(&mut self, n: usize, now: Now) -> Option<Request> {
         loop {
-            let is_changing = self.shards_wanted != self.shards.len();
+            let sends_at_once = self.is_flushing || self.is_resharding();
             let shard = &mut self.shards[n];
             let open = if let Some(open) = &mut shard.request {
                 open.next_attempt.filter(|at| *at <= now.elapsed)?;
@@ -310,15 +411,15 @@ impl Queue {
                 if shard.parts.is_empty() {
                     let is_due = shard.due_at(self.deadline)? <= now.elapsed;
                     let is_full = shard.waiting.len() >= self.config.samples_per_send_max;
-                    if is_changing || !(is_due || is_full || self.is_flushing) {
+                    if !(is_due || is_full || sends_at_once) {
                         return None;
                     }
                     self.waiting -= shard.take_waiting(&self.config);
                 }
-                match shard.parts.pop()? {
+                match shard.parts.pop(&shard.waiting)? {
                     Next::Send(part) => shard.open(now.elapsed, &self.config, part),
                     Next::Drop(refused) => {
-                        self.drop_refused(&refused);
+                        self.drop_refused(now.elapsed, n, &refused);
                         continue;
                     }
                 }
@@ -337,7 +438,11 @@ impl Queue {
                 return Some(request);
             }
             self.drop_old(&too_old);
-            self.shards[n].close(now.elapsed);
+            let shard = &mut self.shards[n];
+            // A probe that was not sent proves nothing.
+            if shard.close(now.elapsed).is_some_and(|open| open.kind == Kind::Probe) {
+                shard.parts.cancel_probes();
+            }
         }
     }
 
@@ -346,9 +451,19 @@ impl Queue {
         self.report.too_old += counts;
     }
 
-    fn drop_refused(&mut self, samples: &[QueueEntry]) {
+    fn count_refused(&mut self, now: Duration, shard: usize, counts: Counts) {
+        if let Some(doubt) = self.shards[shard].doubt.as_mut().filter(|doubt| !doubt.is_too_old) {
+            doubt.repeated += counts;
+            self.report.repeated += counts;
+        } else if counts.total() > 0 {
+            self.report.failed += counts;
+            self.refused_at = Some(now);
+        }
+    }
+
+    fn drop_refused(&mut self, now: Duration, shard: usize, samples: &[QueueEntry]) {
         let counts = self.discard(samples);
-        self.report.failed += counts;
+        self.count_refused(now, shard, counts);
         let newest = samples.iter().map(|waiting| waiting.item.timestamp).max();
         self.report.newest_sent = self.report.newest_sent.max(newest);
     }
@@ -362,14 +477,7 @@ impl Queue {
 
     fn finish(&mut self, counts: Counts, tags: impl IntoIterator<Item = Tag>) {
         self.pending = self.pending - counts;
-        for Tag { position, .. } in tags {
-            if let Some(left) = self.unfinished.get_mut(&position) {
-                *left -= 1;
-                if *left == 0 {
-                    self.unfinished.remove(&position);
-                }
-            }
-        }
+        self.batches.finish(tags.into_iter().map(|tag| tag.batch));
     }
 }
 

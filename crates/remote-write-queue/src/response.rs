@@ -60,6 +60,11 @@ impl Response {
         message.contains("err-mimir-") || message.split("user=").skip(1).any(|tenant| !tenant.starts_with(['"', '\\']))
     }
 
+    /// Whether the message says that samples are too old. Prometheus says "out of bounds".
+    pub(crate) fn is_about_age(&self) -> bool {
+        self.message.contains("out of bounds") || self.message.contains("too old")
+    }
+
     /// What the store says it has written; `None` if it does not say.
     pub(crate) fn written(&self) -> Option<Counts> {
         let number = |text: &str| text.parse::<u64>().ok();

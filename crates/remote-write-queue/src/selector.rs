@@ -1,5 +1,6 @@
 //! Selects the samples of logged batches that are sent, and gives them the labels that the store gets.
 
+use std::cmp::Ordering;
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, Hash, Hasher};
 
@@ -152,6 +153,11 @@ impl Selector {
         // Stable, so that samples of a series stay in order and exemplars follow them.
         ranked.sort_by_key(|(rank, _)| *rank);
         selected.items = ranked.into_iter().map(|(_, item)| item).collect();
+        // Probes rely on the order of series with several samples, and ranks differ between senders.
+        if selected.items.windows(2).any(|pair| pair[0].key == pair[1].key) {
+            let by_labels = |a: &QueuedItem, b: &QueuedItem| a.item.labels.cmp(&b.item.labels).then(a.key.cmp(&b.key));
+            selected.items.sort_by(|a, b| if a.key == b.key { Ordering::Equal } else { by_labels(a, b) });
+        }
         selected
     }
 

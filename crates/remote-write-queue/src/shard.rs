@@ -7,9 +7,11 @@ use std::time::Duration;
 use config::QueueConfig;
 use remote_write::{SentItem, SentValue};
 
+use crate::Counts;
+use crate::batches::BatchNumber;
+use crate::doubt::Doubt;
 use crate::parts::{Kind, Part, Parts};
 use crate::response::Backoff;
-use crate::{Counts, Position};
 
 /// A sample on its way to a shard.
 #[derive(Clone, Debug, PartialEq)]
@@ -29,7 +31,7 @@ pub(crate) struct QueueEntry {
 /// What a queue knows about a sample.
 #[derive(Clone, Copy)]
 pub(crate) struct Tag {
-    pub(crate) position: Position,
+    pub(crate) batch: BatchNumber,
     pub(crate) key: u64,
     /// The timestamp by which it is sorted. An exemplar has that of its sample.
     pub(crate) at: i64,
@@ -43,6 +45,10 @@ impl QueueEntry {
     }
 }
 
+pub(crate) fn shard_of(key: u64, shard_count: usize) -> usize {
+    usize::try_from(key % shard_count as u64).expect("less than the number of shards")
+}
+
 pub(crate) struct Shard {
     pub(crate) waiting: VecDeque<QueueEntry>,
     pub(crate) request: Option<OpenRequest>,
@@ -50,6 +56,7 @@ pub(crate) struct Shard {
     pub(crate) parts: Parts,
     /// A sample with which the store can be [tested](crate::witness).
     pub(crate) witness: Option<QueueEntry>,
+    pub(crate) doubt: Option<Doubt>,
     /// Start of the current interval of `batch_send_deadline`. As in Prometheus, intervals follow each other, so a
     /// sample may wait for less than one.
     ticked: Duration,
@@ -75,11 +82,25 @@ pub(crate) struct OpenRequest {
 
 impl Shard {
     pub(crate) fn new(now: Duration) -> Shard {
-        Shard { waiting: VecDeque::new(), request: None, parts: Parts::default(), witness: None, ticked: now }
+        Shard {
+            waiting: VecDeque::new(),
+            request: None,
+            parts: Parts::default(),
+            witness: None,
+            doubt: None,
+            ticked: now,
+        }
     }
 
     pub(crate) fn is_idle(&self) -> bool {
         self.request.is_none() && self.parts.is_empty()
+    }
+
+    /// The first batch of which the shard has a sample.
+    pub(crate) fn first_batch(&self) -> Option<BatchNumber> {
+        let open = self.request.iter().filter(|open| !open.kind.is_witness()).flat_map(|open| &open.tags);
+        let waiting = self.parts.samples().chain(&self.waiting).map(|waiting| &waiting.tag);
+        open.chain(waiting).map(|tag| tag.batch).min()
     }
 
     pub(crate) fn push(&mut self, now: Duration, deadline: Duration, item: QueueEntry) {

@@ -42,7 +42,7 @@ impl Loss {
     fn severity(self) -> Severity {
         match self {
             Loss::Backlog | Loss::Unreadable | Loss::UnknownSeries => Severity::Critical,
-            // A store also refuses what it has already.
+            // Without a checkpoint, samples that the store has already count as refused.
             Loss::Refused | Loss::TooOld | Loss::CustomBuckets => Severity::Warning,
         }
     }
@@ -61,6 +61,8 @@ struct State {
     /// The last response with which the store refused something.
     refusal: String,
     drops: BTreeMap<Loss, Drops>,
+    /// Number of samples since the last tick that the store had already.
+    repeated: u64,
 }
 
 struct OngoingFailure {
@@ -111,6 +113,10 @@ impl FailureLog {
     pub(crate) fn refused_metadata(&self, error: &str) {
         self.state.lock().failing = None;
         warn!(remote_name = self.remote_name, url = self.url, error, "the destination refused metadata");
+    }
+
+    pub(crate) fn repeated(&self, count: u64) {
+        self.state.lock().repeated += count;
     }
 
     pub(crate) fn dropped(&self, loss: Loss, count: u64) {
@@ -164,6 +170,10 @@ impl FailureLog {
 
     fn log_drops(&self, state: &mut State, due: Instant) {
         let FailureLog { remote_name, url, .. } = self;
+        if state.repeated > 0 {
+            let count = std::mem::take(&mut state.repeated);
+            info!(remote_name, url, count, "remote write skipped samples that the destination has already");
+        }
         for (loss, drops) in state.drops.iter_mut().filter(|(_, drops)| drops.unlogged > 0 && drops.next_log <= due) {
             let count = std::mem::take(&mut drops.unlogged);
             let reason = loss.reason();

@@ -24,7 +24,7 @@ use tracing::{info, warn};
 use crate::Sender;
 use crate::positions::EntryId;
 use crate::sender::Origin;
-use crate::turn::{Coverage, Marks, Progress, Turn, awaited_store, turns};
+use crate::turn::{Coverage, Marks, Progress, Turn, awaited_store, merge_sent, turns};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// A member that has sent no status for this long counts as lost.
@@ -276,13 +276,16 @@ impl State {
         let entries = positions.into_iter().map(|saved| {
             let EntryId { name, url, index } = saved.id;
             let mut sent = self.marks.sent(saved.next);
+            merge_sent(&mut sent, &saved.sent);
             sent.insert(self.member.replica.clone(), saved.next.saturating_sub(1));
-            SentProgress { name, url, index, since: TimestampMs(saved.since), is_in_copy: saved.is_in_copy, sent }
+            let since = TimestampMs(saved.since);
+            SentProgress { name, url, index, since, is_in_copy: saved.is_in_copy, sent, checkpoint: saved.checkpoint }
         });
         let own = SendingStatus {
             member: self.member.replica.clone(),
             steady_since: membership.is_receiving.then_some(self.steady_since),
             abstains,
+            has_checkpoints: true,
             entries: entries.collect(),
         };
         *self.member.statuses.own.lock() = Some(own.clone());
@@ -296,6 +299,7 @@ impl State {
         for (id, mut turn) in turns(own, heard, &self.pulled) {
             turn.has_peers = !membership.peers.is_empty();
             turn.copy_end = self.copy_end;
+            turn.has_older_peer |= !self.earlier_versions.is_empty();
             let is_in_copy = positions.iter().any(|saved| saved.id == id && saved.is_in_copy);
             let may_come_back = self.incomplete_since.is_some_and(|since| since.elapsed() < ABSENCE_MAX);
             turn.sends &= !(is_in_copy && may_come_back) || self.sending.contains(&id);

@@ -10,6 +10,7 @@ mod group_sender;
 mod metadata;
 mod metrics;
 mod positions;
+mod progress;
 mod queue_task;
 mod reader;
 mod sample_log;
@@ -20,7 +21,8 @@ mod turn;
 
 pub use group_sender::{Group, GroupMember, Membership, Statuses, first_member_up, send_for_group};
 pub use metrics::SenderMetrics;
-pub use sample_log::{Batches, SampleLog};
+pub use remote_write_queue::BatchName;
+pub use sample_log::{Batches, PeerPosition, SampleLog};
 pub use sender::{Dependencies, Options, RefusedEntry, Sender};
 pub use transport::{HttpTransport, Post, PostError, PostOutcome, Transport};
 pub use turn::Coverage;

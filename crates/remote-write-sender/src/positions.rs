@@ -1,13 +1,16 @@
 //! Remembers up to which position of the log each entry has sent everything, in a file.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use cluster::Replica;
 use disk::Disk;
 use parking_lot::Mutex;
 use remote_write_queue::Position;
-use role_api::SentProgress;
+use role_api::{SentCheckpoint, SentProgress};
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 
 /// Identifies an entry of `remote_write` through reloads and restarts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -55,6 +58,18 @@ pub(crate) struct SavedPosition {
     /// Whether the log may have samples from `next` on that this member has copied when it joined its group.
     #[serde(default)]
     pub(crate) is_in_copy: bool,
+    /// What was sent from `next` on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) checkpoint: Option<SentCheckpoint>,
+    /// Up to these positions, the logs of other members were delivered or dropped.
+    #[serde(skip)]
+    pub(crate) sent: BTreeMap<Replica, Position>,
+}
+
+impl SavedPosition {
+    pub(crate) fn new(id: EntryId, next: Position, since: i64, is_in_copy: bool) -> SavedPosition {
+        SavedPosition { id, next, since, is_in_copy, checkpoint: None, sent: BTreeMap::new() }
+    }
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -68,6 +83,8 @@ pub(crate) struct Positions {
     state: Mutex<State>,
     /// Held while the file is written.
     writing: Mutex<()>,
+    /// Asks for a save before the next interval.
+    pub(crate) is_due: Notify,
 }
 
 #[derive(Default)]
@@ -100,7 +117,7 @@ impl Positions {
 
     fn new(disk: Arc<dyn Disk>, folder: &Path, entries: Vec<SavedPosition>) -> Positions {
         let state = Mutex::new(State { entries, ..State::default() });
-        Positions { disk, folder: folder.to_owned(), state, writing: Mutex::default() }
+        Positions { disk, folder: folder.to_owned(), state, writing: Mutex::default(), is_due: Notify::new() }
     }
 
     pub(crate) fn all(&self) -> Vec<SavedPosition> {
@@ -171,17 +188,14 @@ mod tests {
 
     fn remembered(name: &str, next: Position) -> SavedPosition {
         let id = EntryId { name: name.into(), url: "http://h".into(), index: 0 };
-        SavedPosition { id, next, since: 5, is_in_copy: next > 2 }
+        let checkpoint = (next > 1).then(|| SentCheckpoint { at_ms: 7, text: r#"{"a":1}"#.into() });
+        SavedPosition { checkpoint, ..SavedPosition::new(id, next, 5, next > 2) }
     }
 
     #[test]
     fn entries_that_were_saved_with_tokens_are_recognised() {
-        let saved = |url: &str, index| SavedPosition {
-            id: EntryId { name: String::new(), url: url.into(), index },
-            next: 1,
-            since: 5,
-            is_in_copy: false,
-        };
+        let saved =
+            |url: &str, index| SavedPosition::new(EntryId { name: String::new(), url: url.into(), index }, 1, 5, false);
         let found = without_tokens(vec![saved("http://h?token=a", 0), saved("http://h?token=b", 0)]);
         let url = config::url::Url::parse("http://h?token=a").unwrap().to_string();
         assert_eq!(found, [saved(&url, 0), saved(&url, 1)]);

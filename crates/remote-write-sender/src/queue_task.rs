@@ -11,7 +11,9 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use model::{Clock, Labels};
 use remote_write::{compress, encode_v1, encode_v2};
-use remote_write_queue::{Counts, Now, Outcome, Position, Queue, Report, Request, Selection, Selector};
+use remote_write_queue::{
+    Checkpoint, Counts, Now, Outcome, Position, Queue, ReadBatch, Report, Request, Selection, Selector,
+};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -21,6 +23,7 @@ use crate::failure_log::{FailureLog, Loss};
 use crate::metadata::send_metadata;
 use crate::metrics::{EntryMetrics, Reason, SenderMetrics};
 use crate::positions::{EntryId, Positions, SavedPosition};
+use crate::progress::Recorder;
 use crate::reader::{Read, Reader, limit};
 use crate::sample_log::SampleLog;
 use crate::sender::Options;
@@ -159,6 +162,7 @@ impl Entry {
     fn report(&self, report: Report) {
         self.metrics.report(report);
         self.failures.dropped(Loss::Refused, report.failed.total());
+        self.failures.repeated(report.repeated.total());
         self.failures.dropped(Loss::TooOld, report.too_old.total());
     }
 
@@ -223,6 +227,7 @@ struct SendState {
     entry: Arc<Entry>,
     remembered: SavedPosition,
     queue: Queue,
+    recorder: Recorder,
     started: Instant,
     /// `None` while a read is in progress.
     reader: Option<Reader>,
@@ -271,9 +276,13 @@ impl SendState {
                 "no running member knows which of the samples that this one has copied were sent: it sends them all"
             );
         }
+        let first_end = *shared.log.end().borrow();
+        let checkpoint = remembered.checkpoint.as_ref().and_then(|checkpoint| Checkpoint::decode(&checkpoint.text));
+        let queue = Queue::new(config.queue.clone(), config.message, remembered.next, now);
         SendState {
-            queue: Queue::new(config.queue.clone(), config.message, remembered.next, now).with_sorting_delay(delay),
-            reader: Some(Reader { log: shared.log.clone(), selector }),
+            queue: queue.with_sorting_delay(delay).resuming(checkpoint, first_end),
+            recorder: Recorder::default(),
+            reader: Some(Reader { log: shared.log.clone(), selector, sent: remembered.sent.clone() }),
             shared: shared.clone(),
             entry: Arc::new(entry),
             remembered,
@@ -283,7 +292,7 @@ impl SendState {
             next_read: started,
             next_limit: started,
             skipped_to: 0,
-            first_end: *shared.log.end().borrow(),
+            first_end,
             flush_until: None,
             has_last_read: false,
         }
@@ -301,6 +310,7 @@ impl SendState {
             true = async { turns.wait_for(|turn| !turn.sends).await.is_ok() } => {}
         }
         entry.failures.pause();
+        self.recorder.expire();
         self.remember();
         self.remembered
     }
@@ -320,6 +330,9 @@ impl SendState {
                 requests.push(Box::pin(async move { (request.shard, entry.send(&request).await) }));
             }
             self.entry.report(self.queue.take_report());
+            if self.recorder.has_resharded(&self.queue) {
+                self.remember();
+            }
             self.start_read(last);
             if self.flush_until.is_some() && self.reading.is_none() && self.queue.is_empty() {
                 return;
@@ -406,10 +419,11 @@ impl SendState {
         }
         match read {
             None => {}
-            Some(Read::Samples { batches, next, lost_records }) => {
+            Some(Read::Samples { batches, covers, next, lost_records }) => {
+                self.recorder.add_covers(covers);
                 metrics.lost_records.inc_by(lost_records);
                 failures.dropped(Loss::Unreadable, lost_records);
-                for (position, selected) in batches {
+                for (position, name, selected) in batches {
                     self.shared.metrics.read(position, selected.read);
                     metrics.selected(selected.dropped);
                     failures.dropped(Loss::UnknownSeries, selected.dropped.unknown_series.total());
@@ -419,7 +433,7 @@ impl SendState {
                         let seconds = (newest / 1000) as f64;
                         metrics.highest_timestamp.set(seconds.max(metrics.highest_timestamp.get()));
                     }
-                    self.queue.push(now, position, selected.items);
+                    self.queue.push(now, ReadBatch { position, name, items: selected.items });
                 }
                 self.queue.read_to(next);
                 let (began, last) = self.read_began;
@@ -456,6 +470,7 @@ impl SendState {
             Outcome::Delivered => failures.succeeded(),
         }
         self.entry.report(report);
+        self.recorder.count_response();
         // Another member would send everything after the remembered position again.
         self.remember();
     }
@@ -486,6 +501,11 @@ impl SendState {
     fn remember(&mut self) {
         self.remembered.next = self.queue.needed_from().max(self.skipped_to);
         self.remembered.is_in_copy &= self.remembered.next <= self.first_end;
+        let now = self.now();
+        let is_due = self.recorder.record(&mut self.queue, now, &mut self.remembered);
         self.shared.remember(&self.remembered);
+        if is_due {
+            self.shared.positions.is_due.notify_one();
+        }
     }
 }

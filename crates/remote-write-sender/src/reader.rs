@@ -1,10 +1,12 @@
 //! Reads the log for an entry, on a thread that may block.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use remote_write_queue::{Counts, Position, SelectedItems, Selector};
+use cluster::Replica;
+use remote_write_queue::{BatchName, Counts, Position, SelectedItems, Selector};
 
-use crate::sample_log::SampleLog;
+use crate::sample_log::{PeerPosition, SampleLog};
 
 /// Maximum size of the batches that are read at once. A single batch is no longer than that.
 const READ_BYTES_MAX: usize = 1 << 20;
@@ -14,13 +16,16 @@ const SKIP_BYTES_MAX: usize = 16 << 20;
 pub(crate) struct Reader {
     pub(crate) log: Arc<dyn SampleLog>,
     pub(crate) selector: Selector,
+    /// How far earlier senders have sent the logs of other members. Batches that were pulled from there are skipped.
+    pub(crate) sent: BTreeMap<Replica, Position>,
 }
 
 /// The result of a read.
 pub(crate) enum Read {
     Samples {
         /// The samples of each batch.
-        batches: Vec<(Position, SelectedItems)>,
+        batches: Vec<(Position, BatchName, SelectedItems)>,
+        covers: Vec<(Position, PeerPosition)>,
         next: Position,
         /// Number of records that are damaged or were deleted.
         lost_records: u64,
@@ -42,9 +47,13 @@ impl Reader {
         };
         let mut batches = Vec::with_capacity(read.batches.len());
         for (position, batch) in read.batches {
-            batches.push((position, self.selector.select(&batch, |ids| self.log.definitions(ids))));
+            let name = BatchName::of(&batch);
+            let is_sent = |from: PeerPosition| self.sent.get(&from.peer).is_some_and(|sent| *sent >= from.position);
+            if !self.log.pulled_from(name).is_some_and(is_sent) {
+                batches.push((position, name, self.selector.select(&batch, |ids| self.log.definitions(ids))));
+            }
         }
-        Read::Samples { batches, next: read.next, lost_records: read.lost_records }
+        Read::Samples { batches, covers: read.covers, next: read.next, lost_records: read.lost_records }
     }
 }
 

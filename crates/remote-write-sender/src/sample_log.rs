@@ -4,14 +4,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use batch::Batch;
+use cluster::Replica;
 use model::{Labels, Metadata, SeriesId, TimestampMs};
-use remote_write_queue::Position;
+use remote_write_queue::{BatchName, Position};
 use tokio::sync::watch;
+
+/// A position in the log of another member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PeerPosition {
+    pub peer: Replica,
+    pub position: Position,
+}
 
 /// Logged batches, in order.
 #[derive(Clone, Debug, Default)]
 pub struct Batches {
     pub batches: Vec<(Position, Arc<Batch>)>,
+    /// With the position at which each is logged: up to there, the log holds that of a peer up to this place.
+    pub covers: Vec<(Position, PeerPosition)>,
     /// Where the next read continues.
     pub next: Position,
     /// Number of records before `next` that are damaged or were deleted.
@@ -32,6 +42,9 @@ pub trait SampleLog: Send + Sync + 'static {
 
     /// Keeps the log from `first` on from being deleted, until `holder` calls this again. `None` releases it.
     fn hold(&self, holder: &str, first: Option<Position>);
+
+    /// Where a batch was pulled from, as far as that is known.
+    fn pulled_from(&self, batch: BatchName) -> Option<PeerPosition>;
 
     /// The labels of these series, as far as they are known.
     fn definitions(&self, ids: &[SeriesId]) -> Vec<(SeriesId, Labels)>;

@@ -34,7 +34,7 @@ pub struct Options {
     pub flush_deadline: Duration,
     /// Maximum size of the log that waits for one entry. The oldest samples above it are not sent.
     pub backlog_bytes_max: u64,
-    /// How often changed positions are written to the disk. After a kill, the samples of that time are sent again.
+    /// How often changed positions are written to the disk. A sender with a backlog writes them more often.
     pub save_interval: Duration,
 }
 
@@ -183,8 +183,7 @@ impl Sender {
             state.tasks.push(match task {
                 Some(task) => task.change(settings),
                 None => {
-                    let is_in_copy = origin == Origin::Copied;
-                    let added = SavedPosition { id: settings.id.clone(), next, since: self.now().0, is_in_copy };
+                    let added = SavedPosition::new(settings.id.clone(), next, self.now().0, origin == Origin::Copied);
                     self.start(settings, added, turn)
                 }
             });
@@ -313,7 +312,7 @@ impl Task {
 
 async fn save_positions(positions: Arc<Positions>, interval: Duration) {
     loop {
-        tokio::time::sleep(interval).await;
+        tokio::time::timeout(interval, positions.is_due.notified()).await.ok();
         if positions.have_changed() {
             save_in_background(&positions).await;
         }

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 use cluster::Replica;
 use model::TimestampMs;
 use remote_write_queue::Position;
-use role_api::{SendingStatus, SentProgress};
+use role_api::{SendingStatus, SentCheckpoint, SentProgress};
 
 use crate::positions::{EntryId, SavedPosition, continued};
 
@@ -32,6 +32,20 @@ pub(crate) struct Turn {
     pub(crate) assumed: Option<Progress>,
     /// If this member's log has a copy, it ends here at the latest.
     pub(crate) copy_end: Position,
+    /// The newest checkpoint of the other members.
+    pub(crate) checkpoint: Option<SentCheckpoint>,
+    /// Whether a member's version has no checkpoints. If it sends, all checkpoints become outdated.
+    pub(crate) has_older_peer: bool,
+    /// How far other members say that the logs of all are done.
+    pub(crate) sent: BTreeMap<Replica, Position>,
+}
+
+/// Raises the positions in `sent` to those in `more`.
+pub(crate) fn merge_sent(sent: &mut BTreeMap<Replica, Position>, more: &BTreeMap<Replica, Position>) {
+    for (member, position) in more {
+        let known = sent.entry(member.clone()).or_default();
+        *known = (*position).max(*known);
+    }
 }
 
 /// Everything that arrived from `since` on and is before `next` in this member's log was delivered or dropped.
@@ -49,6 +63,12 @@ impl Turn {
 
     /// Moves the position of a member that does not send.
     pub(crate) fn follow(&self, own: &mut SavedPosition) {
+        merge_sent(&mut own.sent, &self.sent);
+        if self.has_older_peer {
+            own.checkpoint = None;
+        } else if time_of(self.checkpoint.as_ref()) > time_of(own.checkpoint.as_ref()) {
+            own.checkpoint.clone_from(&self.checkpoint);
+        }
         for report in &self.reports {
             // A member that got the entry later has skipped samples for which this one is responsible.
             if report.since.0 > own.since {
@@ -77,7 +97,8 @@ pub(crate) fn turns(own: &SendingStatus, heard: &[SendingStatus], pulled: &Marks
         (status.steady_since.is_none(), entry.since, entry.is_in_copy, status.steady_since, status.member.clone())
     };
     let own_ids = ids(own);
-    let mut turns = vec![Turn { sends: !own.abstains, ..Turn::default() }; own_ids.len()];
+    let has_older_peer = heard.iter().any(|peer| !peer.has_checkpoints);
+    let mut turns = vec![Turn { sends: !own.abstains, has_older_peer, ..Turn::default() }; own_ids.len()];
     for peer in heard {
         for (at, same) in continued(&ids(peer), &own_ids).into_iter().enumerate() {
             let Some(theirs) = same.map(|same| &peer.entries[same]) else { continue };
@@ -85,6 +106,13 @@ pub(crate) fn turns(own: &SendingStatus, heard: &[SendingStatus], pulled: &Marks
             let sent = theirs.sent.get(&own.member).copied().unwrap_or(0);
             let sent = sent.max(pulled.end_within(&theirs.sent));
             turns[at].reports.push(Progress { since: theirs.since, next: sent.saturating_add(1) });
+            // A member that got the entry later has skipped samples for which this one is responsible.
+            if theirs.since <= own.entries[at].since {
+                merge_sent(&mut turns[at].sent, &theirs.sent);
+                if time_of(theirs.checkpoint.as_ref()) > time_of(turns[at].checkpoint.as_ref()) {
+                    turns[at].checkpoint.clone_from(&theirs.checkpoint);
+                }
+            }
         }
     }
     own_ids.into_iter().zip(turns).collect()
@@ -113,6 +141,10 @@ pub(crate) fn awaited_store(
         is_needed && !can_send(entry) && staying.len() < member_count.div_ceil(2)
     };
     own.entries.iter().enumerate().find(is_awaited).map(|(_, entry)| entry.url.clone())
+}
+
+fn time_of(checkpoint: Option<&SentCheckpoint>) -> Option<i64> {
+    checkpoint.map(|checkpoint| checkpoint.at_ms)
 }
 
 fn ids(status: &SendingStatus) -> Vec<EntryId> {
@@ -181,7 +213,16 @@ mod tests {
             member: replica(name),
             steady_since: steady_since.map(TimestampMs),
             abstains: false,
-            entries: vec![SentProgress { name: String::new(), url, index: 0, since, is_in_copy: false, sent }],
+            has_checkpoints: true,
+            entries: vec![SentProgress {
+                name: String::new(),
+                url,
+                index: 0,
+                since,
+                is_in_copy: false,
+                sent,
+                checkpoint: None,
+            }],
         }
     }
 
@@ -233,10 +274,25 @@ mod tests {
     fn only_a_member_that_began_earlier_moves_the_position() {
         for (since, next, expected) in [(4, 3, (4, 10)), (5, 3, (5, 10)), (6, 3, (5, 3)), (4, 11, (5, 11))] {
             let (id, turn) = turns(&status("a", 5, None), &[status("b", since, None)], &Marks::default()).remove(0);
-            let mut own = SavedPosition { id, next, since: 5, is_in_copy: true };
+            let mut own = SavedPosition::new(id, next, 5, true);
             turn.follow(&mut own);
             assert_eq!((own.since, own.next), expected, "{since} {next}");
             assert_eq!(own.is_in_copy, since > 5, "{since} {next}");
+        }
+    }
+
+    #[test]
+    fn a_member_takes_the_newest_checkpoint_unless_an_older_version_may_send() {
+        let checkpoint = |at_ms| Some(SentCheckpoint { at_ms, text: "".into() });
+        for (since, at_ms, has_checkpoints, expected) in
+            [(5, 8, true, Some(8)), (5, 6, true, Some(7)), (6, 8, true, Some(7)), (5, 8, false, None)]
+        {
+            let mut peer = SendingStatus { has_checkpoints, ..status("b", since, None) };
+            peer.entries[0].checkpoint = checkpoint(at_ms);
+            let (id, turn) = turns(&status("a", 5, None), &[peer], &Marks::default()).remove(0);
+            let mut own = SavedPosition { checkpoint: checkpoint(7), ..SavedPosition::new(id, 1, 5, false) };
+            turn.follow(&mut own);
+            assert_eq!(time_of(own.checkpoint.as_ref()), expected, "{since} {at_ms} {has_checkpoints}");
         }
     }
 
@@ -258,7 +314,7 @@ mod tests {
     fn a_member_is_in_its_copy_until_the_group_has_sent_all_of_it() {
         for (next, is_in_copy) in [(2, true), (17, true), (18, false)] {
             let id = EntryId { name: String::new(), url: "u".to_owned(), index: 0 };
-            let mut own = SavedPosition { id, next: 1, since: 5, is_in_copy: true };
+            let mut own = SavedPosition::new(id, 1, 5, true);
             let reports = vec![Progress { since: TimestampMs(5), next }];
             Turn { reports, copy_end: 17, ..Turn::default() }.follow(&mut own);
             assert_eq!((own.next, own.is_in_copy), (next, is_in_copy));

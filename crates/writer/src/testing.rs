@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use batch::Batch;
 use cluster::{
@@ -170,10 +171,11 @@ impl Members for Only {
 /// Creates a writer for a cluster with this member only: one group of generation 1 with 16 partitions. Must be called
 /// within a runtime.
 pub fn alone(member: Arc<dyn Member>, limits: Limits) -> Writer {
+    static NEXT_ID: AtomicU64 = AtomicU64::new(7);
     let mut plane = ControlPlaneModel::new(1, 1, 16);
     plane.place();
     let (_, map) = watch::channel(plane.map());
-    Writer::new(7, map, Arc::new(Only(member)), limits)
+    Writer::new(NEXT_ID.fetch_add(1, Ordering::Relaxed), map, Arc::new(Only(member)), limits)
 }
 
 /// Like [`alone`], with a member that replies with this function.

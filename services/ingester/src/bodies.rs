@@ -9,6 +9,7 @@ use head::Head;
 use limits::{Memory, Purpose, Reservation};
 use model::{SeriesId, TenantId};
 use parking_lot::Mutex;
+use remote_write_sender::PeerPosition;
 use replication::{Position, Record};
 use role_api::{Definitions, FetchReply, FetchRequest, Unanswered};
 use storage::chain;
@@ -125,13 +126,15 @@ impl Bodies {
         let read = self.log.lock().read_from(first, last, bytes_max)?;
         let count = count_within(read.records.iter().map(|(_, payload)| &payload[..]), bytes_max);
         let next = read.records.get(count).map_or(read.next, |(position, _)| *position);
-        let mut logged = LoggedBatches { batches: Vec::new(), next, lost_records: next.saturating_sub(first.max(1)) };
+        let mut logged = LoggedBatches { next, lost_records: next.saturating_sub(first.max(1)), ..Default::default() };
         let mut tables = TableReader::new(&self.tables);
         for (position, payload) in &read.records[..count] {
             let Ok(record) = records::read(payload, &mut tables)? else { continue };
             logged.lost_records -= 1;
             if let Record::Batch(batch) | Record::Part(batch) = record {
                 logged.batches.push((*position, batch));
+            } else if let Record::Covered { of: peer, position: cover } = record {
+                logged.covers.push((*position, PeerPosition { peer, position: cover }));
             }
         }
         Ok(logged)

@@ -24,8 +24,10 @@ use tokio::task::JoinHandle;
 use crate::bodies::Bodies;
 use crate::config::{Config, IsCompact, Window};
 use crate::copy::CopyStatus;
+use crate::ended_series::{Definitions, EndedSeries};
 use crate::group::{Core, Group, InFlight, Waiter};
 use crate::id_tables::{TableFiles, TableWriter};
+use crate::log_reader::Origins;
 use crate::outages::Outages;
 use crate::owners::Owners;
 use crate::pipeline::{Failures, Pipeline, Shared};
@@ -124,6 +126,9 @@ pub struct Ingester {
     /// Only the clock is read while the lock is held.
     pub(crate) outages: Arc<Mutex<Outages>>,
     pub(crate) pulls: Arc<Pulls>,
+    pub(crate) origins: Mutex<Origins>,
+    /// Locked while series leave the head, so that a reader of the log finds them in one of the two.
+    pub(crate) ended: Mutex<EndedSeries>,
     /// Runs while a range is cut and uploaded.
     pub(crate) uploading: WaitTimer,
     recovery: Recovery,
@@ -235,6 +240,8 @@ impl Ingester {
             window,
             outages,
             pulls: Arc::default(),
+            origins: Mutex::default(),
+            ended: Mutex::new(EndedSeries::new(config.disk, config.folder.join("log"))),
             uploading: WaitTimer::default(),
             recovery: opened.recovery,
             snapshot_after_bytes: config.snapshot_after_bytes,
@@ -526,12 +533,29 @@ impl Ingester {
         let collect = move || {
             let state = this.state();
             let Some(before) = recover::collectable(&state, &this.shared.head) else { return 0 };
-            let gone = this.shared.head.collect_garbage(before);
+            let gone = this.collect_garbage(before);
             let mut freed_before = this.freed_before.lock();
             *freed_before = before.max(*freed_before);
             gone
         };
         tokio::task::spawn_blocking(collect).await
+    }
+
+    /// Frees the head before this time. Readers of the log keep the labels of the series that leave.
+    pub(crate) fn collect_garbage(&self, before: TimestampMs) -> usize {
+        let held_from = self.held_from();
+        let mut files = self.ended.lock();
+        let mut ended = Definitions::default();
+        let gone = self.shared.head.collect_garbage_with(before, |tenant, id, labels| {
+            if held_from.is_some() && tenant.is_anonymous() {
+                ended.push(id, labels);
+            }
+        });
+        let last = *self.shared.readable.borrow();
+        if let Err(error) = files.update(ended, last, held_from.unwrap_or(Position::MAX)) {
+            tracing::warn!(%error, "write labels of ended series failed: remote write may lose their backlog");
+        }
+        gone
     }
 
     /// Accepts samples from `from` on again. See [`replication::Record::Reopened`].

@@ -14,6 +14,7 @@ mod close;
 mod config;
 mod copy;
 mod cut;
+mod ended_series;
 mod fill;
 #[doc(hidden)]
 pub mod fuzzing;

@@ -1,18 +1,33 @@
 //! Reads the log from a position on, for a part of the same process that processes every logged sample, such as remote
 //! write. It keeps the records that it still needs from being truncated.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use batch::Batch;
+use cluster::Replica;
+use remote_write_sender::{BatchName, PeerPosition};
 use replication::Position;
 use tokio::sync::watch;
 
 use crate::Ingester;
 
+/// Maximum number of pulled batches whose origin is remembered: about 30 MiB.
+const ORIGINS_MAX: usize = 400_000;
+
+/// Where the batches that readers have not passed were pulled from.
+#[derive(Default)]
+pub(crate) struct Origins {
+    batches: HashMap<BatchName, PeerPosition>,
+    /// About where the last of them is logged.
+    until: Position,
+}
+
 /// Batches from [`Ingester::read_log`], in the order of the log.
 #[derive(Debug, Default)]
 pub struct LoggedBatches {
     pub batches: Vec<(Position, Arc<Batch>)>,
+    pub covers: Vec<(Position, PeerPosition)>,
     /// Where the next read continues.
     pub next: Position,
     /// Number of records before `next` that are damaged or were truncated.
@@ -46,5 +61,33 @@ impl Ingester {
             Some(first) => held.insert(holder.to_owned(), first),
             None => held.remove(holder),
         };
+        drop(held);
+        let held_from = self.held_from();
+        let mut origins = self.origins.lock();
+        if held_from.is_none_or(|first| first > origins.until) {
+            *origins = Origins::default();
+        }
+    }
+
+    /// The first position that a reader needs.
+    pub(crate) fn held_from(&self) -> Option<Position> {
+        self.shared.held.lock().values().min().copied()
+    }
+
+    /// Remembers for readers that `batches` have these positions in the log of `peer`.
+    pub(crate) fn record_origins(&self, peer: &Replica, positions: &[Position], batches: &[Batch]) {
+        if self.held_from().is_none() {
+            return;
+        }
+        let mut origins = self.origins.lock();
+        origins.until = *self.shared.readable.borrow() + batches.len() as u64;
+        let room = ORIGINS_MAX.saturating_sub(origins.batches.len());
+        for (batch, position) in batches.iter().zip(positions).take(room) {
+            origins.batches.insert(BatchName::of(batch), PeerPosition { peer: peer.clone(), position: *position });
+        }
+    }
+
+    pub(crate) fn origin(&self, batch: BatchName) -> Option<PeerPosition> {
+        self.origins.lock().batches.get(&batch).cloned()
     }
 }

@@ -441,11 +441,12 @@ impl Ingester {
         };
         let is_second = !define.is_empty();
         debug!(replica = %peer, positions = positions.len(), define = define.len(), "fetching");
-        let fetch = FetchRequest { group: self.group, positions, define: to_define(define) };
+        let fetch = FetchRequest { group: self.group, positions: positions.clone(), define: to_define(define) };
         let Some(fetched) = within(limits.timeout, member.fetch_known(fetch, self.head().clone())).await? else {
             return Err(PullError::Incomplete);
         };
         self.check_room_for(fetched.definitions.iter().chain(&fetched.batches))?;
+        self.record_origins(peer, &positions, &fetched.batches);
         let share = |batches: Vec<Batch>| batches.into_iter().map(Arc::new).collect::<Vec<_>>();
         let bodies = Bodies { batches: share(fetched.batches), definitions: share(fetched.definitions) };
         let CheckedBodies { bodies, unknown, oldest } = self.check_bodies(bodies).await?;

@@ -1,13 +1,15 @@
 //! Gives the sender of `remote_write` the log and the head of the ingester in the same process.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
 use std::sync::Arc;
 
 use disk::RealDisk;
 use model::{Labels, Metadata, SeriesId, TenantId, TimestampMs};
 use process::Process;
-use remote_write_sender::{Batches, Dependencies, Options, SampleLog, Sender, SenderMetrics, Transport};
+use remote_write_sender::{
+    BatchName, Batches, Dependencies, Options, PeerPosition, SampleLog, Sender, SenderMetrics, Transport,
+};
 use storage::chain;
 use tokio::sync::watch;
 use tokio::task::JoinError;
@@ -48,7 +50,7 @@ impl SampleLog for LocalLog {
 
     fn read(&self, first: u64, bytes_max: usize) -> Result<Batches, String> {
         let read = self.0.read_log(first, bytes_max).map_err(|e| chain(&e))?;
-        Ok(Batches { batches: read.batches, next: read.next, lost_records: read.lost_records })
+        Ok(Batches { batches: read.batches, covers: read.covers, next: read.next, lost_records: read.lost_records })
     }
 
     fn bytes_from(&self, first: u64) -> Result<u64, String> {
@@ -59,8 +61,17 @@ impl SampleLog for LocalLog {
         self.0.hold_log(holder, first);
     }
 
+    fn pulled_from(&self, batch: BatchName) -> Option<PeerPosition> {
+        self.0.origin(batch)
+    }
+
     fn definitions(&self, ids: &[SeriesId]) -> Vec<(SeriesId, Labels)> {
-        self.0.head().definitions_of(&TenantId::anonymous(), ids)
+        let mut found = self.0.head().definitions_of(&TenantId::anonymous(), ids);
+        if found.len() < ids.len() {
+            let known: HashSet<SeriesId> = found.iter().map(|(id, _)| *id).collect();
+            found.extend(self.0.ended.lock().find(ids.iter().filter(|id| !known.contains(id))));
+        }
+        found
     }
 
     fn metadata(&self) -> BTreeMap<String, Metadata> {

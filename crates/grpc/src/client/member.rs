@@ -24,6 +24,7 @@ use tokio::sync::watch;
 use super::small_selects::SmallSelects;
 use super::{Link, Messages, ReadError};
 use crate::entries::{NamedEntry, SentEntry};
+use crate::record::WithCheckpoints;
 use crate::record::{PushResponse, ReadReplies, merge_neighbours};
 use crate::short_ids::{self, PushedIdBytes};
 use crate::{MESSAGE_BYTES_MAX, Traffic};
@@ -260,18 +261,10 @@ impl Member for RemoteMember {
             let timeout = link.limits.short_timeout;
             let request = link.framed(&(entry, request), timeout);
             let mut client = client(&link);
-            let mut is_unknown = false;
-            let call = async {
-                let response = client.changes(request).await;
-                is_unknown = response.as_ref().is_err_and(|status| status.code() == tonic::Code::Unimplemented);
-                response
-            };
-            let opened = link.stream::<Option<ChangesReply>>(timeout, call).await;
-            if is_unknown {
-                return Ok(None);
+            match link.stream_if_known::<Option<ChangesReply>>(timeout, client.changes(request)).await? {
+                Some((reply, reading)) => reading.collect::<bool>().await.map(|_| reply),
+                None => Ok(None),
             }
-            let (reply, reading) = opened?;
-            reading.collect::<bool>().await.map(|_| reply)
         })
     }
 
@@ -279,16 +272,14 @@ impl Member for RemoteMember {
         let link = self.link();
         Box::pin(async move {
             let timeout = link.limits.short_timeout;
-            let request = link.framed(&status, timeout);
             let mut client = client(&link);
-            let mut is_unknown = false;
-            let call = async {
-                let response = client.sending(request).await;
-                is_unknown = response.as_ref().is_err_and(|status| status.code() == tonic::Code::Unimplemented);
-                response
-            };
-            let reply = link.unary(timeout, call).await;
-            if is_unknown { Ok(None) } else { reply }
+            let request = link.framed(&WithCheckpoints(status.clone()), timeout);
+            let call = client.sending_with_checkpoints(request);
+            if let Some(reply) = link.unary_if_known::<Option<WithCheckpoints>>(timeout, call).await? {
+                return Ok(reply.map(|reply| reply.0));
+            }
+            let call = client.sending(link.framed(&status, timeout));
+            Ok(link.unary_if_known::<Option<SendingStatus>>(timeout, call).await?.flatten())
         })
     }
 

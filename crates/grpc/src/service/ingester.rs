@@ -20,6 +20,7 @@ use tonic::{Request, Response, Status};
 use super::{Gate, OVERHEAD_BYTES, Own, ReplyStream, deadline, reply, within};
 use crate::entries::{EntryName, ReceivedEntries};
 use crate::message_stream::{messages, series_messages};
+use crate::record::WithCheckpoints;
 use crate::record::{PushResponse, ReadReplies, encode, split_large};
 use crate::{MESSAGE_BYTES_MAX, SELECTIONS_MAX, map_header, short_ids};
 
@@ -234,6 +235,12 @@ impl Ingester for IngesterService {
     async fn sending(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
         let (call, status) = self.gate.admit::<SendingStatus>(request)?;
         call.unary(self.member.sending(status)).await
+    }
+
+    async fn sending_with_checkpoints(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
+        let (call, WithCheckpoints(status)) = self.gate.admit(request)?;
+        let reply = self.member.sending(status);
+        call.unary(Box::pin(async { Ok(reply.await?.map(WithCheckpoints)) })).await
     }
 
     async fn labels(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {

@@ -1,8 +1,11 @@
+use std::collections::BTreeMap;
+
 use harness::Random;
 use model::{Labels, SampleValue};
 use remote_write::SentValue;
 
 use super::*;
+use crate::QueuedItem;
 
 fn config(text: &str) -> QueueConfig {
     let text = format!("remote_write: [{{url: 'http://h', queue_config: {{{text}}}}}]");
@@ -23,7 +26,7 @@ fn item(key: u64, timestamp: i64) -> QueuedItem {
 }
 
 fn push(queue: &mut Queue, now: Now, position: Position, items: Vec<QueuedItem>) {
-    queue.push(now, position, items);
+    queue.push(now, ReadBatch { position, name: BatchName { writer: 1, seq: position }, items });
     queue.read_to(position + 1);
 }
 
@@ -113,8 +116,6 @@ fn an_exemplar_stays_with_its_sample() {
     assert_eq!(times(queue.next_request(at(0))), [2, 2]);
 }
 
-/// Random responses and loads. Samples of a series must leave in order, none may get lost, and the remembered position
-/// must never be after a sample that is still needed.
 #[test]
 fn a_queue_reads_no_more_than_its_capacity() {
     for (delay, capacity) in [(0, 40), (3, 40 + 262_144)] {
@@ -129,6 +130,8 @@ fn a_queue_reads_no_more_than_its_capacity() {
     }
 }
 
+/// Random responses and loads. Samples of a series must leave in order, none may get lost, and the remembered position
+/// must never be after a sample that is still needed.
 #[test]
 fn samples_of_a_series_stay_in_order_whatever_the_store_answers() {
     for seed in 0..30 {
@@ -204,18 +207,19 @@ impl StrictStore {
 }
 
 #[test]
-fn late_and_old_samples_get_requests_of_their_own() {
+fn late_samples_get_requests_of_their_own_and_so_do_old_ones_of_a_refused_request() {
     const HOUR: i64 = 3_600_000;
     let mut queue = queue("batch_send_deadline: 1s");
-    let mut store = StrictStore::default();
+    let mut store = StrictStore { newest: [(3, 8)].into(), ..StrictStore::default() };
     push(&mut queue, at(0), 1, vec![item(1, HOUR + 5), item(2, HOUR + 5)]);
     store.serve(&mut queue, at(0));
     let second = vec![item(1, HOUR + 3), item(2, HOUR + 5), item(2, HOUR + 6), item(3, 7)];
     push(&mut queue, at(0), 2, second);
     store.serve(&mut queue, at(0));
     store.serve(&mut queue, at(1000));
-    assert_eq!(store.requests, [vec![7], vec![HOUR + 5, HOUR + 5, HOUR + 6], vec![HOUR + 3, HOUR + 5]]);
-    assert_eq!((queue.take_report().failed.samples, queue.needed_from()), (2, 3));
+    let current = vec![HOUR + 5, HOUR + 5, HOUR + 6];
+    assert_eq!(store.requests, [[&current[..], &[7]].concat(), vec![7], current, vec![HOUR + 3, HOUR + 5]]);
+    assert_eq!((queue.take_report().failed.samples, queue.needed_from()), (3, 3));
 }
 
 #[test]
@@ -294,6 +298,54 @@ fn a_new_sender_without_budget_loses_no_samples_whose_timestamps_lag() {
         store.serve(&mut queue, at(0));
         assert_eq!(store.stored as u64, series * (ROUNDS - sent_rounds).cast_unsigned(), "{series} {sent_rounds}");
         assert!(store.requests.len() < 12_000, "{}", store.requests.len());
+    }
+}
+
+fn push_rounds(queue: &mut Queue, series: u64, rounds: i64) {
+    for round in 1..=rounds {
+        push(queue, at(0), round.cast_unsigned(), (0..series).map(|key| item(key, round)).collect());
+    }
+    queue.read_all(Duration::ZERO);
+    queue.flush();
+}
+
+#[test]
+fn a_request_that_has_arrived_without_a_response_costs_few_requests_and_no_loss() {
+    let mut queue = queue("");
+    push_rounds(&mut queue, 200, 15);
+    queue.next_request(at(0)).unwrap();
+    queue.answered(at(0), 0, None);
+    let mut store = StrictStore { newest: (0..200).map(|key| (key, 10)).collect(), ..StrictStore::default() };
+    store.serve(&mut queue, at(1000));
+    let report = queue.take_report();
+    assert_eq!((store.stored, report.repeated.samples, report.failed.samples), (1000, 2000, 0));
+    assert!(store.requests.len() < 15, "{}", store.requests.len());
+}
+
+#[test]
+fn a_store_that_refuses_a_series_gets_no_probes_from_the_next_sender() {
+    let refusing = || StrictStore { newest: [(99, i64::MAX)].into(), ..StrictStore::default() };
+    let mut first = queue("");
+    push(&mut first, at(0), 1, vec![item(99, 0)]);
+    first.flush();
+    refusing().serve(&mut first, at(0));
+    let checkpoint = Checkpoint { batches: Vec::new(), shards: vec![0], ..first.checkpoint().unwrap() };
+    let mut next = queue("").resuming(Some(checkpoint), 3);
+    push_rounds(&mut next, 100, 3);
+    let mut store = refusing();
+    store.serve(&mut next, at(0));
+    assert_eq!((store.stored, next.take_report().failed.samples), (297, 3));
+}
+
+#[test]
+fn a_store_that_refuses_everything_after_a_restart_is_reported() {
+    for (status, message) in [(400, "invalid"), (400, "out of bounds"), (401, "")] {
+        let mut next = queue("").resuming(queue("").checkpoint(), 1500);
+        push_rounds(&mut next, 2, 1500);
+        while let Some(request) = next.next_request(at(0)) {
+            next.answered(at(0), request.shard, Some(&Response { message: message.to_owned(), ..response(status) }));
+        }
+        assert_eq!(next.take_report().failed.samples, 3000, "{status} {message}");
     }
 }
 

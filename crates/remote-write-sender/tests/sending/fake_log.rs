@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 
 use batch::{Batch, Column};
+use cluster::Replica;
 use futures::FutureExt;
 use model::{Labels, Metadata, SampleValue, SeriesId, TenantId, TimestampMs};
-use remote_write_sender::{Batches, SampleLog};
+use remote_write_sender::{BatchName, Batches, PeerPosition, SampleLog};
 use storage::{Appender, SampleSource};
 use tokio::sync::watch;
 use writer::testing::{ACCEPTED, replying};
@@ -36,6 +37,8 @@ impl SampleSource for Samples<'_> {
 struct Content {
     /// The first one has position 1.
     batches: Vec<Arc<Batch>>,
+    covers: Vec<(u64, PeerPosition)>,
+    origins: HashMap<BatchName, PeerPosition>,
     labels: HashMap<SeriesId, Labels>,
     held: HashMap<String, u64>,
     newest: Option<i64>,
@@ -79,15 +82,28 @@ impl FakeLog {
         self.content.lock().unwrap().batches.clone()
     }
 
-    /// Logs a batch of another log, unless this one has it.
-    pub(crate) fn copy(&self, batch: &Arc<Batch>, from: &FakeLog) {
-        let labels = from.content.lock().unwrap().labels.clone();
+    /// Logs a batch of another log, unless this one has it. Returns whether it was new.
+    pub(crate) fn copy(&self, batch: &Arc<Batch>, from: &FakeLog) -> bool {
         let mut content = self.content.lock().unwrap();
-        if !content.batches.iter().rev().any(|known| Arc::ptr_eq(known, batch)) {
-            content.labels.extend(labels);
+        let is_new = !content.batches.iter().rev().any(|known| Arc::ptr_eq(known, batch));
+        if is_new {
+            content.labels.extend(from.content.lock().unwrap().labels.clone());
             content.batches.push(batch.clone());
             self.end.send_replace(content.batches.len() as u64);
         }
+        is_new
+    }
+
+    /// Logs what the log of `peer` has behind the position `after`, and then the new cover.
+    pub(crate) fn pull(&self, peer: &Replica, batches: &[Arc<Batch>], after: u64, labels: &FakeLog) {
+        let at = |position| PeerPosition { peer: peer.clone(), position };
+        for (batch, position) in batches.iter().zip(1..).filter(|(_, position)| *position > after) {
+            if self.copy(batch, labels) {
+                self.content.lock().unwrap().origins.insert(BatchName::of(batch), at(position));
+            }
+        }
+        let end = *self.end.borrow();
+        self.content.lock().unwrap().covers.push((end, at(batches.len() as u64)));
     }
 
     /// The first position that an entry still needs.
@@ -113,6 +129,7 @@ impl SampleLog for FakeLog {
             read.batches.push((read.next, batch.clone()));
             read.next += 1;
         }
+        read.covers = content.covers.iter().filter(|(at, _)| (first..read.next).contains(at)).cloned().collect();
         Ok(read)
     }
 
@@ -128,6 +145,10 @@ impl SampleLog for FakeLog {
             Some(first) => held.insert(holder.to_owned(), first),
             None => held.remove(holder),
         };
+    }
+
+    fn pulled_from(&self, batch: BatchName) -> Option<PeerPosition> {
+        self.content.lock().unwrap().origins.get(&batch).cloned()
     }
 
     fn definitions(&self, ids: &[SeriesId]) -> Vec<(SeriesId, Labels)> {

@@ -1,5 +1,7 @@
 //! A group whose members have logs of different orders sends to a store that wants each series in order.
 
+mod kills;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -41,6 +43,7 @@ struct Member {
 }
 
 struct Process {
+    sender: Option<Arc<Sender>>,
     statuses: Arc<Statuses>,
     stop: watch::Sender<bool>,
     task: JoinHandle<()>,
@@ -115,6 +118,7 @@ struct Cluster {
     lag: i64,
     /// The disk of the next learner, if it is not empty.
     used_disk: Option<SimDisk>,
+    queue_config: String,
 }
 
 impl Cluster {
@@ -124,13 +128,21 @@ impl Cluster {
     }
 
     async fn of(size: usize) -> Cluster {
-        let mut store = Store::new(Vec::new());
+        Cluster::start_all(size, Store::new(Vec::new()), "max_samples_per_send: 50").await
+    }
+
+    async fn start_all(size: usize, mut store: Store, queue_config: &str) -> Cluster {
         store.in_order = Some(Mutex::default());
-        let began = Instant::now();
-        let written = FakeLog::new();
-        let members = Members::default();
-        let cluster =
-            Cluster { began, written, members, store: Arc::new(store), times: Vec::new(), lag: 0, used_disk: None };
+        let cluster = Cluster {
+            began: Instant::now(),
+            written: FakeLog::new(),
+            members: Members::default(),
+            store: Arc::new(store),
+            times: Vec::new(),
+            lag: 0,
+            used_disk: None,
+            queue_config: queue_config.to_owned(),
+        };
         (0..size).for_each(|_| cluster.add());
         for n in 0..size {
             cluster.start(n);
@@ -171,8 +183,8 @@ impl Cluster {
             metrics: SenderMetrics::default(),
         });
         let options = Options { flush_deadline: Duration::from_secs(1), ..Options::default() };
-        let text = "remote_write: [{url: 'http://store', queue_config: {max_samples_per_send: 50}}]";
-        let config = Arc::new(config::parse(text, "", &config::Defaults::default(), &|_| None).unwrap());
+        let text = format!("remote_write: [{{url: 'http://store', queue_config: {{{}}}}}]", self.queue_config);
+        let config = Arc::new(config::parse(&text, "", &config::Defaults::default(), &|_| None).unwrap());
         let statuses = Arc::<Statuses>::default();
         let stop = watch::Sender::new(false);
         let member = GroupMember {
@@ -181,8 +193,9 @@ impl Cluster {
             statuses: statuses.clone(),
             config: watch::channel(config).1,
         };
-        let task = tokio::spawn(send_for_group(Arc::new(Sender::open(options, parts)), member, stop.subscribe()));
-        self.with(n, |member| member.process = Some(Process { statuses, stop, task }));
+        let sender = Arc::new(Sender::open(options, parts));
+        let task = tokio::spawn(send_for_group(sender.clone(), member, stop.subscribe()));
+        self.with(n, |member| member.process = Some(Process { sender: Some(sender), statuses, stop, task }));
     }
 
     async fn kill(&self, n: usize) {
@@ -270,14 +283,15 @@ impl Cluster {
         };
         let working: Vec<usize> = members.iter().enumerate().filter(is_working).map(|(n, _)| n).collect();
         let sources: Vec<usize> = working.iter().copied().filter(|n| !members[*n].is_learner).collect();
-        sources.iter().for_each(|n| members[*n].log.copy(&newest, &self.written));
+        for n in &sources {
+            members[*n].log.copy(&newest, &self.written);
+        }
         for (to, from) in working.iter().flat_map(|to| sources.iter().map(move |from| (*to, *from))) {
             if to != from {
                 let batches = members[from].log.batches();
                 let end = members[from].end();
                 let cover = members[to].covers.insert(replica(from), end).unwrap_or(0);
-                let new = batches.iter().skip(usize::try_from(cover).unwrap());
-                new.for_each(|batch| members[to].log.copy(batch, &self.written));
+                members[to].log.pull(&replica(from), &batches, cover, &self.written);
             }
         }
     }
@@ -479,7 +493,7 @@ async fn a_sender_of_an_earlier_version_sends_alone_and_its_backlog_after_the_up
     cluster.with(0, |member| member.is_earlier_version = true);
     cluster.stop(0).await;
     let task = tokio::spawn(std::future::pending());
-    let process = Process { statuses: Arc::default(), stop: watch::Sender::new(false), task };
+    let process = Process { sender: None, statuses: Arc::default(), stop: watch::Sender::new(false), task };
     cluster.with(0, |member| member.process = Some(process));
     cluster.open_store(true);
     cluster.run(200).await;

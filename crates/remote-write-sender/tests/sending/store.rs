@@ -39,6 +39,8 @@ pub(crate) struct Store {
     /// The last one answers all further requests.
     answers: Vec<Answer>,
     pub(crate) is_open: AtomicBool,
+    /// How long it takes to respond, if there are no `answers`. It stores the samples first.
+    pub(crate) delay: Duration,
     pub(crate) seen: Mutex<Vec<Seen>>,
     /// If set, the timestamps of each series, and the store refuses a whole request for an older one, like Prometheus.
     pub(crate) in_order: Option<Mutex<BTreeMap<String, Vec<i64>>>>,
@@ -54,7 +56,7 @@ impl Transport for FakeTransport {
 
 impl Store {
     pub(crate) fn new(answers: Vec<Answer>) -> Store {
-        Store { answers, is_open: AtomicBool::new(true), seen: Mutex::default(), in_order: None }
+        Store { answers, is_open: AtomicBool::new(true), delay: Duration::ZERO, seen: Mutex::default(), in_order: None }
     }
 
     /// Stores the samples, unless one of them is out of order.
@@ -101,7 +103,7 @@ impl Post for Store {
                 answer
             };
             let accepted = Response { status: if self.takes(&samples) { 204 } else { 400 }, ..Response::default() };
-            let answer = answer.unwrap_or(Answer { response: Some(accepted), confirms: true, ..Answer::default() });
+            let answer = answer.unwrap_or(Answer { response: Some(accepted), confirms: true, delay: self.delay });
             tokio::time::sleep(answer.delay).await;
             let mut response = answer.response.ok_or_else(|| PostError("connection reset".to_owned()))?;
             if is_second && answer.confirms && response.status < 300 {

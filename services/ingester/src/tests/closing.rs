@@ -370,6 +370,30 @@ async fn an_agent_frees_ranges_without_writing_blocks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_reader_that_holds_the_log_gets_the_labels_of_series_that_have_left_the_head() {
+    use remote_write_sender::SampleLog;
+
+    let closers = Closers::with_closed_ranges().await;
+    let log = crate::sample_log::LocalLog(closers.group.node(0));
+    log.hold("test", Some(1));
+    let batches = log.read(1, usize::MAX).unwrap().batches;
+    let columns = batches.iter().flat_map(|(_, batch)| batch.sections().flat_map(|section| section.columns()));
+    let mut defined = BTreeMap::new();
+    for column in columns {
+        if let batch::Column::Definitions(definitions) = column {
+            defined.extend(definitions.map(|definition| (definition.id, definition.labels.to_labels())));
+        }
+    }
+    let ids = Vec::from_iter(defined.keys().copied());
+    closers.group.set_clock(closers.due(0) + DurationMs::mins(31));
+    closers.closers[0].run().await.unwrap();
+    // A series leaves the head at the second collection.
+    log.0.collect_garbage(TimestampMs::MAX);
+    assert!(!ids.is_empty() && log.0.head().definitions_of(&TenantId::anonymous(), &ids).is_empty());
+    assert_eq!(BTreeMap::from_iter(log.definitions(&ids)), defined);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn overdue_ranges_are_closed_by_one_member_in_one_run_although_it_has_to_pull() {
     let mut closers = Closers::new().await;
     closers.group.settled().await;

@@ -84,7 +84,7 @@ async fn a_short_log_gets_a_compact_snapshot_after_four_intervals() {
 async fn a_small_retention_keeps_no_log_and_no_chunks_of_ranges_that_are_long_closed() {
     let disk = SimDisk::new();
     let mut config = config(&disk);
-    config.fit_retention(1 << 20);
+    config.fit_into(1 << 20);
     let ingester = Ingester::open(config).unwrap();
     let writer = writer::testing::alone(ingester.clone(), Limits::default());
     let mut random = harness::Random::new(1);

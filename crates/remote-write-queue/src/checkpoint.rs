@@ -1,0 +1,91 @@
+//! What the next sender of an entry needs to continue where this one is.
+//!
+//! Members of a group log the same batches at other positions and in other orders. So a checkpoint lists batches by name.
+
+use std::collections::HashMap;
+
+use batch::Batch;
+use serde::{Deserialize, Serialize};
+
+/// Maximum number of batches in a checkpoint. It bounds the file and the messages between members.
+pub(crate) const BATCHES_MAX: usize = 8192;
+/// A checkpoint with more shards is damaged.
+const SHARDS_MAX: usize = 1 << 16;
+
+/// The name that a batch has in the logs of all members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct BatchName {
+    pub writer: u64,
+    pub seq: u64,
+}
+
+impl BatchName {
+    /// The name of all batches that a member makes of a copy. No other log has them.
+    pub const COPIED: BatchName = BatchName { writer: 0, seq: 0 };
+
+    pub fn of(batch: &Batch) -> BatchName {
+        let header = batch.header();
+        BatchName { writer: header.writer, seq: header.seq }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Checkpoint {
+    /// The latest finished batches, and then the open ones, in the order in which they are sent.
+    pub(crate) batches: Vec<BatchName>,
+    /// For each shard, how many of `batches` it has finished.
+    pub(crate) shards: Vec<usize>,
+    /// Whether a refusal shows that the store has a sample already. See [`crate::doubt`].
+    pub(crate) allows_probes: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Encoded {
+    writers: Vec<u64>,
+    /// An index into `writers`, and a sequence number.
+    batches: Vec<(usize, u64)>,
+    shards: Vec<usize>,
+    allows_probes: bool,
+}
+
+impl Checkpoint {
+    pub fn encode(self) -> String {
+        let mut writers = Vec::new();
+        let mut indexes = HashMap::<_, _, foldhash::fast::FixedState>::default();
+        let mut batches = Vec::with_capacity(self.batches.len());
+        for BatchName { writer, seq } in self.batches {
+            let index = *indexes.entry(writer).or_insert(writers.len());
+            if index == writers.len() {
+                writers.push(writer);
+            }
+            batches.push((index, seq));
+        }
+        let encoded = Encoded { writers, batches, shards: self.shards, allows_probes: self.allows_probes };
+        serde_json::to_string(&encoded).expect("numbers can be encoded")
+    }
+
+    /// `None` if the text is damaged.
+    pub fn decode(text: &str) -> Option<Checkpoint> {
+        let Encoded { writers, batches, shards, allows_probes } = serde_json::from_str(text).ok()?;
+        let name = |(index, seq): (usize, u64)| Some(BatchName { writer: *writers.get(index)?, seq });
+        let batches: Vec<BatchName> = batches.into_iter().map(name).collect::<Option<_>>()?;
+        let is_valid = (1..=SHARDS_MAX).contains(&shards.len()) && shards.iter().all(|count| *count <= batches.len());
+        is_valid.then_some(Checkpoint { batches, shards, allows_probes })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_checkpoint_survives_its_encoding_and_damage_is_noticed() {
+        let batches = [(9, 1), (u64::MAX, 7), (9, 3)].map(|(writer, seq)| BatchName { writer, seq }).to_vec();
+        let checkpoint = Checkpoint { batches, shards: vec![3, 1], allows_probes: true };
+        let text = checkpoint.clone().encode();
+        assert_eq!(Checkpoint::decode(&text), Some(checkpoint));
+        for (intact, damaged) in [("[3,1]", "[4,1]"), ("[3,1]", "[]"), ("[1,7]", "[2,7]"), ("{", "")] {
+            assert_eq!(Checkpoint::decode(&text.replace(intact, damaged)), None, "{damaged}");
+        }
+    }
+}
