@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tracing::debug;
 
 const FILE: &str = "ballast";
-/// RocksDB allocates 5 MiB in advance when Raft opens it. The rest is for the log and small files.
+/// A start needs less than 1 MiB. It takes back half of the rest, so several starts in a row succeed.
 const BYTES: u64 = 16 << 20;
 /// With less free space the ballast does not grow, because the log needs what a retention or the operator has freed.
 const AMPLE_BYTES: u64 = 4 * BYTES;

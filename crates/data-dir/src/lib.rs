@@ -5,6 +5,7 @@ mod ballast;
 mod lock;
 mod owner;
 mod quarantine;
+mod room;
 mod settled_time;
 pub mod unsynced;
 
@@ -15,10 +16,11 @@ pub use ballast::allocate_ballast;
 pub use lock::DataDir;
 pub use owner::{NODE_FOLDER, claim_for_cluster, claim_for_node, claim_for_role};
 pub use quarantine::{quarantine, retire};
+pub use room::scarce_room_bytes;
 pub use settled_time::SettledTime;
 
-const INCARNATION_ADVICE: &str = "put back a copy of the file. Or delete it and move log/ and chunks/ away, which loses the \
-    samples that are neither in blocks nor on other ingesters";
+const INCARNATION_ADVICE: &str = "put back a copy of the file; `log-begun` beside it is one. Without a copy, the start needs \
+    the file, log/ and chunks/ moved away, which loses the samples that are neither in blocks nor on other ingesters";
 
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]

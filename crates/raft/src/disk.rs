@@ -68,9 +68,21 @@ pub enum OpenError {
         #[source]
         source: io::Error,
     },
+    #[error(
+        "open raft directory {dir} (the start needs 1 MiB that this user may write, also beyond what ext4 reserves for \
+         root: delete another program's files, or move the oldest block out of the data directory)"
+    )]
+    NoRoom {
+        dir: PathBuf,
+        #[source]
+        source: io::Error,
+    },
     /// The content is not what was written. Restore the directory from a copy. If other voters are alive, it can also
     /// be emptied, and the node joins as a new voter.
-    #[error("raft directory {dir} is damaged (in a cluster, replace this ruler; otherwise restore a copy of it)")]
+    #[error(
+        "raft directory {dir} is damaged (in a cluster, replace this ruler. One process starts after you delete this folder \
+         and the file `owner` beside it: samples stay, and deletions and stored rules are taken from the bucket)"
+    )]
     Damaged {
         dir: PathBuf,
         #[source]
@@ -254,11 +266,15 @@ enum Existence {
 fn check_room(dir: &Path) -> Result<(), OpenError> {
     let path = dir.join("probe");
     let written = File::create(&path).and_then(|mut file| file.write_all(&vec![0; OPEN_ROOM_BYTES]));
-    written.and(fs::remove_file(&path)).map_err(|source| OpenError::Io { dir: dir.into(), source })
+    written.and(fs::remove_file(&path)).map_err(|source| match source.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => OpenError::NoRoom { dir: dir.into(), source },
+        _ => OpenError::Io { dir: dir.into(), source },
+    })
 }
 
 fn open_rocks(path: &Path, existing: Existence) -> Result<DB, rocksdb::Error> {
-    let mut options = Options::default();
+    // By default RocksDB allocates 9 MiB in advance, so that a nearly full disk has no room for the start.
+    let mut options = Options::default().get_options_from_string("allow_fallocate=false")?;
     let create = matches!(existing, Existence::MustNot);
     options.create_if_missing(create);
     options.create_missing_column_families(create);
@@ -268,8 +284,6 @@ fn open_rocks(path: &Path, existing: Existence) -> Result<DB, rocksdb::Error> {
     // RocksDB's default would silently restore the state before it, and the voter would have forgotten a vote.
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     options.set_max_total_wal_size(WAL_BYTES_MAX);
-    // By default it takes 4 MiB in advance, and on a nearly full disk leaves no room for the other files of the start.
-    options.set_manifest_preallocation_size(64 << 10);
     options.set_max_open_files(64);
     options.set_max_background_jobs(2);
     // The least there is. A message that does not fit on the disk aborts a build with assertions.

@@ -133,7 +133,7 @@ impl Store {
     /// The database may have any part of `unsynced`. Making all of these changes again gives the same result.
     fn reopen(&self, unsynced: &Batch) -> io::Result<()> {
         let db = Db::open_existing(Arc::clone(&self.directory)).map_err(|error| match error {
-            OpenError::Io { source, .. } => source,
+            OpenError::Io { source, .. } | OpenError::NoRoom { source, .. } => source,
             OpenError::Damaged { source, .. } => io::Error::other(format!("its directory is damaged: {source}")),
             other => io::Error::other(other),
         })?;

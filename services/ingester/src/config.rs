@@ -96,10 +96,10 @@ impl Config {
         }
     }
 
-    /// Keeps segments and chunk files far smaller than a retention of this size. They count against it, and are deleted only
-    /// as a whole.
-    pub(crate) fn fit_retention(&mut self, retention_bytes: u64) {
-        let file_bytes = (retention_bytes / FILES_PER_RETENTION).max(FILE_BYTES_MIN);
+    /// Keeps segments and chunk files far smaller than a retention or a disk of this size. They count against it, and are
+    /// deleted only as a whole.
+    pub(crate) fn fit_into(&mut self, bytes: u64) {
+        let file_bytes = (bytes / FILES_PER_RETENTION).max(FILE_BYTES_MIN);
         self.log.segment_bytes = self.log.segment_bytes.min(file_bytes);
         self.chunk_file_bytes = file_bytes;
     }

@@ -40,8 +40,10 @@ pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError
     let mut defaults = Config::new(options.storage.to_path_buf());
     // The log of a member is kept for its peers, and does not count against the retention.
     let is_alone = options.entry.newest().members.len() == 1;
-    if let Some(retention_bytes) = window.borrow().storage.retention_bytes(None).filter(|_| is_alone) {
-        defaults.fit_retention(retention_bytes);
+    let retention_bytes = window.borrow().storage.retention_bytes(None);
+    let room_bytes = data_dir::scarce_room_bytes(options.storage);
+    if let Some(bytes) = retention_bytes.into_iter().chain(room_bytes).min().filter(|_| is_alone) {
+        defaults.fit_into(bytes);
     }
     if let Some(log_bytes_max) = options.log_bytes_max {
         // The log keeps whole segments, and all records since the last but one snapshot. Both must be far smaller than
