@@ -250,7 +250,7 @@ impl Client {
                 // The token may have been revoked. The request is sent once more, with a new one.
                 if inner.status() == StatusCode::UNAUTHORIZED
                     && let Some((tokens, rejected)) = renewable.take().zip(head.get(AUTHORIZATION))
-                    && let Some(renewed) = tokens.renew(rejected).await
+                    && let Some(renewed) = tokens.renew(rejected).await?
                 {
                     head.insert(AUTHORIZATION, renewed);
                     continue;

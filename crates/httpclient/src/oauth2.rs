@@ -91,17 +91,21 @@ impl Tokens {
     /// The header with another token, after a server has answered 401 to `rejected`. `None` if there is no other.
     ///
     /// Other servers may still accept the token, so it stays in use until a new one has arrived.
-    pub(crate) fn renew<'a>(&'a self, rejected: &'a HeaderValue) -> BoxFuture<'a, Option<HeaderValue>> {
+    pub(crate) fn renew<'a>(
+        &'a self,
+        rejected: &'a HeaderValue,
+    ) -> BoxFuture<'a, Result<Option<HeaderValue>, FetchError>> {
         Box::pin(async move {
-            let current = self.authorization().await.ok()?;
+            let current = self.authorization().await?;
             if current != *rejected {
-                return Some(current);
+                return Ok(Some(current));
             }
+            let secret = self.secret().await?;
             if !self.renewals.try_begin() {
-                return None;
+                return Ok(None);
             }
-            let token = self.fetch_in_either_form(&self.secret().await.ok()?).await.ok()?;
-            Some(self.current.lock().await.insert(token).authorization.clone())
+            let token = self.fetch_in_either_form(&secret).await.inspect_err(|_| self.renewals.cancel())?;
+            Ok(Some(self.current.lock().await.insert(token).authorization.clone()))
         })
     }
 

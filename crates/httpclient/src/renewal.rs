@@ -22,4 +22,9 @@ impl Renewals {
         }
         is_due
     }
+
+    /// The renewal has failed, so the next request may try again.
+    pub(crate) fn cancel(&self) {
+        *self.0.lock() = None;
+    }
 }

@@ -417,15 +417,16 @@ async fn a_token_that_gets_401_is_renewed_but_not_for_each_request() {
 }
 
 #[tokio::test]
-async fn a_token_stays_if_it_cannot_be_renewed() {
+async fn a_failed_renewal_is_named_and_tried_again_and_the_token_stays() {
     let site = format!("http://127.0.0.1:{}", oauth_site(true, 3600).await);
     let client = client(&format!(
         "oauth2: {{client_id: 'id:', client_secret: secret, scopes: [a, b], token_url: '{site}/token/once'}}"
     ));
-    for (path, status) in [("never", 401), ("metrics", 200)] {
-        let response = client.get(&format!("{site}/{path}"), &HeaderMap::new()).await.unwrap();
-        assert_eq!(response.status(), status);
+    for _ in 0..2 {
+        let error = get(&client, &format!("{site}/never")).await.unwrap_err();
+        assert!(error.starts_with("oauth2: cannot fetch token: 503"), "{error}");
     }
+    assert!(get(&client, &format!("{site}/metrics")).await.unwrap().contains("Bearer t1"));
 }
 
 #[tokio::test]
