@@ -279,6 +279,21 @@ async fn a_listed_certificate_must_be_fit_for_its_use() {
     assert_eq!(are_served(&listed(|_| {}, OPENSSL_CLIENT_KEY), &[client]).await, [false], "the same name, another key");
 }
 
+#[tokio::test]
+async fn a_client_that_is_marked_as_an_authority_needs_a_listed_issuer() {
+    let authority = Authority::new();
+    let key = KeyPair::generate().unwrap();
+    let mut params = CertificateParams::new(vec!["client".to_owned()]).unwrap();
+    params.distinguished_name.push(DnType::CommonName, "client");
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let signed = params.signed_by(&key, &authority.issuer).unwrap().pem();
+    let forged = params.signed_by(&key, &Authority::new().issuer).unwrap().pem();
+    let self_signed = params.self_signed(&key).unwrap().pem();
+    let key = key.serialize_pem();
+    let clients = [(&*signed, &*key), (&*forged, &*key), (&*self_signed, &*key), (&*signed, OPENSSL_CLIENT_KEY)];
+    assert_eq!(are_served(&authority.pem, &clients).await, [true, false, false, false]);
+}
+
 /// Signs as the certificate with this name and key would.
 fn authority_named(name: &str, key: &str) -> Authority {
     let mut params = CertificateParams::default();

@@ -1,5 +1,5 @@
 //! Verifies the certificates of clients. Webpki refuses two kinds that Go accepts and openssl makes by default: one of
-//! version 1, and one that is itself in `client_ca_file` and marked as an authority. These are verified here.
+//! version 1, and one that is marked as an authority. These are verified here.
 
 use std::sync::Arc;
 
@@ -64,8 +64,11 @@ impl Trust {
     /// The issuer must be listed itself. Intermediate certificates that the client sends do not count.
     fn has_issued(&self, client: &Certificate<'_>, now: UnixTime) -> bool {
         let algorithms = self.provider.signature_verification_algorithms.all;
-        // Only webpki checks name constraints.
-        let mut issuers = self.authorities(now).filter(|(_, issuer)| !issuer.has_critical_name_constraints);
+        // Only webpki checks name constraints. Version 1 has no names that they apply to.
+        let is_constrained = |issuer: &Certificate<'_>| {
+            issuer.has_critical_name_constraints || issuer.has_name_constraints && !client.is_version_1
+        };
+        let mut issuers = self.authorities(now).filter(|(_, issuer)| !is_constrained(issuer));
         issuers.any(|(_, issuer)| issuer.has_issued(client, algorithms))
     }
 
@@ -97,7 +100,7 @@ impl ClientCertVerifier for ClientVerifier {
             Err(refusal) => refusal,
         };
         let is_listed = trust.listed.contains(end_entity);
-        let client = Certificate::parse(end_entity).filter(|client| is_listed || client.is_version_1).ok_or(refusal)?;
+        let client = Certificate::parse(end_entity).filter(|client| is_listed || client.may_issue).ok_or(refusal)?;
         check_use(&client, now)?;
         if !is_listed && !trust.has_issued(&client, now) {
             return Err(CertificateError::UnknownIssuer.into());

@@ -40,6 +40,7 @@ pub(crate) struct Certificate<'a> {
     signature: &'a [u8],
     pub(super) may_issue: bool,
     pub(super) is_for_clients: bool,
+    pub(super) has_name_constraints: bool,
     pub(super) has_critical_name_constraints: bool,
     pub(super) has_unknown_critical_extension: bool,
 }
@@ -80,6 +81,7 @@ impl<'a> Certificate<'a> {
             // As in Go: version 1 cannot say whether it is an authority.
             may_issue: version.is_none(),
             is_for_clients: true,
+            has_name_constraints: false,
             has_critical_name_constraints: false,
             has_unknown_critical_extension: false,
         };
@@ -128,7 +130,10 @@ impl<'a> Certificate<'a> {
                     self.is_for_clients &= purposes.any(|purpose| [CLIENT_AUTH, ANY_PURPOSE].contains(&purpose));
                 }
                 SUBJECT_ALT_NAME => {}
-                NAME_CONSTRAINTS => self.has_critical_name_constraints |= is_critical,
+                NAME_CONSTRAINTS => {
+                    self.has_name_constraints = true;
+                    self.has_critical_name_constraints |= is_critical;
+                }
                 // Places of revocation lists, and policies. Go accepts them as critical.
                 [0x55, 0x1d, 31 | 32 | 33 | 36 | 54] => {}
                 _ => self.has_unknown_critical_extension |= is_critical,
