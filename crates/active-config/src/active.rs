@@ -134,6 +134,9 @@ impl ActiveConfig {
         let digests = self.digests.lock();
         work.summary.get_or_insert_default().files_digest = digests.total(self.scope());
         work.files = digests.files(self.scope()).cloned().collect();
+        if work.files.len() > digests.files(Scope::WithoutRules).count() {
+            work.rule_paths_digest = crate::digests::of_rule_paths(&self.config());
+        }
     }
 
     pub(crate) fn scope(&self) -> Scope {

@@ -48,6 +48,11 @@ impl Digests {
     }
 }
 
+/// Of the entries of `rule_files`, as they are resolved from the path of the configuration file.
+pub(crate) fn of_rule_paths(config: &Config) -> u64 {
+    if config.rule_files.is_empty() { 0 } else { xxh3_64(config.rule_files.join("\n").as_bytes()) }
+}
+
 fn read_matches(main: &Path, patterns: &[String]) -> Vec<FileDigest> {
     patterns.iter().flat_map(|pattern| files(pattern)).map(|file| read(main, Path::new(&file))).collect()
 }

@@ -222,7 +222,11 @@ impl Leader {
             if handed_over.is_none_or(|at| at.elapsed() >= SLOW_HANDOVER_INTERVAL) && self.hand_over_if_slow().await {
                 handed_over = Some(Instant::now());
             }
-            if let Err(why) = self.check_cluster().await {
+            let checked = self.check_cluster().await;
+            // The other errors are waits, or have problems of their own.
+            let refusal = checked.as_ref().err().filter(|why| matches!(why, DecisionError::Refused(_)));
+            process::rounds::record("control plane", &refusal.map_or(Ok(()), Err));
+            if let Err(why) = checked {
                 tracing::debug!(%why, "the control plane cannot decide now");
             }
             tokio::select! {

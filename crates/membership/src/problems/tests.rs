@@ -229,12 +229,27 @@ async fn files_that_differ_are_shown_at_once_and_become_a_warning_after_a_minute
         let files = [("prometheus.yml", 1), ("rules.yml", digest)]
             .map(|(name, digest)| v1::FileDigest { name: name.into(), digest });
         let summary = Some(v1::NodeSummary { files_digest: digest, ..v1::NodeSummary::default() });
-        v1::Work { summary, files: files.into(), jobs: Vec::new() }
+        v1::Work { summary, files: files.into(), ..v1::Work::default() }
     };
     let text = "Nodes have loaded different versions of rules.yml: one on a, c, and another on b.";
     assert_eq!(after_reports(0, files).await, [format!("info: {text}")]);
     assert_eq!(after_reports(57, files).await, [format!("info: {text}")]);
     assert_eq!(after_reports(60, files).await, [format!("warning: {text}")]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn equal_rule_files_with_other_paths_are_a_warning_unless_a_version_does_not_say() {
+    let paths = |digests: [u64; 3]| {
+        move |node: u32, _| v1::Work {
+            summary: Some(v1::NodeSummary { files_digest: 1, ..v1::NodeSummary::default() }),
+            rule_paths_digest: digests[node as usize],
+            ..v1::Work::default()
+        }
+    };
+    let text =
+        "warning: The rule files have other paths on b than on a, c, so their groups are evaluated more than once.";
+    assert_eq!(after_reports(60, paths([5, 6, 5])).await, [text]);
+    assert!(after_reports(60, paths([0, 6, 6])).await.is_empty());
 }
 
 #[tokio::test(start_paused = true)]

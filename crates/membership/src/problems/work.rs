@@ -81,7 +81,7 @@ impl WorkReports {
             }
         }
         if versions.len() < 2 {
-            return None;
+            return self.differing_paths(versions.values().next()?, subject);
         }
         let mut versions = Vec::from_iter(versions.into_values());
         versions.sort();
@@ -95,6 +95,23 @@ impl WorkReports {
         let description = format!("Nodes have loaded different versions of {files}: one on {nodes}.");
         let advice =
             "Give them the same files, and reload one of them. Until then, new targets and rules may be left out.";
+        Some(Problem::info(FILES_DIFFER, subject, description, advice))
+    }
+
+    /// `nodes` have the same files.
+    fn differing_paths(&self, nodes: &[&NodeId], subject: &str) -> Option<Problem> {
+        let digest = |id: &NodeId| self.nodes[id].rule_paths_digest;
+        let known = Vec::from_iter(nodes.iter().copied().filter(|id| digest(id) != 0));
+        let (same, others): (Vec<&NodeId>, Vec<&NodeId>) = known.iter().partition(|id| digest(id) == digest(known[0]));
+        if others.is_empty() {
+            return None;
+        }
+        let description = format!(
+            "The rule files have other paths on {} than on {}, so their groups are evaluated more than once.",
+            names(others.into_iter()),
+            names(same.into_iter())
+        );
+        let advice = "Start all nodes with the same --config.file, or use absolute paths in rule_files.";
         Some(Problem::info(FILES_DIFFER, subject, description, advice))
     }
 
