@@ -16,6 +16,8 @@ pub struct Delays {
     pub consul_retry: Duration,
     /// The first delay after a REST API has answered with a transient error and without `Retry-After`.
     pub rest_retry_min: Duration,
+    /// The first delay after a refresh has failed, if the refresh interval is longer.
+    pub refresh_retry_min: Duration,
 }
 
 impl Default for Delays {
@@ -27,6 +29,7 @@ impl Default for Delays {
             zone_timeout: Duration::from_secs(60),
             consul_retry: Duration::from_secs(15),
             rest_retry_min: Duration::from_secs(1),
+            refresh_retry_min: Duration::from_secs(10),
         }
     }
 }

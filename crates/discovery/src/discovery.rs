@@ -7,6 +7,7 @@ use std::time::Duration;
 use config::{HttpClientConfig, ServiceDiscovery};
 use futures::FutureExt;
 use httpclient::{Client, EnvironmentProxy, UnsupportedOption};
+use model::DurationMs;
 use parking_lot::Mutex;
 use process::task;
 use tokio::sync::{mpsc, watch};
@@ -25,7 +26,7 @@ use crate::http;
 use crate::kubernetes::{Identity, Kubernetes, ServiceAccount, Watches};
 use crate::metrics::DiscoveryMetrics;
 use crate::nomad::Nomad;
-use crate::poll::Poller;
+use crate::poll::{Poller, Refreshes};
 use crate::problems::Problems;
 
 /// Capacity of the channel for updates. When it is full, mechanisms wait.
@@ -92,6 +93,7 @@ impl Dependencies {
 #[derive(Clone, Default)]
 pub struct Shared {
     pub(crate) watches: Watches,
+    pub(crate) refreshes: Refreshes,
     pub(crate) problems: Problems,
 }
 
@@ -137,11 +139,18 @@ impl Discovery {
             if !was_known && !matches!(mechanism, ServiceDiscovery::Static(_)) {
                 waiting.insert(number);
             }
-            let failures = |mechanism| dependencies.metrics.refresh_failures(mechanism, &dependencies.config);
             let slot = |name| dependencies.shared.problems.slot(dependencies.subject(name));
-            let polling = |name: &'static str, interval| {
-                let failures = failures(name.trim_end_matches("_sd_configs"));
-                Poller { name, mechanism: number, interval, updates: updates.clone(), failures, problem: slot(name) }
+            let polling = |name: &'static str, interval: DurationMs| Poller {
+                name,
+                mechanism: number,
+                interval: interval.to_std().max(Duration::from_millis(1)),
+                retry_delay_min: dependencies.delays.refresh_retry_min,
+                last: dependencies.shared.refreshes.of(mechanism),
+                updates: updates.clone(),
+                failures: dependencies
+                    .metrics
+                    .refresh_failures(name.trim_end_matches("_sd_configs"), &dependencies.config),
+                problem: slot(name),
             };
             match mechanism {
                 ServiceDiscovery::Static(groups) => {
@@ -153,9 +162,8 @@ impl Discovery {
                 }
                 ServiceDiscovery::Http(http) => {
                     let client = dependencies.client(&http.http_client)?;
-                    let problem = slot("http_sd_configs");
                     start(
-                        http::run((**http).clone(), client, number, updates.clone(), failures("http"), problem).boxed(),
+                        http::run((**http).clone(), client, polling("http_sd_configs", http.refresh_interval)).boxed(),
                     );
                 }
                 ServiceDiscovery::Kubernetes(kubernetes) => {
@@ -166,7 +174,8 @@ impl Discovery {
                     start(kubernetes.run(sources.origins(number), number, updates.clone()).boxed());
                 }
                 ServiceDiscovery::Dns(dns) => {
-                    let polling = polling("dns_sd_configs", dns.refresh_interval);
+                    // Each job has problems of its own for single names.
+                    let polling = Poller { last: Arc::default(), ..polling("dns_sd_configs", dns.refresh_interval) };
                     let dns = dns.clone();
                     let servers = dependencies.dns.clone();
                     let metrics = dependencies.metrics.clone();

@@ -1,17 +1,11 @@
 //! `http_sd_configs`: requests target groups from a server at each refresh interval.
 
-use std::time::Duration;
-
 use config::{HttpDiscovery, TargetFormat, TextError, parse_target_groups};
-use httpclient::header::ACCEPT;
+use httpclient::header::{ACCEPT, ACCEPT_ENCODING};
 use httpclient::{BodyError, Client, FetchError, HeaderMap, HeaderName, HeaderValue, without_password};
-use process::task;
-use prometheus_client::metrics::counter::Counter;
-use tokio::sync::mpsc;
-use tracing::error;
 
-use crate::group::{Group, Update, groups_of};
-use crate::problems::ProblemSlot;
+use crate::group::{Group, groups_of};
+use crate::poll::{OriginGroups, Poller};
 
 /// The label with the URL of the server.
 const URL_LABEL: &str = "__meta_url";
@@ -37,47 +31,25 @@ pub(crate) enum AskError {
     Timeout,
 }
 
-/// Runs until the receiver of `updates` is dropped. If a request fails, the last groups stay.
-pub(crate) async fn run(
-    config: HttpDiscovery,
-    client: Client,
-    mechanism: usize,
-    updates: mpsc::Sender<Update>,
-    failures: Counter,
-    problem: ProblemSlot,
-) {
-    let interval = config.refresh_interval.to_std().max(Duration::from_millis(1));
-    let mut refresh = tokio::time::interval(interval);
-    refresh.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+/// Runs until the job's task is gone.
+pub(crate) async fn run(config: HttpDiscovery, client: Client, poller: Poller) {
     let headers = headers(config.refresh_interval.as_secs_f64());
-    loop {
-        refresh.tick().await;
-        let asking = tokio::time::timeout(interval, ask(&config.url, &client, &headers));
-        let Some(answer) = task::survive("HTTP discovery", asking).await else { continue };
+    let timeout = poller.interval;
+    let refresh = async move || {
+        let answer = tokio::time::timeout(timeout, ask(&config.url, &client, &headers)).await;
         match answer.unwrap_or(Err(AskError::Timeout)) {
-            Ok(groups) => {
-                problem.clear();
-                let update = Update::Groups { mechanism, origin: config.url.clone(), groups };
-                if updates.send(update).await.is_err() {
-                    return;
-                }
-            }
-            Err(e) => {
-                let url = without_password(&config.url);
-                error!(url, error = %e, "refresh target groups failed; the last good ones stay");
-                failures.inc();
-                problem.fail(e);
-            }
+            Ok(groups) => Ok(vec![OriginGroups { origin: config.url.clone(), groups }]),
+            Err(error @ AskError::Fetch(_)) => Err(error.to_string()),
+            Err(error) => Err(format!("{}: {error}", without_password(&config.url))),
         }
-        if updates.send(Update::Completed { mechanism }).await.is_err() {
-            return;
-        }
-    }
+    };
+    poller.run(refresh).await;
 }
 
 fn headers(interval_seconds: f64) -> HeaderMap {
     let mut headers = HeaderMap::new();
     headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
+    headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
     if let Ok(value) = HeaderValue::from_str(&interval_seconds.to_string()) {
         headers.insert(HeaderName::from_static("x-prometheus-refresh-interval-seconds"), value);
     }

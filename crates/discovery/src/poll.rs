@@ -1,17 +1,22 @@
-//! Mechanisms that ask at each refresh interval.
+//! Mechanisms that ask at each refresh interval. Jobs with an equal configuration of a mechanism share its requests.
 
 use std::fmt::Display;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use model::{DurationMs, Labels};
+use config::ServiceDiscovery;
+use model::Labels;
+use parking_lot::Mutex;
 use process::task;
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::mpsc;
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, sleep_until};
 use tracing::error;
 
 use crate::group::{Group, Update};
 use crate::problems::ProblemSlot;
+
+const SHARING_TIME: Duration = Duration::from_millis(100);
 
 /// What an origin has now.
 #[derive(Debug, PartialEq)]
@@ -21,43 +26,115 @@ pub(crate) struct OriginTargets {
     pub(crate) targets: Vec<Labels>,
 }
 
-/// How a mechanism is asked.
+#[derive(Clone)]
+pub(crate) struct OriginGroups {
+    pub(crate) origin: String,
+    pub(crate) groups: Vec<Group>,
+}
+
+impl From<OriginTargets> for OriginGroups {
+    fn from(OriginTargets { origin, targets }: OriginTargets) -> OriginGroups {
+        let group = Group { source: origin.clone(), targets, ..Group::default() };
+        OriginGroups { origin, groups: if group.targets.is_empty() { Vec::new() } else { vec![group] } }
+    }
+}
+
+/// The last refresh of a mechanism. It is locked during the next one.
+pub(crate) type LastRefresh = tokio::sync::Mutex<Option<Refresh>>;
+
+#[derive(Clone)]
+pub(crate) struct Refresh {
+    answer: Arc<Result<Vec<OriginGroups>, String>>,
+    failures_in_a_row: u32,
+    next: Instant,
+}
+
+/// The last refreshes of all running mechanisms. Clones share them.
+#[derive(Clone, Default)]
+pub(crate) struct Refreshes(Arc<Mutex<Vec<SharedRefresh>>>);
+
+type SharedRefresh = (ServiceDiscovery, Weak<LastRefresh>);
+
+impl Refreshes {
+    pub(crate) fn of(&self, mechanism: &ServiceDiscovery) -> Arc<LastRefresh> {
+        let mut all = self.0.lock();
+        all.retain(|(_, last)| last.strong_count() > 0);
+        all.iter().find(|(of, _)| of == mechanism).and_then(|(_, last)| last.upgrade()).unwrap_or_else(|| {
+            let last = Arc::default();
+            all.push((mechanism.clone(), Arc::downgrade(&last)));
+            last
+        })
+    }
+}
+
+/// How a mechanism of one job is asked.
 pub(crate) struct Poller {
     /// Its key in the configuration.
     pub(crate) name: &'static str,
     pub(crate) mechanism: usize,
-    pub(crate) interval: DurationMs,
+    pub(crate) interval: Duration,
+    /// The first delay after a failed refresh. It doubles up to the interval.
+    pub(crate) retry_delay_min: Duration,
+    pub(crate) last: Arc<LastRefresh>,
     pub(crate) updates: mpsc::Sender<Update>,
-    /// Counts them.
     pub(crate) failures: Counter,
     pub(crate) problem: ProblemSlot,
 }
 
 impl Poller {
     /// Runs until the job's task is gone. What an origin had last stays while there is no answer for it.
-    pub(crate) async fn run<E: Display>(self, mut ask: impl AsyncFnMut() -> Result<Vec<OriginTargets>, E>) {
-        let Poller { name, mechanism, interval, updates, failures, problem } = self;
-        let mut refresh = tokio::time::interval(interval.to_std().max(Duration::from_millis(1)));
-        refresh.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    pub(crate) async fn run<T: Into<OriginGroups>, E: Display>(self, mut ask: impl AsyncFnMut() -> Result<Vec<T>, E>) {
+        let mechanism = self.mechanism;
         loop {
-            refresh.tick().await;
-            let Some(answer) = task::survive("polled discovery", ask()).await else { continue };
-            let found = answer.inspect(|_| problem.clear()).unwrap_or_else(|error| {
-                error!(mechanism = name, %error, "refresh targets failed, the last good ones stay");
-                failures.inc();
-                problem.fail(error);
-                Vec::new()
-            });
-            for OriginTargets { origin, targets } in found {
-                let group = Group { source: origin.clone(), targets, ..Group::default() };
-                let groups = if group.targets.is_empty() { Vec::new() } else { vec![group] };
-                if updates.send(Update::Groups { mechanism, origin, groups }).await.is_err() {
+            // Cancel-safe because the next job that gets the lock finds the refresh still due.
+            let mut last = self.last.lock().await;
+            let began = Instant::now();
+            let refresh = match last.clone().filter(|last| last.next > began) {
+                Some(current) => current,
+                None => {
+                    let answer = match task::survive("polled discovery", ask()).await {
+                        Some(Ok(found)) => Ok(found.into_iter().map(Into::into).collect()),
+                        Some(Err(error)) => Err(error.to_string()),
+                        None => Err("the refresh has panicked".to_owned()),
+                    };
+                    let failures = last.as_ref().map_or(0, |last| last.failures_in_a_row);
+                    last.insert(self.refresh(answer, began, failures)).clone()
+                }
+            };
+            drop(last);
+            let found = match &*refresh.answer {
+                Ok(found) => {
+                    self.problem.clear();
+                    found.clone()
+                }
+                Err(error) => {
+                    self.failures.inc();
+                    self.problem.fail(error);
+                    Vec::new()
+                }
+            };
+            for OriginGroups { origin, groups } in found {
+                if self.updates.send(Update::Groups { mechanism, origin, groups }).await.is_err() {
                     return;
                 }
             }
-            if updates.send(Update::Completed { mechanism }).await.is_err() {
+            if self.updates.send(Update::Completed { mechanism }).await.is_err() {
                 return;
             }
+            sleep_until(refresh.next).await;
         }
+    }
+
+    fn refresh(&self, answer: Result<Vec<OriginGroups>, String>, began: Instant, failures: u32) -> Refresh {
+        let now = Instant::now();
+        let mut next = began + self.interval;
+        let mut failures_in_a_row = 0;
+        if let Err(error) = &answer {
+            error!(mechanism = self.name, %error, "refresh targets failed, the last good ones stay");
+            next = next.min(now + self.retry_delay_min * (1 << failures.min(10)));
+            failures_in_a_row = failures.saturating_add(1);
+        }
+        // After a slow refresh, the other jobs need a moment to take its answer.
+        Refresh { answer: Arc::new(answer), failures_in_a_row, next: next.max(now + self.interval.min(SHARING_TIME)) }
     }
 }

@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use cloud_login::Login;
 use config::{CloudLogin, HttpClientConfig};
-use httpclient::header::{ACCEPT, RETRY_AFTER};
+use httpclient::header::{ACCEPT, ACCEPT_ENCODING, RETRY_AFTER};
 use httpclient::{BodyError, Client, FetchError, HeaderMap, HeaderValue, UnsupportedOption, without_password};
 use hyper::StatusCode;
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tokio::time::Instant;
 
 use crate::Dependencies;
 
@@ -20,6 +22,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRIES_MAX: u32 = 3;
 /// If a server asks for a longer delay, the refresh fails, so that the status shows it.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
+/// Protects against a `Retry-After` that ends discovery for good.
+const PAUSE_MAX: Duration = Duration::from_secs(3600);
 /// How much of a server's error is shown.
 const MESSAGE_CHARS_MAX: usize = 300;
 
@@ -52,6 +56,8 @@ pub(crate) enum RestError {
 pub(crate) enum Fault {
     #[error("no response within {REQUEST_TIMEOUT:?}")]
     Timeout,
+    #[error("not sent: the server has answered 429 or 5xx with a Retry-After that has not passed")]
+    Paused,
     #[error("HTTP status {status}: {message:?}")]
     Status { status: StatusCode, message: String, retry_after: Option<Duration> },
     #[error(transparent)]
@@ -76,6 +82,8 @@ pub(crate) struct RestClient {
     client: Client,
     login: Option<Login>,
     retry_delay_min: Duration,
+    /// The end of a long `Retry-After`.
+    paused_until: Mutex<Option<Instant>>,
 }
 
 impl RestClient {
@@ -88,6 +96,7 @@ impl RestClient {
             client: dependencies.client(http_client)?,
             login: login.map(|login| Login::new(&login, &dependencies.logins)).transpose()?,
             retry_delay_min: dependencies.delays.rest_retry_min,
+            paused_until: Mutex::default(),
         })
     }
 
@@ -98,6 +107,9 @@ impl RestClient {
 
     /// The body of a successful response.
     pub(crate) async fn get(&self, url: &str, media_type: &'static str) -> Result<Vec<u8>, RestError> {
+        if self.paused_until.lock().is_some_and(|until| Instant::now() < until) {
+            return Err(Fault::Paused.at(url));
+        }
         let mut retries = 0;
         loop {
             let result = tokio::time::timeout(REQUEST_TIMEOUT, self.get_once(url, media_type)).await;
@@ -107,6 +119,9 @@ impl RestClient {
             };
             let is_transient = *status == StatusCode::TOO_MANY_REQUESTS || status.is_server_error();
             let delay = retry_after.unwrap_or(self.retry_delay_min * (1 << retries));
+            if is_transient && delay > RETRY_DELAY_MAX {
+                *self.paused_until.lock() = Some(Instant::now() + delay.min(PAUSE_MAX));
+            }
             if !is_transient || retries == RETRIES_MAX || delay > RETRY_DELAY_MAX {
                 return result;
             }
@@ -121,6 +136,7 @@ impl RestClient {
         if let Some(login) = &self.login {
             headers = login.authorize(url, headers, b"").await?;
         }
+        headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
         let response = self.client.get(url, &headers).await?;
         let status = response.status();
         if let Some(login) = &self.login {

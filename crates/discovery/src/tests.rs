@@ -23,6 +23,7 @@ pub(crate) fn quick() -> Dependencies {
         zone_timeout: Duration::from_secs(1),
         consul_retry: Duration::from_secs(1),
         rest_retry_min: Duration::from_millis(1),
+        refresh_retry_min: Duration::from_secs(1),
     };
     Dependencies { delays, ..Dependencies::default() }
 }

@@ -101,7 +101,6 @@ async fn a_failed_page_keeps_the_targets_and_is_a_problem_until_it_succeeds() {
         ("azure", "skiptoken", refusal, "no right"),
         ("azure", "skiptoken", json!({"body": {}}), "missing field `value`"),
         ("azure", "set/virtualMachines?", json!({"status": 503}), "503"),
-        ("azure", "networkInterfaces/off", json!({"status": 429, "headers": {"Retry-After": "600"}}), "429"),
         ("nomad", "service/web", json!({"status": 500, "body": "No cluster leader\n"}), r#""No cluster leader""#),
         ("eureka", "apps", json!({"body": "<html><p>Log in</p></html>"}), "no valid element <applications>"),
         ("eureka", "apps", json!({"body": "<applications><application>"}), "invalid XML"),
@@ -120,6 +119,31 @@ async fn a_failed_page_keeps_the_targets_and_is_a_problem_until_it_succeeds() {
         mock.until("recovery", || mock.problem().is_empty()).await;
         assert!(!known.has_changed().unwrap(), "{mechanism}: {expected}");
     }
+}
+
+#[tokio::test]
+async fn a_long_retry_after_is_a_problem_and_no_request_is_sent_meanwhile() {
+    let mock = Mock::start("azure", &[]).await;
+    mock.server.prefer(mock.changed("skiptoken", json!({"status": 429, "headers": {"Retry-After": "600"}})));
+    let _discovery = mock.discover(often());
+    let failures = mock.dependencies.metrics.refresh_failures("azure", "");
+    mock.until("more failures", || failures.get() >= 8).await;
+    assert!(mock.problem().contains("429"), "{}", mock.problem());
+    assert_eq!(mock.requests("skiptoken"), 1);
+}
+
+#[tokio::test]
+async fn jobs_with_an_equal_discovery_share_its_requests_and_repeat_a_failed_refresh_soon() {
+    let mock = Mock::start("nomad", &[]).await;
+    mock.server.prefer(mock.changed("services", json!({"status": 403, "once": true})));
+    let jobs = Vec::from_iter((0..10).map(|_| mock.discover(json!({"refresh_interval": "1h"}))));
+    for job in &jobs {
+        wait_for(&mut job.known(), "targets", |known| !known.groups.is_empty()).await;
+    }
+    assert_eq!(mock.requests("services"), 2);
+    assert!(mock.server.heads().iter().all(|head| head.contains("Accept-Encoding: gzip")));
+    check_case(&mock.discover(json!({"refresh_interval": "2h"})), &mock.case, "another configuration").await;
+    assert_eq!(mock.requests("services"), 3);
 }
 
 #[tokio::test]
