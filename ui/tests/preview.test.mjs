@@ -71,7 +71,7 @@ check(
     const link = new URL(await page.getByRole('link', { name: 'Try as an alert' }).getAttribute('href'), url);
     assert.equal(link.searchParams.get('g0.range_input'), '3h');
     let requestCount = 0;
-    page.on('request', (request) => (requestCount += request.url().endsWith('rules/preview')));
+    page.on('request', (request) => (requestCount += request.url().endsWith('/api/v1/preview')));
     // The graph comes well after the table, which is empty.
     await page.route('**/query_range', (route) => setTimeout(() => route.continue(), 500));
     await page.goto(link.href);

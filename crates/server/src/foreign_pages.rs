@@ -1,4 +1,4 @@
-//! Refuses requests of foreign web pages that would reload, quit, delete or snapshot. Any page that a user opens can
+//! Refuses requests of foreign web pages that would change something. Any page that a user opens can
 //! make the browser post a form to any address.
 
 use std::sync::Arc;
@@ -13,11 +13,27 @@ const REFUSAL: &str = "requests from other web pages may not change this server,
 
 /// Puts the check in front of `router`. `is_trusted` gets the `Origin` of a page that is not served from here.
 pub fn refuse_foreign_pages(router: Router, is_trusted: impl Fn(&str) -> bool + Send + Sync + 'static) -> Router {
+    let is_guarded = |path: &str| {
+        matches!(path, "/-/reload" | "/-/quit")
+            || path.starts_with("/api/v1/admin/")
+            || path.starts_with("/api/v1/upload/")
+    };
+    refuse(router, is_guarded, is_trusted)
+}
+
+/// Like [`refuse_foreign_pages`], for the routes that write samples.
+pub fn refuse_foreign_writes(router: Router, is_trusted: impl Fn(&str) -> bool + Send + Sync + 'static) -> Router {
+    refuse(router, |path| path == "/api/v1/write" || path.ends_with("/otlp/v1/metrics"), is_trusted)
+}
+
+fn refuse(
+    router: Router,
+    is_guarded: fn(&str) -> bool,
+    is_trusted: impl Fn(&str) -> bool + Send + Sync + 'static,
+) -> Router {
     let is_trusted = Arc::new(is_trusted);
     router.layer(from_fn(move |request: Request, next: Next| {
-        let path = request.uri().path();
-        let is_guarded = matches!(path, "/-/reload" | "/-/quit") || path.starts_with("/api/v1/admin/") || path.starts_with("/api/v1/upload/");
-        let is_refused = is_guarded
+        let is_refused = is_guarded(request.uri().path())
             && !request.method().is_safe()
             && !is_own_page_or_no_page(&request)
             && !header(request.headers(), "origin").is_some_and(|origin| is_trusted(origin));
@@ -57,6 +73,7 @@ mod tests {
     async fn status(method: &str, path: &str, headers: &[(&str, &str)]) -> u16 {
         let router = Router::new().route("/{*any}", axum::routing::any(|| async { "done" }));
         let router = refuse_foreign_pages(router, |origin| origin == "https://grafana");
+        let router = refuse_foreign_writes(router, |origin| origin == "https://grafana");
         let mut request = Request::builder().method(method).uri(path).header("host", "narthex:9090");
         for (name, value) in headers {
             request = request.header(*name, *value);
@@ -81,6 +98,9 @@ mod tests {
             (&[(site, "same-site")], 403),
         ] {
             for path in ["/-/reload", "/-/quit", "/api/v1/admin/tsdb/delete_series", "/api/v1/admin/tsdb/snapshot"] {
+                assert_eq!(status("POST", path, headers).await, expected, "{path} {headers:?}");
+            }
+            for path in ["/api/v1/write", "/api/v1/otlp/v1/metrics", "/otlp/v1/metrics"] {
                 assert_eq!(status("POST", path, headers).await, expected, "{path} {headers:?}");
             }
             assert_eq!(status("PUT", "/-/quit", headers).await, expected, "{headers:?}");

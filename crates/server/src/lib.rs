@@ -24,7 +24,7 @@ mod web;
 pub use body::{BodyError, BodyReader, ReadTimeout, read_body, reserved_body};
 pub use client::{Client, short_header};
 pub use connections::ListenerMetrics;
-pub use foreign_pages::refuse_foreign_pages;
+pub use foreign_pages::{refuse_foreign_pages, refuse_foreign_writes};
 pub use host::{host_name, reachable_address};
 pub use listen::{Limits, ListenError, Probes, Server, status_only};
 pub use login::{Login, Tokens};

@@ -185,7 +185,7 @@ impl PreviewRules {
         if !self.prints_json {
             fields.push(("limit", "1".to_owned()));
         }
-        let answered = query::post(&self.url, "/api/v1/rules/preview", &fields, send);
+        let answered = query::post(&self.url, "/api/v1/preview", &fields, send);
         let (data, warnings) =
             answered.map_err(|problem| match problem.starts_with("client_error: client error: 404") {
                 true => {

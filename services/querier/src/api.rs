@@ -37,7 +37,7 @@ mod store_api;
 mod targets;
 mod usage;
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use ::limits::{Budget, Purpose};
@@ -59,7 +59,7 @@ use tenant_access::Caller;
 use tenants::FairSemaphore;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
-use tracing::error;
+use tracing::{error, warn};
 
 use crate::metrics::HttpMetrics;
 use crate::{
@@ -74,6 +74,9 @@ use form::Form;
 pub(crate) use params::fuzz as fuzz_parameters;
 pub use read::RemoteReadLimits;
 pub use status::process_routes;
+
+const LABEL_PROXY_WARNING: &str = "a proxy has forwarded a request to this path; if it is prom-label-proxy, the answer \
+    shows the series of all teams until you set --web.behind-label-proxy";
 
 /// Settings of the API.
 #[derive(Clone)]
@@ -102,6 +105,8 @@ pub struct ApiOptions {
     pub cors_origin: Regexp,
     /// Whether `/-/reload` and `/-/quit` are allowed (`--web.enable-lifecycle`).
     pub lifecycle_enabled: bool,
+    /// Whether no route of Narthex lies below one of Prometheus (`--web.behind-label-proxy`).
+    pub is_behind_label_proxy: bool,
     /// The admin API; `None` without `--web.enable-admin-api`.
     pub administration: Option<Arc<dyn Administration>>,
     /// What queries read beside the store of the evaluator.
@@ -128,6 +133,7 @@ impl Default for ApiOptions {
             parse: ParseOptions::default(),
             cors_origin: Regexp::matcher(".*").expect("a pattern"),
             lifecycle_enabled: false,
+            is_behind_label_proxy: false,
             administration: None,
             external: Arc::default(),
             remote_read: RemoteReadLimits::default(),
@@ -267,6 +273,7 @@ impl Api {
             .merge(self.status_routes())
             .merge(self.admin_routes())
             .merge(self.missing_routes())
+            .merge(self.earlier_routes())
             .fallback(any({
                 let api = self.clone();
                 move |request: Request| async move { api.no_such_route(&request) }
@@ -280,7 +287,7 @@ impl Api {
             .route("/api/v1/query_range", both(query_endpoint!(query::range)))
             .route("/api/v1/query_exemplars", both(lookup_endpoint!(query::exemplars)))
             .route("/api/v1/explain", both(query_endpoint!(explain::explain)))
-            .route("/api/v1/rules/preview", both(query_endpoint!(preview::preview)))
+            .route("/api/v1/preview", both(query_endpoint!(preview::preview)))
             .route("/api/v1/format_query", both(query_endpoint!(query::format)))
             .route("/api/v1/parse_query", both(query_endpoint!(query::parse)))
             .route("/api/v1/status/limits", self.get(async_endpoint!(limits::limits)))
@@ -310,7 +317,7 @@ impl Api {
             .route("/api/v1/stores", self.get(sync_endpoint!(|api, _form| global::stores(api))))
             .route("/api/v1/rules", self.get(async_endpoint!(rules::rules)))
             .route("/api/v1/alerts", self.get(async_endpoint!(rules::alerts)))
-            .route("/api/v1/alerts/episodes", self.get(lookup_endpoint!(episodes::episodes)))
+            .route("/api/v1/episodes", self.get(lookup_endpoint!(episodes::episodes)))
             .route("/api/v1/alertmanagers", self.get(async_endpoint!(rules::alertmanagers)))
             .route("/api/v1/status/config", self.get(process_endpoint!(status::config)))
             .route("/api/v1/status/flags", self.get(process_endpoint!(status::flags)))
@@ -323,6 +330,26 @@ impl Api {
             .route("/api/v1/status/walreplay", early(sync_endpoint!(|api, _form| status::wal_replay(api))))
             .route("/api/v1/notifications", early(process_endpoint!(status::notifications)))
             .route("/api/v1/features", self.get(sync_endpoint!(|api, _form| features::features(api))))
+    }
+
+    /// The paths that previews and episodes had up to version 0.6. prom-label-proxy passes on each GET below
+    /// `/api/v1/rules` and `/api/v1/alerts` without its matcher.
+    fn earlier_routes(self: &Arc<Api>) -> Router {
+        if self.options.is_behind_label_proxy {
+            return Router::new();
+        }
+        let warning = Arc::new(Once::new());
+        let warn_of_proxy = move |request: Request| {
+            if request.method() == Method::GET && request.headers().contains_key("x-forwarded-for") {
+                let path = request.uri().path();
+                warning.call_once(|| warn!(path, "{LABEL_PROXY_WARNING}"));
+            }
+            std::future::ready(request)
+        };
+        Router::new()
+            .route("/api/v1/rules/preview", self.route(GET_POST, Middleware::All, query_endpoint!(preview::preview)))
+            .route("/api/v1/alerts/episodes", self.get(lookup_endpoint!(episodes::episodes)))
+            .route_layer(axum::middleware::map_request(warn_of_proxy))
     }
 
     fn missing_routes(self: &Arc<Api>) -> Router {

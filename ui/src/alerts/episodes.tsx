@@ -26,7 +26,7 @@ const LOOKBACK_SECONDS = 300;
 export function Episodes({ rule }: { rule: Rule }) {
   const lookback = Math.max(LOOKBACK_SECONDS, 2 * rule.group.interval);
   const params = { name: rule.name, lookback_delta: lookback };
-  const { response, error } = useApi<Episode[]>('alerts/episodes', { params });
+  const { response, error } = useApi<Episode[]>('episodes', { params });
   if (!response) return error ? <Failure error={error} subject="history of the alert" /> : <p class="hint">Reading…</p>;
   if (!response.data.length) return <p class="hint">It has not fired in the last week.</p>;
   return <EpisodeRows episodes={response.data} endMs={Date.now()} initialCount={20} />;

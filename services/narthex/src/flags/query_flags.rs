@@ -24,10 +24,10 @@ use super::{EndpointFlags, MemoryFlags, RawReadFlags, byte_size, duration, model
 /// Computations that wait for a thread.
 const COMPUTE_QUEUE_MAX: usize = 256;
 
-/// Flags of the query API, beside [`QueryFlags`].
 /// The default of `--web.cors.origin`.
 const ANY_ORIGIN: &str = ".*";
 
+/// Flags of the query API, beside [`QueryFlags`].
 #[derive(Args, Debug, Clone)]
 pub(crate) struct ApiFlags {
     /// Allow POST /api/v1/admin/tsdb/…: deleting series and copying blocks.
@@ -39,6 +39,9 @@ pub(crate) struct ApiFlags {
     /// Regular expression of origins that browsers may call from.
     #[arg(long = "web.cors.origin", value_name = "REGEX", default_value = ANY_ORIGIN)]
     pub(crate) cors_origin: String,
+    /// Close /api/v1/rules/preview and /api/v1/alerts/episodes, which prom-label-proxy passes on unfiltered.
+    #[arg(long = "web.behind-label-proxy")]
+    pub(crate) behind_label_proxy: bool,
     /// Memory for results of range queries; 0 switches the cache off. By default 256MiB, or less if memory is small.
     #[arg(long = "query.cache-size", value_name = "SIZE", value_parser = byte_size)]
     pub(crate) cache_size: Option<ByteSize>,
@@ -75,12 +78,23 @@ impl ApiFlags {
 
     /// Lets web pages change something only if they are ours, or if the user has named them.
     pub(crate) fn guard(&self, router: axum::Router, web: &super::WebFlags) -> anyhow::Result<axum::Router> {
+        Ok(server::refuse_foreign_pages(router, self.trusted_origins(web)?))
+    }
+
+    /// Lets the pages write samples that may also read them.
+    pub(crate) fn guard_writes(&self, router: axum::Router, web: &super::WebFlags) -> anyhow::Result<axum::Router> {
+        if self.cors_origin == ANY_ORIGIN {
+            return Ok(router);
+        }
+        Ok(server::refuse_foreign_writes(router, self.trusted_origins(web)?))
+    }
+
+    fn trusted_origins(&self, web: &super::WebFlags) -> anyhow::Result<impl Fn(&str) -> bool + Send + Sync + use<>> {
         let named = Some(self.cors_origin()?).filter(|_| self.cors_origin != ANY_ORIGIN);
         let own = format!("{}/", web.external_url());
-        let is_trusted = move |origin: &str| {
+        Ok(move |origin: &str| {
             own.starts_with(&format!("{origin}/")) || named.as_ref().is_some_and(|named| named.is_match(origin))
-        };
-        Ok(server::refuse_foreign_pages(router, is_trusted))
+        })
     }
 }
 

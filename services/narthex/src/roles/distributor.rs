@@ -36,13 +36,14 @@ pub(crate) fn run(flags: &DistributorFlags, values: FlagValues) -> anyhow::Resul
     let setup = Setup::of(Role::Distributor, &flags.node, values, flags.memory.open(limits::Role::Distributor));
     let setup = setup.with_config(&flags.config, flags.config.source(), SupportedParts::default());
     let lookback = querier::ApiOptions::default().lookback;
-    node::run(setup, async |node| add(node, &flags.receiver, &flags.features.enable_feature, lookback).await)
+    node::run(setup, async |node| add(node, &flags.receiver, None, &flags.features.enable_feature, lookback).await)
 }
 
 /// `features` are those of `--enable-feature`, and `lookback` is that of queries.
 pub(super) async fn add(
     node: &mut Node,
     flags: &ReceiverFlags,
+    api: Option<&crate::flags::ApiFlags>,
     features: &[String],
     lookback: DurationMs,
 ) -> anyhow::Result<()> {
@@ -56,7 +57,11 @@ pub(super) async fn add(
     node.reload(|reloaders| reloaders.with_fn("otlp", move |config| reloaded.apply(config)));
     let (pairs, finish) = distributor.serve_pairs(node.map.clone(), pairs_leader(&node.mode));
     node.parts.stop.push(finish.map(Ok).boxed());
-    node.route(distributor.router().merge(pairs));
+    let router = match api {
+        Some(api) => api.guard_writes(distributor.router(), &node.flags.web)?,
+        None => distributor.router(),
+    };
+    node.route(router.merge(pairs));
     node.parts.otlp = listen_otlp(flags, &node.flags.web, &node.access, &distributor).await?;
     Ok(())
 }

@@ -66,7 +66,8 @@ pub(crate) fn run(flags: &QuerierFlags, values: FlagValues) -> anyhow::Result<()
 
 /// Adds the querier. Call it after the other roles are added, because it serves their state.
 pub(super) async fn add(node: &mut Node, flags: &QuerierFlags) -> anyhow::Result<()> {
-    super::distributor::add(node, &flags.receiver, &flags.query.enable_feature, flags.query.lookback_delta).await?;
+    let features = &flags.query.enable_feature;
+    super::distributor::add(node, &flags.receiver, Some(&flags.api), features, flags.query.lookback_delta).await?;
     let active_config = node.config();
     if flags.foreign.is_given() {
         node.page_cache(&flags.page_cache, true);
@@ -93,6 +94,7 @@ pub(super) async fn add(node: &mut Node, flags: &QuerierFlags) -> anyhow::Result
         cors_origin,
         administration,
         lifecycle_enabled,
+        is_behind_label_proxy: flags.api.behind_label_proxy,
         external_url: flags.node.web.external_url(),
         partial_response: flags.api.partial_response,
         external,

@@ -1,4 +1,4 @@
-//! `/api/v1/alerts/episodes`: when alerts have fired.
+//! `/api/v1/episodes`: when alerts have fired.
 //!
 //! It reads every sample of `ALERTS`. A range query looks only at its steps, and misses what fires between them.
 

@@ -33,6 +33,10 @@ impl Api {
         let form = match request.headers.get(header::CONTENT_TYPE).filter(|_| has_body).and_then(Encoding::of) {
             None => Form::of_request(request, None),
             Some(Encoding::Url) => Form::of_request(request, Some(&self.read_form_body(request, body).await?[..])),
+            // Prometheus ignores it there, so prom-label-proxy does not add its matcher to the parts.
+            Some(Encoding::Multipart { .. }) if request.uri.path() == "/api/v1/series" => {
+                Form::of_request(request, None)
+            }
             Some(Encoding::Multipart { boundary }) => {
                 let body = self.read_form_body(request, body).await?;
                 let mut form = Form::of_request(request, None);

@@ -641,7 +641,7 @@ paths:
                       groups: {type: array, items: {$ref: "#/components/schemas/RuleGroup"}}
                       groupNextToken: {type: string}
         default: {$ref: "#/components/responses/Error"}
-  /api/v1/rules/preview:
+  /api/v1/preview:
     parameters: [{$ref: "#/components/parameters/tenant"}]
     get:
       operationId: previewRules
@@ -707,7 +707,7 @@ paths:
                     required: [alerts]
                     properties: {alerts: {type: array, items: {$ref: "#/components/schemas/Alert"}}}
         default: {$ref: "#/components/responses/Error"}
-  /api/v1/alerts/episodes:
+  /api/v1/episodes:
     parameters: [{$ref: "#/components/parameters/tenant"}]
     get:
       operationId: alertEpisodes

@@ -1,4 +1,4 @@
-//! `/api/v1/rules/preview`: the episodes that the alerts of a rule group would have had.
+//! `/api/v1/preview`: the episodes that the alerts of a rule group would have had.
 //!
 //! Each rule is evaluated by range queries, one after another, so the range can have more steps than a query.
 

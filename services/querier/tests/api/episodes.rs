@@ -15,7 +15,7 @@ async fn every_firing_is_an_episode_however_short() {
     ]);
     let (address, _) = start_with(stored, querier::ApiOptions::default()).await;
     let check = async |parameters: &str, expected: &[&str]| {
-        let target = format!("/api/v1/alerts/episodes?{parameters}");
+        let target = format!("/api/v1/episodes?{parameters}");
         let answer: Value =
             serde_json::from_slice(&client::send(address, "GET", &target, &[], b"").await.body).unwrap();
         let clock = |time: &Value| time.as_str().map_or("now", |time| &time[14..19]).to_owned();

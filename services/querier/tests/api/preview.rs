@@ -13,8 +13,29 @@ async fn preview(address: SocketAddr, rules: &str, parameters: &str) -> Value {
     let group = format!("{{name: g, interval: 10s, rules: [{rules}]}}");
     let form = format!("{parameters}&group={}", harness::percent(&group));
     let headers = [("Content-Type", "application/x-www-form-urlencoded")];
-    let answer = client::send(address, "POST", "/api/v1/rules/preview", &headers, form.as_bytes()).await;
+    let answer = client::send(address, "POST", "/api/v1/preview", &headers, form.as_bytes()).await;
     serde_json::from_slice(&answer.body).unwrap()
+}
+
+#[tokio::test]
+async fn a_label_proxy_cannot_be_bypassed_by_earlier_paths_or_multipart_forms() {
+    for (is_behind_label_proxy, expected) in [(false, 200), (true, 404)] {
+        let options = ApiOptions { is_behind_label_proxy, ..ApiOptions::default() };
+        let (address, _) = start_with(store(&[r#"m{team="a"} 1"#, r#"m{team="b"} 1"#]), options).await;
+        let query = format!("start=0&end=10&group={}", harness::percent("{name: g, rules: [{alert: A, expr: m}]}"));
+        for (earlier, path) in [("rules/preview", "preview"), ("alerts/episodes", "episodes")] {
+            for (path, expected) in [(earlier, expected), (path, 200)] {
+                let answer = client::send(address, "GET", &format!("/api/v1/{path}?{query}"), &[], b"").await;
+                assert_eq!(answer.status, expected, "{path}");
+            }
+        }
+        let form = b"--b\r\nContent-Disposition: form-data; name=\"match[]\"\r\n\r\nm\r\n--b--\r\n";
+        let target = format!("/api/v1/series?match[]={}", harness::percent(r#"m{team="a"}"#));
+        let answer =
+            client::send(address, "POST", &target, &[("Content-Type", "multipart/form-data; boundary=b")], form).await;
+        let answer: Value = serde_json::from_slice(&answer.body).unwrap();
+        assert_eq!(answer["data"], json!([{"__name__": "m", "team": "a"}]));
+    }
 }
 
 #[tokio::test]
@@ -41,7 +62,7 @@ async fn thirty_days_at_30_seconds_fit_the_limits_of_a_query() {
         let query_limits = promql_engine::Limits { samples_max, ..Default::default() };
         let (address, _) = start_with(stored.clone(), ApiOptions { query_limits, ..ApiOptions::default() }).await;
         let group = harness::percent("{name: g, interval: 30s, rules: [{alert: A, expr: m > 0, for: 10m}]}");
-        let target = format!("/api/v1/rules/preview?start=0&end=2591999&lookback_delta=1h&group={group}");
+        let target = format!("/api/v1/preview?start=0&end=2591999&lookback_delta=1h&group={group}");
         let answer: Value =
             serde_json::from_slice(&client::send(address, "GET", &target, &[], b"").await.body).unwrap();
         let rule = &answer["data"]["rules"][0];

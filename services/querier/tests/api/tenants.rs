@@ -455,7 +455,7 @@ async fn a_query_that_reads_no_series_in_an_outage_fails_unless_partial_response
         // What counts is what was read, not whether the result is empty.
         let asked = "query=absent(ALERTS)&match[]=ALERTS&time=0&start=0&end=9&step=9\
                      &group=%7Bname:+g,+rules:+[%7Balert:+A,+expr:+absent(ALERTS)%7D]%7D";
-        for route in ["query", "query_range", "series", "alerts/episodes", "rules/preview"] {
+        for route in ["query", "query_range", "series", "episodes", "preview"] {
             let request = Request::get(format!("/api/v1/{route}?{asked}&partial_response={parameter}"));
             let (status, body) = send(&router, tenants, request.body(Body::empty()).unwrap()).await;
             let body = String::from_utf8(body).unwrap();
@@ -473,7 +473,7 @@ async fn a_preview_divides_a_range_with_too_many_series_and_names_missing_data()
     let limits = Limits { series_max: 1, ..Limits::default() };
     let evaluator = Evaluator::new(stores.clone(), ComputePool::start(1, 64).unwrap(), limits);
     let router = api(&stores, evaluator.with_tenants(tenants()), ApiOptions::default()).router();
-    let route = "rules/preview?start=0&end=3000&group={name: g, rules: [{alert: A, expr: m}]}";
+    let route = "preview?start=0&end=3000&group={name: g, rules: [{alert: A, expr: m}]}";
     let answer = get(&router, "lossy", route).await;
     assert_eq!(answer["data"]["rules"][0]["firings"], 3, "{answer}");
     assert_eq!(answer["warnings"], json!(["a block of lossy"]));

@@ -22,7 +22,7 @@ const ROUTES: &[(&str, &[Inputs])] = &[
     ("/api/v1/label/{name}/values", &[forms::selectors_in_url]),
     ("/federate", &[forms::selectors_in_url, forms::patterns_in_url]),
     ("/api/v1/rules", &[forms::selectors_in_url]),
-    ("/api/v1/rules/preview", &[rule_groups::previews]),
+    ("/api/v1/preview", &[rule_groups::previews]),
     ("/api/v1/targets/metadata", &[forms::patterns_in_url]),
     ("/api/v1/admin/tsdb/delete_series", &[forms::deletions]),
     ("/api/v1/read", &[reads::remote_read]),
@@ -46,14 +46,14 @@ const PLAIN_ROUTES: &str = "
     /config/v1/rules /config/v1/rules/{namespace}/{group} /prometheus/config/v1/rules
     /prometheus/config/v1/rules/{namespace} /prometheus/config/v1/rules/{namespace}/{group}
     /api/v1/admin/tsdb/clean_tombstones /api/v1/admin/tsdb/snapshot /api/v1/alertmanagers /api/v1/alerts
-    /api/v1/alerts/episodes /api/v1/features /api/v1/metadata /api/v1/notifications /api/v1/notifications/live
+    /api/v1/episodes /api/v1/features /api/v1/metadata /api/v1/notifications /api/v1/notifications/live
     /api/v1/openapi.yaml /api/v1/scrape_pools /api/v1/search/label_names /api/v1/search/label_values
     /api/v1/search/metric_names /api/v1/stores /api/v1/targets /api/v1/targets/relabel_steps
     /api/v1/status/buildinfo /api/v1/status/cluster /api/v1/status/config /api/v1/status/flags
     /api/v1/status/flags/given /api/v1/status/limits /api/v1/status/pairs /api/v1/status/problems
     /api/v1/status/queries /api/v1/status/queries/{id}/cancel /api/v1/status/runtimeinfo /api/v1/status/self_metrics
     /api/v1/status/tenants /api/v1/status/tsdb /api/v1/status/tsdb/blocks /api/v1/status/walreplay
-    /api/v1/status/removals /api/v1/admin/removals/now
+    /api/v1/alerts/episodes /api/v1/rules/preview /api/v1/status/removals /api/v1/admin/removals/now
     /api/v1/status/usage /api/v1/upload/limits /api/v1/upload/block/{block}/check
     /api/v1/backup /api/v1/backup/blocks/{block} /api/v1/backup/blocks/{block}/{*path}
     /api/v1/backup/complete /api/v1/backup/emptied/{block} /api/v1/status/tenants/unlisted

@@ -147,8 +147,8 @@ fn reads_of(route: &str) -> Option<Vec<Read>> {
             vec![get("", &["filed for WORD: VALUE", "space-WORD"]), get("file[]=space-WORD", &["stored for WORD"])]
         }
         "alerts" => vec![get("", &["filed for WORD: VALUE", "stored for WORD"])],
-        "alerts/episodes" => vec![get("", &["startsAt"])],
-        "rules/preview" => vec![get(
+        "episodes" | "alerts/episodes" => vec![get("", &["startsAt"])],
+        "preview" | "rules/preview" => vec![get(
             "start=NOW&end=NOW&group=%7Bname:+g,+interval:+1ms,+rules:+[%7Balert:+A,+expr:+sum(equal),+annotations:+\
              %7Ba:+'%7B%7Bprintf+%22%25.0f%22+$value%7D%7D'%7D%7D]%7D",
             &["\"VALUE\""],

@@ -92,7 +92,7 @@ function usePreview(group: string, start: number, end: number) {
     const abort = new AbortController();
     const { signal } = abort;
     setState(({ response }) => ({ response, isRunning: true }));
-    request<Preview>('rules/preview', { group, start, end }, signal).then(
+    request<Preview>('preview', { group, start, end }, signal).then(
       (response) => signal.aborted || setState({ response }),
       (error) => signal.aborted || setState({ error }),
     );

@@ -48,10 +48,8 @@ fn reads_of_long_blocks_and_their_episodes_reserve_their_memory() -> Result<()> 
         check(&query)?;
     }
     // Each sample is an episode.
-    let response = client.get(&format!(
-        "/api/v1/alerts/episodes?end={}&lookback_delta=1s&limit=2000000000",
-        (end_ms - BLOCK_MS) / 1000
-    ))?;
+    let response = client
+        .get(&format!("/api/v1/episodes?end={}&lookback_delta=1s&limit=2000000000", (end_ms - BLOCK_MS) / 1000))?;
     // Its own reads of blocks are not other queries, for which a client would wait and retry.
     ensure!(response.status == 422 && response.excerpt().contains("memory"), "{}", response.excerpt());
     check("episodes")
