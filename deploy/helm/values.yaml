@@ -84,6 +84,7 @@ backup:
 ## Scraping and rules
 
 # Your own prometheus.yml, as text or as a map. Empty: files/prometheus.yml. The next three values add to either.
+# In a map, quote strings such as "1.10" and "NO": Helm reads them as 1.1 and false before the chart gets them.
 config:
 # Such as {cluster: paris}.
 externalLabels: {}

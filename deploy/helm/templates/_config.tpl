@@ -18,6 +18,17 @@
 {{- join " " $off -}}
 {{- end -}}
 
+{{/*
+Puts `mark` before each word of `text` that `fromYaml` may read as a number, a date or a boolean, such as 1.10, 010 or NO. The word
+then stays a string, and removing the marks after `toYaml` restores its spelling. A mark in a comment or a longer string does no harm.
+*/}}
+{{- define "narthex.markScalars" -}}
+{{- $word := `(?i)(^|[\s\[{,]|["']:)([-+]?[._]*[0-9]|[-+]?\.(inf|nan)|(y|n|yes|no|on|off|true|false)\b)` -}}
+{{- $text := regexReplaceAll $word .text (print "${1}" .mark "${2}") -}}
+{{- /* These must be followed by a value of their type. */ -}}
+{{- regexReplaceAll (print `((%YAML|!!(int|float|bool|binary|timestamp))\s+)` .mark) $text "${1}" -}}
+{{- end -}}
+
 {{/* prometheus.yml. It keeps its comments unless values change it. */}}
 {{- define "narthex.config" -}}
 {{- $values := .Values -}}
@@ -26,8 +37,9 @@
 {{- if $values.users }}{{ $text = replace "# basic_auth: {username: narthex," "basic_auth: {username: narthex," $text }}{{ end -}}
 {{- $off := include "narthex.jobsOff" . -}}
 {{- if or $off $values.extraScrapeConfigs $values.externalLabels $values.alertmanagers -}}
-  {{- $config := fromYaml $text -}}
-  {{- with $config.Error }}{{ fail (print "config is not valid: " .) }}{{ end -}}
+  {{- $mark := "NarthexVerbatim" -}}
+  {{- $config := include "narthex.markScalars" (dict "text" $text "mark" $mark) | fromYaml -}}
+  {{- with $config.Error }}{{ fail (print "config is not valid: " (replace $mark "" .)) }}{{ end -}}
 
   {{- $jobs := list -}}
   {{- range $config.scrape_configs -}}
@@ -35,8 +47,8 @@
   {{- end -}}
   {{- range $extra := $values.extraScrapeConfigs -}}
     {{- range $jobs -}}
-      {{- if eq (toString .job_name) (toString $extra.job_name) -}}
-        {{- fail (printf "extraScrapeConfigs adds a second job %v. Rename it, or switch off a default job with defaultJobs" .job_name) -}}
+      {{- if eq (toString .job_name | replace $mark "") (toString $extra.job_name) -}}
+        {{- fail (printf "extraScrapeConfigs adds a second job %v. Rename it, or switch off a default job with defaultJobs" $extra.job_name) -}}
       {{- end -}}
     {{- end -}}
     {{- $jobs = append $jobs $extra -}}
@@ -45,7 +57,14 @@
 
   {{- with $values.externalLabels -}}
     {{- $global := $config.global | default dict -}}
-    {{- $_ := set $global "external_labels" (merge dict . ($global.external_labels | default dict)) -}}
+    {{- $labels := merge dict . -}}
+    {{- range $name, $value := $global.external_labels -}}
+      {{- if not (get $labels (replace $mark "" $name)) -}}
+        {{- $_ := unset $labels (replace $mark "" $name) -}}
+        {{- $_ := set $labels $name $value -}}
+      {{- end -}}
+    {{- end -}}
+    {{- $_ := set $global "external_labels" $labels -}}
     {{- $_ := set $config "global" $global -}}
   {{- end -}}
 
@@ -55,7 +74,7 @@
     {{- $_ := set $alerting "alertmanagers" (append ($alerting.alertmanagers | default list) $entry) -}}
     {{- $_ := set $config "alerting" $alerting -}}
   {{- end -}}
-  {{- $text = toYaml $config -}}
+  {{- $text = toYaml $config | replace $mark "" -}}
 {{- end -}}
 {{- $text -}}
 {{- end -}}

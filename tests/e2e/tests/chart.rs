@@ -570,3 +570,26 @@ fn a_backup_has_a_deadline_and_is_kept_if_it_fails() -> Result<()> {
     assert_eq!(with_flag(&objects, "--http.config.file"), "backup");
     Ok(())
 }
+
+#[test]
+fn values_that_add_to_the_configuration_keep_the_spelling_of_its_scalars() -> Result<()> {
+    let Some(chart) = Chart::new()? else { return Ok(()) };
+    let words = "1.10 010 012345678901 0x1F 1e3 1_000 +1 -0 .50 2001-02-03 NO yes y Off True \"1.10\" \"null\"";
+    let labels: Vec<String> = words.split(' ').enumerate().map(|(n, word)| format!("l{n}: {word}")).collect();
+    for layout in [format!("{{{}}}", labels.join(",")), format!("\n    {}", labels.join("\n    "))] {
+        let own = format!("global:\n  external_labels: {layout}\nscrape_configs: [{{job_name: 1.10}}]");
+        let values = json!({"config": own, "externalLabels": {"a": "b"}, "alertmanagers": ["a.example:9093"]});
+        chart.config(&values)?;
+        let objects = chart.render(&values)?;
+        let text = text_of(&objects["ConfigMap/narthex"]["data"]["prometheus.yml"]);
+        for label in &labels {
+            assert!(text.lines().any(|line| line.trim() == label), "{label}: {text}");
+        }
+        let twice = json!({"config": own, "extraScrapeConfigs": [{"job_name": "1.10"}]});
+        assert!(chart.helm(&["template"], &twice).unwrap_err().to_string().contains("a second job 1.10"));
+    }
+    let config =
+        chart.config(&json!({"config": "global: {external_labels: {on: a}}", "externalLabels": {"on": "b"}}))?;
+    assert_eq!(config["global"]["external_labels"], json!({"on": "b"}));
+    Ok(())
+}
