@@ -163,6 +163,8 @@ tls:
 
 commonLabels: {}
 commonAnnotations: {}
+# Leaves runAsUser, runAsGroup and fsGroup of all pods to OpenShift. The chart was never run there.
+openshift: false
 
 ## All pods, with that of the backup
 
@@ -184,8 +186,8 @@ topologySpreadConstraints: []
 priorityClassName: ""
 podLabels: {}
 podAnnotations: {}
-# These two change single keys of contexts that meet the `restricted` standard. Null removes a key, as OpenShift needs for
-# runAsUser, runAsGroup and fsGroup.
+# These two change single keys of contexts that meet the `restricted` standard. Null removes a key, but Helm drops such
+# nulls if this chart is a dependency of another.
 podSecurityContext: {}
 securityContext: {}
 extraEnv: []

@@ -10,6 +10,7 @@ serviceAccount imagePullSecrets nodeSelector tolerations affinity topologySpread
   "podSecurityContext" (dict "runAsNonRoot" true "runAsUser" 65534 "runAsGroup" 65534 "fsGroup" 65534
     "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault"))
   "securityContext" (dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL"))) -}}
+{{- if .root.Values.openshift }}{{ $_ := set $pod "podSecurityContext" (omit $pod.podSecurityContext "runAsUser" "runAsGroup" "fsGroup") }}{{ end -}}
 {{- $ofRole := get (.root.Values.roles | default dict) .role | default dict -}}
 {{- range $layer := list .root.Values $ofRole -}}
   {{- range $key := include "narthex.podKeys" . | splitList " " -}}

@@ -26,7 +26,7 @@ WARNING: the value {{ $.path }}{{ $key }} is unknown, and has no effect.
   "tls" "enabled secret certManager createOnUpgrade"
   "serviceAccount" $account -}}
 {{- $top := list $pod (keys $known | join " ")
-  "global enabled image imagePullPolicy cluster podManagementPolicy storage storageClass compactorStorage storeStorage storeCacheSize"
+  "global enabled image imagePullPolicy openshift cluster podManagementPolicy storage storageClass compactorStorage storeStorage storeCacheSize"
   "bucket bucketSecret retention blockFormat blockUpload config externalLabels alertmanagers extraScrapeConfigs extraClusterRoleRules"
   "rules monitors monitorSelector monitorNamespaceSelector monitorFileNamespaces externalUrl users tenants commonLabels commonAnnotations" -}}
 

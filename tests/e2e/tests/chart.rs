@@ -593,3 +593,23 @@ fn values_that_add_to_the_configuration_keep_the_spelling_of_its_scalars() -> Re
     assert_eq!(config["global"]["external_labels"], json!({"on": "b"}));
     Ok(())
 }
+
+#[test]
+fn openshift_chooses_the_ids_also_if_the_chart_is_a_dependency() -> Result<()> {
+    let Some(chart) = Chart::new()? else { return Ok(()) };
+    let values = json!({"openshift": true, "cluster": true, "backup": {"schedule": "@daily", "volumeClaim": "a"}});
+    chart.run("mkdir", &["-p", "outer/charts"])?;
+    chart.run("cp", &["-r", &format!("{CHECKOUT}/deploy/helm"), "outer/charts/narthex"])?;
+    chart.write("outer/Chart.yaml", "{apiVersion: v2, name: outer, version: 1.0.0}")?;
+    chart.write("outer/values.yaml", &json!({"narthex": values}).to_string())?;
+    let objects = chart.parse(&chart.run(&chart.helm, &["template", "narthex", "outer"])?)?;
+    let expected = json!({
+        "runAsNonRoot": true, "fsGroupChangePolicy": "OnRootMismatch", "seccompProfile": {"type": "RuntimeDefault"},
+    });
+    assert_eq!(pods(&objects).len(), 8);
+    for (owner, pod) in pods(&objects) {
+        assert_eq!(pod["spec"]["securityContext"], expected, "{owner}");
+    }
+    assert!(!chart.notes(&values)?.contains("is unknown"));
+    Ok(())
+}
