@@ -18,6 +18,9 @@ replicas:
   scraper: 2
   store: 2
   compactor: 1
+# Roles whose number of pods is left to an autoscaler of yours, such as [querier, distributor]. Not ingester or ruler. The upgrade
+# that adds a role here may leave it one pod until the autoscaler acts. No autoscaler was ever run with the chart.
+autoscaled: []
 
 resources:
   all: {requests: {cpu: 250m, memory: 512Mi}, limits: {memory: 4Gi}}

@@ -26,7 +26,7 @@ WARNING: the value {{ $.path }}{{ $key }} is unknown, and has no effect.
   "tls" "enabled secret certManager createOnUpgrade"
   "serviceAccount" $account -}}
 {{- $top := list $pod (keys $known | join " ")
-  "global enabled image imagePullPolicy openshift cluster podManagementPolicy storage storageClass compactorStorage storeStorage storeCacheSize"
+  "global enabled image imagePullPolicy openshift cluster autoscaled podManagementPolicy storage storageClass compactorStorage storeStorage storeCacheSize"
   "bucket bucketSecret retention blockFormat blockUpload config externalLabels alertmanagers extraScrapeConfigs extraClusterRoleRules"
   "rules monitors monitorSelector monitorNamespaceSelector monitorFileNamespaces externalUrl users tenants commonLabels commonAnnotations" -}}
 
@@ -50,6 +50,9 @@ WARNING: the value {{ $key }}.{{ $role }} has no effect, because this size has o
 {{- end -}}
 {{- if and $values.cluster (eq (int $values.replicas.all) 3) }}
 WARNING: the value replicas.all has no effect with cluster=true, which means separate roles.
+{{- end -}}
+{{- if and $values.autoscaled (not $values.cluster) }}
+WARNING: the value autoscaled has no effect without cluster=true.
 {{- end -}}
 {{- if and $values.cluster (not $values.bucketSecret) (not (include "narthex.bucket" .)) }}
 WARNING: a cluster needs a bucket, and this one has only the placeholder of files/bucket.yml. Set bucket or bucketSecret.

@@ -613,3 +613,18 @@ fn openshift_chooses_the_ids_also_if_the_chart_is_a_dependency() -> Result<()> {
     assert!(!chart.notes(&values)?.contains("is unknown"));
     Ok(())
 }
+
+#[test]
+fn roles_without_data_can_be_left_to_an_autoscaler() -> Result<()> {
+    let Some(chart) = Chart::new()? else { return Ok(()) };
+    let objects = chart.render(&json!({"cluster": true, "autoscaled": ["querier"]}))?;
+    assert!(objects["Deployment/querier"]["spec"].get("replicas").is_none());
+    assert_eq!(objects["Deployment/distributor"]["spec"]["replicas"], 2);
+    for role in ["ingester", "ruler", "all"] {
+        let error = chart.helm(&["template"], &json!({"cluster": true, "autoscaled": [role]})).unwrap_err();
+        assert!(error.to_string().contains("autoscaled/0"), "{role}: {error}");
+    }
+    let notes = chart.notes(&json!({"autoscaled": ["querier"]}))?;
+    assert!(notes.contains("autoscaled has no effect") && !notes.contains("is unknown"), "{notes}");
+    Ok(())
+}
