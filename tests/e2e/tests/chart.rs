@@ -69,6 +69,19 @@ impl Chart {
         self.parse(&self.helm(&["template"], values)?)
     }
 
+    /// Renders an upgrade with a copy of the chart, whose lookups find the objects of `live`, by `KIND/NAME`.
+    fn upgrade(&self, live: &Value, values: &Value) -> Result<Objects> {
+        const LOOKUP: &str = r#"{{ define "narthex.lookup" }}
+            {{- get (.root.Files.Get "live.json" | fromJson) (print .kind "/" .name) | default dict | toJson }}
+            {{- end }}"#;
+        self.run("cp", &["-r", &format!("{CHECKOUT}/deploy/helm"), "."])?;
+        self.write("helm/templates/_lookup.tpl", LOOKUP)?;
+        self.write("helm/live.json", &live.to_string())?;
+        self.write("values.json", &values.to_string())?;
+        let arguments = ["template", "narthex", "./helm", "--is-upgrade", "--values=values.json"];
+        self.parse(&self.run(&self.helm, &arguments)?)
+    }
+
     fn notes(&self, values: &Value) -> Result<String> {
         let release: Value = serde_json::from_str(&self.helm(&["install", "--dry-run=client", "-o=json"], values)?)?;
         Ok(text_of(&release["info"]["notes"]).to_owned())
@@ -626,5 +639,30 @@ fn roles_without_data_can_be_left_to_an_autoscaler() -> Result<()> {
     }
     let notes = chart.notes(&json!({"autoscaled": ["querier"]}))?;
     assert!(notes.contains("autoscaled has no effect") && !notes.contains("is unknown"), "{notes}");
+    Ok(())
+}
+
+#[test]
+fn an_upgrade_that_removes_pods_with_data_is_refused() -> Result<()> {
+    let Some(chart) = Chart::new()? else { return Ok(()) };
+    let roles = |count: u32| json!({"cluster": true, "replicas": {"ingester": count}, "tls": {"enabled": false}});
+    let six = json!(chart.render(&roles(6))?);
+    let single = json!(chart.render(&json!({}))?);
+    let only_rulers = json!({"StatefulSet/ruler": six["StatefulSet/ruler"]});
+    let cases = [
+        (&six, roles(3), "scale statefulset/ingester --replicas=3"),
+        (&six, json!({}), "cluster=false would remove the StatefulSet ingester"),
+        (&only_rulers, json!({}), "cluster=false would remove the StatefulSet ruler"),
+        (&single, roles(3), "cluster=true would remove the StatefulSet narthex"),
+    ];
+    for (live, values, expected) in cases {
+        let error = chart.upgrade(live, &values).unwrap_err().to_string();
+        assert!(error.contains(expected), "{values}: {error}");
+    }
+    chart.upgrade(&six, &roles(6))?;
+    chart.upgrade(&six, &roles(9))?;
+    chart.upgrade(&single, &json!({"replicas": {"all": 3}, "bucket": BUCKET}))?;
+    let of_mimir = json!({"spec": {"replicas": 3, "selector": {"matchLabels": {"app.kubernetes.io/name": "mimir"}}}});
+    chart.upgrade(&json!({"StatefulSet/ingester": of_mimir}), &json!({}))?;
     Ok(())
 }
