@@ -152,6 +152,7 @@ tls:
   enabled: true
   # A secret of your own with tls.crt, tls.key and ca.crt, for the name narthex-node. Empty: the chart makes one when it is
   # installed, and keeps it. Tools that only render charts, such as Argo CD, need one of your own, or certManager.
+  # With node-tls, you take over the secret that the chart has made.
   secret: ""
   # Lets cert-manager make and renew the secret.
   certManager:

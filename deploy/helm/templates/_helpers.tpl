@@ -105,3 +105,8 @@ storageClassName: {{ quote . }}
 accessModes: [ReadWriteOnce]
 resources: {requests: {storage: {{ .size }}}}
 {{- end -}}
+
+{{/* Not empty if the chart makes the secret for TLS between pods. */}}
+{{- define "narthex.makesTlsSecret" -}}
+{{- if and (include "narthex.tlsSecret" .) (not .Values.tls.secret) (not (.Values.tls.certManager).enabled) }}true{{ end -}}
+{{- end -}}

@@ -37,7 +37,7 @@ spec:
   privateKey: {algorithm: ECDSA, size: 256}
   issuerRef: {{ toJson $issuer }}
 
-{{- else if and $secret (not .Values.tls.secret) }}
+{{- else if include "narthex.makesTlsSecret" . }}
 {{- $data := (lookup "v1" "Secret" .Release.Namespace $secret).data }}
 {{- if not $data }}
 {{- /* Nodes with a new certificate cannot reach those that run. A single pod that becomes three had no peers. */}}
@@ -53,4 +53,23 @@ apiVersion: v1
 kind: Secret
 {{ include "narthex.metadata" (dict "root" . "name" $secret) }}
 data: {{ toJson $data }}
+{{- end }}
+
+{{- /*
+Helm deletes an object that leaves the release, unless the live object has the policy `keep`. So if tls.secret names the secret that
+the chart has made, it stays in the release for one more upgrade, which sets that policy. A secret that the user has replaced lacks
+Helm's annotations, so the ConfigMap `grpc` records that the release has one.
+*/}}
+{{- if eq (toString .Values.tls.secret) "node-tls" }}
+{{- $live := include "narthex.lookup" (dict "root" . "api" "v1" "kind" "Secret" "name" "node-tls") | fromJson }}
+{{- $grpc := include "narthex.lookup" (dict "root" . "api" "v1" "kind" "ConfigMap" "name" "grpc") | fromJson }}
+{{- $owner := dig "metadata" "annotations" "meta.helm.sh/release-name" "" $live }}
+{{- $isInRelease := or (eq $owner .Release.Name) (dig "metadata" "annotations" "narthex/makes-tls-secret" "" $grpc) }}
+{{- if and $live.data $isInRelease (ne (dig "metadata" "annotations" "helm.sh/resource-policy" "" $live) "keep") }}
+---
+apiVersion: v1
+kind: Secret
+{{ include "narthex.metadata" (dict "root" . "name" "node-tls" "annotations" (dict "helm.sh/resource-policy" "keep")) }}
+data: {{ toJson $live.data }}
+{{- end }}
 {{- end }}

@@ -26,7 +26,8 @@ data:
 ---
 apiVersion: v1
 kind: ConfigMap
-{{ include "narthex.metadata" (dict "root" . "name" "grpc") }}
+{{- $annotations := and (include "narthex.makesTlsSecret" .) (dict "narthex/makes-tls-secret" "true") }}
+{{ include "narthex.metadata" (dict "root" . "name" "grpc" "annotations" $annotations) }}
 data:
   grpc.yml: {{ .Files.Get "files/grpc.yml" | quote }}
 {{- end }}

@@ -666,3 +666,30 @@ fn an_upgrade_that_removes_pods_with_data_is_refused() -> Result<()> {
     chart.upgrade(&json!({"StatefulSet/ingester": of_mimir}), &json!({}))?;
     Ok(())
 }
+
+#[test]
+fn a_secret_that_leaves_the_release_is_marked_to_be_kept() -> Result<()> {
+    let Some(chart) = Chart::new()? else { return Ok(()) };
+    let values = json!({"cluster": true, "tls": {"secret": "node-tls"}});
+    let with_own = chart.render(&values)?;
+    let with_made = chart.render(&json!({"cluster": true}))?;
+    let owned = json!({"meta.helm.sh/release-name": "narthex"});
+    let kept = json!({"meta.helm.sh/release-name": "narthex", "helm.sh/resource-policy": "keep"});
+    let cases = [
+        ("a released chart made it", &with_own, owned, true),
+        ("the user has replaced it", &with_made, json!({}), true),
+        ("it is marked already", &with_own, kept, false),
+        ("it never was in the release", &with_own, json!({}), false),
+    ];
+    for (case, before, annotations, is_rendered) in cases {
+        let secret = json!({"metadata": {"annotations": annotations}, "data": {"tls.key": "YQ=="}});
+        let live = json!({"Secret/node-tls": secret, "ConfigMap/grpc": before["ConfigMap/grpc"]});
+        let objects = chart.upgrade(&live, &values)?;
+        assert_eq!(objects.contains_key("Secret/node-tls"), is_rendered, "{case}");
+        if let Some(rendered) = objects.get("Secret/node-tls") {
+            assert_eq!(rendered["metadata"]["annotations"]["helm.sh/resource-policy"], "keep", "{case}");
+            assert_eq!(rendered["data"], secret["data"], "{case}");
+        }
+    }
+    Ok(())
+}
