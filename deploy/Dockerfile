@@ -44,7 +44,7 @@ COPY deploy/image/entrypoint.sh /bin/prometheus
 COPY deploy/image/promtool /bin/promtool
 COPY deploy/image/prometheus.yml /etc/prometheus/prometheus.yml
 WORKDIR /prometheus
-RUN chown -R 65534:65534 /etc/prometheus /prometheus
+RUN mkdir -p /data && chown -R 65534:65534 /etc/prometheus /prometheus /data
 VOLUME ["/prometheus", "/data"]
 EXPOSE 9090 9095
 ENTRYPOINT ["/bin/prometheus"]

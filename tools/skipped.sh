@@ -37,12 +37,12 @@ lacks_program() {
   return 1
 }
 
-# Data from outside the repository excuses a test only if its variable is unset. A container may lack loop devices.
+# Data from outside the repository excuses a test only if its variable is unset. CI may lack root and loop devices.
 judge() {
   local test reason status=0
   while IFS=$'\t' read -r test reason; do
     case $reason in
-      *"a loop device"*) continue ;;
+      *"a loop device"* | root) continue ;;
       *NARTHEX_CONFORMANCE*) [ -n "${NARTHEX_CONFORMANCE:-}" ] || continue ;;
       *NARTHEX_RELEASED*) [ -n "${NARTHEX_RELEASED:-}" ] || continue ;;
       *NARTHEX_AZURITE* | *NARTHEX_PROMETHEUS* | *NARTHEX_THANOS*)

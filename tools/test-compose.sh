@@ -139,6 +139,7 @@ printf 'services:\n  s3: {image: narthex-test-s3}\n' >"$folder/three/docker-comp
 three up -d >"$work/up.log" 2>&1 || { tail -n 30 "$work/up.log"; exit 1; }
 until_ok "all three are scraped" holds 'count(up{job="narthex"} == 1) == 3'
 until_ok "they have no problem" has_no_problem
+three exec -T a sh -c 'grep -q "^Uid:.65534" /proc/1/status && grep -q "^CapEff:.*0$" /proc/1/status'
 three down -v >/dev/null 2>&1
 
 say "one container, in the place of prom/prometheus"

@@ -125,6 +125,7 @@ fn the_entry_point_of_the_image_takes_command_lines_of_prometheus_and_of_release
     // The user `nobody` must reach it.
     std::fs::set_permissions(folder.path(), std::fs::Permissions::from_mode(0o755))?;
     script(&folder.path().join("narthex"), r#"echo "$(id -u) $*""#)?;
+    script(&folder.path().join("findmnt"), "")?;
     let own = run(Command::new("id").arg("-u"))?.trim().to_owned();
     let nobody = if own == "0" { "65534" } else { &own };
     for (arguments, expected) in [
@@ -133,12 +134,48 @@ fn the_entry_point_of_the_image_takes_command_lines_of_prometheus_and_of_release
             format!("{nobody} --config.file=/etc/prometheus/prometheus.yml"),
         ),
         (&[], format!("{nobody} ")),
-        (&["ingester", "--storage.path=/data"], format!("{own} ingester --storage.path=/data")),
-        (&["all", "--web.page-title=a  b"], format!("{own} all --web.page-title=a  b")),
+        (&["ingester", "--storage.path=data"], format!("{nobody} ingester --storage.path=data")),
+        (&["all", "--web.page-title=a  b"], format!("{nobody} all --web.page-title=a  b")),
+        (&["tool", "backup"], format!("{own} tool backup")),
     ] {
         let mut command = Command::new(checkout().join("deploy/image/entrypoint.sh"));
-        let found = run(command.args(arguments).env("PATH", path_with(folder.path())).current_dir("/"))?;
+        let found = run(command.args(arguments).env("PATH", path_with(folder.path())).current_dir(&folder))?;
         ensure!(found.trim_end_matches('\n') == expected, "{arguments:?}: {found:?}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_role_in_the_image_is_not_root_and_can_use_the_volumes_of_root() -> Result<()> {
+    // Each case has commands that prepare the folder as root, arguments, what the role does, and whether it needs a capability.
+    const CASES: [(&str, &str, &str, bool); 7] = [
+        ("mkdir -p data/log; touch data/log/1; chmod -R go= data", "all", "echo >>data/log/1", false),
+        ("echo --storage.path=new/a >flags", "store @flags", "touch new/a/1", false),
+        ("", "all --agent", "touch data-agent/1", false),
+        ("mkdir other; touch other/1", "all --storage.path other", "echo >>other/1; [ ! -O other/1 ]", true),
+        ("mkdir bucket; echo rw bucket >mounts", "store", "touch bucket/1", true),
+        ("mkdir tls; touch tls/key; chmod 600 tls/key; echo ro tls >mounts", "querier", "cat tls/key", true),
+        ("mkdir tls; $0 tool certificate tls; echo ro tls >mounts", "querier", "cat tls/key", false),
+    ];
+    if run(Command::new("id").arg("-u"))?.trim() != "0" {
+        harness::skip("root");
+        return Ok(());
+    }
+    for (prepare, arguments, action, needs_capability) in CASES {
+        let folder = tempfile::tempdir()?;
+        std::fs::set_permissions(folder.path(), std::fs::Permissions::from_mode(0o755))?;
+        script(&folder.path().join("findmnt"), "cat mounts")?;
+        let tool = "if [ $1 = tool ]; then umask 077; touch $3/key; exit; fi";
+        let role = format!("set -e; {tool}; {action}; id -u; grep CapEff /proc/self/status");
+        script(&folder.path().join("narthex"), &role)?;
+        let mut command = Command::new("sh");
+        command.arg("-ec").arg(format!("umask 022; touch mounts\n{prepare}\n$0 {arguments} 2>&1"));
+        command.arg(checkout().join("deploy/image/entrypoint.sh"));
+        let found = run(command.env("PATH", path_with(folder.path())).current_dir(&folder))?;
+        // The last digit has the bits of DAC_OVERRIDE and FOWNER.
+        let ending = if needs_capability { "a\n" } else { "0\n" };
+        ensure!(found.contains("65534\nCapEff") && found.ends_with(ending), "{prepare}: {found}");
+        ensure!(found.contains("lacks access") == needs_capability, "{prepare}: {found}");
     }
     Ok(())
 }
