@@ -93,6 +93,25 @@ fn the_debian_package_has_what_its_unit_names_and_works() -> Result<()> {
 }
 
 #[test]
+fn the_unit_is_hardened_and_hides_nothing_that_narthex_needs() -> Result<()> {
+    let unit = std::fs::read_to_string(checkout().join("deploy/debian/narthex.service"))?;
+    let value = |key: &str| unit.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
+    for (key, expected) in [
+        ("CapabilityBoundingSet", Some("CAP_NET_BIND_SERVICE")),
+        ("NoNewPrivileges", Some("true")),
+        ("PrivateDevices", Some("true")),
+        ("RestrictNamespaces", Some("true")),
+        ("SystemCallFilter", Some("@system-service")),
+        // The data may be in any directory, and the boot id is in /proc/sys.
+        ("ProtectSystem", Some("full")),
+        ("ProcSubset", None),
+    ] {
+        ensure!(value(key) == expected, "{key}: {:?}", value(key));
+    }
+    Ok(())
+}
+
+#[test]
 fn make_install_puts_the_program_where_it_is_told() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let release = folder.path().join("target/release");
