@@ -18,6 +18,9 @@ replicas:
   scraper: 2
   store: 2
   compactor: 1
+# Roles whose number of pods is left to an autoscaler of yours, such as [querier, distributor]. Not ingester or ruler. The upgrade
+# that adds a role here may leave it one pod until the autoscaler acts. No autoscaler was ever run with the chart.
+autoscaled: []
 
 resources:
   all: {requests: {cpu: 250m, memory: 512Mi}, limits: {memory: 4Gi}}
@@ -84,6 +87,7 @@ backup:
 ## Scraping and rules
 
 # Your own prometheus.yml, as text or as a map. Empty: files/prometheus.yml. The next three values add to either.
+# In a map, quote strings such as "1.10" and "NO": Helm reads them as 1.1 and false before the chart gets them.
 config:
 # Such as {cluster: paris}.
 externalLabels: {}
@@ -148,6 +152,7 @@ tls:
   enabled: true
   # A secret of your own with tls.crt, tls.key and ca.crt, for the name narthex-node. Empty: the chart makes one when it is
   # installed, and keeps it. Tools that only render charts, such as Argo CD, need one of your own, or certManager.
+  # With node-tls, you take over the secret that the chart has made.
   secret: ""
   # Lets cert-manager make and renew the secret.
   certManager:
@@ -162,6 +167,8 @@ tls:
 
 commonLabels: {}
 commonAnnotations: {}
+# Leaves runAsUser, runAsGroup and fsGroup of all pods to OpenShift. The chart was never run there.
+openshift: false
 
 ## All pods, with that of the backup
 
@@ -183,8 +190,8 @@ topologySpreadConstraints: []
 priorityClassName: ""
 podLabels: {}
 podAnnotations: {}
-# These two change single keys of contexts that meet the `restricted` standard. Null removes a key, as OpenShift needs for
-# runAsUser, runAsGroup and fsGroup.
+# These two change single keys of contexts that meet the `restricted` standard. Null removes a key, but Helm drops such
+# nulls if this chart is a dependency of another.
 podSecurityContext: {}
 securityContext: {}
 extraEnv: []

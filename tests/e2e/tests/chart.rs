@@ -69,6 +69,19 @@ impl Chart {
         self.parse(&self.helm(&["template"], values)?)
     }
 
+    /// Renders an upgrade with a copy of the chart, whose lookups find the objects of `live`, by `KIND/NAME`.
+    fn upgrade(&self, live: &Value, values: &Value) -> Result<Objects> {
+        const LOOKUP: &str = r#"{{ define "narthex.lookup" }}
+            {{- get (.root.Files.Get "live.json" | fromJson) (print .kind "/" .name) | default dict | toJson }}
+            {{- end }}"#;
+        self.run("cp", &["-r", &format!("{CHECKOUT}/deploy/helm"), "."])?;
+        self.write("helm/templates/_lookup.tpl", LOOKUP)?;
+        self.write("helm/live.json", &live.to_string())?;
+        self.write("values.json", &values.to_string())?;
+        let arguments = ["template", "narthex", "./helm", "--is-upgrade", "--values=values.json"];
+        self.parse(&self.run(&self.helm, &arguments)?)
+    }
+
     fn notes(&self, values: &Value) -> Result<String> {
         let release: Value = serde_json::from_str(&self.helm(&["install", "--dry-run=client", "-o=json"], values)?)?;
         Ok(text_of(&release["info"]["notes"]).to_owned())
@@ -568,5 +581,115 @@ fn a_backup_has_a_deadline_and_is_kept_if_it_fails() -> Result<()> {
     assert_eq!(spec["failedJobsHistoryLimit"], 2);
     assert!(spec["jobTemplate"]["spec"].get("ttlSecondsAfterFinished").is_none());
     assert_eq!(with_flag(&objects, "--http.config.file"), "backup");
+    Ok(())
+}
+
+#[test]
+fn values_that_add_to_the_configuration_keep_the_spelling_of_its_scalars() -> Result<()> {
+    let Some(chart) = Chart::new()? else { return Ok(()) };
+    let words = "1.10 010 012345678901 0x1F 1e3 1_000 +1 -0 .50 2001-02-03 NO yes y Off True \"1.10\" \"null\"";
+    let labels: Vec<String> = words.split(' ').enumerate().map(|(n, word)| format!("l{n}: {word}")).collect();
+    for layout in [format!("{{{}}}", labels.join(",")), format!("\n    {}", labels.join("\n    "))] {
+        let own = format!("global:\n  external_labels: {layout}\nscrape_configs: [{{job_name: 1.10}}]");
+        let values = json!({"config": own, "externalLabels": {"a": "b"}, "alertmanagers": ["a.example:9093"]});
+        chart.config(&values)?;
+        let objects = chart.render(&values)?;
+        let text = text_of(&objects["ConfigMap/narthex"]["data"]["prometheus.yml"]);
+        for label in &labels {
+            assert!(text.lines().any(|line| line.trim() == label), "{label}: {text}");
+        }
+        let twice = json!({"config": own, "extraScrapeConfigs": [{"job_name": "1.10"}]});
+        assert!(chart.helm(&["template"], &twice).unwrap_err().to_string().contains("a second job 1.10"));
+    }
+    let config =
+        chart.config(&json!({"config": "global: {external_labels: {on: a}}", "externalLabels": {"on": "b"}}))?;
+    assert_eq!(config["global"]["external_labels"], json!({"on": "b"}));
+    Ok(())
+}
+
+#[test]
+fn openshift_chooses_the_ids_also_if_the_chart_is_a_dependency() -> Result<()> {
+    let Some(chart) = Chart::new()? else { return Ok(()) };
+    let values = json!({"openshift": true, "cluster": true, "backup": {"schedule": "@daily", "volumeClaim": "a"}});
+    chart.run("mkdir", &["-p", "outer/charts"])?;
+    chart.run("cp", &["-r", &format!("{CHECKOUT}/deploy/helm"), "outer/charts/narthex"])?;
+    chart.write("outer/Chart.yaml", "{apiVersion: v2, name: outer, version: 1.0.0}")?;
+    chart.write("outer/values.yaml", &json!({"narthex": values}).to_string())?;
+    let objects = chart.parse(&chart.run(&chart.helm, &["template", "narthex", "outer"])?)?;
+    let expected = json!({
+        "runAsNonRoot": true, "fsGroupChangePolicy": "OnRootMismatch", "seccompProfile": {"type": "RuntimeDefault"},
+    });
+    assert_eq!(pods(&objects).len(), 8);
+    for (owner, pod) in pods(&objects) {
+        assert_eq!(pod["spec"]["securityContext"], expected, "{owner}");
+    }
+    assert!(!chart.notes(&values)?.contains("is unknown"));
+    Ok(())
+}
+
+#[test]
+fn roles_without_data_can_be_left_to_an_autoscaler() -> Result<()> {
+    let Some(chart) = Chart::new()? else { return Ok(()) };
+    let objects = chart.render(&json!({"cluster": true, "autoscaled": ["querier"]}))?;
+    assert!(objects["Deployment/querier"]["spec"].get("replicas").is_none());
+    assert_eq!(objects["Deployment/distributor"]["spec"]["replicas"], 2);
+    for role in ["ingester", "ruler", "all"] {
+        let error = chart.helm(&["template"], &json!({"cluster": true, "autoscaled": [role]})).unwrap_err();
+        assert!(error.to_string().contains("autoscaled/0"), "{role}: {error}");
+    }
+    let notes = chart.notes(&json!({"autoscaled": ["querier"]}))?;
+    assert!(notes.contains("autoscaled has no effect") && !notes.contains("is unknown"), "{notes}");
+    Ok(())
+}
+
+#[test]
+fn an_upgrade_that_removes_pods_with_data_is_refused() -> Result<()> {
+    let Some(chart) = Chart::new()? else { return Ok(()) };
+    let roles = |count: u32| json!({"cluster": true, "replicas": {"ingester": count}, "tls": {"enabled": false}});
+    let six = json!(chart.render(&roles(6))?);
+    let single = json!(chart.render(&json!({}))?);
+    let only_rulers = json!({"StatefulSet/ruler": six["StatefulSet/ruler"]});
+    let cases = [
+        (&six, roles(3), "scale statefulset/ingester --replicas=3"),
+        (&six, json!({}), "cluster=false would remove the StatefulSet ingester"),
+        (&only_rulers, json!({}), "cluster=false would remove the StatefulSet ruler"),
+        (&single, roles(3), "cluster=true would remove the StatefulSet narthex"),
+    ];
+    for (live, values, expected) in cases {
+        let error = chart.upgrade(live, &values).unwrap_err().to_string();
+        assert!(error.contains(expected), "{values}: {error}");
+    }
+    chart.upgrade(&six, &roles(6))?;
+    chart.upgrade(&six, &roles(9))?;
+    chart.upgrade(&single, &json!({"replicas": {"all": 3}, "bucket": BUCKET}))?;
+    let of_mimir = json!({"spec": {"replicas": 3, "selector": {"matchLabels": {"app.kubernetes.io/name": "mimir"}}}});
+    chart.upgrade(&json!({"StatefulSet/ingester": of_mimir}), &json!({}))?;
+    Ok(())
+}
+
+#[test]
+fn a_secret_that_leaves_the_release_is_marked_to_be_kept() -> Result<()> {
+    let Some(chart) = Chart::new()? else { return Ok(()) };
+    let values = json!({"cluster": true, "tls": {"secret": "node-tls"}});
+    let with_own = chart.render(&values)?;
+    let with_made = chart.render(&json!({"cluster": true}))?;
+    let owned = json!({"meta.helm.sh/release-name": "narthex"});
+    let kept = json!({"meta.helm.sh/release-name": "narthex", "helm.sh/resource-policy": "keep"});
+    let cases = [
+        ("a released chart made it", &with_own, owned, true),
+        ("the user has replaced it", &with_made, json!({}), true),
+        ("it is marked already", &with_own, kept, false),
+        ("it never was in the release", &with_own, json!({}), false),
+    ];
+    for (case, before, annotations, is_rendered) in cases {
+        let secret = json!({"metadata": {"annotations": annotations}, "data": {"tls.key": "YQ=="}});
+        let live = json!({"Secret/node-tls": secret, "ConfigMap/grpc": before["ConfigMap/grpc"]});
+        let objects = chart.upgrade(&live, &values)?;
+        assert_eq!(objects.contains_key("Secret/node-tls"), is_rendered, "{case}");
+        if let Some(rendered) = objects.get("Secret/node-tls") {
+            assert_eq!(rendered["metadata"]["annotations"]["helm.sh/resource-policy"], "keep", "{case}");
+            assert_eq!(rendered["data"], secret["data"], "{case}");
+        }
+    }
     Ok(())
 }
