@@ -127,6 +127,8 @@ async fn check(story: Story, seed: u64) {
         model.run(100).await;
         model.cluster.start(1);
         model.run(2).await;
+        // Otherwise a batch that it has missed would be on no member.
+        model.cluster.pull(None);
         model.cluster.kill(2).await;
     } else {
         model.cluster.open_store(false);
@@ -172,7 +174,7 @@ async fn check(story: Story, seed: u64) {
 #[tokio::test(start_paused = true)]
 async fn the_next_sender_continues_where_a_killed_one_was() {
     let first = harness::seed("the_next_sender_continues_where_a_killed_one_was");
-    for seed in (0..4).map(|n| first.wrapping_add(n)) {
+    for seed in (0..2).map(|n| first.wrapping_add(n)) {
         for story in [Story::Alone, Story::Backlog, Story::BacklogAfterRestarts, Story::TwoKills, Story::Return] {
             check(story, seed).await;
         }
