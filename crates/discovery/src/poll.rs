@@ -16,6 +16,7 @@ use tracing::error;
 use crate::group::{Group, Update};
 use crate::problems::ProblemSlot;
 
+/// Minimum time for which the answer of a refresh serves the other jobs.
 const SHARING_TIME: Duration = Duration::from_millis(100);
 
 /// What an origin has now.
@@ -134,7 +135,6 @@ impl Poller {
             next = next.min(now + self.retry_delay_min * (1 << failures.min(10)));
             failures_in_a_row = failures.saturating_add(1);
         }
-        // After a slow refresh, the other jobs need a moment to take its answer.
         Refresh { answer: Arc::new(answer), failures_in_a_row, next: next.max(now + self.interval.min(SHARING_TIME)) }
     }
 }

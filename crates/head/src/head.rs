@@ -463,11 +463,7 @@ impl Head {
         gone
     }
 
-    pub(crate) fn drop_before(
-        &self,
-        t: TimestampMs,
-        mut on_removed: impl FnMut(&TenantId, SeriesId, PackedLabels<'_>),
-    ) -> usize {
+    fn drop_before(&self, t: TimestampMs, mut on_removed: impl FnMut(&TenantId, SeriesId, PackedLabels<'_>)) -> usize {
         let mut gone = 0;
         for (name, tenant) in self.all_tenants() {
             for mut index in tenant.indexes() {

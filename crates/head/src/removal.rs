@@ -11,10 +11,4 @@ impl Head {
         let Some(tenant) = self.tenant(tenant) else { return 0 };
         tenant.indexes().map(|mut index| index.empty_within(matchers, range)).sum()
     }
-
-    /// Removes emptied series that got no sample since. Every batch that was checked before they were emptied must be
-    /// applied. Returns the number of removed series.
-    pub fn remove_empty_series(&self) -> usize {
-        self.drop_before(model::TimestampMs::MIN, |_, _, _| {})
-    }
 }

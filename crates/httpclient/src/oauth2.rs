@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::client::{Client, FetchError, UnsupportedOption, base64, secret};
 use crate::proxy::EnvironmentProxy;
-use crate::renewal::Renewals;
+use crate::renewal::RENEWAL_INTERVAL_MIN;
 
 const JWT_BEARER: &str = "urn:ietf:params:oauth:grant-type:jwt-bearer";
 /// A token is replaced this long before it expires.
@@ -33,7 +33,8 @@ pub(crate) struct Tokens {
     client: Client,
     /// Held while a token is fetched, so that simultaneous requests fetch one.
     current: Mutex<Option<Token>>,
-    renewals: Renewals,
+    /// The last successful renewal after a 401. Held during one, so that other requests wait for its token.
+    renewed_at: Mutex<Option<Instant>>,
 }
 
 struct Token {
@@ -68,7 +69,7 @@ impl Tokens {
             headers: BTreeMap::new(),
         };
         let client = Client::new(&http, environment, user_agent)?;
-        Ok(Tokens { config: config.clone(), client, current: Mutex::default(), renewals: Renewals::default() })
+        Ok(Tokens { config: config.clone(), client, current: Mutex::default(), renewed_at: Mutex::default() })
     }
 
     /// The header `Authorization` with a valid token. Boxed, because a client can have tokens and tokens have a client.
@@ -96,15 +97,16 @@ impl Tokens {
         rejected: &'a HeaderValue,
     ) -> BoxFuture<'a, Result<Option<HeaderValue>, FetchError>> {
         Box::pin(async move {
+            let mut renewed_at = self.renewed_at.lock().await;
             let current = self.authorization().await?;
             if current != *rejected {
                 return Ok(Some(current));
             }
-            let secret = self.secret().await?;
-            if !self.renewals.try_begin() {
+            if renewed_at.is_some_and(|at| at.elapsed() < RENEWAL_INTERVAL_MIN) {
                 return Ok(None);
             }
-            let token = self.fetch_in_either_form(&secret).await.inspect_err(|_| self.renewals.cancel())?;
+            let token = self.fetch_in_either_form(&self.secret().await?).await?;
+            *renewed_at = Some(Instant::now());
             Ok(Some(self.current.lock().await.insert(token).authorization.clone()))
         })
     }

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Otherwise a target that always answers 401 would cause a token request at each scrape.
-const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(60);
+pub(crate) const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(60);
 
 /// The time of the last such renewal.
 #[derive(Default)]
@@ -21,10 +21,5 @@ impl Renewals {
             *last = Some(Instant::now());
         }
         is_due
-    }
-
-    /// The renewal has failed, so the next request may try again.
-    pub(crate) fn cancel(&self) {
-        *self.0.lock() = None;
     }
 }

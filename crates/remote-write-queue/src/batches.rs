@@ -3,8 +3,8 @@
 use std::collections::{HashMap, VecDeque};
 
 use crate::Position;
-use crate::checkpoint::{BATCHES_MAX, BatchName, Checkpoint};
-use crate::shard::{QueuedItem, shard_of};
+use crate::checkpoint::{BATCHES_MAX, BatchName, Checkpoint, ShardProgress};
+use crate::shard::{QueuedItem, Shard, shard_of};
 
 /// A queue looks for the batches of its checkpoint until it has read this many samples of other batches.
 const UNLISTED_SAMPLES_MAX: usize = 1 << 18;
@@ -37,7 +37,7 @@ struct OpenBatch {
 impl Batches {
     /// Begins with the batches that all shards of the checkpoint have finished.
     pub(crate) fn after(checkpoint: &Checkpoint, position: Position) -> Batches {
-        let count = checkpoint.shards.iter().copied().min().unwrap_or(0);
+        let count = checkpoint.shards.iter().map(|shard| shard.batches).min().unwrap_or(0);
         let finished = checkpoint.batches[..count].iter().map(|name| (position, *name)).collect();
         Batches { finished, ..Batches::default() }
     }
@@ -79,12 +79,15 @@ impl Batches {
         while self.finished.pop_front_if(|(at, _)| *at < position).is_some() {}
     }
 
-    /// `shards` has the first batch that each shard has not finished.
-    pub(crate) fn checkpoint(&self, shards: impl Iterator<Item = BatchNumber>, allows_probes: bool) -> Checkpoint {
+    /// `unassigned` is the first batch with samples that no shard has yet.
+    pub(crate) fn checkpoint(&self, shards: &[Shard], unassigned: BatchNumber, samples_max: usize) -> Checkpoint {
         let finished = self.finished.iter().map(|(_, name)| *name);
         let batches: Vec<_> = finished.chain(self.open.iter().map(|batch| batch.name)).take(BATCHES_MAX).collect();
-        let shards = shards.map(|number| batches.len().min(self.finished.len() + self.index(number))).collect();
-        Checkpoint { batches, shards, allows_probes }
+        let progress = |shard: &Shard| {
+            let (first, requests) = shard.progress(unassigned, samples_max);
+            ShardProgress { batches: batches.len().min(self.finished.len() + self.index(first)), requests }
+        };
+        Checkpoint { shards: shards.iter().map(progress).collect(), batches, allows_probes: false }
     }
 
     fn index(&self, open: BatchNumber) -> usize {
@@ -95,7 +98,7 @@ impl Batches {
 /// Applies the checkpoint of an earlier sender to the batches that are read.
 pub(crate) struct Resumption {
     indexes: HashMap<BatchName, usize>,
-    shards: Vec<usize>,
+    shards: Vec<ShardProgress>,
     /// The first batches of the log, until they are put in the order of the checkpoint.
     gathered: Option<Vec<ReadBatch>>,
     unlisted_samples: usize,
@@ -115,12 +118,28 @@ impl Resumption {
     /// Removes the samples that the earlier sender has finished. Returns the batches that can be sent now.
     pub(crate) fn push(&mut self, mut batch: ReadBatch) -> Vec<ReadBatch> {
         match self.indexes.get(&batch.name) {
-            Some(index) => batch.items.retain(|item| self.shards[shard_of(item.key, self.shards.len())] <= *index),
-            None => self.unlisted_samples = self.unlisted_samples.saturating_add(batch.items.len().max(1)),
+            Some(index) => self.remove_finished(*index, &mut batch.items),
+            None => self.unlisted_samples = self.unlisted_samples.saturating_add(batch.items.len()),
         }
         let Some(gathered) = &mut self.gathered else { return vec![batch] };
         gathered.push(batch);
         if self.unlisted_samples < UNLISTED_SAMPLES_MAX { Vec::new() } else { self.end_gathering() }
+    }
+
+    fn remove_finished(&self, index: usize, items: &mut Vec<QueuedItem>) {
+        let mut first_unfinished = Vec::with_capacity(self.shards.len());
+        for shard in &self.shards {
+            let first = shard.requests.first().filter(|_| shard.batches == index);
+            let place =
+                first.and_then(|span| items.iter().position(|item| (item.key, item.item.timestamp) == span.first));
+            first_unfinished.push(if index < shard.batches { usize::MAX } else { place.unwrap_or(0) });
+        }
+        let mut places = 0..;
+        items.retain(|item| places.next() >= Some(first_unfinished[shard_of(item.key, self.shards.len())]));
+    }
+
+    pub(crate) fn is_listed(&self, name: BatchName) -> bool {
+        self.indexes.contains_key(&name)
     }
 
     pub(crate) fn is_gathering(&self) -> bool {
@@ -131,12 +150,13 @@ impl Resumption {
         Some(self.gathered.as_ref()?.first()?.position)
     }
 
-    /// Returns the gathered batches: copies, which are oldest, then those of the checkpoint, and then the others. Each
-    /// gets the lowest position from itself on, so that positions ascend.
+    /// Returns the gathered batches. Copies, and what the log has before the first listed batch, stay in front. The listed
+    /// ones follow in the order of the checkpoint. Each gets the lowest position from itself on, so that positions ascend.
     pub(crate) fn end_gathering(&mut self) -> Vec<ReadBatch> {
         let mut gathered = self.gathered.take().unwrap_or_default();
+        let first_listed = gathered.iter().position(|batch| self.is_listed(batch.name)).unwrap_or(gathered.len());
         let index = |name| self.indexes.get(&name).copied().unwrap_or(usize::MAX);
-        gathered.sort_by_key(|batch| (batch.name != BatchName::COPIED).then(|| index(batch.name)));
+        gathered[first_listed..].sort_by_key(|batch| (batch.name != BatchName::COPIED).then(|| index(batch.name)));
         let mut lowest = Position::MAX;
         for batch in gathered.iter_mut().rev() {
             lowest = lowest.min(batch.position);

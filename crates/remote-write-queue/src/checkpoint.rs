@@ -33,18 +33,35 @@ impl BatchName {
 pub struct Checkpoint {
     /// The latest finished batches, and then the open ones, in the order in which they are sent.
     pub(crate) batches: Vec<BatchName>,
-    /// For each shard, how many of `batches` it has finished.
-    pub(crate) shards: Vec<usize>,
+    pub(crate) shards: Vec<ShardProgress>,
     /// Whether a refusal shows that the store has a sample already. See [`crate::doubt`].
     pub(crate) allows_probes: bool,
 }
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ShardProgress {
+    /// How many of the checkpoint's batches the shard has finished.
+    pub(crate) batches: usize,
+    /// Its open request and the next ones, as far as they are certain. Samples before the first are finished.
+    pub(crate) requests: Vec<Span>,
+}
+
+/// The first and the last sample of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Span {
+    pub(crate) first: SampleId,
+    pub(crate) last: SampleId,
+}
+
+/// The key of a series, and a timestamp.
+pub(crate) type SampleId = (u64, i64);
 
 #[derive(Serialize, Deserialize)]
 struct Encoded {
     writers: Vec<u64>,
     /// An index into `writers`, and a sequence number.
     batches: Vec<(usize, u64)>,
-    shards: Vec<usize>,
+    shards: Vec<ShardProgress>,
     allows_probes: bool,
 }
 
@@ -69,7 +86,8 @@ impl Checkpoint {
         let Encoded { writers, batches, shards, allows_probes } = serde_json::from_str(text).ok()?;
         let name = |(index, seq): (usize, u64)| Some(BatchName { writer: *writers.get(index)?, seq });
         let batches: Vec<BatchName> = batches.into_iter().map(name).collect::<Option<_>>()?;
-        let is_valid = (1..=SHARDS_MAX).contains(&shards.len()) && shards.iter().all(|count| *count <= batches.len());
+        let is_valid =
+            (1..=SHARDS_MAX).contains(&shards.len()) && shards.iter().all(|shard| shard.batches <= batches.len());
         is_valid.then_some(Checkpoint { batches, shards, allows_probes })
     }
 }
@@ -81,10 +99,11 @@ mod tests {
     #[test]
     fn a_checkpoint_survives_its_encoding_and_damage_is_noticed() {
         let batches = [(9, 1), (u64::MAX, 7), (9, 3)].map(|(writer, seq)| BatchName { writer, seq }).to_vec();
-        let checkpoint = Checkpoint { batches, shards: vec![3, 1], allows_probes: true };
+        let shards = vec![ShardProgress { batches: 3, requests: vec![Span { first: (5, -1), last: (6, 2) }] }];
+        let checkpoint = Checkpoint { batches, shards, allows_probes: true };
         let text = checkpoint.clone().encode();
         assert_eq!(Checkpoint::decode(&text), Some(checkpoint));
-        for (intact, damaged) in [("[3,1]", "[4,1]"), ("[3,1]", "[]"), ("[1,7]", "[2,7]"), ("{", "")] {
+        for (intact, damaged) in [(":3,", ":4,"), (r#"s":[{"#, r#"s":[],"other":[{"#), ("[1,7]", "[2,7]"), ("{", "")] {
             assert_eq!(Checkpoint::decode(&text.replace(intact, damaged)), None, "{damaged}");
         }
     }

@@ -26,6 +26,8 @@ pub(crate) struct Sorter {
     unsorted: HashSet<u64, FixedState>,
     /// Number of held samples, from the first on, that a sort may have moved.
     moved: usize,
+    /// The first batch behind those of the earlier sender's checkpoint.
+    pub(crate) unlisted_from: BatchNumber,
     /// Everything that the log held at this time was read.
     complete_at: Duration,
     /// When series were last forgotten.
@@ -57,6 +59,7 @@ impl Sorter {
             series: HashMap::default(),
             unsorted: HashSet::default(),
             moved: 0,
+            unlisted_from: 0,
             complete_at: Duration::ZERO,
             forgot_at: Duration::ZERO,
         }
@@ -82,7 +85,8 @@ impl Sorter {
             self.series.retain(|_, series| std::mem::take(&mut series.is_active));
         }
         let QueuedItem { key, item } = queued;
-        let mut waiting = QueueEntry { tag: Tag { batch, key, at: item.timestamp, is_late: false }, item };
+        let mut waiting =
+            QueueEntry { tag: Tag { batch, key, at: item.timestamp, is_late: false, is_misplaced: false }, item };
         let series = self.series.entry(key).or_default();
         series.is_active = true;
         if !waiting.is_exemplar() {
@@ -145,7 +149,9 @@ impl Sorter {
             if let Some(newest) = sorted.last() {
                 self.series.entry(key).or_default().pushed = newest.tag.at;
             }
-            for (place, waiting) in places.into_iter().zip(sorted) {
+            for (place, mut waiting) in places.into_iter().zip(sorted) {
+                let has_overtaken = waiting.tag.batch > self.held[place].1.tag.batch;
+                waiting.tag.is_misplaced |= has_overtaken && waiting.tag.batch >= self.unlisted_from;
                 self.held[place].1 = waiting;
             }
         }

@@ -102,6 +102,8 @@ pub(crate) struct Parts {
     splits_without_budget: u32,
     /// Whether the store has taken a sample of the current probe.
     is_probe_accepted: bool,
+    /// Whether an earlier attempt or sender had all parts in one request.
+    pub(crate) was_one_request: bool,
     /// The witness, if the store has accepted it right before the open request.
     pub(crate) accepted_witness: Vec<QueueEntry>,
 }
@@ -133,7 +135,7 @@ impl Parts {
     }
 
     /// All samples but witnesses.
-    pub(crate) fn samples(&self) -> impl Iterator<Item = &QueueEntry> {
+    pub(crate) fn samples(&self) -> impl Iterator<Item = &QueueEntry> + Clone {
         self.parts.iter().filter(|part| !part.kind.is_witness()).flat_map(|part| &part.samples)
     }
 
@@ -144,6 +146,7 @@ impl Parts {
             (Kind::AfterProbe, false) => return Some(Next::Drop(part.samples)),
             // The probe may have held the only samples that the store refuses.
             (Kind::AfterProbe, true) => self.push_halves(Kind::InOrder, part.samples),
+            (Kind::InDoubt, false) if self.was_one_request => return Some(Next::Drop(part.samples)),
             (Kind::InDoubt, false) => self.push_probe(part.samples, waiting),
             (Kind::InDoubt, true) => self.push_front(Kind::InOrder, part.samples),
             (Kind::InOrder | Kind::Late | Kind::Probe | Kind::WitnessBefore | Kind::WitnessAfter, _) => {
@@ -233,7 +236,7 @@ impl Parts {
 
     fn push_probe(&mut self, mut samples: Vec<QueueEntry>, waiting: &VecDeque<QueueEntry>) {
         let Some(at) = choose_probe(&samples, self.samples().chain(waiting)) else {
-            return self.push_front(Kind::InOrder, samples);
+            return self.push_halves(Kind::InOrder, samples);
         };
         let exemplars = samples[at + 1..].iter().take_while(|waiting| waiting.is_exemplar()).count();
         let rest = samples.split_off(at + 1 + exemplars);

@@ -137,8 +137,8 @@ impl Queue {
         self.shards_wanted = self.shards.len().clamp(self.config.shards_min, self.config.shards_max);
         if checkpoint.allows_probes {
             self.unknown_until = 0;
-            for shard in &mut self.shards {
-                shard.doubt = Some(Doubt::new(end));
+            for (shard, progress) in self.shards.iter_mut().zip(&checkpoint.shards) {
+                shard.doubt = Some(Doubt::new(end, progress.requests.clone()));
             }
         }
         self.batches = Batches::after(&checkpoint, self.next);
@@ -152,8 +152,8 @@ impl Queue {
             return None;
         }
         let unassigned = self.sorter.first_batch().unwrap_or(self.batches.next_number());
-        let shards = self.shards.iter().map(|shard| shard.first_batch().unwrap_or(unassigned).min(unassigned));
-        Some(self.batches.checkpoint(shards, self.allows_probes()))
+        let checkpoint = self.batches.checkpoint(&self.shards, unassigned, self.config.samples_per_send_max);
+        Some(Checkpoint { allows_probes: self.allows_probes(), ..checkpoint })
     }
 
     /// Checkpoints need not list finished batches before this position.
@@ -169,6 +169,9 @@ impl Queue {
 
     /// Adds the next batch of the log.
     pub fn push(&mut self, now: Now, batch: ReadBatch) {
+        if batch.items.is_empty() {
+            return;
+        }
         if batch.name == BatchName::COPIED {
             // Another sender has sent these samples in another order.
             self.unknown_until = self.unknown_until.max(batch.position);
@@ -260,7 +263,7 @@ impl Queue {
         let outcome =
             response.map_or(Outcome::Retry(None), |response| response.outcome(self.config.retry_on_http_429, now.wall));
         let allows_probes = self.allows_probes();
-        let Shard { request: Some(open), doubt, .. } = &mut self.shards[shard] else { return outcome };
+        let Shard { request: Some(open), doubt, parts, .. } = &mut self.shards[shard] else { return outcome };
         if let Some(written) = response.and_then(Response::written) {
             *open.written.get_or_insert_default() += written;
         }
@@ -269,7 +272,8 @@ impl Queue {
             let may_have_arrived = response.is_none_or(|response| response.status == 504);
             let last = open.tags.iter().map(|tag| tag.batch).max().filter(|_| open.kind == Kind::InOrder);
             if let Some(last) = last.filter(|_| may_have_arrived && allows_probes && doubt.is_none()) {
-                *doubt = Some(Doubt::new(self.batches.position(last)));
+                *doubt = Some(Doubt::new(self.batches.position(last), Vec::new()));
+                parts.was_one_request = true;
             }
         } else if let (Some(response), Some(open)) = (response, self.shards[shard].close(now.elapsed)) {
             self.finished_at = Some(now.elapsed);
@@ -299,10 +303,8 @@ impl Queue {
             }
             return;
         }
-        // Thanos answers repeated samples with 409.
-        let may_be_repeat = matches!(response.status, 400 | 409);
         if let Some(doubt) = self.shards[n].doubt.as_mut().filter(|_| outcome != Outcome::Delivered)
-            && (!may_be_repeat || doubt.refused(response.is_about_age()))
+            && doubt.refused(response)
         {
             self.give_up_doubt(n);
         }
@@ -322,8 +324,7 @@ impl Queue {
             if open.is_repeated {
                 witness::choose(&mut shard.witness, &open);
             }
-            // A probe overtakes other samples, which the store may still refuse.
-            shard.doubt.take_if(|doubt| doubt.accepted(&open) && open.kind != Kind::Probe);
+            shard.doubt.take_if(|doubt| doubt.accepted(&open));
             self.refused_at.take_if(|at| now.saturating_sub(*at) >= REFUSAL_COUNTS_FOR);
             self.report.failed += all - written;
         } else {
@@ -377,6 +378,9 @@ impl Queue {
 
     fn add(&mut self, now: Duration, batch: ReadBatch) {
         let number = self.batches.next_number();
+        if self.resumption.as_ref().is_some_and(|resumption| resumption.is_listed(batch.name)) {
+            self.sorter.unlisted_from = number + 1;
+        }
         self.batches.push(&batch);
         self.load.read(batch.items.len());
         for queued in batch.items {

@@ -65,6 +65,13 @@ impl Response {
         self.message.contains("out of bounds") || self.message.contains("too old")
     }
 
+    /// Whether the store may have refused samples because it has them, or newer ones. Thanos says so with 409.
+    pub(crate) fn may_be_about_order(&self) -> bool {
+        let message = self.message.trim();
+        let says_so = ["out of order", "out-of-order", "duplicate"].iter().any(|words| message.contains(words));
+        self.status == 409 || self.status == 400 && (says_so || message.is_empty())
+    }
+
     /// What the store says it has written; `None` if it does not say.
     pub(crate) fn written(&self) -> Option<Counts> {
         let number = |text: &str| text.parse::<u64>().ok();

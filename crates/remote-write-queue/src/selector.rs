@@ -1,6 +1,5 @@
 //! Selects the samples of logged batches that are sent, and gives them the labels that the store gets.
 
-use std::cmp::Ordering;
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, Hash, Hasher};
 
@@ -83,8 +82,8 @@ pub struct SelectedItems {
 struct Series {
     /// `None` if a rule drops the series.
     labels: Option<Labels>,
-    /// Samples are sent in this order. Similar series are next to each other, which compresses better.
-    rank: u64,
+    /// See [`rank_of`].
+    rank: u128,
     /// A hash of the last exemplar. Targets repeat exemplars until there is a new one.
     exemplar: Option<u64>,
 }
@@ -99,18 +98,11 @@ pub struct Selector {
     older: SeriesMap,
     /// The newest timestamp at the last rotation, in ms.
     rotated_at: i64,
-    next_rank: u64,
 }
 
 impl Selector {
     pub fn new(selection: Selection) -> Selector {
-        Selector {
-            selection,
-            series: SeriesMap::default(),
-            older: SeriesMap::default(),
-            rotated_at: i64::MIN,
-            next_rank: 0,
-        }
+        Selector { selection, series: SeriesMap::default(), older: SeriesMap::default(), rotated_at: i64::MIN }
     }
 
     /// Selects what is sent of a batch. `definitions` returns the labels of series that the batch does not define, as
@@ -153,11 +145,6 @@ impl Selector {
         // Stable, so that samples of a series stay in order and exemplars follow them.
         ranked.sort_by_key(|(rank, _)| *rank);
         selected.items = ranked.into_iter().map(|(_, item)| item).collect();
-        // Probes rely on the order of series with several samples, and ranks differ between senders.
-        if selected.items.windows(2).any(|pair| pair[0].key == pair[1].key) {
-            let by_labels = |a: &QueuedItem, b: &QueuedItem| a.item.labels.cmp(&b.item.labels).then(a.key.cmp(&b.key));
-            selected.items.sort_by(|a, b| if a.key == b.key { Ordering::Equal } else { by_labels(a, b) });
-        }
         selected
     }
 
@@ -167,7 +154,7 @@ impl Selector {
         timestamp: i64,
         value: SentValue,
         selected: &mut SelectedItems,
-        ranked: &mut Vec<(u64, QueuedItem)>,
+        ranked: &mut Vec<(u128, QueuedItem)>,
     ) {
         let is_custom = match &value {
             SentValue::Sample(SampleValue::Histogram(h)) => h.uses_custom_buckets(),
@@ -235,11 +222,8 @@ impl Selector {
         if !unknown.is_empty() {
             found.extend(definitions(&unknown));
         }
-        let mut found: Vec<(SeriesId, Labels)> = found.into_iter().collect();
-        found.sort_by(|(_, a), (_, b)| a.cmp(b));
         for (id, labels) in found {
-            self.next_rank += 1;
-            let series = Series { labels: self.selection.relabel(&labels), rank: self.next_rank, exemplar: None };
+            let series = Series { labels: self.selection.relabel(&labels), rank: rank_of(id, &labels), exemplar: None };
             self.series.insert(id, series);
         }
     }
@@ -252,6 +236,21 @@ impl Selector {
         self.series.insert(id, series);
         true
     }
+}
+
+/// The samples of a batch are sent in this order. It is the same for all senders, which checkpoints rely on. Series whose
+/// first labels are equal are next to each other, which compresses better.
+fn rank_of(id: SeriesId, labels: &Labels) -> u128 {
+    let hash = |text: &str| {
+        text.bytes().fold(0_u16, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into())).to_be_bytes()
+    };
+    let mut rank = [0; 16];
+    rank[..2].copy_from_slice(&hash(labels.metric_name().unwrap_or_default()));
+    for (byte, label) in rank[2..12].iter_mut().zip(labels.iter().filter(|label| label.name != "__name__")) {
+        *byte = hash(label.value)[1];
+    }
+    // The id breaks ties.
+    u128::from_be_bytes(rank) | id.0 >> 96
 }
 
 fn exemplar_hash(labels: &Labels, value: f64) -> u64 {

@@ -9,9 +9,13 @@ use remote_write::{SentItem, SentValue};
 
 use crate::Counts;
 use crate::batches::BatchNumber;
+use crate::checkpoint::{SampleId, Span};
 use crate::doubt::Doubt;
 use crate::parts::{Kind, Part, Parts};
 use crate::response::Backoff;
+
+/// Maximum number of requests of a shard in a checkpoint.
+const SPANS_MAX: usize = 32;
 
 /// A sample on its way to a shard.
 #[derive(Clone, Debug, PartialEq)]
@@ -37,6 +41,14 @@ pub(crate) struct Tag {
     pub(crate) at: i64,
     /// Whether a sample of its series that is not older goes before it.
     pub(crate) is_late: bool,
+    /// Whether it has overtaken samples, which it has not for an earlier sender. Then it is no probe.
+    pub(crate) is_misplaced: bool,
+}
+
+impl Tag {
+    pub(crate) fn id(self) -> SampleId {
+        (self.key, self.at)
+    }
 }
 
 impl QueueEntry {
@@ -96,11 +108,29 @@ impl Shard {
         self.request.is_none() && self.parts.is_empty()
     }
 
-    /// The first batch of which the shard has a sample.
-    pub(crate) fn first_batch(&self) -> Option<BatchNumber> {
-        let open = self.request.iter().filter(|open| !open.kind.is_witness()).flat_map(|open| &open.tags);
+    /// The first batch that the shard has not finished, and its next requests as far as they are certain. `unassigned` is
+    /// the first batch with samples that no shard has yet.
+    pub(crate) fn progress(&self, unassigned: BatchNumber, samples_max: usize) -> (BatchNumber, Vec<Span>) {
+        let open = self.request.as_ref().filter(|open| !open.kind.is_witness());
         let waiting = self.parts.samples().chain(&self.waiting).map(|waiting| &waiting.tag);
-        open.chain(waiting).map(|tag| tag.batch).min()
+        let batches = open.iter().flat_map(|open| &open.tags).chain(waiting).map(|tag| tag.batch).chain([unassigned]);
+        let is_whole = open.is_none_or(|open| open.kind == Kind::InOrder && !open.is_repeated) && self.parts.is_empty();
+        if !is_whole || !batches.clone().is_sorted() {
+            return (batches.min().unwrap_or(unassigned), Vec::new());
+        }
+        let mut spans = Vec::new();
+        if let Some((first, last)) = open.and_then(|open| open.tags.first().zip(open.tags.last())) {
+            spans.push(Span { first: first.id(), last: last.id() });
+        }
+        // A shard in doubt cuts its requests as the earlier sender did.
+        let is_certain = self.doubt.as_ref().is_none_or(|doubt| doubt.requests.is_empty());
+        let mut start = 0;
+        while is_certain && spans.len() < SPANS_MAX && self.waiting.len() - start > samples_max {
+            let end = start + self.count_from(start, samples_max);
+            spans.push(Span { first: self.waiting[start].tag.id(), last: self.waiting[end - 1].tag.id() });
+            start = end;
+        }
+        (batches.clone().next().unwrap_or(unassigned), spans)
     }
 
     pub(crate) fn push(&mut self, now: Duration, deadline: Duration, item: QueueEntry) {
@@ -121,8 +151,11 @@ impl Shard {
 
     /// Makes parts of the oldest waiting samples. Returns their number.
     pub(crate) fn take_waiting(&mut self, config: &QueueConfig) -> usize {
-        let count = self.count_of_next(config.samples_per_send_max);
+        let max = config.samples_per_send_max;
+        let earlier = self.doubt.as_mut().and_then(|doubt| doubt.earlier_request(&self.waiting, max));
+        let count = earlier.unwrap_or_else(|| self.count_from(0, max));
         self.parts = Parts::new(self.waiting.drain(..count).collect());
+        self.parts.was_one_request = earlier.is_some();
         self.parts.add_witness(&mut self.witness);
         count
     }
@@ -143,11 +176,11 @@ impl Shard {
         })
     }
 
-    /// Number of samples in the next request. An exemplar is not separated from the sample in front of it, because
+    /// Number of samples in the request that begins at `start`. An exemplar is not separated from the sample in front of it, because
     /// receivers of remote write 2.0 refuse exemplars without a sample.
-    fn count_of_next(&self, max: usize) -> usize {
-        let is_exemplar = |at: usize| self.waiting.get(at).is_some_and(QueueEntry::is_exemplar);
-        let full = max.min(self.waiting.len());
+    fn count_from(&self, start: usize, max: usize) -> usize {
+        let is_exemplar = |at: usize| self.waiting.get(start + at).is_some_and(QueueEntry::is_exemplar);
+        let full = max.min(self.waiting.len() - start);
         (1..=full).rev().find(|count| !is_exemplar(*count)).unwrap_or(full)
     }
 

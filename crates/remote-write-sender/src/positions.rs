@@ -64,11 +64,22 @@ pub(crate) struct SavedPosition {
     /// Up to these positions, the logs of other members were delivered or dropped.
     #[serde(skip)]
     pub(crate) sent: BTreeMap<Replica, Position>,
+    /// The same, as other members have reported it. It is not passed on, or a member would get its own position back.
+    #[serde(skip)]
+    pub(crate) reported: BTreeMap<Replica, Position>,
 }
 
 impl SavedPosition {
     pub(crate) fn new(id: EntryId, next: Position, since: i64, is_in_copy: bool) -> SavedPosition {
-        SavedPosition { id, next, since, is_in_copy, checkpoint: None, sent: BTreeMap::new() }
+        SavedPosition {
+            id,
+            next,
+            since,
+            is_in_copy,
+            checkpoint: None,
+            sent: BTreeMap::new(),
+            reported: BTreeMap::new(),
+        }
     }
 }
 

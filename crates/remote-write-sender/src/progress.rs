@@ -1,4 +1,4 @@
-//! Turns the progress of a queue into what is saved and told to peers.
+//! Turns the progress of a queue into what is saved and sent to peers.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -60,7 +60,7 @@ impl Recorder {
         if !has_resharded && now.elapsed < self.checkpoint_at + CHECKPOINT_INTERVAL {
             return false;
         }
-        if saved.sent.is_empty() && self.covers.is_empty() {
+        if self.passed.is_empty() && saved.reported.is_empty() && self.covers.is_empty() {
             queue.forget_finished_before(needed_from);
         } else if self.passed.len() == LISTED_COVERS {
             queue.forget_finished_before(self.passed[0]);

@@ -277,12 +277,17 @@ impl SendState {
             );
         }
         let first_end = *shared.log.end().borrow();
-        let checkpoint = remembered.checkpoint.as_ref().and_then(|checkpoint| Checkpoint::decode(&checkpoint.text));
+        // A copy has the samples of the earlier sender in another order.
+        let encoded = remembered.checkpoint.as_ref().filter(|_| !remembered.is_in_copy);
+        let checkpoint = encoded.and_then(|checkpoint| Checkpoint::decode(&checkpoint.text));
+        if checkpoint.is_none() && encoded.is_some() {
+            warn!(remote_name, url, "the checkpoint of remote write is damaged: some samples may be sent again");
+        }
         let queue = Queue::new(config.queue.clone(), config.message, remembered.next, now);
         SendState {
             queue: queue.with_sorting_delay(delay).resuming(checkpoint, first_end),
             recorder: Recorder::default(),
-            reader: Some(Reader { log: shared.log.clone(), selector, sent: remembered.sent.clone() }),
+            reader: Some(Reader { log: shared.log.clone(), selector, sent: remembered.reported.clone() }),
             shared: shared.clone(),
             entry: Arc::new(entry),
             remembered,
@@ -325,12 +330,13 @@ impl SendState {
             if self.queue.next() > last {
                 self.queue.read_all(now.elapsed);
             }
+            let open = requests.len();
             while let Some(request) = self.queue.next_request(now) {
                 let entry = self.entry.clone();
                 requests.push(Box::pin(async move { (request.shard, entry.send(&request).await) }));
             }
             self.entry.report(self.queue.take_report());
-            if self.recorder.has_resharded(&self.queue) {
+            if requests.len() > open || self.recorder.has_resharded(&self.queue) {
                 self.remember();
             }
             self.start_read(last);
@@ -490,7 +496,10 @@ impl SendState {
         let is_known = metrics.highest_sent_timestamp.get() > 0.0;
         let delay = if is_known { Duration::try_from_secs_f64(delay).unwrap_or_default() } else { Duration::ZERO };
         let now = self.now();
-        self.queue.adapt(now, delay);
+        // The next sender must learn the number of shards.
+        if self.shared.positions.failures_in_a_row() == 0 {
+            self.queue.adapt(now, delay);
+        }
         metrics.pending(self.queue.pending());
         metrics.shards.set(i64::try_from(self.queue.shard_count()).unwrap_or(i64::MAX));
         metrics.shards_desired.set(self.queue.shards_desired());

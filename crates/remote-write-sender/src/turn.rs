@@ -63,7 +63,7 @@ impl Turn {
 
     /// Moves the position of a member that does not send.
     pub(crate) fn follow(&self, own: &mut SavedPosition) {
-        merge_sent(&mut own.sent, &self.sent);
+        merge_sent(&mut own.reported, &self.sent);
         if self.has_older_peer {
             own.checkpoint = None;
         } else if time_of(self.checkpoint.as_ref()) > time_of(own.checkpoint.as_ref()) {

@@ -286,6 +286,7 @@ async fn a_client_that_is_marked_as_an_authority_needs_a_listed_issuer() {
     let mut params = CertificateParams::new(vec!["client".to_owned()]).unwrap();
     params.distinguished_name.push(DnType::CommonName, "client");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     let signed = params.signed_by(&key, &authority.issuer).unwrap().pem();
     let forged = params.signed_by(&key, &Authority::new().issuer).unwrap().pem();
     let self_signed = params.self_signed(&key).unwrap().pem();

@@ -33,9 +33,9 @@ struct Place {
 
 /// The content of a file, without its checksum.
 #[derive(Default)]
-pub(crate) struct Definitions(Vec<u8>);
+pub(crate) struct EndedLabels(Vec<u8>);
 
-impl Definitions {
+impl EndedLabels {
     pub(crate) fn push(&mut self, id: SeriesId, labels: PackedLabels<'_>) {
         let len = u32::try_from(labels.as_bytes().len()).expect("labels fit into a batch");
         self.0.extend_from_slice(&id.0.to_le_bytes());
@@ -50,13 +50,13 @@ impl EndedSeries {
     }
 
     /// Adds series whose samples are logged up to `last`, and deletes the files that no batch from `held_from` on needs.
-    pub(crate) fn update(&mut self, ended: Definitions, last: Position, held_from: Position) -> io::Result<()> {
+    pub(crate) fn update(&mut self, ended: EndedLabels, last: Position, held_from: Position) -> io::Result<()> {
         self.index = None;
         let files = self.files()?;
         for (_, path) in files.iter().filter(|(position, _)| *position < held_from) {
             self.disk.remove(path)?;
         }
-        let Definitions(mut bytes) = ended;
+        let EndedLabels(mut bytes) = ended;
         if bytes.is_empty() || last < held_from {
             return Ok(());
         }
@@ -125,13 +125,13 @@ mod tests {
         let open = || EndedSeries::new(disk.clone(), "/log".into());
         let labels = |n: u128| Labels::from_pairs([("n", n.to_string().as_str())]).unwrap();
         for (n, last) in [(1, 10), (2, 10), (3, 20)] {
-            let mut ended = Definitions::default();
+            let mut ended = EndedLabels::default();
             ended.push(SeriesId(n), labels(n).packed());
             open().update(ended, last, 5).unwrap();
         }
         let found = || open().find([1, 2, 3, 4].map(SeriesId).iter());
         assert_eq!(found(), [1, 2, 3].map(|n| (SeriesId(n), labels(n))));
-        open().update(Definitions::default(), 30, 12).unwrap();
+        open().update(EndedLabels::default(), 30, 12).unwrap();
         assert_eq!(found(), [(SeriesId(3), labels(3))]);
         disk.open(&open().files().unwrap()[0].1).unwrap().write_at(b"x", 22).unwrap();
         assert_eq!(found(), [], "damaged labels are not sent");

@@ -24,7 +24,7 @@ use tokio::task::JoinHandle;
 use crate::bodies::Bodies;
 use crate::config::{Config, IsCompact, Window};
 use crate::copy::CopyStatus;
-use crate::ended_series::{Definitions, EndedSeries};
+use crate::ended_series::{EndedLabels, EndedSeries};
 use crate::group::{Core, Group, InFlight, Waiter};
 use crate::id_tables::{TableFiles, TableWriter};
 use crate::log_reader::Origins;
@@ -541,11 +541,11 @@ impl Ingester {
         tokio::task::spawn_blocking(collect).await
     }
 
-    /// Frees the head before this time. Readers of the log keep the labels of the series that leave.
+    /// Frees the head before this time, and removes the series that were empty already. Readers of the log keep their labels.
     pub(crate) fn collect_garbage(&self, before: TimestampMs) -> usize {
         let held_from = self.held_from();
         let mut files = self.ended.lock();
-        let mut ended = Definitions::default();
+        let mut ended = EndedLabels::default();
         let gone = self.shared.head.collect_garbage_with(before, |tenant, id, labels| {
             if held_from.is_some() && tenant.is_anonymous() {
                 ended.push(id, labels);

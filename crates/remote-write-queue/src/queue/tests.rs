@@ -323,13 +323,51 @@ fn a_request_that_has_arrived_without_a_response_costs_few_requests_and_no_loss(
 }
 
 #[test]
+fn a_backlog_of_few_series_costs_two_requests_for_each_that_is_in_doubt() {
+    for samples_per_batch in [1, 500] {
+        let fill = |queue: &mut Queue| {
+            for (position, first) in (1..).zip((0..3000).step_by(samples_per_batch)) {
+                let items = (0..10).flat_map(|key| (first..).take(samples_per_batch).map(move |time| item(key, time)));
+                push(queue, at(0), position, items.collect());
+            }
+            queue.read_all(Duration::ZERO);
+            queue.flush();
+        };
+        let mut killed = queue("");
+        fill(&mut killed);
+        let mut store = StrictStore::default();
+        let mut saved = None;
+        for number in 0..7 {
+            let request = killed.next_request(at(0)).unwrap();
+            if number == 2 {
+                saved = killed.checkpoint();
+            }
+            for sample in request.items.iter() {
+                store.newest.insert(sample.labels.get("key").unwrap().parse().unwrap(), sample.timestamp);
+            }
+            killed.answered(at(0), 0, Some(&response(204)));
+        }
+        let mut next = queue("").resuming(saved, 3000);
+        fill(&mut next);
+        store.serve(&mut next, at(0));
+        let report = next.take_report();
+        assert_eq!((store.stored, report.repeated.samples, report.failed.samples), (16_000, 10_000, 0));
+        assert_eq!(store.requests.len(), 2 * 5 + 8, "{samples_per_batch}");
+    }
+}
+
+#[test]
 fn a_store_that_refuses_a_series_gets_no_probes_from_the_next_sender() {
     let refusing = || StrictStore { newest: [(99, i64::MAX)].into(), ..StrictStore::default() };
     let mut first = queue("");
     push(&mut first, at(0), 1, vec![item(99, 0)]);
     first.flush();
     refusing().serve(&mut first, at(0));
-    let checkpoint = Checkpoint { batches: Vec::new(), shards: vec![0], ..first.checkpoint().unwrap() };
+    let checkpoint = Checkpoint {
+        batches: Vec::new(),
+        shards: vec![crate::checkpoint::ShardProgress::default()],
+        ..first.checkpoint().unwrap()
+    };
     let mut next = queue("").resuming(Some(checkpoint), 3);
     push_rounds(&mut next, 100, 3);
     let mut store = refusing();
@@ -339,13 +377,15 @@ fn a_store_that_refuses_a_series_gets_no_probes_from_the_next_sender() {
 
 #[test]
 fn a_store_that_refuses_everything_after_a_restart_is_reported() {
-    for (status, message) in [(400, "invalid"), (400, "out of bounds"), (401, "")] {
+    for (status, message) in [(400, "invalid"), (400, ""), (400, "out of bounds"), (401, "")] {
+        // Only the number of refusals shows that a store without a message has another reason.
+        let rounds: i64 = if (status, message) == (400, "") { 1500 } else { 15 };
         let mut next = queue("").resuming(queue("").checkpoint(), 1500);
-        push_rounds(&mut next, 2, 1500);
+        push_rounds(&mut next, 2, rounds);
         while let Some(request) = next.next_request(at(0)) {
             next.answered(at(0), request.shard, Some(&Response { message: message.to_owned(), ..response(status) }));
         }
-        assert_eq!(next.take_report().failed.samples, 3000, "{status} {message}");
+        assert_eq!(next.take_report().failed.samples, 2 * rounds.cast_unsigned(), "{status} {message}");
     }
 }
 

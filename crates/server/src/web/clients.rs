@@ -100,7 +100,9 @@ impl ClientCertVerifier for ClientVerifier {
             Err(refusal) => refusal,
         };
         let is_listed = trust.listed.contains(end_entity);
-        let client = Certificate::parse(end_entity).filter(|client| is_listed || client.may_issue).ok_or(refusal)?;
+        let client = Certificate::parse(end_entity)
+            .filter(|client| is_listed || client.is_version_1 || client.is_authority)
+            .ok_or(refusal)?;
         check_use(&client, now)?;
         if !is_listed && !trust.has_issued(&client, now) {
             return Err(CertificateError::UnknownIssuer.into());

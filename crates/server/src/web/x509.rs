@@ -38,6 +38,7 @@ pub(crate) struct Certificate<'a> {
     signed: &'a [u8],
     signature_algorithm: &'a [u8],
     signature: &'a [u8],
+    pub(super) is_authority: bool,
     pub(super) may_issue: bool,
     pub(super) is_for_clients: bool,
     pub(super) has_name_constraints: bool,
@@ -78,6 +79,7 @@ impl<'a> Certificate<'a> {
             signed,
             signature_algorithm,
             signature,
+            is_authority: false,
             // As in Go: version 1 cannot say whether it is an authority.
             may_issue: version.is_none(),
             is_for_clients: true,
@@ -139,6 +141,7 @@ impl<'a> Certificate<'a> {
                 _ => self.has_unknown_critical_extension |= is_critical,
             }
         }
+        self.is_authority = is_authority;
         self.may_issue = is_authority && signs_certificates;
         Some(())
     }

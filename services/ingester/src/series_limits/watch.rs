@@ -139,8 +139,9 @@ impl Ingester {
             tokio::time::sleep(CHECK_TO_LOG_TIME).await;
         }
         let this = self.clone();
+        // Every batch that was checked before the series were emptied is applied by now.
         let remove = move || {
-            let series = this.head().remove_empty_series();
+            let series = this.collect_garbage(model::TimestampMs::MIN);
             info!(series, "deleted series removed from memory");
             this.admission.culprits.lock().clear();
             // Otherwise the next start would load them.
