@@ -3,7 +3,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use crate::Position;
-use crate::checkpoint::{BATCHES_MAX, BatchName, Checkpoint, ShardProgress};
+use crate::checkpoint::{BATCHES_MAX, BatchName, Checkpoint, Refusals, ShardProgress};
 use crate::shard::{QueuedItem, Shard, shard_of};
 
 /// A queue looks for the batches of its checkpoint until it has read this many samples of other batches.
@@ -87,7 +87,7 @@ impl Batches {
             let (first, requests) = shard.progress(unassigned, samples_max);
             ShardProgress { batches: batches.len().min(self.finished.len() + self.index(first)), requests }
         };
-        Checkpoint { shards: shards.iter().map(progress).collect(), batches, allows_probes: false }
+        Checkpoint { shards: shards.iter().map(progress).collect(), batches, refusals: Refusals::Unknown }
     }
 
     fn index(&self, open: BatchNumber) -> usize {

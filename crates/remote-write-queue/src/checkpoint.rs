@@ -34,8 +34,19 @@ pub struct Checkpoint {
     /// The latest finished batches, and then the open ones, in the order in which they are sent.
     pub(crate) batches: Vec<BatchName>,
     pub(crate) shards: Vec<ShardProgress>,
-    /// Whether a refusal shows that the store has a sample already. See [`crate::doubt`].
-    pub(crate) allows_probes: bool,
+    pub(crate) refusals: Refusals,
+}
+
+/// What it means if the store refuses the first requests of the next sender.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Refusals {
+    /// The store has the samples already. See [`crate::doubt`].
+    Repeats,
+    /// The samples are lost. The store was away, so it has none of them.
+    Losses,
+    /// The store refuses samples for other reasons too, or has some from a sender without a checkpoint.
+    Unknown,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,7 +73,7 @@ struct Encoded {
     /// An index into `writers`, and a sequence number.
     batches: Vec<(usize, u64)>,
     shards: Vec<ShardProgress>,
-    allows_probes: bool,
+    refusals: Refusals,
 }
 
 impl Checkpoint {
@@ -77,18 +88,18 @@ impl Checkpoint {
             }
             batches.push((index, seq));
         }
-        let encoded = Encoded { writers, batches, shards: self.shards, allows_probes: self.allows_probes };
+        let encoded = Encoded { writers, batches, shards: self.shards, refusals: self.refusals };
         serde_json::to_string(&encoded).expect("numbers can be encoded")
     }
 
     /// `None` if the text is damaged.
     pub fn decode(text: &str) -> Option<Checkpoint> {
-        let Encoded { writers, batches, shards, allows_probes } = serde_json::from_str(text).ok()?;
+        let Encoded { writers, batches, shards, refusals } = serde_json::from_str(text).ok()?;
         let name = |(index, seq): (usize, u64)| Some(BatchName { writer: *writers.get(index)?, seq });
         let batches: Vec<BatchName> = batches.into_iter().map(name).collect::<Option<_>>()?;
         let is_valid =
             (1..=SHARDS_MAX).contains(&shards.len()) && shards.iter().all(|shard| shard.batches <= batches.len());
-        is_valid.then_some(Checkpoint { batches, shards, allows_probes })
+        is_valid.then_some(Checkpoint { batches, shards, refusals })
     }
 }
 
@@ -100,7 +111,7 @@ mod tests {
     fn a_checkpoint_survives_its_encoding_and_damage_is_noticed() {
         let batches = [(9, 1), (u64::MAX, 7), (9, 3)].map(|(writer, seq)| BatchName { writer, seq }).to_vec();
         let shards = vec![ShardProgress { batches: 3, requests: vec![Span { first: (5, -1), last: (6, 2) }] }];
-        let checkpoint = Checkpoint { batches, shards, allows_probes: true };
+        let checkpoint = Checkpoint { batches, shards, refusals: Refusals::Repeats };
         let text = checkpoint.clone().encode();
         assert_eq!(Checkpoint::decode(&text), Some(checkpoint));
         for (intact, damaged) in [(":3,", ":4,"), (r#"s":[{"#, r#"s":[],"other":[{"#), ("[1,7]", "[2,7]"), ("{", "")] {

@@ -8,7 +8,7 @@ use model::{DurationMs, TimestampMs};
 use remote_write::SentItem;
 
 use crate::batches::{Batches, ReadBatch, Resumption};
-use crate::checkpoint::{BatchName, Checkpoint};
+use crate::checkpoint::{BatchName, Checkpoint, Refusals};
 use crate::doubt::Doubt;
 use crate::load::{self, Load, next_shards};
 use crate::order::Sorter;
@@ -22,6 +22,8 @@ use crate::{Counts, Position};
 const DEADLINE_MIN: Duration = Duration::from_millis(1);
 /// Pause after the number of shards has changed. Meanwhile the checkpoint with that number reaches the disk and peers.
 const RESHARDING_PAUSE: Duration = Duration::from_secs(1);
+/// A store whose requests fail is away if it has finished none for this long.
+const AWAY_AFTER: Duration = Duration::from_secs(1);
 /// Checkpoints allow no probes until the store has refused no new sample for this long.
 const REFUSAL_COUNTS_FOR: Duration = Duration::from_secs(600);
 
@@ -83,6 +85,7 @@ pub struct Queue {
     unknown_until: Position,
     /// When the store last refused a sample that it does not have.
     refused_at: Option<Duration>,
+    is_store_away: bool,
     /// Where reading the log continues.
     next: Position,
     is_flushing: bool,
@@ -115,6 +118,7 @@ impl Queue {
             resumption: None,
             unknown_until: 0,
             refused_at: None,
+            is_store_away: false,
             next,
             is_flushing: false,
             load: Load::default(),
@@ -135,8 +139,11 @@ impl Queue {
         let Some(checkpoint) = checkpoint else { return self };
         self.shards = checkpoint.shards.iter().map(|_| Shard::new(self.calculated)).collect();
         self.shards_wanted = self.shards.len().clamp(self.config.shards_min, self.config.shards_max);
-        if checkpoint.allows_probes {
+        if checkpoint.refusals != Refusals::Unknown {
             self.unknown_until = 0;
+        }
+        self.is_store_away = checkpoint.refusals == Refusals::Losses;
+        if checkpoint.refusals == Refusals::Repeats {
             for (shard, progress) in self.shards.iter_mut().zip(&checkpoint.shards) {
                 shard.doubt = Some(Doubt::new(end, progress.requests.clone()));
             }
@@ -153,7 +160,20 @@ impl Queue {
         }
         let unassigned = self.sorter.first_batch().unwrap_or(self.batches.next_number());
         let checkpoint = self.batches.checkpoint(&self.shards, unassigned, self.config.samples_per_send_max);
-        Some(Checkpoint { allows_probes: self.allows_probes(), ..checkpoint })
+        let is_in_doubt = self.shards.iter().any(|shard| shard.doubt.is_some());
+        let refusals = if !self.allows_probes() {
+            Refusals::Unknown
+        } else if self.is_store_away && !is_in_doubt {
+            Refusals::Losses
+        } else {
+            Refusals::Repeats
+        };
+        Some(Checkpoint { refusals, ..checkpoint })
+    }
+
+    /// Whether requests have failed for a while, and none has arrived.
+    pub fn is_store_away(&self) -> bool {
+        self.is_store_away
     }
 
     /// Checkpoints need not list finished batches before this position.
@@ -258,7 +278,7 @@ impl Queue {
         retries.chain(due).chain(self.paused_until).min()
     }
 
-    /// Takes the response to the request of a shard; `None` if there was none.
+    /// Takes the response to the request of a shard; `None` if the request could not be sent.
     pub fn answered(&mut self, now: Now, shard: usize, response: Option<&Response>) -> Outcome {
         let outcome =
             response.map_or(Outcome::Retry(None), |response| response.outcome(self.config.retry_on_http_429, now.wall));
@@ -269,7 +289,9 @@ impl Queue {
         }
         if let Outcome::Retry(requested) = outcome {
             open.next_attempt = Some(now.elapsed + open.backoff.pause(requested));
-            let may_have_arrived = response.is_none_or(|response| response.status == 504);
+            let may_have_arrived = response.is_some_and(|response| response.status == Response::TIMEOUT);
+            let is_silent = self.finished_at.is_none_or(|at| now.elapsed.saturating_sub(at) >= AWAY_AFTER);
+            self.is_store_away = is_silent && !may_have_arrived;
             let last = open.tags.iter().map(|tag| tag.batch).max().filter(|_| open.kind == Kind::InOrder);
             if let Some(last) = last.filter(|_| may_have_arrived && allows_probes && doubt.is_none()) {
                 *doubt = Some(Doubt::new(self.batches.position(last), Vec::new()));
@@ -277,6 +299,7 @@ impl Queue {
             }
         } else if let (Some(response), Some(open)) = (response, self.shards[shard].close(now.elapsed)) {
             self.finished_at = Some(now.elapsed);
+            self.is_store_away = false;
             self.settle(now.elapsed, shard, open, response, outcome);
         }
         outcome

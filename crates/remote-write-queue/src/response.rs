@@ -39,6 +39,9 @@ pub enum Outcome {
 }
 
 impl Response {
+    /// The status of a gateway that has waited in vain. It also stands for a request whose own time is over.
+    pub const TIMEOUT: u16 = 504;
+
     /// `retries_429` says whether status 429 leads to a retry.
     pub fn outcome(&self, retries_429: bool, now: TimestampMs) -> Outcome {
         match self.status {

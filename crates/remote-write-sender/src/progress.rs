@@ -24,6 +24,7 @@ pub(crate) struct Recorder {
     passed: VecDeque<Position>,
     checkpoint_at: Duration,
     shard_count: usize,
+    is_store_away: bool,
     unsaved_responses: usize,
 }
 
@@ -36,8 +37,9 @@ impl Recorder {
         self.unsaved_responses += 1;
     }
 
-    pub(crate) fn has_resharded(&self, queue: &Queue) -> bool {
-        self.shard_count != queue.shard_count()
+    /// Whether the last checkpoint would mislead the next sender.
+    pub(crate) fn is_outdated(&self, queue: &Queue) -> bool {
+        self.shard_count != queue.shard_count() || self.is_store_away != queue.is_store_away()
     }
 
     /// Makes the next [`Recorder::record`] write a checkpoint.
@@ -56,8 +58,8 @@ impl Recorder {
                 self.passed.pop_front();
             }
         }
-        let has_resharded = self.has_resharded(queue);
-        if !has_resharded && now.elapsed < self.checkpoint_at + CHECKPOINT_INTERVAL {
+        let is_outdated = self.is_outdated(queue);
+        if !is_outdated && now.elapsed < self.checkpoint_at + CHECKPOINT_INTERVAL {
             return false;
         }
         if self.passed.is_empty() && saved.reported.is_empty() && self.covers.is_empty() {
@@ -68,12 +70,13 @@ impl Recorder {
         let Some(checkpoint) = queue.checkpoint() else { return false };
         self.checkpoint_at = now.elapsed;
         self.shard_count = queue.shard_count();
+        self.is_store_away = queue.is_store_away();
         let text = checkpoint.encode();
         if saved.checkpoint.as_ref().is_none_or(|known| *known.text != text) {
             let earliest = saved.checkpoint.as_ref().map_or(i64::MIN, |known| known.at_ms.saturating_add(1));
             saved.checkpoint = Some(SentCheckpoint { at_ms: now.wall.0.max(earliest), text: text.into() });
         }
-        let is_due = has_resharded || self.unsaved_responses >= UNSAVED_RESPONSES_MAX * self.shard_count;
+        let is_due = is_outdated || self.unsaved_responses >= UNSAVED_RESPONSES_MAX * self.shard_count;
         if is_due {
             self.unsaved_responses = 0;
         }

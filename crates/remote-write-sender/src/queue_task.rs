@@ -12,7 +12,7 @@ use futures::stream::FuturesUnordered;
 use model::{Clock, Labels};
 use remote_write::{compress, encode_v1, encode_v2};
 use remote_write_queue::{
-    Checkpoint, Counts, Now, Outcome, Position, Queue, ReadBatch, Report, Request, Selection, Selector,
+    Checkpoint, Counts, Now, Outcome, Position, Queue, ReadBatch, Report, Request, Response, Selection, Selector,
 };
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -194,7 +194,10 @@ impl Entry {
         let limit = self.config.timeout.to_std();
         let posted = timeout(limit, self.post.post(headers, body)).await;
         self.metrics.sent_batch_duration.observe(started.elapsed().as_secs_f64());
-        posted.unwrap_or_else(|_| Err(PostError(format!("no response within {limit:?}"))))
+        posted.unwrap_or_else(|_| {
+            let response = Response { status: Response::TIMEOUT, ..Response::default() };
+            Ok(PostOutcome { response, text: format!("no response within {limit:?}") })
+        })
     }
 
     /// Encodes the samples of a request and sends them once.
@@ -336,7 +339,7 @@ impl SendState {
                 requests.push(Box::pin(async move { (request.shard, entry.send(&request).await) }));
             }
             self.entry.report(self.queue.take_report());
-            if requests.len() > open || self.recorder.has_resharded(&self.queue) {
+            if requests.len() > open || self.recorder.is_outdated(&self.queue) {
                 self.remember();
             }
             self.start_read(last);

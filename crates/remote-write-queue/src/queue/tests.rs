@@ -314,7 +314,7 @@ fn a_request_that_has_arrived_without_a_response_costs_few_requests_and_no_loss(
     let mut queue = queue("");
     push_rounds(&mut queue, 200, 15);
     queue.next_request(at(0)).unwrap();
-    queue.answered(at(0), 0, None);
+    queue.answered(at(0), 0, Some(&response(Response::TIMEOUT)));
     let mut store = StrictStore { newest: (0..200).map(|key| (key, 10)).collect(), ..StrictStore::default() };
     store.serve(&mut queue, at(1000));
     let report = queue.take_report();
@@ -371,6 +371,19 @@ fn a_store_that_refuses_a_series_gets_no_probes_from_the_next_sender() {
     let mut next = queue("").resuming(Some(checkpoint), 3);
     push_rounds(&mut next, 100, 3);
     let mut store = refusing();
+    store.serve(&mut next, at(0));
+    assert_eq!((store.stored, next.take_report().failed.samples), (297, 3));
+}
+
+#[test]
+fn a_series_that_is_first_refused_after_an_outage_and_a_restart_costs_no_others() {
+    let mut first = queue("");
+    push_rounds(&mut first, 100, 3);
+    first.next_request(at(0)).unwrap();
+    first.answered(at(0), 0, None);
+    let mut next = queue("").resuming(first.checkpoint(), 3);
+    push_rounds(&mut next, 100, 3);
+    let mut store = StrictStore { newest: [(99, i64::MAX)].into(), ..StrictStore::default() };
     store.serve(&mut next, at(0));
     assert_eq!((store.stored, next.take_report().failed.samples), (297, 3));
 }
