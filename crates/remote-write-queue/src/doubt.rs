@@ -2,6 +2,7 @@
 //!
 //! A store that needs order refuses a sample if it has a newer one of the same series. A shard sends in order. So if the
 //! store refuses a sample that is sent alone, a *probe*, it has everything that comes before the probe in that shard.
+//! Those samples are sent once more without the series of the probe, and dropped if the store refuses that too.
 //! If the earlier sender had the probe in the same request as this one, the store has that whole request.
 //!
 //! That holds if the shard has the series and the order of the earlier sender's, and if the store refuses nothing for

@@ -50,6 +50,8 @@ pub(crate) enum Kind {
     Probe,
     /// Samples of that request that are dropped if the store refuses the probe.
     AfterProbe,
+    /// Samples of other series that a refused probe says the store has. They are dropped if the store refuses them too.
+    Confirmation,
     /// The rest of a request in doubt. If the store refuses the probe, the next probe is taken from these.
     InDoubt,
     /// A [witness](crate::witness), before a request with its series.
@@ -146,23 +148,38 @@ impl Parts {
             (Kind::AfterProbe, false) => return Some(Next::Drop(part.samples)),
             // The probe may have held the only samples that the store refuses.
             (Kind::AfterProbe, true) => self.push_halves(Kind::InOrder, part.samples),
-            (Kind::InDoubt, false) if self.was_one_request => return Some(Next::Drop(part.samples)),
             (Kind::InDoubt, false) => self.push_probe(part.samples, waiting),
             (Kind::InDoubt, true) => self.push_front(Kind::InOrder, part.samples),
-            (Kind::InOrder | Kind::Late | Kind::Probe | Kind::WitnessBefore | Kind::WitnessAfter, _) => {
-                return Some(Next::Send(part));
-            }
+            (Kind::InOrder | Kind::Late | Kind::Probe | Kind::Confirmation, _)
+            | (Kind::WitnessBefore | Kind::WitnessAfter, _) => return Some(Next::Send(part)),
         }
         self.pop(waiting)
     }
 
     /// The store has refused a part of a shard in doubt as a whole. Returns the samples that are not tried again.
     pub(crate) fn refused_in_doubt(&mut self, part: Part, waiting: &VecDeque<QueueEntry>) -> Vec<QueueEntry> {
-        if !part.can_be_split() {
+        if part.kind == Kind::Probe {
+            return self.refused_probe(part.samples);
+        }
+        if part.kind == Kind::Confirmation || !part.can_be_split() {
             return part.samples;
         }
         self.push_probe(part.samples, waiting);
         Vec::new()
+    }
+
+    /// The store may refuse the series of the probe for another reason, so the other series are tried once more.
+    fn refused_probe(&mut self, mut refused: Vec<QueueEntry>) -> Vec<QueueEntry> {
+        let mut take = |kind| self.parts.pop_front_if(|part| part.kind == kind).map_or(Vec::new(), |part| part.samples);
+        let mut others = take(Kind::AfterProbe);
+        if self.was_one_request {
+            let key = refused[0].tag.key;
+            for sample in take(Kind::InDoubt) {
+                if sample.tag.key == key { refused.push(sample) } else { others.push(sample) }
+            }
+        }
+        self.push_front(Kind::Confirmation, others);
+        refused
     }
 
     /// Ends the probes of a doubt that is given up.

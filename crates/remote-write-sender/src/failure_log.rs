@@ -21,6 +21,8 @@ pub(crate) enum Loss {
     Backlog,
     /// Counts records of the log, not samples.
     Unreadable,
+    /// Counts no samples.
+    UnknownPosition,
     UnknownSeries,
     Refused,
     TooOld,
@@ -32,6 +34,7 @@ impl Loss {
         match self {
             Loss::Backlog => "the destination was away for so long that the waiting samples exceed their limit",
             Loss::Unreadable => "records of the log are damaged or were deleted before they were read",
+            Loss::UnknownPosition => "remote_write.json was damaged, so a backlog from before the start is skipped",
             Loss::UnknownSeries => "the labels of their series are no longer known",
             Loss::Refused => "the destination refuses them",
             Loss::TooOld => "they are older than sample_age_limit",
@@ -41,7 +44,7 @@ impl Loss {
 
     fn severity(self) -> Severity {
         match self {
-            Loss::Backlog | Loss::Unreadable | Loss::UnknownSeries => Severity::Critical,
+            Loss::Backlog | Loss::Unreadable | Loss::UnknownPosition | Loss::UnknownSeries => Severity::Critical,
             // Without a checkpoint, samples that the store has already count as refused.
             Loss::Refused | Loss::TooOld | Loss::CustomBuckets => Severity::Warning,
         }

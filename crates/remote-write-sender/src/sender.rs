@@ -17,7 +17,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tracing::{error, warn};
 
-use crate::failure_log::FailureLog;
+use crate::failure_log::{FailureLog, Loss};
 use crate::metrics::SenderMetrics;
 use crate::positions::{EntryId, Positions, SavedPosition, continued};
 use crate::queue_task::{self, Order, Settings, Shared, holder};
@@ -80,6 +80,7 @@ pub struct Sender {
     transport: Arc<dyn Transport>,
     /// Where entries of the first configuration begin: behind what the log held when it was opened.
     first_position: Position,
+    has_lost_positions: bool,
     /// The lock is held while a configuration is applied, and never across an await.
     state: Mutex<State>,
 }
@@ -104,7 +105,9 @@ impl Sender {
     /// thread.
     pub fn open(options: Options, parts: Dependencies) -> Sender {
         let Dependencies { log, transport, clock, disk, folder, metrics } = parts;
-        let positions = match Positions::open(disk.clone(), &folder) {
+        let opened = Positions::open(disk.clone(), &folder);
+        let has_lost_positions = opened.is_err();
+        let positions = match opened {
             Ok(positions) => positions,
             Err(e) => {
                 let shown = folder.display();
@@ -117,7 +120,7 @@ impl Sender {
         }
         let first_position = *log.end().borrow() + 1;
         let shared = Shared { log, positions: Arc::new(positions), metrics, clock, options };
-        Sender { shared, transport, first_position, state: Mutex::default() }
+        Sender { shared, transport, first_position, has_lost_positions, state: Mutex::default() }
     }
 
     /// Applies a configuration. Must be called within a Tokio runtime. Unchanged entries go on. Changed ones first send
@@ -173,6 +176,10 @@ impl Sender {
             let saving = save_positions(self.shared.positions.clone(), self.shared.options.save_interval);
             state.saving = Some(task::spawn("positions of remote write", saving));
             self.continue_remembered(&mut state, &wanted, turn, origin);
+            // In a group, the other members know the position.
+            for settings in wanted.iter().filter(|_| self.has_lost_positions && turn.sends) {
+                settings.failures.dropped(Loss::UnknownPosition, 1);
+            }
         }
         let ids = |settings: &Arc<Settings>| settings.id.clone();
         let known: Vec<EntryId> = state.tasks.iter().map(|task| ids(&task.settings)).collect();

@@ -323,7 +323,7 @@ fn a_request_that_has_arrived_without_a_response_costs_few_requests_and_no_loss(
 }
 
 #[test]
-fn a_backlog_of_few_series_costs_two_requests_for_each_that_is_in_doubt() {
+fn a_backlog_of_few_series_costs_three_requests_for_each_that_is_in_doubt() {
     for samples_per_batch in [1, 500] {
         let fill = |queue: &mut Queue| {
             for (position, first) in (1..).zip((0..3000).step_by(samples_per_batch)) {
@@ -352,7 +352,7 @@ fn a_backlog_of_few_series_costs_two_requests_for_each_that_is_in_doubt() {
         store.serve(&mut next, at(0));
         let report = next.take_report();
         assert_eq!((store.stored, report.repeated.samples, report.failed.samples), (16_000, 10_000, 0));
-        assert_eq!(store.requests.len(), 2 * 5 + 8, "{samples_per_batch}");
+        assert_eq!(store.requests.len(), 3 * 5 + 8, "{samples_per_batch}");
     }
 }
 
@@ -386,6 +386,21 @@ fn a_series_that_is_first_refused_after_an_outage_and_a_restart_costs_no_others(
     let mut store = StrictStore { newest: [(99, i64::MAX)].into(), ..StrictStore::default() };
     store.serve(&mut next, at(0));
     assert_eq!((store.stored, next.take_report().failed.samples), (297, 3));
+}
+
+#[test]
+fn a_probe_of_a_series_that_is_always_refused_costs_no_others() {
+    let mut queue = queue("");
+    for round in 1..=6_u64 {
+        let keys = (round % 2 * 100..).take(100).chain([999]);
+        push(&mut queue, at(0), round, keys.map(|key| item(key, round.cast_signed())).collect());
+    }
+    queue.flush();
+    queue.next_request(at(0)).unwrap();
+    queue.answered(at(0), 0, Some(&response(Response::TIMEOUT)));
+    let mut store = StrictStore { newest: [(999, i64::MAX)].into(), ..StrictStore::default() };
+    store.serve(&mut queue, at(1000));
+    assert_eq!(store.stored, 600);
 }
 
 #[test]

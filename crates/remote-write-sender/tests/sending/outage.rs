@@ -106,6 +106,14 @@ async fn what_was_not_delivered_is_sent_after_a_restart() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn damaged_positions_are_a_problem() {
+    let process = Process::new(FakeLog::new());
+    process.disk.replace(Path::new("/data/remote_write.json"), b"{").unwrap();
+    let problems = process.start(ENTRY).problems();
+    assert!(problems[0].description.contains("remote_write.json was damaged"), "{problems:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_entry_that_was_just_added_survives_a_kill() {
     let process = Process::new(FakeLog::new());
     process.reachable(false);
