@@ -24,7 +24,7 @@ const DEADLINE_MIN: Duration = Duration::from_millis(1);
 const RESHARDING_PAUSE: Duration = Duration::from_secs(1);
 /// A store whose requests fail is away if it has finished none for this long.
 const AWAY_AFTER: Duration = Duration::from_secs(1);
-/// Checkpoints allow no probes until the store has refused no new sample for this long.
+/// After two refusals of new samples within this time, checkpoints allow no probes until none has followed for as long.
 const REFUSAL_COUNTS_FOR: Duration = Duration::from_secs(600);
 
 /// The time.
@@ -72,7 +72,7 @@ pub struct Queue {
     shards: Vec<Shard>,
     /// Differs from the length of `shards` while the shards send what they have, before their number changes.
     shards_wanted: usize,
-    /// No samples pass to the shards before this time.
+    /// No request starts before this time.
     paused_until: Option<Duration>,
     /// As calculated from the load, without minimum and maximum.
     shards_desired: f64,
@@ -85,6 +85,7 @@ pub struct Queue {
     unknown_until: Position,
     /// When the store last refused a sample that it does not have.
     refused_at: Option<Duration>,
+    is_refusal_repeated: bool,
     is_store_away: bool,
     /// Where reading the log continues.
     next: Position,
@@ -118,6 +119,7 @@ impl Queue {
             resumption: None,
             unknown_until: 0,
             refused_at: None,
+            is_refusal_repeated: false,
             is_store_away: false,
             next,
             is_flushing: false,
@@ -268,6 +270,9 @@ impl Queue {
             self.paused_until = Some(now.elapsed + RESHARDING_PAUSE);
         }
         self.release(now.elapsed);
+        if self.paused_until.is_some() {
+            return None;
+        }
         (0..self.shards.len()).find_map(|shard| self.request_of(shard, now))
     }
 
@@ -275,7 +280,7 @@ impl Queue {
     pub fn wake_at(&self) -> Option<Duration> {
         let retries = self.shards.iter().filter_map(|shard| shard.request.as_ref()?.next_attempt);
         let due = self.shards.iter().filter_map(|shard| shard.due_at(self.deadline));
-        retries.chain(due).chain(self.paused_until).min()
+        self.paused_until.or_else(|| retries.chain(due).min())
     }
 
     /// Takes the response to the request of a shard; `None` if the request could not be sent.
@@ -382,7 +387,7 @@ impl Queue {
     }
 
     fn allows_probes(&self) -> bool {
-        self.needed_from() > self.unknown_until && self.refused_at.is_none()
+        self.needed_from() > self.unknown_until && !(self.refused_at.is_some() && self.is_refusal_repeated)
     }
 
     /// The number of shards changes only when they are empty and not in doubt. So each has always sent a prefix of its
@@ -415,7 +420,7 @@ impl Queue {
 
     /// Passes samples that need not be held back any longer to their shards.
     fn release(&mut self, now: Duration) {
-        if self.paused_until.is_some() || self.is_resharding() {
+        if self.is_resharding() {
             return;
         }
         while let Some(sorted) = self.sorter.pop() {
@@ -484,7 +489,7 @@ impl Queue {
             self.report.repeated += counts;
         } else if counts.total() > 0 {
             self.report.failed += counts;
-            self.refused_at = Some(now);
+            self.is_refusal_repeated = self.refused_at.replace(now).is_some();
         }
     }
 

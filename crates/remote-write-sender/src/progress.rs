@@ -12,7 +12,7 @@ use crate::sample_log::PeerPosition;
 /// Minimum time between two checkpoints, because each looks at all samples in the shards.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(200);
 /// Positions are saved early after this many responses for each shard. It bounds what the next sender has to probe.
-const UNSAVED_RESPONSES_MAX: usize = 4;
+const UNSAVED_RESPONSES_MAX: usize = 2;
 /// Checkpoints list the finished batches since this many covers. A member logs about one a second for each peer.
 const LISTED_COVERS: usize = 8;
 
@@ -78,7 +78,8 @@ impl Recorder {
         }
         let is_due = is_outdated || self.unsaved_responses >= UNSAVED_RESPONSES_MAX * self.shard_count;
         if is_due {
-            self.unsaved_responses = 0;
+            // New shards have no requests yet, so the next checkpoint is saved too.
+            self.unsaved_responses = if is_outdated { UNSAVED_RESPONSES_MAX * self.shard_count } else { 0 };
         }
         is_due
     }

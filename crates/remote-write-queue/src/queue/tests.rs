@@ -360,9 +360,12 @@ fn a_backlog_of_few_series_costs_three_requests_for_each_that_is_in_doubt() {
 fn a_store_that_refuses_a_series_gets_no_probes_from_the_next_sender() {
     let refusing = || StrictStore { newest: [(99, i64::MAX)].into(), ..StrictStore::default() };
     let mut first = queue("");
-    push(&mut first, at(0), 1, vec![item(99, 0)]);
     first.flush();
-    refusing().serve(&mut first, at(0));
+    for (position, expected) in [(1, Refusals::Repeats), (2, Refusals::Unknown)] {
+        push(&mut first, at(0), position, vec![item(99, position.cast_signed())]);
+        refusing().serve(&mut first, at(0));
+        assert_eq!(first.checkpoint().unwrap().refusals, expected);
+    }
     let checkpoint = Checkpoint {
         batches: Vec::new(),
         shards: vec![crate::checkpoint::ShardProgress::default()],
