@@ -177,7 +177,10 @@ impl<'a> Operator<'a> {
             machine.wait_for_exit()?;
             self.subject.start()?;
         }
-        self.subject.wait_for_features()
+        self.subject.wait_for_features()?;
+        // With `stable-targets`, all targets are handed over. The old ticks go on for this time and one interval.
+        sleep(Duration::from_secs(5));
+        Ok(())
     }
 
     fn start_after(&mut self, away: Duration) -> Result<()> {

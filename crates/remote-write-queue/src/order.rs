@@ -85,8 +85,10 @@ impl Sorter {
             self.series.retain(|_, series| std::mem::take(&mut series.is_active));
         }
         let QueuedItem { key, item } = queued;
-        let mut waiting =
-            QueueEntry { tag: Tag { batch, key, at: item.timestamp, is_late: false, is_misplaced: false }, item };
+        let mut waiting = QueueEntry {
+            tag: Tag { batch, key, at: item.timestamp, is_late: false, is_duplicate: false, is_misplaced: false },
+            item,
+        };
         let series = self.series.entry(key).or_default();
         series.is_active = true;
         if !waiting.is_exemplar() {
@@ -129,6 +131,7 @@ impl Sorter {
             series.released = series.released.max(waiting.tag.at);
         }
         waiting.tag.is_late = series.was_late;
+        waiting.tag.is_duplicate = series.was_late && waiting.tag.at == series.released;
         Some(waiting)
     }
 

@@ -360,7 +360,11 @@ impl Queue {
             if open.kind == Kind::Probe && shard.doubt.is_some() {
                 shard.parts.cancel_probes();
             }
-            self.count_refused(now, n, all - written);
+            if open.tags.iter().all(|tag| tag.is_duplicate) {
+                self.report.repeated += all - written;
+            } else {
+                self.count_refused(now, n, all - written);
+            }
         }
         self.load.sent(open.items.len(), took);
         let newest = open.items.iter().map(|item| item.timestamp).max();
@@ -495,7 +499,12 @@ impl Queue {
 
     fn drop_refused(&mut self, now: Duration, shard: usize, samples: &[QueueEntry]) {
         let counts = self.discard(samples);
-        self.count_refused(now, shard, counts);
+        let mut duplicates = Counts::default();
+        for sample in samples.iter().filter(|sample| sample.tag.is_duplicate) {
+            duplicates += Counts::of(&sample.item);
+        }
+        self.report.repeated += duplicates;
+        self.count_refused(now, shard, counts - duplicates);
         let newest = samples.iter().map(|waiting| waiting.item.timestamp).max();
         self.report.newest_sent = self.report.newest_sent.max(newest);
     }

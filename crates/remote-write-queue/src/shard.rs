@@ -41,6 +41,8 @@ pub(crate) struct Tag {
     pub(crate) at: i64,
     /// Whether a sample of its series that is not older goes before it.
     pub(crate) is_late: bool,
+    /// Whether that sample has the same timestamp, as when two scrapers hand a target over. A refusal then loses nothing.
+    pub(crate) is_duplicate: bool,
     /// Whether it has overtaken samples, which it has not for an earlier sender. Then it is no probe.
     pub(crate) is_misplaced: bool,
 }

@@ -219,7 +219,8 @@ fn late_samples_get_requests_of_their_own_and_so_do_old_ones_of_a_refused_reques
     store.serve(&mut queue, at(1000));
     let current = vec![HOUR + 5, HOUR + 5, HOUR + 6];
     assert_eq!(store.requests, [[&current[..], &[7]].concat(), vec![7], current, vec![HOUR + 3, HOUR + 5]]);
-    assert_eq!((queue.take_report().failed.samples, queue.needed_from()), (3, 3));
+    let report = queue.take_report();
+    assert_eq!((report.failed.samples, report.repeated.samples, queue.needed_from()), (2, 1, 3));
 }
 
 #[test]
