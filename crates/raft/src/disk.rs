@@ -81,7 +81,8 @@ pub enum OpenError {
     /// be emptied, and the node joins as a new voter.
     #[error(
         "raft directory {dir} is damaged (in a cluster, replace this ruler. One process starts after you delete this folder \
-         and the file `owner` beside it: samples stay, and deletions and stored rules are taken from the bucket)"
+         and the file `owner` beside it. Samples stay; stored rule groups and the deletions of the last \
+         minutes are lost)"
     )]
     Damaged {
         dir: PathBuf,

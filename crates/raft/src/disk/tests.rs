@@ -5,7 +5,8 @@ use tempfile::TempDir;
 use super::*;
 
 const DAMAGED: &str = "raft directory DIR/raft is damaged (in a cluster, replace this ruler. One process starts after you delete this folder \
-         and the file `owner` beside it: samples stay, and deletions and stored rules are taken from the bucket)";
+         and the file `owner` beside it. Samples stay; stored rule groups and the deletions of the last \
+         minutes are lost)";
 
 impl Db {
     pub(crate) fn write(&self, fill: impl FnOnce(&mut Batch)) -> io::Result<()> {
