@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use super::events::{Allowance, Kind};
+use super::events::{Allowance, Kind, WHOLE_EVENT_MS};
 use super::files::{INTERVAL_MS, STEADY, interval_ms};
 use super::history::{Event, History, Notification, Observations, Series, series_name};
 
@@ -91,7 +91,11 @@ fn scrapes(history: &History) -> Vec<String> {
                 let missed_ms = [from_ms + interval_ms, to_ms - interval_ms];
                 // A gap is a whole number of intervals, so an allowance is rounded up.
                 let is_allowed = |allowance: &Allowance| allowance.gap_ms > (apart_ms - 2 * interval_ms).max(0);
-                !has_reference || history.allows(&missed_ms, is_allowed)
+                // Two outages in a row can leave no time for a scrape between them.
+                let mut ticks_ms =
+                    (1..).map(|n| from_ms + n * interval_ms).take_while(|at_ms| *at_ms < to_ms - interval_ms / 2);
+                let is_down = |at_ms| history.allows(&[at_ms], |allowance| allowance.gap_ms == WHOLE_EVENT_MS);
+                !has_reference || history.allows(&missed_ms, is_allowed) || ticks_ms.all(is_down)
             } else {
                 apart_ms >= interval_ms / 2 || history.allows(&[to_ms], |allowance| allowance.gap_ms > 0)
             };

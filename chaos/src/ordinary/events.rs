@@ -89,7 +89,7 @@ const NOTHING: Allowance = Allowance {
     lasting_problems: &[],
     excuses_all: false,
 };
-const WHOLE_EVENT_MS: i64 = i64::MAX;
+pub(super) const WHOLE_EVENT_MS: i64 = i64::MAX;
 /// From `docs/guides/rules.md`: the failure of a scraper is an outage of a minute, and alerts stay for two more.
 const OUTAGE_HOLD_MS: i64 = 180_000;
 /// From `docs/operate/operations.md`: the others take the work of a dead node within this time.
