@@ -37,7 +37,7 @@ export type Params = Record<string, string | number | undefined>;
 export const BACKGROUND = { 'X-Narthex-Background': 'true' };
 
 /** Long expressions do not fit into an address. */
-const SENT_AS_FORM = /^(query|query_range|query_exemplars|series|labels|explain|format_query|rules\/preview)$/;
+const SENT_AS_FORM = /^(query|query_range|query_exemplars|series|labels|explain|format_query|preview)$/;
 
 /** The page looks up series and labels only by itself, which is no use of their metrics. */
 const LOOKUPS = /^(series$|labels$|label\/)/;
