@@ -58,8 +58,8 @@ pub(crate) fn block_on(work: impl Future<Output = anyhow::Result<()>>) -> anyhow
         let mut work = std::pin::pin!(work);
         let ended = async {
             let result = work.as_mut().await;
-            // A task closes its channels while it unwinds, so the consequences can arrive before its failure.
-            if result.is_err() && HAS_PANICKED.load(Ordering::SeqCst) {
+            // A task closes its channels while it unwinds, so the work can end, even well, before its failure is known.
+            if HAS_PANICKED.load(Ordering::SeqCst) {
                 tokio::time::sleep(UNWIND_TIMEOUT).await;
             }
             result
