@@ -15,9 +15,9 @@
 //!
 //! - The closer asks the other members for their seals first and seals itself last. If only its own clock is ahead, it
 //!   would otherwise reject samples forever that the other members still accept.
-//! - It repeats `Create` with the same blocks until the outcome is known. Blocks of an attempt are deleted only after a
-//!   manifest was read that does not list them: an earlier `Create` may still be in flight and name them. So blocks
-//!   that a crashed process had uploaded stay in the bucket.
+//! - It repeats `Create` with the same blocks until the outcome is known, and never deletes them. A store without
+//!   conditional writes lets any manifest that was sent replace another one, at any time. Each of them covers all
+//!   acknowledged samples, and the compactor merges the doubles.
 //! - It cuts a range only if this replica has no older open range. A seal covers all time before its end, so everything
 //!   acknowledged before it was pulled, and lies in a manifest that was created earlier.
 
@@ -59,7 +59,7 @@ pub enum Ask {
     Create(Manifest),
     /// Check whether each `meta.json` exists.
     FindMetas(Vec<BlockName>),
-    /// Mark these blocks for deletion.
+    /// Delete these blocks. Only without [`Rule::LeftOversKept`].
     Delete(Vec<BlockName>),
 }
 
@@ -201,11 +201,6 @@ impl Closer {
                 self.step(asks)
             }
             Phase::Pulling { .. } => self.pull_or_cut(replica, oldest, now),
-            Phase::Creating { .. } if !self.rules.enforces(Rule::LeftOversKept) && self.since + STEP_TIMEOUT < now => {
-                self.phase = Phase::Idle;
-                let asks = vec![Ask::Delete(std::mem::take(&mut self.uploaded).into_iter().collect())];
-                self.step(asks)
-            }
             Phase::Creating { manifest } => {
                 let asks = vec![Ask::Create(manifest.clone())];
                 self.step(asks)
@@ -398,7 +393,7 @@ impl Closer {
         let unlisted: Vec<BlockName> =
             std::mem::take(&mut self.uploaded).into_iter().filter(|block| !manifest.blocks.contains(block)).collect();
         let mut asks = vec![Ask::FindMetas(manifest.blocks.clone())];
-        if !unlisted.is_empty() {
+        if !unlisted.is_empty() && !self.rules.enforces(Rule::LeftOversKept) {
             asks.push(Ask::Delete(unlisted));
         }
         self.enter(Phase::Checking { manifest }, now);

@@ -69,7 +69,7 @@ pub enum Rule {
     SnapshotsMerge,
     /// A replica checks whether the time is sealed before it acknowledges a repeated batch.
     SealBeforeRepeat,
-    /// A closer deletes the blocks of an attempt only after it has read a manifest that does not list them.
+    /// A closer keeps the blocks of a manifest that it has sent, also if it then reads another one.
     LeftOversKept,
 }
 

@@ -97,7 +97,7 @@ impl Simulation {
             group_of: Vec::new(),
             writers: Vec::new(),
             readers: Vec::new(),
-            store: Store::default(),
+            store: Store { overwrites: seed % 2 == 1, ..Store::default() },
             store_is_up: true,
             pool: Vec::new(),
             calls: Vec::new(),

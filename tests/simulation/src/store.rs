@@ -49,6 +49,10 @@ pub(crate) enum StoreReply {
 #[derive(Debug, Default)]
 pub(crate) struct Store {
     pub(crate) manifests: BTreeMap<(GroupId, i64), Manifest>,
+    /// Every manifest that has arrived. Each may be the one that a reader holds.
+    pub(crate) sent: BTreeMap<(GroupId, i64), Vec<Manifest>>,
+    /// Whether the store lacks conditional writes, so that a manifest replaces an earlier one.
+    pub(crate) overwrites: bool,
     pub(crate) blocks: BTreeMap<BlockName, Block>,
     /// How often a block was uploaded for each range and tenant.
     pub(crate) uploads: BTreeMap<(GroupId, i64, u8), u32>,
@@ -70,6 +74,13 @@ impl Store {
             }
             StoreAsk::Create(manifest) => {
                 let key = (manifest.group, manifest.start.0);
+                let sent = self.sent.entry(key).or_default();
+                if !sent.contains(manifest) {
+                    sent.push(manifest.clone());
+                }
+                if self.overwrites {
+                    self.manifests.remove(&key);
+                }
                 StoreReply::Created(self.manifests.entry(key).or_insert_with(|| manifest.clone()).clone())
             }
             StoreAsk::FindMetas(blocks) => {
@@ -81,24 +92,25 @@ impl Store {
             }
             StoreAsk::ReadBlock(block) => StoreReply::Block(self.blocks.get(block).cloned()),
             StoreAsk::ReadIndex { group } => {
-                let listed = self.manifests.iter().filter(|((of, _), _)| of == group);
-                let blocks =
-                    listed.flat_map(|((_, start), m)| m.blocks.iter().map(|b| (TimestampMs(*start), *b))).collect();
+                let of_group = self.blocks.values().filter(|block| block.group == *group);
+                let blocks = of_group.map(|block| (TimestampMs(block.start), block.name)).collect();
                 StoreReply::Index(Index { blocks, is_young: true })
             }
         }
     }
 
-    /// Whether the manifest of a range exists, and each block that it names.
+    /// Whether a manifest of the range exists, and each block that any manifest of it names.
     pub(crate) fn is_closed(&self, group: GroupId, start: i64) -> bool {
-        let manifest = self.manifests.get(&(group, start));
-        manifest.is_some_and(|m| m.blocks.iter().all(|block| self.blocks.contains_key(block)))
+        let is_whole = |manifest: &Manifest| manifest.blocks.iter().all(|block| self.blocks.contains_key(block));
+        self.sent.get(&(group, start)).is_some_and(|sent| sent.iter().all(is_whole))
     }
 
-    /// Whether a block of the range's manifest has this value, or one that wins over it.
+    /// Whether a manifest of the range exists, and each has a block with this value, or with one that wins over it.
     pub(crate) fn holds(&self, group: GroupId, start: i64, key: Key, value: f64) -> bool {
-        let Some(manifest) = self.manifests.get(&(group, start)) else { return false };
-        let mut blocks = manifest.blocks.iter().filter_map(|block| self.blocks.get(block));
-        blocks.any(|block| block.samples.get(&key).is_some_and(|held| crate::data::wins(*held, value)))
+        let holds = |manifest: &Manifest| {
+            let mut blocks = manifest.blocks.iter().filter_map(|block| self.blocks.get(block));
+            blocks.any(|block| block.samples.get(&key).is_some_and(|held| crate::data::wins(*held, value)))
+        };
+        self.sent.get(&(group, start)).is_some_and(|sent| sent.iter().all(holds))
     }
 }

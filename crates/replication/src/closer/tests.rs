@@ -89,10 +89,10 @@ fn a_range_is_dropped_when_its_manifest_and_each_block_were_found() {
 }
 
 #[test]
-fn a_closer_that_finds_another_manifest_deletes_its_own_blocks() {
+fn a_closer_that_finds_another_manifest_keeps_its_own_blocks() {
     let (mut replica, mut closer, attempt) = creating();
     let step = closer.created(&mut replica, attempt, manifest(&[5]), at(185));
-    assert_eq!(step.asks, [Ask::FindMetas(vec![5]), Ask::Delete(vec![7, 8])]);
+    assert_eq!(step.asks, [Ask::FindMetas(vec![5])]);
 }
 
 #[test]
