@@ -22,6 +22,9 @@ pub struct TenantsFile {
     pub enabled: bool,
     /// Whether `X-Scope-OrgID` names a tenant without a token.
     pub trust_header: bool,
+    /// With `trust_header`, the value of `X-Scope-OrgID` that stands for an operator. Requests without the header are then
+    /// refused.
+    pub operator_name: Option<TenantId>,
     /// Whether requests without header and token are refused. Otherwise they belong to the default tenant.
     pub require_tenant: bool,
     /// What requests call the default tenant, if not `anonymous`.

@@ -15,6 +15,7 @@ use tower::ServiceExt;
 use tracing::debug;
 
 use crate::access::{InForce, Mode};
+use crate::audit::Record;
 use crate::identity::{self, Identity, TENANT_HEADER};
 use crate::routes::{self, Route};
 use crate::{Access, Caller, Denial, Need};
@@ -50,15 +51,24 @@ impl Guard {
         let in_force = self.access.in_force();
         // The listener adds the result of basic authentication. Without it, the request is not authenticated.
         let login = request.extensions().get().copied().unwrap_or(Login::Missing);
+        let (request, record) = Record::begin(request, &in_force, login);
+        let response = self.judge(request, &in_force, login).await;
+        if let Some(record) = record {
+            record.end(response.status());
+        }
+        response
+    }
+
+    async fn judge(&self, mut request: Request, in_force: &InForce, login: Login) -> Response {
         let route = routes::route(request.method(), request.uri().path());
         if route == Some(Route::Needs(Need::Right(Right::Write))) {
-            self.apply_thanos_header(&in_force, request.headers_mut(), login);
+            self.apply_thanos_header(in_force, request.headers_mut(), login);
         }
         let method = request.method();
         let path = request.uri().path();
         let origin = request.headers().get(header::ORIGIN).cloned();
         if route == Some(Route::Tenants) && matches!(*method, Method::GET | Method::HEAD) {
-            let response = match list_tenants(&in_force, request.headers(), login) {
+            let response = match list_tenants(in_force, request.headers(), login) {
                 Ok(data) => as_json(StatusCode::OK, &json!({ "status": "success", "data": data })),
                 Err(denied) => self.refusal(denied, request.headers(), login),
             };
@@ -76,7 +86,7 @@ impl Guard {
         let is_counted = in_force.mode == Mode::On
             && request.version() < Version::HTTP_2
             && matches!(route, Some(Route::Needs(Need::Right(_))));
-        let admitted = admit(&in_force, route, request.headers(), login).and_then(|caller| {
+        let admitted = admit(in_force, route, request.headers(), login).and_then(|caller| {
             let take = || self.connections.try_acquire(&caller.tenants()[0], 1).ok_or(Denial::TooManyConnections);
             Ok((is_counted.then(take).transpose()?, caller))
         });

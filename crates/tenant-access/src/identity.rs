@@ -32,7 +32,7 @@ pub(crate) struct Identity<'a> {
     mode: Mode,
     /// Stored names, sorted and unique. Empty if the request has neither header nor token.
     pub(crate) named: Vec<TenantId>,
-    token: Option<&'a Token>,
+    pub(crate) token: Option<&'a Token>,
     pub(crate) is_operator: bool,
     /// The request has a header that this node cannot judge.
     is_undecided: bool,
@@ -57,8 +57,10 @@ impl<'a> Identity<'a> {
             };
         }
         let names = names(headers)?;
+        let names_operator = file.operator_name.as_ref().is_some_and(|name| names.contains(name));
+        let others = || names.iter().filter(|name| Some(*name) != file.operator_name.as_ref()).cloned().collect();
         if login == Login::User {
-            return Ok(Identity { named: stored(file, names)?, ..operator });
+            return Ok(Identity { named: stored(file, others())?, ..operator });
         }
         let tenant = Identity { is_operator: false, ..operator };
         let only = |id: &TenantId| names.iter().all(|name| name.as_str() == file.name(id));
@@ -67,6 +69,8 @@ impl<'a> Identity<'a> {
             Some(_) => Err(Denial::OtherTenant),
             // `trust_header` does not replace the passwords of the listener.
             None if login == Login::Missing => Err(Denial::NoCredentials),
+            None if names_operator => Ok(Identity { named: stored(file, others())?, ..operator }),
+            None if names.is_empty() && file.operator_name.is_some() => Err(Denial::NoTenant),
             None if names.is_empty() => Ok(Identity { is_operator: true, ..tenant }),
             // To name the default tenant gives no more than to name none.
             None if file.trust_header || (only(&TenantId::anonymous()) && !file.require_tenant) => {

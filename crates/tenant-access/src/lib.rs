@@ -6,6 +6,7 @@
 //! route needs, and `guard` puts these together.
 
 mod access;
+mod audit;
 mod caller;
 mod denied;
 mod file;

@@ -19,16 +19,30 @@ pub(crate) fn report(access: &Access, health: &Registry) {
 }
 
 impl Access {
-    /// Lists a problem while tenants have tokens and the listener has no users.
+    /// Lists a problem while tenants have tokens or a gateway, and a request without credentials is an operator's.
     pub fn warn_of_open_routes(&self, health: &Registry, has_users: impl Fn() -> bool + Send + Sync + 'static) {
         let access = Arc::downgrade(&self.0);
         health.add_source(move || {
             let loaded = Access(access.upgrade()?).in_force().loaded;
-            let description = "Tenants have tokens, but whoever sends none is an operator: the configuration, \
-                               /metrics and the status of all tenants are open.";
-            let advice = "Add basic_auth_users to --web.config.file.";
-            let is_open = loaded.file.enabled && !loaded.tokens.is_empty() && !has_users();
-            is_open.then(|| Problem::warning("NarthexOperatorRoutesOpen", "", description, advice))
+            let file = &loaded.file;
+            if !file.enabled || has_users() || file.operator_name.is_some() {
+                return None;
+            }
+            let (cause, advice) = if file.trust_header {
+                (
+                    "A request that the gateway forwards without X-Scope-OrgID is an operator's",
+                    "Set operator_name in --tenants.file.",
+                )
+            } else if !loaded.tokens.is_empty() {
+                (
+                    "Tenants have tokens, but whoever sends none is an operator",
+                    "Add basic_auth_users to --web.config.file.",
+                )
+            } else {
+                return None;
+            };
+            let description = format!("{cause}: the configuration, /metrics and the status of all tenants are open.");
+            Some(Problem::warning("NarthexOperatorRoutesOpen", "", description, advice))
         });
     }
 }

@@ -349,6 +349,31 @@ async fn tokens_beside_open_operator_routes_are_a_problem() {
     assert_eq!(node.problems(), ["NarthexOperatorRoutesOpen"]);
 }
 
+#[tokio::test]
+async fn behind_a_gateway_a_request_without_a_tenant_is_a_problem_until_operators_have_a_name() {
+    let node = Node::new(Some("{enabled: true, trust_header: true}"), map(&[Feature::Tenants]));
+    node.access.warn_of_open_routes(&node.process.health, || false);
+    assert_eq!(node.problems(), ["NarthexOperatorRoutesOpen"]);
+    for (keys, error) in
+        [("operator_name: ops", "needs trust_header"), ("trust_header: true\noperator_name: a", "a is one")]
+    {
+        assert!(node.reload(&file(keys)).await.unwrap_err().contains(error));
+    }
+    node.reload(&file("trust_header: true\noperator_name: ops")).await.unwrap();
+    assert!(node.problems().is_empty());
+    let cases: &[(&str, Headers<'_>, u16, &str)] = &[
+        ("POST /-/quit", &[], 401, "names no tenant"),
+        (QUERY, &[], 401, "names no tenant"),
+        ("GET /-/ready", &[], 200, "OK\n"),
+        ("POST /-/quit", &[(ORG, "a")], 403, "for operators"),
+        ("POST /-/quit", &[(ORG, "ops")], 200, "operator anonymous"),
+        (QUERY, &[(ORG, "ops|b")], 200, "operator b "),
+        (QUERY, &[(ORG, "ops"), READER], 403, "another tenant"),
+    ];
+    node.check(NotNeeded, cases).await;
+    node.check(Missing, &[("POST /-/quit", &[(ORG, "ops")], 401, "needs a token")]).await;
+}
+
 #[test]
 fn a_tenants_file_has_at_most_16_mib() {
     let file = tempfile::NamedTempFile::new().unwrap();

@@ -40,6 +40,7 @@ record! {
         enabled: bool = "enabled" [];
         switched_off: bool = "switched_off" [];
         trust_header: bool = "trust_header" [];
+        operator_name: Option<Text> = "operator_name" [];
         require_tenant: Option<bool> = "require_tenant" [];
         default_tenant: Option<Text> = "default_tenant" [];
         defaults: RawSettings = "defaults" [];
@@ -153,9 +154,19 @@ impl RawFile {
             return refuse(&[self.at], "switched_off: true contradicts enabled: true and require_tenant: true");
         }
         self.check_unique()?;
+        let operator_name = self.operator_name.as_ref().map(|name| self.tenant_id(name)).transpose()?;
+        if let Some((name, text)) = operator_name.as_ref().zip(self.operator_name.as_ref()) {
+            if !self.trust_header {
+                return refuse(&[text.at], "operator_name needs trust_header: true");
+            }
+            if tenants.contains_key(name) || default_tenant.as_ref() == Some(name) {
+                return refuse(&[text.at], format!("operator_name must not be a tenant, and {name} is one"));
+            }
+        }
         Ok(TenantsFile {
             enabled: self.enabled,
             trust_header: self.trust_header,
+            operator_name,
             require_tenant: self.require_tenant == Some(true),
             default_tenant,
             tenants,

@@ -1,0 +1,104 @@
+//! Logs each request that deletes, changes rules, uploads, reloads or stops.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::{HeaderMap, StatusCode, header};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use futures::TryStreamExt;
+use model::TenantId;
+use parking_lot::Mutex;
+use server::{Client, Login, short_header};
+use tracing::info;
+
+use crate::access::InForce;
+use crate::identity::Identity;
+
+/// Limit of the target and of the body in the line.
+const QUOTED_BYTES_MAX: usize = 512;
+
+/// Logs when it is dropped, because a request can take effect although its client has left.
+pub(crate) struct Record {
+    request: String,
+    /// The beginning of the form or rule group, as far as the handler has read it.
+    body: Arc<Mutex<Vec<u8>>>,
+    client: Client,
+    /// The user of the password, or the name of the token.
+    caller: Option<String>,
+    /// Whom a gateway names. Narthex does not check it.
+    forwarded_user: Option<String>,
+    tenant: Option<String>,
+    status: Option<u16>,
+}
+
+impl Record {
+    /// There is no record for a request that only reads, or writes samples.
+    pub(crate) fn begin(request: Request, in_force: &InForce, login: Login) -> (Request, Option<Record>) {
+        let path = request.uri().path();
+        let has_text = path.starts_with("/api/v1/admin/") || path.contains("/config/v1/rules");
+        let changes = has_text
+            || matches!(path, "/-/reload" | "/-/quit")
+            || path.starts_with("/api/v1/upload/")
+            || path.starts_with("/api/v1/status/queries/");
+        if !changes || request.method().is_safe() {
+            return (request, None);
+        }
+        let headers = request.headers();
+        let identity = Identity::of(in_force, headers, login).ok();
+        let token = identity.as_ref().and_then(|identity| identity.token).map(|token| format!("token {}", token.name));
+        let tenant = identity.map(|identity| {
+            let file = &in_force.loaded.file;
+            let named = if identity.named.is_empty() { vec![TenantId::anonymous()] } else { identity.named };
+            named.iter().map(|id| file.name(id)).collect::<Vec<_>>().join("|")
+        });
+        let record = Record {
+            request: format!("{} {}", request.method(), request.uri()).chars().take(QUOTED_BYTES_MAX).collect(),
+            body: Arc::default(),
+            client: Client::of(headers, request.extensions()),
+            caller: user(headers).filter(|_| login == Login::User).or(token),
+            forwarded_user: short_header(headers, "x-forwarded-email")
+                .or_else(|| short_header(headers, "x-forwarded-user")),
+            tenant,
+            status: None,
+        };
+        if !has_text {
+            return (request, Some(record));
+        }
+        let quoted = record.body.clone();
+        let quote = move |bytes: &axum::body::Bytes| {
+            let mut quoted = quoted.lock();
+            let room = QUOTED_BYTES_MAX - quoted.len();
+            quoted.extend(bytes.iter().take(room));
+        };
+        (request.map(|body| Body::from_stream(body.into_data_stream().inspect_ok(quote))), Some(record))
+    }
+
+    pub(crate) fn end(mut self, status: StatusCode) {
+        self.status = Some(status.as_u16());
+    }
+}
+
+impl Drop for Record {
+    fn drop(&mut self) {
+        let body = String::from_utf8_lossy(&self.body.lock()).into_owned();
+        info!(
+            request = self.request,
+            body = Some(body).filter(|body| !body.is_empty()),
+            status = self.status,
+            tenant = self.tenant,
+            caller = self.caller,
+            forwarded_user = self.forwarded_user,
+            client = self.client.to_string(),
+            "change requested"
+        );
+    }
+}
+
+fn user(headers: &HeaderMap) -> Option<String> {
+    let (_, encoded) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    let pair = BASE64_STANDARD.decode(encoded.trim()).ok()?;
+    let name = pair.split(|byte| *byte == b':').next()?;
+    Some(format!("user {}", String::from_utf8_lossy(name)))
+}
