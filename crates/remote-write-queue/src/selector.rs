@@ -142,8 +142,9 @@ impl Selector {
                 Column::Definitions(_) | Column::Metadata(_) => {}
             }
         }
-        // Stable, so that samples of a series stay in order and exemplars follow them.
-        ranked.sort_by_key(|(rank, _)| *rank);
+        // Stable, so that samples of a series stay in order and exemplars follow them. It moves only the keys, because
+        // items are large.
+        ranked.sort_by_cached_key(|(rank, _)| *rank);
         selected.items = ranked.into_iter().map(|(_, item)| item).collect();
         selected
     }
