@@ -510,8 +510,6 @@ impl Runner<'_> {
         wait::until_ok("ranges are closed", self.rest(), || {
             let closed = block_pass::closed(&bucket)?;
             ensure!(closed.groups >= groups, "{} of {groups} groups have closed a range", closed.groups);
-            // An ingester deletes its blocks if another one closed the range first.
-            ensure!(closed.unlisted.is_empty(), "no manifest lists these blocks: {:?}", closed.unlisted);
             let open = (plan.base_ms..last_ms).step_by(60_000).find(|at_ms| !closed.contains(*at_ms));
             match open {
                 Some(at_ms) => bail!("{at_ms} lies in no closed range: {:?}", closed.ranges),

@@ -73,8 +73,10 @@ struct Inner {
     state: Mutex<State>,
     /// What the file has. Held while it is written.
     saved: Mutex<Record>,
-    /// Held while a mark is created, because a single process may lack conditional writes.
+    /// Held while a mark is created, because the store may lack conditional writes.
     creating: tokio::sync::Mutex<()>,
+    /// Held while a role of the process asks whether the bucket answers.
+    probing: tokio::sync::Mutex<()>,
 }
 
 #[derive(Clone, Default)]
@@ -86,6 +88,10 @@ struct State {
     announced: Option<Announcement>,
     /// Whether this node closes ranges. Only such a node makes a mark.
     is_ingester: bool,
+    /// The mark whose `mark-ID` this process has written or found.
+    proven: Option<BucketMark>,
+    /// When the bucket has last answered a check or a probe.
+    answered: Option<Instant>,
     local: moving::LocalBucket,
 }
 
@@ -137,6 +143,7 @@ impl Binding {
             saved: Mutex::new(record.clone()),
             state: Mutex::new(State { record, ..State::default() }),
             creating: tokio::sync::Mutex::default(),
+            probing: tokio::sync::Mutex::default(),
         })))
     }
 
@@ -239,12 +246,21 @@ impl Binding {
             return Ok(Verdict::Usable);
         }
         let (expected, mut newest) = state.expectation();
-        bucket.check_folder()?;
-        let found = bucket.mark(&record.cluster).await?;
+        bucket.check_folder().await?;
+        let read = bucket.mark(&record.cluster).await;
+        let is_proven = match (&read, &expected) {
+            (Ok(None), _) | (_, None) => false,
+            (Ok(Some(found)), Some(expected)) if found == expected || found.accepted > expected.accepted => false,
+            // Founders can overwrite each other's mark, and a lifecycle rule can archive it.
+            (Ok(Some(_)) | Err(_), Some(expected)) => bucket.has_object(&proof_key(&record.cluster, expected)).await?,
+        };
+        let read = read.or_else(|e| if is_proven { Ok(expected.clone()) } else { Err(e) })?;
         let has_newest = bucket.has_manifest(&record.cluster, newest).await?;
-        if state.local.moves_to(record, found.as_ref(), has_newest) {
+        self.0.state.lock().answered = Some(Instant::now());
+        if state.local.moves_to(record, read.as_ref(), has_newest) {
             return Ok(Verdict::Moving);
         }
+        let found = if is_proven { expected.clone() } else { read };
         let may_found = state.is_ingester && state.announced.is_some();
         let mark = match (found, expected) {
             (Some(found), expected) if found.accepted > accepted(expected.as_ref()) => {
@@ -265,8 +281,11 @@ impl Binding {
                 Some(expected)
             }
         };
-        if mark.is_some() {
-            record.mark = mark;
+        if let Some(mark) = mark {
+            if state.is_ingester && state.proven.as_ref() != Some(&mark) {
+                self.prove(bucket, &record.cluster, &mark).await;
+            }
+            record.mark = Some(mark);
             record.newest = newest;
             state.local.on_bound(record);
         }
@@ -277,8 +296,33 @@ impl Binding {
     /// problem of its own.
     async fn create_mark(&self, bucket: &Bucket, cluster: &str, mark: BucketMark) -> Option<BucketMark> {
         let _creating = self.0.creating.lock().await;
+        // Before another founder's mark can replace it. Whoever has read this mark then finds its proof.
+        self.prove(bucket, cluster, &mark).await;
         drop(bucket.create(&mark_key(cluster), serde_json::to_vec(&mark).ok()?).await);
         bucket.mark(cluster).await.ok()?
+    }
+
+    /// After a failure, the next check tries again.
+    async fn prove(&self, bucket: &Bucket, cluster: &str, mark: &BucketMark) {
+        if let Ok(()) | Err(object_store::Error::AlreadyExists { .. }) =
+            bucket.create(&proof_key(cluster, mark), b"\n".to_vec()).await
+        {
+            self.0.state.lock().proven = Some(mark.clone());
+        }
+    }
+
+    /// Runs `probe`, unless the bucket has answered any role of this process within `interval`.
+    pub(crate) async fn unless_answered(
+        &self,
+        interval: Duration,
+        probe: impl Future<Output = Result<(), Error>>,
+    ) -> Result<(), Error> {
+        let _probing = self.0.probing.lock().await;
+        if self.0.state.lock().answered.is_none_or(|at| at.elapsed() >= interval) {
+            probe.await?;
+            self.0.state.lock().answered = Some(Instant::now());
+        }
+        Ok(())
     }
 }
 
@@ -336,6 +380,10 @@ fn accepted(mark: Option<&BucketMark>) -> i64 {
 
 fn mark_key(cluster: &str) -> Key {
     Key::from(format!("closed/{cluster}/mark.json"))
+}
+
+fn proof_key(cluster: &str, mark: &BucketMark) -> Key {
+    Key::from(format!("closed/{cluster}/mark-{}", mark.id))
 }
 
 impl Bucket {

@@ -35,8 +35,6 @@ use crate::{
 const THREADS_MAX: usize = 64;
 /// Refreshes after which folders of other systems are searched for blocks again.
 const FOLDER_REFRESHES: u32 = 20;
-/// Blocks that one request lists.
-const SMALL_BLOCKS_MAX: usize = 1000;
 /// Limit of the bytes of symbols and tables that idle open blocks keep in memory. A block usually has some megabytes.
 const OPEN_BYTES_MAX: u64 = 1 << 30;
 /// Minimum weight of an open block. Each block maps some files, and the kernel allows a process 65,530 mappings.
@@ -193,17 +191,6 @@ impl Blocks {
             }
         }
         Ok(())
-    }
-
-    /// For a process that answers no queries from the blocks: refreshes while that takes one request, and otherwise only
-    /// checks that the bucket can be listed.
-    pub async fn refresh_if_small(&self) -> Result<(), Error> {
-        let is_large = self.0.bucket.is_remote() && self.0.known.read().metas().nth(SMALL_BLOCKS_MAX).is_some();
-        if !is_large {
-            return self.refresh().await;
-        }
-        self.0.bucket.check_binding().await?;
-        self.0.bucket.probe().await
     }
 
     /// New queries read no block any more.

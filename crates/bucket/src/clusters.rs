@@ -82,6 +82,12 @@ fn adoption_key(cluster: &str) -> Key {
 }
 
 impl Bucket {
+    /// Whether [`Bucket::clusters`] may find another one than `own`. It takes one request.
+    pub async fn has_other_clusters(&self, own: &str, metas: &[Arc<BlockMeta>]) -> Result<bool, Error> {
+        let has_other_blocks = metas.iter().filter_map(|meta| written_by(meta)).any(|cluster| cluster != own);
+        Ok(has_other_blocks || self.folders_in("closed").await?.iter().any(|cluster| cluster != own))
+    }
+
     /// `metas` are those of the blocks in the bucket.
     #[inline(never)]
     pub fn clusters<'a>(&'a self, metas: &'a [Arc<BlockMeta>]) -> BoxFuture<'a, Result<Clusters, Error>> {

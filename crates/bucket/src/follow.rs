@@ -255,11 +255,6 @@ impl Bucket {
         }
         Ok(version + &String::from_utf8_lossy(&got.bytes().await.map_err(fail("get", &key))?))
     }
-
-    /// Checks with one small request that the bucket can be listed.
-    pub(crate) async fn probe(&self) -> Result<(), Error> {
-        self.objects().list(Some(&Key::from(NOTICE))).try_next().await.map(drop).map_err(list_failed)
-    }
 }
 
 /// The time in the name that a block would get now.

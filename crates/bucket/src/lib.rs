@@ -4,8 +4,9 @@
 //! <ULID>/{chunks/NNNNNN, index, tombstones, meta.json}     a block; meta.json is written last and removed first
 //! <ULID>/{deletion-mark.json, no-compact-mark.json}       marks, as Thanos has them
 //! <ULID>/adoption-mark.json                                who owns a block that was imported without an owner
-//! closed/<cluster>/<group>/<start of the range in ms>.json  the manifest of a closed range, created once
+//! closed/<cluster>/<group>/<start of the range in ms>.json  the manifest of a closed range
 //! closed/<cluster>/mark.json                               binds the data directories of the cluster to this bucket
+//! closed/<cluster>/mark-<ID>                               shows that the bucket has had a mark, if that cannot be read
 //! closed/changed.json                                      written anew after a change of old blocks
 //! closed/<cluster>/expired.json                            how far history was deleted by its age
 //! closed/<cluster>/removals.json                           announced removals, and how long they have waited
@@ -13,6 +14,7 @@
 //! closed/<cluster>/retention-by-series.json                the lists of `retention_by_series` that hold
 //! closed/<cluster>/nodes/<node>.json                       the retention that a node was given
 //! closed/<cluster>/state.json                              its deletions and stored rule groups
+//! closed/<cluster>/alive.json                              until when that state was current
 //! closed/<cluster>/adoption.json                           the cluster that has taken its place
 //! closed/<cluster>/deleted/<tenant>.json                   deletions that are no longer in force, for backups
 //! closed/<cluster>/backups/<tenant>.json                   written anew after each complete backup
@@ -37,6 +39,7 @@ mod clusters;
 mod create;
 mod credentials;
 mod fitness;
+mod folder;
 mod follow;
 mod foreign;
 mod formats;
@@ -104,7 +107,7 @@ pub use series_retention::{
 pub use sizes::{note_prometheus_bytes, prometheus_bytes};
 pub use sql_view::{SqlView, SqlViewError};
 pub use state::{ClusterState, StateVersions, StoredDeletion, StoredRuleGroup};
-pub use store::{Bucket, Error, RETRY_INTERVAL, Tenancy, Writers};
+pub use store::{Bucket, Error, RETRY_INTERVAL, Tenancy};
 pub use stream::{OnFailure, Readers, merged, stream_block};
 pub use superseded::{sources, substitutes, superseded};
 pub use survey::{BlockObjects, ListedBlock};

@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 
+use crate::folder::LONG;
 use crate::store::fail;
 use crate::{Bucket, Error, Owner};
 
@@ -80,7 +81,7 @@ impl Bucket {
 
     pub(crate) async fn write_json(&self, key: &Key, value: &impl Serialize) -> Result<(), Error> {
         let json = serde_json::to_vec_pretty(value).map_err(|source| Error::Json { key: key.to_string(), source })?;
-        self.check_folder()?;
+        self.check_folder().await?;
         self.ensure_binding().await?;
         self.objects().put(key, PutPayload::from(json)).await.map(drop).map_err(fail("put", key))
     }
@@ -156,16 +157,15 @@ impl Bucket {
     #[inline(never)]
     pub fn move_in<'a>(&'a self, folder: &'a Path, ulid: Ulid) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
-            let Some(root) = self.folder().filter(|_| !self.is_mirrored()) else { return Ok(false) };
+            if self.is_remote() || self.is_mirrored() {
+                return Ok(false);
+            }
             let from = folder.to_owned();
-            let to = root.join(ulid.to_string());
-            let root = root.to_owned();
-            let moved = tokio::task::spawn_blocking(move || match std::fs::rename(from, to) {
+            let rename = move |root: &Path| match std::fs::rename(from, root.join(ulid.to_string())) {
                 Err(e) if e.kind() == std::io::ErrorKind::CrossesDevices => Ok(false),
                 renamed => renamed.and_then(|()| std::fs::File::open(root)?.sync_all()).map(|()| true),
-            });
-            let moved = moved.await.unwrap_or_else(|e| Err(std::io::Error::other(e)));
-            moved.map_err(|source| Error::Local { path: folder.to_owned(), source })
+            };
+            self.in_folder_within(LONG, rename).await
         })
     }
 
@@ -175,10 +175,9 @@ impl Bucket {
     pub fn link_out<'a>(&'a self, ulid: Ulid, folder: &'a Path) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
             let Some(root) = self.folder() else { return Err(Error::NotLocal) };
-            let from = root.join(ulid.to_string());
             let to = folder.join(ulid.to_string());
-            let linked = tokio::task::spawn_blocking(move || link_folder(&from, &to));
-            let linked = linked.await.unwrap_or_else(|e| Err(std::io::Error::other(e)));
+            let link = move |root: &Path| Ok(link_folder(&root.join(ulid.to_string()), &to));
+            let linked = self.in_folder_within(LONG, link).await?;
             // A deletion begins with `meta.json`.
             if !self.has(ulid).await? {
                 return Ok(false);

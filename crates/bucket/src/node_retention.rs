@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use cluster::NodeId;
 use futures::TryStreamExt;
+use object_store::ObjectMeta;
 use object_store::path::Path as Key;
 use serde::{Deserialize, Serialize};
 
@@ -17,23 +18,37 @@ pub struct NodeRetention {
     pub bytes: Option<u64>,
 }
 
+/// The files of the last reading, each with its ETag.
+pub(crate) type ReadRetentions = BTreeMap<Key, (String, NodeRetention)>;
+
 impl Bucket {
     /// A damaged file sets no limit.
     pub async fn node_retentions(&self, cluster: &str) -> Result<BTreeMap<NodeId, NodeRetention>, Error> {
         self.ensure_binding().await?;
         let folder = Key::from(format!("closed/{cluster}/nodes"));
         let listed: Vec<_> = self.objects().list(Some(&folder)).try_collect().await.map_err(fail("list", &folder))?;
+        let before = self.read_retentions.lock().clone();
+        let mut read = ReadRetentions::new();
         let mut found = BTreeMap::new();
-        for key in listed.into_iter().map(|object| object.location) {
+        for ObjectMeta { location: key, e_tag, .. } in listed {
             let Some(node) = key.filename().and_then(|name| NodeId::new(name.strip_suffix(".json")?)) else { continue };
-            let retention = match self.read_json(&key).await {
-                Err(Error::Json { .. }) => Some(NodeRetention::default()),
-                read => read?,
+            // A folder makes its tags of the time and the size, which can stay the same.
+            let tag = e_tag.filter(|_| self.is_remote());
+            let retention = match before.get(&key).filter(|(known, _)| Some(known) == tag.as_ref()) {
+                Some((_, retention)) => *retention,
+                None => match self.read_json(&key).await {
+                    Err(Error::Json { .. }) => NodeRetention::default(),
+                    Err(e) => return Err(e),
+                    Ok(None) => continue,
+                    Ok(Some(retention)) => retention,
+                },
             };
-            if let Some(retention) = retention {
-                found.insert(node, retention);
+            found.insert(node, retention);
+            if let Some(tag) = tag {
+                read.insert(key, (tag, retention));
             }
         }
+        *self.read_retentions.lock() = read;
         Ok(found)
     }
 

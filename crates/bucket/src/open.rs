@@ -7,7 +7,7 @@ use config::ObjectStoreConfig;
 use config::object_store::Bucket as Kind;
 use tracing::warn;
 
-use crate::{Blocks, Bucket, ClientError, Error, azure, gcs, s3};
+use crate::{Blocks, Bucket, ClientError, Error, azure, folder, gcs, s3};
 
 /// Why the bucket of a file cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -46,7 +46,9 @@ impl Bucket {
     ) -> Result<Bucket, OpenError> {
         let prefix = &config.prefix;
         let (stores, ignored) = match &config.bucket {
-            Kind::Filesystem { directory } => return Ok(Bucket::local(&Path::new(directory).join(prefix))?),
+            Kind::Filesystem { directory } => {
+                return Ok(Bucket::shared(&Path::new(directory).join(prefix), folder::is_network)?);
+            }
             Kind::S3(store) => (s3::stores(store, prefix, variable), &store.ignored),
             Kind::Gcs(store) => (gcs::stores(store, prefix, variable), &store.ignored),
             Kind::Azure(store) => (azure::stores(store, prefix, variable), &store.ignored),

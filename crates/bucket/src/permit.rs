@@ -14,9 +14,9 @@ pub struct Permit {
 pub enum Reason {
     /// The compactor's gate has decided it, with this text of the deletion mark.
     Gate(String),
-    /// The block has no `meta.json`, so no reader knows it.
+    /// The block lacks its `meta.json` or another file, so no reader has its samples.
     Incomplete,
-    /// An ingester has cut it in an attempt that no manifest lists. The head or the listed blocks have its samples.
+    /// An ingester has cut it in an attempt that has failed before its manifest. The head has its samples.
     Unlisted,
     /// An earlier move has copied it to the object store. The local bucket has rewritten or emptied it since.
     OutdatedCopy,

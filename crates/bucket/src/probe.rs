@@ -3,10 +3,9 @@
 use std::fmt::Display;
 
 use futures::TryStreamExt;
+use object_store::ObjectStoreExt;
 use object_store::path::Path as Key;
-use object_store::{ObjectStoreExt, PutMode, PutPayload};
 
-use crate::http::is_condition_refused;
 use crate::store::fail;
 use crate::{Bucket, Error};
 
@@ -15,10 +14,6 @@ const CONTENT: &str = "Narthex has tested this bucket. This object can be delete
 /// Something that a bucket lacks.
 #[derive(Debug, thiserror::Error)]
 pub enum Defect {
-    #[error("refuses conditional writes (If-None-Match)")]
-    RefusesConditions,
-    #[error("ignores the condition of writes (If-None-Match)")]
-    IgnoresConditions,
     #[error("does not list an object that was just written")]
     Unlisted,
     #[error("fails a request")]
@@ -34,8 +29,9 @@ impl Bucket {
         let key = Key::from(format!("{folder}/object"));
         let list = async || store.list(Some(&folder)).try_collect::<Vec<_>>().await.map_err(fail("list", &folder));
         list().await?;
-        if let Err(e) = store.put(&key, PutPayload::from(CONTENT)).await {
-            return Ok(vec![fail("put", &key)(e).into()]);
+        match self.create(&key, CONTENT.into()).await {
+            Ok(()) | Err(object_store::Error::AlreadyExists { .. }) => {}
+            Err(e) => return Ok(vec![fail("put", &key)(e).into()]),
         }
         let mut defects = Vec::new();
         if let Err(e) = store.get_range(&key, 1..2).await {
@@ -45,12 +41,6 @@ impl Bucket {
             Ok(listed) if listed.is_empty() => defects.push(Defect::Unlisted),
             Ok(_) => {}
             Err(e) => defects.push(e.into()),
-        }
-        match store.put_opts(&key, PutPayload::from(CONTENT), PutMode::Create.into()).await {
-            Err(object_store::Error::AlreadyExists { .. }) => {}
-            Ok(_) => defects.push(Defect::IgnoresConditions),
-            Err(e) if is_condition_refused(&e) => defects.push(Defect::RefusesConditions),
-            Err(e) => defects.push(fail("create", &key)(e).into()),
         }
         if let Err(e) = store.delete(&key).await {
             defects.push(fail("delete", &key)(e).into());

@@ -10,6 +10,8 @@ use ulid::Ulid;
 use crate::Bucket;
 
 const INTERVAL: Duration = Duration::from_secs(5);
+/// Each request costs money, so one answer serves all roles of the process for this long.
+const ANSWER_LASTS: Duration = Duration::from_secs(14);
 const TIMEOUT: Duration = Duration::from_secs(10);
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 
@@ -17,7 +19,14 @@ impl Bucket {
     /// Asks for one object every few seconds, for ever. `consequence` completes "The bucket cannot be used, so …".
     pub async fn watch(self, consequence: &'static str, health: Registry) {
         let ask = || async {
-            let answer = self.has(Ulid::nil()).await.and_then(|_| self.check_folder());
+            let probe = async {
+                self.has(Ulid::nil()).await?;
+                self.check_folder().await
+            };
+            let answer = match &self.binding {
+                Some(binding) => binding.unless_answered(ANSWER_LASTS, probe).await,
+                None => probe.await,
+            };
             answer.map_err(|e| storage::chain(&e))
         };
         // Follows the leader's announcements sooner than the work of a role does. The binding lists its own problem.

@@ -14,7 +14,7 @@ pub struct ClusterState {
     pub cluster: String,
     /// When the cluster first wrote this file.
     pub since: i64,
-    /// When it last did.
+    /// When it last did, or last found the file current: see [`Bucket::confirm_state`].
     pub written: i64,
     /// The groups of ingesters that take samples.
     pub groups: Vec<u32>,
@@ -117,6 +117,18 @@ impl StoredRuleGroup {
     }
 }
 
+/// The file `closed/<cluster>/alive.json`.
+#[derive(Serialize, Deserialize)]
+struct Confirmation {
+    /// [`ClusterState::written`] of the file that it confirms.
+    state_written: i64,
+    time: i64,
+}
+
+fn confirmation_key(cluster: &str) -> Key {
+    Key::from(format!("closed/{cluster}/alive.json"))
+}
+
 fn state_key(cluster: &str) -> Key {
     Key::from(format!("closed/{cluster}/state.json"))
 }
@@ -124,7 +136,27 @@ fn state_key(cluster: &str) -> Key {
 impl Bucket {
     /// `None` if the cluster has not written one.
     pub async fn state(&self, cluster: &str) -> Result<Option<ClusterState>, Error> {
+        let Some(mut state) = self.stored_state(cluster).await? else { return Ok(None) };
+        let confirmation: Option<Confirmation> = match self.read_json(&confirmation_key(cluster)).await {
+            Err(Error::Json { .. }) => None,
+            read => read?,
+        };
+        if let Some(confirmation) = confirmation.filter(|confirmation| confirmation.state_written == state.written) {
+            state.written = confirmation.time;
+        }
+        Ok(Some(state))
+    }
+
+    /// The same without its confirmation.
+    pub async fn stored_state(&self, cluster: &str) -> Result<Option<ClusterState>, Error> {
         self.read_json(&state_key(cluster)).await
+    }
+
+    /// Says that `stored` is current at `now`, without writing it again: it can have megabytes, and a bucket may keep each
+    /// version.
+    pub async fn confirm_state(&self, stored: &ClusterState, now: TimestampMs) -> Result<(), Error> {
+        let confirmation = Confirmation { state_written: stored.written, time: now.0 };
+        self.write_json(&confirmation_key(&stored.cluster), &confirmation).await
     }
 
     pub async fn set_state(&self, state: &ClusterState) -> Result<(), Error> {

@@ -19,6 +19,7 @@ use ulid::Ulid;
 
 use crate::client::{ClientError, Stores};
 use crate::create;
+use crate::folder::{BoundedFolder, Calls, LONG, SHORT};
 use crate::http::is_condition_refused;
 use crate::marks::DELETION_MARK;
 use crate::permit::{Permit, Reason};
@@ -100,14 +101,16 @@ pub enum Error {
 #[derive(Clone)]
 pub struct Bucket {
     store: Arc<dyn ObjectStore>,
-    reads: Reads,
+    folder: Option<Folder>,
+    /// How blocks are read, unless they are mapped from `folder`. A user waits for these reads, so their timeouts are short.
+    reads: Option<RemoteReads>,
     memory: limits::Memory,
     part_bytes: usize,
     tenancy: Arc<dyn Fn() -> Tenancy + Send + Sync>,
-    pub(crate) writers: Writers,
     /// The cluster that answers queries from it.
     pub(crate) reader: Option<Arc<str>>,
     pub(crate) binding: Option<crate::Binding>,
+    pub(crate) read_retentions: Arc<parking_lot::Mutex<crate::node_retention::ReadRetentions>>,
 }
 
 /// Whether tenants share a bucket.
@@ -119,22 +122,11 @@ pub enum Tenancy {
     On,
 }
 
-/// Who closes the ranges of a group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Writers {
-    /// Only this process, so it needs no conditional writes.
-    One,
-    /// Replicas, of which the first one to create a manifest wins.
-    Several,
-}
-
-/// How blocks are read.
+/// A bucket that is a folder.
 #[derive(Clone)]
-enum Reads {
-    /// Directly from the folder, without the object store API.
-    Folder(PathBuf),
-    /// From the same store, with shorter timeouts, because a user waits for the answer.
-    Store(RemoteReads),
+struct Folder {
+    path: PathBuf,
+    calls: Calls,
 }
 
 pub(crate) fn fail(action: &'static str, key: &Key) -> impl FnOnce(object_store::Error) -> Error {
@@ -147,13 +139,20 @@ fn fail_to(action: &'static str, what: &'static str) -> impl Fn(object_store::Er
 }
 
 impl Bucket {
-    /// The bucket in `folder`, which is created if it does not exist.
+    /// The bucket in `folder` on a local disk, which is created if it does not exist.
     pub fn local(folder: &Path) -> Result<Bucket, Error> {
-        let local = |source| Error::Local { path: folder.to_owned(), source };
-        std::fs::create_dir_all(folder).map_err(local)?;
-        let folder = folder.canonicalize().map_err(local)?;
-        let store = LocalFileSystem::new_with_prefix(&folder).map_err(fail("open", &Key::default()))?.with_fsync(true);
-        Ok(Bucket::new(Arc::new(store), Reads::Folder(folder), PART_BYTES))
+        let (path, files) = open_folder(folder)?;
+        Ok(Bucket::new(files, Some(Folder { path, calls: Calls::default() }), None, PART_BYTES))
+    }
+
+    /// The same for a folder that may hang or fail. If `is_network` says so, blocks are not mapped. Must be called within a
+    /// runtime.
+    pub(crate) fn shared(folder: &Path, is_network: fn(&Path) -> bool) -> Result<Bucket, Error> {
+        let (path, files) = open_folder(folder)?;
+        let calls = Calls::bounded();
+        let store = Arc::new(BoundedFolder { files, calls: calls.clone() });
+        let reads = is_network(&path).then(|| RemoteReads::new(store.clone(), Handle::current()));
+        Ok(Bucket::new(store, Some(Folder { path, calls }), reads, PART_BYTES))
     }
 
     /// The bucket of an S3 store, below `prefix`. Sends no request yet. `variable` reads environment variables, which
@@ -165,35 +164,37 @@ impl Bucket {
 
     pub(crate) fn of_stores(stores: Stores) -> Bucket {
         let Stores { store, reads, part_bytes } = stores;
-        Bucket::new(store, Reads::Store(RemoteReads::new(reads, Handle::current())), part_bytes)
+        Bucket::new(store, None, Some(RemoteReads::new(reads, Handle::current())), part_bytes)
     }
 
     /// A bucket in any store, treated as remote. Must be called within a runtime, which then runs the requests.
     pub fn of_store(store: Arc<dyn ObjectStore>) -> Bucket {
         let reads = RemoteReads::new(store.clone(), Handle::current());
-        Bucket::new(store, Reads::Store(reads), PART_BYTES)
+        Bucket::new(store, None, Some(reads), PART_BYTES)
     }
 
-    fn new(store: Arc<dyn ObjectStore>, reads: Reads, part_bytes: usize) -> Bucket {
+    fn new(
+        store: Arc<dyn ObjectStore>,
+        folder: Option<Folder>,
+        reads: Option<RemoteReads>,
+        part_bytes: usize,
+    ) -> Bucket {
         Bucket {
             store,
+            folder,
             reads,
             memory: limits::Memory::default(),
             part_bytes,
             tenancy: Arc::new(|| Tenancy::Off),
-            writers: Writers::Several,
             reader: None,
             binding: None,
+            read_retentions: Arc::default(),
         }
     }
 
     /// `tenancy` is asked for each query, because tenants are switched on while a process runs.
     pub fn with_tenancy(self, tenancy: impl Fn() -> Tenancy + Send + Sync + 'static) -> Bucket {
         Bucket { tenancy: Arc::new(tenancy), ..self }
-    }
-
-    pub fn with_writers(self, writers: Writers) -> Bucket {
-        Bucket { writers, ..self }
     }
 
     /// Makes [`crate::Blocks`] hide what other clusters than this one have deleted from their blocks.
@@ -205,9 +206,14 @@ impl Bucket {
         (self.tenancy)()
     }
 
-    /// Whether another machine holds the bucket, so that it may be unreachable for a while.
+    /// Whether the bucket is in an object store, and no folder.
     pub fn is_remote(&self) -> bool {
-        matches!(self.reads, Reads::Store(..))
+        self.folder.is_none()
+    }
+
+    /// Whether blocks are mapped into memory. Otherwise a read blocks its thread for a request, and gains from a page cache.
+    pub fn maps_blocks(&self) -> bool {
+        self.reads.is_none()
     }
 
     /// How many `meta.json` files to read at once. Each read of a local file takes a thread.
@@ -215,18 +221,33 @@ impl Bucket {
         if self.is_remote() { 100 } else { 8 }
     }
 
-    /// The folder of a local bucket.
+    /// The path of a bucket that is a folder. A server calls on it only through [`Bucket::in_folder`].
     pub fn folder(&self) -> Option<&Path> {
-        match &self.reads {
-            Reads::Folder(folder) => Some(folder),
-            Reads::Store(_) => None,
-        }
+        self.folder.as_ref().map(|folder| folder.path.as_path())
+    }
+
+    /// Runs a short `call` with the path of a bucket that is a folder, on a thread that may hang.
+    pub async fn in_folder<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(&Path) -> std::io::Result<T> + Send + 'static,
+    ) -> Result<T, Error> {
+        self.in_folder_within(SHORT, call).await
+    }
+
+    pub(crate) async fn in_folder_within<T: Send + 'static>(
+        &self,
+        timeout: Duration,
+        call: impl FnOnce(&Path) -> std::io::Result<T> + Send + 'static,
+    ) -> Result<T, Error> {
+        let Folder { path, calls } = self.folder.as_ref().ok_or(Error::NotLocal)?;
+        let folder = path.clone();
+        let called = calls.run(timeout, move || call(&folder)).await.flatten();
+        called.map_err(|source| Error::Local { path: path.clone(), source })
     }
 
     /// The library lists a folder that has vanished, such as an unmounted share, as empty.
-    pub(crate) fn check_folder(&self) -> Result<(), Error> {
-        let Some(folder) = self.folder() else { return Ok(()) };
-        std::fs::metadata(folder).map(drop).map_err(|source| Error::Local { path: folder.to_owned(), source })
+    pub(crate) async fn check_folder(&self) -> Result<(), Error> {
+        if self.is_remote() { Ok(()) } else { self.in_folder(|folder| std::fs::metadata(folder).map(drop)).await }
     }
 
     pub(crate) fn objects(&self) -> &Arc<dyn ObjectStore> {
@@ -235,7 +256,7 @@ impl Bucket {
 
     /// Lets queries read the blocks of an object store through `cache`.
     pub fn with_cache(mut self, cache: &PageCache) -> Bucket {
-        if let Reads::Store(reads) = &mut self.reads {
+        if let Some(reads) = &mut self.reads {
             reads.cache = cache.add_bucket();
         }
         self
@@ -259,14 +280,14 @@ impl Bucket {
     /// The `source` of a block behind the page cache, if this bucket has one.
     pub fn cached(&self, ulid: Ulid, source: Arc<dyn BlockSource>) -> Arc<dyn BlockSource> {
         match &self.reads {
-            Reads::Store(RemoteReads { cache: Some(cache), .. }) => cache.block(ulid, source),
-            Reads::Store(_) | Reads::Folder(_) => source,
+            Some(RemoteReads { cache: Some(cache), .. }) => cache.block(ulid, source),
+            _ => source,
         }
     }
 
     /// Shrinks the page cache if its disk is filling up. To be called regularly.
     pub(crate) async fn release_cache_space(&self) {
-        if let Reads::Store(RemoteReads { cache: Some(cache), .. }) = &self.reads {
+        if let Some(RemoteReads { cache: Some(cache), .. }) = &self.reads {
             cache.release_space().await;
         }
     }
@@ -274,8 +295,8 @@ impl Bucket {
     /// The files of a block, without the page cache.
     pub fn source(&self, ulid: Ulid) -> Arc<dyn BlockSource> {
         match &self.reads {
-            Reads::Folder(folder) => Arc::new(LocalBlock::new(folder.join(ulid.to_string()))),
-            Reads::Store(reads) => Arc::new(reads.block(ulid, self.merge_memory())),
+            Some(reads) => Arc::new(reads.block(ulid, self.merge_memory())),
+            None => Arc::new(LocalBlock::new(self.folder().expect("only a folder is mapped").join(ulid.to_string()))),
         }
     }
 
@@ -304,18 +325,21 @@ impl Bucket {
     pub fn adopt<'a>(&'a self, folder: &'a Path, ulid: Ulid) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             self.ensure_binding().await?;
-            if let Reads::Folder(bucket) = &self.reads
-                && !self.is_mirrored()
-            {
+            let from = folder.to_owned();
+            let rename = move |bucket: &Path| {
                 let block = bucket.join(ulid.to_string());
-                // A folder without `meta.json` is the rest of a block.
-                if !block.join("meta.json").exists() {
-                    remove_folder(&block)?;
-                    if std::fs::rename(folder, &block).is_ok() {
-                        let synced = std::fs::File::open(bucket).and_then(|bucket| bucket.sync_all());
-                        return synced.map_err(|source| Error::Local { path: bucket.clone(), source });
-                    }
+                if block.join("meta.json").exists() {
+                    return Ok(false);
                 }
+                // A folder without `meta.json` is the rest of a block.
+                remove_folder(&block)?;
+                if std::fs::rename(from, &block).is_err() {
+                    return Ok(false);
+                }
+                std::fs::File::open(bucket)?.sync_all().map(|()| true)
+            };
+            if !self.is_remote() && !self.is_mirrored() && self.in_folder_within(LONG, rename).await? {
+                return Ok(());
             }
             self.upload(folder, ulid).await.map(drop)
         })
@@ -370,23 +394,21 @@ impl Bucket {
 
     /// Lists only the top level, so the cost does not depend on the number of files or on other objects in the bucket.
     pub(crate) async fn top_folders(&self) -> Result<BTreeSet<String>, Error> {
-        let Reads::Folder(folder) = &self.reads else {
+        if self.is_remote() {
             let listed = self.store.list_with_delimiter(None).await.map_err(fail_to("list", "blocks"))?;
             // Some small servers ignore the delimiter and list every object.
             let objects = listed.objects.iter().filter_map(|object| object.location.as_ref().split_once('/'));
             let names = listed.common_prefixes.iter().map(Key::as_ref).chain(objects.map(|(name, _)| name));
             return Ok(names.map(str::to_owned).collect());
-        };
-        let path = folder.clone();
-        let read = tokio::task::spawn_blocking(move || {
+        }
+        let read = |path: &Path| {
             let mut names = BTreeSet::new();
             for entry in std::fs::read_dir(path)? {
                 names.extend(entry?.file_name().into_string().ok().filter(|name| !VOLUME_FOLDERS.contains(&&**name)));
             }
             Ok(names)
-        });
-        let read = read.await.unwrap_or_else(|e| Err(std::io::Error::other(e)));
-        read.map_err(|source| Error::Local { path: folder.clone(), source })
+        };
+        self.in_folder(read).await
     }
 
     /// All objects. In a local bucket, a folder that is no block need not be readable.
@@ -407,16 +429,35 @@ impl Bucket {
     #[inline(never)]
     pub fn meta(&self, ulid: Ulid) -> BoxFuture<'_, Result<Option<BlockMeta>, ReadError>> {
         Box::pin(async move {
-            let Reads::Store(reads) = &self.reads else {
-                let source = self.source(ulid);
-                return match tokio::task::spawn_blocking(move || Block::read_meta(&*source)).await {
-                    Ok(Err(e)) if is_absent(&e) => Ok(None),
-                    Ok(read) => read.map(Some),
-                    Err(e) => Err(ReadError::Io { file: BlockFile::Meta, offset: 0, source: std::io::Error::other(e) }),
-                };
-            };
-            reads.meta(ulid).await
+            if let Some(reads) = &self.reads {
+                return reads.meta(ulid).await;
+            }
+            let source = self.source(ulid);
+            match self.in_folder(move |_| Ok(Block::read_meta(&*source))).await {
+                Ok(Err(e)) if is_absent(&e) => Ok(None),
+                Ok(read) => read.map(Some),
+                Err(e) => Err(ReadError::Io { file: BlockFile::Meta, offset: 0, source: std::io::Error::other(e) }),
+            }
         })
+    }
+
+    /// `None` if `meta.json` is absent or malformed.
+    pub(crate) async fn readable_meta(&self, ulid: Ulid) -> Result<Option<BlockMeta>, Error> {
+        match self.read_json(&Key::from(format!("{ulid}/meta.json"))).await {
+            Err(Error::Json { .. }) => Ok(None),
+            read => read,
+        }
+    }
+
+    /// Whether a block has its `meta.json`, and each file that this names.
+    pub async fn is_complete(&self, ulid: Ulid) -> Result<bool, Error> {
+        let Some(meta) = self.readable_meta(ulid).await? else { return Ok(false) };
+        for file in meta.thanos.iter().flat_map(|thanos| &thanos.files) {
+            if !self.has_object(&Key::from(format!("{ulid}/{}", file.rel_path))).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Whether a block exists, that is, has a `meta.json`.
@@ -450,10 +491,12 @@ impl Bucket {
                     Err(e) => return Err(fail("delete", &key)(e)),
                 }
             }
+            if self.is_remote() {
+                return Ok(());
+            }
             // A local directory also keeps empty folders, and files of uploads that were killed, which listings do not
             // show.
-            let Reads::Folder(folder) = &self.reads else { return Ok(()) };
-            remove_folder(&folder.join(ulid.to_string()))
+            self.in_folder_within(LONG, move |folder| remove_folder(&folder.join(ulid.to_string()))).await
         })
     }
 
@@ -497,7 +540,7 @@ impl Bucket {
         starts.try_collect().await.map_err(fail("list", &folder))
     }
 
-    /// Creates an object; fails if it exists.
+    /// Creates an object; fails if it exists. In a store without conditional writes, two calls at once may both succeed.
     pub(crate) async fn create(&self, key: &Key, content: Vec<u8>) -> object_store::Result<()> {
         // Some servers ignore the condition, and some refuse it.
         if self.is_remote() {
@@ -511,16 +554,15 @@ impl Bucket {
         }
         let options = PutOptions { mode: PutMode::Create, ..PutOptions::default() };
         let created = self.store.put_opts(key, PutPayload::from(content.clone()), options).await;
-        if self.writers == Writers::One && created.as_ref().is_err_and(is_condition_refused) {
+        if created.as_ref().is_err_and(is_condition_refused) {
             return self.store.put(key, PutPayload::from(content)).await.map(drop);
         }
-        let Reads::Folder(folder) = &self.reads else { return created.map(drop) };
+        let Some(Folder { path, calls }) = &self.folder else { return created.map(drop) };
         if !created.as_ref().is_err_and(create::needs_link) {
             return created.map(drop);
         }
-        let path = folder.join(key.as_ref());
-        let created = tokio::task::spawn_blocking(move || create::create(&path, &content)).await;
-        created.unwrap_or_else(|e| Err(std::io::Error::other(e))).map_err(|e| {
+        let path = path.join(key.as_ref());
+        calls.run(LONG, move || create::create(&path, &content)).await.flatten().map_err(|e| {
             let path = key.to_string();
             let is_there = e.kind() == std::io::ErrorKind::AlreadyExists;
             let source = Box::new(e);
@@ -532,8 +574,8 @@ impl Bucket {
         })
     }
 
-    /// Creates the manifest of a range, unless it exists: the first replica to close a range decides. If this returns
-    /// no error, the manifest exists.
+    /// Creates the manifest of a range, unless it exists. If this returns no error, a manifest exists. A store without
+    /// conditional writes may later replace it by that of another replica.
     #[inline(never)]
     pub fn create_manifest<'a>(&'a self, manifest: &'a Manifest) -> BoxFuture<'a, Result<CreateOutcome, Error>> {
         Box::pin(async move {
@@ -563,10 +605,18 @@ impl Bucket {
     }
 }
 
-fn remove_folder(folder: &Path) -> Result<(), Error> {
+fn open_folder(folder: &Path) -> Result<(PathBuf, Arc<LocalFileSystem>), Error> {
+    let local = |source| Error::Local { path: folder.to_owned(), source };
+    std::fs::create_dir_all(folder).map_err(local)?;
+    let folder = folder.canonicalize().map_err(local)?;
+    let files = LocalFileSystem::new_with_prefix(&folder).map_err(fail("open", &Key::default()))?.with_fsync(true);
+    Ok((folder, Arc::new(files)))
+}
+
+fn remove_folder(folder: &Path) -> std::io::Result<()> {
     match std::fs::remove_dir_all(folder) {
-        Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(Error::Local { path: folder.to_owned(), source: e }),
-        _ => Ok(()),
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
     }
 }
 

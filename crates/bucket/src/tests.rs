@@ -38,6 +38,7 @@ mod clouds;
 mod following;
 mod long_blocks;
 mod s3_faults;
+mod shares;
 mod tenants;
 
 const HOURS_2: i64 = 7_200_000;
@@ -323,9 +324,27 @@ async fn a_folder_and_an_object_store_satisfy_the_contract() {
     let folder = tempfile::tempdir().unwrap();
     check_bucket(&Bucket::local(folder.path()).unwrap()).await;
     check_bucket(&Bucket::of_store(RecordingStore::new())).await;
+    for is_network in [|_: &Path| false, |_: &Path| true] {
+        check_bucket(&Bucket::shared(tempfile::tempdir().unwrap().path(), is_network).unwrap()).await;
+    }
     // Nothing else is left, not even an empty folder.
     let left = LocalFileSystem::new_with_prefix(folder.path()).unwrap().list_with_delimiter(None).await.unwrap();
     assert_eq!(left.common_prefixes.len(), 3, "two blocks, and closed: {left:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_retention_of_a_node_is_read_again_only_if_it_has_changed() {
+    let store = RecordingStore::new();
+    let bucket = Bucket::of_store(store.clone());
+    let node = cluster::NodeId::new("a").unwrap();
+    for (round, time_ms) in [(1, Some(1)), (2, Some(2))] {
+        let retention = crate::NodeRetention { time_ms, bytes: None };
+        bucket.set_node_retention("c", &node, retention).await.unwrap();
+        for _ in 0..3 {
+            assert_eq!(bucket.node_retentions("c").await.unwrap(), [(node.clone(), retention)].into());
+        }
+        assert_eq!(store.done.lock().iter().filter(|done| done.starts_with("get")).count(), round);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

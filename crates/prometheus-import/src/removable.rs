@@ -145,7 +145,7 @@ impl<'a> Holders<'a> {
         }
         // In an object store, opening each block would take minutes.
         let bucket = self.blocks.bucket();
-        let open = || bucket.is_remote() || Block::open_known(bucket.source(holder.ulid), holder.clone()).is_ok();
+        let open = || !bucket.maps_blocks() || Block::open_known(bucket.source(holder.ulid), holder.clone()).is_ok();
         if *self.readable.entry(holder.ulid).or_insert_with(open) { Fate::Kept } else { Fate::Unknown }
     }
 }

@@ -96,7 +96,7 @@ impl Default for Gate {
         let started = Instant::now();
         Gate {
             uptime: Box::new(move || started.elapsed()),
-            disk_space: Box::new(crate::merging::space),
+            disk_space: std::sync::Arc::new(crate::merging::space),
             last_round: None,
             note: Note::default(),
             stored: Note::default(),

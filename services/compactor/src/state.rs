@@ -158,7 +158,10 @@ impl StateKeeper {
     /// Returns whether the cluster has got the blocks of another one.
     pub(crate) async fn run_round(&mut self) -> bool {
         let now = (self.clock)();
-        let error = match self.write_state(now).await {
+        // If the bucket fails, the write reports it.
+        let is_alone =
+            matches!(self.blocks.bucket().has_other_clusters(&self.cluster, &self.blocks.metas()).await, Ok(false));
+        let error = match self.write_state(now, is_alone).await {
             // The move has a problem of its own, and the default bucket needs no state.
             Err(StateError::Bucket(bucket::Error::Moving)) => {
                 self.status.lock().set_current(now);
@@ -177,6 +180,10 @@ impl StateKeeper {
         if let (Some(error), false) = (&error, was_failing) {
             warn!(error, "update the state of the cluster in the bucket failed, and is tried again");
         }
+        if is_alone {
+            self.status.lock().of_others.clear();
+            return false;
+        }
         match self.follow_others(now).await {
             Ok(has_adopted) => has_adopted,
             Err(e) => {
@@ -190,14 +197,16 @@ impl StateKeeper {
 
     /// Without the control plane the state is written too, because the cluster runs. It then loses nothing that another
     /// compactor has written.
-    async fn write_state(&mut self, now: TimestampMs) -> Result<(), StateError> {
+    ///
+    /// An unchanged state is only confirmed if the cluster `is_alone` in the bucket: one of version 0.5 would take it for lost.
+    async fn write_state(&mut self, now: TimestampMs, is_alone: bool) -> Result<(), StateError> {
         let bucket = self.blocks.bucket().clone();
         bucket.check_binding().await?;
-        let stored = match bucket.state(&self.cluster).await {
+        let stored = match bucket.stored_state(&self.cluster).await {
             Err(bucket::Error::Json { .. }) => None,
             read => read?,
         };
-        let mut state = stored.unwrap_or_else(|| ClusterState { since: now.0, ..ClusterState::default() });
+        let mut state = stored.clone().unwrap_or_else(|| ClusterState { since: now.0, ..ClusterState::default() });
         let followed = self.follow_control_plane(&mut state).await;
         let map = self.map.borrow().clone();
         state.cluster.clone_from(&self.cluster);
@@ -205,13 +214,17 @@ impl StateKeeper {
             // The next attempt needs the state as it is.
             return followed;
         }
-        state.written = (self.clock)().0;
         state.compact_formats |= map.features().contains(Feature::CompactFormats);
         state.groups = map.groups_in_use().map(|group| group.id().0).collect();
         state.holes = map.holes().iter().map(|hole| (hole.range.mint.0, hole.range.maxt.0)).collect();
         let known: BTreeSet<String> = state.deletions.iter().map(|stored| stored.id.clone()).collect();
         state.deletions.extend(map.deletions().map(StoredDeletion::new).filter(|stored| !known.contains(&stored.id)));
-        bucket.set_state(&state).await?;
+        if is_alone && stored.as_ref() == Some(&state) {
+            bucket.confirm_state(&state, (self.clock)()).await?;
+        } else {
+            state.written = (self.clock)().0;
+            bucket.set_state(&state).await?;
+        }
         followed.map(|()| self.written = Some(state.versions))
     }
 

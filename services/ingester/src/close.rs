@@ -3,9 +3,8 @@
 //! its own quorum and pulls from no peer.
 //!
 //! A process may crash after any step. The next attempt then starts from the beginning, and a manifest that already
-//! exists decides. Blocks of this replica that the manifest does not list are left-overs of a failed attempt. They are
-//! deleted only after the manifest was read, because until then a manifest that lists them might still have been
-//! created.
+//! exists decides. Complete blocks that the manifest does not list stay, because a manifest that lists them may still
+//! replace it. The compactor merges them with the others.
 
 mod copied;
 mod further;
@@ -336,8 +335,8 @@ impl Closer {
                 let Some(manifest) = closing.core.checked_manifest().cloned() else { return Ok((Vec::new(), attempt)) };
                 let start = manifest.start;
                 self.find_blocks(start, &blocks).await?;
-                let further = self.upload_uncovered(closing, &manifest).await?;
-                self.remove_left_overs(start, &blocks, &further).await?;
+                self.upload_uncovered(closing, &manifest).await?;
+                self.remove_left_overs(start, &blocks).await?;
                 self.blocks.bucket().remember_manifest(ManifestId { start: start.0, group: manifest.group.0 }).await?;
                 let now = self.now();
                 let next = self.step(|replica| closing.core.metas_found(replica, attempt, true, now)).await?;
@@ -348,10 +347,7 @@ impl Closer {
                 info!(start = start.0, end = end_of(start).0, blocks = blocks.len(), "range closed");
                 Ok(next)
             }
-            Ask::Delete(blocks) => {
-                self.delete_unlisted(blocks.into_iter().map(Ulid).collect()).await;
-                Ok((Vec::new(), attempt))
-            }
+            Ask::Delete(_) => unreachable!("the closer follows all rules"),
         }
     }
 
@@ -470,25 +466,16 @@ impl Closer {
         }
     }
 
-    /// Deletes blocks of this range that this replica has uploaded, at least in part, and that are neither `listed` by
-    /// the manifest nor `further` blocks. The caller must have read the manifest.
-    async fn remove_left_overs(
-        &self,
-        start: TimestampMs,
-        listed: &[BlockName],
-        further: &[BlockName],
-    ) -> Result<(), CloseError> {
+    /// Deletes the blocks of this range that this replica has uploaded only in part, unless the manifest has `listed` them.
+    async fn remove_left_overs(&self, start: TimestampMs, listed: &[BlockName]) -> Result<(), CloseError> {
         let scratch = self.scratch_of(start);
-        let failed = |source| CloseError::Scratch { path: scratch.clone(), source };
-        for block in further {
-            std::fs::remove_dir(scratch.join(Ulid(*block).to_string())).map_err(failed)?;
-        }
+        let marked = marked_blocks(&scratch).map_err(|source| CloseError::Scratch { path: scratch, source })?;
         let listed: BTreeSet<&BlockName> = listed.iter().collect();
-        let uploaded = &marked_blocks(&scratch).map_err(failed)? | &self.blocks_under_own_name(start);
-        let left: Vec<Ulid> = uploaded.into_iter().filter(|ulid| !listed.contains(&ulid.0)).collect();
-        for ulid in left {
-            warn!(block_ulid = %ulid, "block of an unfinished attempt removed");
-            self.blocks.delete(bucket::Reason::Unlisted.permit(ulid)).await?;
+        for ulid in marked.into_iter().filter(|ulid| !listed.contains(&ulid.0)) {
+            if !self.blocks.bucket().is_complete(ulid).await? {
+                warn!(block_ulid = %ulid, "block of an unfinished attempt removed");
+                self.blocks.delete(bucket::Reason::Incomplete.permit(ulid)).await?;
+            }
         }
         Ok(())
     }

@@ -79,7 +79,7 @@ impl Upkeep {
         let Upkeep { closer, config: mut reloaded, blocks, compact, bucket_status, metrics, interval } = self;
         loop {
             // In a cluster, stores and compactors follow the blocks.
-            let listed = if compact.is_some() { blocks.refresh().await } else { blocks.refresh_if_small().await };
+            let listed = if compact.is_some() { blocks.refresh().await } else { blocks.bucket().check_binding().await };
             let is_reachable = listed.is_ok();
             let is_moving = matches!(listed, Err(bucket::Error::Moving));
             let has_own_problem = is_moving || matches!(listed, Err(bucket::Error::WrongBucket { .. }));

@@ -8,7 +8,6 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use block::BlockMeta;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 use health::Problem;
@@ -288,7 +287,8 @@ async fn copy_block(local: &Bucket, to: &Bucket, ulid: Ulid) -> Result<(), Error
 /// Copies an object of `closed/`. It replaces none of another cluster, which may share the object store.
 async fn copy_note(local: &Bucket, to: &Bucket, cluster: &str, key: Key) -> Result<(), Error> {
     let is_own = key.as_ref().starts_with(&format!("closed/{cluster}/"));
-    if key.filename() == mark_key(cluster).filename() || !is_own && to.has_object(&key).await? {
+    let is_mark = key.filename().is_some_and(|name| name.starts_with("mark"));
+    if is_mark || !is_own && to.has_object(&key).await? {
         return Ok(());
     }
     copy_file(local, to, &key).await
@@ -304,11 +304,11 @@ async fn delete_outdated_copies(local: &Bucket, to: &Bucket, cluster: &str) -> R
     // The sources of the local blocks, each with its tenant.
     let mut held = BTreeSet::new();
     for ulid in &kept {
-        let Some(meta) = readable_meta(local, *ulid).await? else { continue };
+        let Some(meta) = local.readable_meta(*ulid).await? else { continue };
         held.extend(sources(&meta).iter().map(|source| (tenant_of(&meta).to_owned(), *source)));
     }
     for ulid in &to.names().await? - &kept {
-        let Some(meta) = readable_meta(to, ulid).await? else { continue };
+        let Some(meta) = to.readable_meta(ulid).await? else { continue };
         let is_own = written_by(&meta) == Some(cluster);
         let is_held = |source: Ulid| is_own && held.contains(&(tenant_of(&meta).to_owned(), source));
         if sources(&meta).iter().all(|source| emptied.contains(source) || is_held(*source)) {
@@ -316,13 +316,6 @@ async fn delete_outdated_copies(local: &Bucket, to: &Bucket, cluster: &str) -> R
         }
     }
     Ok(())
-}
-
-async fn readable_meta(bucket: &Bucket, ulid: Ulid) -> Result<Option<BlockMeta>, Error> {
-    match bucket.read_json(&Key::from(format!("{ulid}/meta.json"))).await {
-        Err(Error::Json { .. }) => Ok(None),
-        read => read,
-    }
 }
 
 /// Uploads a file, reads it back and compares.

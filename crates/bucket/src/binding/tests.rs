@@ -98,6 +98,12 @@ async fn the_newest_manifest_binds_where_no_mark_is_and_an_unreadable_mark_is_no
     let mark = site.path("first/closed/c/mark.json");
     std::fs::write(&mark, "{").unwrap();
     let (bucket, _) = site.start("first", Some(1)).await;
+    bucket.check_binding().await.expect("its proof stands in for a mark that is damaged or archived");
+    std::fs::remove_file(
+        site.path("first").join(proof_key(CLUSTER, &bucket.binding().unwrap().bound_to().unwrap().0).as_ref()),
+    )
+    .unwrap();
+    let (bucket, _) = site.start("first", Some(1)).await;
     let error = bucket.check_binding().await.unwrap_err().to_string();
     assert!(error.contains("may be deleted") && !bucket.is_refused(), "{error}");
     std::fs::remove_file(&mark).unwrap();
@@ -120,6 +126,33 @@ async fn a_node_with_an_empty_directory_goes_by_the_announcement_of_the_leader()
         binding.set_ingester(CLUSTER, None);
         assert_eq!(site.bucket(name).with_binding(&binding).check_binding().await.is_ok(), passes, "{name}");
     }
+}
+
+#[tokio::test]
+async fn founders_whose_marks_have_overwritten_each_other_follow_the_one_that_the_leader_names() {
+    let site = Site::new();
+    let announced = Arc::new(Mutex::new(None));
+    let mut founders = Vec::new();
+    for name in ["a", "b"] {
+        std::fs::create_dir(site.path(name)).unwrap();
+        let mark = announced.clone();
+        let announce =
+            move || Some(Announcement { cluster: CLUSTER.to_owned(), mark: mark.lock().clone(), ..Default::default() });
+        let binding = Binding::open(&site.path(name), announce).unwrap();
+        binding.set_ingester(CLUSTER, None);
+        drop(std::fs::remove_file(site.path("store/closed/c/mark.json")));
+        let founder = site.bucket("store").with_binding(&binding);
+        founder.check_binding().await.unwrap();
+        founders.push(founder);
+    }
+    let bound = |founder: &Bucket| founder.binding().unwrap().bound_to().map(|(mark, _)| mark);
+    assert_ne!(bound(&founders[0]), bound(&founders[1]));
+    *announced.lock() = bound(&founders[0]);
+    for founder in &founders {
+        founder.check_binding().await.unwrap();
+        assert_eq!(bound(founder), *announced.lock());
+    }
+    assert!(site.bucket("other").with_binding(founders[0].binding().unwrap()).check_binding().await.is_err());
 }
 
 #[tokio::test]

@@ -105,17 +105,3 @@ async fn the_sweep_finds_a_merged_block_of_others_before_it_drops_what_was_merge
     let (blocks, folders) = follower.refresh().await.unwrap();
     assert!(blocks.len() == 900 && folders != crate::ForeignFolders::default());
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_ingester_checks_a_large_bucket_without_listing_its_blocks() {
-    let mock = MockS3::start().unwrap();
-    for ulid in (0..1001).map(old) {
-        let meta = format!(r#"{{"ulid":"{ulid}","minTime":0,"maxTime":1,"version":1}}"#);
-        mock.put(&format!("{ulid}/meta.json"), meta.into_bytes());
-    }
-    let blocks = Blocks::new(bucket(&mock));
-    blocks.refresh_if_small().await.unwrap();
-    mock.take_requests();
-    blocks.refresh_if_small().await.unwrap();
-    assert_eq!((blocks.metas().len(), requests(&mock)), (1001, 1));
-}

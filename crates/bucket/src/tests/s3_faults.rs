@@ -3,7 +3,7 @@
 use s3mock::{Conditions, MockS3, Trouble};
 
 use super::*;
-use crate::{Writers, s3};
+use crate::s3;
 
 /// Longer than a response takes on a busy machine, and short enough for a test.
 const STALLED_AFTER: Duration = Duration::from_millis(250);
@@ -201,16 +201,12 @@ async fn a_listing_of_an_old_server_is_complete_or_fails() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_process_creates_each_manifest_once_without_conditional_writes() {
+async fn a_manifest_is_created_without_conditional_writes_and_then_kept() {
     for conditions in [Conditions::Refused(501), Conditions::Refused(400), Conditions::Ignored] {
         let mock = MockS3::start().unwrap();
         mock.change(|nature| nature.conditions = conditions);
         let first = manifest(0, &[Ulid::generate()]);
-        if conditions != Conditions::Ignored {
-            let error = storage::chain(&bucket(&mock, "").create_manifest(&first).await.unwrap_err());
-            assert!(error.contains("no conditional writes"), "replicas could overwrite each other: {error}");
-        }
-        let alone = bucket(&mock, "").with_writers(Writers::One);
+        let alone = bucket(&mock, "");
         assert_eq!(alone.create_manifest(&first).await.unwrap(), CreateOutcome::Ours);
         assert_eq!(alone.create_manifest(&manifest(0, &[])).await.unwrap(), CreateOutcome::Theirs(first));
     }
@@ -229,8 +225,8 @@ async fn a_request_of_the_probe_that_fails_once_is_no_defect() {
 async fn the_probe_names_what_a_bucket_lacks() {
     for (conditions, denied, expected) in [
         (Conditions::Honoured, "", vec![]),
-        (Conditions::Ignored, "", vec!["ignores the condition"]),
-        (Conditions::Refused(501), "DELETE", vec!["refuses conditional writes", "delete debug/"]),
+        (Conditions::Ignored, "", vec![]),
+        (Conditions::Refused(501), "DELETE", vec!["delete debug/"]),
         (Conditions::Honoured, "PUT", vec!["put debug/"]),
         (Conditions::Honoured, "GET", vec!["get debug/"]),
     ] {

@@ -3,6 +3,7 @@
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::sync::Arc;
 
 use tracing::warn;
 
@@ -15,7 +16,7 @@ use crate::removals::{Reason, Removal};
 use crate::retention::Ages;
 
 /// The free bytes and the size of the file system that has a folder.
-pub(crate) type DiskSpace = Box<dyn Fn(&Path) -> io::Result<(u64, u64)> + Send + Sync>;
+pub(crate) type DiskSpace = Arc<dyn Fn(&Path) -> io::Result<(u64, u64)> + Send + Sync>;
 
 impl Compactor {
     /// Deletes blocks that are due and wait, the oldest first, until the disk has its reserve again.
@@ -24,8 +25,7 @@ impl Compactor {
     /// shortage costs one reserve of blocks, and one more in each removal delay, and one more in each round in which the log finds
     /// no space.
     pub(super) async fn make_room(&mut self, view: &View, ages: &Ages, step: Step) {
-        let Some(folder) = self.bucket().folder().map(Path::to_owned) else { return };
-        let Ok((mut free_bytes, disk_bytes)) = (self.gate.disk_space)(&folder) else { return };
+        let Ok((mut free_bytes, disk_bytes)) = self.bucket_space().await else { return };
         let needed_bytes = reserve_bytes(disk_bytes);
         let still_counts = free_bytes < needed_bytes && !view.policy.is_log_out_of_space;
         let expected = self.gate.note.expected_free_bytes.filter(|_| still_counts);
@@ -41,7 +41,8 @@ impl Compactor {
                 return;
             }
             let block = removal.meta.ulid;
-            if has_other_links(&folder.join(block.to_string())).unwrap_or(true) {
+            let is_shared = self.bucket().in_folder(move |folder| has_other_links(&folder.join(block.to_string())));
+            if is_shared.await.unwrap_or(true) {
                 continue;
             }
             warn!(block_ulid = %block, free_bytes, "block is removed before the end of its delay: the disk is nearly full");
@@ -54,11 +55,17 @@ impl Compactor {
             }
             self.note_removed(view, &removal);
             self.gate.announced.retain(|announced| announced.removal.meta.ulid != block);
-            free_bytes = (self.gate.disk_space)(&folder).map_or(free_bytes, |(free_bytes, _)| free_bytes);
+            free_bytes = self.bucket_space().await.map_or(free_bytes, |(free_bytes, _)| free_bytes);
             let is_short = free_bytes < needed_bytes;
             self.gate.note.expected_free_bytes = is_short.then(|| expected_bytes.saturating_add(removal.bytes));
             self.bucket().write_change_notice().await;
         }
+    }
+
+    /// Fails unless the bucket is a folder.
+    async fn bucket_space(&self) -> Result<(u64, u64), bucket::Error> {
+        let disk_space = self.gate.disk_space.clone();
+        self.bucket().in_folder(move |folder| disk_space(folder)).await
     }
 }
 

@@ -107,6 +107,25 @@ async fn the_state_follows_the_control_plane_and_loses_nothing_without_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_unchanged_state_stays_fresh_and_is_written_again_only_for_other_clusters() {
+    let place = Place::new();
+    let (mut keeper, _) = place.keeper(vec![group("a")]);
+    let mut last_write = 0;
+    for round in 0..4 {
+        if round == 3 {
+            place.put_lost_state().await;
+        }
+        let now = place.now.fetch_add(HOUR, Ordering::SeqCst) + HOUR;
+        if matches!(round, 0 | 3) {
+            last_write = now;
+        }
+        keeper.run_round().await;
+        assert_eq!(place.bucket().state(CLUSTER).await.unwrap().unwrap().written, now);
+        assert_eq!(place.bucket().stored_state(CLUSTER).await.unwrap().unwrap().written, last_write);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_state_says_when_compact_formats_are_enabled() {
     let place = Place::new();
     let (mut keeper, _) = place.keeper(Vec::new());

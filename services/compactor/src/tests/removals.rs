@@ -442,7 +442,7 @@ async fn a_full_disk_takes_the_oldest_waiting_blocks_that_make_room() {
         for _ in 0..2 {
             let folders = folders.clone();
             let mut compactor = server.another_compactor();
-            compactor.gate.disk_space = Box::new(move |_| {
+            compactor.gate.disk_space = Arc::new(move |_| {
                 Ok((folders.iter().filter(|one| !one.exists()).count() as u64 * freed_bytes, 1 << 40))
             });
             compactor.run_round().await.unwrap();
@@ -467,7 +467,7 @@ async fn server_on_a_small_disk() -> (Server, u64) {
 async fn deleted_bytes_that_the_disk_does_not_show_count_for_less_as_time_passes() {
     let (mut server, disk_bytes) = server_on_a_small_disk().await;
     server.compactor = server.another_compactor();
-    server.compactor.gate.disk_space = Box::new(move |_| Ok((0, disk_bytes)));
+    server.compactor.gate.disk_space = Arc::new(move |_| Ok((0, disk_bytes)));
     for (hours, blocks) in [(0, 6), (4, 6), (8, 5), (4, 5)] {
         assert_eq!(server.blocks_after(hours).await, blocks);
     }
@@ -481,7 +481,7 @@ async fn a_disk_that_shows_no_freed_space_loses_one_reserve_of_blocks_and_more_w
     {
         server.policy.is_log_out_of_space = is_log_out_of_space;
         let mut compactor = server.another_compactor();
-        compactor.gate.disk_space = Box::new(move |_| Ok((free_bytes, disk_bytes)));
+        compactor.gate.disk_space = Arc::new(move |_| Ok((free_bytes, disk_bytes)));
         compactor.run_round().await.unwrap();
         assert_eq!(server.bucket.inventory().await.unwrap().len(), blocks);
     }

@@ -7,7 +7,7 @@ use deletions::{DeletedRange, DeletedSeries};
 use disk::{Disk, RealDisk};
 use health::Problem;
 use model::{DurationMs, TenantId, TimestampMs};
-use replication::manifest::{BlockName, Manifest};
+use replication::manifest::Manifest;
 use replication::range::{end_of, span_of};
 use tracing::warn;
 use ulid::Ulid;
@@ -23,11 +23,11 @@ impl Closer {
         &self,
         closing: &mut CloseState,
         manifest: &Manifest,
-    ) -> Result<Vec<BlockName>, CloseError> {
+    ) -> Result<(), CloseError> {
         let start = manifest.start;
         let failed = |source| CloseError::Scratch { path: self.scratch.clone(), source };
         if self.discards || closing.created.as_ref() == Some(manifest) || self.is_covered(manifest).map_err(failed)? {
-            return Ok(Vec::new());
+            return Ok(());
         }
         // After the seal, only this note shows that the manifest came first.
         std::fs::create_dir_all(&self.scratch).map_err(failed)?;
@@ -39,7 +39,7 @@ impl Closer {
         if !uploaded.blocks.is_empty() {
             self.health.report(self.closed_twice(start), process::clock::now(), PROBLEM_LASTS);
         }
-        Ok(uploaded.blocks.into_keys().collect())
+        Ok(())
     }
 
     /// Without a reopening it is a warning, because nothing else reveals a clone.

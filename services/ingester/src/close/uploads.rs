@@ -79,9 +79,9 @@ impl Closer {
         cut
     }
 
-    /// Deletes blocks that no manifest lists. After a failure a block is a left-over, which is deleted once the
-    /// manifest was read.
-    pub(super) async fn delete_unlisted(&self, blocks: Vec<Ulid>) {
+    /// Deletes the blocks of an attempt that has sent no manifest. What a failure leaves of a block is deleted with the
+    /// left-overs.
+    async fn delete_unlisted(&self, blocks: Vec<Ulid>) {
         let delete = |ulid| async move {
             if let Err(e) = self.blocks.delete(bucket::Reason::Unlisted.permit(ulid)).await {
                 warn!(block_ulid = %ulid, error = %chain(&e), "delete unused block failed");

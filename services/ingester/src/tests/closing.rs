@@ -297,6 +297,11 @@ impl Closers {
     /// Checks that each range has one manifest, each block is in one manifest, all samples are in blocks, and the
     /// bucket has nothing else.
     async fn check(&self, what: &str) {
+        assert_eq!(self.check_with_doubles(what).await, 0, "{what}: blocks that are listed nowhere");
+    }
+
+    /// The same, but the bucket may have further blocks with all samples of a range. Returns their number.
+    async fn check_with_doubles(&self, what: &str) -> usize {
         let objects: Vec<_> = self.objects.list(None).try_collect().await.unwrap();
         let manifests: Vec<_> = objects.iter().filter(|o| o.location.as_ref().starts_with("closed/")).collect();
         assert_eq!(manifests.len(), self.written.len(), "{what}: a manifest for each range");
@@ -320,10 +325,14 @@ impl Closers {
             }
             assert_eq!(held, *samples, "{what}: range {start}");
         }
-        for object in objects.iter().filter(|o| !o.location.as_ref().starts_with("closed/")) {
-            let ulid = object.location.as_ref().split('/').next().unwrap();
-            assert!(listed.contains(ulid), "{what}: {} is listed nowhere", object.location);
+        let mut doubles = bucket.names().await.unwrap();
+        doubles.retain(|ulid| !listed.contains(&ulid.to_string()));
+        for ulid in &doubles {
+            assert!(bucket.is_complete(*ulid).await.unwrap(), "{what}: {ulid} is incomplete and listed nowhere");
+            let meta = bucket.meta(*ulid).await.unwrap().unwrap();
+            assert_eq!(meta.stats.num_samples, self.written[&range_of(TimestampMs(meta.min_time))], "{what}");
         }
+        doubles.len()
     }
 }
 
@@ -443,8 +452,9 @@ async fn a_member_that_was_down_reads_the_manifests_of_series_without_definition
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cutter_that_is_killed_at_any_step_leaves_one_manifest_and_no_stray_block() {
+async fn a_cutter_that_is_killed_at_any_step_leaves_one_manifest_and_no_incomplete_block() {
     let mut steps = 0;
+    let mut doubles = 0;
     for stop_at in 2.. {
         let mut closers = Closers::new().await;
         closers.group.set_clock(closers.due(0));
@@ -473,13 +483,14 @@ async fn a_cutter_that_is_killed_at_any_step_leaves_one_manifest_and_no_stray_bl
             closers.restart(0);
         }
         closers.close_all(&[0, 1, 2]).await;
-        closers.check(&format!("killed at step {stop_at}")).await;
+        doubles += closers.check_with_doubles(&format!("killed at step {stop_at}")).await;
         if !killed {
             break;
         }
         steps = stop_at;
     }
     assert!(steps > 20, "{steps}");
+    assert!(doubles > 0, "a manifest that is still on its way may list a complete block");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -489,7 +500,7 @@ async fn concurrent_cutters_and_lost_responses_leave_one_manifest() {
         closers.skip_to_turn_of(&[1, 2]).await;
         closers.stores.iter().for_each(|store| store.lose_seed.store(seed, Ordering::SeqCst));
         tokio::join!(closers.close_all(&[0]), closers.close_all(&[1]), closers.close_all(&[2]));
-        closers.check(&format!("seed {seed}")).await;
+        closers.check_with_doubles(&format!("seed {seed}")).await;
     }
 }
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use bucket::{Bucket, OpenError, PageCache, Writers};
+use bucket::{Bucket, OpenError, PageCache};
 use clap::{Arg, Args, ValueEnum};
 use config::ByteSize;
 use model::DurationMs;
@@ -53,10 +53,9 @@ impl BucketFlags {
     pub(crate) fn open_to_write(
         &self,
         storage: &StorageFlags,
-        writers: Writers,
         process: &process::Process,
     ) -> Result<Bucket, OpenError> {
-        let bucket = self.open(storage)?.with_writers(writers).with_memory(&process.memory);
+        let bucket = self.open(storage)?.with_memory(&process.memory);
         if bucket.is_remote() {
             process::task::spawn("probe of the bucket", bucket.clone().report_defects(process.health.clone()));
         }
@@ -72,7 +71,7 @@ pub(crate) struct PageCacheFlags {
 }
 
 impl PageCacheFlags {
-    /// The cache for the buckets of this process. It is off unless `is_needed`, which says that one of them is remote.
+    /// The cache for the buckets of this process. It is off unless `is_needed`, which says that one of them maps no blocks.
     pub(crate) fn open(&self, storage: &StorageFlags, is_needed: bool, process: &process::Process) -> PageCache {
         let bytes_max = self.objstore_cache_size.as_limit().filter(|_| is_needed).unwrap_or(0);
         let cache = PageCache::open(&storage.path.join("page-cache"), bytes_max);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use active_config::ActiveConfig;
-use bucket::{Blocks, Writers};
+use bucket::Blocks;
 use clap::{Arg, Args};
 use cluster::{ClusterId, ClusterMap, Command, Role};
 use compactor::{
@@ -226,7 +226,9 @@ fn local_inputs(node: &Node, local: Arc<LocalStorage>) -> Inputs {
         policy: Arc::new(move || {
             let policy = Policy::of_single_process(&config.config().storage, location, &folder);
             if ingester.upgrade().is_some_and(|ingester| ingester.is_log_out_of_space()) {
-                return policy.with_log_out_of_space(&folder, blocks.bucket().folder());
+                // A share is another file system, and may hang.
+                let bucket = blocks.bucket();
+                return policy.with_log_out_of_space(&folder, bucket.folder().filter(|_| bucket.maps_blocks()));
             }
             policy
         }),
@@ -241,7 +243,7 @@ fn local_inputs(node: &Node, local: Arc<LocalStorage>) -> Inputs {
 fn cluster_inputs(node: &mut Node, flags: &CompactorFlags, member: &Member) -> anyhow::Result<Inputs> {
     let wanted = own_retention(node, &flags.retention);
     let of_flags = flags.cluster_policy(wanted().time)?;
-    let bucket = flags.bucket.open_to_write(&node.flags.storage, Writers::Several, &node.process)?;
+    let bucket = flags.bucket.open_to_write(&node.flags.storage, &node.process)?;
     let bucket = bucket.with_binding(&node.binding()?);
     let bucket = bucket.with_tenancy(tenancy(node.access.tenants().clone(), node.map.clone()));
     watch_bucket(&bucket, "blocks are neither merged nor deleted", &node.process);

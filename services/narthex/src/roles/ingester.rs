@@ -138,7 +138,7 @@ fn node_config(
         log_bytes_max: flags.member.wal_retention_bytes,
         config,
         open_bucket: Box::new(move || {
-            let bucket = bucket.open_to_write(&storage, bucket::Writers::Several, &process)?.with_binding(&binding);
+            let bucket = bucket.open_to_write(&storage, &process)?.with_binding(&binding);
             watch_bucket(&bucket, "samples stay in memory", &process);
             Ok(bucket)
         }),

@@ -36,7 +36,7 @@ pub(super) fn add(node: &mut Node, flags: &StoreFlags) -> anyhow::Result<()> {
     let bucket = flags.bucket.open(&node.flags.storage)?.with_memory(&node.process.memory);
     let bucket = bucket.with_binding(&node.binding()?);
     watch_bucket(&bucket, "this store reads no new blocks", &node.process);
-    let cache = node.page_cache(&flags.page_cache, bucket.is_remote());
+    let cache = node.page_cache(&flags.page_cache, !bucket.maps_blocks());
     let bucket = bucket.with_cache(&cache).with_tenancy(tenancy(node.access.tenants().clone(), node.map.clone()));
     let metrics = Metrics::default();
     node.process.metrics.register(|registry| metrics.register(registry));

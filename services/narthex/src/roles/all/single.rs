@@ -52,8 +52,8 @@ async fn open(flags: &AllFlags, setup: &Setup) -> anyhow::Result<(Node, RunningP
     if let Some(warning) = config.storage.retention().and_then(minutes_warning) {
         warn!("{warning}");
     }
-    let bucket = flags.bucket.open_to_write(&flags.storage, bucket::Writers::One, process)?;
-    let cache = flags.page_cache.open(&flags.storage, bucket.is_remote() || flags.foreign.is_given(), process);
+    let bucket = flags.bucket.open_to_write(&flags.storage, process)?;
+    let cache = flags.page_cache.open(&flags.storage, !bucket.maps_blocks() || flags.foreign.is_given(), process);
 
     let mut running = RunningProcess::new(data, CloseListeners::First);
     running.serve_http(listen_http(&flags.web, access, process).await?, basics.http.router());

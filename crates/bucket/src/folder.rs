@@ -1,0 +1,215 @@
+//! A bucket in a folder. Outside the data directory the folder may be a share, whose server can hang or fail.
+
+use std::fmt;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::executor::block_on;
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream};
+use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
+use object_store::local::LocalFileSystem;
+use object_store::path::Path as Key;
+use object_store::{
+    CopyOptions, GetOptions, GetResult, GetResultPayload, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
+    ObjectStoreExt, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result, UploadPart,
+};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+/// Calls on one share at the same time. A call that hangs keeps up to two threads, which ingestion and rules need too.
+const CALLS_MAX: usize = 24;
+/// Bytes that one call reads.
+const READ_BYTES_MAX: u64 = 8 << 20;
+
+/// Timeout of a call that reads a little.
+pub(crate) const SHORT: Duration = Duration::from_secs(30);
+/// Timeout of a call that syncs, copies or lists many files.
+pub(crate) const LONG: Duration = Duration::from_mins(30);
+
+/// Runs the calls on a folder. The default has no limit and no timeout, for the data directory.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Calls(Option<Arc<Semaphore>>);
+
+impl Calls {
+    pub(crate) fn bounded() -> Calls {
+        Calls(Some(Arc::new(Semaphore::new(CALLS_MAX))))
+    }
+
+    /// Runs `call` on a thread that may block. After the timeout it may still take effect, as a request to a store may.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        timeout: Duration,
+        call: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        let Some(permits) = &self.0 else { return Ok(tokio::task::spawn_blocking(call).await?) };
+        let run = async {
+            let permit = permits.clone().acquire_owned().await.expect("it is never closed");
+            let holding = move || {
+                let _permit = permit;
+                call()
+            };
+            Ok(tokio::task::spawn_blocking(holding).await?)
+        };
+        let no_answer = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "the folder does not answer"));
+        tokio::time::timeout(timeout, run).await.unwrap_or_else(no_answer)
+    }
+
+    /// The library blocks in some of its futures, and when it closes a file.
+    async fn drive<T: Send + 'static>(
+        self,
+        timeout: Duration,
+        call: impl Future<Output = Result<T>> + Send + 'static,
+    ) -> Result<T> {
+        self.run(timeout, move || block_on(call)).await.map_err(failed)?
+    }
+}
+
+/// Whether another machine or program serves the folder. A mapped file ends the process with SIGBUS if such a read fails.
+#[cfg(target_os = "linux")]
+pub(crate) fn is_network(folder: &Path) -> bool {
+    // NFS, SMB in three versions, FUSE, Ceph, 9p, Lustre, GPFS, BeeGFS, AFS in two versions, VirtualBox.
+    const TYPES: [u32; 13] = [
+        0x6969,
+        0x517b,
+        0xff53_4d42,
+        0xfe53_4d42,
+        0x6573_5546,
+        0x00c3_6400,
+        0x0102_1997,
+        0x0bd0_0bd0,
+        0x4750_4653,
+        0x1983_0326,
+        0x5346_414f,
+        0x6b41_4653,
+        0x786f_4256,
+    ];
+    rustix::fs::statfs(folder).is_ok_and(|found| u32::try_from(found.f_type).is_ok_and(|kind| TYPES.contains(&kind)))
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn is_network(_folder: &Path) -> bool {
+    false
+}
+
+/// The files of a folder, behind [`Calls`].
+#[derive(Clone, Debug)]
+pub(crate) struct BoundedFolder {
+    pub(crate) files: Arc<LocalFileSystem>,
+    pub(crate) calls: Calls,
+}
+
+impl BoundedFolder {
+    fn call<T: Send + 'static, F: Future<Output = Result<T>> + Send + 'static>(
+        &self,
+        timeout: Duration,
+        key: &Key,
+        call: impl FnOnce(Arc<LocalFileSystem>, Key) -> F,
+    ) -> BoxFuture<'static, Result<T>> {
+        self.calls.clone().drive(timeout, call(self.files.clone(), key.clone())).boxed()
+    }
+}
+
+impl fmt::Display for BoundedFolder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.files.fmt(f)
+    }
+}
+
+#[async_trait::async_trait]
+impl ObjectStore for BoundedFolder {
+    async fn put_opts(&self, key: &Key, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
+        self.call(LONG, key, |files, key| async move { files.put_opts(&key, payload, options).await }).await
+    }
+
+    async fn put_multipart_opts(&self, key: &Key, options: PutMultipartOptions) -> Result<Box<dyn MultipartUpload>> {
+        let upload = self.call(SHORT, key, |files, key| async move { files.put_multipart_opts(&key, options).await });
+        Ok(Box::new(BoundedUpload { upload: Arc::new(Mutex::new(upload.await?)), calls: self.calls.clone() }))
+    }
+
+    async fn get_opts(&self, key: &Key, options: GetOptions) -> Result<GetResult> {
+        let this = self.clone();
+        let get = |files: Arc<LocalFileSystem>, key: Key| async move {
+            let is_head = options.head;
+            let got = files.get_opts(&key, options).await?;
+            let meta = got.meta.clone();
+            let range = got.range.clone();
+            let bytes = if is_head || range.end - range.start > READ_BYTES_MAX {
+                let end = range.end;
+                let starts = range.clone().step_by(READ_BYTES_MAX as usize);
+                let read = move |start: u64| {
+                    let part = start..end.min(start + READ_BYTES_MAX);
+                    this.call(SHORT, &key, |files, key| async move { files.get_range(&key, part).await })
+                };
+                stream::iter(starts).then(read).boxed()
+            } else {
+                stream::iter([got.bytes().await]).boxed()
+            };
+            let payload = GetResultPayload::Stream(bytes);
+            Ok(GetResult { payload, meta, range, attributes: Default::default(), extensions: Default::default() })
+        };
+        self.call(SHORT, key, get).await
+    }
+
+    fn delete_stream(&self, keys: BoxStream<'static, Result<Key>>) -> BoxStream<'static, Result<Key>> {
+        let this = self.clone();
+        let delete = |files: Arc<LocalFileSystem>, key: Key| async move { files.delete(&key).await.map(|()| key) };
+        keys.and_then(move |key| this.call(LONG, &key, delete)).boxed()
+    }
+
+    fn list(&self, prefix: Option<&Key>) -> BoxStream<'static, Result<ObjectMeta>> {
+        let list = |files: Arc<LocalFileSystem>, prefix: Key| async move {
+            Ok(files.list(Some(&prefix)).collect::<Vec<_>>().await)
+        };
+        self.call(LONG, &prefix.cloned().unwrap_or_default(), list).map_ok(stream::iter).try_flatten_stream().boxed()
+    }
+
+    async fn list_with_delimiter(&self, prefix: Option<&Key>) -> Result<ListResult> {
+        let prefix = prefix.cloned().unwrap_or_default();
+        self.call(LONG, &prefix, |files, prefix| async move { files.list_with_delimiter(Some(&prefix)).await }).await
+    }
+
+    async fn copy_opts(&self, from: &Key, to: &Key, options: CopyOptions) -> Result<()> {
+        let to = to.clone();
+        self.call(LONG, from, |files, from| async move { files.copy_opts(&from, &to, options).await }).await
+    }
+}
+
+/// Its parts must be awaited one after the other.
+#[derive(Debug)]
+struct BoundedUpload {
+    upload: Arc<Mutex<Box<dyn MultipartUpload>>>,
+    calls: Calls,
+}
+
+impl BoundedUpload {
+    fn call<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(&mut dyn MultipartUpload) -> Result<T> + Send + 'static,
+    ) -> BoxFuture<'static, Result<T>> {
+        let upload = self.upload.clone();
+        let calls = self.calls.clone();
+        async move { calls.run(LONG, move || call(&mut **upload.lock())).await.map_err(failed)? }.boxed()
+    }
+}
+
+#[async_trait::async_trait]
+impl MultipartUpload for BoundedUpload {
+    fn put_part(&mut self, part: PutPayload) -> UploadPart {
+        self.call(|upload| block_on(upload.put_part(part)))
+    }
+
+    async fn complete(&mut self) -> Result<PutResult> {
+        self.call(|upload| block_on(upload.complete())).await
+    }
+
+    async fn abort(&mut self) -> Result<()> {
+        self.call(|upload| block_on(upload.abort())).await
+    }
+}
+
+fn failed(e: io::Error) -> object_store::Error {
+    object_store::Error::Generic { store: "folder", source: Box::new(e) }
+}
