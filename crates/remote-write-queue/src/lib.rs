@@ -12,6 +12,8 @@ mod batches;
 mod checkpoint;
 mod counts;
 mod doubt;
+#[doc(hidden)]
+pub mod fuzzing;
 mod load;
 mod order;
 mod parts;

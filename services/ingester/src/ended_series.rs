@@ -33,7 +33,7 @@ struct Place {
 
 /// The content of a file, without its checksum.
 #[derive(Default)]
-pub(crate) struct EndedLabels(Vec<u8>);
+pub(crate) struct EndedLabels(pub(crate) Vec<u8>);
 
 impl EndedLabels {
     pub(crate) fn push(&mut self, id: SeriesId, labels: PackedLabels<'_>) {

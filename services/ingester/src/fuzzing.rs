@@ -8,6 +8,7 @@ use std::sync::Arc;
 use disk::{Disk, SimDisk};
 
 use crate::config::Config;
+use crate::ended_series::{EndedLabels, EndedSeries};
 use crate::ingester::OpenError;
 use crate::{records, recover};
 
@@ -24,6 +25,16 @@ pub fn fuzz_change(bytes: &[u8]) {
 pub fn fuzz_control(bytes: &[u8]) {
     let Ok(state) = records::decode_state(bytes) else { return };
     assert_eq!(records::encode_state(&state), bytes, "a state has one encoding");
+}
+
+/// Fuzzes a file of ended series, which gets a valid checksum. The first series is looked up.
+pub fn fuzz_ended_series(bytes: &[u8]) {
+    let disk = Arc::new(SimDisk::new());
+    disk.create_dir_all(Path::new("/log")).expect("the disk works");
+    let mut ended = EndedSeries::new(disk, "/log".into());
+    ended.update(EndedLabels(bytes.to_vec()), 1, 1).expect("the disk works");
+    let first = bytes.first_chunk().map(|id| model::SeriesId(u128::from_le_bytes(*id)));
+    assert!(ended.find(first.iter()).iter().all(|(id, _)| Some(*id) == first));
 }
 
 /// Fuzzes recovery from a log. The input is a list of records, each after its length in two bytes (little-endian). A
