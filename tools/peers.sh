@@ -15,7 +15,7 @@ set -u -o pipefail
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/narthex-peers
 # Part of every stamp: raise it when what a peer's folder holds changes, and each is fetched anew.
 recipe=1
-all="prometheus alertmanager node-exporter pushgateway blackbox-exporter victoria-metrics fastapi opentelemetry moto libfaketime haproxy parquet-readers helm"
+all="prometheus alertmanager node-exporter pushgateway blackbox-exporter victoria-metrics fastapi opentelemetry moto libfaketime haproxy parquet-readers helm garage"
 
 # What a peer is: "deb PACKAGE", "pip REQUIREMENT…" or "conda PACKAGE…". Versions are fixed so that a run next year compares the same.
 source_of() {
@@ -30,6 +30,7 @@ source_of() {
     moto) echo pip 'moto[server]==5.1.9' ;;
     parquet-readers) echo pip polars==1.35.2 duckdb==1.4.1 pyarrow==22.0.0 ;;
     helm) echo conda kubernetes-helm=4.2 kubernetes-client=1.34 ;;
+    garage) echo conda garage=2.2 ;;
     *) return 1 ;;
   esac
 }
@@ -47,6 +48,7 @@ variables_of() {
     opentelemetry) echo OPENTELEMETRY_PYTHON=bin/python ;;
     parquet-readers) echo PARQUET_PYTHON=bin/python ;;
     helm) echo HELM=bin/helm KUBECTL=bin/kubectl ;;
+    garage) echo GARAGE=bin/garage ;;
     moto) echo MOTO_SERVER=bin/moto_server ;;
     haproxy) echo HAPROXY=usr/sbin/haproxy ;;
     libfaketime) echo "LIBFAKETIME=usr/lib/$(uname -m)-linux-gnu/faketime/libfaketimeMT.so.1" ;;

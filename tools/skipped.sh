@@ -5,7 +5,7 @@
 #   tools/skipped.sh --judge FILE   exits 1 if a test was skipped that has to run in CI
 set -euo pipefail
 
-# The tests that CI may skip where it lacks their program: Debian 12 has no Prometheus 3, Thanos or Azurite.
+# The tests that CI may skip where it lacks their program: Debian 12 has no Prometheus 3, Thanos, Azurite or the proxies.
 excused='
 bucket tests::clouds::azurite_satisfies_the_contract
 e2e agent::scraped_series_with_types_and_zeros_are_those_of_prometheus
@@ -20,6 +20,8 @@ e2e global_view::prometheus_and_narthex_read_each_other_by_remote_read
 e2e history::thanos_finds_no_fault_in_blocks_of_all_lengths
 e2e migration::at_each_step_of_the_guide_answers_are_true_or_warn_and_no_alert_resolves
 e2e parquet::the_compactor_of_thanos_deletes_no_parquet_block
+e2e proxies::behind_oauth2_proxy_a_user_gets_the_tenant_of_a_claim_and_nothing_without_one
+e2e proxies::behind_prom_label_proxy_a_team_sees_only_its_own_series
 '
 
 summarize() {
@@ -31,7 +33,7 @@ summarize() {
 
 lacks_program() {
   local variable
-  for variable in NARTHEX_AZURITE NARTHEX_PROMETHEUS NARTHEX_THANOS; do
+  for variable in NARTHEX_AZURITE NARTHEX_PROMETHEUS NARTHEX_THANOS NARTHEX_LABEL_PROXY NARTHEX_OAUTH2_PROXY; do
     [[ $1 != *$variable* ]] || [ -n "${!variable:-}" ] || return 0
   done
   return 1
@@ -45,7 +47,7 @@ judge() {
       *"a loop device"* | root) continue ;;
       *NARTHEX_CONFORMANCE*) [ -n "${NARTHEX_CONFORMANCE:-}" ] || continue ;;
       *NARTHEX_RELEASED*) [ -n "${NARTHEX_RELEASED:-}" ] || continue ;;
-      *NARTHEX_AZURITE* | *NARTHEX_PROMETHEUS* | *NARTHEX_THANOS*)
+      *NARTHEX_AZURITE* | *NARTHEX_PROMETHEUS* | *NARTHEX_THANOS* | *NARTHEX_LABEL_PROXY* | *NARTHEX_OAUTH2_PROXY*)
         if lacks_program "$reason" && grep -qxF "$test" <<<"$excused"; then continue; fi ;;
     esac
     echo "$test must run in CI, but needs $reason" >&2

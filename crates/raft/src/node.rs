@@ -568,6 +568,7 @@ fn config() -> openraft::Config {
         replication_lag_threshold: SNAPSHOT_EVERY + KEPT_BEHIND_SNAPSHOT,
         enable_pre_vote: Some(true),
         // A voter may return on an old copy of its directory. Without this, the leader never sends it the entries again.
+        // `allow_next_revert` would need someone who knows of the copy: the voter has the same identity, and cannot tell.
         allow_log_reversion: Some(true),
         quorum_loss_probe_interval: Some(SILENCE_MS),
         ..openraft::Config::default()

@@ -9,7 +9,7 @@ use e2e::narthex::binary;
 use e2e::{api, wait};
 use harness::{Client, now_ms};
 
-const PAGE: &str = include_str!("../../../docs/start/cluster.md");
+pub(crate) const PAGE: &str = include_str!("../../../docs/start/cluster.md");
 const METRICS: &str = include_str!("../../../docs/reference/metrics.md");
 /// The first digits of all ports in the script. The test replaces them, because other tests run at the same time.
 const PORTS: &str = "19";
@@ -20,9 +20,14 @@ const STOP: &str = "kill $(cat data/*.pid) && \
 
 /// The script that follows a name in the page.
 pub(crate) fn script(name: &str) -> Result<&'static str> {
-    let (_, behind) = PAGE.split_once(name).with_context(|| format!("docs/start/cluster.md has no {name}"))?;
-    let (_, code) = behind.split_once("```sh\n").context("no script follows")?;
-    code.split_once("```").map(|(code, _)| code).context("the script does not end")
+    code_after(PAGE, name, "sh")
+}
+
+/// The first block of code in `language` that follows `words` in a page.
+pub(crate) fn code_after<'a>(page: &'a str, words: &str, language: &str) -> Result<&'a str> {
+    let (_, behind) = page.split_once(words).with_context(|| format!("the page has no {words}"))?;
+    let (_, code) = behind.split_once(&format!("```{language}\n")).context("no code follows")?;
+    code.split_once("```").map(|(code, _)| code).context("the code does not end")
 }
 
 /// Kills the processes of the script when dropped.

@@ -7,6 +7,7 @@
 //!   edges of windows, newer functions and error texts.
 //! - `NARTHEX_THANOS`: the program `thanos`, which reads and serves StoreAPI, and looks for faults in merged blocks. Without it,
 //!   those tests are skipped.
+//! - `NARTHEX_LABEL_PROXY`, `NARTHEX_OAUTH2_PROXY`: the same for `prom-label-proxy` and `oauth2-proxy`.
 //! - `NARTHEX_RELEASED`: a folder of released versions. Without it, tests of upgrades are skipped.
 //! - `NARTHEX_CGROUP=FOLDER`: a control group below which the test of the greedy tenant creates one of 512 MiB.
 //! - `NARTHEX_FULL=1`: a million series instead of 50,000 in the test of memory, ten thousand random expressions instead of one
@@ -41,6 +42,7 @@ mod errors;
 mod export;
 mod exporters;
 mod foreign_buckets;
+mod garage;
 mod global_view;
 mod history;
 mod importing;

@@ -247,6 +247,21 @@ fn a_node_that_runs_on_without_its_vote_is_repaired_and_lists_no_old_rules() -> 
 }
 
 #[test]
+fn the_roles_of_an_idle_node_share_one_probe_of_the_bucket() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let s3 = s3mock::MockS3::start()?;
+    let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
+    cluster.bucket_config = s3.config("");
+    cluster.start_all()?;
+    s3.take_requests();
+    let began = Instant::now();
+    std::thread::sleep(Duration::from_secs(16));
+    let probes = s3.take_requests().iter().filter(|request| request.key.ends_with("000000/meta.json")).count() as u64;
+    ensure!(probes <= 3 * (1 + began.elapsed().as_secs() / 14), "{probes} probes");
+    Ok(())
+}
+
+#[test]
 fn nodes_stay_ready_and_take_writes_without_the_bucket_and_without_a_majority_of_voters() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
