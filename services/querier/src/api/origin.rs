@@ -12,6 +12,8 @@ pub(crate) struct Origin {
     panel: Option<String>,
     /// The web page has asked by itself, not for an expression of the user.
     pub(crate) is_background: bool,
+    /// With `GET`, browsers send the header `Origin` only for pages of other origins.
+    pub(crate) has_origin_header: bool,
 }
 
 impl Origin {
@@ -22,6 +24,7 @@ impl Origin {
             dashboard: short_header(headers, "x-dashboard-uid"),
             panel: short_header(headers, "x-panel-id"),
             is_background: headers.contains_key("x-narthex-background"),
+            has_origin_header: headers.contains_key(axum::http::header::ORIGIN),
         }
     }
 
