@@ -73,6 +73,7 @@ impl Consul {
     pub(crate) fn new(
         mut discovery: ConsulDiscovery,
         dependencies: &Dependencies,
+        problems: Problems,
     ) -> Result<Consul, UnsupportedOption> {
         let environment = dependencies.consul.clone();
         let defaults =
@@ -88,7 +89,6 @@ impl Consul {
         });
         let retry_delay = dependencies.delays.consul_retry;
         let metrics = dependencies.metrics.clone();
-        let problems = dependencies.shared.problems.clone();
         let subject = dependencies.subject("consul_sd_configs");
         let problem = problems.slot(subject.clone());
         Ok(Consul { discovery, environment, client, retry_delay, metrics, problems, subject, problem })

@@ -110,6 +110,7 @@ pub struct Discovery {
     mechanisms: Vec<ServiceDiscovery>,
     found: Arc<Mutex<GroupsByMechanism>>,
     known: watch::Receiver<TargetGroups>,
+    problems: Problems,
     _tasks: Vec<task::Owned>,
 }
 
@@ -131,6 +132,7 @@ impl Discovery {
         before: Option<&Discovery>,
     ) -> Result<Discovery, UnsupportedOption> {
         let GroupsByMechanism { mut sources, mut waiting } = GroupsByMechanism::default();
+        let problems = dependencies.shared.problems.for_job();
         let mut tasks = Vec::new();
         let mut start = |work| tasks.push(task::spawn_owned("discovery", work));
         let (updates, inbox) = mpsc::channel(UPDATES_MAX);
@@ -139,7 +141,7 @@ impl Discovery {
             if !was_known && !matches!(mechanism, ServiceDiscovery::Static(_)) {
                 waiting.insert(number);
             }
-            let slot = |name| dependencies.shared.problems.slot(dependencies.subject(name));
+            let slot = |name| problems.slot(dependencies.subject(name));
             let polling = |name: &'static str, interval: DurationMs| Poller {
                 name,
                 mechanism: number,
@@ -158,7 +160,9 @@ impl Discovery {
                 }
                 ServiceDiscovery::File(files) => {
                     let known = Files::after(sources.origins(number));
-                    start(file::run(files.clone(), known, number, updates.clone()).boxed());
+                    // No alert: files may be absent on purpose, such as those of a service that is not deployed.
+                    let problem = problems.own_slot(dependencies.subject("file_sd_configs"));
+                    start(file::run(files.clone(), known, problem, number, updates.clone()).boxed());
                 }
                 ServiceDiscovery::Http(http) => {
                     let client = dependencies.client(&http.http_client)?;
@@ -171,7 +175,7 @@ impl Discovery {
                     let watches = dependencies.shared.watches.clone();
                     let metrics = dependencies.metrics.clone();
                     let kubernetes = Kubernetes::new((**kubernetes).clone(), identity, watches, metrics)?;
-                    start(kubernetes.run(sources.origins(number), number, updates.clone()).boxed());
+                    start(kubernetes.run(sources.origins(number), problems.clone(), number, updates.clone()).boxed());
                 }
                 ServiceDiscovery::Dns(dns) => {
                     // Each job has problems of its own for single names.
@@ -183,7 +187,7 @@ impl Discovery {
                     start(polling.run(async move || dns::look_up(&dns, &servers, &metrics, &problem).await).boxed());
                 }
                 ServiceDiscovery::Consul(consul) => {
-                    let consul = Consul::new((**consul).clone(), dependencies)?;
+                    let consul = Consul::new((**consul).clone(), dependencies, problems.clone())?;
                     start(consul.run(sources.origins(number), number, updates.clone()).boxed());
                 }
                 ServiceDiscovery::Docker(docker) => {
@@ -222,7 +226,7 @@ impl Discovery {
         let (publish, known) = watch::channel(first);
         let found = Arc::new(Mutex::new(GroupsByMechanism { sources, waiting }));
         start(Collector { found: found.clone(), publish }.run(inbox).boxed());
-        Ok(Discovery { mechanisms: mechanisms.to_vec(), found, known, _tasks: tasks })
+        Ok(Discovery { mechanisms: mechanisms.to_vec(), found, known, problems, _tasks: tasks })
     }
 
     /// Copies the results of the mechanism with the same configuration into `sources`. Returns false if there is no
@@ -238,6 +242,11 @@ impl Discovery {
     #[cfg(test)]
     pub(crate) fn mechanisms(&self) -> &[ServiceDiscovery] {
         &self.mechanisms
+    }
+
+    /// What does not work now, in a sentence for each mechanism.
+    pub fn errors(&self) -> Vec<String> {
+        self.problems.current().into_iter().map(|problem| problem.description).collect()
     }
 
     /// The current state, and a notification of each change.

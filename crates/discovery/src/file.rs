@@ -15,6 +15,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{debug, error, warn};
 
 use crate::group::{Group, Update, groups_of};
+use crate::problems::ProblemSlot;
 
 /// The label with the name of the file.
 const FILEPATH_LABEL: &str = "__meta_filepath";
@@ -24,6 +25,9 @@ const FILE_BYTES_MAX: u64 = 256 << 20;
 
 /// Minimum time between two reads caused by changes. A log among the files changes all the time.
 const CHANGE_INTERVAL_MIN: Duration = Duration::from_millis(100);
+
+/// The files and patterns whose errors a job shows.
+const SHOWN_ERRORS_MAX: usize = 5;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReadError {
@@ -73,6 +77,22 @@ impl Files {
         cause == Cause::Refresh || self.errors.get(file).is_none_or(|logged| logged != why)
     }
 
+    fn show_errors(&self, problem: &ProblemSlot) {
+        // With `[*.json, *.yml]`, one pattern without files is usual.
+        let is_spare =
+            |name: &String| !self.known.is_empty() && !self.known.contains(name) && name.contains(['*', '?', '[']);
+        let errors = Vec::from_iter(self.errors.iter().filter(|(name, _)| !is_spare(name)));
+        if errors.is_empty() {
+            return problem.clear();
+        }
+        let shown = errors.iter().take(SHOWN_ERRORS_MAX).map(|(file, why)| format!("{file}: {why}"));
+        let mut text = Vec::from_iter(shown).join("; ");
+        if errors.len() > SHOWN_ERRORS_MAX {
+            text += &format!("; and {} more", errors.len() - SHOWN_ERRORS_MAX);
+        }
+        problem.fail(text);
+    }
+
     /// Converts the result of reading all files into updates. If a file cannot be read, its last groups stay; if it was
     /// deleted, they are removed.
     fn updates(&mut self, mechanism: usize, scan: Scan, cause: Cause) -> Vec<Update> {
@@ -106,11 +126,23 @@ impl Files {
 }
 
 /// Runs until the receiver of `updates` is dropped.
-pub(crate) async fn run(config: FileDiscovery, mut files: Files, mechanism: usize, updates: mpsc::Sender<Update>) {
-    while task::survive("file discovery", follow(&config, &mut files, mechanism, &updates)).await.is_none() {}
+pub(crate) async fn run(
+    config: FileDiscovery,
+    mut files: Files,
+    problem: ProblemSlot,
+    mechanism: usize,
+    updates: mpsc::Sender<Update>,
+) {
+    while task::survive("file discovery", follow(&config, &mut files, &problem, mechanism, &updates)).await.is_none() {}
 }
 
-async fn follow(config: &FileDiscovery, files: &mut Files, mechanism: usize, updates: &mpsc::Sender<Update>) {
+async fn follow(
+    config: &FileDiscovery,
+    files: &mut Files,
+    problem: &ProblemSlot,
+    mechanism: usize,
+    updates: &mpsc::Sender<Update>,
+) {
     // One event is enough: any event causes a read of all files.
     let (wake, mut woken) = mpsc::channel::<()>(1);
     let mut watcher = watch(wake, &config.files);
@@ -137,7 +169,9 @@ async fn follow(config: &FileDiscovery, files: &mut Files, mechanism: usize, upd
         }
         let patterns = config.files.clone();
         let Ok(scan) = tokio::task::spawn_blocking(move || read_all(&patterns)).await else { continue };
-        for update in files.updates(mechanism, scan, cause) {
+        let found = files.updates(mechanism, scan, cause);
+        files.show_errors(problem);
+        for update in found {
             if updates.send(update).await.is_err() {
                 return;
             }
@@ -263,6 +297,24 @@ mod tests {
         assert_eq!(look(vec![("a", Err(ReadError::Extension)), ("b", good("2"))]), "b:1 looked:3");
         assert_eq!(look(vec![("b", Ok(vec![]))]), "a:0 b:0 looked:3");
         assert_eq!(look(vec![]), "b:0 looked:3");
+    }
+
+    #[test]
+    fn a_wildcard_without_files_is_shown_only_if_no_pattern_has_any() {
+        for (file, pattern, is_shown) in
+            [(None, "*.yml", true), (Some("a.json"), "*.yml", false), (Some("a.json"), "b.yml", true)]
+        {
+            let scan = Scan {
+                files: file.map(|file: &str| (file.to_owned(), Ok(Vec::new()))).into_iter().collect(),
+                without_files: [(pattern.to_owned(), "none".to_owned())].into(),
+            };
+            let mut files = Files::default();
+            files.updates(0, scan, Cause::Refresh);
+            let problems = crate::problems::Problems::default();
+            let problem = problems.own_slot(String::new());
+            files.show_errors(&problem);
+            assert_eq!(problems.current().len(), usize::from(is_shown), "{file:?} {pattern}");
+        }
     }
 
     #[test]

@@ -36,6 +36,7 @@ pub use zone::{ZoneError, zone_of_node};
 
 use crate::group::{Group, Update};
 use crate::metrics::DiscoveryMetrics;
+use crate::problems::Problems;
 use targets::{LookedUp, Lookup, kind_of, targets};
 use watch::Progress;
 
@@ -64,16 +65,27 @@ impl Kubernetes {
     }
 
     /// Runs until the job's task is gone. `known` are the origins that an earlier discovery has found.
-    pub(crate) async fn run(self, known: BTreeSet<String>, mechanism: usize, updates: mpsc::Sender<Update>) {
+    pub(crate) async fn run(
+        self,
+        known: BTreeSet<String>,
+        problems: Problems,
+        mechanism: usize,
+        updates: mpsc::Sender<Update>,
+    ) {
         let namespaces = match self.namespaces().await {
             Ok(namespaces) => namespaces,
             Err(error) => {
                 error!(%error, "read the pod's own namespace failed, so kubernetes_sd_configs finds nothing");
+                let problem = problems.own_slot("kubernetes_sd_configs".to_owned());
+                problem.fail(format_args!("read the pod's own namespace: {error}"));
                 drop(updates.send(Update::Completed { mechanism }).await);
-                return;
+                return updates.closed().await;
             }
         };
-        let scopes = namespaces.into_iter().map(|namespace| Scope::new(&self, namespace)).collect();
+        let scopes: Vec<Scope> = namespaces.into_iter().map(|namespace| Scope::new(&self, namespace)).collect();
+        for watch in scopes.iter().flat_map(|scope| scope.watches.values()) {
+            problems.include(&watch.problem);
+        }
         let role = kind_of(self.discovery.role).1;
         info!(role, "Kubernetes discovery started");
         let interval_min = self.identity.delays.change_interval_min;

@@ -242,6 +242,8 @@ async fn a_failed_refresh_is_counted_and_a_problem_while_its_job_exists() {
     assert_eq!(dependencies.metrics.refresh_failures("http", "j").get(), 1);
     let problems = dependencies.shared.problems.current();
     assert!(problems[0].description.starts_with("Discovery of http_sd_configs of \"j\" fails: Get "), "{problems:?}");
+    assert_eq!(discovery.errors(), [problems[0].description.clone()]);
+    assert!(Discovery::start(&[], &dependencies, None).unwrap().errors().is_empty(), "of another job");
     drop(discovery);
     while !dependencies.shared.problems.current().is_empty() {
         tokio::task::yield_now().await;

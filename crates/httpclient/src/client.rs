@@ -118,6 +118,43 @@ pub enum FetchError {
     },
 }
 
+/// The step at which a request failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    Credentials,
+    Lookup,
+    ConnectionRefused,
+    Unreachable,
+    Timeout,
+    Proxy,
+    Tls,
+    /// The connection was open, but brought no valid response.
+    Connection,
+    Other,
+}
+
+impl FetchError {
+    pub fn cause(&self) -> Cause {
+        match self {
+            FetchError::NoUrl(_) | FetchError::Url { .. } | FetchError::Redirects { .. } => Cause::Other,
+            FetchError::File { .. } | FetchError::Token(_) | FetchError::Header(_) => Cause::Credentials,
+            FetchError::Tls(_) => Cause::Tls,
+            FetchError::Send { source, .. } => {
+                let mut chain = std::iter::successors(source.source(), |error| (*error).source());
+                chain.find_map(cause_of).unwrap_or(Cause::Connection)
+            }
+        }
+    }
+}
+
+fn cause_of(error: &(dyn Error + 'static)) -> Option<Cause> {
+    if let Some(error) = error.downcast_ref::<ConnectError>() {
+        return Some(error.cause());
+    }
+    // With TLS 1.3, a server refuses the certificate of a client only after the handshake.
+    error.downcast_ref::<std::io::Error>()?.get_ref()?.is::<rustls::Error>().then_some(Cause::Tls)
+}
+
 /// The text of the innermost error, or of the first [`ConnectError`].
 fn root_text(error: &legacy::Error) -> String {
     let mut source = error.source();

@@ -27,7 +27,7 @@ use crate::proxy::ProxyRule;
 use crate::status_line::StatusLine;
 use crate::tls::Tls;
 use crate::userinfo::basic;
-use crate::{address, lookup, socks};
+use crate::{Cause, address, lookup, socks};
 
 /// As in Go: time until the next address of a host is tried in parallel.
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(300);
@@ -52,7 +52,7 @@ pub(crate) enum ConnectError {
     #[error("dial tcp: address {0}: invalid port")]
     Port(String),
     #[error("dial tcp {address}: connect: {text}")]
-    Dial { address: String, text: String },
+    Dial { address: String, text: String, kind: Option<io::ErrorKind> },
     #[error("dial unix {path}: connect: {source}")]
     DialSocket { path: String, source: io::Error },
     #[error("tls: {}{}", .0, hint(.0))]
@@ -71,6 +71,28 @@ pub(crate) enum ConnectError {
     ProxyRefused(String),
     #[error("a header for the proxy cannot be")]
     ProxyHeader,
+}
+
+impl ConnectError {
+    pub(crate) fn cause(&self) -> Cause {
+        use io::ErrorKind::{ConnectionRefused, HostUnreachable, NetworkUnreachable, TimedOut};
+        match self {
+            ConnectError::Lookup { .. } | ConnectError::NoAddress { .. } => Cause::Lookup,
+            ConnectError::Dial { kind: Some(ConnectionRefused), .. } => Cause::ConnectionRefused,
+            ConnectError::Dial { kind: Some(HostUnreachable | NetworkUnreachable), .. } => Cause::Unreachable,
+            ConnectError::Dial { kind: Some(TimedOut), .. } => Cause::Timeout,
+            ConnectError::Handshake(_) | ConnectError::ServerName(_) | ConnectError::NoTls => Cause::Tls,
+            ConnectError::DialProxy(_)
+            | ConnectError::Proxy(_)
+            | ConnectError::Socks(_)
+            | ConnectError::ProxyRefused(_)
+            | ConnectError::ProxyHeader => Cause::Proxy,
+            ConnectError::NoHost
+            | ConnectError::Port(_)
+            | ConnectError::Dial { .. }
+            | ConnectError::DialSocket { .. } => Cause::Other,
+        }
+    }
 }
 
 /// The likely cause of a failed handshake, where rustls supports less than Go.
@@ -246,11 +268,11 @@ async fn dial_address(address: SocketAddr) -> Result<TcpStream, ConnectError> {
     connected.map(TokioIo::into_inner).map_err(|e| dial_error(address, e.source().unwrap_or(&e)))
 }
 
-fn dial_error(address: SocketAddr, error: &dyn Error) -> ConnectError {
+fn dial_error(address: SocketAddr, error: &(dyn Error + 'static)) -> ConnectError {
     // Go prints the error in lower case and without its number.
     let text = error.to_string();
     let text = text.split(" (os error").next().unwrap_or(&text).to_ascii_lowercase();
-    ConnectError::Dial { address: address.to_string(), text }
+    ConnectError::Dial { address: address.to_string(), text, kind: error.downcast_ref().map(io::Error::kind) }
 }
 
 /// Whether a connection has already returned a response.

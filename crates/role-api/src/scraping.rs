@@ -5,7 +5,7 @@ use std::sync::Arc;
 use cluster::NodeId;
 use model::TenantId;
 use relabel::Rule;
-use target_status::{TargetFilter, TargetMetadata, TargetsSnapshot};
+use target_status::{NextScrape, NextScrapeRequest, TargetFilter, TargetMetadata, TargetsSnapshot};
 
 use crate::Answer;
 
@@ -22,6 +22,9 @@ pub trait ScrapingNode: Send + Sync + 'static {
 
     /// Returns the metadata of one metric family, or of all, for each target.
     fn metadata(&self, tenants: &[TenantId], family: Option<String>) -> Answer<Vec<TargetMetadata>>;
+
+    /// Waits for the next scrape of a target. Returns `None` at once if the scraper does not have the target.
+    fn next_scrape(&self, tenants: &[TenantId], request: NextScrapeRequest) -> Answer<Option<NextScrape>>;
 }
 
 /// Finds the scrapers of a cluster.

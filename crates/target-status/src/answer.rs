@@ -4,7 +4,7 @@ use model::{Labels, date};
 use relabel::Rule;
 use serde_json::{Map, Value, json};
 
-use crate::{ActiveTarget, TargetMetadata, TargetsSnapshot};
+use crate::{ActiveTarget, NextScrape, ScrapeDetails, TargetMetadata, TargetsSnapshot};
 
 fn success(data: Value) -> String {
     json!({ "status": "success", "data": data }).to_string()
@@ -29,6 +29,7 @@ pub fn targets(snapshot: &TargetsSnapshot) -> String {
         "activeTargets": active,
         "droppedTargets": dropped.collect::<Vec<Value>>(),
         "droppedTargetCounts": snapshot.dropped_counts,
+        "jobs": snapshot.jobs,
     }))
 }
 
@@ -49,7 +50,15 @@ fn active_target(target: &ActiveTarget) -> Value {
     if let Some(scraper) = &target.scraper {
         json["scraper"] = Value::from(scraper.as_str());
     }
+    if target.details != ScrapeDetails::default() {
+        json["details"] = json!(target.details);
+    }
     json
+}
+
+/// Response to `next_scrape`. `None` if the scraper does not have the target.
+pub fn next_scrape(scrape: &Option<NextScrape>) -> String {
+    success(json!(scrape))
 }
 
 /// Response to `scrape_pools`.

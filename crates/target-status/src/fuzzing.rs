@@ -10,6 +10,9 @@ pub fn fuzz_answer(bytes: &[u8]) {
         snapshot.active.iter_mut().for_each(|t| t.last_scrape_seconds = 0.0);
         assert_eq!(read::targets(&answer::targets(&snapshot)), Ok(snapshot));
     }
+    if let Ok(scrape) = read::next_scrape(text) {
+        assert_eq!(read::next_scrape(&answer::next_scrape(&scrape)), Ok(scrape));
+    }
     if let Ok(names) = read::scrape_pools(text) {
         assert_eq!(read::scrape_pools(&answer::scrape_pools(&names)), Ok(names));
     }

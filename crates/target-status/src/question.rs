@@ -3,6 +3,8 @@
 use model::TenantId;
 use model::percent::{escape, unescape_query};
 
+use crate::NextScrapeRequest;
+
 /// The targets that a request for targets returns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TargetFilter {
@@ -25,6 +27,8 @@ pub enum Question {
     Metadata(Option<String>),
     /// `targets/relabel_steps`, for the rules of a scrape pool. The caller computes the steps.
     RelabelRules(String),
+    /// `next_scrape`, with the request as JSON. Scrapers up to version 0.6 refuse it.
+    NextScrape(NextScrapeRequest),
 }
 
 /// Why a request is invalid, or cannot be answered by a single scraper.
@@ -80,6 +84,7 @@ impl Question {
             Question::ScrapePools => "scrape_pools",
             Question::Metadata(_) => "targets/metadata",
             Question::RelabelRules(_) => "targets/relabel_steps",
+            Question::NextScrape(_) => "next_scrape",
         }
     }
 
@@ -93,6 +98,7 @@ impl Question {
             Question::ScrapePools | Question::Metadata(None) => String::new(),
             Question::Metadata(Some(family)) => format!("metric={}", escape(family)),
             Question::RelabelRules(pool) => format!("scrapePool={}&labels=%7B%7D", escape(pool)),
+            Question::NextScrape(request) => format!("request={}", escape(&serde_json::json!(request).to_string())),
         }
     }
 
@@ -103,6 +109,7 @@ impl Question {
             "scrape_pools" => &[],
             "targets/metadata" => &["metric"],
             "targets/relabel_steps" => &["scrapePool", "labels"],
+            "next_scrape" => &["request"],
             _ => return Err(UnknownQuestion::Path(path.to_owned())),
         };
         let mut pairs = Vec::new();
@@ -119,6 +126,9 @@ impl Question {
             "targets" => Question::Targets(TargetFilter::of(get("scrapePool"), &get("state"))),
             "scrape_pools" => Question::ScrapePools,
             "targets/metadata" => Question::Metadata(Some(get("metric")).filter(|family| !family.is_empty())),
+            "next_scrape" => {
+                Question::NextScrape(serde_json::from_str(&get("request")).map_err(|_| UnknownQuestion::Query)?)
+            }
             _ if get("scrapePool").is_empty() => return Err(UnknownQuestion::Missing("scrapePool")),
             // With labels, the steps would contain outputs, which a scraper does not compute.
             _ if !matches!(get("labels").as_str(), "" | "{}") => {

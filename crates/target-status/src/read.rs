@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 
 use model::{Labels, Metadata, MetricType, date};
 use relabel::{Draft, Fields, NameValidation, Rule};
+use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::{ActiveTarget, DroppedTarget, TargetHealth, TargetMetadata, TargetsSnapshot};
+use crate::{ActiveTarget, DroppedTarget, NextScrape, TargetHealth, TargetMetadata, TargetsSnapshot};
 
 /// Why a response could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -45,7 +46,16 @@ pub fn targets(text: &str) -> Result<TargetsSnapshot, ReadError> {
             snapshot.dropped_counts.insert(pool.clone(), count);
         }
     }
+    snapshot.jobs = optional(all, "jobs")?;
     Ok(snapshot)
+}
+
+/// Reads a member that released scrapers do not send.
+fn optional<'a, T: Deserialize<'a> + Default>(
+    of: &'a Map<String, Value>,
+    member: &'static str,
+) -> Result<T, ReadError> {
+    of.get(member).map_or(Ok(T::default()), T::deserialize).map_err(|_| ReadError::Member(member))
 }
 
 fn active_target(target: &Map<String, Value>) -> Result<ActiveTarget, ReadError> {
@@ -66,7 +76,13 @@ fn active_target(target: &Map<String, Value>) -> Result<ActiveTarget, ReadError>
         scrape_interval: text_of(target, "scrapeInterval")?,
         scrape_timeout: text_of(target, "scrapeTimeout")?,
         scraper: target.get("scraper").and_then(Value::as_str).map(str::to_owned),
+        details: optional(target, "details")?,
     })
+}
+
+/// Reads a response to `next_scrape`.
+pub fn next_scrape(text: &str) -> Result<Option<NextScrape>, ReadError> {
+    serde_json::from_value(data(text)?).map_err(|_| ReadError::Member("data"))
 }
 
 /// Reads a response to `scrape_pools`.

@@ -23,6 +23,12 @@ fn target(pool: &str, url: &str) -> ActiveTarget {
         scrape_interval: "15s".to_owned(),
         scrape_timeout: "10s".to_owned(),
         scraper: None,
+        details: ScrapeDetails {
+            last_error_kind: Some(ErrorKind::InvalidLine),
+            last_error_line: Some(3),
+            last_response: Some("a-b 1".to_owned()),
+            refused_samples: vec![RefusedSamples { reason: RefusalReason::TooOld, count: 2, example: "m".to_owned() }],
+        },
     }
 }
 
@@ -35,6 +41,11 @@ fn snapshot() -> TargetsSnapshot {
             relabel_rule: Some(2),
         }],
         dropped_counts: [("a".to_owned(), 0), ("b".to_owned(), 3)].into(),
+        jobs: [(
+            "b".to_owned(),
+            JobStatus { found: 4, discovery_errors: vec!["no".to_owned()], ..JobStatus::default() },
+        )]
+        .into(),
     }
 }
 
@@ -110,6 +121,25 @@ fn what_scrapers_hold_is_united_in_the_order_of_one() {
         all.active.iter().map(|t| format!("{} {}", t.scrape_url, t.scraper.as_deref().unwrap_or("-"))).collect();
     assert_eq!(places, ["http://a:1/m s1", "http://a:1/m s2", "http://b:1/m s1", "http://b:1/m s2"]);
     assert_eq!((all.dropped.len(), &all.dropped_counts["a"], &all.dropped_counts["b"]), (2, &0, &6));
+    assert_eq!(all.jobs, snapshot().jobs, "each scraper finds all targets");
+}
+
+#[test]
+fn kinds_of_later_versions_are_read() {
+    let text = answer::targets(&snapshot()).replace("invalidLine", "new").replace("tooOld", "new");
+    let details = read::targets(&text).unwrap().active.remove(0).details;
+    assert_eq!(details.last_error_kind, Some(ErrorKind::Other));
+    assert_eq!(details.refused_samples[0].reason, RefusalReason::Other);
+}
+
+#[test]
+fn the_next_scrape_travels_between_nodes() {
+    let labels = [("a&b".to_owned(), "c=\"%".to_owned())].into();
+    let question = Question::NextScrape(NextScrapeRequest { labels, search: "a +".to_owned(), ..Default::default() });
+    assert_eq!(Question::parse(question.path(), &question.query()), Ok(question));
+    for scrape in [None, Some(NextScrape { counts: [(Fate::Stored, 2)].into(), ..NextScrape::default() })] {
+        assert_eq!(read::next_scrape(&answer::next_scrape(&scrape)), Ok(scrape));
+    }
 }
 
 #[test]

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use model::{Labels, Metadata, TimestampMs};
 
+use crate::{JobStatus, ScrapeDetails};
+
 /// The result of the last scrape.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TargetHealth {
@@ -55,6 +57,7 @@ pub struct ActiveTarget {
     pub scrape_timeout: String,
     /// The node that scrapes the target. `None` outside of a cluster.
     pub scraper: Option<String>,
+    pub details: ScrapeDetails,
 }
 
 /// A target that relabelling dropped.
@@ -77,6 +80,8 @@ pub struct TargetsSnapshot {
     pub dropped: Vec<DroppedTarget>,
     /// Number of dropped targets for every pool.
     pub dropped_counts: BTreeMap<String, u64>,
+    /// By pool. Scrapers up to version 0.6 report none.
+    pub jobs: BTreeMap<String, JobStatus>,
 }
 
 /// The metadata of a metric family of one target.
@@ -102,6 +107,9 @@ impl TargetsSnapshot {
             for (pool, count) in part.dropped_counts {
                 let sum = all.dropped_counts.entry(pool).or_default();
                 *sum = sum.saturating_add(count);
+            }
+            for (pool, job) in part.jobs {
+                all.jobs.entry(pool).or_default().merge(job);
             }
         }
         let place =

@@ -8,7 +8,7 @@ use futures::{FutureExt, StreamExt, stream};
 use model::TenantId;
 use relabel::Rule;
 use role_api::{Answer, ScrapingNode, ScrapingNodes};
-use target_status::{TargetFilter, TargetMetadata, TargetsSnapshot};
+use target_status::{NextScrape, NextScrapeRequest, TargetFilter, TargetMetadata, TargetsSnapshot};
 
 use crate::{TargetSource, WithWarnings};
 
@@ -138,6 +138,30 @@ impl TargetSource for ClusterScrapers {
                 value: replies.value.into_iter().flat_map(|(_, all)| all).collect(),
                 warnings: replies.warnings,
             }
+        }
+        .boxed()
+    }
+
+    fn next_scrape(
+        &self,
+        tenants: &[TenantId],
+        request: NextScrapeRequest,
+    ) -> BoxFuture<'_, WithWarnings<Option<NextScrape>>> {
+        let mut calls = Vec::new();
+        for (name, scraper) in self.scrapers.scrapers() {
+            calls.push(scraper.next_scrape(tenants, request.clone()).map(|answer| (name, answer)).boxed());
+        }
+        async move {
+            let mut warnings = Vec::new();
+            let mut answers = stream::iter(calls).buffer_unordered(CONCURRENT_REQUESTS_MAX);
+            while let Some((name, answer)) = answers.next().await {
+                match answer {
+                    Ok(Some(scrape)) => return Some(scrape).into(),
+                    Ok(None) => {}
+                    Err(error) => warnings.push(format!("scraper {}: {error}", name.as_str())),
+                }
+            }
+            WithWarnings { value: None, warnings }
         }
         .boxed()
     }

@@ -11,7 +11,10 @@ use relabel::Rule;
 use role_api::Cardinality;
 pub use role_api::{AlertmanagerUrls, RulerStatus};
 use storage::SelectError;
-pub use target_status::{ActiveTarget, DroppedTarget, TargetFilter, TargetHealth, TargetMetadata, TargetsSnapshot};
+pub use target_status::{
+    ActiveTarget, DroppedTarget, NextScrape, NextScrapeRequest, TargetFilter, TargetHealth, TargetMetadata,
+    TargetsSnapshot,
+};
 
 /// An answer, with a warning for each missing part.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -45,6 +48,12 @@ pub trait TargetSource: Send + Sync + 'static {
         tenants: &[TenantId],
         family: Option<String>,
     ) -> BoxFuture<'_, WithWarnings<Vec<TargetMetadata>>>;
+    /// Waits for the next scrape of a target, without a timeout. `None` if no scraper that answered has the target.
+    fn next_scrape(
+        &self,
+        tenants: &[TenantId],
+        request: NextScrapeRequest,
+    ) -> BoxFuture<'_, WithWarnings<Option<NextScrape>>>;
 }
 
 /// Provides type, help text and unit of metric families.

@@ -24,6 +24,8 @@ mod sources;
 mod store;
 #[path = "api/store_api.rs"]
 mod store_api;
+#[path = "api/target_details.rs"]
+mod target_details;
 #[path = "api/tenants.rs"]
 mod tenancy;
 
@@ -83,10 +85,18 @@ async fn start_process(
     options: ApiOptions,
     process: FakeProcess,
 ) -> (SocketAddr, Arc<FakeProcess>) {
+    let process = Arc::new(process);
+    let router = router_of(store, options, &process);
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move { axum::serve(listener, router).await });
+    (address, process)
+}
+
+fn router_of(store: MemoryStore, options: ApiOptions, process: &Arc<FakeProcess>) -> axum::Router {
     let store = Arc::new(store);
     let pool = ComputePool::start(2, 64).unwrap();
     let evaluator = Evaluator::new(store.clone(), pool, Limits::default());
-    let process = Arc::new(process);
     let sources = ApiSources {
         status: process.clone(),
         lifecycle: process.clone(),
@@ -96,11 +106,7 @@ async fn start_process(
         rules: Some(process.clone()),
         process: Process::default(),
     };
-    let api = Arc::new(Api::new(evaluator, sources, options));
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap();
-    tokio::spawn(async move { axum::serve(listener, api.router()).await });
-    (address, process)
+    Arc::new(Api::new(evaluator, sources, options)).router()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -425,6 +431,7 @@ fn scraping_process() -> FakeProcess {
             active: vec![active("x", "b:1", scraped), active("x", "a:1", None), active("a", "z:1", scraped)],
             dropped: vec![dropped],
             dropped_counts: [("x".to_owned(), 1), ("a".to_owned(), 0)].into(),
+            ..TargetsSnapshot::default()
         },
         relabel_rules: [set, drop].map(rule).into(),
         metadata: vec![family("a", "f", "F"), family("a", "g", "G"), family("b", "f", "F")],
@@ -549,6 +556,7 @@ fn fresh_process(host: &str, groups: Vec<Arc<GroupStatus>>) -> FakeProcess {
             }],
             dropped: Vec::new(),
             dropped_counts: [("self".to_owned(), 0)].into(),
+            ..TargetsSnapshot::default()
         },
         relabel_rules: vec![Draft::new(region).unwrap().validate(NameValidation::Utf8).unwrap()],
         metadata: ["go_goroutines", "prometheus_ready", "process_start_time_seconds"].map(family).into(),

@@ -13,6 +13,7 @@ use exposition::{Sample, Staleness};
 use model::{
     DurationMs, Exemplar, HistogramError, Labels, Metadata, MetricType, SampleValue, SeriesId, TenantId, TimestampMs,
 };
+use target_status::RefusalReason;
 use writer::AcceptedRange;
 
 use crate::families::Families;
@@ -83,6 +84,16 @@ pub(crate) struct Row {
     pub(crate) fresh: u32,
     /// Whether `at` comes from the body.
     pub(crate) has_timestamp: bool,
+    /// Its place among the sample lines of the body, counted from 1. It takes no memory, because the id is aligned.
+    pub(crate) line: u32,
+}
+
+/// A sample of a good body that is not stored.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Refusal {
+    /// As in [`Row`].
+    pub(crate) line: u32,
+    pub(crate) reason: RefusalReason,
 }
 
 /// A native histogram to write.
@@ -112,6 +123,14 @@ pub(crate) struct Rows {
     pub(crate) exemplars: Vec<(SeriesId, i64, Exemplar)>,
     pub(crate) markers: Vec<Marker>,
     pub(crate) metadata: Vec<(String, Metadata)>,
+    pub(crate) refusals: Vec<Refusal>,
+}
+
+impl Rows {
+    /// The rows of floats and histograms.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Row> {
+        self.samples.iter().chain(self.histograms.iter().map(|histogram| &histogram.row))
+    }
 }
 
 /// Counts for the report series and for metrics.
@@ -120,9 +139,6 @@ pub(crate) struct Counts {
     pub(crate) scraped: u64,
     pub(crate) post_relabel: u64,
     pub(crate) series_added: u64,
-    pub(crate) duplicates: u64,
-    pub(crate) out_of_bounds: u64,
-    pub(crate) out_of_order: u64,
 }
 
 /// Why a body is rejected.
@@ -326,7 +342,7 @@ pub(crate) fn read(
     }
     // Last, because a line whose sample is dropped still mixes its series.
     match outcome {
-        Ok(()) if has_timestamps => memory.newest.filter(&mut rows, context.older, counts),
+        Ok(()) if has_timestamps => memory.newest.filter(&mut rows, context.older),
         Ok(()) => memory.newest = NewestSamples::default(),
         Err(_) => {}
     }
@@ -391,6 +407,17 @@ impl Reader<'_> {
         }
     }
 
+    /// The value of [`Row::line`] for the line that was just read. A body has fewer than 2^32 bytes.
+    #[inline]
+    fn line(&self) -> u32 {
+        self.counts.scraped as u32
+    }
+
+    #[cold]
+    fn refuse(&mut self, reason: RefusalReason) {
+        self.rows.refusals.push(Refusal { line: self.line(), reason });
+    }
+
     fn is_over_limit(&self) -> bool {
         let limit = self.context.rules.job.config.limits.samples;
         limit > 0 && self.limited > limit
@@ -415,7 +442,7 @@ impl Reader<'_> {
         self.counts.post_relabel += 1;
         let timestamp = self.timestamp(histogram.as_ref().map_or(sample.timestamp, |h| h.timestamp));
         if repeated && timestamp.is_none() {
-            self.counts.duplicates += 1;
+            self.refuse(RefusalReason::Duplicate);
             return Ok(None);
         }
         let is_taken = match histogram {
@@ -432,7 +459,7 @@ impl Reader<'_> {
     #[inline]
     fn push(&mut self, id: SeriesId, timestamp: Option<i64>, value: f64, fresh: u32) -> bool {
         let Some(at) = self.admit(timestamp) else { return false };
-        self.rows.samples.push(Row { id, at, value, fresh, has_timestamp: timestamp.is_some() });
+        self.rows.samples.push(Row { id, at, value, fresh, has_timestamp: timestamp.is_some(), line: self.line() });
         true
     }
 
@@ -455,7 +482,7 @@ impl Reader<'_> {
             Err(FitError::Invalid(e)) => return Err(e.into()),
         }
         let Some(at) = self.admit(timestamp) else { return Ok(false) };
-        let row = Row { id, at, value: 0.0, fresh, has_timestamp: timestamp.is_some() };
+        let row = Row { id, at, value: 0.0, fresh, has_timestamp: timestamp.is_some(), line: self.line() };
         self.rows.histograms.push(HistogramRow { row, value });
         Ok(true)
     }
@@ -469,8 +496,12 @@ impl Reader<'_> {
         }
         match timestamp {
             None => Some(self.context.at.0),
-            Some(at) if at > self.context.admission.newest.0 || at < self.context.admission.oldest.0 => {
-                self.counts.out_of_bounds += 1;
+            Some(at) if at > self.context.admission.newest.0 => {
+                self.refuse(RefusalReason::TooFarInFuture);
+                None
+            }
+            Some(at) if at < self.context.admission.oldest.0 => {
+                self.refuse(RefusalReason::TooOld);
                 None
             }
             Some(at) => {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use model::{DurationMs, SeriesId, TenantId};
 use parking_lot::Mutex;
-use storage::{AppendError, Appender, RejectReason, SampleSource};
+use storage::{AppendError, Appender, RejectReason, Rejection, SampleSource};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tracing::warn;
@@ -30,17 +30,22 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Maximum number of attempts to write.
 const WRITE_ATTEMPTS_MAX: u32 = 8;
 
+/// Refused samples are logged again after none were refused for their reason for this long.
+const REJECTION_PAUSE_MIN: Duration = Duration::from_secs(10 * 60);
+
 /// Pending scrapes by interval and tenant. Scrapes with the same interval can wait equally long, and have about the same deadline.
 /// Never held across an await, and no other lock is held with it.
 #[derive(Default)]
 pub(crate) struct PendingWrites {
     by_interval: Mutex<BTreeMap<(DurationMs, TenantId), PendingWrite>>,
+    /// When storage last refused samples, by reason.
+    last_rejections: Mutex<BTreeMap<&'static str, Instant>>,
 }
 
 /// Scrapes that will be written together.
 #[derive(Default)]
 struct PendingWrite {
-    scrapes: Vec<Scrape>,
+    scrapes: Vec<Arc<Scrape>>,
     waiters: Vec<oneshot::Sender<Option<WriteOutcome>>>,
     bytes: usize,
     deadline: Option<Instant>,
@@ -50,7 +55,7 @@ struct PendingWrite {
 }
 
 impl PendingWrite {
-    fn add(&mut self, scrape: Scrape, deadline: Instant) -> oneshot::Receiver<Option<WriteOutcome>> {
+    fn add(&mut self, scrape: Arc<Scrape>, deadline: Instant) -> oneshot::Receiver<Option<WriteOutcome>> {
         let (sender, outcome) = oneshot::channel();
         self.bytes += scrape.bytes();
         self.scrapes.push(scrape);
@@ -70,7 +75,7 @@ impl PendingWrite {
         for (waiter, scrape) in self.waiters.into_iter().zip(&self.scrapes) {
             let of_scrape = |written: &WriteOutcome| {
                 let refused = written.refused.clone().filter(|refused| scrape.has_any(&refused.0));
-                WriteOutcome { refused, ..*written }
+                WriteOutcome { refused, ..written.clone() }
             };
             // The loop may have ended.
             waiter.send(outcome.as_ref().map(of_scrape)).ok();
@@ -85,13 +90,15 @@ pub(crate) struct WriteOutcome {
     pub(crate) epoch: u64,
     /// New series that the ingesters have no room for, and why.
     pub(crate) refused: Option<Arc<(HashSet<SeriesId>, String)>>,
+    /// What else storage refused, of any scrape in the write.
+    pub(crate) rejections: Vec<Rejection>,
 }
 
 /// Adds a scrape to the pending ones of its interval and waits until they are written. Returns the result of [`write`].
 /// Retries end at the latest deadline of these scrapes.
 pub(crate) async fn write_coalesced(
     shared: &Arc<Shared>,
-    scrape: Scrape,
+    scrape: Arc<Scrape>,
     interval: DurationMs,
     deadline: Instant,
 ) -> Option<WriteOutcome> {
@@ -133,7 +140,7 @@ pub(crate) async fn write_coalesced(
 }
 
 /// Writes scrapes, with retries until `deadline`. If all attempts fail, the samples are lost and counted.
-pub(crate) async fn write(shared: &Shared, scrapes: &[Scrape], deadline: Instant) -> Option<WriteOutcome> {
+pub(crate) async fn write(shared: &Shared, scrapes: &[Arc<Scrape>], deadline: Instant) -> Option<WriteOutcome> {
     let first = scrapes.first()?;
     debug_assert!(scrapes.iter().all(|scrape| scrape.tenant == first.tenant));
     let source = CoalescedScrapes(scrapes);
@@ -148,19 +155,24 @@ pub(crate) async fn write(shared: &Shared, scrapes: &[Scrape], deadline: Instant
                 shared.metrics.writes.inc();
                 shared.metrics.samples.inc_by(outcome.stored_samples);
                 let mut refused = None;
-                for rejection in &outcome.rejections {
+                let mut rejections = Vec::new();
+                for rejection in outcome.rejections {
                     // The ingesters count and log these.
                     if rejection.reason == RejectReason::SeriesLimit {
                         let ids = outcome.limited_series.iter().copied().collect();
-                        refused = Some(Arc::new((ids, rejection.example.clone())));
+                        refused = Some(Arc::new((ids, rejection.example)));
                         continue;
                     }
                     shared.metrics.out_of_bounds.inc_by(rejection.sample_count);
-                    warn!(scrapes = scrapes.len(), first = %first.rules.target_labels,
-                        reason = rejection.reason.as_str(), count = rejection.sample_count,
-                        example = %rejection.example, "samples refused");
+                    let reason = rejection.reason.as_str();
+                    let before = shared.pending_writes.last_rejections.lock().insert(reason, Instant::now());
+                    if before.is_none_or(|at| at.elapsed() > REJECTION_PAUSE_MIN) {
+                        warn!(scrapes = scrapes.len(), first = %first.rules.target_labels, reason,
+                            count = rejection.sample_count, example = %rejection.example, "samples refused");
+                    }
+                    rejections.push(rejection);
                 }
-                return Some(WriteOutcome { epoch, refused });
+                return Some(WriteOutcome { epoch, refused, rejections });
             }
             Ok(Err(e)) => last_error = Some(e),
             Err(_) => break,
@@ -180,7 +192,7 @@ pub(crate) async fn write(shared: &Shared, scrapes: &[Scrape], deadline: Instant
 }
 
 /// Several scrapes of one tenant as one source. Each scrape that fits into a batch is written in one batch.
-struct CoalescedScrapes<'a>(&'a [Scrape]);
+struct CoalescedScrapes<'a>(&'a [Arc<Scrape>]);
 
 impl SampleSource for CoalescedScrapes<'_> {
     fn walk(&self, appender: &mut impl Appender) -> Result<(), String> {

@@ -30,7 +30,7 @@ pub(crate) async fn run(ended: Arc<ScrapeLoop>, last: Option<TimestampMs>) {
     let scrape = markers(&ended, stale_at);
     if !scrape.rows.markers.is_empty() || !scrape.rows.samples.is_empty() {
         let deadline = Instant::now() + interval.to_std().max(std::time::Duration::from_secs(10));
-        coalesce::write(&ended.shared, &[scrape], deadline).await;
+        coalesce::write(&ended.shared, &[Arc::new(scrape)], deadline).await;
     }
 }
 
@@ -56,7 +56,7 @@ fn markers(ended: &ScrapeLoop, at: TimestampMs) -> Scrape {
     for (id, labels) in ended.report.all().iter().filter(|(id, _)| left.contains(id)) {
         let fresh = u32::try_from(rows.fresh.len()).expect("a target has few report series");
         rows.fresh.push(labels.clone());
-        rows.samples.push(Row { id: *id, at: at.0, value: stale_nan(), fresh, has_timestamp: false });
+        rows.samples.push(Row { id: *id, at: at.0, value: stale_nan(), fresh, has_timestamp: false, line: 0 });
     }
     Scrape {
         tenant: ended.tenant.clone(),

@@ -21,8 +21,7 @@ impl MixedSeries {
         if rows.fresh.is_empty() && self.0.is_empty() {
             return;
         }
-        let all = rows.samples.iter().chain(rows.histograms.iter().map(|histogram| &histogram.row));
-        self.0.extend(all.filter_map(|row| Some((row.id, rows.fresh.get(row.fresh as usize)?.clone()))));
+        self.0.extend(rows.all().filter_map(|row| Some((row.id, rows.fresh.get(row.fresh as usize)?.clone()))));
         self.0.sort_unstable_by_key(|(id, _)| *id);
         self.0.dedup_by_key(|(id, _)| *id);
         let mut line_counts = vec![0_usize; self.0.len()];

@@ -7,8 +7,9 @@ use std::collections::hash_map::Entry;
 
 use foldhash::fast::RandomState;
 use model::{SampleValue, SeriesId};
+use target_status::RefusalReason;
 
-use crate::body::{Counts, Row, Rows};
+use crate::body::{Refusal, Row, Rows};
 
 /// What happens to a sample that is older than the newest of its series.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,9 +38,11 @@ struct Newest {
 
 impl NewestSamples {
     /// Removes older and revised samples from the rows of a good body. Their series stay live.
-    pub(crate) fn filter(&mut self, rows: &mut Rows, older: OlderSamples, counts: &mut Counts) {
-        rows.samples.retain(|row| !row.has_timestamp || self.admit(row, &SampleValue::Float(row.value), older, counts));
-        rows.histograms.retain(|h| !h.row.has_timestamp || self.admit(&h.row, &h.value, older, counts));
+    pub(crate) fn filter(&mut self, rows: &mut Rows, older: OlderSamples) {
+        let refusals = &mut rows.refusals;
+        rows.samples
+            .retain(|row| !row.has_timestamp || self.admit(row, &SampleValue::Float(row.value), older, refusals));
+        rows.histograms.retain(|h| !h.row.has_timestamp || self.admit(&h.row, &h.value, older, refusals));
         // The writer defines a series only for a sample.
         rows.exemplars.retain(|(id, ..)| self.by_series.get(id).is_none_or(|newest| newest.has_row || !newest.is_seen));
         self.has_skipped_series = false;
@@ -56,7 +59,7 @@ impl NewestSamples {
         self.by_series.get(&id).is_none_or(|newest| newest.at < at)
     }
 
-    fn admit(&mut self, row: &Row, value: &SampleValue, older: OlderSamples, counts: &mut Counts) -> bool {
+    fn admit(&mut self, row: &Row, value: &SampleValue, older: OlderSamples, refusals: &mut Vec<Refusal>) -> bool {
         let newest = match self.by_series.entry(row.id) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {
@@ -73,12 +76,12 @@ impl NewestSamples {
             // A repeat may bring a new exemplar, and the last write may have failed.
             Ordering::Equal if value.means(&newest.value) => true,
             Ordering::Equal => {
-                counts.duplicates += 1;
+                refusals.push(Refusal { line: row.line, reason: RefusalReason::Duplicate });
                 false
             }
             Ordering::Less if older == OlderSamples::Keep => true,
             Ordering::Less => {
-                counts.out_of_order += 1;
+                refusals.push(Refusal { line: row.line, reason: RefusalReason::OutOfOrder });
                 false
             }
         };
@@ -96,13 +99,13 @@ mod tests {
 
     #[test]
     fn the_repeat_of_a_histogram_whose_sum_is_nan_is_no_revision() {
-        let row = Row { id: SeriesId(1), at: 1, value: 0.0, fresh: 0, has_timestamp: true };
+        let row = Row { id: SeriesId(1), at: 1, value: 0.0, fresh: 0, has_timestamp: true, line: 1 };
         let mut newest = NewestSamples::default();
-        let mut counts = Counts::default();
+        let mut refusals = Vec::new();
         for (count, is_written) in [(1, true), (1, true), (2, false)] {
             let value = SampleValue::Histogram(Box::new(Histogram { count, sum: f64::NAN, ..Histogram::default() }));
-            assert_eq!(newest.admit(&row, &value, OlderSamples::Drop, &mut counts), is_written);
+            assert_eq!(newest.admit(&row, &value, OlderSamples::Drop, &mut refusals), is_written);
         }
-        assert_eq!(counts.duplicates, 1);
+        assert!(matches!(refusals[..], [Refusal { line: 1, reason: RefusalReason::Duplicate }]));
     }
 }

@@ -1,19 +1,20 @@
 //! The targets of one job and their loops.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Instant;
 
-use discovery::{Group, TargetGroups};
+use discovery::{Discovery, Group, TargetGroups};
 use futures::FutureExt;
 use model::{Labels, TenantId, TimestampMs};
 use parking_lot::Mutex;
 use process::task;
 use proto::v1::JobTargets;
-use target_status::{ActiveTarget, DroppedTarget};
+use target_status::{ActiveTarget, DroppedTarget, ErrorKind, JOB_EXAMPLES_MAX, JobStatus, RefusedTarget, TargetFilter};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{error, info};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::body::Memory;
 use crate::coverage::JobCoverage;
@@ -23,6 +24,7 @@ use crate::remote_targets::series_hash;
 use crate::report::ReportSeries;
 use crate::sample_rules::SampleRules;
 use crate::schedule::Schedule;
+use crate::scrape_error::ForcedError;
 use crate::scrape_loop::{ScrapeLoop, Shared, Stop};
 use crate::settings::JobSettings;
 use crate::share::{Duty, Share};
@@ -47,10 +49,22 @@ pub(crate) struct Pool {
     /// Targets that relabelling drops. Each scraper reports its share of them.
     dropped: Vec<DroppedAddress>,
     dropped_count: usize,
+    /// Targets that cannot be scraped. Each scraper reports all of them.
+    refused: RefusedTargets,
+    /// The job owns it, so that it ends with the job.
+    pub(crate) discovery: Weak<Discovery>,
     has_pinned_targets: bool,
     mixes_machines: bool,
     /// Counts configurations, so that results of discovery for an earlier one are ignored.
     epoch: Epoch,
+}
+
+#[derive(Default)]
+struct RefusedTargets {
+    count: u64,
+    examples: Vec<RefusedTarget>,
+    /// Hashes of their errors, each of which is logged once.
+    logged: HashSet<u64>,
 }
 
 /// Identifies the configuration for which discovery found its groups.
@@ -95,6 +109,8 @@ impl Pool {
             unreported_count: 0,
             dropped: Vec::new(),
             dropped_count: 0,
+            refused: RefusedTargets::default(),
+            discovery: Weak::new(),
             has_pinned_targets: false,
             mixes_machines: false,
             epoch: Epoch::default(),
@@ -202,7 +218,7 @@ impl Pool {
             let previous = handed_over.remove(&hash);
             let forced_error = match duty {
                 Duty::Scrape => over_limit.clone(),
-                Duty::ReportDown(error) => Some(error),
+                Duty::ReportDown(error) => Some((ErrorKind::NodeDown, error)),
                 Duty::Remote => {
                     self.remote.insert(hash, series_hash(&target.labels));
                     self.handed_over.extend(previous.map(|previous| (hash, previous)));
@@ -253,12 +269,12 @@ impl Pool {
     }
 
     /// The error of every target if the job has too many, including those of other scrapers.
-    fn check_target_limit(&self, targets: &[Target]) -> Option<Arc<str>> {
+    fn check_target_limit(&self, targets: &[Target]) -> Option<ForcedError> {
         let count = targets.iter().map(|target| target.hash).collect::<HashSet<_>>().len();
         let limit = self.settings.config.limits.targets;
         (limit > 0 && count as u64 > limit).then(|| {
             self.shared.metrics.over_target_limit.inc();
-            format!("target_limit exceeded (number of targets: {count}, limit: {limit})").into()
+            (ErrorKind::Limit, format!("target_limit exceeded (number of targets: {count}, limit: {limit})").into())
         })
     }
 
@@ -320,6 +336,7 @@ impl Pool {
     fn find(&mut self, share: &Share) -> Vec<Target> {
         let mut targets = Vec::new();
         (self.dropped, self.dropped_count) = (Vec::new(), 0);
+        let logged = std::mem::take(&mut self.refused).logged;
         let job = &self.settings.config;
         let keep_max = usize::try_from(job.limits.keep_dropped_targets).unwrap_or(usize::MAX);
         for group in self.groups.iter() {
@@ -336,8 +353,17 @@ impl Pool {
                     Err(e) => {
                         let label = JobLabel { scrape_job: job.job_name.clone() };
                         self.shared.metrics.sync_failures.get_or_create(&label).inc();
-                        error!(scrape_pool = job.job_name, group = group.source, instance = i, error = %e,
-                            "create target failed{}", e.advice());
+                        let error = format!("{}{}", limits::shortened(&e.to_string()), e.advice());
+                        let hash = xxh3_64(error.as_bytes());
+                        if self.refused.logged.insert(hash) && !logged.contains(&hash) {
+                            error!(scrape_pool = job.job_name, group = group.source, instance = i, error = %e,
+                                "create target failed{}", e.advice());
+                        }
+                        self.refused.count += 1;
+                        if self.refused.examples.len() < JOB_EXAMPLES_MAX {
+                            let source = limits::shortened(&httpclient::without_password(&group.source)).into_owned();
+                            self.refused.examples.push(RefusedTarget { source, error });
+                        }
                     }
                 }
             }
@@ -351,7 +377,7 @@ impl Pool {
         target: Target,
         schedule: Schedule,
         predecessor: Option<Predecessor>,
-        forced_error: Option<Arc<str>>,
+        forced_error: Option<ForcedError>,
     ) {
         let rules = SampleRules { job: self.settings.clone(), target_labels: target.labels.clone() };
         let memory = match &predecessor {
@@ -371,6 +397,7 @@ impl Pool {
             memory,
             status: Mutex::new(status.unwrap_or_default()),
             forced_error: Mutex::new(forced_error),
+            waiters: Mutex::default(),
             last_write: Mutex::new(None),
             metadata_entries: GaugePart::new(self.shared.metrics.metadata_entries.get_or_create(&label).clone()),
             number: self.shared.loops.next_number(),
@@ -419,16 +446,39 @@ impl Pool {
         self.shared.coverage.set(JobCoverage { targets, mixes_machines: self.mixes_machines });
     }
 
-    pub(crate) fn snapshot(&self) -> PoolSnapshot {
+    /// The lists that are not `wanted` are empty.
+    pub(crate) fn snapshot(&self, wanted: &TargetFilter) -> PoolSnapshot {
         let name = &self.settings.config.job_name;
-        let mut active: Vec<ActiveTarget> = self.loops.values().map(|running| running.snapshot(name)).collect();
-        active.sort_by(|a, b| a.scrape_url.cmp(&b.scrape_url).then_with(|| a.labels.cmp(&b.labels)));
-        let dropped = self.dropped.iter().map(|dropped| DroppedTarget {
-            discovered_labels: dropped.discovered.clone(),
-            scrape_pool: name.clone(),
-            relabel_rule: Some(dropped.rule),
-        });
-        PoolSnapshot { name: name.clone(), active, dropped: dropped.collect(), dropped_count: self.dropped_count }
+        let mut snapshot = PoolSnapshot {
+            name: name.clone(),
+            dropped_count: self.dropped_count,
+            job: self.status(),
+            ..Default::default()
+        };
+        if wanted.active && wanted.takes_pool(name) {
+            snapshot.active = self.loops.values().map(|running| running.snapshot(name)).collect();
+            snapshot.active.sort_by(|a, b| a.scrape_url.cmp(&b.scrape_url).then_with(|| a.labels.cmp(&b.labels)));
+        }
+        if wanted.dropped && wanted.takes_pool(name) {
+            snapshot.dropped.extend(self.dropped.iter().map(|dropped| DroppedTarget {
+                discovered_labels: dropped.discovered.clone(),
+                scrape_pool: name.clone(),
+                relabel_rule: Some(dropped.rule),
+            }));
+        }
+        snapshot
+    }
+
+    fn status(&self) -> JobStatus {
+        let discovery = self.discovery.upgrade();
+        let errors = discovery.iter().flat_map(|discovery| discovery.errors()).take(JOB_EXAMPLES_MAX);
+        JobStatus {
+            found: self.groups.iter().map(|group| group.targets.len() as u64).sum(),
+            refused: self.refused.count,
+            refused_examples: self.refused.examples.clone(),
+            discovery_errors: errors.map(|error| limits::shortened(&error).into_owned()).collect(),
+            is_discovering: discovery.is_some_and(|discovery| !discovery.known().borrow().is_complete),
+        }
     }
 
     pub(crate) fn scrape_loops(&self) -> impl Iterator<Item = &Arc<ScrapeLoop>> {
@@ -454,6 +504,7 @@ impl RunningTarget {
             scrape_interval,
             scrape_timeout,
             scraper: None,
+            details: status.details,
         }
     }
 }

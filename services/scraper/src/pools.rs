@@ -8,10 +8,12 @@ use model::TenantId;
 use parking_lot::Mutex;
 use relabel::Rule;
 use role_api::{Answer, ScrapingNode, Unanswered};
-use target_status::{TargetFilter, TargetMetadata, TargetsSnapshot};
+use target_status::{NextScrape, NextScrapeRequest, TargetFilter, TargetMetadata, TargetsSnapshot};
 
 use crate::Scraper;
+use crate::next_scrape;
 use crate::pool::Pool;
+use crate::scrape_loop::ScrapeLoop;
 use crate::snapshot::PoolSnapshot;
 
 /// Pools by job. The lock is never held across an await.
@@ -34,13 +36,19 @@ impl Pools {
     }
 
     pub(crate) fn snapshot(&self, tenants: &[TenantId]) -> Vec<PoolSnapshot> {
-        self.read(tenants, Pool::snapshot)
+        self.read(tenants, |pool| pool.snapshot(&TargetFilter::all()))
     }
 
     pub(crate) fn relabel_rules(&self, tenants: &[TenantId], job: &str) -> Option<Vec<Rule>> {
         let pool = self.0.lock().get(job).cloned()?;
         let pool = pool.lock();
         pool.is_of(tenants).then(|| pool.settings().relabel.clone())
+    }
+
+    fn scrape_loop(&self, tenants: &[TenantId], request: &NextScrapeRequest) -> Option<Arc<ScrapeLoop>> {
+        let pool = self.0.lock().get(&request.scrape_pool).cloned()?;
+        let pool = pool.lock();
+        next_scrape::choose(pool.scrape_loops(), request).filter(|_| pool.is_of(tenants))
     }
 
     pub(crate) fn metadata(&self, tenants: &[TenantId]) -> Vec<TargetMetadata> {
@@ -60,17 +68,11 @@ impl Pools {
 
     pub(crate) fn targets(&self, tenants: &[TenantId], wanted: &TargetFilter) -> TargetsSnapshot {
         let mut all = TargetsSnapshot::default();
-        for pool in self.snapshot(tenants) {
+        for pool in self.read(tenants, |pool| pool.snapshot(wanted)) {
+            all.active.extend(pool.active);
+            all.dropped.extend(pool.dropped);
             all.dropped_counts.insert(pool.name.clone(), pool.dropped_count as u64);
-            if !wanted.takes_pool(&pool.name) {
-                continue;
-            }
-            if wanted.active {
-                all.active.extend(pool.active);
-            }
-            if wanted.dropped {
-                all.dropped.extend(pool.dropped);
-            }
+            all.jobs.insert(pool.name, pool.job);
         }
         all
     }
@@ -109,5 +111,15 @@ impl ScrapingNode for Scraper {
             all.retain(|m| family.as_ref().is_none_or(|f| *f == m.family));
             all
         })
+    }
+
+    fn next_scrape(&self, tenants: &[TenantId], request: NextScrapeRequest) -> Answer<Option<NextScrape>> {
+        let search = request.search.clone();
+        let found = self.read(tenants, move |pools, tenants| pools.scrape_loop(tenants, &request));
+        async move {
+            let Some(scrape_loop) = found.await? else { return Ok(None) };
+            next_scrape::wait(scrape_loop, search).await.map(Some)
+        }
+        .boxed()
     }
 }

@@ -62,6 +62,19 @@ impl SampleRules {
 
     /// Like [`SampleRules::apply`], for labels that were checked before.
     pub(crate) fn relabelled(&self, exposed: &LabelsScratch) -> Result<Option<Labels>, LabelsError> {
+        let mut builder = self.with_target_labels(exposed)?;
+        if relabel::process(&self.job.metric_relabel, &mut builder) == Verdict::Drop {
+            return Ok(None);
+        }
+        Ok(Some(builder.build()).filter(|labels| !labels.is_empty()))
+    }
+
+    /// The index of the rule that drops a series. `None` also if the rules only remove all of its labels.
+    pub(crate) fn dropping_rule(&self, exposed: &LabelsScratch) -> Option<usize> {
+        relabel::dropping_rule(&self.job.metric_relabel, &mut self.with_target_labels(exposed).ok()?)
+    }
+
+    fn with_target_labels(&self, exposed: &LabelsScratch) -> Result<LabelsBuilder, LabelsError> {
         let labels = exposed.to_labels()?;
         let mut builder = LabelsBuilder::from_labels(&labels);
         if self.job.config.honor_labels {
@@ -73,10 +86,7 @@ impl SampleRules {
         } else {
             self.set_target_labels(&labels, &mut builder);
         }
-        if relabel::process(&self.job.metric_relabel, &mut builder) == Verdict::Drop {
-            return Ok(None);
-        }
-        Ok(Some(builder.build()).filter(|labels| !labels.is_empty()))
+        Ok(builder)
     }
 
     /// Whether bodies of both targets may contain series with the same labels. They cannot if the targets differ in a

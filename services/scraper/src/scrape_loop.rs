@@ -4,29 +4,32 @@ use std::sync::Arc;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use httpclient::{BodyError, FetchError, HeaderName, HeaderValue, Inflate, header};
+use httpclient::{BodyError, HeaderName, HeaderValue, Inflate, header};
 use model::{Clock, DurationMs, TenantId, TimestampMs};
 use parking_lot::Mutex;
 use process::task;
-use target_status::TargetHealth;
-use tokio::sync::watch;
-use tokio::time::Instant;
-use tracing::{debug, warn};
+use target_status::{RefusalReason, RefusedSamples, ScrapeDetails, TargetHealth};
+use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::time::{Instant, timeout_at};
+use tracing::{debug, info, warn};
 use writer::Writer;
 
 use crate::body::{self, Context, Counts, Memory, ReadError, Rows};
-use crate::coalesce::{self, PendingWrites};
+use crate::coalesce::{self, PendingWrites, WriteOutcome};
 use crate::coverage::Coverage;
 use crate::histograms::HistogramRules;
 use crate::loops::Loops;
 use crate::metrics::{GaugePart, ScraperMetrics};
+use crate::next_scrape::FinishedScrape;
 use crate::order::OlderSamples;
 use crate::owners::JobOwners;
+use crate::refusals;
 use crate::remote_targets::RemoteTargets;
 use crate::report::{Report, ReportSeries};
-use crate::room::{NoRoom, Room};
+use crate::room::Room;
 use crate::sample_rules::SampleRules;
 use crate::schedule::Schedule;
+use crate::scrape_error::{ForcedError, ScrapeError};
 use crate::share::{Overlap, Share};
 use crate::source::Scrape;
 use crate::target::Target;
@@ -42,6 +45,10 @@ const CHECK_INTERVAL_BYTES: usize = 512 << 10;
 
 /// Gzip expands a thousandfold at most, so a body grows by at most 8 MiB between two checks.
 const INFLATE_STEP_BYTES: usize = 8 << 10;
+
+/// How long a scrape waits for the start of a body that comes with an error status, and how much it reads.
+const ERROR_BODY_WAIT_MAX: Duration = Duration::from_millis(100);
+const ERROR_BODY_BYTES_MAX: usize = 4 << 10;
 
 /// Minimum time for a write, however long the scrape took.
 const WRITE_TIME_MIN: Duration = Duration::from_millis(500);
@@ -66,6 +73,8 @@ pub(crate) struct Shared {
     pub(crate) coverage: Coverage,
     pub(crate) pending_writes: PendingWrites,
     pub(crate) room: Room,
+    /// A permit for each request that waits for a scrape.
+    pub(crate) waiter_permits: Arc<Semaphore>,
     pub(crate) health: health::Registry,
     pub(crate) failure_log: process::LineLog,
     pub(crate) shutdown: watch::Receiver<bool>,
@@ -117,6 +126,7 @@ pub(crate) struct Status {
     pub(crate) last_error: String,
     pub(crate) last_scrape: Option<TimestampMs>,
     pub(crate) last_seconds: f64,
+    pub(crate) details: ScrapeDetails,
 }
 
 /// A target with one configuration.
@@ -133,9 +143,11 @@ pub(crate) struct ScrapeLoop {
     /// Never held across an await.
     pub(crate) status: Mutex<Status>,
     /// If set, every scrape fails with this error. Never held across an await.
-    pub(crate) forced_error: Mutex<Option<Arc<str>>>,
+    pub(crate) forced_error: Mutex<Option<ForcedError>>,
+    /// The requests that wait for the next scrape. Never held across an await.
+    pub(crate) waiters: Mutex<Vec<oneshot::Sender<FinishedScrape>>>,
     /// The last write, if it succeeded.
-    pub(crate) last_write: Mutex<Option<coalesce::WriteOutcome>>,
+    pub(crate) last_write: Mutex<Option<WriteOutcome>>,
     /// Metric families whose metadata is known.
     pub(crate) metadata_entries: GaugePart,
     /// Increases with each new loop.
@@ -161,26 +173,21 @@ async fn sleep_until(tick: TimestampMs, clock: impl Fn() -> TimestampMs) -> bool
     true
 }
 
-#[derive(Debug, thiserror::Error)]
-enum ScrapeError {
-    #[error("{0}")]
-    Forced(Arc<str>),
-    #[error(transparent)]
-    Fetch(#[from] FetchError),
-    #[error(transparent)]
-    Body(#[from] BodyError),
-    #[error("Get {0:?}: context deadline exceeded")]
-    Timeout(String),
-    #[error("Get {url:?}: dial tcp: lookup {host}: context deadline exceeded")]
-    LookupTimeout { url: String, host: String },
-    #[error("server returned HTTP status {0}")]
-    Status(String),
-    #[error(transparent)]
-    Read(#[from] ReadError),
-    #[error(transparent)]
-    NoRoom(#[from] NoRoom),
-    #[error("reading the body panicked")]
-    Panicked,
+/// The first piece of a body. `None` if there is none, or if it is a part of a compressed one.
+async fn body_start(mut response: httpclient::Response) -> Option<Vec<u8>> {
+    let mut body = Inflate::new(response.header(&header::CONTENT_ENCODING), 16 * ERROR_BODY_BYTES_MAX, 0);
+    let piece = response.chunk().await.ok()??;
+    body.push(&piece[..piece.len().min(ERROR_BODY_BYTES_MAX)]).ok()?;
+    body.finish().ok()
+}
+
+async fn summarize_refusals(scrape: &Arc<Scrape>, written: &Option<WriteOutcome>) -> Vec<RefusedSamples> {
+    if scrape.body.len() <= INLINE_BODY_BYTES_MAX || refusals::all(scrape, written.as_ref()).next().is_none() {
+        return refusals::summary(scrape, written.as_ref());
+    }
+    let scrape = scrape.clone();
+    let written = written.clone();
+    tokio::task::spawn_blocking(move || refusals::summary(&scrape, written.as_ref())).await.unwrap_or_default()
 }
 
 /// The response of a target.
@@ -234,7 +241,7 @@ impl ScrapeLoop {
         let started = Instant::now();
         let forced = self.forced_error.lock().clone();
         let fetched = match forced {
-            Some(error) => Err(ScrapeError::Forced(error)),
+            Some((kind, text)) => Err(ScrapeError::Forced(kind, text)),
             None => self.fetch(*expected_bytes).await,
         };
         let (fetched, turn) = match self.admit(fetched, started).await {
@@ -259,8 +266,8 @@ impl ScrapeLoop {
             Ok(response) => self.read(response, at, &mut counts).await,
         };
         let duration_seconds = started.elapsed().as_secs_f64();
-        self.count(&error, counts);
-        self.set_status(at, duration_seconds, &error);
+        self.count(&error, &rows);
+        self.set_status(at, duration_seconds, &error, &body);
         let report = Report {
             is_up: error.is_none(),
             duration_seconds,
@@ -269,7 +276,7 @@ impl ScrapeLoop {
             sample_limit: self.rules.job.config.limits.samples,
             body_bytes,
         };
-        let scrape = Scrape {
+        let scrape = Arc::new(Scrape {
             tenant: self.tenant.clone(),
             rules: self.rules.clone(),
             body,
@@ -278,17 +285,27 @@ impl ScrapeLoop {
             report: (self.report.clone(), at.0, report.values()),
             known_labels: OnceLock::new(),
             written_at: last_epoch.filter(|_| !has_skipped_series),
-        };
+        });
         // Only definitions take much memory while they are written.
         let turn = turn.filter(|_| scrape.may_define_many());
         let deadline = (started + self.schedule.interval().to_std()).max(Instant::now() + WRITE_TIME_MIN);
-        let written = coalesce::write_coalesced(&self.shared, scrape, self.schedule.interval(), deadline).await;
+        let written = coalesce::write_coalesced(&self.shared, scrape.clone(), self.schedule.interval(), deadline).await;
         drop(turn);
         if written.is_none() {
             self.memory.lock().families.forget_written();
         }
-        *self.last_write.lock() = written;
+        self.last_write.lock().clone_from(&written);
         self.status.lock().last_error = self.last_error(&error);
+        if error.is_none() && written.is_some() {
+            self.set_refused(summarize_refusals(&scrape, &written).await);
+        } else {
+            self.status.lock().details.refused_samples.clear();
+        }
+        for waiter in std::mem::take(&mut *self.waiters.lock()) {
+            let error = error.is_some().then(|| self.status.lock().last_error.clone());
+            // The request may have ended.
+            waiter.send(FinishedScrape { scrape: scrape.clone(), at, error, written: written.clone() }).ok();
+        }
     }
 
     /// Waits until the process has room for reading a response.
@@ -330,20 +347,21 @@ impl ScrapeLoop {
         if let Ok(value) = HeaderValue::from_str(&timeout.as_secs_f64().to_string()) {
             headers.insert(HeaderName::from_static("x-prometheus-scrape-timeout-seconds"), value);
         }
-        let get = async {
-            let response = job.client.get(&self.target.url, &headers).await?;
-            if response.status().as_u16() != 200 {
-                return Err(ScrapeError::Status(response.status_text()));
-            }
-            let content_type = response.content_type().to_owned();
-            let bytes = self.receive(response, expected_bytes).await?;
-            Ok(ScrapeResponse { bytes, content_type })
+        let deadline = Instant::now() + timeout.to_std();
+        let timed_out = |_| match job.client.pending_lookup(&self.target.url) {
+            Some(host) => ScrapeError::LookupTimeout { url: self.shown_url(), host },
+            None => ScrapeError::Timeout(self.shown_url()),
         };
-        let timed_out = || match job.client.pending_lookup(&self.target.url) {
-            Some(host) => Err(ScrapeError::LookupTimeout { url: self.shown_url(), host }),
-            None => Err(ScrapeError::Timeout(self.shown_url())),
-        };
-        tokio::time::timeout(timeout.to_std(), get).await.unwrap_or_else(|_| timed_out())
+        let response = timeout_at(deadline, job.client.get(&self.target.url, &headers)).await.map_err(timed_out)??;
+        let code = response.status().as_u16();
+        if code != 200 {
+            let text = response.status_text();
+            let body_start = timeout_at(deadline.min(Instant::now() + ERROR_BODY_WAIT_MAX), body_start(response)).await;
+            return Err(ScrapeError::Status { code, text, body_start: body_start.ok().flatten().unwrap_or_default() });
+        }
+        let content_type = response.content_type().to_owned();
+        let bytes = timeout_at(deadline, self.receive(response, expected_bytes)).await.map_err(timed_out)??;
+        Ok(ScrapeResponse { bytes, content_type })
     }
 
     async fn read(
@@ -355,7 +373,7 @@ impl ScrapeLoop {
         let choice = match exposition::format_for(&response.content_type, self.rules.job.fallback) {
             Ok(choice) => choice,
             Err(e) => {
-                return (Vec::new(), self.memory.lock().end_all(at), None, Some(ReadError::from(e).into()));
+                return (response.bytes, self.memory.lock().end_all(at), None, Some(ReadError::from(e).into()));
             }
         };
         if let Some(problem) = &choice.problem {
@@ -400,11 +418,15 @@ impl ScrapeLoop {
         httpclient::without_password(&self.target.url)
     }
 
-    fn count(&self, error: &Option<ScrapeError>, counts: Counts) {
+    fn count(&self, error: &Option<ScrapeError>, rows: &Rows) {
         let metrics = &self.shared.metrics;
-        metrics.duplicates.inc_by(counts.duplicates);
-        metrics.out_of_bounds.inc_by(counts.out_of_bounds);
-        metrics.out_of_order.inc_by(counts.out_of_order);
+        for refusal in &rows.refusals {
+            match refusal.reason {
+                RefusalReason::Duplicate => metrics.duplicates.inc(),
+                RefusalReason::OutOfOrder => metrics.out_of_order.inc(),
+                _ => metrics.out_of_bounds.inc(),
+            };
+        }
         match error {
             Some(ScrapeError::Body(BodyError::TooLong { .. }) | ScrapeError::NoRoom(_)) => {
                 metrics.over_body_size.inc();
@@ -414,14 +436,17 @@ impl ScrapeLoop {
             Some(ScrapeError::Read(ReadError::Series(e))) if e.is_limit() => drop(metrics.over_label_limits.inc()),
             _ => {}
         }
-        if counts.duplicates > 0 {
-            warn!(target = %self.shown_url(), count = counts.duplicates, "series have several values for one time");
+    }
+
+    /// Logs the reasons that begin or end.
+    fn set_refused(&self, now: Vec<RefusedSamples>) {
+        let before = std::mem::replace(&mut self.status.lock().details.refused_samples, now.clone());
+        let lacks = |all: &[RefusedSamples], one: &RefusedSamples| all.iter().all(|other| other.reason != one.reason);
+        for RefusedSamples { reason, count, example } in now.iter().filter(|one| lacks(&before, one)) {
+            warn!(target = %self.shown_url(), ?reason, count, example, "samples of a target are refused");
         }
-        if counts.out_of_order > 0 {
-            warn!(target = %self.shown_url(), count = counts.out_of_order, "samples older than the newest of their series");
-        }
-        if counts.out_of_bounds > 0 {
-            warn!(target = %self.shown_url(), count = counts.out_of_bounds, "samples too old or too far in the future");
+        for RefusedSamples { reason, .. } in before.iter().filter(|one| lacks(&now, one)) {
+            info!(target = %self.shown_url(), ?reason, "samples of a target are no longer refused");
         }
     }
 
@@ -446,7 +471,7 @@ impl ScrapeLoop {
         }
     }
 
-    fn set_status(&self, at: TimestampMs, seconds: f64, error: &Option<ScrapeError>) {
+    fn set_status(&self, at: TimestampMs, seconds: f64, error: &Option<ScrapeError>, body: &[u8]) {
         if let Some(e) = error {
             debug!(target = %self.shown_url(), error = %e, "scrape failed");
             let job = &self.rules.job.config;
@@ -455,12 +480,26 @@ impl ScrapeLoop {
                 self.shared.failure_log.append(file.as_ref(), line);
             }
         }
-        *self.status.lock() = Status {
-            health: if error.is_none() { TargetHealth::Up } else { TargetHealth::Down },
-            last_error: self.last_error(error),
-            last_scrape: Some(at),
-            last_seconds: seconds,
+        let last_error = self.last_error(error);
+        let mut details = error.as_ref().map(|error| error.details(body)).unwrap_or_default();
+        let kind = details.last_error_kind;
+        let kind_before = {
+            let mut status = self.status.lock();
+            // They stay until the samples are written.
+            details.refused_samples = std::mem::take(&mut status.details.refused_samples);
+            let health = if error.is_none() { TargetHealth::Up } else { TargetHealth::Down };
+            let now = Status { health, last_error, last_scrape: Some(at), last_seconds: seconds, details };
+            std::mem::replace(&mut *status, now).details.last_error_kind
         };
+        let scrape_pool = &self.rules.job.config.job_name;
+        match kind.zip(error.as_ref()) {
+            _ if kind == kind_before => {}
+            Some((kind, error)) => {
+                let error = error.to_string();
+                info!(scrape_pool, target = %self.shown_url(), ?kind, error = &*limits::shortened(&error), "target is down");
+            }
+            None => info!(scrape_pool, target = %self.shown_url(), "target is up again"),
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use process::{Process, task};
 use target_status::{TargetFilter, TargetMetadata, TargetsSnapshot};
 use tenants::{Tenants, TenantsFile};
-use tokio::sync::{OwnedMutexGuard, watch};
+use tokio::sync::{OwnedMutexGuard, Semaphore, watch};
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
 use writer::Writer;
@@ -21,6 +21,7 @@ use crate::coalesce::PendingWrites;
 use crate::coverage::Coverage;
 use crate::loops::Loops;
 use crate::metrics::ScraperMetrics;
+use crate::next_scrape::WAITERS_MAX;
 use crate::order::OlderSamples;
 use crate::owners::JobOwners;
 use crate::pool::{Epoch, Pool};
@@ -177,6 +178,7 @@ impl Scraper {
             coverage: Coverage::default(),
             pending_writes: PendingWrites::default(),
             room,
+            waiter_permits: Arc::new(Semaphore::new(WAITERS_MAX)),
             health: health.clone(),
             failure_log,
             shutdown: watched,
@@ -459,8 +461,10 @@ async fn replace(shared: &Arc<Shared>, before: Option<Job>, change: Change) -> J
     let mut known = discovery.known();
     let now = known.borrow_and_update().clone();
     let of_pool = pool.clone();
+    let of_job = Arc::downgrade(&discovery);
     let epoch = run_blocking(move || {
         let mut pool = of_pool.lock();
+        pool.discovery = of_job;
         let groups = pool.groups_for(&now);
         pool.reload(settings, groups)
     });

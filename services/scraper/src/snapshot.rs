@@ -1,6 +1,6 @@
 //! The targets of a job.
 
-use target_status::{ActiveTarget, DroppedTarget};
+use target_status::{ActiveTarget, DroppedTarget, JobStatus};
 
 /// A job with its targets.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -12,4 +12,5 @@ pub struct PoolSnapshot {
     pub dropped: Vec<DroppedTarget>,
     /// The number of all dropped targets.
     pub dropped_count: usize,
+    pub job: JobStatus,
 }

@@ -64,8 +64,8 @@ impl Scrape {
 
     /// Whether it has a sample of one of these series.
     pub(crate) fn has_any(&self, ids: &HashSet<SeriesId>) -> bool {
-        let rows = self.rows.samples.iter().chain(self.rows.histograms.iter().map(|histogram| &histogram.row));
-        rows.map(|row| &row.id).chain(self.report.0.all().iter().map(|(id, _)| id)).any(|id| ids.contains(id))
+        let ids_of_rows = self.rows.all().map(|row| &row.id);
+        ids_of_rows.chain(self.report.0.all().iter().map(|(id, _)| id)).any(|id| ids.contains(id))
     }
 
     /// Passes everything to `appender`.
@@ -115,8 +115,7 @@ impl Scrape {
 
     /// Parses the whole body again to find the labels of its series.
     fn find_labels(&self) -> Option<HashMap<SeriesId, Labels>> {
-        let histograms = self.rows.histograms.iter().map(|histogram| &histogram.row);
-        let wanted: HashSet<SeriesId> = self.rows.samples.iter().chain(histograms).map(|row| row.id).collect();
+        let wanted: HashSet<SeriesId> = self.rows.all().map(|row| row.id).collect();
         let mut found = HashMap::with_capacity(wanted.len());
         let mut parser = Parser::new(self.format?, &self.body);
         let mut scratch = LabelsScratch::new();

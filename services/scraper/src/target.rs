@@ -107,7 +107,7 @@ pub(crate) enum TargetError {
 }
 
 impl TargetError {
-    /// What to do, for the log. The error has Prometheus' text.
+    /// What to do. The error has Prometheus' text.
     pub(crate) fn advice(&self) -> &'static str {
         match self {
             TargetError::Address(_) => ": write HOST:PORT and leave out the scheme and the path",

@@ -5,6 +5,7 @@ mod coalesced;
 mod connections;
 pub(crate) mod control_plane;
 mod discovered;
+mod explained;
 mod hanging;
 mod histograms;
 mod reloads;

@@ -72,15 +72,24 @@ fn series_stop_below_the_memory_limit_and_a_deletion_makes_room() -> Result<()> 
 fn a_target_whose_series_are_refused_is_up_and_shows_why() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let setup = Setup::narthex(folder.path())?.with_flag("--storage.max-series=100");
-    let config = "scrape_configs: [{job_name: self, scrape_interval: 1s, static_configs: [{targets: ['@']}]}]";
+    let config = "scrape_configs: [{job_name: self, scrape_interval: 1s, static_configs: [{targets: ['@']}]}, \
+                  {job_name: wrong, scrape_interval: 1s, metrics_path: /a/b, static_configs: [{targets: ['@']}]}]";
     let config = config.replace('@', &setup.address());
     let mut server = setup.with_config(&config).start()?;
     until("the refusal", || {
-        let target = &api::get(&mut server.client, "/api/v1/targets")?["activeTargets"][0];
+        let target = &api::get(&mut server.client, "/api/v1/targets?details=true")?["activeTargets"][0];
         let error = target["lastError"].as_str().unwrap_or_default();
-        Ok(target["health"] == "up" && error.contains("--storage.max-series=100"))
+        let refused = &target["details"]["refusedSamples"][0];
+        let is_counted = refused["reason"] == "seriesLimit" && refused["example"].to_string().contains("self");
+        Ok(target["health"] == "up" && is_counted && error.contains("--storage.max-series=100"))
     })?;
-    until("samples of up", || Ok(server.query("count_over_time(up[1m]) > 2", now_ms())?.number().is_some()))?;
+    until("samples of up", || Ok(server.query("min(count_over_time(up[1m])) > 3", now_ms())?.number().is_some()))?;
+    let log = server.process.log();
+    for change in ["reason=SeriesLimit", "kind=NotFound"] {
+        // On a busy machine, a scrape may time out in between.
+        let changes_max = 1 + log.matches("kind=Timeout").count() + log.matches("their samples are lost").count();
+        ensure!((1..=changes_max).contains(&log.matches(change).count()), "{change}: {log}");
+    }
     server.stop()
 }
 

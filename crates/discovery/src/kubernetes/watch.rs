@@ -44,6 +44,7 @@ const WATCH_SECONDS_MIN: u64 = 300;
 /// The objects of a selection, as they are kept up to date. Dropping it ends the watch.
 pub(crate) struct Watch {
     state: Arc<State>,
+    pub(crate) problem: ProblemSlot,
     _task: task::Owned,
 }
 
@@ -73,9 +74,10 @@ impl Watch {
     fn start(api: Arc<Api>, selection: Selection, metrics: DiscoveryMetrics) -> Watch {
         let state = Arc::new(State { objects: Mutex::default(), progress: watch::Sender::default() });
         let problem = api.identity().problems.slot(format!("Kubernetes {selection}"));
-        let mut reflector = Reflector { api, selection, metrics, state: state.clone(), logged: None, problem };
+        let mut reflector =
+            Reflector { api, selection, metrics, state: state.clone(), logged: None, problem: problem.clone() };
         let watch = async move { while task::survive("Kubernetes watch", reflector.run()).await.is_none() {} };
-        Watch { state, _task: task::spawn_owned("discovery", watch) }
+        Watch { state, problem, _task: task::spawn_owned("discovery", watch) }
     }
 
     pub(crate) fn objects(&self) -> Arc<Objects> {

@@ -8,7 +8,10 @@ use proto::Channel;
 use proto::v1::scraper_client::ScraperClient;
 use relabel::Rule;
 use role_api::{Answer, ScrapingNode, Unanswered};
-use target_status::{Question, ReadError, TargetFilter, TargetMetadata, TargetsSnapshot, read, with_tenants};
+use target_status::{
+    NextScrape, NextScrapeRequest, Question, ReadError, TargetFilter, TargetMetadata, TargetsSnapshot, read,
+    with_tenants,
+};
 
 use super::Link;
 use crate::MESSAGE_BYTES_MAX;
@@ -64,5 +67,9 @@ impl ScrapingNode for RemoteScraper {
 
     fn metadata(&self, tenants: &[TenantId], family: Option<String>) -> Answer<Vec<TargetMetadata>> {
         self.ask(tenants, Question::Metadata(family), read::metadata)
+    }
+
+    fn next_scrape(&self, tenants: &[TenantId], request: NextScrapeRequest) -> Answer<Option<NextScrape>> {
+        self.ask(tenants, Question::NextScrape(request), read::next_scrape)
     }
 }

@@ -57,6 +57,9 @@ async fn respond(scraper: Arc<dyn ScrapingNode>, path: String, query: String) ->
             Some(rules) => answer::relabel_rules(&rules),
             None => answer::refusal(&format!("scrape pool {pool:?} not found")),
         }),
+        Ok(Question::NextScrape(request)) => {
+            write_json(scraper.next_scrape(&tenants, request).await?, answer::next_scrape).await
+        }
         Err(error) => Ok(answer::refusal(&error.to_string())),
     }
 }
@@ -71,7 +74,7 @@ mod tests {
     use model::TenantId;
     use relabel::Rule;
     use role_api::Answer;
-    use target_status::{TargetFilter, TargetMetadata, TargetsSnapshot};
+    use target_status::{NextScrape, NextScrapeRequest, TargetFilter, TargetMetadata, TargetsSnapshot};
 
     use super::*;
 
@@ -98,6 +101,10 @@ mod tests {
         fn metadata(&self, _: &[TenantId], _: Option<String>) -> Answer<Vec<TargetMetadata>> {
             ready(Vec::new())
         }
+
+        fn next_scrape(&self, _: &[TenantId], _: NextScrapeRequest) -> Answer<Option<NextScrape>> {
+            ready(None)
+        }
     }
 
     #[tokio::test]
@@ -106,7 +113,7 @@ mod tests {
             (
                 "targets",
                 "state=any",
-                r#"{"data":{"activeTargets":[],"droppedTargetCounts":{"p":0},"droppedTargets":[]},"status":"success"}"#,
+                r#"{"data":{"activeTargets":[],"droppedTargetCounts":{"p":0},"droppedTargets":[],"jobs":{}},"status":"success"}"#,
             ),
             ("scrape_pools", "", r#"{"data":{"scrapePools":["p"]},"status":"success"}"#),
             ("targets/metadata", "metric=m", r#"{"data":[],"status":"success"}"#),

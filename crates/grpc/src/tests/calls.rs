@@ -188,6 +188,8 @@ async fn remote_stores_and_scrapers_answer_like_local_ones() {
     let near: &dyn ScrapingNode = &*fake;
     assert_eq!(scraper.metadata(tenants, None).await, near.metadata(tenants, None).await);
     assert_eq!(fake.requests.lock().last().unwrap(), "metadata of targets None");
+    let request = target_status::NextScrapeRequest { labels: [("a".into(), "b".into())].into(), ..Default::default() };
+    assert_eq!(scraper.next_scrape(tenants, request.clone()).await.unwrap().unwrap().labels, request.labels);
 }
 
 #[tokio::test]

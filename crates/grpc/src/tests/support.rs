@@ -33,7 +33,7 @@ use server::{Limits as ServerLimits, Server};
 use storage::{
     Chunk, ChunkEncoding, SelectError, SelectRequest, Series, SeriesBatch, Shard, WantedLabels, WantedSamples,
 };
-use target_status::{TargetFilter, TargetMetadata, TargetsSnapshot};
+use target_status::{NextScrape, NextScrapeRequest, TargetFilter, TargetMetadata, TargetsSnapshot};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tonic::service::Routes;
@@ -434,6 +434,10 @@ impl ScrapingNode for Fake {
         let all =
             metadata().into_iter().map(|(family, metadata)| TargetMetadata { target: labels("m"), family, metadata });
         self.answer(format!("metadata of targets {family:?}"), all.collect())
+    }
+
+    fn next_scrape(&self, _: &[TenantId], request: NextScrapeRequest) -> Answer<Option<NextScrape>> {
+        self.answer("next scrape".to_owned(), Some(NextScrape { labels: request.labels, ..NextScrape::default() }))
     }
 }
 

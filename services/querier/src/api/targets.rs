@@ -1,19 +1,31 @@
-//! The endpoints about scraping: `targets`, `targets/metadata`, `targets/relabel_steps`, `scrape_pools` and `metadata`.
+//! The endpoints about scraping: `targets`, `targets/metadata`, `targets/relabel_steps`, `scrape_pools`, `metadata`
+//! and `next_scrape`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use json::{NO_DATE, put_date, put_labels, put_list, put_number, put_text, put_texts, put_uint};
+use json::{NO_DATE, put_date, put_labels, put_list, put_number, put_text, put_texts, put_tree, put_uint};
 use model::{Labels, LabelsBuilder, Metadata};
 use relabel::{Rule, Verdict};
-use serde_json::Value;
+use serde_json::{Value, json};
+use target_status::ScrapeDetails;
 
 use super::Api;
 use super::answer::{Answer, ApiResult};
-use super::error::ApiError;
+use super::error::{ApiError, ErrorType};
 use super::form::Form;
 use super::params;
-use crate::{ActiveTarget, DroppedTarget, TargetFilter, TargetMetadata, TargetSource, WithWarnings};
+use crate::{
+    ActiveTarget, DroppedTarget, NextScrapeRequest, TargetFilter, TargetMetadata, TargetSource, TargetsSnapshot,
+    WithWarnings,
+};
+
+/// Limit of the texts that select targets and lines. Each is compared with all of them.
+const SEARCH_BYTES_MAX: usize = 1 << 10;
+const LABELS_BYTES_MAX: usize = 64 << 10;
+
+/// What a tenant gets in the place of the errors of discovery, which name the operator's files and servers.
+const HIDDEN_DISCOVERY_ERROR: &str = "Discovery fails. An operator can see why.";
 
 fn source(api: &Api) -> Result<&Arc<dyn TargetSource>, ApiError> {
     api.sources.targets.as_ref().ok_or_else(|| ApiError::missing("targets in this role"))
@@ -21,6 +33,11 @@ fn source(api: &Api) -> Result<&Arc<dyn TargetSource>, ApiError> {
 
 fn text(value: &[u8]) -> String {
     String::from_utf8_lossy(value).into_owned()
+}
+
+fn bounded<'a>(form: &'a Form, name: &str, bytes_max: usize) -> Result<&'a [u8], ApiError> {
+    let value = Some(form.get(name)).filter(|value| value.len() <= bytes_max);
+    value.ok_or_else(|| ApiError::parameter(name, format!("longer than {bytes_max} bytes")))
 }
 
 pub(crate) async fn scrape_pools(api: &Api, form: &Form) -> ApiResult {
@@ -35,7 +52,9 @@ pub(crate) async fn scrape_pools(api: &Api, form: &Form) -> ApiResult {
 
 /// The endpoint `targets`. With `discoveredLabels=false`, an addition to Prometheus, the targets come without their
 /// discovered labels, which are most of the response. The counts of dropped targets are then always included.
+/// `details=true` and the parameters of [`DroppedPage`] are additions as well.
 pub(crate) async fn targets(api: &Api, form: &Form) -> ApiResult {
+    let page = DroppedPage::of(form)?;
     let wanted = TargetFilter::of(text(form.url_get("scrapePool")), &text(form.url_get("state")));
     let WithWarnings { value: mut snapshot, warnings } =
         source(api)?.targets(form.caller.tenants(), wanted.clone()).await;
@@ -45,6 +64,14 @@ pub(crate) async fn targets(api: &Api, form: &Form) -> ApiResult {
     snapshot.active.sort_by(|a, b| a.scrape_pool.cmp(&b.scrape_pool));
     snapshot.dropped.sort_by(|a, b| a.scrape_pool.cmp(&b.scrape_pool));
     let with_discovered = form.url_get("discoveredLabels") != b"false";
+    hide_details(&mut snapshot, form);
+    let mut match_count = None;
+    if let Some(page) = page {
+        let all = std::mem::take(&mut snapshot.dropped);
+        let (shown, count) = api.compute(move || page.select(all)).await?;
+        snapshot.dropped = shown;
+        match_count = Some(count);
+    }
     Ok(Answer::with_warnings(warnings, |out| {
         out.extend_from_slice(b"{\"activeTargets\":");
         put_list(out, b"[]", &snapshot.active, |out, target| put_active(out, target, with_discovered));
@@ -60,8 +87,119 @@ pub(crate) async fn targets(api: &Api, form: &Form) -> ApiResult {
         } else {
             out.extend_from_slice(b"null");
         }
+        if let Some(count) = match_count {
+            out.extend_from_slice(b",\"droppedMatches\":");
+            put_uint(out, count as u64);
+        }
+        if wants_details(form) {
+            out.extend_from_slice(b",\"jobs\":");
+            put_tree(out, &json!(snapshot.jobs));
+        }
         out.push(b'}');
     }))
+}
+
+/// Removes what the caller has not asked for, or may not see.
+fn hide_details(snapshot: &mut TargetsSnapshot, form: &Form) {
+    if !wants_details(form) {
+        for target in &mut snapshot.active {
+            target.details = ScrapeDetails::default();
+        }
+    } else if !may_see_responses(form) {
+        for target in &mut snapshot.active {
+            target.details.last_response = None;
+        }
+        for job in snapshot.jobs.values_mut().filter(|job| !job.discovery_errors.is_empty()) {
+            job.discovery_errors = vec![HIDDEN_DISCOVERY_ERROR.to_owned()];
+        }
+    }
+}
+
+/// The responses of targets can hold secrets. By default, any web page may read the API from an operator's browser.
+fn may_see_responses(form: &Form) -> bool {
+    form.caller.is_operator() && !form.origin.has_origin_header
+}
+
+fn wants_details(form: &Form) -> bool {
+    form.url_get("details") == b"true"
+}
+
+/// A part of the dropped targets.
+struct DroppedPage {
+    offset: usize,
+    limit: usize,
+    /// In lower case. A target must have each word in its pool or labels, but none that follows a minus.
+    search: String,
+}
+
+impl DroppedPage {
+    /// `None` if the request is for all of them.
+    fn of(form: &Form) -> Result<Option<DroppedPage>, ApiError> {
+        let count = |name: &str| {
+            let refused = format!("{name} must be a number that is not negative");
+            let number = params::number(form, name, &refused)?;
+            number.map(usize::try_from).transpose().map_err(|_| ApiError::bad_data(refused))
+        };
+        let offset = count("droppedOffset")?;
+        let limit = count("droppedLimit")?;
+        let search = text(bounded(form, "droppedSearch", SEARCH_BYTES_MAX)?).to_lowercase();
+        let is_wanted = offset.is_some() || limit.is_some() || !search.is_empty();
+        Ok(is_wanted.then(|| DroppedPage { offset: offset.unwrap_or(0), limit: limit.unwrap_or(usize::MAX), search }))
+    }
+
+    /// Returns the page, and the number of all targets that match.
+    fn select(&self, mut all: Vec<DroppedTarget>) -> (Vec<DroppedTarget>, usize) {
+        if !self.search.is_empty() {
+            all.retain(|target| self.matches(target));
+        }
+        let count = all.len();
+        (all.into_iter().skip(self.offset).take(self.limit).collect(), count)
+    }
+
+    fn matches(&self, target: &DroppedTarget) -> bool {
+        let mut text = target.scrape_pool.clone();
+        for label in &target.discovered_labels {
+            text.extend([" ", label.name, "=", label.value]);
+        }
+        let text = text.to_lowercase();
+        self.search.split_whitespace().all(|word| match word.strip_prefix('-') {
+            Some(excluded) if !excluded.is_empty() => !text.contains(excluded),
+            _ => text.contains(word),
+        })
+    }
+}
+
+/// The endpoint `next_scrape`: waits for the next scrape of a target, and shows the fate of each line.
+pub(crate) async fn next_scrape(api: &Api, form: &Form) -> ApiResult {
+    if !may_see_responses(form) {
+        return Err(ApiError::new(
+            ErrorType::Forbidden,
+            "the next scrape is not for tenants, or for pages of other origins",
+        ));
+    }
+    if api.options.administration.is_none() {
+        return Err(ApiError::unavailable("admin APIs disabled: the next scrape needs --web.enable-admin-api"));
+    }
+    let labels = serde_json::from_slice(bounded(form, "labels", LABELS_BYTES_MAX)?);
+    let request = NextScrapeRequest {
+        scrape_pool: text(bounded(form, "scrapePool", LABELS_BYTES_MAX)?),
+        labels: labels.map_err(|_| ApiError::parameter("labels", "must be a JSON object of strings"))?,
+        scrape_url: text(bounded(form, "scrapeUrl", LABELS_BYTES_MAX)?),
+        search: text(bounded(form, "search", SEARCH_BYTES_MAX)?),
+    };
+    let timeout = params::timeout(form, api.options.query_timeout)?;
+    let late = |_| ApiError::new(ErrorType::Timeout, format!("the target was not scraped within {timeout:?}"));
+    // Cancel-safe because the request changes nothing.
+    let answer = tokio::time::timeout(timeout, source(api)?.next_scrape(form.caller.tenants(), request)).await;
+    match answer.map_err(late)? {
+        WithWarnings { value: Some(scrape), .. } => {
+            api.compute(move || Answer::data(|out| put_tree(out, &json!(scrape)))).await
+        }
+        WithWarnings { warnings, .. } if warnings.is_empty() => {
+            Err(ApiError::bad_data("no active target has this scrapePool and these labels"))
+        }
+        WithWarnings { warnings, .. } => Err(ApiError::unavailable(warnings.join("; "))),
+    }
 }
 
 fn put_active(out: &mut Vec<u8>, target: &ActiveTarget, with_discovered: bool) {
@@ -94,6 +232,10 @@ fn put_active(out: &mut Vec<u8>, target: &ActiveTarget, with_discovered: bool) {
     // An addition to Prometheus.
     if let Some(scraper) = &target.scraper {
         put_member(out, "scraper", scraper);
+    }
+    if target.details != ScrapeDetails::default() {
+        out.extend_from_slice(b",\"details\":");
+        put_tree(out, &json!(target.details));
     }
     out.push(b'}');
 }

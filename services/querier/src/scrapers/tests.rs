@@ -38,6 +38,10 @@ impl ScrapingNode for Fake {
     fn metadata(&self, _: &[TenantId], family: Option<String>) -> Answer<Vec<TargetMetadata>> {
         self.answer(|_| vec![TargetMetadata { family: family.unwrap_or("f".to_owned()), ..Default::default() }])
     }
+
+    fn next_scrape(&self, _: &[TenantId], request: NextScrapeRequest) -> Answer<Option<NextScrape>> {
+        self.answer(|snapshot| snapshot.dropped_counts.contains_key(&request.scrape_pool).then(NextScrape::default))
+    }
 }
 
 struct Fakes(Vec<(&'static str, Arc<dyn ScrapingNode>)>);
@@ -64,6 +68,7 @@ fn with_targets(pool: &str, urls: &[&str]) -> Fake {
         active: urls.iter().map(active).collect(),
         dropped: vec![DroppedTarget { scrape_pool: pool.to_owned(), ..DroppedTarget::default() }],
         dropped_counts: [(pool.to_owned(), 2), ("z".to_owned(), 1)].into(),
+        ..TargetsSnapshot::default()
     })
 }
 
@@ -117,4 +122,15 @@ async fn scrapers_that_do_not_answer_are_reported() {
     assert_eq!(all.relabel_rules(&[], "nope".to_owned()).await.warnings.len(), 3);
     let none = cluster(Vec::new()).targets(&[], TargetFilter::all()).await;
     assert_eq!(none.warnings, ["no scraper is up, so no targets are known"]);
+}
+
+#[tokio::test]
+async fn the_next_scrape_comes_from_the_owner_of_the_target_whatever_the_others_do() {
+    let request = NextScrapeRequest { scrape_pool: "p".to_owned(), ..NextScrapeRequest::default() };
+    let others = || vec![("s1", Fake::Fails("too old")), ("s2", with_targets("o", &["a"]))];
+    let mut all = others();
+    all.extend([("s3", Fake::Hangs), ("s4", with_targets("p", &["b"]))]);
+    assert_eq!(cluster(all).next_scrape(&[], request.clone()).await, Some(NextScrape::default()).into());
+    let missing = cluster(others()).next_scrape(&[], request).await;
+    assert_eq!(missing, WithWarnings { value: None, warnings: vec!["scraper s1: too old".to_owned()] });
 }

@@ -7,8 +7,9 @@ use std::sync::{Arc, Mutex};
 use futures::future::BoxFuture;
 use model::{Labels, Metadata, TenantId};
 use querier::{
-    BuildInfo, Lifecycle, MetadataSource, Notification, ProcessSource, Readiness, RuleSource, RulerStatus, RuntimeInfo,
-    StatusSource, TargetFilter, TargetMetadata, TargetSource, TargetsSnapshot, WalReplay, WithWarnings,
+    BuildInfo, Lifecycle, MetadataSource, NextScrape, NextScrapeRequest, Notification, ProcessSource, Readiness,
+    RuleSource, RulerStatus, RuntimeInfo, StatusSource, TargetFilter, TargetMetadata, TargetSource, TargetsSnapshot,
+    WalReplay, WithWarnings,
 };
 use relabel::Rule;
 use role_api::Cardinality;
@@ -59,6 +60,10 @@ impl TargetSource for FakeProcess {
 
     fn metadata(&self, _: &[TenantId], family: Option<String>) -> BoxFuture<'_, WithWarnings<Vec<TargetMetadata>>> {
         self.with_warnings(self.metadata_of(family.as_deref()))
+    }
+
+    fn next_scrape(&self, _: &[TenantId], _: NextScrapeRequest) -> BoxFuture<'_, WithWarnings<Option<NextScrape>>> {
+        self.with_warnings(None)
     }
 }
 

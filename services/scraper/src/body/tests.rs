@@ -54,6 +54,11 @@ fn the_memory_of_earlier_bodies_does_not_change_the_samples() {
     }
 }
 
+fn older_and_revised(rows: &Rows) -> (usize, usize) {
+    let count = |reason| rows.refusals.iter().filter(|refusal| refusal.reason == reason).count();
+    (count(RefusalReason::OutOfOrder), count(RefusalReason::Duplicate))
+}
+
 /// Reads each body at its second. Returns the samples as second and value, or count of a histogram.
 fn with_start_zeros(format: Format, bodies: &[(i64, Vec<u8>)]) -> Vec<(i64, f64)> {
     let scrape_features = ScrapeFeatures { start_zeros: true, type_and_unit_labels: true, extra_metrics: false };
@@ -77,7 +82,7 @@ fn with_start_zeros(format: Format, bodies: &[(i64, Vec<u8>)]) -> Vec<(i64, f64)
         let mut counts = Counts::default();
         let (_, rows, outcome) = read(&mut memory, context, body.clone(), format, &mut counts);
         outcome.unwrap();
-        assert_eq!((counts.out_of_order, counts.duplicates), (0, 0));
+        assert_eq!(older_and_revised(&rows), (0, 0));
         assert!(rows.fresh.iter().all(|labels| labels.get("__type__").is_some()));
         found.extend(rows.samples.iter().map(|row| (row.at / 1000, row.value)));
         found.extend(rows.histograms.iter().map(|HistogramRow { row, value }| match value {
@@ -148,7 +153,7 @@ impl DatedTarget {
 
     /// Checks the times of the written samples, and the numbers of older samples, revised ones and markers.
     #[track_caller]
-    fn check(&mut self, body: &str, times: &[i64], numbers: (u64, u64, usize)) {
+    fn check(&mut self, body: &str, times: &[i64], numbers: (usize, usize, usize)) {
         let context = Context {
             rules: &self.rules,
             tenant: &TenantId::anonymous(),
@@ -160,7 +165,8 @@ impl DatedTarget {
         let mut counts = Counts::default();
         let (_, rows, _) = read(&mut self.memory, context, body.into(), Format::Text, &mut counts);
         assert_eq!(Vec::from_iter(rows.samples.iter().map(|row| row.at)), times);
-        assert_eq!((counts.out_of_order, counts.duplicates, rows.markers.len()), numbers);
+        let (older, revised) = older_and_revised(&rows);
+        assert_eq!((older, revised, rows.markers.len()), numbers);
     }
 }
 

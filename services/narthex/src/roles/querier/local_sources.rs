@@ -8,8 +8,8 @@ use futures::future::BoxFuture;
 use ingester::Ingester;
 use model::{ExemplarSeries, Matcher, Metadata, TenantId, TimeRange};
 use querier::{
-    ExemplarSource, MetadataSource, RuleSource, RulerStatus, TargetFilter, TargetMetadata, TargetSource,
-    TargetsSnapshot, WithWarnings,
+    ExemplarSource, MetadataSource, NextScrape, NextScrapeRequest, RuleSource, RulerStatus, TargetFilter,
+    TargetMetadata, TargetSource, TargetsSnapshot, WithWarnings,
 };
 use rule_runner::Manager;
 use scraper::Scraper;
@@ -78,6 +78,16 @@ impl TargetSource for LocalSources {
         let mut all = self.scraper.metadata(tenants);
         all.retain(|m| family.as_ref().is_none_or(|f| *f == m.family));
         futures::future::ready(all.into()).boxed()
+    }
+
+    fn next_scrape(
+        &self,
+        tenants: &[TenantId],
+        request: NextScrapeRequest,
+    ) -> BoxFuture<'_, WithWarnings<Option<NextScrape>>> {
+        let answer = role_api::ScrapingNode::next_scrape(&*self.scraper, tenants, request);
+        let failed = |error: role_api::Unanswered| WithWarnings { value: None, warnings: vec![error.to_string()] };
+        answer.map(move |answer| answer.map_or_else(failed, WithWarnings::from)).boxed()
     }
 }
 

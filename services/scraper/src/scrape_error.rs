@@ -1,0 +1,125 @@
+//! Why a scrape fails.
+
+use std::sync::Arc;
+
+use exposition::{LinesError, ParseErrorKind};
+use httpclient::{BodyError, Cause, FetchError};
+use target_status::{ErrorKind, ScrapeDetails};
+
+use crate::body::ReadError;
+use crate::room::NoRoom;
+
+/// How much of a response the status of a target repeats.
+const QUOTE_BYTES_MAX: usize = 256;
+
+/// An error that every scrape of a target gets, without a request.
+pub(crate) type ForcedError = (ErrorKind, Arc<str>);
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ScrapeError {
+    #[error("{1}")]
+    Forced(ErrorKind, Arc<str>),
+    #[error(transparent)]
+    Fetch(#[from] FetchError),
+    #[error(transparent)]
+    Body(#[from] BodyError),
+    #[error("Get {0:?}: context deadline exceeded")]
+    Timeout(String),
+    #[error("Get {url:?}: dial tcp: lookup {host}: context deadline exceeded")]
+    LookupTimeout { url: String, host: String },
+    #[error("server returned HTTP status {text}")]
+    Status { code: u16, text: String, body_start: Vec<u8> },
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error(transparent)]
+    NoRoom(#[from] NoRoom),
+    #[error("reading the body panicked")]
+    Panicked,
+}
+
+impl ScrapeError {
+    /// `body` is the response as it was parsed.
+    pub(crate) fn details(&self, body: &[u8]) -> ScrapeDetails {
+        let kind = self.kind(body);
+        let line = match self {
+            ScrapeError::Read(ReadError::Parse(error) | ReadError::Lines(LinesError::Parse(error)))
+                if kind == ErrorKind::InvalidLine =>
+            {
+                Some(error.line)
+            }
+            _ => None,
+        };
+        let quoted = match (self, kind, line) {
+            (ScrapeError::Status { body_start, .. }, ..) => body_start.as_slice(),
+            (_, ErrorKind::WebPage | ErrorKind::ContentType, _) => body,
+            // A body whose histograms were converted ends before the line.
+            (ScrapeError::Read(ReadError::Parse(_)), _, Some(line)) => line_of(body, line),
+            _ => &[],
+        };
+        let quoted = quoted.trim_ascii();
+        let quote = String::from_utf8_lossy(&quoted[..quoted.len().min(QUOTE_BYTES_MAX)]);
+        ScrapeDetails {
+            last_error_kind: Some(kind),
+            last_error_line: line,
+            last_response: (!quote.is_empty()).then(|| quote.into_owned()),
+            refused_samples: Vec::new(),
+        }
+    }
+
+    fn kind(&self, body: &[u8]) -> ErrorKind {
+        match self {
+            ScrapeError::Forced(kind, _) => *kind,
+            ScrapeError::Fetch(error) => kind_of_fetch(error),
+            ScrapeError::Body(BodyError::TooLong { .. }) => ErrorKind::Limit,
+            ScrapeError::Body(BodyError::Gzip(_)) => ErrorKind::InvalidBody,
+            ScrapeError::Body(BodyError::Connection(_)) => ErrorKind::Connection,
+            ScrapeError::Timeout(_) => ErrorKind::Timeout,
+            ScrapeError::LookupTimeout { .. } => ErrorKind::Lookup,
+            ScrapeError::Status { code: 401 | 403, .. } => ErrorKind::AccessDenied,
+            ScrapeError::Status { code: 404, .. } => ErrorKind::NotFound,
+            ScrapeError::Status { .. } => ErrorKind::HttpStatus,
+            ScrapeError::Read(error) => kind_of_read(error, body),
+            ScrapeError::NoRoom(_) => ErrorKind::Memory,
+            ScrapeError::Panicked => ErrorKind::Other,
+        }
+    }
+}
+
+fn kind_of_fetch(error: &FetchError) -> ErrorKind {
+    match error.cause() {
+        Cause::Credentials => ErrorKind::Credentials,
+        Cause::Lookup => ErrorKind::Lookup,
+        Cause::ConnectionRefused => ErrorKind::ConnectionRefused,
+        Cause::Unreachable => ErrorKind::Unreachable,
+        Cause::Timeout => ErrorKind::Timeout,
+        Cause::Proxy => ErrorKind::Proxy,
+        Cause::Tls => ErrorKind::Tls,
+        Cause::Connection => ErrorKind::Connection,
+        Cause::Other => ErrorKind::Other,
+    }
+}
+
+fn kind_of_read(error: &ReadError, body: &[u8]) -> ErrorKind {
+    match error {
+        ReadError::Parse(_) | ReadError::ContentType(_) if body.trim_ascii_start().starts_with(b"<") => {
+            ErrorKind::WebPage
+        }
+        ReadError::Parse(error) | ReadError::Lines(LinesError::Parse(error))
+            if *error.kind == ParseErrorKind::NoEof =>
+        {
+            ErrorKind::InvalidBody
+        }
+        ReadError::Parse(_) | ReadError::Lines(LinesError::Parse(_)) => ErrorKind::InvalidLine,
+        ReadError::ContentType(_) => ErrorKind::ContentType,
+        ReadError::Lines(_) | ReadError::Histogram(_) => ErrorKind::InvalidBody,
+        ReadError::Series(error) if error.is_limit() => ErrorKind::Limit,
+        ReadError::Series(_) | ReadError::Labels(_) => ErrorKind::InvalidSeries,
+        ReadError::SampleLimit | ReadError::BucketLimit => ErrorKind::Limit,
+        ReadError::CacheFull(_) => ErrorKind::Other,
+    }
+}
+
+/// The line with this number, counted from 1.
+pub(crate) fn line_of(body: &[u8], number: usize) -> &[u8] {
+    body.split(|byte| *byte == b'\n').nth(number.saturating_sub(1)).unwrap_or_default()
+}
