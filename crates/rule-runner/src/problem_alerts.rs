@@ -188,6 +188,7 @@ impl Alert {
             starts_at: TimeNs::from(self.starts_at.min(ends_at)),
             ends_at: TimeNs::from(ends_at),
             generator_url: link.clone(),
+            delivery: Default::default(),
         }
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use model::{DurationMs, Labels};
 
+use crate::delivery::DeliverySlot;
 use crate::time::TimeNs;
 
 /// How long a resolved alert is kept and sent again, because notifications may be lost.
@@ -29,6 +30,8 @@ pub struct Alert {
     pub resolved_at: Option<TimeNs>,
     /// When the alert was last sent. It is not stored, so a restarted process sends the alert again.
     pub last_sent_at: Option<TimeNs>,
+    /// The notifier sets it. It is not stored either.
+    pub delivery: DeliverySlot,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -62,6 +65,8 @@ pub struct Notification {
     pub ends_at: TimeNs,
     /// A link to the expression of the rule.
     pub generator_url: Arc<str>,
+    /// That of the alert.
+    pub delivery: DeliverySlot,
 }
 
 /// `for` (`hold`) and `keep_firing_for` of the rule.
@@ -84,6 +89,7 @@ impl Alert {
             keep_firing_since: None,
             resolved_at: None,
             last_sent_at: None,
+            delivery: DeliverySlot::default(),
         }
     }
 

@@ -1,9 +1,11 @@
 //! Alerts and the status of rule groups, for the crates that pass them on without evaluating rules.
 
 mod alert;
+mod delivery;
 mod group;
 mod time;
 
 pub use alert::{Alert, AlertState, Delays, Notification};
+pub use delivery::{Delivery, DeliverySlot};
 pub use group::{AlertingStatus, EmptySelector, GroupStatus, Health, RuleStatus, Timing};
 pub use time::{TimeNs, nanos};

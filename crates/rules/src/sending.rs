@@ -65,6 +65,7 @@ impl SendSettings<'_> {
             starts_at: alert.fired_at.unwrap_or_default(),
             ends_at: alert.resolved_at.unwrap_or(valid_until),
             generator_url: Arc::clone(generator_url.get_or_insert_with(|| self.generator_url(query))),
+            delivery: alert.delivery.clone(),
         };
         alerts.map(notification).collect()
     }

@@ -179,6 +179,7 @@ impl AlertChange {
             keep_firing_since,
             resolved_at,
             last_sent_at: None,
+            delivery: Default::default(),
         };
         Some(AlertChange { rule, labels, alert: Some(alert) })
     }

@@ -8,6 +8,7 @@ mod admission;
 mod agent;
 mod answer;
 mod cached;
+mod delivery;
 mod episodes;
 mod error;
 mod explain;
@@ -312,6 +313,7 @@ impl Api {
             .route("/api/v1/targets", self.get(async_endpoint!(targets::targets)))
             .route("/api/v1/targets/metadata", self.get(async_endpoint!(targets::target_metadata)))
             .route("/api/v1/targets/relabel_steps", self.get(async_endpoint!(targets::relabel_steps)))
+            .route("/api/v1/next_scrape", self.get(async_endpoint!(targets::next_scrape)))
             .route("/api/v1/scrape_pools", self.get(async_endpoint!(targets::scrape_pools)))
             .route("/api/v1/metadata", self.get(lookup_endpoint!(targets::metadata)))
             .route("/api/v1/stores", self.get(sync_endpoint!(|api, _form| global::stores(api))))

@@ -85,6 +85,7 @@ fn alert_changes() -> anyhow::Result<()> {
         keep_firing_since: None,
         resolved_at: None,
         last_sent_at: None,
+        delivery: Default::default(),
     };
     let rule = RuleKey(7);
     let changes =

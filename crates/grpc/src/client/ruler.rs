@@ -10,6 +10,7 @@ use role_api::{Answer, EvaluatingNode, RulerStatus, RulesApiRequest, RulesApiRes
 
 use super::Link;
 use crate::MESSAGE_BYTES_MAX;
+use crate::deliveries;
 use crate::empty_selectors::{asking, join};
 use crate::record::{Record, decode};
 
@@ -29,17 +30,22 @@ impl EvaluatingNode for RemoteRuler {
             let mut client = client(&link);
             let is_anonymous = tenants == [TenantId::anonymous()];
             let (is_plain, reading) = if is_anonymous {
-                link.clone().stream::<bool>(timeout, client.status(asking(link.framed(&true, timeout)))).await?
+                link.clone()
+                    .stream::<bool>(timeout, client.status(asking(deliveries::asking(link.framed(&true, timeout)))))
+                    .await?
             } else {
-                let call = client.status_of_tenants(asking(link.framed(&tenants, timeout)));
+                let call = client.status_of_tenants(asking(deliveries::asking(link.framed(&tenants, timeout))));
                 link.clone().stream::<bool>(timeout, call).await?
             };
-            let pieces = reading.collect().await?;
-            match (is_plain, is_anonymous) {
+            let (sent, reply) =
+                deliveries::unwrap(&reading.collect().await?).map_err(|error| link.unanswered(&error))?;
+            let pieces = [reply];
+            let status = match (is_plain, is_anonymous) {
                 (false, _) => decode_pieces(&link, &pieces).map(join),
                 (true, true) => Ok(vec![decode_pieces(&link, &pieces)?]),
                 (true, false) => decode_pieces(&link, &pieces),
-            }
+            };
+            status.inspect(|status| deliveries::set(status, sent))
         })
     }
 

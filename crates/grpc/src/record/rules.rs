@@ -54,7 +54,7 @@ fields! {
     Alert {
         labels: Labels, annotations: Arc<BTreeMap<String, String>>, value: f64, state: AlertState, active_at: TimeNs,
         fired_at: Option<TimeNs>, keep_firing_since: Option<TimeNs>, resolved_at: Option<TimeNs>,
-        last_sent_at: Option<TimeNs>,
+        last_sent_at: Option<TimeNs>; delivery
     }
     Timing { started: TimestampMs, seconds: f64 }
 }
@@ -151,7 +151,10 @@ impl<R: Record> Record for Arc<R> {
 
 #[cfg(test)]
 mod tests {
+    use rule_status::Delivery;
+
     use super::*;
+    use crate::deliveries;
     use crate::record::{decode, encode};
 
     #[test]
@@ -167,6 +170,7 @@ mod tests {
             keep_firing_since: None,
             resolved_at: None,
             last_sent_at: Some(TimeNs(3)),
+            delivery: Default::default(),
         };
         let timing = Some(Timing { started: TimestampMs(4), seconds: 0.5 });
         let hold = DurationMs(5);
@@ -191,6 +195,22 @@ mod tests {
         let bytes = encode(&status);
         assert_eq!(decode::<RulerStatus>(&bytes).unwrap(), status);
         (0..bytes.len()).for_each(|len| assert!(decode::<RulerStatus>(&bytes.slice(..len)).is_err(), "{len}"));
+
+        let delivery_of =
+            |status: &RulerStatus| status.groups[0].rules[0].alerting.as_ref().unwrap().alerts[0].delivery.clone();
+        let failed = Delivery::Failed { alertmanager: "a".into(), error: "b".into() };
+        for delivery in
+            [Delivery::Taken { alertmanager: "a".into() }, failed, Delivery::Dropped, Delivery::NoAlertmanager]
+        {
+            delivery_of(&status).set(std::time::Instant::now(), delivery.clone());
+            let wrapped = deliveries::wrap(Some(deliveries::of(std::slice::from_ref(&status))), encode(&status));
+            let (sent, reply) = deliveries::unwrap(&[wrapped]).unwrap();
+            assert_eq!(reply, bytes, "released versions read this record");
+            let read = [decode::<RulerStatus>(&reply).unwrap()];
+            deliveries::set(&read, sent);
+            assert_eq!(delivery_of(&read[0]).get(), Some(delivery));
+        }
+        assert_eq!(deliveries::unwrap(std::slice::from_ref(&bytes)).unwrap(), (Vec::new(), bytes.clone()));
 
         let mut hinted = status.clone();
         let empty = EmptySelector { selector: "up".into(), since: TimestampMs(8), has_matched: true };

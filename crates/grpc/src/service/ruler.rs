@@ -11,6 +11,7 @@ use tonic::{Request, Response, Status};
 
 use super::{AdmittedCall, Gate, Own, ReplyStream, pieces};
 use crate::MESSAGE_BYTES_MAX;
+use crate::deliveries::{self, Deliveries};
 use crate::empty_selectors::{are_wanted, split};
 use crate::message_stream::messages;
 use crate::record::encode;
@@ -39,9 +40,11 @@ impl Rules for RulesService {
 
     async fn status(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
         let is_plain = !are_wanted(&request);
+        let with_deliveries = deliveries::are_wanted(&request);
         let (call, _) = self.gate.admit::<bool>(request)?;
         let mut status = call.wait(self.ruler.status(&[TenantId::anonymous()])).await?;
-        reply_status(call, is_plain, move || match is_plain {
+        let sent = with_deliveries.then(|| deliveries::of(&status));
+        reply_status(call, is_plain, sent, move || match is_plain {
             true => encode(&status.pop().unwrap_or_default()),
             false => encode(&split(status)),
         })
@@ -50,9 +53,12 @@ impl Rules for RulesService {
 
     async fn status_of_tenants(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
         let is_plain = !are_wanted(&request);
+        let with_deliveries = deliveries::are_wanted(&request);
         let (call, tenants) = self.gate.admit::<Vec<TenantId>>(request)?;
         let status = call.wait(self.ruler.status(&tenants)).await?;
-        reply_status(call, is_plain, move || if is_plain { encode(&status) } else { encode(&split(status)) }).await
+        let sent = with_deliveries.then(|| deliveries::of(&status));
+        reply_status(call, is_plain, sent, move || if is_plain { encode(&status) } else { encode(&split(status)) })
+            .await
     }
 
     async fn announce(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
@@ -77,9 +83,10 @@ impl Rules for RulesService {
 async fn reply_status(
     call: AdmittedCall,
     is_plain: bool,
+    sent: Option<Deliveries>,
     encode: impl FnOnce() -> Bytes + Send + 'static,
 ) -> Result<Response<ReplyStream>, Status> {
-    let encoded = tokio::task::spawn_blocking(encode).await;
+    let encoded = tokio::task::spawn_blocking(move || deliveries::wrap(sent, encode())).await;
     let encoded = encoded.map_err(|panicked| Status::internal(panicked.to_string()))?;
     Ok(call.stream(messages(&is_plain, pieces(&encoded))))
 }

@@ -23,6 +23,7 @@ fn change(rule: u128, instance: &str, state: Option<AlertState>) -> AlertChange 
         keep_firing_since: None,
         resolved_at: None,
         last_sent_at: None,
+        delivery: Default::default(),
     });
     AlertChange { rule: RuleKey(rule), labels, alert }
 }

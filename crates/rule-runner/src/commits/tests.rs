@@ -57,6 +57,7 @@ fn changes(count: usize) -> Vec<AlertChange> {
             keep_firing_since: None,
             resolved_at: None,
             last_sent_at: None,
+            delivery: Default::default(),
         };
         AlertChange { rule: RuleKey(1), labels, alert: Some(alert) }
     };

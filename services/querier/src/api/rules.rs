@@ -215,7 +215,7 @@ fn rule_bytes(rule: &RuleStatus, with_alerts: bool) -> usize {
 }
 
 fn alert_bytes(alert: &Alert) -> usize {
-    ALERT_BYTES + alert.labels.as_packed().len() + map_bytes(&alert.annotations)
+    ALERT_BYTES + super::delivery::bytes(alert) + alert.labels.as_packed().len() + map_bytes(&alert.annotations)
 }
 
 pub(super) fn map_bytes(map: &BTreeMap<String, String>) -> usize {
@@ -324,6 +324,7 @@ fn put_alert(out: &mut Vec<u8>, tenant: Option<&str>, alert: &Alert) {
         put_member(out, "keepFiringSince", &model::date::format_ns(since.0));
     }
     put_member(out, "value", &format_e(alert.value));
+    super::delivery::put(out, alert);
     if let Some(tenant) = tenant {
         put_member(out, "tenant", tenant);
     }

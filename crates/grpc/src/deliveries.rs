@@ -1,0 +1,79 @@
+//! The deliveries of alerts are no part of the record of an alert, which released versions read.
+//!
+//! A querier asks for them with a header. A ruler that knows it wraps its reply: [`MARK`], then a record of the
+//! deliveries in the order of the alerts, and of the reply that it would have sent otherwise.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use cluster::DecodeError;
+use role_api::RulerStatus;
+use rule_status::{Alert, Delivery};
+use tonic::Request;
+use tonic::metadata::MetadataValue;
+
+use crate::record::{VERSION, decode, encode};
+
+const HEADER: &str = "narthex-deliveries";
+
+/// No record starts with it.
+const MARK: u8 = 0;
+const _: () = assert!(MARK != VERSION);
+
+/// A kind, an Alertmanager and an error. Readers ignore kinds that they do not know.
+pub(crate) type Deliveries = Vec<(u8, Arc<str>, Arc<str>)>;
+
+pub(crate) fn asking<M>(mut request: Request<M>) -> Request<M> {
+    request.metadata_mut().insert(HEADER, MetadataValue::from_static("1"));
+    request
+}
+
+pub(crate) fn are_wanted<M>(request: &Request<M>) -> bool {
+    request.metadata().contains_key(HEADER)
+}
+
+pub(crate) fn of(status: &[RulerStatus]) -> Deliveries {
+    let none = Arc::<str>::from("");
+    let fields = |alert: &Alert| match alert.delivery.get() {
+        None => (0_u8, none.clone(), none.clone()),
+        Some(Delivery::Taken { alertmanager }) => (1, alertmanager, none.clone()),
+        Some(Delivery::Failed { alertmanager, error }) => (2, alertmanager, error),
+        Some(Delivery::Dropped) => (3, none.clone(), none.clone()),
+        Some(Delivery::NoAlertmanager) => (4, none.clone(), none.clone()),
+    };
+    alerts(status).map(fields).collect()
+}
+
+pub(crate) fn wrap(deliveries: Option<Deliveries>, reply: Bytes) -> Bytes {
+    match deliveries {
+        Some(deliveries) => Bytes::from([&[MARK], &*encode(&(deliveries, reply))].concat()),
+        None => reply,
+    }
+}
+
+/// The inverse of [`wrap`].
+pub(crate) fn unwrap(pieces: &[Bytes]) -> Result<(Deliveries, Bytes), DecodeError> {
+    let reply = Bytes::from(pieces.concat());
+    if reply.first() == Some(&MARK) { decode(&reply.slice(1..)) } else { Ok((Vec::new(), reply)) }
+}
+
+/// The inverse of [`of`].
+pub(crate) fn set(status: &[RulerStatus], deliveries: Deliveries) {
+    let now = Instant::now();
+    for (alert, (kind, alertmanager, error)) in alerts(status).zip(deliveries) {
+        let delivery = match kind {
+            1 => Delivery::Taken { alertmanager },
+            2 => Delivery::Failed { alertmanager, error },
+            3 => Delivery::Dropped,
+            4 => Delivery::NoAlertmanager,
+            _ => continue,
+        };
+        alert.delivery.set(now, delivery);
+    }
+}
+
+fn alerts(status: &[RulerStatus]) -> impl Iterator<Item = &Alert> {
+    let rules = status.iter().flat_map(|status| &status.groups).flat_map(|group| &group.rules);
+    rules.filter_map(|rule| rule.alerting.as_ref()).flat_map(|alerting| &alerting.alerts)
+}
