@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use process::task;
+use rule_status::Delivery;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{debug, error, warn};
@@ -13,7 +14,7 @@ use tracing::{debug, error, warn};
 use crate::message::{Ends, Message, body, ends_of};
 use crate::metrics::AlertmanagerMetrics;
 use crate::tenant_queues::{BurstBudget, Sender, TenantQueues};
-use crate::transport::Post;
+use crate::transport::{Post, without_response};
 
 /// Maximum time for sending queued alerts after an Alertmanager was removed or the process was stopped.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(10);
@@ -81,6 +82,12 @@ impl Alertmanager {
 
     /// Adds alerts to the queue, without waiting.
     pub(crate) fn send(&self, sender: Sender, messages: Vec<Message>) {
+        // The result of a request replaces it.
+        let error = "the alert was dropped from the queue before it could be sent".into();
+        let unsent = Delivery::Failed { alertmanager: self.url.as_str().into(), error };
+        for message in &messages {
+            message.alert.record(&unsent);
+        }
         self.change_queue(|queue, now| queue.push(sender, messages, now));
     }
 
@@ -176,6 +183,14 @@ impl SendState {
         let took = started.elapsed();
         let sent = sent.unwrap_or_else(|_| Err(format!("no answer within {timeout:?}")));
         self.outbox.lock().last_error = sent.clone().err();
+        let alertmanager = url.as_str().into();
+        let delivery = match &sent {
+            Ok(()) => Delivery::Taken { alertmanager },
+            Err(error) => Delivery::Failed { alertmanager, error: limits::shortened(without_response(error)).into() },
+        };
+        for message in &batch {
+            message.alert.record(&delivery);
+        }
         match sent {
             Ok(()) => {
                 debug!(url, alerts = batch.len(), "alerts sent");

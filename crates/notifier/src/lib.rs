@@ -9,6 +9,7 @@
 //! Failed requests are not retried, because rules send an alert repeatedly while it fires and for some time afterwards.
 
 mod alertmanager;
+mod attempt;
 mod message;
 mod metrics;
 mod notifier;

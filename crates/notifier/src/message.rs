@@ -8,13 +8,15 @@ use model::{Labels, TimestampMs};
 use rule_status::{Notification, TimeNs};
 use serde_json::{Map, Value, json};
 
+use crate::attempt::Attempt;
+
 /// An alert in the queue of an Alertmanager.
 #[derive(Clone, Debug)]
 pub(crate) struct Message {
     /// The labels after relabelling.
     pub(crate) labels: Labels,
     /// The other fields.
-    pub(crate) alert: Arc<Notification>,
+    pub(crate) alert: Arc<Attempt>,
     /// For all alerts that were queued together.
     pub(crate) memory: Arc<Reservation>,
 }
@@ -23,7 +25,7 @@ pub(crate) struct Message {
 pub(crate) fn memory_of(alert: &Notification) -> usize {
     const ENTRY_BYTES: usize = 64;
     let annotations: usize = alert.annotations.iter().map(|(name, text)| ENTRY_BYTES + name.len() + text.len()).sum();
-    size_of::<Notification>() + 3 * alert.labels.as_packed().len() + annotations
+    size_of::<Attempt>() + 3 * alert.labels.as_packed().len() + annotations
 }
 
 /// Encodes the body of a request.
@@ -33,7 +35,7 @@ pub(crate) fn body(messages: &[Message]) -> Vec<u8> {
 }
 
 fn alert(message: &Message) -> Value {
-    let Notification { annotations, starts_at, ends_at, generator_url, .. } = &*message.alert;
+    let Notification { annotations, starts_at, ends_at, generator_url, .. } = &message.alert.notification;
     let labels: Map<String, Value> = message.labels.iter().map(|l| (l.name.to_owned(), l.value.into())).collect();
     let mut alert = json!({"startsAt": time(*starts_at), "endsAt": time(*ends_at), "labels": labels});
     if !annotations.is_empty() {

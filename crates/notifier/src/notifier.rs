@@ -13,11 +13,12 @@ use model::{Labels, LabelsBuilder, TenantId, TimestampMs};
 use parking_lot::Mutex;
 use process::task;
 use relabel::{Rule, Verdict};
-use rule_status::Notification;
+use rule_status::{Delivery, DeliverySlot, Notification};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::alertmanager::{Alertmanager, Failure, Settings};
+use crate::attempt::Attempt;
 use crate::message::{Ends, Message, memory_of};
 use crate::metrics::NotifierMetrics;
 use crate::target;
@@ -292,7 +293,11 @@ impl Notifier {
     }
 
     /// Sends each alert to the Alertmanagers at which it is active, and about to expire.
-    pub fn renew(&self, tenant: &TenantId, alerts: Vec<Notification>, renewal: Renewal<'_>) {
+    pub fn renew(&self, tenant: &TenantId, mut alerts: Vec<Notification>, renewal: Renewal<'_>) {
+        // An alert that is not due is neither taken nor dropped.
+        for alert in &mut alerts {
+            alert.delivery = DeliverySlot::default();
+        }
         self.send_if(tenant, alerts, &|url, labels| match renewal.active.0.get(url) {
             Some(ends) => ends.get(labels).is_some_and(|end| *end < renewal.expiring_before),
             None => renewal.without_list,
@@ -333,6 +338,7 @@ impl Notifier {
         let fits = memory.resize_urgently(bytes).is_ok();
         memory.force(bytes);
         let memory = Arc::new(memory);
+        let sets = own_sets.unwrap_or(&state.sets);
         let alerts = alerts.into_iter().filter_map(|alert| {
             let mut labels = LabelsBuilder::from_labels(&alert.labels);
             // Most Alertmanagers ignore the header. Without the label, one tenant could end the alerts of another.
@@ -344,11 +350,15 @@ impl Notifier {
                     labels.set(external.name, external.value);
                 }
             }
+            let alert = Attempt::new(alert);
             let labels = relabelled(&state.alert_rules, labels)?;
+            if sets.is_empty() {
+                alert.record(&Delivery::NoAlertmanager);
+            }
             Some(Message { labels, alert: Arc::new(alert), memory: Arc::clone(&memory) })
         });
         let alerts: Vec<Message> = alerts.collect();
-        for set in own_sets.unwrap_or(&state.sets) {
+        for set in sets {
             let of_set = alerts.iter().filter_map(|message| {
                 let labels = relabelled(&set.alert_rules, LabelsBuilder::from_labels(&message.labels))?;
                 Some(Message { labels, alert: Arc::clone(&message.alert), memory: Arc::clone(&message.memory) })
@@ -358,7 +368,13 @@ impl Notifier {
                 continue;
             }
             let sender = state.sender(set, tenant, own_sets);
-            for (url, alertmanager) in &set.found.lock().by_url {
+            let found = set.found.lock();
+            if found.by_url.is_empty() {
+                for message in &of_set {
+                    message.alert.record(&Delivery::NoAlertmanager);
+                }
+            }
+            for (url, alertmanager) in &found.by_url {
                 if !fits {
                     alertmanager.drop_late(&sender);
                 }

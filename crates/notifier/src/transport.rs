@@ -15,6 +15,8 @@ use model::TenantId;
 /// The header that names the tenant of alerts.
 pub(crate) const TENANT_HEADER: &str = "x-scope-orgid";
 
+const BAD_STATUS: &str = "bad response status";
+
 /// Maximum length of a response that is read. Alertmanager's responses are empty, and reading them to the end keeps the
 /// connection open.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
@@ -79,7 +81,7 @@ impl Post for HttpPost {
                 return Ok(());
             }
             let answer = String::from_utf8_lossy(&answer);
-            Err(format!("bad response status {text}: {}", answer.lines().next().unwrap_or("")))
+            Err(format!("{BAD_STATUS} {text}: {}", answer.lines().next().unwrap_or("")))
         }
         .boxed()
     }
@@ -91,6 +93,11 @@ impl Post for HttpPost {
         }
         .boxed()
     }
+}
+
+/// An error of [`Post::post`] without the response that it quotes, which only operators may see.
+pub(crate) fn without_response(error: &str) -> &str {
+    error.split_once(": ").filter(|_| error.starts_with(BAD_STATUS)).map_or(error, |(status, _)| status)
 }
 
 fn headers_of(tenant: Option<&TenantId>) -> HeaderMap {

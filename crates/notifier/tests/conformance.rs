@@ -81,6 +81,7 @@ fn alerts(send: &Value) -> Vec<Notification> {
                 starts_at: at,
                 ends_at: at + DurationMs::mins(4),
                 generator_url: "".into(),
+                delivery: Default::default(),
             })
             .collect();
     }
@@ -92,6 +93,7 @@ fn alerts(send: &Value) -> Vec<Notification> {
             starts_at: time(alert["startsAt"].as_str().unwrap()),
             ends_at: time(alert["endsAt"].as_str().unwrap()),
             generator_url: alert["generatorURL"].as_str().unwrap_or("").into(),
+            delivery: Default::default(),
         }
     };
     send["alerts"].as_array().into_iter().flatten().map(alert).collect()

@@ -331,3 +331,57 @@ fn a_scraper_that_was_paused_beyond_its_lease_stores_no_scrape_twice() -> Result
     }
     Ok(())
 }
+
+#[test]
+fn a_querier_shows_the_next_scrape_of_any_scraper_and_the_delivery_of_alerts() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    for zone in ["z1", "z2"] {
+        cluster.add("scraper", zone)?;
+    }
+    cluster.flag("querier-1", "--web.enable-admin-api".to_owned());
+    let address = start_target()?;
+    let targets =
+        Vec::from_iter((0..TARGETS).map(|n| format!("{{targets: ['{address}'], labels: {{instance: t{n}}}}}")));
+    cluster.config = format!(
+        "global: {{scrape_interval: 1s}}\nscrape_configs: [{{job_name: t, static_configs: [{}]}}, \
+         {{job_name: empty, file_sd_configs: [{{files: [missing.json]}}]}}]",
+        targets.join(", ")
+    );
+    std::fs::write(
+        folder.path().join("rules.yml"),
+        "groups: [{name: g, interval: 1s, rules: [{alert: A, expr: vector(1)}]}]",
+    )?;
+    std::fs::write(folder.path().join("rulers.yml"), "rule_files: [rules.yml]")?;
+    cluster.flag("ruler-1", format!("--config.file={}", folder.path().join("rulers.yml").display()));
+    cluster.start_all()?;
+    for scraper in &SCRAPERS[..2] {
+        wait::until_ok(&format!("the next scrape of {scraper}"), PATIENCE, || {
+            let data = cluster.data_of("querier-1", "/api/v1/targets?details=true")?;
+            ensure!(data["jobs"]["t"]["found"] == TARGETS, "{data}");
+            ensure!(data["jobs"]["empty"]["discoveryErrors"].to_string().contains("missing.json"), "{data}");
+            let mut targets = data["activeTargets"].as_array().context("activeTargets")?.iter();
+            let target = targets.find(|target| target["scraper"] == *scraper).context("no target")?;
+            let instance = &target["labels"]["instance"];
+            let labels = harness::percent(&format!(r#"{{"instance":{instance}}}"#));
+            let scrape = cluster.data_of("querier-1", &format!("/api/v1/next_scrape?scrapePool=t&labels={labels}"))?;
+            let series = format!(r#"{{__name__="x", instance={instance}, job="t"}}"#);
+            ensure!(scrape["lines"][0]["fate"] == "stored" && scrape["lines"][0]["series"] == series, "{scrape}");
+            Ok(())
+        })?;
+    }
+    for (parameters, expected) in [
+        ("scrapePool=empty&labels=%7B%7D", "no active target has"),
+        ("scrapePool=t&labels=%5B%5D", "must be a JSON object"),
+        ("scrapePool=t&labels=%7B%7D&timeout=0", "was not scraped within"),
+    ] {
+        let mut client = Client::new(cluster.http("querier-1"), PATIENCE);
+        let body = String::from_utf8(client.get(&format!("/api/v1/next_scrape?{parameters}"))?.body)?;
+        ensure!(body.contains(expected), "{parameters}: {body}");
+    }
+    wait::until_ok("the alert has its delivery", PATIENCE, || {
+        let data = cluster.data_of("querier-1", "/api/v1/alerts")?;
+        ensure!(data["alerts"][0]["delivery"]["state"] == "noAlertmanager", "{data}");
+        Ok(())
+    })
+}

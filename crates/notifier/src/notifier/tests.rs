@@ -25,7 +25,11 @@ impl Post for Requests {
         let host = url.split('/').nth(2).unwrap();
         let tenant = tenant.as_ref().map_or("-", TenantId::as_str);
         self.0.lock().push(format!("{host} {tenant} {}", owners.join(",")));
-        if host == "hangs" { std::future::pending().boxed() } else { async { Ok(()) }.boxed() }
+        match host {
+            "hangs" => std::future::pending().boxed(),
+            "fails" => async { Err("bad response status 500 Oops: a secret".to_owned()) }.boxed(),
+            _ => async { Ok(()) }.boxed(),
+        }
     }
 }
 
@@ -54,6 +58,7 @@ async fn requests(enabled: bool, shared_settings: &str) -> Vec<String> {
         starts_at: TimeNs(0),
         ends_at: TimeNs(1),
         generator_url: "".into(),
+        delivery: Default::default(),
     };
     for tenant in ["anonymous", "a", "b", "removed"].repeat(2) {
         notifier.send_as(&id(tenant), vec![alert.clone()]);
@@ -88,6 +93,7 @@ async fn old_alerts_for_an_alertmanager_that_hangs_stay_within_their_budget() {
         starts_at: TimeNs(0),
         ends_at: TimeNs(1),
         generator_url: "".into(),
+        delivery: Default::default(),
     };
     for _ in 0..10 {
         notifier.send(vec![alert.clone(); 20]);
@@ -95,4 +101,47 @@ async fn old_alerts_for_an_alertmanager_that_hangs_stay_within_their_budget() {
         tokio::time::sleep(std::time::Duration::from_secs(61)).await;
     }
     assert_eq!(requests.0.lock().iter().filter(|request| request.starts_with("works")).count(), 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_alert_knows_what_has_become_of_its_notification() {
+    let url = |host: &str| Arc::from(format!("http://{host}/api/v2/alerts"));
+    let taken = Delivery::Taken { alertmanager: url("works") };
+    let failed = |host, error: &str| Delivery::Failed { alertmanager: url(host), error: error.into() };
+    let drop_all = "alert_relabel_configs: [{action: drop, source_labels: [alertname]}]";
+    let dropping = alerting("works", drop_all);
+    let alert_relabel_configs = dropping.alertmanagers[0].alert_relabel_configs.clone();
+    let both = |a: AlertingConfig, b: AlertingConfig| AlertingConfig {
+        alertmanagers: [a.alertmanagers, b.alertmanagers].concat(),
+        ..a
+    };
+    for (config, queue_capacity, expected) in [
+        (alerting("works", ""), 1, taken.clone()),
+        (alerting("fails, hangs, works", ""), 1, taken.clone()),
+        (both(dropping.clone(), alerting("works", "")), 1, taken),
+        (alerting("fails", ""), 1, failed("fails", "bad response status 500 Oops")),
+        (both(alerting("hangs", ""), alerting("", "")), 1, failed("hangs", "no answer within 10s")),
+        (alerting("works", ""), 0, failed("works", "the alert was dropped from the queue before it could be sent")),
+        (dropping, 1, Delivery::Dropped),
+        (AlertingConfig { alert_relabel_configs, ..alerting("works", "") }, 1, Delivery::Dropped),
+        (alerting("", ""), 1, Delivery::NoAlertmanager),
+        (AlertingConfig::default(), 1, Delivery::NoAlertmanager),
+    ] {
+        let options = Options { queue_capacity, burst_max: 0, ..Options::default() };
+        let transport = Arc::new(Requests::default());
+        let notifier =
+            Notifier::new(options, transport, discovery::Dependencies::default(), NotifierMetrics::default());
+        notifier.apply(&config, Labels::empty()).unwrap();
+        let delivery = DeliverySlot::default();
+        notifier.send(vec![Notification {
+            labels: Labels::from_pairs([("alertname", "A")]).unwrap(),
+            annotations: Arc::default(),
+            starts_at: TimeNs(0),
+            ends_at: TimeNs(1),
+            generator_url: "".into(),
+            delivery: delivery.clone(),
+        }]);
+        tokio::time::sleep(std::time::Duration::from_secs(11)).await;
+        assert_eq!(delivery.get(), Some(expected), "{config:?}");
+    }
 }

@@ -1,0 +1,45 @@
+//! One notification on its way to all Alertmanagers. It records its result at the alert.
+
+use std::time::Instant;
+
+use parking_lot::Mutex;
+use rule_status::{Delivery, Notification};
+
+#[derive(Debug)]
+pub(crate) struct Attempt {
+    pub(crate) notification: Notification,
+    queued: Instant,
+    /// The result if nothing else is recorded. `None` once an Alertmanager has taken the notification. No other
+    /// lock is taken while it is held.
+    outcome: Mutex<Option<Delivery>>,
+}
+
+impl Attempt {
+    pub(crate) fn new(notification: Notification) -> Attempt {
+        Attempt { notification, queued: Instant::now(), outcome: Mutex::new(Some(Delivery::Dropped)) }
+    }
+
+    /// Success shows at once. Anything else shows when no Alertmanager can take the notification any more.
+    pub(crate) fn record(&self, delivery: &Delivery) {
+        let is_taken = matches!(delivery, Delivery::Taken { .. });
+        {
+            let mut outcome = self.outcome.lock();
+            match (&*outcome, delivery) {
+                // Another entry of `alertmanagers` has some.
+                (None, _) | (Some(Delivery::Failed { .. }), Delivery::NoAlertmanager) => return,
+                _ => *outcome = (!is_taken).then(|| delivery.clone()),
+            }
+        }
+        if is_taken {
+            self.notification.delivery.set(self.queued, delivery.clone());
+        }
+    }
+}
+
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        if let Some(outcome) = self.outcome.get_mut().take() {
+            self.notification.delivery.set(self.queued, outcome);
+        }
+    }
+}
