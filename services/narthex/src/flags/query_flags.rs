@@ -30,7 +30,7 @@ const ANY_ORIGIN: &str = ".*";
 /// Flags of the query API, beside [`QueryFlags`].
 #[derive(Args, Debug, Clone)]
 pub(crate) struct ApiFlags {
-    /// Allow POST /api/v1/admin/tsdb/…: deleting series and copying blocks.
+    /// Allow deleting series, copying blocks, and seeing the next scrape of a target.
     #[arg(long = "web.enable-admin-api")]
     pub(crate) enable_admin_api: bool,
     /// Accepted for compatibility: the remote-write receiver is always on.

@@ -482,6 +482,14 @@ paths:
           in: query
           description: With false, active targets lack their discovered labels.
           schema: {type: boolean}
+        - name: details
+          in: query
+          description: With true, the response has `jobs`, and a target with a fault has `details`.
+          schema: {type: boolean}
+          example: true
+        - {name: droppedSearch, in: query, description: "Words that a dropped target must have in its job or labels, or after a minus must not.", schema: {type: string}}
+        - {name: droppedOffset, in: query, description: Dropped targets to skip., schema: {type: integer}}
+        - {name: droppedLimit, in: query, description: Most dropped targets to list., schema: {type: integer}, example: 50}
       responses:
         "200":
           description: Success.
@@ -506,6 +514,62 @@ paths:
                             scrapePool: {type: string}
                           additionalProperties: true
                       droppedTargetCounts: {type: [object, "null"], additionalProperties: {type: integer}}
+                      droppedMatches: {type: integer}
+                      jobs: {type: object, additionalProperties: {$ref: "#/components/schemas/Job"}}
+        default: {$ref: "#/components/responses/Error"}
+  /api/v1/next_scrape:
+    parameters: [{$ref: "#/components/parameters/tenant"}]
+    get:
+      operationId: nextScrape
+      tags: [targets]
+      summary: Waits for the next scrape of a target, and shows the fate of each line
+      description: For operators. Needs `--web.enable-admin-api`.
+      parameters:
+        - {name: scrapePool, in: query, required: true, description: The job., schema: {type: string}, example: narthex}
+        - name: labels
+          in: query
+          required: true
+          description: Some or all labels of the target, as a JSON object.
+          schema: {type: string}
+          example: '{"job":"narthex"}'
+        - {name: scrapeUrl, in: query, description: Chooses among targets with these labels., schema: {type: string}}
+        - {name: search, in: query, description: Only the lines that contain this text., schema: {type: string}}
+        - {name: timeout, in: query, description: "How long to wait, at most `--query.timeout`.", schema: {type: string}}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf: [{$ref: "#/components/schemas/Success"}]
+                required: [data]
+                properties:
+                  data:
+                    type: object
+                    required: [scrapeUrl, labels, time, error, writeRefusals, counts, lines]
+                    properties:
+                      scrapeUrl: {type: string}
+                      labels: {$ref: "#/components/schemas/Labels"}
+                      time: {type: string, format: date-time}
+                      error: {type: string, description: Why no sample was stored. Empty after success.}
+                      writeRefusals:
+                        description: What storage refused of a write that this scrape shared with others.
+                        type: array
+                        items: {type: string}
+                      counts: {type: object, description: Lines by fate., additionalProperties: {type: integer}}
+                      lines:
+                        type: array
+                        items:
+                          type: object
+                          required: [number, text, fate]
+                          properties:
+                            number: {type: integer}
+                            text: {type: string}
+                            fate: {enum: [stored, mixed, dropped, refused, invalid, discarded, other]}
+                            series: {type: string}
+                            rule: {type: object, properties: {index: {type: integer}, text: {type: string}}}
+                            reason: {$ref: "#/components/schemas/RefusalReason"}
+                            error: {type: string}
         default: {$ref: "#/components/responses/Error"}
   /api/v1/targets/metadata:
     parameters: [{$ref: "#/components/parameters/tenant"}]
@@ -2067,6 +2131,32 @@ components:
         scrapeInterval: {type: string}
         scrapeTimeout: {type: string}
         scraper: {type: string}
+        details:
+          type: object
+          properties:
+            lastErrorKind:
+              enum: [lookup, connectionRefused, unreachable, timeout, tls, proxy, connection, credentials, accessDenied, notFound,
+                httpStatus, webPage, contentType, invalidLine, invalidSeries, invalidBody, limit, memory, nodeDown, other]
+            lastErrorLine: {type: integer}
+            lastResponse: {type: string, description: "For operators: the invalid line, or the start of the response."}
+            refusedSamples:
+              type: array
+              items:
+                type: object
+                required: [reason, count, example]
+                properties: {reason: {$ref: "#/components/schemas/RefusalReason"}, count: {type: integer}, example: {type: string}}
+    RefusalReason: {enum: [duplicate, outOfOrder, tooOld, tooFarInFuture, seriesLimit, other]}
+    Job:
+      type: object
+      required: [found, refused, refusedExamples, discoveryErrors, isDiscovering]
+      properties:
+        found: {type: integer, description: Targets before relabelling.}
+        refused: {type: integer, description: Targets that cannot be scraped.}
+        refusedExamples:
+          type: array
+          items: {type: object, required: [source, error], properties: {source: {type: string}, error: {type: string}}}
+        discoveryErrors: {type: array, items: {type: string}}
+        isDiscovering: {type: boolean}
     RuleGroup:
       type: object
       required: [name, file, rules, interval, limit, evaluationTime, lastEvaluation]
@@ -2115,6 +2205,11 @@ components:
         activeAt: {type: string, format: date-time}
         keepFiringSince: {type: string, format: date-time}
         value: {type: string}
+        delivery:
+          type: object
+          description: The result of the last notification of a firing alert.
+          required: [state]
+          properties: {state: {enum: [taken, failed, dropped, noAlertmanager]}, alertmanager: {type: string}, error: {type: string}}
         tenant: {type: string}
     Episode:
       type: object

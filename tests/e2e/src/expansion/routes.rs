@@ -56,7 +56,7 @@ const PLAIN_ROUTES: &str = "
     /api/v1/alerts/episodes /api/v1/rules/preview /api/v1/status/removals /api/v1/admin/removals/now
     /api/v1/status/usage /api/v1/upload/limits /api/v1/upload/block/{block}/check
     /api/v1/backup /api/v1/backup/blocks/{block} /api/v1/backup/blocks/{block}/{*path}
-    /api/v1/backup/complete /api/v1/backup/emptied/{block} /api/v1/status/tenants/unlisted
+    /api/v1/next_scrape /api/v1/backup/complete /api/v1/backup/emptied/{block} /api/v1/status/tenants/unlisted
 ";
 
 pub struct Route {

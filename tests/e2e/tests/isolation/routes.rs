@@ -92,7 +92,7 @@ fn check_of_api(route: &str) -> Option<Check> {
         "admin/tsdb/snapshot" | "status/retention" | "admin/removals/now" => Check::Operator("POST"),
         "status/config" | "status/flags" | "status/flags/given" | "status/runtimeinfo" | "status/cluster"
         | "status/problems" | "status/removals" | "notifications" | "stores" => Check::Operator("GET"),
-        "status/tenants/unlisted" | "status/self_metrics" => Check::Operator("GET"),
+        "status/tenants/unlisted" | "status/self_metrics" | "next_scrape" => Check::Operator("GET"),
         // The response to an operator's `GET` does not end.
         "notifications/live" => Check::Operator("POST"),
         "backup" => Check::Backup("GET", &["stored for WORD"]),
@@ -139,7 +139,11 @@ fn reads_of(route: &str) -> Option<Vec<Read>> {
             ..get("", &["VALUE", "old_only_WORD", "job-WORD"])
         })),
         "metadata" => vec![get("", &["Written by WORD", "Scraped for WORD"])],
-        "targets" => vec![get("", &["job-WORD"]), get("scrapePool=job-WORD", &["/metrics/WORD"])],
+        "targets" => vec![
+            get("", &["job-WORD"]),
+            get("scrapePool=job-WORD", &["/metrics/WORD"]),
+            get("details=true&state=dropped", &["\"job-WORD\":{"]),
+        ],
         "targets/metadata" => vec![get("", &["Scraped for WORD"])],
         "targets/relabel_steps" => vec![get("scrapePool=job-WORD&labels={%22a%22:%22b%22}", &["by-WORD"])],
         "scrape_pools" => vec![get("", &["job-WORD"])],
