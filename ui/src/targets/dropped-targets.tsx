@@ -1,47 +1,69 @@
-import { useMemo } from 'preact/hooks';
+import { useEffect, useState } from 'preact/hooks';
+import { useApi } from '../api/use-api';
+import { Failure } from '../components/failure';
 import { LabelList } from '../components/label-list';
 import { useNarrowScreen } from '../components/narrow-screen';
 import { Note } from '../components/note';
 import { Rows, type Column } from '../components/rows';
-import { searchableLabels, textFilter } from '../components/text-filter';
 import { formatInteger } from '../format/number';
 import { Relabeling } from './relabeling';
-import type { DroppedTarget } from './targets-response';
+import type { DroppedTarget, TargetsResponse } from './targets-response';
 
-interface DroppedTargetsProps {
-  targets: DroppedTarget[];
-  filter: string;
-  /** More than are listed, if the configuration limits the list. */
-  total: number;
-}
+const PAGE_SIZE = 50;
+
+/** A search makes the server read all dropped targets, so it waits for a pause in typing. */
+const SEARCH_DELAY_MS = 300;
 
 const poolOf = ({ scrapePool, discoveredLabels }: DroppedTarget) => scrapePool ?? discoveredLabels.job;
 
-export function DroppedTargets({ targets, filter, total }: DroppedTargetsProps) {
+/** `total` is more than can be listed if the configuration limits the list. */
+export function DroppedTargets({ filter, total }: { filter: string; total: number }) {
   const isNarrow = useNarrowScreen();
-  const shown = useMemo(() => {
-    const matches = textFilter(filter);
-    return targets.filter((target) => matches(`${poolOf(target)} ${searchableLabels(target.discoveredLabels)}`));
-  }, [targets, filter]);
+  const [{ search, offset }, setPage] = useState({ search: filter, offset: 0 });
+  useEffect(() => {
+    if (filter === search) return;
+    const timer = setTimeout(() => setPage({ search: filter, offset: 0 }), SEARCH_DELAY_MS);
+    return () => clearTimeout(timer);
+  }, [filter, search]);
+  const { response, error } = useApi<TargetsResponse>('targets', {
+    params: { state: 'dropped', droppedSearch: search, droppedOffset: offset, droppedLimit: PAGE_SIZE },
+  });
   if (!total) return <Note>Relabeling dropped no target that was discovered.</Note>;
+  if (error) return <Failure error={error} subject="dropped targets" />;
+  if (!response) return <div class="blank" />;
+  const { droppedTargets, droppedMatches = droppedTargets.length } = response.data;
+  const turnTo = (next: number) => setPage({ search, offset: next });
   return (
     <>
-      {total > targets.length && (
+      {!search && total > droppedMatches && (
         <p class="hint">
-          {formatInteger(targets.length)} of {formatInteger(total)} are listed: see keep_dropped_targets in the
+          {formatInteger(droppedMatches)} of {formatInteger(total)} are listed: see keep_dropped_targets in the
           configuration.
         </p>
       )}
+      {(offset > 0 || droppedMatches > droppedTargets.length) && (
+        <div class="tools pager">
+          <button disabled={!offset} onClick={() => turnTo(offset - PAGE_SIZE)}>
+            Previous
+          </button>
+          <button disabled={offset + PAGE_SIZE >= droppedMatches} onClick={() => turnTo(offset + PAGE_SIZE)}>
+            Next
+          </button>
+          <span class="quiet">
+            {formatInteger(offset + 1)} to {formatInteger(Math.min(offset + PAGE_SIZE, droppedMatches))} of{' '}
+            {formatInteger(droppedMatches)}
+          </span>
+        </div>
+      )}
       <Rows
         name="Dropped targets"
-        rows={shown}
+        rows={droppedTargets}
         columns={isNarrow ? [JOB, ADDRESS] : [JOB, ADDRESS, LABELS]}
         keyOf={(target) => JSON.stringify(target)}
-        initialCount={50}
         unit="targets"
         detail={(target) => <Relabeling pool={poolOf(target)} discovered={target.discoveredLabels} />}
       />
-      {!shown.length && <Note>No dropped target matches “{filter}”.</Note>}
+      {search && !droppedMatches && <Note>No dropped target matches “{search}”.</Note>}
     </>
   );
 }
@@ -60,9 +82,14 @@ const ADDRESS: Column<DroppedTarget> = {
   cell: ({ discoveredLabels }) => <bdi>{discoveredLabels.__address__}</bdi>,
 };
 
+/** Such as `__scheme__`. They are the same for most targets, and would fill the row. */
+const isSetting = (name: string) => name === 'job' || name.endsWith('__');
+
 const LABELS: Column<DroppedTarget> = {
   id: 'labels',
   head: 'discovered labels',
   width: 'minmax(100px, 5fr)',
-  cell: ({ discoveredLabels }) => <LabelList labels={discoveredLabels} hide={['__address__', 'job']} />,
+  cell: ({ discoveredLabels }) => (
+    <LabelList labels={discoveredLabels} hide={Object.keys(discoveredLabels).filter(isSetting)} />
+  ),
 };

@@ -4,37 +4,43 @@ import { ShareBar } from '../components/share-bar';
 import { State } from '../components/state';
 import { formatElapsed } from '../format/duration';
 import { formatInteger } from '../format/number';
+import { JobDetails, type Job } from './job-details';
 import { causeOf, type Cause } from './scrape-error';
 import { SharedUrls } from './shared-urls';
 import { TargetRows } from './target-rows';
-import { groupBy, isDown, type Target } from './targets-response';
+import { countRefused, groupBy, hasFault, isDown, type Target, type TargetsResponse } from './targets-response';
 
 interface CauseWithTargets extends Cause {
   targets: Target[];
 }
 
-interface Job {
-  name: string;
-  targets: Target[];
-  downCount: number;
-}
-
 /** The most frequent first. */
 export function causesOf(down: Target[]): CauseWithTargets[] {
-  return [...groupBy(down, (target) => causeOf(target.lastError).name).values()]
-    .map((targets) => ({ ...causeOf(targets[0].lastError), targets }))
+  return [...groupBy(down, (target) => causeOf(target).name).values()]
+    .map((targets) => ({ ...causeOf(targets[0]), targets }))
     .sort((a, b) => b.targets.length - a.targets.length);
 }
 
-/** Those with a problem first. */
-function jobsOf(all: Target[]): Job[] {
-  return [...groupBy(all, (target) => target.scrapePool)]
-    .map(([name, targets]) => ({ name, targets, downCount: targets.filter(isDown).length }))
-    .sort((a, b) => Number(b.downCount > 0) - Number(a.downCount > 0) || (a.name < b.name ? -1 : 1));
+/** Every configured job, those with a problem first. The counts of dropped targets name them all. */
+export function jobsOf({ activeTargets, droppedTargetCounts, jobs }: TargetsResponse): Job[] {
+  const active = groupBy(activeTargets, (target) => target.scrapePool);
+  const dropped = new Map(Object.entries(droppedTargetCounts ?? {}));
+  const statuses = new Map(Object.entries(jobs ?? {}));
+  const rank = ({ targets, downCount, status }: Job) => {
+    if (downCount || hasFault(status)) return 0;
+    return targets.length && !targets.some(countRefused) ? 2 : 1;
+  };
+  return [...new Set([...active.keys(), ...dropped.keys()])]
+    .map((name) => {
+      const targets = active.get(name) ?? [];
+      const downCount = targets.filter(isDown).length;
+      return { name, targets, downCount, droppedCount: dropped.get(name) ?? 0, status: statuses.get(name) };
+    })
+    .sort((a, b) => rank(a) - rank(b) || (a.name < b.name ? -1 : 1));
 }
 
 /** Why targets are down, and how each job does. */
-export function JobsView({ targets }: { targets: Target[] }) {
+export function JobsView({ targets, jobs }: { targets: Target[]; jobs: Job[] }) {
   const isNarrow = useNarrowScreen();
   const causes = causesOf(targets.filter(isDown));
   return (
@@ -49,7 +55,7 @@ export function JobsView({ targets }: { targets: Target[] }) {
             keyOf={({ name }) => name}
             detail={(cause) => (
               <>
-                <p class="hint">{cause.advice}</p>
+                {cause.advice && <p class="hint">{cause.advice}</p>}
                 <TargetRows targets={cause.targets} showsJob />
               </>
             )}
@@ -60,11 +66,11 @@ export function JobsView({ targets }: { targets: Target[] }) {
       <h2>Jobs</h2>
       <Rows
         name="Jobs"
-        rows={jobsOf(targets)}
+        rows={jobs}
         columns={isNarrow ? jobColumns(isNarrow) : [...jobColumns(isNarrow), ...WIDE_JOB_COLUMNS]}
         keyOf={({ name }) => name}
         unit="jobs"
-        detail={(job) => <TargetRows targets={job.targets.toSorted((a, b) => Number(isDown(b)) - Number(isDown(a)))} />}
+        detail={(job) => <JobDetails job={job} />}
       />
     </>
   );
@@ -97,7 +103,7 @@ const CAUSE_JOBS: Column<CauseWithTargets> = {
 
 function jobColumns(isNarrow: boolean): Column<Job>[] {
   return [
-    { id: 'state', head: 'state', width: '100px', cell: (job) => <JobState job={job} /> },
+    { id: 'state', head: 'state', width: '136px', cell: (job) => <JobState job={job} /> },
     { id: 'job', head: 'job', width: isNarrow ? '1fr' : 'minmax(100px, 300px)', cell: ({ name }) => <bdi>{name}</bdi> },
     {
       id: 'targets',
@@ -109,36 +115,50 @@ function jobColumns(isNarrow: boolean): Column<Job>[] {
   ];
 }
 
-function JobState({ job: { targets, downCount } }: { job: Job }) {
+function JobState({ job: { targets, downCount, status } }: { job: Job }) {
   if (downCount) return <State tone="bad">{formatInteger(downCount)} down</State>;
+  if (status?.discoveryErrors.length) return <State tone="bad">Discovery fails</State>;
+  if (status?.refused) return <State tone="bad">{formatInteger(status.refused)} refused</State>;
+  if (!targets.length && !status?.isDiscovering) return <State tone="none">No targets</State>;
+  if (targets.some(countRefused)) return <State tone="warn">Partly stored</State>;
   const isUp = targets.some(({ health }) => health === 'up');
   return isUp ? <State tone="ok">Up</State> : <State tone="wait">Pending</State>;
 }
 
+function countColumn(id: string, countOf: (job: Job) => number | undefined): Column<Job> {
+  const cell = (job: Job) => <span class="quiet">{countOf(job)?.toLocaleString('en') ?? '–'}</span>;
+  return { id, head: id, width: '60px', alignRight: true, cell };
+}
+
 const WIDE_JOB_COLUMNS: Column<Job>[] = [
+  countColumn('found', ({ status }) => status?.found),
+  countColumn('dropped', ({ droppedCount }) => droppedCount),
+  countColumn('refused', ({ status }) => status?.refused),
   {
     id: 'share',
     head: <span class="unseen">share of targets that are up</span>,
-    width: 'minmax(80px, 3fr)',
-    cell: ({ targets, downCount }) => (
-      <ShareBar
-        parts={[{ size: targets.length - downCount }, { size: downCount, tone: 'bad' }]}
-        title={`${targets.length - downCount} up, ${downCount} down`}
-      />
-    ),
+    width: 'minmax(0, 3fr)',
+    cell: ({ targets, downCount }) =>
+      targets.length > 0 && (
+        <ShareBar
+          parts={[{ size: targets.length - downCount }, { size: downCount, tone: 'bad' }]}
+          title={`${targets.length - downCount} up, ${downCount} down`}
+        />
+      ),
   },
   {
     id: 'slowest',
     head: 'slowest scrape',
-    width: '100px',
+    width: 'minmax(0, 100px)',
     alignRight: true,
-    cell: ({ targets }) => formatElapsed(1000 * Math.max(...targets.map((target) => target.lastScrapeDuration))),
+    cell: ({ targets }) =>
+      targets.length > 0 && formatElapsed(1000 * Math.max(...targets.map((target) => target.lastScrapeDuration))),
   },
   {
     id: 'interval',
     head: 'interval',
-    width: '80px',
+    width: 'minmax(0, 80px)',
     alignRight: true,
-    cell: ({ targets }) => targets[0].scrapeInterval,
+    cell: ({ targets }) => targets[0]?.scrapeInterval,
   },
 ];

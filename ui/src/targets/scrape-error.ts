@@ -1,54 +1,74 @@
+// The words for the kinds of errors and refusals that the server reports.
+import type { Target } from './targets-response';
+
 export interface Cause {
   name: string;
   /** What it means, and what to do. */
   advice: string;
 }
 
-const CAUSES: [pattern: RegExp, name: string, advice: string][] = [
-  [
-    /connection refused/,
+const CAUSES: Record<string, [name: string, advice: string]> = {
+  lookup: ['Name not resolved', 'DNS does not know this name, or does not answer.'],
+  connectionRefused: [
     'Connection refused',
     'The machine answers, but nothing listens on this port. Is the exporter running?',
   ],
-  [/no such host|lookup/, 'Name not found', 'DNS does not know this name.'],
-  [
-    /deadline exceeded|timeout|timed out/i,
-    'Timeout',
-    'The target took longer than the scrape timeout, or a firewall drops the packets.',
-  ],
-  [/no route to host|network is unreachable/, 'Unreachable', 'There is no route to this address from here.'],
-  [/certificate|x509|tls/i, 'TLS error', 'The certificate or the TLS settings do not fit: see tls_config.'],
-  [
-    /status (401|403)/,
+  unreachable: ['Unreachable', 'There is no route to this address from here.'],
+  timeout: ['Timeout', 'The target took longer than the scrape timeout, or a firewall drops the packets.'],
+  tls: ['TLS error', 'The certificate or the TLS settings do not fit: see scheme and tls_config.'],
+  proxy: ['Proxy error', 'The proxy cannot be reached, or does not connect to the target: see proxy_url.'],
+  connection: ['Broken connection', 'The target closed the connection early, or does not speak HTTP on this port.'],
+  credentials: ['No credentials', 'Narthex cannot get the credentials or headers for its request, and sent none.'],
+  accessDenied: [
     'Access denied',
-    'The target expects other credentials: see authorization or basic_auth in the configuration.',
+    'The target refuses the request: see authorization or basic_auth in the configuration.',
   ],
-  [/status 404/, 'Not found (404)', 'The target has no metrics at this path: see metrics_path in the configuration.'],
-  [/status (\d+)/, 'HTTP error $1', 'The target answered with an error.'],
-  [
-    /(sample|label|target|body.size).*limit/i,
-    'Limit exceeded',
-    'The target returned more than the configuration allows.',
+  notFound: ['Not found (404)', 'The target has no metrics at this path: see metrics_path in the configuration.'],
+  webPage: ['No metrics', 'The target answered with HTML or XML, such as a login page: see metrics_path.'],
+  contentType: [
+    'Unknown format',
+    'The Content-Type names no format of metrics. If the response has metrics, set fallback_scrape_protocol.',
   ],
-  [
-    /content.?type|parse|expected|invalid|unsupported/i,
-    'No metrics',
-    'The target answered with something else, often a login page.',
+  invalidLine: [
+    'Invalid line',
+    'A line breaks the format, so no sample of the response is stored. Correct the exporter.',
   ],
-];
+  invalidSeries: [
+    'Invalid labels',
+    'A series has invalid labels, so no sample is stored. Correct the exporter or metric_relabel_configs.',
+  ],
+  invalidBody: ['Invalid response', 'The response is incomplete or damaged, so none of its samples is stored.'],
+  limit: ['Limit exceeded', 'No sample is stored until the limit below is kept or raised.'],
+  memory: ['No memory', 'The scraper has no memory for this response: see --memory.limit.'],
+  nodeDown: ['Node down', 'The only node that reaches this target is down.'],
+};
 
 const NAME_LENGTH_MAX = 80;
 
-/** The part of an error that targets share: one cause often takes down many. */
-export function causeOf(error: string): Cause {
-  for (const [pattern, name, advice] of CAUSES) {
-    const match = error.match(pattern);
-    if (match) return { name: name.replace('$1', match[1]), advice };
+/** What targets share: one cause often takes down many. An error of another kind stands for itself, without advice. */
+export function causeOf({ lastError, details }: Pick<Target, 'lastError' | 'details'>): Cause {
+  const known = CAUSES[details?.lastErrorKind ?? ''];
+  if (known) return { name: known[0], advice: known[1] };
+  if (details?.lastErrorKind === 'httpStatus') {
+    const code = parseInt(lastError.replace('server returned HTTP status', ''));
+    return { name: `HTTP error ${code}`, advice: 'The target answered with an error.' };
   }
-  return { name: withoutUrl(error).slice(0, NAME_LENGTH_MAX) || 'Unknown', advice: '' };
+  return { name: withoutUrl(lastError).slice(0, NAME_LENGTH_MAX) || 'Unknown', advice: '' };
 }
 
 /** `Get "http://…": dial tcp …` without its beginning, which the row says already. */
 export function withoutUrl(error: string): string {
-  return error.replace(/^Get "[^"]*": /, '');
+  return error.startsWith('Get "') ? error.slice(error.indexOf('": ') + 3) : error;
+}
+
+const REFUSALS: Record<string, string> = {
+  duplicate: 'the series already has a value for this time',
+  outOfOrder: 'the series has a newer sample',
+  tooOld: 'the timestamp is too old',
+  tooFarInFuture: 'the timestamp is in the future',
+  seriesLimit: 'there is no room for the new series',
+};
+
+export function describeRefusal(reason = ''): string {
+  return REFUSALS[reason] ?? 'the log says why';
 }

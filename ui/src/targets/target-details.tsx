@@ -3,24 +3,44 @@ import { ExternalLink } from '../components/external-link';
 import { LabelList } from '../components/label-list';
 import { Note } from '../components/note';
 import { formatElapsed } from '../format/duration';
+import { formatCount, formatInteger } from '../format/number';
 import { seriesSelector } from '../format/labels';
+import { session } from '../tenants/session';
+import { NextScrape } from './next-scrape';
 import { ActiveTargetRelabeling } from './relabeling';
-import { causeOf } from './scrape-error';
+import { causeOf, describeRefusal } from './scrape-error';
 import type { Target } from './targets-response';
 
 export function TargetDetails({ target }: { target: Target }) {
   const { lastError, globalUrl, labels, scrapeInterval, scrapeTimeout, lastScrapeDuration, scraper } = target;
-  const cause = causeOf(lastError);
+  const { lastErrorLine, lastResponse, refusedSamples = [] } = target.details ?? {};
+  const cause = causeOf(target);
   const selector = seriesSelector({ job: labels.job, instance: labels.instance });
   return (
     <>
       {lastError && (
         <Note tone="bad">
-          <b>{cause.name}.</b> {cause.advice}
-          <br />
+          {cause.advice && (
+            <div>
+              <b>{cause.name}.</b> {cause.advice}
+            </div>
+          )}
           <code>{lastError}</code>
+          {(lastErrorLine || lastResponse) && (
+            <div class="response">
+              {lastErrorLine ? `Line ${formatInteger(lastErrorLine)} of the response` : 'The response begins with'}
+              {lastResponse && <pre>{lastResponse}</pre>}
+            </div>
+          )}
         </Note>
       )}
+      {refusedSamples.map(({ reason, count, example }) => (
+        <Note key={reason} tone="warn">
+          <b>{formatCount(count, 'sample')} of the last scrape refused:</b> {describeRefusal(reason)}.
+          <br />
+          For example <code>{example}</code>
+        </Note>
+      ))}
       <p>
         <ExternalLink url={globalUrl} />
       </p>
@@ -42,6 +62,7 @@ export function TargetDetails({ target }: { target: Target }) {
       <h3>Labels</h3>
       <LabelList labels={labels} />
       <ActiveTargetRelabeling target={target} />
+      {session.value?.isOperator && <NextScrape target={target} />}
     </>
   );
 }

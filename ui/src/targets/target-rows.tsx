@@ -4,9 +4,10 @@ import { useNarrowScreen } from '../components/narrow-screen';
 import { Rows, type Column } from '../components/rows';
 import { State } from '../components/state';
 import { formatElapsed } from '../format/duration';
+import { formatCount } from '../format/number';
 import { causeOf, withoutUrl } from './scrape-error';
 import { TargetDetails } from './target-details';
-import { isDown, keyOfTarget, type Target } from './targets-response';
+import { countRefused, isDown, keyOfTarget, type Target } from './targets-response';
 
 interface TargetRowsProps {
   targets: Target[];
@@ -40,8 +41,9 @@ const STATE: Column<Target> = {
   id: 'state',
   head: 'state',
   width: '84px',
-  cell: ({ health }) => {
-    if (health === 'up') return <State tone="ok">Up</State>;
+  cell: (target) => {
+    const { health } = target;
+    if (health === 'up') return <State tone={countRefused(target) ? 'warn' : 'ok'}>Up</State>;
     return health === 'down' ? <State tone="bad">Down</State> : <State tone="wait">Pending</State>;
   },
 };
@@ -67,7 +69,7 @@ const INSTANCE_AND_CAUSE: Column<Target> = {
   cell: (target) => (
     <span class="two-lines">
       <bdi>{nameOf(target)}</bdi>
-      <small>{isDown(target) ? causeOf(target.lastError).name : target.scrapePool}</small>
+      <small>{isDown(target) ? causeOf(target).name : target.scrapePool}</small>
     </span>
   ),
 };
@@ -76,14 +78,18 @@ const ERROR_OR_LABELS: Column<Target> = {
   id: 'labels',
   head: 'error or labels',
   width: 'minmax(100px, 6fr)',
-  cell: ({ lastError, labels }) =>
-    lastError ? (
-      <span class="bad" title={lastError}>
-        {withoutUrl(lastError)}
-      </span>
-    ) : (
-      <LabelList labels={labels} hide={['instance', 'job']} />
-    ),
+  cell: (target) => {
+    const { lastError, labels } = target;
+    const refusedCount = countRefused(target);
+    if (lastError)
+      return (
+        <span class="bad" title={lastError}>
+          {withoutUrl(lastError)}
+        </span>
+      );
+    if (refusedCount) return `${formatCount(refusedCount, 'sample')} refused`;
+    return <LabelList labels={labels} hide={['instance', 'job']} />;
+  },
 };
 
 const SCRAPED: Column<Target> = {

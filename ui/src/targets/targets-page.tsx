@@ -11,9 +11,10 @@ import { formatCount, formatInteger } from '../format/number';
 import { useMayBeBlind } from '../problems/problems';
 import { session } from '../tenants/session';
 import { DroppedTargets } from './dropped-targets';
-import { causesOf, JobsView } from './jobs-view';
+import type { Job } from './job-details';
+import { causesOf, jobsOf, JobsView } from './jobs-view';
 import { TargetRows } from './target-rows';
-import { groupBy, isDown, type Target, type TargetsResponse } from './targets-response';
+import { countRefused, hasFault, isDown, type Target, type TargetsResponse } from './targets-response';
 
 type View = 'jobs' | 'down' | 'all' | 'dropped';
 
@@ -24,9 +25,10 @@ export function TargetsPage() {
   const { view, filter } = readAddress(useSearch());
   const { response, error } = useApi<TargetsResponse>('targets', {
     everyMs: REFRESH_MS,
-    params: view === 'dropped' ? { state: 'any' } : { state: 'active', discoveredLabels: 'false' },
+    params: { state: 'active', discoveredLabels: 'false', details: 'true' },
   });
   const targets = useMemo(() => filterTargets(response?.data.activeTargets ?? [], filter), [response, filter]);
+  const jobs = useMemo(() => (response ? jobsOf(response.data) : []), [response]);
   const mayBeBlind = useMayBeBlind(response?.warnings);
   if (!response) return error ? <Failure error={error} subject="targets" /> : <div class="blank" />;
 
@@ -37,14 +39,14 @@ export function TargetsPage() {
   const show = (next: View) => writeAddress(next, next === 'jobs' ? '' : filter);
   return (
     <>
-      <TargetsHeadline targets={all} mayBeBlind={mayBeBlind} />
-      {!all.length && !mayBeBlind && <FirstTarget />}
+      <TargetsHeadline targets={all} jobs={jobs} mayBeBlind={mayBeBlind} />
+      {!jobs.length && !mayBeBlind && <FirstTarget />}
       <div class="tools">
         <Choice<View>
           name="Show"
           value={view}
           options={[
-            { id: 'jobs', label: 'Jobs', count: groupBy(all, (target) => target.scrapePool).size },
+            { id: 'jobs', label: 'Jobs', count: jobs.length },
             { id: 'down', label: 'Down', count: downCount, tone: downCount ? 'bad' : undefined },
             { id: 'all', label: 'All', count: all.length },
             { id: 'dropped', label: 'Dropped', count: droppedCount || undefined },
@@ -57,16 +59,14 @@ export function TargetsPage() {
           onChange={(next) => writeAddress(view === 'jobs' ? 'all' : view, next)}
         />
       </div>
-      {view === 'jobs' && <JobsView targets={targets} />}
+      {view === 'jobs' && <JobsView targets={targets} jobs={jobs} />}
       {(view === 'down' || view === 'all') && shown.length > 0 && <TargetRows targets={shown} showsJob />}
       {(view === 'down' || view === 'all') && !shown.length && (
         <Note tone={filter || mayBeBlind ? 'none' : 'ok'}>
           {filter ? `No target matches “${filter}”.` : 'No target is down.'}
         </Note>
       )}
-      {view === 'dropped' && (
-        <DroppedTargets targets={response.data.droppedTargets} filter={filter} total={droppedCount} />
-      )}
+      {view === 'dropped' && <DroppedTargets filter={filter} total={droppedCount} />}
     </>
   );
 }
@@ -99,34 +99,59 @@ function countDropped({ droppedTargetCounts }: TargetsResponse): number {
   return Object.values(droppedTargetCounts ?? {}).reduce((sum, count) => sum + count, 0);
 }
 
-function TargetsHeadline({ targets, mayBeBlind }: { targets: Target[]; mayBeBlind: boolean }) {
+function TargetsHeadline({ targets, jobs, mayBeBlind }: { targets: Target[]; jobs: Job[]; mayBeBlind: boolean }) {
   const down = targets.filter(isDown);
   const pendingCount = targets.filter(({ health }) => health === 'unknown').length;
   const pending = pendingCount ? `${formatCount(pendingCount, 'target')} not scraped yet.` : undefined;
+  const faults = describeFaults(targets, jobs);
   if (!targets.length && mayBeBlind) return <Headline tone="warn">No target is known.</Headline>;
-  if (!targets.length) return <Headline tone="none">There are no targets.</Headline>;
+  if (!targets.length)
+    return (
+      <Headline tone={faults ? 'warn' : 'none'} more={faults}>
+        There are no targets.
+      </Headline>
+    );
   if (down.length) {
     return (
-      <Headline tone="bad" more={`Most frequent cause: ${causesOf(down)[0].name}. Updates automatically.`}>
+      <Headline
+        tone="bad"
+        more={`Most frequent cause: ${causesOf(down)[0].name}. ${faults ?? 'Updates automatically.'}`}
+      >
         {formatInteger(down.length)} of {formatCount(targets.length, 'target')} {down.length === 1 ? 'is' : 'are'} down.
       </Headline>
     );
   }
-  if (pendingCount === targets.length) return <Headline tone="wait">No target has been scraped yet.</Headline>;
+  if (pendingCount === targets.length)
+    return (
+      <Headline tone="wait" more={faults}>
+        No target has been scraped yet.
+      </Headline>
+    );
   if (mayBeBlind) {
     return (
-      <Headline tone="warn">
+      <Headline tone="warn" more={faults}>
         {formatCount(targets.length - pendingCount, 'target is', 'targets are')} known to be up.
       </Headline>
     );
   }
   return (
-    <Headline tone={pendingCount ? 'wait' : 'ok'} more={pending}>
+    <Headline tone={faults ? 'warn' : pendingCount ? 'wait' : 'ok'} more={faults ?? pending}>
       {pendingCount || targets.length === 1
         ? `${formatCount(targets.length - pendingCount, 'target is', 'targets are')} up.`
         : `All ${formatInteger(targets.length)} targets are up.`}
     </Headline>
   );
+}
+
+/** What is missing although no target is down. */
+function describeFaults(targets: Target[], jobs: Job[]): string | undefined {
+  const jobCount = jobs.filter(({ status }) => hasFault(status)).length;
+  const targetCount = targets.filter(countRefused).length;
+  const sentences = [
+    jobCount && `${formatCount(jobCount, 'job')} may lack targets.`,
+    targetCount && `Samples of ${formatCount(targetCount, 'target')} are refused.`,
+  ];
+  return sentences.filter(Boolean).join(' ') || undefined;
 }
 
 const EXAMPLE = `scrape_configs:

@@ -17,6 +17,24 @@ export interface Target {
   scrapeTimeout: string;
   /** The node that scrapes it, in a cluster. */
   scraper?: string;
+  /** Absent if nothing is wrong, and for scrapers up to version 0.6. */
+  details?: ScrapeDetails;
+}
+
+export interface ScrapeDetails {
+  lastErrorKind?: string;
+  lastErrorLine?: number;
+  /** That line, or the start of the response. Only operators get it. */
+  lastResponse?: string;
+  refusedSamples?: { reason: string; count: number; example: string }[];
+}
+
+export interface JobStatus {
+  found: number;
+  refused: number;
+  refusedExamples: { source: string; error: string }[];
+  discoveryErrors: string[];
+  isDiscovering: boolean;
 }
 
 export interface DroppedTarget {
@@ -31,6 +49,17 @@ export interface TargetsResponse {
   droppedTargets: DroppedTarget[];
   /** By scrape pool. The list of dropped targets may be shorter. */
   droppedTargetCounts: Record<string, number>;
+  /** How many dropped targets match the search of a request for a page. */
+  droppedMatches?: number;
+  jobs?: Record<string, JobStatus>;
+}
+
+export function hasFault(job?: JobStatus): boolean {
+  return Boolean(job?.refused || job?.discoveryErrors.length);
+}
+
+export function countRefused({ details }: Target): number {
+  return (details?.refusedSamples ?? []).reduce((sum, { count }) => sum + count, 0);
 }
 
 /** Several targets may have one address, and those of different jobs even the same labels. */
