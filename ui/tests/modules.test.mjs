@@ -22,7 +22,6 @@ const { pointsAsCsv, tableAsCsv } = await loadModule('src/query/copies.ts');
 const { tableOfInstant, tableOfRange } = await loadModule('src/query/answer/series-table.ts');
 const { textFilter } = await loadModule('src/components/text-filter.ts');
 const { findLines } = await loadModule('src/status/configuration-search.ts');
-const { causeOf } = await loadModule('src/targets/scrape-error.ts');
 
 const RANGE_RESPONSE = JSON.stringify({
   status: 'success',
@@ -223,18 +222,6 @@ test('a search in the configuration shows the lines that a hit belongs to', () =
   assert.deepEqual(numbers('x:1'), [3, 4, 5, 6, 7]);
   assert.deepEqual(numbers('interval'), [1, 2]);
   assert.equal(numbers('').length, yaml.length);
-});
-
-test('errors of scrapes are grouped by cause', () => {
-  const check = (error, expected) => assert.equal(causeOf(error).name, expected);
-  check('Get "http://a:1/metrics": dial tcp 10.0.0.1:1: connect: connection refused', 'Connection refused');
-  check('Get "http://a/metrics": dial tcp: lookup a: no such host', 'Name not found');
-  check('Get "http://a/metrics": context deadline exceeded', 'Timeout');
-  check('server returned HTTP status 500 Internal Server Error', 'HTTP error 500');
-  check('server returned HTTP status 403 Forbidden', 'Access denied');
-  check('expected equal, got "<" ("INVALID") while parsing: "<"', 'No metrics');
-  check('sample limit exceeded', 'Limit exceeded');
-  check('something new', 'something new');
 });
 
 test('the address chooses the tenants, as far as the server allows', () => {

@@ -105,6 +105,7 @@ export function manyTargets() {
       globalUrl: scrapeUrl,
       health: i % 60 ? 'up' : 'down',
       lastError: i % 60 ? '' : `Get "${scrapeUrl}": ${error}`,
+      details: i % 60 ? undefined : { lastErrorKind: i % 120 ? 'connectionRefused' : 'timeout' },
       lastScrape,
       lastScrapeDuration: 0.002 + (i % 7) / 1000,
       scrapeInterval: '1m',
