@@ -22,6 +22,7 @@ impl Walk {
         let refuses = |right, request: Request| self.check_refused(node, right, &request);
         match check {
             Check::NoData => Ok(()),
+            Check::Operator(method) if route.ends_with("/next_scrape") => self.check_next_scrape(node, method, route),
             Check::Operator(method) => self.check_for_operators(node, &Request::new(method, route)),
             // This route lists the rights of any caller.
             Check::Reads(reads) if route.ends_with("/status/tenants") => {
@@ -116,6 +117,24 @@ impl Walk {
     fn ensure_no_data(&self, what: &str, response: &[u8]) -> Result<()> {
         let text = String::from_utf8_lossy(response).replace("team-amber", "").replace("team-birch", "");
         self.ensure_no_leak(None, what, text.as_bytes())
+    }
+
+    /// No tenant sees a response, not even of its own job. An operator with a password sees those of the named tenant.
+    fn check_next_scrape(&self, node: &Node, method: &'static str, route: &str) -> Result<()> {
+        for tenant in &self.tenants {
+            let request = Request::new(method, &format!("{route}?scrapePool=job-{}&labels=%7B%7D", tenant.word));
+            if tenant.is_default() {
+                self.check_for_operators(node, &request)?;
+            } else if !self.operator.is_empty() {
+                let mut headers = self.operator.clone();
+                ensure!(node.send(&headers, &request)?.status == 400, "the default tenant has {}", request.target);
+                headers.push(("X-Scope-OrgID", tenant.name.clone()));
+                let response = node.send(&headers, &request)?;
+                let text = String::from_utf8_lossy(&response.body);
+                ensure!(text.contains(&tenant.fill("scraped VALUE")), "an operator gets {text}");
+            }
+        }
+        Ok(())
     }
 
     fn check_for_operators(&self, node: &Node, request: &Request) -> Result<()> {
