@@ -284,6 +284,13 @@ impl Evaluator {
         Evaluator { memory: self.memory.for_purpose(Purpose::Rules), ..self }
     }
 
+    /// See [`crate::Inquiry`].
+    pub(crate) fn for_inquiries(&self) -> Evaluator {
+        let memory = self.memory.for_purpose(Purpose::Queries);
+        Evaluator { memory, log: None, rule_usage: None, summaries: None, ..self.clone() }
+            .with_priority(Priority::Queries)
+    }
+
     /// For rules: records their selectors. The API records those of requests, of which the cache answers some.
     pub fn with_rule_usage(self, table: usage::Table) -> Evaluator {
         Evaluator { rule_usage: Some(table), ..self }

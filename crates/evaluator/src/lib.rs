@@ -11,6 +11,7 @@ mod active;
 mod evaluate;
 mod feed;
 mod inline;
+mod inquiry;
 mod metrics;
 mod progress;
 mod query_log;
@@ -24,6 +25,9 @@ pub use active::{ActiveQueries, ActiveQuery};
 pub use evaluate::{
     CancelOnDrop, EvaluateError, Evaluator, Job, Jobs, Limits, Pushdown, QueryOutcome, Timings, run_in_slot,
 };
+pub use inquiry::Inquiry;
+pub use inquiry::changes::{Change, ChangeKind, Changes, ChangesQuery};
+pub use inquiry::why_empty::EmptyQuery;
 pub use progress::{CpuTime, Progress};
 pub use query_log::QueryLog;
 pub use shared_reads::SharedReads;

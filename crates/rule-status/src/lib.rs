@@ -2,8 +2,10 @@
 
 mod alert;
 mod group;
+mod reason;
 mod time;
 
 pub use alert::{Alert, AlertState, Delays, Notification};
 pub use group::{AlertingStatus, EmptySelector, GroupStatus, Health, RuleStatus, Timing};
+pub use reason::{Diagnosis, Fix, Reason};
 pub use time::{TimeNs, nanos};

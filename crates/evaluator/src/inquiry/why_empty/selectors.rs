@@ -1,0 +1,370 @@
+//! Why a selector finds nothing, or too few samples.
+
+use model::{DurationMs, Labels, METRIC_NAME, MatchOp, Matcher, TimeRange, TimestampMs, date};
+use promql::ast::{AggregateOp, Expr, ExprKind, VectorSelector};
+use rule_status::Fix;
+use storage::LabelQuery;
+
+use super::{FIXES_MAX, Finding, Findings, Obstacle, Search, Verdict, literal};
+use crate::inquiry::{
+    aggregate, call, equalities, metric_of, node, range_of, sample_interval, selector, whole_seconds,
+};
+
+/// How far before its window a selector's newest sample is searched. Each search reads more than the one before.
+const SEARCHES: [DurationMs; 3] = [DurationMs::hours(1), DurationMs::hours(24), DurationMs::hours(7 * 24)];
+/// Bound the work of comparing names, which is quadratic in their length.
+const NAMES_MAX: usize = 100_000;
+const NAME_BYTES_MAX: usize = 200;
+
+/// One use of a selector.
+#[derive(Clone, Copy)]
+struct Use<'e> {
+    part: &'e Expr,
+    selector: &'e VectorSelector,
+    /// `None` for an instant vector.
+    range: Option<DurationMs>,
+    /// The range, or else the lookback.
+    window: DurationMs,
+    /// The time at which the part is evaluated.
+    at: TimestampMs,
+    /// The end of the window, after `offset` and `@`.
+    end: TimestampMs,
+}
+
+/// The series of a selector that has the newest sample.
+struct Newest {
+    at: TimestampMs,
+    /// `None` if it has only one sample.
+    interval: Option<DurationMs>,
+}
+
+impl Use<'_> {
+    /// The part with other matchers.
+    fn with(&self, matchers: Vec<Matcher>) -> Expr {
+        let VectorSelector { offset, at, edges, .. } = self.selector.clone();
+        let selector = VectorSelector { offset, at, edges, ..selector(matchers) };
+        match self.range {
+            Some(range) => range_of(selector, range),
+            None => node(ExprKind::Vector(selector)),
+        }
+    }
+
+    /// The part with one matcher replaced or left out.
+    fn changing(&self, index: usize, new: Option<Matcher>) -> Expr {
+        let mut matchers = self.selector.matchers.clone();
+        matchers.splice(index..=index, new);
+        self.with(matchers)
+    }
+
+    fn name_matchers(&self) -> Vec<Matcher> {
+        self.selector.matchers.iter().filter(|matcher| matcher.name() == METRIC_NAME).cloned().collect()
+    }
+
+    fn text(&self) -> String {
+        text_of(self.selector.matchers.clone())
+    }
+}
+
+impl Search<'_> {
+    pub(super) async fn of_selector(&mut self, part: &Expr, at: TimestampMs) -> Findings {
+        let used = self.use_of(part, at)?;
+        if reads_alerts(used.selector) {
+            let text = format!("All is well: no alert matches {}.", used.text());
+            return Ok(vec![Finding::new("noAlerts", Verdict::Well, part, text)]);
+        }
+        if let Some(newest) = self.newest(used, SEARCHES[0]).await? {
+            return Ok(vec![self.of_gap(used, newest).await]);
+        }
+        if self.query.may_be_empty {
+            let text = format!("{} finds nothing now, and the rule may be empty.", used.text());
+            return Ok(vec![Finding::new("mayBeEmpty", Verdict::Well, part, text)]);
+        }
+        for search in &SEARCHES[1..] {
+            match self.newest(used, *search).await {
+                Ok(Some(newest)) => return Ok(vec![self.of_gap(used, newest).await]),
+                Ok(None) => {}
+                // The other reasons are only about the window.
+                Err(_) => break,
+            }
+        }
+        let names = used.name_matchers();
+        if is_selective(&names) && !self.has_series(&used.with(names), at).await? {
+            return Ok(vec![self.of_metric(used).await]);
+        }
+        Ok(vec![self.of_matchers(used).await?])
+    }
+
+    /// No series of the range selector `part` has more than one sample.
+    pub(super) async fn of_sparse_window(&mut self, part: &Expr, at: TimestampMs) -> Findings {
+        let used = self.use_of(part, at)?;
+        let newest = self.newest(used, SEARCHES[0]).await?.ok_or_else(Obstacle::unexplained)?;
+        Ok(vec![self.of_gap(used, newest).await])
+    }
+
+    fn use_of<'e>(&self, part: &'e Expr, at: TimestampMs) -> Result<Use<'e>, Obstacle> {
+        let (selector, range) = match &part.kind {
+            ExprKind::Vector(selector) => (selector, None),
+            ExprKind::Matrix(matrix) => (&matrix.selector, Some(literal(&matrix.range)?)),
+            _ => return Err(Obstacle::unexplained()),
+        };
+        let end = self.modified_time(at, selector.at, selector.offset.as_ref())?;
+        Ok(Use { part, selector, range, window: range.unwrap_or(self.inquiry.params.lookback), at, end })
+    }
+
+    async fn newest(&mut self, used: Use<'_>, search: DurationMs) -> Result<Option<Newest>, Obstacle> {
+        let matchers = &used.selector.matchers;
+        let longer = |by: DurationMs| DurationMs(used.window.0.saturating_add(by.0));
+        let times = call("ts_of_last_over_time", range_of(selector(matchers.clone()), longer(search)));
+        let found = self.series(&aggregate(AggregateOp::Topk, Some(1.0), times), used.end).await?;
+        let Some(sample) = found.samples.first() else { return Ok(None) };
+        #[expect(clippy::cast_possible_truncation, reason = "the time of a sample")]
+        let at = TimestampMs((sample.value * 1000.0).round() as i64);
+        let series = selector([matchers.clone(), equalities(&sample.labels)].concat());
+        let mut interval = None;
+        for search in &SEARCHES[..2] {
+            if interval.is_none() {
+                let samples = self.run(&range_of(series.clone(), longer(*search)), at).await?;
+                interval = sample_interval(&samples.result.value);
+            }
+        }
+        Ok(Some(Newest { at, interval }))
+    }
+
+    /// The selector has samples, but its window has too few or none.
+    async fn of_gap(&mut self, used: Use<'_>, newest: Newest) -> Finding {
+        let Use { part, window, at, .. } = used;
+        let name = used.text();
+        let age = used.end - newest.at;
+        let is_live = |interval: &DurationMs| age.0 / 2 <= interval.0;
+        // A range needs two samples, and scrapes are not exactly on time.
+        let needed = |interval: &DurationMs| if used.range.is_some() { interval.0 / 5 * 11 } else { interval.0 };
+        if let Some(interval) = newest.interval.filter(|interval| is_live(interval) && window.0 <= needed(interval))
+            // Otherwise a staleness marker has ended the series.
+            && (used.range.is_some() || age >= window)
+        {
+            let enough = DurationMs(interval.0.saturating_mul(4));
+            let mut corrected = range_of(used.selector.clone(), enough);
+            let mut text =
+                format!("The samples of {name} are {interval} apart, so a window of {window} holds too few.");
+            let mut label = format!("Use [{enough}]");
+            if used.range.is_none() {
+                corrected = call("last_over_time", corrected);
+                text = format!("The samples of {name} are {interval} apart, and a query looks back only {window}.");
+                label = format!("Use last_over_time with [{enough}]");
+            }
+            let fixes = Vec::from_iter(self.replacing(label, part, &corrected, at).await);
+            return Finding { fixes, ..Finding::new("tooFewSamples", Verdict::Fault, part, text) };
+        }
+        if used.range.is_some() && age < window && newest.interval.is_none_or(|interval| is_live(&interval)) {
+            let text = format!("{name} has only one sample in the last {window} so far, and two are needed.");
+            return Finding::new("tooFewSamples", Verdict::Well, part, text);
+        }
+        let text = format!(
+            "{name} has ended. Its newest sample is from {}, {} earlier.",
+            date::format(newest.at - DurationMs(newest.at.0.rem_euclid(1000))),
+            whole_seconds(age)
+        );
+        let mut finding = Finding::new("ended", self.absent(), part, text);
+        if used.selector.at.is_none() && self.has_series(part, at - age).await.unwrap_or(false) {
+            let time = Some(self.query.at - age);
+            finding.fixes.push(Fix { text: "Go to that time".to_owned(), expression: None, time });
+        }
+        // It may have been renamed.
+        if metric_of(&used.selector.matchers).is_some()
+            && !self.has_series(&used.with(used.name_matchers()), at).await.unwrap_or(true)
+        {
+            let names = self.similar_metrics(used).await;
+            finding.fixes.extend(self.using_metrics(used, &names).await);
+        }
+        finding
+    }
+
+    async fn of_metric(&mut self, used: Use<'_>) -> Finding {
+        let Some(metric) = metric_of(&used.selector.matchers) else {
+            let text = format!("No metric matches {} at this time.", text_of(used.name_matchers()));
+            return Finding::new("noMetric", self.absent(), used.part, text);
+        };
+        if let Some(family) = ["_bucket", "_count", "_sum"].iter().find_map(|suffix| metric.strip_suffix(suffix))
+            && let Ok(found) = self.series(&used.with(vec![Matcher::equal(METRIC_NAME, family)]), used.at).await
+            && found.histogram_count() > 0
+        {
+            let text = format!("There is no metric {metric}, because {family} is a native histogram.");
+            return Finding::new("wrongType", Verdict::Fault, used.part, text);
+        }
+        let names = self.similar_metrics(used).await;
+        let text = format!("There is no metric {metric} at this time.{}", nearest("Nearest names", &names));
+        Finding {
+            fixes: self.using_metrics(used, &names).await,
+            ..Finding::new("noMetric", self.absent(), used.part, text)
+        }
+    }
+
+    async fn similar_metrics(&mut self, used: Use<'_>) -> Vec<String> {
+        let metric = metric_of(&used.selector.matchers).unwrap_or_default();
+        let names = self.look_up(used, Some(METRIC_NAME), Vec::new()).await.unwrap_or_default();
+        self.similar(metric, names).await
+    }
+
+    async fn using_metrics(&mut self, used: Use<'_>, names: &[String]) -> Vec<Fix> {
+        let mut fixes = Vec::new();
+        let Some(index) = used.selector.matchers.iter().position(|m| m.name() == METRIC_NAME) else { return fixes };
+        for name in names {
+            let corrected = used.changing(index, Some(Matcher::equal(METRIC_NAME, name)));
+            fixes.extend(self.replacing(format!("Use {name}"), used.part, &corrected, used.at).await);
+        }
+        fixes
+    }
+
+    /// The metric has series, or the selector names none.
+    async fn of_matchers(&mut self, used: Use<'_>) -> Result<Finding, Obstacle> {
+        let matchers = &used.selector.matchers;
+        let conditions = Vec::from_iter((0..matchers.len()).filter(|index| matchers[*index].name() != METRIC_NAME));
+        for index in &conditions {
+            let alone = [used.name_matchers(), vec![matchers[*index].clone()]].concat();
+            if is_selective(&alone) && !self.has_series(&used.with(alone), used.at).await? {
+                return self.of_matcher(used, *index).await;
+            }
+        }
+        let text = format!("No series meets all conditions of {} together.", used.text());
+        let mut finding = Finding::new("noCombination", self.absent(), used.part, text);
+        for index in conditions {
+            if finding.fixes.len() < FIXES_MAX {
+                finding.fixes.extend(self.leaving_out(used, index).await);
+            }
+        }
+        Ok(finding)
+    }
+
+    /// No series of the metric meets this matcher.
+    async fn of_matcher(&mut self, used: Use<'_>, index: usize) -> Result<Finding, Obstacle> {
+        let matcher = &used.selector.matchers[index];
+        let label = matcher.name();
+        let names = used.name_matchers();
+        let subject =
+            if names.is_empty() { "No series".to_owned() } else { format!("No series of {}", text_of(names.clone())) };
+        let values = self.look_up(used, Some(label), names.clone()).await?;
+        let (kind, text, candidates): (_, _, Vec<Matcher>) = if values.is_empty() {
+            let labels = self.look_up(used, None, names).await.unwrap_or_default();
+            let labels = self.similar(label, labels).await;
+            let text = format!("{subject} has the label {label}.{}", nearest("Nearest labels", &labels));
+            ("noLabel", text, labels.iter().map(|label| matcher.renamed(label)).collect())
+        } else {
+            let first = Vec::from_iter(values.iter().take(FIXES_MAX).cloned());
+            let mut shown = self.similar(matcher.value(), values).await;
+            let mut title = "Nearest values";
+            if shown.is_empty() {
+                shown = first;
+                title = "Some values";
+            }
+            let quoted = Vec::from_iter(shown.iter().map(|value| promql::quoted(value.as_bytes())));
+            let text = format!("{subject} has {} now.{}", condition(matcher), nearest(title, &quoted));
+            shown.retain(|_| matches!(matcher.op(), MatchOp::Equal | MatchOp::Regex));
+            ("noValue", text, shown.iter().map(|value| Matcher::equal(label, value)).collect())
+        };
+        let mut finding = Finding::new(kind, self.absent(), used.part, text);
+        for candidate in candidates {
+            let text = format!("Use {}", condition(&candidate));
+            let corrected = used.changing(index, Some(candidate));
+            finding.fixes.extend(self.replacing(text, used.part, &corrected, used.at).await);
+        }
+        finding.fixes.extend(self.leaving_out(used, index).await);
+        Ok(finding)
+    }
+
+    async fn leaving_out(&mut self, used: Use<'_>, index: usize) -> Option<Fix> {
+        let corrected = used.changing(index, None);
+        if !is_selective(&corrected.selectors()[0].matchers) {
+            return None;
+        }
+        let text = format!("Leave out {}", condition(&used.selector.matchers[index]));
+        self.replacing(text, used.part, &corrected, used.at).await
+    }
+
+    /// The values of `label`, or else the names of labels. A store may add some from outside the window.
+    async fn look_up(
+        &mut self,
+        used: Use<'_>,
+        label: Option<&str>,
+        matchers: Vec<Matcher>,
+    ) -> Result<Vec<String>, Obstacle> {
+        self.count_query()?;
+        let query = LabelQuery {
+            tenant: self.inquiry.tenant.clone(),
+            range: TimeRange::new(used.end - used.window, used.end + DurationMs(1)),
+            matcher_sets: if is_selective(&matchers) { vec![matchers] } else { Vec::new() },
+        };
+        let store = self.inquiry.evaluator.store();
+        let answer = match label {
+            Some(label) => store.label_values(label, query),
+            None => store.label_names(query),
+        };
+        let answer = tokio::time::timeout_at(self.inquiry.deadline, answer).await;
+        let answer = answer.map_err(|_| Obstacle("the search timed out".to_owned()))?;
+        let answer = answer.map_err(|error| Obstacle(error.to_string()))?;
+        Obstacle::check_missing(&answer.warnings)?;
+        Ok(answer.values)
+    }
+
+    async fn similar(&self, word: &str, names: Vec<String>) -> Vec<String> {
+        let word = word.to_owned();
+        self.inquiry.compute(move || similar(&word, &names)).await.unwrap_or_default()
+    }
+}
+
+/// The series of alerts are missing while all is well.
+pub(super) fn reads_alerts(selector: &VectorSelector) -> bool {
+    matches!(metric_of(&selector.matchers), Some("ALERTS" | "ALERTS_FOR_STATE"))
+}
+
+/// Whether the matchers form a valid selector.
+fn is_selective(matchers: &[Matcher]) -> bool {
+    !matchers.iter().all(|matcher| matcher.matches_labels(&Labels::empty()))
+}
+
+fn text_of(matchers: Vec<Matcher>) -> String {
+    node(ExprKind::Vector(selector(matchers))).to_string()
+}
+
+/// `job="api"`
+fn condition(matcher: &Matcher) -> String {
+    format!("{}{}{}", matcher.name(), matcher.op(), promql::quoted(matcher.value().as_bytes()))
+}
+
+fn nearest(title: &str, names: &[String]) -> String {
+    if names.is_empty() { String::new() } else { format!(" {title}: {}.", names.join(", ")) }
+}
+
+/// The names that a typing error may have meant, the nearest first.
+fn similar(word: &str, names: &[String]) -> Vec<String> {
+    let lower = word.to_ascii_lowercase();
+    let edits_max = (word.len() / 4).clamp(2, 6);
+    let distance = |name: &str| {
+        let name = name.to_ascii_lowercase();
+        let length_difference = name.len().abs_diff(lower.len());
+        // Half a name is often typed on purpose.
+        let is_part = lower.len() > 2 && name.starts_with(&lower) || lower.len() > 4 && name.contains(&lower);
+        let edits = match is_part {
+            true => length_difference.min(2),
+            false if length_difference > edits_max => return None,
+            false => edit_distance(lower.as_bytes(), name.as_bytes()),
+        };
+        (edits <= edits_max && edits < lower.len()).then_some((edits, length_difference))
+    };
+    let names = names.iter().take(NAMES_MAX).filter(|name| *name != word && name.len() <= NAME_BYTES_MAX);
+    let mut near: Vec<_> = names.filter_map(|name| Some((distance(name)?, name))).collect();
+    near.sort_unstable();
+    near.into_iter().take(FIXES_MAX).map(|(_, name)| name.clone()).collect()
+}
+
+/// Levenshtein's distance, row by row.
+fn edit_distance(a: &[u8], b: &[u8]) -> usize {
+    let mut row: Vec<usize> = (0..=b.len()).collect();
+    for (i, of_a) in a.iter().enumerate() {
+        let mut diagonal = std::mem::replace(&mut row[0], i + 1);
+        for (j, of_b) in b.iter().enumerate() {
+            let least = (diagonal + usize::from(of_a != of_b)).min(row[j] + 1).min(row[j + 1] + 1);
+            diagonal = std::mem::replace(&mut row[j + 1], least);
+        }
+    }
+    row[b.len()]
+}

@@ -1,0 +1,34 @@
+//! Why an expression is empty.
+
+use model::TimestampMs;
+
+/// Why a rule had no results.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Diagnosis {
+    /// The time of the query that is explained.
+    pub at: TimestampMs,
+    pub reasons: Vec<Reason>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reason {
+    /// A text, so that a querier can pass on the kinds of newer rulers.
+    pub kind: String,
+    pub all_is_well: bool,
+    /// Whole sentences.
+    pub text: String,
+    /// The part of the expression, shortened.
+    pub code: String,
+    /// The start and the end of that part, in UTF-16 units.
+    pub from: usize,
+    pub to: usize,
+    pub fixes: Vec<Fix>,
+}
+
+/// Another query that has been run. It has either another expression or another time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fix {
+    pub text: String,
+    pub expression: Option<String>,
+    pub time: Option<TimestampMs>,
+}
