@@ -1,39 +1,62 @@
-//! The empty selectors of rules are no part of the record of a rule, which released versions read.
+//! The empty selectors and diagnoses of rules are no part of the record of a rule, which released versions read.
 //!
 //! A querier asks for them with a header. A ruler that knows it starts its reply with `false` instead of `true`, and
-//! sends a [`FullStatus`].
+//! sends a [`FullStatus`]. Versions 0.5 and 0.6 neither send nor read its last part.
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+use cluster::DecodeError;
 use role_api::RulerStatus;
-use rule_status::EmptySelector;
+use rule_status::{Diagnosis, EmptySelector};
 use tonic::Request;
 use tonic::metadata::MetadataValue;
 
+use crate::record::{decode, encode};
+
 const HEADER: &str = "narthex-empty-selectors";
 
-/// The status of each tenant, and the empty selectors of each of its rules in their order.
-pub(crate) type FullStatus = (Vec<RulerStatus>, Vec<Vec<EmptySelector>>);
+/// The status of each tenant, and the empty selectors and the diagnosis of each of its rules in their order.
+pub(crate) type FullStatus = (Vec<RulerStatus>, Vec<Vec<EmptySelector>>, Vec<Option<Arc<Diagnosis>>>);
+
+/// What a querier can read besides the records.
+#[derive(Clone, Copy)]
+pub(crate) enum Extras {
+    EmptySelectors,
+    /// Empty selectors too.
+    Diagnoses,
+}
 
 pub(crate) fn asking<M>(mut request: Request<M>) -> Request<M> {
-    request.metadata_mut().insert(HEADER, MetadataValue::from_static("1"));
+    request.metadata_mut().insert(HEADER, MetadataValue::from_static("2"));
     request
 }
 
-pub(crate) fn are_wanted<M>(request: &Request<M>) -> bool {
-    request.metadata().contains_key(HEADER)
+impl Extras {
+    pub(crate) fn of<M>(request: &Request<M>) -> Option<Extras> {
+        let version = request.metadata().get(HEADER)?;
+        Some(if version == "1" { Extras::EmptySelectors } else { Extras::Diagnoses })
+    }
+
+    pub(crate) fn encode(self, status: Vec<RulerStatus>) -> Bytes {
+        let rules = status.iter().flat_map(|status| &status.groups).flat_map(|group| &group.rules);
+        let empty: Vec<_> = rules.clone().map(|rule| rule.empty_selectors.clone()).collect();
+        let diagnoses: Vec<_> = rules.map(|rule| rule.diagnosis.clone()).collect();
+        match self {
+            Extras::EmptySelectors => encode(&(status, empty)),
+            Extras::Diagnoses => encode(&(status, empty, diagnoses)),
+        }
+    }
 }
 
-pub(crate) fn split(status: Vec<RulerStatus>) -> FullStatus {
-    let rules = status.iter().flat_map(|status| &status.groups).flat_map(|group| &group.rules);
-    let empty = rules.map(|rule| rule.empty_selectors.clone()).collect();
-    (status, empty)
-}
-
-pub(crate) fn join((mut status, empty): FullStatus) -> Vec<RulerStatus> {
+pub(crate) fn decode_extended(bytes: &Bytes) -> Result<Vec<RulerStatus>, DecodeError> {
+    let without_diagnoses = |_| decode(bytes).map(|(status, empty)| (status, empty, Vec::new()));
+    let (mut status, empty, diagnoses): FullStatus = decode(bytes).or_else(without_diagnoses)?;
     let groups = status.iter_mut().flat_map(|status| &mut status.groups);
+    let mut diagnoses = diagnoses.into_iter();
     for (rule, empty) in groups.flat_map(|group| &mut Arc::make_mut(group).rules).zip(empty) {
         rule.empty_selectors = empty;
+        rule.diagnosis = diagnoses.next().flatten();
     }
-    status
+    Ok(status)
 }

@@ -12,7 +12,7 @@ use evaluator::{SharedReads, Trace};
 use futures::StreamExt;
 use futures::stream::FuturesOrdered;
 use limits::shortened;
-use model::{DurationMs, Labels, TenantId, TimestampMs};
+use model::{DurationMs, Labels, Matcher, TenantId, TimestampMs};
 use parking_lot::Mutex;
 use process::task;
 use promql::{parse_expr, quoted};
@@ -29,6 +29,7 @@ use tracing::{debug, info, warn};
 
 use crate::blind::BlindGroup;
 use crate::commits::{CommitOutcome, Commits, Evaluation};
+use crate::diagnoses::GroupDiagnoses;
 use crate::empty_selectors::EmptySelectorSeries;
 use crate::gaps::GroupGaps;
 use crate::grid::Grid;
@@ -102,6 +103,7 @@ pub(crate) struct GroupLoop {
     storage: Arc<dyn Storage>,
     metrics: GroupMetrics,
     empty_selectors: EmptySelectorSeries,
+    diagnoses: Arc<GroupDiagnoses>,
     /// The state for the API, which is replaced after each evaluation.
     status: Arc<Mutex<Arc<GroupStatus>>>,
     /// For each rule, the indexes of earlier rules whose series it may read.
@@ -177,6 +179,7 @@ impl GroupLoop {
             storage: (shared.storage)(&definition.tenant),
             metrics: shared.metrics.of(&definition),
             empty_selectors: shared.metrics.empty_selectors(&definition),
+            diagnoses: Arc::new(GroupDiagnoses::new(Arc::clone(&definition))),
             pace: shared.late.group(Arc::clone(&definition)),
             blind: shared.blind.group(Arc::clone(&definition)),
             gaps: shared.gaps.group(&definition),
@@ -211,6 +214,7 @@ impl GroupLoop {
         (0..self.reads.len()).filter(|rule| self.group.gap(*rule).is_some()).for_each(|rule| self.show_gap(rule));
         let keep_firing = self.keep_firing.clone().run(self.tenant.clone(), self.stop.clone());
         let usage = keep_usage_recorded(Arc::clone(&self.storage), Arc::clone(self.group.definition()));
+        let diagnose = self.keep_diagnosing();
         let evaluate = async {
             while task::survive("evaluation of rules", self.follow_schedule()).await.is_none() {
                 // The evaluation has ended halfway. Its changes of alerts stay, and are committed with the next one.
@@ -226,10 +230,25 @@ impl GroupLoop {
             () = keep_firing => {}
             // Cancel-safe because it only sleeps.
             () = usage => {}
+            // Cancel-safe because it only reads.
+            () = diagnose => {}
         }
         let grid = self.grid();
         let evaluated_at = self.term.map_or(RuleGroup::NEVER, |term| term.evaluated_at);
         StoppedGroup { group: self.group, evaluated_at, grid }
+    }
+
+    /// Never ends.
+    fn keep_diagnosing(&self) -> impl Future<Output = ()> + use<> {
+        let diagnoses = Arc::clone(&self.diagnoses);
+        let storage = Arc::clone(&self.storage);
+        let shared = Arc::clone(&self.shared);
+        let status = Arc::clone(&self.status);
+        async move {
+            loop {
+                task::survive("diagnosis of rules", diagnoses.run(&*storage, &shared.diagnosis_budget, &status)).await;
+            }
+        }
     }
 
     async fn follow_schedule(&mut self) {
@@ -486,6 +505,10 @@ impl GroupLoop {
         self.metrics.last_evaluation.set(DurationMs(timing.started.0).as_secs_f64());
         self.metrics.last_samples.set(i64::try_from(self.group.series_count()).unwrap_or(i64::MAX));
         self.publish();
+        self.shared.diagnosis_budget.earn(of_rules);
+        if scope.notifies {
+            self.diagnoses.end_evaluation();
+        }
         is_owner
     }
 
@@ -543,7 +566,8 @@ impl GroupLoop {
     }
 
     fn publish(&mut self) {
-        let status = self.group.status();
+        let mut status = self.group.status();
+        self.diagnoses.add_to(&mut status);
         self.empty_selectors.show(&status);
         *self.status.lock() = Arc::new(status);
     }
@@ -633,11 +657,14 @@ impl GroupLoop {
             self.write(at).await;
         }
         match &result {
-            Ok(_) => {
+            Ok(value) => {
                 self.find_gaps(rule, at);
-                self.record_selectors(rule, at, &trace);
+                self.record_selectors(rule, at, value, &trace);
             }
-            Err(error) => self.failed(rule, at, error),
+            Err(error) => {
+                self.diagnoses.record(rule, None, Vec::new());
+                self.failed(rule, at, error);
+            }
         }
         self.act_on(rule, at, result, has_queries).await;
         let timing = Timing { started: started_at.to_ms(), seconds: seconds + started.elapsed().as_secs_f64() };
@@ -646,12 +673,19 @@ impl GroupLoop {
         timing.seconds
     }
 
-    fn record_selectors(&mut self, rule: usize, at: TimeNs, trace: &Trace) {
+    fn record_selectors(&mut self, rule: usize, at: TimeNs, value: &Value, trace: &Trace) {
         let slices = trace.slices();
-        self.group.rule_read(rule, at, |matchers| {
+        let has_series = |matchers: &[Matcher]| {
             let reads = slices.iter().flat_map(|slice| &slice.tasks).filter(|read| read.matchers == matchers);
             reads.map(|read| read.has_matched).max()
-        });
+        };
+        self.group.rule_read(rule, at, has_series);
+        if !matches!(value, Value::Vector { samples, .. } if samples.is_empty()) {
+            return self.diagnoses.record(rule, None, Vec::new());
+        }
+        let selectors = self.group.definition().rules[rule].expr.selectors();
+        let matched = selectors.iter().map(|selector| has_series(&selector.matchers) != Some(false)).collect();
+        self.diagnoses.record(rule, Some(self.group.query_time(at, self.shared.query_offset())), matched);
     }
 
     /// Processes the result of a query: stores changes of alerts, adds samples to the pending writes, and sends alerts.

@@ -14,6 +14,7 @@ mod alert_thread;
 mod assignment;
 mod blind;
 mod commits;
+mod diagnoses;
 mod empty_selectors;
 #[doc(hidden)]
 pub mod fuzzing;

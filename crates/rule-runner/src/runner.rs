@@ -20,6 +20,7 @@ use tracing::{info, warn};
 
 use crate::alert_log::{AlertLog, SavedStates};
 use crate::blind::BlindRules;
+use crate::diagnoses::DiagnosisBudget;
 use crate::gaps::{Gaps, Recorders};
 use crate::group_loop::{GroupLoop, MISSED_ALERTS_MAX, StoppedGroup, Term, external_url};
 use crate::metrics::AlerterMetrics;
@@ -100,6 +101,7 @@ pub(crate) struct Shared {
     link_url: Mutex<Arc<str>>,
     pub(crate) blind: BlindRules,
     pub(crate) late: LateGroups,
+    pub(crate) diagnosis_budget: DiagnosisBudget,
     pub(crate) gaps: Arc<Gaps>,
     /// This process knows no outage before this time.
     pub(crate) started_at: TimeNs,
@@ -227,6 +229,7 @@ impl Runner {
             link_url: Mutex::new(settings.external_url.trim_end_matches('/').into()),
             blind,
             late,
+            diagnosis_budget: DiagnosisBudget::default(),
             gaps: Arc::default(),
             started_at: (dependencies.now)(),
             is_alone: AtomicBool::new(false),

@@ -4,16 +4,20 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evaluator::{EvaluateError, Evaluator, SharedReads, Trace};
+use evaluator::{EmptyQuery, EvaluateError, Evaluator, Inquiry, SharedReads, Trace};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use model::{Clock, DurationMs, Labels, METRIC_NAME, SampleValue, TenantId, TimestampMs, stale_nan};
 use promql::ast::Expr;
 use promql::{ParseOptions, parse_expr, quoted};
 use promql_engine::{QueryError, QueryParams, Value};
-use rules::{GroupDefinition, RejectedSample, RuleSample, Write};
+use rules::{GroupDefinition, Reason, RejectedSample, RuleDefinition, RuleSample, Write};
 use storage::{AppendError, AppendOutcome, Appender, ErrorClass, SampleSource};
+use tokio::time::Instant;
 use writer::Writer;
+
+/// A slow diagnosis delays those of all other rules.
+const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why rules could not read or write.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -88,6 +92,11 @@ pub trait Storage: Send + Sync + 'static {
         self.query(expr, text, at, None)
     }
 
+    /// Why the query of a rule has no results at the time `at`.
+    fn why_empty<'a>(&'a self, _rule: &'a RuleDefinition, _at: TimestampMs) -> BoxFuture<'a, Vec<Reason>> {
+        std::future::ready(Vec::new()).boxed()
+    }
+
     /// Records as used what the group is going to read, although its rules and templates may not have run yet.
     fn record_usage(&self, _group: &GroupDefinition) {}
 
@@ -133,6 +142,13 @@ pub struct EvaluatorStorage {
 }
 
 impl Storage for EvaluatorStorage {
+    fn why_empty<'a>(&'a self, rule: &'a RuleDefinition, at: TimestampMs) -> BoxFuture<'a, Vec<Reason>> {
+        let deadline = Instant::now() + self.options.timeout.min(DIAGNOSIS_TIMEOUT);
+        let inquiry = Inquiry::new(&self.evaluator, &self.tenant, self.params(at), deadline);
+        let query = EmptyQuery { expr: &rule.expr, text: &rule.query, at, may_be_empty: rule.may_be_empty() };
+        async move { inquiry.why_empty(query).await }.boxed()
+    }
+
     fn record_usage(&self, group: &GroupDefinition) {
         let Some(table) = self.evaluator.rule_usage() else { return };
         let now = (self.now)();
@@ -199,6 +215,16 @@ impl Storage for EvaluatorStorage {
 }
 
 impl EvaluatorStorage {
+    fn params(&self, at: TimestampMs) -> QueryParams {
+        QueryParams {
+            lookback: self.options.lookback,
+            subquery_step: (self.options.subquery_step)(),
+            limits: self.options.limits,
+            options: self.options.engine,
+            ..QueryParams::instant(at)
+        }
+    }
+
     fn evaluate<'a>(
         &'a self,
         evaluator: Evaluator,
@@ -207,14 +233,8 @@ impl EvaluatorStorage {
         at: TimestampMs,
         lookback: Option<DurationMs>,
     ) -> impl Future<Output = Result<Value, StorageError>> + use<'a> {
-        let params = QueryParams {
-            lookback: lookback.unwrap_or(self.options.lookback),
-            subquery_step: (self.options.subquery_step)(),
-            limits: self.options.limits,
-            options: self.options.engine,
-            text: Arc::clone(text),
-            ..QueryParams::instant(at)
-        };
+        let lookback = lookback.unwrap_or(self.options.lookback);
+        let params = QueryParams { lookback, text: Arc::clone(text), ..self.params(at) };
         async move {
             let evaluated = evaluator.evaluate(&self.tenant, expr, params, self.options.timeout).await?;
             // An incomplete result could end an alert or start one. But data that is lost for good is not waited for.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use model::{DurationMs, TimestampMs};
 
 use crate::alert::{Alert, AlertState};
+use crate::reason::Diagnosis;
 
 /// The result of the last evaluation of a rule.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -69,6 +70,8 @@ pub struct RuleStatus {
     pub alerting: Option<AlertingStatus>,
     /// Sorted by their text.
     pub empty_selectors: Vec<EmptySelector>,
+    /// `None` if the rule has results, or was not diagnosed yet.
+    pub diagnosis: Option<Arc<Diagnosis>>,
 }
 
 /// A selector that a rule needs, and that matched no series in the last evaluation.

@@ -141,6 +141,11 @@ impl RuleDefinition {
         }
     }
 
+    /// Whether missing series are no fault. It is an annotation, because Prometheus refuses unknown keys.
+    pub fn may_be_empty(&self) -> bool {
+        self.alerting().and_then(|alerting| alerting.annotations.get("may_be_empty")).is_some_and(|text| text == "true")
+    }
+
     fn is_same(&self, other: &RuleDefinition) -> bool {
         let of_both = |r: &RuleDefinition| r.alerting().map(|a| (a.hold, a.keep_firing_for, a.annotations.clone()));
         (&self.name, &self.query, &self.labels) == (&other.name, &other.query, &other.labels)

@@ -48,7 +48,8 @@ pub use load::{LoadOptions, LoadedFile, load, load_failing_group, load_group, lo
 pub use preview::{Episode, Preview, PreviewError, PreviewOptions, PreviewOutcome};
 pub use restore::ForState;
 pub use rule_status::{
-    Alert, AlertState, AlertingStatus, EmptySelector, GroupStatus, Health, Notification, RuleStatus, TimeNs, Timing,
+    Alert, AlertState, AlertingStatus, Diagnosis, EmptySelector, Fix, GroupStatus, Health, Notification, Reason,
+    RuleStatus, TimeNs, Timing,
 };
 pub use schedule::{Schedule, Slot};
 pub use sending::SendSettings;

@@ -58,6 +58,8 @@ pub struct PreviewOutcome {
     pub episodes: Vec<Episode>,
     /// Number of evaluations that would have failed.
     pub failures: usize,
+    /// Whether any evaluation had an element.
+    pub was_active: bool,
     pub first_failure: Option<(TimestampMs, RuleError)>,
     /// Whether a template has called `query`, which fails in a preview.
     pub has_skipped_queries: bool,
@@ -158,6 +160,7 @@ impl Preview {
     /// Makes the evaluations of a [query](Preview::query) with its result. Queries must follow each other without gaps.
     pub fn evaluate(&mut self, query: &QueryParams, result: &[RangeSeries]) -> Result<(), PreviewError> {
         self.templates.reserve(result.len() * ITEM_BYTES)?;
+        self.outcome.was_active |= !result.is_empty();
         let mut cursors: Vec<Cursor<'_>> = result.iter().flat_map(Cursor::of).collect();
         let step_of = |at: TimestampMs| usize::try_from((at - query.start).0 / query.step.0).expect("in the range");
         // For each step, the cursors whose next point is there.
@@ -326,6 +329,16 @@ impl RuleDefinition {
         let selectors = self.expr.selectors().into_iter().filter(|selector| !reads_alerts(selector));
         let matchers = selectors.flat_map(|selector| &selector.matchers);
         matchers.filter(|m| m.name() == METRIC_NAME && m.op() == MatchOp::Equal).map(|m| m.value()).collect()
+    }
+
+    /// The names of the labels whose templates read the value.
+    pub fn labels_with_value(&self) -> impl Iterator<Item = &str> {
+        let reads_value = |template: &str| {
+            let mut actions = template.split("{{").skip(1).filter_map(|rest| Some(rest.split_once("}}")?.0));
+            actions
+                .any(|action| action.contains("$value") || action.trim_start_matches(['-', ' ']).starts_with(".Value"))
+        };
+        self.labels.iter().filter(move |(_, template)| reads_value(template)).map(|(name, _)| name.as_str())
     }
 
     /// Whether a step of a range query can differ from an instant query, unless it is the only step.

@@ -10,7 +10,7 @@ use role_api::{Answer, EvaluatingNode, RulerStatus, RulesApiRequest, RulesApiRes
 
 use super::Link;
 use crate::MESSAGE_BYTES_MAX;
-use crate::empty_selectors::{asking, join};
+use crate::empty_selectors::{asking, decode_extended};
 use crate::record::{Record, decode};
 
 /// Calls the service `Rules` of one node.
@@ -34,9 +34,9 @@ impl EvaluatingNode for RemoteRuler {
                 let call = client.status_of_tenants(asking(link.framed(&tenants, timeout)));
                 link.clone().stream::<bool>(timeout, call).await?
             };
-            let pieces = reading.collect().await?;
+            let pieces: Vec<Bytes> = reading.collect().await?;
             match (is_plain, is_anonymous) {
-                (false, _) => decode_pieces(&link, &pieces).map(join),
+                (false, _) => decode_extended(&Bytes::from(pieces.concat())).map_err(|error| link.unanswered(&error)),
                 (true, true) => Ok(vec![decode_pieces(&link, &pieces)?]),
                 (true, false) => decode_pieces(&link, &pieces),
             }

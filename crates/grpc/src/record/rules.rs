@@ -7,13 +7,16 @@ use cluster::DecodeError;
 use cluster::codec::Encoder;
 use model::{DurationMs, Labels, TimestampMs};
 use role_api::{AlertmanagerUrls, RulerStatus, RulesApiRequest, RulesApiResponse};
-use rule_status::{Alert, AlertState, AlertingStatus, EmptySelector, GroupStatus, Health, RuleStatus, TimeNs, Timing};
+use rule_status::{
+    Alert, AlertState, AlertingStatus, Diagnosis, EmptySelector, Fix, GroupStatus, Health, Reason, RuleStatus, TimeNs,
+    Timing,
+};
 
 use super::{Record, Source, impossible};
 
 /// Declares how the fields of a type are encoded, in this order. Those after a semicolon are not encoded.
 macro_rules! fields {
-    ($($type:ty { $($field:ident: $as:ty),+ $(,)? $(; $skipped:ident)? })*) => {$(
+    ($($type:ty { $($field:ident: $as:ty),+ $(,)? $(; $($skipped:ident),+)? })*) => {$(
         impl Record for $type {
             const BYTES_MIN: usize = 0 $(+ <$as as Record>::BYTES_MIN)+;
 
@@ -23,7 +26,7 @@ macro_rules! fields {
 
             fn get(from: &mut Source<'_>) -> Result<$type, DecodeError> {
                 $(let $field = <$as as Record>::get(from)?;)+
-                Ok(Self { $($field),+ $(, $skipped: Default::default())? })
+                Ok(Self { $($field),+ $($(, $skipped: Default::default())+)? })
             }
         }
     )*};
@@ -45,9 +48,12 @@ fields! {
     }
     RuleStatus {
         name: String, query: Arc<str>, labels: BTreeMap<String, String>, health: Health, last_error: Option<String>,
-        timing: Option<Timing>, alerting: Option<AlertingStatus>; empty_selectors
+        timing: Option<Timing>, alerting: Option<AlertingStatus>; empty_selectors, diagnosis
     }
     EmptySelector { selector: Arc<str>, since: TimestampMs, has_matched: bool }
+    Diagnosis { at: TimestampMs, reasons: Vec<Reason> }
+    Reason { kind: String, all_is_well: bool, text: String, code: String, from: usize, to: usize, fixes: Vec<Fix> }
+    Fix { text: String, expression: Option<String>, time: Option<TimestampMs> }
     AlertingStatus {
         hold: DurationMs, keep_firing_for: DurationMs, annotations: BTreeMap<String, String>, alerts: Vec<Alert>,
     }
@@ -152,6 +158,7 @@ impl<R: Record> Record for Arc<R> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::empty_selectors::{Extras, decode_extended};
     use crate::record::{decode, encode};
 
     #[test]
@@ -181,6 +188,7 @@ mod tests {
             timing,
             alerting: Some(AlertingStatus { hold, keep_firing_for, annotations, alerts }),
             empty_selectors: Vec::new(),
+            diagnosis: None,
         };
         let file = "r.yml".to_owned();
         let name = "g".to_owned();
@@ -196,8 +204,17 @@ mod tests {
         let empty = EmptySelector { selector: "up".into(), since: TimestampMs(8), has_matched: true };
         Arc::make_mut(&mut hinted.groups[0]).rules[0].empty_selectors.push(empty);
         assert_eq!(encode(&hinted), bytes, "released versions read this record");
-        let all = vec![status, hinted];
-        let full = encode(&crate::empty_selectors::split(all.clone()));
-        assert_eq!(crate::empty_selectors::join(decode(&full).unwrap()), all);
+        let mut diagnosed = hinted.clone();
+        let fixes = vec![Fix { text: "Use b".to_owned(), expression: Some("b".to_owned()), time: None }];
+        let [kind, text, code] = ["noMetric", "There is no a.", "a"].map(str::to_owned);
+        let reasons = vec![Reason { kind, all_is_well: false, text, code, from: 1, to: 2, fixes }];
+        let diagnosis = Diagnosis { at: TimestampMs(9), reasons };
+        Arc::make_mut(&mut diagnosed.groups[0]).rules[0].diagnosis = Some(Arc::new(diagnosis));
+        let all = vec![status.clone(), diagnosed];
+        let sent = |extras: Extras| decode_extended(&extras.encode(all.clone())).unwrap();
+        assert_eq!(sent(Extras::Diagnoses), all);
+        assert_eq!(sent(Extras::EmptySelectors), [status, hinted]);
+        let released = Extras::EmptySelectors.encode(all.clone());
+        assert!(decode::<(Vec<RulerStatus>, Vec<Vec<EmptySelector>>)>(&released).is_ok());
     }
 }

@@ -84,6 +84,7 @@ fn status_of(definition: &RuleDefinition, state: &RuleState) -> RuleStatus {
         last_error: state.status.last_error.clone(),
         timing: state.status.timing,
         alerting,
-        empty_selectors: state.selectors.needed(&definition.expr),
+        empty_selectors: if definition.may_be_empty() { Vec::new() } else { state.selectors.needed(&definition.expr) },
+        diagnosis: None,
     }
 }
