@@ -8,6 +8,7 @@ mod admission;
 mod agent;
 mod answer;
 mod cached;
+mod changes;
 mod episodes;
 mod error;
 mod explain;
@@ -27,6 +28,7 @@ mod queries;
 mod query;
 mod raw;
 mod read;
+mod reasons;
 mod result;
 mod rules;
 mod self_metrics;
@@ -288,6 +290,7 @@ impl Api {
             .route("/api/v1/query_exemplars", both(lookup_endpoint!(query::exemplars)))
             .route("/api/v1/explain", both(query_endpoint!(explain::explain)))
             .route("/api/v1/preview", both(query_endpoint!(preview::preview)))
+            .route("/api/v1/changes", both(query_endpoint!(changes::changes)))
             .route("/api/v1/format_query", both(query_endpoint!(query::format)))
             .route("/api/v1/parse_query", both(query_endpoint!(query::parse)))
             .route("/api/v1/status/limits", self.get(async_endpoint!(limits::limits)))

@@ -2,6 +2,8 @@
 #![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 #![expect(clippy::unwrap_used, reason = "a test, though not all of it stands in test functions")]
 
+#[path = "api/changes.rs"]
+mod changes;
 #[path = "common/client.rs"]
 mod client;
 #[path = "common/compare.rs"]
@@ -16,6 +18,8 @@ mod global_view;
 mod preview;
 #[path = "api/process_status.rs"]
 mod process_status;
+#[path = "api/reasons.rs"]
+mod reasons;
 #[path = "api/remote_read.rs"]
 mod remote_read;
 #[path = "common/sources.rs"]

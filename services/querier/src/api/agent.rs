@@ -8,10 +8,11 @@ use super::answer::respond_short;
 use super::error::{ApiError, ErrorType};
 
 /// The routes that read samples or rules, with those below them.
-const REFUSED: [&str; 19] = [
+const REFUSED: [&str; 20] = [
     "/api/v1/admin",
     "/api/v1/alertmanagers",
     "/api/v1/alerts",
+    "/api/v1/changes",
     "/api/v1/explain",
     "/api/v1/format_query",
     "/api/v1/label",

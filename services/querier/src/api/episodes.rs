@@ -3,6 +3,7 @@
 //! It reads every sample of `ALERTS`. A range query looks only at its steps, and misses what fires between them.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use futures::StreamExt;
 use json::{put_labels, put_text};
@@ -20,6 +21,17 @@ use super::{Api, held, params, raw};
 const DEFAULT_RANGE: DurationMs = DurationMs::mins(7 * 24 * 60);
 const DEFAULT_LIMIT: usize = 1000;
 const STATE: &str = "alertstate";
+/// Bounds the memory of parsing.
+const LABELS_BYTES_MAX: usize = 64 << 10;
+
+/// Tells the alerts of one rule from those of other rules of its name. The series of alerts have only labels for that.
+#[derive(Default)]
+struct RuleFilter {
+    /// The labels of the rule that are no templates.
+    own: BTreeMap<String, String>,
+    /// The same of the loaded rules that have these labels and more. Alerts that have them belong to those rules.
+    narrower: Vec<BTreeMap<String, String>>,
+}
 
 /// A time in which one alert has fired without a pause.
 struct Episode {
@@ -62,6 +74,7 @@ pub(crate) async fn episodes(api: &Api, form: &Form) -> ApiResult {
     let name = String::from_utf8_lossy(form.get("name"));
     let wanted = [(METRIC_NAME, "ALERTS"), (STATE, "firing"), ("alertname", &*name)];
     let matchers = wanted.into_iter().filter(|(_, value)| !value.is_empty());
+    let (rule, mut warnings) = RuleFilter::of(api, form, &name).await?;
     let view = View::of(api, form)?;
     let mut batches = view.store().select(SelectRequest {
         tenant: view.tenant().clone(),
@@ -79,14 +92,15 @@ pub(crate) async fn episodes(api: &Api, form: &Form) -> ApiResult {
     let mut found = Episodes { list: Vec::new(), bytes: 0, memory: api.reservation(&form.caller) };
     let mut has_series = false;
     while let Some(batch) = batches.next().await {
-        let batch = batch?;
+        let mut batch = batch?;
         has_series |= !batch.is_empty();
+        batch.retain(|series| rule.has_made(&series.labels));
         let add = move || batch.into_iter().try_for_each(|series| finder.add(series, &mut found)).map(|()| found);
         found = api.compute(add).await??;
     }
     let missing = Missing::new();
     batches.copy_missing(&missing);
-    let mut warnings = missing.to_vec();
+    warnings.extend(missing.to_vec());
     view.check(&warnings)?;
     if missing.is_outage() && !has_series {
         view.check_outage(&missing.temporary())?;
@@ -100,6 +114,48 @@ pub(crate) async fn episodes(api: &Api, form: &Form) -> ApiResult {
         held::list(&found.list, &warnings, found.memory, put_episode)
     };
     api.compute(write).await?
+}
+
+impl RuleFilter {
+    /// Also returns the warnings of the list of rules.
+    async fn of(api: &Api, form: &Form, name: &str) -> Result<(RuleFilter, Vec<String>), ApiError> {
+        let text = form.get("labels");
+        if text.is_empty() {
+            return Ok(Default::default());
+        }
+        if text.len() > LABELS_BYTES_MAX {
+            return Err(ApiError::parameter("labels", format!("it has more than {LABELS_BYTES_MAX} bytes")));
+        }
+        let refused = |_| ApiError::parameter("labels", "expected the labels of a rule as a JSON object");
+        let own = constants(&serde_json::from_slice(text).map_err(refused)?);
+        // The rules of one tenant say nothing about the alerts of another.
+        let (Some(source), tenants @ [_]) = (&api.sources.rules, form.caller.tenants()) else {
+            return Ok((RuleFilter { own, narrower: Vec::new() }, Vec::new()));
+        };
+        let status = source.status(tenants).await;
+        let rules = status.value.iter().flat_map(|status| &status.groups).flat_map(|group| &group.rules);
+        let others =
+            rules.filter(|rule| rule.alerting.is_some() && rule.name == name).map(|rule| constants(&rule.labels));
+        let is_narrower = |other: &BTreeMap<String, String>| {
+            other.len() > own.len() && own.iter().all(|(name, value)| other.get(name) == Some(value))
+        };
+        let narrower = others.filter(is_narrower).collect();
+        Ok((RuleFilter { own, narrower }, status.warnings))
+    }
+
+    fn has_made(&self, alert: &Labels) -> bool {
+        let fits = |labels: &BTreeMap<String, String>| {
+            labels.iter().all(|(name, value)| alert.get(name).unwrap_or_default() == value)
+        };
+        fits(&self.own) && !self.narrower.iter().any(fits)
+    }
+}
+
+/// The labels that each series of the rule's alerts has as they are written.
+fn constants(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let mut labels = labels.clone();
+    labels.retain(|name, value| !value.contains("{{") && ![METRIC_NAME, STATE, "alertname"].contains(&name.as_str()));
+    labels
 }
 
 impl Episode {

@@ -1,13 +1,14 @@
 //! The endpoint `explain`, which Prometheus does not have: what each part of an expression returns, and what it costs.
 //!
 //! Each part is evaluated separately, as an instant query. So the time of a part includes that of its operands.
-//! The whole query then runs once more, to show which node does what (`execution.rs`).
+//! The whole query then runs once more, to show which node does what (`execution.rs`). An empty expression
+//! gets its reasons.
 
 mod execution;
 
 use std::sync::Arc;
 
-use evaluator::QueryOutcome;
+use evaluator::{EmptyQuery, QueryOutcome};
 use futures::future::BoxFuture;
 use json::put_tree;
 use model::TimestampMs;
@@ -22,7 +23,7 @@ use super::error::ApiError;
 use super::form::Form;
 use super::global::View;
 
-use super::{Api, params, query};
+use super::{Api, params, query, reasons};
 
 /// Maximum number of parts in an expression. Each part costs a query.
 const PARTS_MAX: usize = 100;
@@ -34,6 +35,14 @@ pub(crate) async fn explain(api: &Api, form: &Form) -> ApiResult {
     let at = time.or(range.as_ref().map(|range| range.end)).unwrap_or_else(process::clock::now);
     let deadline = Instant::now() + params::timeout(form, api.options.query_timeout)?;
     let expr = query::parse_query(api, form).await?;
+    match form.get("only") {
+        b"" => {}
+        b"reasons" => {
+            let data = json!({ "reasons": why_empty(api, form, &expr, at, deadline).await? });
+            return Ok(Answer::data(|out| put_tree(out, &data)));
+        }
+        _ => return Err(ApiError::parameter("only", "expected reasons")),
+    }
     let parts = parts_of(&expr);
     if parts.len() > PARTS_MAX {
         return Err(ApiError::bad_data(format!("the expression has more than {PARTS_MAX} parts")));
@@ -56,9 +65,24 @@ pub(crate) async fn explain(api: &Api, form: &Form) -> ApiResult {
     }
     let whole = range.unwrap_or_else(|| QueryParams::instant(at));
     let (mut data, of_whole) = execution::execution(api, form, &expr, whole, deadline).await?;
+    let is_empty = explained.first().is_some_and(|whole| whole["series"] == 0);
+    data["reasons"] = if is_empty { why_empty(api, form, &expr, at, deadline).await? } else { json!([]) };
     data["parts"] = explained.into();
     let warnings = if has_range { of_whole } else { warnings };
     Ok(Answer::with_warnings(warnings, |out| put_tree(out, &data)))
+}
+
+async fn why_empty(
+    api: &Api,
+    form: &Form,
+    expr: &Expr,
+    at: TimestampMs,
+    deadline: Instant,
+) -> Result<serde_json::Value, ApiError> {
+    let view = View::of(api, form)?;
+    let inquiry = reasons::inquiry(api, form, &view, &view.evaluator(&query::evaluator(api, form)?), deadline)?;
+    let text = String::from_utf8_lossy(form.get("query"));
+    Ok(reasons::as_json(&inquiry.why_empty(EmptyQuery { expr, text: &text, at, may_be_empty: false }).await))
 }
 
 /// A store that counts the series that each node returns.

@@ -137,6 +137,7 @@ paths:
         - {$ref: "#/components/parameters/start"}
         - {$ref: "#/components/parameters/end"}
         - {name: step, in: query, description: "With start and end, explains a range query.", schema: {type: string}}
+        - {name: only, in: query, description: Only why the expression is empty., schema: {enum: [reasons]}}
         - {$ref: "#/components/parameters/timeout"}
       responses: {"200": {$ref: "#/components/responses/Explanation"}, default: {$ref: "#/components/responses/Error"}}
     post:
@@ -156,8 +157,40 @@ paths:
                 start: {type: string}
                 end: {type: string}
                 step: {type: string}
+                only: {enum: [reasons]}
                 timeout: {type: string}
       responses: {"200": {$ref: "#/components/responses/Explanation"}, default: {$ref: "#/components/responses/Error"}}
+  /api/v1/changes:
+    parameters: [{$ref: "#/components/parameters/tenant"}]
+    get:
+      operationId: changes
+      tags: [queries]
+      summary: Lists the metrics that behave differently in a range than before it
+      parameters:
+        - {name: "match[]", in: query, required: true, description: One selector., schema: {type: string}, example: up}
+        - {name: start, in: query, description: The default is 15 minutes before the end., schema: {type: string}}
+        - {name: end, in: query, description: The default is now., schema: {type: string}}
+        - {$ref: "#/components/parameters/limit"}
+        - {$ref: "#/components/parameters/timeout"}
+      responses: {"200": {$ref: "#/components/responses/Changes"}, default: {$ref: "#/components/responses/Error"}}
+    post:
+      operationId: changesPost
+      tags: [queries]
+      summary: Lists the metrics that behave differently in a range than before it
+      requestBody:
+        required: true
+        content:
+          application/x-www-form-urlencoded:
+            schema:
+              type: object
+              required: ["match[]"]
+              properties:
+                match[]: {type: string}
+                start: {type: string}
+                end: {type: string}
+                limit: {type: integer}
+                timeout: {type: string}
+      responses: {"200": {$ref: "#/components/responses/Changes"}, default: {$ref: "#/components/responses/Error"}}
   /api/v1/format_query:
     parameters: [{$ref: "#/components/parameters/tenant"}]
     get:
@@ -715,6 +748,7 @@ paths:
       summary: Lists when alerts have fired, newest first
       parameters:
         - {name: name, in: query, description: Only the alerts of this name., schema: {type: string}}
+        - {name: labels, in: query, description: "Only those of the rule with these labels, as JSON.", schema: {type: string}}
         - {$ref: "#/components/parameters/start"}
         - {$ref: "#/components/parameters/end"}
         - {$ref: "#/components/parameters/lookback_delta"}
@@ -1900,8 +1934,9 @@ components:
             properties:
               data:
                 type: object
-                required: [parts]
+                required: [reasons]
                 properties:
+                  reasons: {$ref: "#/components/schemas/Reasons"}
                   parts:
                     type: array
                     items:
@@ -1918,6 +1953,37 @@ components:
                       additionalProperties: true
                   execution: {type: [object, "null"]}
                 additionalProperties: true
+    Changes:
+      description: Success.
+      content:
+        application/json:
+          schema:
+            allOf: [{$ref: "#/components/schemas/Success"}]
+            required: [data]
+            properties:
+              data:
+                type: array
+                items:
+                  type: object
+                  required: [metric, kind, of, score, before, after, at, text, labels, series, expression, values]
+                  properties:
+                    metric: {type: string}
+                    kind: {enum: [rose, fell, began, ended, relabelled]}
+                    label: {type: string}
+                    from: {type: string}
+                    to: {type: string}
+                    of: {enum: [value, rate, mean, count]}
+                    score: {type: number}
+                    before: {type: number}
+                    after: {type: number}
+                    at: {type: number}
+                    text: {type: string}
+                    labels: {$ref: "#/components/schemas/Labels"}
+                    series: {type: integer}
+                    expression: {type: string}
+                    values: {type: array, items: {type: array, items: {type: [number, string]}}}
+                    related: {type: array, items: {type: string}}
+                    relatedCount: {type: integer}
     Preview:
       description: Success.
       content:
@@ -1943,6 +2009,8 @@ components:
                         firings: {type: integer}
                         firingSeconds: {type: number}
                         failedEvaluations: {type: integer}
+                        query: {type: string}
+                        reasons: {$ref: "#/components/schemas/Reasons"}
                         episodes: {type: array, items: {$ref: "#/components/schemas/Episode"}}
     Removals:
       description: Success.
@@ -2105,6 +2173,28 @@ components:
               selector: {type: string}
               since: {type: string, format: date-time}
               hasMatched: {type: boolean}
+        diagnosis:
+          type: object
+          required: [at, reasons]
+          properties: {at: {type: string, format: date-time}, reasons: {$ref: "#/components/schemas/Reasons"}}
+    Reasons:
+      type: array
+      items:
+        type: object
+        required: [kind, allIsWell, text, code, from, to, fixes]
+        properties:
+          kind: {type: string}
+          allIsWell: {type: boolean}
+          text: {type: string}
+          code: {type: string}
+          from: {type: integer}
+          to: {type: integer}
+          fixes:
+            type: array
+            items:
+              type: object
+              required: [text]
+              properties: {text: {type: string}, expression: {type: string}, time: {type: number}}
     Alert:
       type: object
       required: [labels, annotations, state, value]

@@ -6,14 +6,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ::limits::shortened;
-use evaluator::{CancelOnDrop, EvaluateError, Evaluator, Progress, QueryOutcome};
+use evaluator::{CancelOnDrop, EmptyQuery, EvaluateError, Evaluator, Progress, QueryOutcome};
 use futures::StreamExt;
-use json::{put_labels, put_list, put_number, put_text, put_uint};
+use json::{put_labels, put_list, put_number, put_text, put_tree, put_uint};
 use model::{DurationMs, METRIC_NAME, Matcher, TimeRange, TimestampMs, date};
 use promql::numbers::format_e;
 use promql_engine::{Interrupt, QueryError, QueryParams, Reservation, Value};
 use rules::{
-    Episode, ExternalUrl, GroupDefinition, LoadOptions, Preview, PreviewError, PreviewOptions, PreviewOutcome,
+    Episode, ExternalUrl, GroupDefinition, LoadOptions, Preview, PreviewError, PreviewOptions, PreviewOutcome, Reason,
     RuleDefinition, RuleError,
 };
 use storage::{SelectError, SelectRequest, Shard, WantedLabels, WantedSamples};
@@ -25,7 +25,7 @@ use super::form::Form;
 use super::global::View;
 use super::queries::Execution;
 use super::rules::{put_map, put_member};
-use super::{Api, held, params, query, usage};
+use super::{Api, held, params, query, reasons, usage};
 
 /// Bounds the work and the memory of parsing YAML and templates.
 const GROUP_BYTES_MAX: usize = 128 << 10;
@@ -86,19 +86,23 @@ pub(crate) async fn preview(api: &Api, form: &Form) -> ApiResult {
     let outcomes = tokio::time::timeout_at(deadline, run.rules(limit)).await;
     let outcomes =
         outcomes.map_err(|_| ApiError::new(ErrorType::Timeout, "the preview timed out: shorten the range"))??;
-    let mut warnings = Vec::from_iter(run.missing);
+    let mut warnings = Vec::from_iter(std::mem::take(&mut run.missing));
     if run.has_outage && run.progress.series_read() == 0 {
         run.view.check_outage(&warnings)?;
     }
+    let reasons = run.reasons(&outcomes).await?;
     warnings.extend(run.warnings);
-    let bytes = outcomes.iter().flat_map(|(_, outcome)| &outcome.episodes).map(episode_bytes).sum();
+    let of_episodes: usize = outcomes.iter().flat_map(|(_, outcome)| &outcome.episodes).map(episode_bytes).sum();
+    let bytes = of_episodes + reasons.iter().map(|reasons| reasons::json_bytes(reasons)).sum::<usize>();
     let put = move |out: &mut Vec<u8>| {
         out.extend_from_slice(b"{\"interval\":");
         put_number(out, group.interval.as_secs_f64());
         put_member(out, "start", &date::format(first));
         put_member(out, "end", &date::format(last));
         out.extend_from_slice(b",\"rules\":");
-        put_list(out, b"[]", &outcomes, |out, (index, outcome)| put_rule(out, &group.rules[*index], outcome));
+        put_list(out, b"[]", outcomes.iter().zip(&reasons), |out, ((index, outcome), reasons)| {
+            put_rule(out, &group.rules[*index], outcome, reasons);
+        });
         out.push(b'}');
     };
     held::estimated(api, &form.caller, bytes, warnings, put).await
@@ -176,6 +180,22 @@ impl Run<'_> {
         Ok(outcomes)
     }
 
+    /// For each outcome whose rule was never pending, why its last evaluation was empty.
+    async fn reasons(&self, outcomes: &[(usize, PreviewOutcome)]) -> Result<Vec<Vec<Reason>>, ApiError> {
+        let inquiry = reasons::inquiry(self.api, self.form, &self.view, &self.evaluator, self.deadline)?;
+        let at = self.last - self.group.query_offset.unwrap_or_else(&*self.api.options.rule_query_offset);
+        let mut all = Vec::new();
+        for (index, outcome) in outcomes {
+            let rule = &self.group.rules[*index];
+            let query = EmptyQuery { expr: &rule.expr, text: &rule.query, at, may_be_empty: rule.may_be_empty() };
+            let is_empty = !outcome.was_active && outcome.failures == 0;
+            let reasons = if is_empty { inquiry.why_empty(query).await } else { Vec::new() };
+            self.memory.keep(reasons::json_bytes(&reasons) as u64)?;
+            all.push(reasons);
+        }
+        Ok(all)
+    }
+
     async fn rule(&mut self, index: usize, episodes_max: usize) -> Result<PreviewOutcome, ApiError> {
         let group = Arc::clone(&self.group);
         let rule = &group.rules[index];
@@ -191,7 +211,7 @@ impl Run<'_> {
         usage::record(self.api, self.form, rule.expr.clone(), &first_query).await?;
         let preview = self.evaluate_all(rule, preview).await?;
         let outcome = self.api.compute(move || preview.finish()).await??;
-        for metric in rule.metric_names() {
+        for metric in rule.metric_names().into_iter().filter(|_| !rule.may_be_empty()) {
             if let Some(warning) = self.check_existence(metric, &first_query).await {
                 self.warnings.insert(warning);
             }
@@ -203,6 +223,12 @@ impl Run<'_> {
                 outcome.failures,
                 date::format(*at),
                 shortened(&error.to_string())
+            ));
+        }
+        for label in rule.labels_with_value().map(shortened) {
+            self.warnings.insert(format!(
+                "the label {label} of {name} has $value, so the alert begins anew whenever that label changes: \
+                 move it to an annotation"
             ));
         }
         if outcome.has_skipped_queries {
@@ -363,7 +389,7 @@ fn episode_bytes(episode: &Episode) -> usize {
     TIMES_AND_NAMES + episode.labels.as_packed().len() + super::rules::map_bytes(&episode.annotations)
 }
 
-fn put_rule(out: &mut Vec<u8>, rule: &RuleDefinition, outcome: &PreviewOutcome) {
+fn put_rule(out: &mut Vec<u8>, rule: &RuleDefinition, outcome: &PreviewOutcome, reasons: &[Reason]) {
     out.extend_from_slice(b"{\"name\":");
     put_text(out, &rule.name);
     out.extend_from_slice(b",\"firings\":");
@@ -374,6 +400,11 @@ fn put_rule(out: &mut Vec<u8>, rule: &RuleDefinition, outcome: &PreviewOutcome) 
     put_uint(out, outcome.failures as u64);
     out.extend_from_slice(b",\"episodes\":");
     put_list(out, b"[]", &outcome.episodes, put_episode);
+    if !reasons.is_empty() {
+        put_member(out, "query", &rule.query);
+        out.extend_from_slice(b",\"reasons\":");
+        put_tree(out, &reasons::as_json(reasons));
+    }
     out.push(b'}');
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use json::{NO_DATE, put_date, put_int, put_labels, put_list, put_number, put_text};
+use json::{NO_DATE, put_date, put_int, put_labels, put_list, put_number, put_text, put_tree};
 use model::Matcher;
 use promql::numbers::format_e;
 use rules::{Alert, AlertingStatus, EmptySelector, GroupStatus, RuleStatus, Timing};
@@ -13,7 +13,7 @@ use super::Api;
 use super::answer::{Answer, ApiResult};
 use super::error::ApiError;
 use super::form::Form;
-use super::{held, params};
+use super::{held, params, reasons};
 use crate::{AlertmanagerUrls, RulerStatus, WithWarnings};
 
 /// The JSON of a rule, and of an alert, without their texts.
@@ -211,6 +211,7 @@ fn rule_bytes(rule: &RuleStatus, with_alerts: bool) -> usize {
         + rule.query.len()
         + map_bytes(&rule.labels)
         + rule.empty_selectors.iter().map(|empty| ALERT_BYTES + empty.selector.len()).sum::<usize>()
+        + rule.diagnosis.as_ref().map_or(0, |diagnosis| reasons::json_bytes(&diagnosis.reasons))
         + rule.alerting.as_ref().map_or(0, of_alerting)
 }
 
@@ -300,6 +301,11 @@ fn put_rule(out: &mut Vec<u8>, rule: &RuleStatus, with_alerts: bool) {
     if !rule.empty_selectors.is_empty() {
         out.extend_from_slice(b",\"emptySelectors\":");
         put_list(out, b"[]", &rule.empty_selectors, put_empty_selector);
+    }
+    if let Some(diagnosis) = &rule.diagnosis {
+        out.extend_from_slice(b",\"diagnosis\":");
+        let at = model::date::format(diagnosis.at);
+        put_tree(out, &serde_json::json!({"at": at, "reasons": reasons::as_json(&diagnosis.reasons)}));
     }
     put_timing(out, rule.timing);
     put_member(out, "type", if rule.alerting.is_some() { "alerting" } else { "recording" });

@@ -3,7 +3,8 @@
 use serde_json::Value;
 
 use crate::global_view::store;
-use crate::{client, start_with};
+use crate::sources::FakeProcess;
+use crate::{client, start_process, start_with};
 
 #[tokio::test]
 async fn every_firing_is_an_episode_however_short() {
@@ -32,4 +33,30 @@ async fn every_firing_is_an_episode_however_short() {
     check("name=A&end=600&lookback_delta=10m&start=25", &["flaps 00:30 00:40", "ruler killed 00:30 now"]).await;
     check("name=B&end=600", &["other 00:30 00:30"]).await;
     check("name=C&end=600", &[]).await;
+}
+
+#[tokio::test]
+async fn episodes_belong_to_one_of_the_rules_of_a_name() {
+    let stored = store(&[
+        r#"ALERTS{alertname="A", alertstate="firing", q="plain"} 1"#,
+        r#"ALERTS{alertname="A", alertstate="firing", q="warning", severity="warning", team="x"} 1"#,
+    ]);
+    let rules = "groups: [{name: g, rules: [{alert: A, expr: m}, {alert: A, expr: m, labels: {severity: critical}}, \
+                 {alert: A, expr: m, labels: {severity: warning, team: '{{ $labels.t }}'}}]}]";
+    let group = rules::load("r.yml", rules, &rules::LoadOptions::default()).unwrap().groups.remove(0);
+    let process = FakeProcess { groups: vec![rules::Group::new(group.into()).status().into()], ..Default::default() };
+    let (address, _) = start_process(stored, querier::ApiOptions::default(), process).await;
+    for (labels, expected) in [
+        ("", "plain warning"),
+        ("{}", "plain"),
+        (r#"{"severity":"critical"}"#, ""),
+        (r#"{"severity":"warning","team":"{{ $labels.t }}"}"#, "warning"),
+    ] {
+        let target = format!("/api/v1/episodes?name=A&end=600&labels={}", harness::percent(labels));
+        let answer: Value =
+            serde_json::from_slice(&client::send(address, "GET", &target, &[], b"").await.body).unwrap();
+        let found = answer["data"].as_array().unwrap().iter().map(|episode| episode["labels"]["q"].as_str().unwrap());
+        assert_eq!(Vec::from_iter(found).join(" "), expected, "{labels}");
+    }
+    assert_eq!(client::send(address, "GET", "/api/v1/episodes?labels=[]", &[], b"").await.status, 400);
 }

@@ -18,6 +18,7 @@ const ROUTES: &[(&str, &[Inputs])] = &[
     ("/api/v1/format_query", &[forms::expressions]),
     ("/api/v1/parse_query", &[forms::expressions]),
     ("/api/v1/series", &[forms::selectors, forms::selectors_in_url]),
+    ("/api/v1/changes", &[forms::selectors, forms::selectors_in_url]),
     ("/api/v1/labels", &[forms::selectors_in_url]),
     ("/api/v1/label/{name}/values", &[forms::selectors_in_url]),
     ("/federate", &[forms::selectors_in_url, forms::patterns_in_url]),

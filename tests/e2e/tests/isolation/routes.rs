@@ -122,8 +122,11 @@ fn reads_of(route: &str) -> Option<Vec<Read>> {
             get("query=sum(old_equal)&start=OLD&end=OLD&step=60&pushdown=always", &["\"VALUE\""]),
         ],
         "query_exemplars" => vec![get("query={__name__=~'.%2B'}", &["trace-WORD", "VALUE"])],
-        // It shows only counts.
-        "explain" => vec![get("query=equal", &["\"samples\":1,", "\"series\":1,"])],
+        "explain" => vec![
+            get("query=equal", &["\"samples\":1,", "\"series\":1,"]),
+            get("query=only_&only=reasons", &["only_WORD"]),
+        ],
+        "changes" => vec![get("match[]={__name__=~'only_.%2B'}", &["only_WORD"])],
         "series" => vec![
             get("match[]={__name__=~'.%2B'}", &["\"only_WORD", "old_only_WORD"]),
             get("match[]={__tenant_id__='team-WORD'}&match[]={tenant_id='team-WORD'}", &[]),

@@ -1,0 +1,48 @@
+//! Why an expression is empty, for `explain`, previews and the list of rules.
+
+use evaluator::{Evaluator, Inquiry};
+use model::{DurationMs, TimestampMs};
+use promql_engine::QueryParams;
+use rules::{Fix, Reason};
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::error::ApiError;
+use super::form::Form;
+use super::global::View;
+use super::{Api, query};
+
+/// The JSON of a reason or a fix without its texts.
+const ITEM_BYTES: usize = 100;
+
+/// Queries with the tenants, limits and parameters of the request. `evaluator` is one of the view.
+pub(super) fn inquiry(
+    api: &Api,
+    form: &Form,
+    view: &View,
+    evaluator: &Evaluator,
+    deadline: Instant,
+) -> Result<Inquiry, ApiError> {
+    let params = query::query_params(api, form, QueryParams::instant(TimestampMs(0)))?;
+    Ok(Inquiry::new(evaluator, view.tenant(), params, deadline))
+}
+
+pub(super) fn as_json(reasons: &[Reason]) -> Value {
+    let of_fix = |Fix { text, expression, time }: &Fix| match time {
+        Some(time) => json!({"text": text, "time": DurationMs(time.0).as_secs_f64()}),
+        None => json!({"text": text, "expression": expression}),
+    };
+    let of_reason = |Reason { kind, all_is_well, text, code, from, to, fixes }: &Reason| {
+        let fixes: Vec<Value> = fixes.iter().map(of_fix).collect();
+        json!({"kind": kind, "allIsWell": all_is_well, "text": text, "code": code, "from": from, "to": to, "fixes": fixes})
+    };
+    reasons.iter().map(of_reason).collect()
+}
+
+pub(super) fn json_bytes(reasons: &[Reason]) -> usize {
+    let of_fix = |fix: &Fix| ITEM_BYTES + fix.text.len() + fix.expression.as_ref().map_or(0, String::len);
+    let of_reason = |reason: &Reason| {
+        ITEM_BYTES + reason.text.len() + reason.code.len() + reason.fixes.iter().map(of_fix).sum::<usize>()
+    };
+    reasons.iter().map(of_reason).sum()
+}
