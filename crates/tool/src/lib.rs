@@ -4,6 +4,7 @@
 //! [`Console`].
 
 pub mod certificate;
+pub mod changes;
 pub mod check_config;
 pub mod check_discovery;
 pub mod check_metrics;
@@ -20,6 +21,7 @@ pub mod preview_rules;
 mod progress;
 pub mod push;
 pub mod query;
+mod reasons;
 pub mod removals;
 pub mod test_rules;
 mod text;

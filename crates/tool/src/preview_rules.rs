@@ -11,9 +11,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::console::{Console, Outcome};
-use crate::files;
 use crate::query::{self, Client, Fields};
 use crate::usage::printable;
+use crate::{files, reasons};
 
 pub struct PreviewRules {
     pub url: String,
@@ -40,8 +40,11 @@ struct LoadedGroup {
 struct LoadedRule {
     name: String,
     query: String,
-    duration: f64,
+    /// `None` for a recording rule.
+    duration: Option<f64>,
+    #[serde(default)]
     keep_firing_for: f64,
+    #[serde(default)]
     labels: BTreeMap<String, String>,
 }
 
@@ -73,6 +76,16 @@ impl PreviewRules {
         let mut outcome = Outcome::Good;
         let mut listed = Vec::new();
         let all = groups.iter().flat_map(|(file, group)| group.rules.iter().map(move |rule| (file, group, rule)));
+        let records = all.clone().filter(|(.., rule)| !matches!(rule.kind, RuleKind::Alerting { .. }));
+        let changed =
+            records.filter(|(_, group, rule)| self.changes_recording(group, rule, &loaded)).map(|(.., rule)| {
+                format!(
+                    "the recording rule {} differs from the loaded one, whose stored results the previews read",
+                    rule.name()
+                )
+            });
+        let changed: Vec<String> = changed.collect();
+        warn(&changed, &mut warned, console)?;
         let alerts = all.filter(|(.., rule)| matches!(rule.kind, RuleKind::Alerting { .. }));
         for (file, group, rule) in alerts.clone() {
             let is_ambiguous = alerts.clone().filter(|(.., other)| other.name() == rule.name()).count() > 1;
@@ -96,6 +109,7 @@ impl PreviewRules {
             warn(&new.warnings, &mut warned, console)?;
             if !self.prints_json {
                 writeln!(console.out, "{name}: {}", summary(&new, old.as_ref()))?;
+                reasons::print(&name, &new.json, console.err)?;
             }
             if let Some(max) = self.firings_max.filter(|max| new.firings > *max) {
                 writeln!(console.err, "{file}: {name} would have fired more often than --max-firings={max}")?;
@@ -129,10 +143,19 @@ impl PreviewRules {
     }
 
     fn loaded_groups(&self, send: Client<'_>) -> Result<(Vec<LoadedGroup>, Vec<String>), String> {
-        let fields: Fields = vec![("type", "alert".to_owned()), ("exclude_alerts", "true".to_owned())];
+        let fields: Fields = vec![("exclude_alerts", "true".to_owned())];
         let (mut data, warnings) = query::get(&self.url, "/api/v1/rules", &fields, send)?;
         let groups = data.get_mut("groups").map(Value::take).unwrap_or_default();
         Ok((serde_json::from_value(groups).map_err(|e| format!("bad_response: {e}"))?, warnings))
+    }
+
+    /// Whether recording rules of this name are loaded, and none has the same expression and labels.
+    fn changes_recording(&self, group: &RuleGroup, rule: &Rule, loaded: &[LoadedGroup]) -> bool {
+        let all = loaded.iter().flat_map(|group| &group.rules);
+        let named = Vec::from_iter(all.filter(|old| old.duration.is_none() && old.name == rule.name()));
+        let query = self.without_annotations(rule.clone()).expr;
+        let labels = group.labels_of(rule);
+        !named.is_empty() && named.iter().all(|old| old.query != query || old.labels != labels)
     }
 
     /// The previews of the rule, and of the loaded rule of its name. Among several, equal labels and then an equal name
@@ -156,7 +179,7 @@ impl PreviewRules {
         let new_rule = Rule { labels: labels.clone(), ..rule.clone() };
         let new = self.preview(&alone(new_rule.clone(), group.interval, group.limit), send)?;
         let all = loaded.iter().flat_map(|group| group.rules.iter().map(move |rule| (group, rule)));
-        let named = all.filter(|(_, old)| old.name == rule.name());
+        let named = all.filter(|(_, old)| old.duration.is_some() && old.name == rule.name());
         let nearest = named.min_by_key(|(old_group, old)| (old.labels != labels, old_group.name != group.name));
         let Some((old_group, old)) = nearest else { return Ok((new, None)) };
         let interval = duration(old_group.interval);
@@ -207,7 +230,7 @@ impl LoadedRule {
     fn to_rule(&self) -> Rule {
         let kind = RuleKind::Alerting {
             alert: self.name.clone(),
-            hold: duration(self.duration),
+            hold: duration(self.duration.unwrap_or_default()),
             keep_firing_for: duration(self.keep_firing_for),
             annotations: BTreeMap::new(),
         };

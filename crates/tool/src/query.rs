@@ -14,6 +14,8 @@ use serde_json::Value;
 use transfer::Endpoint;
 
 use crate::console::{Console, Outcome};
+use crate::reasons;
+use crate::usage::printable;
 
 /// A request. Times are written as seconds since the Unix epoch or in RFC 3339. If they are empty, defaults apply.
 #[derive(Clone, Debug, PartialEq)]
@@ -93,14 +95,23 @@ pub fn run(
     let is_labels = matches!(question, Question::Labels { .. });
     let reply = ask(&Endpoint::new(url, &question.path()), &form(&fields), !is_labels, send);
     let answered = reply.and_then(|reply| answer::data(&reply));
-    if let (true, Ok(data)) = (is_labels, &answered) {
+    let mut is_empty = false;
+    if let Ok(data) = &answered {
         for warning in &data.warnings {
-            writeln!(console.err, "query warning: {warning}")?;
+            writeln!(console.err, "query warning: {}", printable(warning))?;
         }
+        is_empty = data.json["result"].as_array().is_some_and(Vec::is_empty);
     }
     match answered.and_then(|data| print::text(question, &data.json, format)) {
         Ok(text) => {
             console.out.write_all(text.as_bytes())?;
+            // Scripts read JSON, and should not pay for further queries.
+            if is_empty && format == Format::Promql {
+                let fields = [fields, vec![("only", "reasons".to_owned())]].concat();
+                // Prometheus has no such route.
+                let (explained, _) = post(url, "/api/v1/explain", &fields, send).unwrap_or_default();
+                reasons::print("no series", &explained, console.err)?;
+            }
             Ok(Outcome::Good)
         }
         Err(problem) => {

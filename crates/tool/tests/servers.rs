@@ -9,6 +9,7 @@ use promql::ParseOptions;
 use remote_write::{SentItem, SentValue, decompress, encode_v1};
 use rules::LoadOptions;
 use serde_json::json;
+use tool::changes::Changes;
 use tool::check_server::{self, Probe};
 use tool::edit_promql::{self, Edit};
 use tool::preview_rules::PreviewRules;
@@ -232,4 +233,53 @@ fn a_preview_shows_a_rule_whose_loaded_version_fails_and_tells_rules_of_one_name
                warning: the loaded rule A{s=\"mail\"}: no samples\n\
                warning: the loaded rule B: it may be missing from the server's list\n";
     assert_eq!(run(|c| preview.run(&server, c)), (Outcome::Good, out.to_owned(), err.to_owned()));
+}
+
+#[test]
+fn a_preview_prints_reasons_and_warns_of_changed_recording_rules() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("r.yml");
+    let rules = "[{record: same, expr: ' a'}, {record: changed, expr: a}, {record: new, expr: a}, {alert: A, expr: b}]";
+    std::fs::write(&file, format!("groups: [{{name: g, rules: {rules}}}]")).unwrap();
+    let loaded =
+        json!([{"name": "same", "query": "a"}, {"name": "changed", "query": "a / 2"}, {"name": "A", "query": "a"}]);
+    let reasons = json!([{"allIsWell": false, "text": "No b.", "fixes": [{"text": "Use a", "expression": "a"}]}]);
+    let data = json!({
+        "groups": [{"name": "g", "interval": 60, "limit": 0, "rules": loaded}],
+        "interval": 60, "rules": [{"firings": 0, "firingSeconds": 0, "reasons": reasons}],
+    });
+    let server = |_: &Call| Ok(Reply { status: 200, body: json!({"data": data}).to_string().into() });
+    let preview = PreviewRules {
+        url: "a:1".into(),
+        files: vec![file.to_str().unwrap().into()],
+        load: LoadOptions::default(),
+        start: TimestampMs(0),
+        end: TimestampMs(1000),
+        prints_json: false,
+        firings_max: None,
+    };
+    let err = "warning: the recording rule changed differs from the loaded one, whose stored results the previews read\n\
+               warning: A: No b.\n    Use a: a\n";
+    assert_eq!(run(|c| preview.run(&server, c)), (Outcome::Good, "A: never, not loaded\n".to_owned(), err.to_owned()));
+}
+
+#[test]
+fn changes_are_printed_with_their_series_and_related_metrics() {
+    let rows = json!([
+        {"at": 60, "text": "a rose.", "labels": {}, "series": 3, "expression": "rate(a[1m])",
+         "related": ["b", "c", "d", "e"], "relatedCount": 9},
+        {"at": 61.5, "text": "f began.", "labels": {"l": "\n"}, "series": 1, "expression": "count(f)",
+         "related": [], "relatedCount": 0},
+    ]);
+    let server = |call: &Call| {
+        assert_eq!(call.form.as_deref(), Some("match%5B%5D=a&start=0&end=90&limit=5"));
+        Ok(Reply { status: 200, body: json!({"data": rows, "warnings": ["w"]}).to_string().into() })
+    };
+    let [start, end] = [0, 90_000].map(TimestampMs);
+    let changes = Changes { url: "a:1".into(), selector: "a".into(), start, end, limit: 5, prints_json: false };
+    let out = "1970-01-01T00:01:00Z  a rose.\n    rate(a[1m]) and 2 more series\n    likewise b, c, d and 6 more\n\
+               1970-01-01T00:01:01Z  f began.\n    l=\"\\n\"\n";
+    assert_eq!(run(|c| changes.run(&server, c)), (Outcome::Good, out.to_owned(), "warning: w\n".to_owned()));
+    let (outcome, _, err) = run(|c| changes.run(&|_| Ok(Reply { status: 404, body: Vec::new() }), c));
+    assert!(outcome == Outcome::Failed && err.contains("the server lists no changes"), "{err}");
 }

@@ -3,6 +3,7 @@
 mod accept_bucket;
 mod backup;
 mod certificate;
+mod changes;
 mod connection;
 mod edit_promql;
 mod export;
@@ -68,6 +69,8 @@ enum Task {
     Restore(backup::RestoreFlags),
     /// Makes the files for TLS between the nodes of a cluster.
     Certificate(certificate::CertificateFlags),
+    /// Lists the metrics of an instance, a pod or a job that behave differently than before.
+    Changes(changes::ChangesFlags),
     /// Checks files, servers and service discovery.
     #[command(subcommand)]
     Check(Check),
@@ -264,8 +267,26 @@ pub(crate) fn run(tool: &Tool, program: fn() -> clap::Command) -> anyhow::Result
     match tool.run(program, &mut io::stdin().lock(), &mut console) {
         Ok(outcome) => Ok(outcome.exit_code().into()),
         // The reader has closed standard output, as in `narthex tool … | head`.
-        Err(e) if e.kind() == io::ErrorKind::BrokenPipe => Ok(ExitCode::SUCCESS),
+        Err(e) if e.kind() == io::ErrorKind::BrokenPipe => match tool.task.only_prints() {
+            true => Ok(ExitCode::SUCCESS),
+            false => Err(anyhow::anyhow!("the command was cut short, because its output was closed")),
+        },
         Err(e) => Err(e.into()),
+    }
+}
+
+impl Task {
+    /// Whether the command neither writes nor checks anything, so that nothing is lost if it ends early.
+    fn only_prints(&self) -> bool {
+        use tsdb::Tsdb::{Analyze, Dump, DumpOpenmetrics, List};
+        matches!(
+            self,
+            Task::Changes(_)
+                | Task::Query(_)
+                | Task::Promql(_)
+                | Task::Manual(manual::Manual::Completions { .. })
+                | Task::Tsdb(List(_) | Analyze(_) | Dump(_) | DumpOpenmetrics(_))
+        )
     }
 }
 
@@ -278,6 +299,7 @@ impl Tool {
     ) -> io::Result<Outcome> {
         let promql = self.promql(console)?;
         match &self.task {
+            Task::Changes(changes) => changes.run(console),
             Task::Check(Check::Config(check)) => check.run(promql, console),
             Task::Check(Check::Rules(check)) => {
                 let lint = check.lint.rules(&check.lint.lint, promql, console)?;

@@ -11,7 +11,8 @@ use serde_json::Value;
 
 const RULES: &str = r#"groups: [{name: g, interval: 1s, rules: [
     {alert: Long, expr: 'queue{a="b"} > 5', for: 3m},
-    {record: unmatched, expr: 'queue{a="b"} and on (a) other'}]}]"#;
+    {record: unmatched, expr: 'queue{a="b"} and on (a) other'},
+    {alert: Optional, expr: optional, annotations: {may_be_empty: "true"}}]}]"#;
 const METRIC: &str = "narthex_ruler_selector_empty_since_timestamp_seconds";
 
 fn start(cluster: &mut Cluster, folder: &std::path::Path) -> Result<()> {
@@ -30,6 +31,19 @@ fn until_empty(cluster: &Cluster, querier: &str, expected: Option<&str>) -> Resu
     })
 }
 
+fn until_diagnosed(cluster: &Cluster, kind: &str) -> Result<()> {
+    wait::until_ok("the rules are diagnosed", PATIENCE, || {
+        let rules = cluster.data_of("querier-1", "/api/v1/rules")?["groups"][0]["rules"].clone();
+        ensure!(rules[0]["diagnosis"]["reasons"][0]["kind"] == kind, "{rules}");
+        let allowed = &rules[2];
+        ensure!(
+            allowed["diagnosis"]["reasons"][0]["allIsWell"] == true && allowed["emptySelectors"].is_null(),
+            "{rules}"
+        );
+        Ok(())
+    })
+}
+
 #[test]
 fn a_rule_names_its_empty_selector_until_series_come_and_is_compared_with_a_changed_one() -> Result<()> {
     let folder = tempfile::tempdir()?;
@@ -37,6 +51,7 @@ fn a_rule_names_its_empty_selector_until_series_come_and_is_compared_with_a_chan
     start(&mut cluster, folder.path())?;
     let rule = until_empty(&cluster, "querier-1", Some("queue{a=\"b\"}"))?;
     ensure!(rule["emptySelectors"][0]["hasMatched"] == false, "{rule}");
+    until_diagnosed(&cluster, "noMetric")?;
     let metrics = cluster.text("ruler-1", "/metrics")?;
     ensure!(metrics.contains(r#"rule="Long",selector="queue{a=\"b\"}"} 1"#), "{metrics}");
 
@@ -59,9 +74,27 @@ fn a_rule_names_its_empty_selector_until_series_come_and_is_compared_with_a_chan
     let url = format!("--url=http://{}", cluster.http("querier-1"));
     let arguments = ["tool", "preview", "rules", &url, "--start=-20m", "--max-firings=1"];
     let output = Command::new(cluster.program()).args(arguments).arg(&changed).output()?;
-    ensure!(output.stdout == b"Long: 2 times, now 1; for 5m in all, now 2m\n", "{output:?}");
+    ensure!(output.stdout == b"Long: 2 times, now 1; for 5m in all, now 2m\nOptional: never, now 0\n", "{output:?}");
     ensure!(output.status.code() == Some(3), "{output:?}");
     ensure!(String::from_utf8_lossy(&output.stderr).contains("queue has no samples from the start"), "{output:?}");
+
+    let output = Command::new(cluster.program()).args(["tool", "changes", &url, r#"{a="c"}"#]).output()?;
+    ensure!(String::from_utf8_lossy(&output.stdout).contains("1 series of other began."), "{output:?}");
+    Ok(())
+}
+
+#[test]
+fn a_closed_output_fails_only_the_commands_that_write() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    std::fs::write(folder.path().join("m.om"), "m 1 1\nm 1 100000\n# EOF\n")?;
+    for (command, expected) in [("create-blocks-from openmetrics m.om data", 1), ("list data", 0)] {
+        let (reader, writer) = std::io::pipe()?;
+        drop(reader);
+        let mut tool = Command::new(e2e::narthex::binary()?);
+        let output =
+            tool.args(["tool", "tsdb"]).args(command.split(' ')).current_dir(&folder).stdout(writer).output()?;
+        ensure!(output.status.code() == Some(expected), "{command}: {output:?}");
+    }
     Ok(())
 }
 

@@ -124,3 +124,16 @@ fn errors_are_those_of_promtool() {
     let backwards = Question::Range { expr: "a".to_owned(), start, end, step_seconds: None };
     assert_eq!(problem(backwards, 200, ""), "start time is not before end time\n");
 }
+
+#[test]
+fn warnings_and_the_reason_of_an_empty_answer_are_printed() {
+    let body = r#"{"status":"success","warnings":["a is down"],"data":{"resultType":"vector","result":[],"reasons":[
+        {"allIsWell":false,"text":"No \u001b.","fixes":[{"text":"Use b","expression":"b"},{"text":"Go","time":1.5}]}]}}"#;
+    let (outcome, calls, _, err) = run_with(&instant(), Format::Promql, 200, body);
+    let expected = "query warning: a is down\nwarning: no series: \"No \\x1b.\"\n    Use b: b\n    Go: 1.5\n";
+    assert_eq!((outcome, err.as_str()), (Outcome::Good, expected));
+    assert_eq!(calls[1].url, "http://localhost:9090/api/v1/explain");
+    assert_eq!(calls[1].form, calls[0].form.as_ref().map(|form| format!("{form}&only=reasons")));
+    let (_, calls, _, err) = run_with(&instant(), Format::Json, 200, body);
+    assert_eq!((calls.len(), err.as_str()), (1, "query warning: a is down\n"));
+}

@@ -7,7 +7,7 @@ use super::Task;
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Move data", &["export", "import", "push", "tsdb"]),
     ("Back up and recover", &["backup", "restore", "adopt", "accept-bucket", "removals"]),
-    ("Query", &["query", "promql", "sql-view", "usage"]),
+    ("Query", &["query", "changes", "promql", "sql-view", "usage"]),
     ("Check and test", &["check", "test", "preview"]),
     ("Set up", &["certificate", "token", "completions", "man-pages"]),
 ];

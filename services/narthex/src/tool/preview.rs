@@ -43,7 +43,7 @@ pub(super) struct RulesFlags {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Format {
+pub(super) enum Format {
     Text,
     Json,
 }
@@ -66,6 +66,6 @@ impl Preview {
     }
 }
 
-fn time(text: &str) -> Result<TimestampMs, transfer::TimeError> {
+pub(super) fn time(text: &str) -> Result<TimestampMs, transfer::TimeError> {
     transfer::parse_time(text, clock::now())
 }
