@@ -274,6 +274,7 @@ tests:
               summary: Sending to slow is behind
               description: a is 5m 0s behind in sending samples to s.
               runbook: docs/runbooks.md#narthexremotewritebehind
+              may_be_empty: "true"
     promql_expr_test:
       - expr: ALERTS{alertstate="firing", alertname!="NarthexRemoteWriteBehind"}
         eval_time: 20m
@@ -449,3 +450,4 @@ tests:
               summary: Nodes have no connection to the rulers
               description: "Running nodes of job any whose heartbeats do not reach the rulers: 2. They use an old cluster map."
               runbook: docs/runbooks.md#narthexnodescutoff
+              may_be_empty: "true"

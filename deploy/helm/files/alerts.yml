@@ -6,6 +6,7 @@
 # - No expression looks back more than an hour. In a cluster, older samples may be in the bucket, and these alerts must
 #   work without it.
 # - Each `for` is longer than the restart of a node.
+# - An alert has `may_be_empty` if it reads metrics that only some roles or features have, or that begin with an error.
 groups:
   - name: narthex-process
     rules:
@@ -96,6 +97,7 @@ groups:
           summary: "{{ $labels.instance }} stores no samples"
           description: "{{ $labels.instance }} cannot write its log."
           runbook: docs/runbooks.md#narthexlogfailing
+          may_be_empty: "true"
 
       - alert: NarthexWritesFailing
         expr: |
@@ -109,6 +111,7 @@ groups:
           summary: "Narthex refuses remote write requests"
           description: "{{ $value | humanizePercentage }} of the remote write requests to job {{ $labels.job }} fail. Their senders try again."
           runbook: docs/runbooks.md#narthexwritesfailing
+          may_be_empty: "true"
 
       - alert: NarthexSamplesRejected
         expr: sum by (cluster, namespace, job, reason) (rate(narthex_distributor_rejected_samples_total[5m])) > 0
@@ -119,6 +122,7 @@ groups:
           summary: "Samples of remote write are rejected: {{ $labels.reason }}"
           description: "{{ $value | humanize }} samples a second are lost for the reason {{ $labels.reason }}."
           runbook: docs/runbooks.md#narthexsamplesrejected
+          may_be_empty: "true"
 
       - alert: NarthexTenantNearLimit
         expr: |
@@ -130,6 +134,7 @@ groups:
           summary: "Tenant {{ $labels.tenant }} is near its limit of series"
           description: "Tenant {{ $labels.tenant }} uses {{ $value | humanizePercentage }} of its max_series."
           runbook: docs/runbooks.md#narthextenantnearlimit
+          may_be_empty: "true"
 
       - alert: NarthexTenantRateLimited
         expr: |
@@ -143,6 +148,7 @@ groups:
           summary: "Tenant {{ $labels.tenant }} sends more samples than it may"
           description: "Requests of tenant {{ $labels.tenant }} are refused at its max_samples_per_second. Its senders fall behind."
           runbook: docs/runbooks.md#narthextenantratelimited
+          may_be_empty: "true"
 
       - alert: NarthexPairsFlapping
         # Each node counts all failovers. A restart of every Prometheus causes up to two for each pair.
@@ -155,6 +161,7 @@ groups:
           summary: "HA pairs change their owner all the time"
           description: "There were {{ $value | humanize }} failovers in 30 minutes."
           runbook: docs/runbooks.md#narthexpairsflapping
+          may_be_empty: "true"
 
       - alert: NarthexScrapesLost
         expr: |
@@ -166,6 +173,7 @@ groups:
           summary: "{{ $labels.instance }} loses scrapes"
           description: "Scrapes that {{ $labels.instance }} has lost within 5 minutes: {{ $value | humanize }}."
           runbook: docs/runbooks.md#narthexscrapeslost
+          may_be_empty: "true"
 
       # A dashboard shows no gap and `up` is never 0 when the targets themselves are gone.
       - alert: NarthexJobWithoutTargets
@@ -185,6 +193,7 @@ groups:
           summary: "Job {{ $labels.scrape_job }} has no targets any more"
           description: "Discovery finds no target of job {{ $labels.scrape_job }}. A while ago it did."
           runbook: docs/runbooks.md#narthexjobwithouttargets
+          may_be_empty: "true"
 
       - alert: NarthexDiscoveryFailing
         expr: |
@@ -203,6 +212,7 @@ groups:
           summary: "Service discovery of {{ $labels.instance }} fails"
           description: "{{ $labels.instance }} does not learn about changes of targets."
           runbook: docs/runbooks.md#narthexdiscoveryfailing
+          may_be_empty: "true"
 
       - alert: NarthexRemoteWriteBehind
         expr: |
@@ -217,6 +227,7 @@ groups:
           summary: "Sending to {{ $labels.remote_name }} is behind"
           description: "{{ $labels.instance }} is {{ $value | humanizeDuration }} behind in sending samples to {{ $labels.url }}."
           runbook: docs/runbooks.md#narthexremotewritebehind
+          may_be_empty: "true"
 
       - alert: NarthexRemoteWriteLosesSamples
         expr: |
@@ -232,6 +243,7 @@ groups:
           summary: "Samples for {{ $labels.remote_name }} are lost"
           description: "{{ $value | humanize }} samples a second of {{ $labels.instance }} do not get to {{ $labels.url }}, and are not sent again."
           runbook: docs/runbooks.md#narthexremotewritelosessamples
+          may_be_empty: "true"
 
   - name: narthex-blocks
     rules:
@@ -249,6 +261,7 @@ groups:
           summary: "{{ $labels.instance }} cannot use the bucket"
           description: "Failed attempts of {{ $labels.instance }} to list the blocks in the bucket within 15 minutes: {{ $value | humanize }}."
           runbook: docs/runbooks.md#narthexbucketunreachable
+          may_be_empty: "true"
 
       # A range leaves the memory 35 minutes after the last moment at which it takes samples. It is two hours long.
       - alert: NarthexRangesNotClosed
@@ -261,6 +274,7 @@ groups:
           summary: "{{ $labels.instance }} writes no blocks"
           description: "{{ $labels.instance }} has samples in memory that should be in a block for hours. Its memory and its log grow."
           runbook: docs/runbooks.md#narthexrangesnotclosed
+          may_be_empty: "true"
 
       - alert: NarthexBackupOld
         # A daily backup may fail once.
@@ -271,6 +285,7 @@ groups:
           summary: "The last backup is old"
           description: "The last complete backup of the tenant {{ $labels.tenant }} is {{ $value | humanizeDuration }} old."
           runbook: docs/runbooks.md#narthexbackupold
+          may_be_empty: "true"
 
       - alert: NarthexCompactionStuck
         expr: |
@@ -289,6 +304,7 @@ groups:
           summary: "No blocks are merged"
           description: "Compactors of job {{ $labels.job }} have merged nothing for hours, although there is work or the bucket cannot be read."
           runbook: docs/runbooks.md#narthexcompactionstuck
+          may_be_empty: "true"
 
       - alert: NarthexBlocksDamaged
         expr: |
@@ -299,6 +315,7 @@ groups:
           summary: "Blocks in the bucket are damaged"
           description: "Blocks that cannot be read: {{ $value }}. Answers that need them name them as missing."
           runbook: docs/runbooks.md#narthexblocksdamaged
+          may_be_empty: "true"
 
   - name: narthex-rules-and-queries
     rules:
@@ -315,6 +332,7 @@ groups:
           summary: "Rules of {{ $labels.rule_group }} fail"
           description: "Evaluations of rules in {{ $labels.rule_group }} that failed within 5 minutes: {{ $value | humanize }}. Their alerts do not change."
           runbook: docs/runbooks.md#narthexrulesfailing
+          may_be_empty: "true"
 
       - alert: NarthexRulesMissed
         expr: |
@@ -329,6 +347,7 @@ groups:
           summary: "{{ $labels.rule_group }} is evaluated too slowly"
           description: "Evaluations of {{ $labels.rule_group }} that were left out within 5 minutes, because the one before took too long: {{ $value | humanize }}."
           runbook: docs/runbooks.md#narthexrulesmissed
+          may_be_empty: "true"
 
       # Dropped alerts include those of failed requests.
       - alert: NarthexNotificationsFailing
@@ -348,6 +367,7 @@ groups:
           summary: "Alerts do not reach {{ $labels.alertmanager }}"
           description: "{{ $value | humanizePercentage }} of the alerts for {{ $labels.alertmanager }} are lost."
           runbook: docs/runbooks.md#narthexnotificationsfailing
+          may_be_empty: "true"
 
       - alert: NarthexAnswersIncomplete
         expr: |
@@ -361,6 +381,7 @@ groups:
           summary: "Answers to queries are incomplete"
           description: "Samples are missing in {{ $value | humanizePercentage }} of the answers of job {{ $labels.job }}. Each has a warning that says which."
           runbook: docs/runbooks.md#narthexanswersincomplete
+          may_be_empty: "true"
 
   - name: narthex-cluster
     rules:
@@ -373,6 +394,7 @@ groups:
           summary: "A lost ingester is not replaced"
           description: "Lost ingesters whose place nothing takes: {{ $value }}. The next loss in the same group loses samples."
           runbook: docs/runbooks.md#narthexingesterlost
+          may_be_empty: "true"
 
       # Ingesters report both what the cluster map knows, and whether they get the samples of each other.
       - alert: NarthexGroupNotRepaired
@@ -389,6 +411,7 @@ groups:
           summary: "A group of ingesters is not complete"
           description: "For an hour, some ingester has been missing or has not held all samples of its group. The next loss can lose samples."
           runbook: docs/runbooks.md#narthexgroupnotrepaired
+          may_be_empty: "true"
 
       - alert: NarthexNoLeader
         expr: narthex_ruler_raft_has_leader == 0
@@ -399,6 +422,7 @@ groups:
           summary: "{{ $labels.instance }} knows no leader of the rulers"
           description: "Without a leader, no node joins, and nobody takes over the work of a lost one. Samples and queries continue."
           runbook: docs/runbooks.md#narthexnoleader
+          may_be_empty: "true"
 
       - alert: NarthexNodesCutOff
         expr: |
@@ -411,3 +435,4 @@ groups:
           summary: "Nodes have no connection to the rulers"
           description: "Running nodes of job {{ $labels.job }} whose heartbeats do not reach the rulers: {{ $value }}. They use an old cluster map."
           runbook: docs/runbooks.md#narthexnodescutoff
+          may_be_empty: "true"
