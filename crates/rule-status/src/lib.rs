@@ -3,9 +3,11 @@
 mod alert;
 mod delivery;
 mod group;
+mod reason;
 mod time;
 
 pub use alert::{Alert, AlertState, Delays, Notification};
 pub use delivery::{Delivery, DeliverySlot};
 pub use group::{AlertingStatus, EmptySelector, GroupStatus, Health, RuleStatus, Timing};
+pub use reason::{Diagnosis, Fix, Reason};
 pub use time::{TimeNs, nanos};

@@ -11,7 +11,7 @@ use role_api::{Answer, EvaluatingNode, RulerStatus, RulesApiRequest, RulesApiRes
 use super::Link;
 use crate::MESSAGE_BYTES_MAX;
 use crate::deliveries;
-use crate::empty_selectors::{asking, join};
+use crate::empty_selectors::{asking, decode_extended};
 use crate::record::{Record, decode};
 
 /// Calls the service `Rules` of one node.
@@ -41,7 +41,7 @@ impl EvaluatingNode for RemoteRuler {
                 deliveries::unwrap(&reading.collect().await?).map_err(|error| link.unanswered(&error))?;
             let pieces = [reply];
             let status = match (is_plain, is_anonymous) {
-                (false, _) => decode_pieces(&link, &pieces).map(join),
+                (false, _) => decode_extended(&pieces[0]).map_err(|error| link.unanswered(&error)),
                 (true, true) => Ok(vec![decode_pieces(&link, &pieces)?]),
                 (true, false) => decode_pieces(&link, &pieces),
             };

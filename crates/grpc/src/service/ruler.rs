@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status};
 use super::{AdmittedCall, Gate, Own, ReplyStream, pieces};
 use crate::MESSAGE_BYTES_MAX;
 use crate::deliveries::{self, Deliveries};
-use crate::empty_selectors::{are_wanted, split};
+use crate::empty_selectors::Extras;
 use crate::message_stream::messages;
 use crate::record::encode;
 
@@ -39,26 +39,29 @@ impl Rules for RulesService {
     type ConfigureTenantStream = ReplyStream;
 
     async fn status(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
-        let is_plain = !are_wanted(&request);
+        let extras = Extras::of(&request);
         let with_deliveries = deliveries::are_wanted(&request);
         let (call, _) = self.gate.admit::<bool>(request)?;
         let mut status = call.wait(self.ruler.status(&[TenantId::anonymous()])).await?;
         let sent = with_deliveries.then(|| deliveries::of(&status));
-        reply_status(call, is_plain, sent, move || match is_plain {
-            true => encode(&status.pop().unwrap_or_default()),
-            false => encode(&split(status)),
+        reply_status(call, extras.is_none(), sent, move || match extras {
+            None => encode(&status.pop().unwrap_or_default()),
+            Some(extras) => extras.encode(status),
         })
         .await
     }
 
     async fn status_of_tenants(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
-        let is_plain = !are_wanted(&request);
+        let extras = Extras::of(&request);
         let with_deliveries = deliveries::are_wanted(&request);
         let (call, tenants) = self.gate.admit::<Vec<TenantId>>(request)?;
         let status = call.wait(self.ruler.status(&tenants)).await?;
         let sent = with_deliveries.then(|| deliveries::of(&status));
-        reply_status(call, is_plain, sent, move || if is_plain { encode(&status) } else { encode(&split(status)) })
-            .await
+        reply_status(call, extras.is_none(), sent, move || match extras {
+            None => encode(&status),
+            Some(extras) => extras.encode(status),
+        })
+        .await
     }
 
     async fn announce(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
