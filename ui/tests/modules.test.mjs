@@ -8,7 +8,7 @@ globalThis.matchMedia = () => new EventTarget();
 
 const { RangeReader } = await loadModule('src/query/answer/range-reader.ts');
 const { readHeatmap } = await loadModule('src/query/answer/heatmap.ts');
-const { addMatcher } = await loadModule('src/promql/selectors.ts');
+const { narrowByLabel } = await loadModule('src/promql/narrow.ts');
 const { parseComparison } = await loadModule('src/promql/syntax.ts');
 const { similarNames } = await loadModule('src/promql/similar-names.ts');
 const { readQueryState, writeQueryState } = await loadModule('src/query/panel-address.ts');
@@ -90,11 +90,13 @@ test('a classic histogram becomes cells, each without the smaller buckets', () =
   assert.deepEqual([...cells.slice(0, 3)], [4, 5, 1]);
 });
 
-test('a matcher is added to every selector, in place of one for the same label', () => {
-  const check = (expression, expected) => assert.equal(addMatcher(expression, 'job', '=', 'a"b'), expected);
+test('a matcher is added to the selectors that give the label, in place of one for the same label', () => {
+  const check = (expression, expected) => assert.equal(narrowByLabel(expression, 'job', '=', 'a"b'), expected);
   check('up', 'up{job="a\\"b"}');
   check('up{}', 'up{job="a\\"b"}');
-  check('up{x="1", }', 'up{x="1", job="a\\"b"}');
+  check('up{x="1", }', 'up{x="1", job="a\\"b", }');
+  check('a * on (i) group_left (job) b', 'a * on (i) group_left (job) b{job="a\\"b"}');
+  check('a / scalar(sum(a)) unless b', 'a{job="a\\"b"} / scalar(sum(a)) unless b');
   check('rate(x{job=~"c.*"}[5m]) / up', 'rate(x{job="a\\"b"}[5m]) / up{job="a\\"b"}');
   check('{"metric.name"}', '{"metric.name", job="a\\"b"}');
 });

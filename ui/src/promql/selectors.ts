@@ -1,6 +1,5 @@
 import type { SyntaxNode } from '@lezer/common';
 import { parser } from '@prometheus-io/lezer-promql';
-import { labelName, quote } from '../format/labels';
 
 export interface Matcher {
   label: string;
@@ -46,28 +45,6 @@ function readSelector(expression: string, node: SyntaxNode): Selector {
     }
   }
   return selector;
-}
-
-/** Adds a matcher to every selector, in place of one that names the same label. */
-export function addMatcher(expression: string, label: string, operator: '=' | '!=', value: string): string {
-  const matcher = `${labelName(label)}${operator}${quote(value)}`;
-  let result = expression;
-  // From the end, so that the places of earlier selectors stay true.
-  for (const selector of parseSelectors(expression).reverse()) {
-    const text = expression.slice(selector.from, selector.to);
-    const old = operator === '=' ? selector.matchers.find((m) => m.label === label) : undefined;
-    const next = old
-      ? text.slice(0, old.from - selector.from) + matcher + text.slice(old.to - selector.from)
-      : appendMatcher(text, matcher);
-    result = result.slice(0, selector.from) + next + result.slice(selector.to);
-  }
-  return result;
-}
-
-function appendMatcher(selector: string, matcher: string): string {
-  if (!selector.endsWith('}')) return `${selector}{${matcher}}`;
-  const open = selector.slice(0, -1).trimEnd().replace(/,$/, '');
-  return `${open}${open.endsWith('{') ? '' : ', '}${matcher}}`;
 }
 
 /** The selector without one of its matchers; '' if nothing is left. */

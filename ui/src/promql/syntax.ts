@@ -9,6 +9,7 @@ export interface Part {
   to: number;
   text: string;
   parts: Part[];
+  node: SyntaxNode;
 }
 
 const EXPRESSIONS = new Set([
@@ -44,7 +45,7 @@ export function parseParts(expression: string): Part | undefined {
         continue;
       }
       const { name: kind, from, to } = child;
-      const part: Part = { kind, from, to, text: expression.slice(from, to), parts: [] };
+      const part: Part = { kind, from, to, text: expression.slice(from, to), parts: [], node: child };
       collect(child, part.parts);
       siblings.push(part);
     }

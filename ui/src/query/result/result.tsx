@@ -116,6 +116,7 @@ export function Result({ answer, table, panel, onPanel, onRange, belowChart }: R
         detail={(row) => (
           <SeriesDetails
             labels={table.metrics[row]}
+            commonLabels={table.commonLabels}
             value={table.last[row]}
             histogram={table.histograms.get(table.keys[row])}
             expression={answer.expression}

@@ -9,6 +9,8 @@ import { BucketRows } from './bucket-rows';
 
 interface SeriesDetailsProps {
   labels: Labels;
+  /** To exclude one of these would leave nothing. */
+  commonLabels: Labels;
   value: number;
   histogram?: Histogram;
   expression: string;
@@ -16,11 +18,11 @@ interface SeriesDetailsProps {
 }
 
 /** Every digit, every label, and the way to more or fewer of them. */
-export function SeriesDetails({ labels: all, value, histogram, expression, onAsk }: SeriesDetailsProps) {
+export function SeriesDetails({ labels: all, commonLabels, value, histogram, expression, onAsk }: SeriesDetailsProps) {
   const { [EXPRESSION_LABEL]: source = expression, ...labels } = all;
   const narrow = async (label: string, operator: '=' | '!=') => {
-    const { addMatcher } = await loadAnalysis();
-    onAsk(addMatcher(expression, label, operator, labels[label]));
+    const { narrowByLabel } = await loadAnalysis();
+    onAsk(narrowByLabel(expression, label, operator, labels[label]));
   };
   return (
     <>
@@ -38,13 +40,15 @@ export function SeriesDetails({ labels: all, value, histogram, expression, onAsk
                     <button class="link" title={`Add ${name}="…" to the expression`} onClick={() => narrow(name, '=')}>
                       Filter
                     </button>
-                    <button
-                      class="link"
-                      title={`Add ${name}!="…" to the expression`}
-                      onClick={() => narrow(name, '!=')}
-                    >
-                      Exclude
-                    </button>
+                    {!Object.hasOwn(commonLabels, name) && (
+                      <button
+                        class="link"
+                        title={`Add ${name}!="…" to the expression`}
+                        onClick={() => narrow(name, '!=')}
+                      >
+                        Exclude
+                      </button>
+                    )}
                   </>
                 )}
               </td>
