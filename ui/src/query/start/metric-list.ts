@@ -1,11 +1,14 @@
+import { countSeries } from '../../api/instant';
 import { metadataOf, type MetadataByMetric } from '../../api/metric-names';
-import { isPlainName, quote } from '../../format/labels';
+import { seriesSelector } from '../../format/labels';
 
 export interface Metric {
   name: string;
   /** '' if it is not known. */
   type: string;
   help: string;
+  /** The suffixes of the series that it has; '' stands for the name itself. */
+  suffixes: string[];
 }
 
 /** The series `_bucket`, `_sum` and `_count` of a histogram are one metric to people. */
@@ -14,13 +17,13 @@ export function listMetrics(names: string[], metadata: MetadataByMetric): Metric
   const metrics = new Map<string, Metric>();
   for (const series of names) {
     const base = series.replace(/_(bucket|sum|count)$/, '');
-    const isHistogram = known.has(`${base}_bucket`);
-    const isPart = base !== series && (isHistogram || metadata[base]?.[0]?.type === 'summary');
-    const name = isPart ? base : series;
-    if (metrics.has(name)) continue;
+    const baseType = metadata[base]?.[0]?.type;
+    const isHistogram = baseType === 'histogram' || (known.has(`${base}_bucket`) && known.has(`${base}_count`));
+    const name = isHistogram || baseType === 'summary' ? base : series;
     const about = metadataOf(metadata, name);
-    const type = isHistogram && name === base ? 'histogram' : typeOf(name, about?.type);
-    metrics.set(name, { name, type, help: about?.help ?? '' });
+    const type = isHistogram ? 'histogram' : typeOf(name, about?.type);
+    if (!metrics.has(name)) metrics.set(name, { name, type, help: about?.help ?? '', suffixes: [] });
+    metrics.get(name)!.suffixes.push(series.slice(name.length));
   }
   return [...metrics.values()];
 }
@@ -30,16 +33,35 @@ function typeOf(name: string, type: string | undefined): string {
   return name.endsWith('_total') ? 'counter' : '';
 }
 
-/** What to ask first of a metric: people who are new do not know that a counter needs a rate. */
-export function firstQuery({ name, type }: Metric): string {
-  const selector = (metric: string) => (isPlainName(metric) ? metric : `{${quote(metric)}}`);
-  if (type === 'histogram') return `histogram_quantile(0.95, sum by (le) (rate(${selector(`${name}_bucket`)}[5m])))`;
-  if (type === 'counter') return `rate(${selector(name)}[5m])`;
-  return selector(name);
+interface FirstQuery {
+  description: string;
+  expression: string;
 }
 
-/** `firstQuery` in words. */
-export function describeFirstQuery({ type }: Metric): string {
-  if (type === 'histogram') return '95th percentile';
-  return type === 'counter' ? 'rate' : 'value';
+/**
+ * What to ask first of a metric, the best first: people who are new do not know that a counter needs a rate. The last
+ * one is a plain selector.
+ */
+export function firstQueries({ name, type, suffixes }: Metric): FirstQuery[] {
+  const selector = (suffix: string) => seriesSelector({ __name__: name + suffix });
+  const rate = (suffix: string) => `rate(${selector(suffix)}[5m])`;
+  const has = (suffix: string) => suffixes.includes(suffix);
+  const queries: FirstQuery[] = [];
+  const add = (description: string, expression: string) => queries.push({ description, expression });
+  if (has('_bucket')) add('95th percentile', `histogram_quantile(0.95, sum by (le) (${rate('_bucket')}))`);
+  if (has('') && type === 'histogram') add('95th percentile', `histogram_quantile(0.95, sum(${rate('')}))`);
+  if (!has('') && has('_sum') && has('_count')) add('mean', `${rate('_sum')} / ${rate('_count')}`);
+  if (type === 'counter') add('rate', rate(''));
+  add('value', selector(has('') ? '' : suffixes.at(-1)!));
+  return queries;
+}
+
+/** The first query that has series at this time. A rate has none if the samples are few or far apart. */
+export async function chooseFirstQuery(metric: Metric, timeMs?: number): Promise<string> {
+  const expressions = firstQueries(metric).map(({ expression }) => expression);
+  for (const expression of expressions.slice(0, -1)) {
+    // The Query page shows an error better than this list can.
+    if (await countSeries(expression, timeMs).catch(() => 1)) return expression;
+  }
+  return expressions.at(-1)!;
 }

@@ -13,7 +13,7 @@ import { textFilter } from '../../components/text-filter';
 import { formatCount } from '../../format/number';
 import { session } from '../../tenants/session';
 import { readHistory } from '../editor/expression-history';
-import { describeFirstQuery, firstQuery, listMetrics, type Metric } from './metric-list';
+import { chooseFirstQuery, firstQueries, listMetrics, type Metric } from './metric-list';
 import { suggestQuestions } from './questions';
 
 interface StartProps {
@@ -123,7 +123,7 @@ function MetricTable({ names, metadata, onAsk }: MetricTableProps) {
         keyOf={({ name }) => name}
         initialCount={50}
         unit="metrics"
-        onActivate={(metric) => onAsk(firstQuery(metric))}
+        onActivate={(metric) => chooseFirstQuery(metric).then(onAsk)}
       />
       {!shown.length && <p class="hint">No metric matches “{filter}”.</p>}
     </section>
@@ -146,7 +146,7 @@ const COLUMNS: Column<Metric>[] = [
     id: 'query',
     head: 'query',
     width: '104px',
-    cell: (metric) => <span class="quiet">{describeFirstQuery(metric)}</span>,
+    cell: (metric) => <span class="quiet">{firstQueries(metric)[0].description}</span>,
   },
   {
     id: 'description',
