@@ -56,7 +56,10 @@ check('tries a query as an alert, follows its changes, and copies the rule', asy
   await page.reload();
   await page.getByRole('button', { name: 'Copy as YAML' }).click();
   const copied = await page.evaluate(() => navigator.clipboard.readText());
-  assert.match(copied, /^- alert: NameIt\n {2}expr: "queue_length > 5"\n {2}for: 8m\n {2}labels:\n {4}severity: /);
+  assert.match(
+    copied,
+    /\n {6}- alert: NameIt\n {8}expr: "queue_length > 5"\n {8}for: 8m\n {8}labels:\n {10}severity: /,
+  );
   await page.locator('.cm-content').fill('queue_lenght > 5');
   await page.getByRole('button', { name: 'Run' }).click();
   await see(page, 'It would not have fired in this time.');

@@ -17,13 +17,27 @@ export function CopyButton({ text, children = 'Copy' }: { text: () => string; ch
   );
 }
 
-/** Browsers offer the clipboard over HTTPS and on localhost only; elsewhere a dialog shows the text, selected. */
+/** Browsers offer `navigator.clipboard` over HTTPS and on localhost only. */
 async function copyText(text: string): Promise<boolean> {
   try {
     await navigator.clipboard.writeText(text);
     return true;
   } catch {
+    if (copyBySelection(text)) return true;
+    // The last resort, because this dialog loses line breaks.
     prompt('Copy this text:', text);
     return false;
   }
+}
+
+function copyBySelection(text: string): boolean {
+  const focused = document.activeElement as HTMLElement | null;
+  const field = Object.assign(document.createElement('textarea'), { value: text, readOnly: true, className: 'unseen' });
+  field.style.position = 'fixed';
+  document.body.append(field);
+  field.select();
+  const isCopied = document.execCommand('copy');
+  field.remove();
+  focused?.focus();
+  return isCopied;
 }

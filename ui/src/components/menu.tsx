@@ -2,8 +2,14 @@ import type { ComponentChildren } from 'preact';
 import { useEffect, useRef } from 'preact/hooks';
 import { Icon } from './icon';
 
+interface MenuProps {
+  title: string;
+  onOpen?: () => void;
+  children: ComponentChildren;
+}
+
 /** A button with a list below it, which closes with Escape and with a click elsewhere. */
-export function Menu({ title, children }: { title: string; children: ComponentChildren }) {
+export function Menu({ title, onOpen, children }: MenuProps) {
   const details = useRef<HTMLDetailsElement>(null);
   useEffect(() => {
     const closeOutside = (event: MouseEvent) => {
@@ -18,7 +24,12 @@ export function Menu({ title, children }: { title: string; children: ComponentCh
     details.current?.querySelector('summary')?.focus();
   };
   return (
-    <details class="menu" ref={details} onKeyDown={closeWithEscape}>
+    <details
+      class="menu"
+      ref={details}
+      onKeyDown={closeWithEscape}
+      onToggle={() => details.current?.open && onOpen?.()}
+    >
       <summary>
         {title}
         <Icon name="down" />

@@ -1,19 +1,37 @@
 // A query in the forms in which people take it elsewhere.
 import { headersFor } from '../api/credentials';
+import { BACKGROUND } from '../api/request';
 import type { Labels } from '../api/types';
 import { formatExact } from '../format/number';
+import type { Answer } from './answer/answer';
 import type { RangeData } from './answer/range-data';
 import type { SeriesTable } from './answer/series-table';
 
-/** A token is not copied: the command takes it from `$TOKEN`. */
-export function curlCommand(expression: string, timeSeconds: number | undefined): string {
-  const address = new URL('api/v1/query', location.href);
+/**
+ * A command for each expression, with the times of the answer. No secret is copied: the command takes a token from
+ * `$TOKEN`, and a user's name from `$LOGIN`, whose password curl asks for.
+ */
+export function curlCommands(expressions: string[], answer: Answer | undefined, hasLogin: boolean): string {
   const quote = (text: string) => `'${text.replaceAll("'", `'\\''`)}'`;
+  const range = answer?.table?.range?.data;
   const { Authorization, 'X-Scope-OrgID': tenants } = headersFor('query');
-  const token = Authorization ? ' -H "Authorization: Bearer $TOKEN"' : '';
-  const tenant = tenants ? ` -H ${quote(`X-Scope-OrgID: ${tenants}`)}` : '';
-  const time = timeSeconds === undefined ? '' : ` -d time=${timeSeconds}`;
-  return `curl '${address}'${token}${tenant} --data-urlencode ${quote(`query=${expression}`)}${time}`;
+  const words = ['curl', quote(new URL(range ? 'api/v1/query_range' : 'api/v1/query', location.href).href)];
+  if (Authorization) words.push('-H "Authorization: Bearer $TOKEN"');
+  else if (hasLogin) words.push('-u "$LOGIN"');
+  if (tenants) words.push('-H', quote(`X-Scope-OrgID: ${tenants}`));
+  if (range) words.push(`-d start=${range.start} -d end=${answer.end} -d step=${range.stepSeconds}`);
+  else if (answer) words.push(`-d time=${answer.end}`);
+  return expressions.map((one) => `${words.join(' ')} --data-urlencode ${quote(`query=${one}`)}`).join('\n');
+}
+
+/** Whether the browser adds a password to the page's requests. A page can only tell by asking without it. */
+export async function needsLogin(): Promise<boolean> {
+  const headers = { ...headersFor('query'), ...BACKGROUND };
+  const asked = fetch('api/v1/query?query=1', { headers, credentials: 'omit', redirect: 'manual', cache: 'no-store' });
+  return asked.then(
+    ({ status }) => status === 401,
+    () => false,
+  );
 }
 
 export function tableAsCsv({ metrics, last, commonLabels, differingLabels }: SeriesTable): string {

@@ -3,9 +3,9 @@ import { request } from '../api/request';
 import { CopyButton } from '../components/copy-button';
 import { Menu } from '../components/menu';
 import { formatDuration, parseDuration } from '../format/duration';
-import { NEW_ALERT, ruleYaml } from './alert/alert-draft';
+import { NEW_ALERT, ruleFileYaml } from './alert/alert-draft';
 import type { Answer } from './answer/answer';
-import { curlCommand, pointsAsCsv, tableAsCsv } from './copies';
+import { curlCommands, needsLogin, pointsAsCsv, tableAsCsv } from './copies';
 import type { Comparison, Panel, YAxis } from './panel-address';
 
 interface PanelMenuProps {
@@ -17,8 +17,9 @@ interface PanelMenuProps {
 export function PanelMenu({ panel, answer, onPanel }: PanelMenuProps) {
   const { expression } = panel;
   const table = answer?.table;
+  const [hasLogin, setHasLogin] = useState(false);
   return (
-    <Menu title="More">
+    <Menu title="More" onOpen={() => needsLogin().then(setHasLogin)}>
       {panel.view === 'graph' && (
         <>
           <Switch label="Stacked" isOn={panel.isStacked} onChange={(isStacked) => onPanel({ isStacked })} />
@@ -40,9 +41,11 @@ export function PanelMenu({ panel, answer, onPanel }: PanelMenuProps) {
       <FormatButton panel={panel} onPanel={onPanel} />
       <hr />
       <CopyButton text={() => location.href}>Copy link</CopyButton>
-      <CopyButton text={() => curlCommand(expression, answer?.end)}>Copy as curl</CopyButton>
+      <CopyButton text={() => curlCommands([expression, ...panel.joined.filter(Boolean)], answer, hasLogin)}>
+        Copy as curl
+      </CopyButton>
       {table && <CopyButton text={() => tableAsCsv(table)}>Copy table as CSV</CopyButton>}
-      <CopyButton text={() => ruleYaml(expression, panel.alert ?? NEW_ALERT)}>Copy as alerting rule</CopyButton>
+      <CopyButton text={() => ruleFileYaml(expression, panel.alert ?? NEW_ALERT)}>Copy as alerting rule</CopyButton>
       {table?.range && (
         <button class="link" onClick={() => saveCsv(pointsAsCsv(table, table.range!.data))}>
           Save points as CSV

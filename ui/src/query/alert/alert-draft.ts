@@ -57,8 +57,18 @@ export function durationOf(ms: number | undefined): string | undefined {
   return ms ? formatDuration(ms) : undefined;
 }
 
+/** A whole rule file. Its last lines fit below `rules` of another one. */
+export function ruleFileYaml(expression: string, draft: AlertDraft): string {
+  return `groups:\n  - ${groupYaml(expression, draft).trimEnd().replaceAll('\n', '\n    ')}\n`;
+}
+
+export function groupYaml(expression: string, draft: AlertDraft): string {
+  const interval = draft.intervalMs ? `interval: ${formatDuration(draft.intervalMs)}\n` : '';
+  return `name: ${scalar(draft.name)}\n${interval}rules:\n${ruleYaml(expression, draft)}`;
+}
+
 /** An item of the list `rules`. */
-export function ruleYaml(expression: string, draft: AlertDraft): string {
+function ruleYaml(expression: string, draft: AlertDraft): string {
   const texts = (key: string, labels: Labels) =>
     Object.keys(labels).length
       ? [`  ${key}:`, ...Object.entries(labels).map(([name, text]) => `    ${scalar(name)}: ${scalar(text)}`)]
@@ -71,16 +81,20 @@ export function ruleYaml(expression: string, draft: AlertDraft): string {
     ...texts('labels', draft.labels),
     ...texts('annotations', draft.annotations),
   ];
-  return `${lines.filter(Boolean).join('\n')}\n`;
-}
-
-export function groupYaml(expression: string, draft: AlertDraft): string {
-  return `name: preview\ninterval: ${formatDuration(draft.intervalMs ?? 0)}\nrules:\n${ruleYaml(expression, draft)}`;
+  return lines
+    .filter(Boolean)
+    .map((line) => `  ${line}\n`)
+    .join('');
 }
 
 /** Words that YAML takes for something else than a text. */
 const NO_TEXT = /^(null|true|false|yes|no|on|off|y|n)$/i;
 
+/** JSON allows these in a text. YAML refuses them, or takes them for line breaks. */
+const UNPRINTABLE = /[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]/g;
+
 function scalar(text: string): string {
-  return /^[a-z_]\w*$/i.test(text) && !NO_TEXT.test(text) ? text : JSON.stringify(text);
+  if (/^[a-z_]\w*$/i.test(text) && !NO_TEXT.test(text)) return text;
+  const escape = (character: string) => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`;
+  return JSON.stringify(text).replace(UNPRINTABLE, escape);
 }

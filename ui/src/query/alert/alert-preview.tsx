@@ -7,7 +7,7 @@ import { formatDuration, formatElapsed, parseDuration } from '../../format/durat
 import { formatInteger } from '../../format/number';
 import type { Answer } from '../answer/answer';
 import { readableWarning } from '../problem';
-import { durationOf, groupYaml, ruleYaml, type AlertDraft } from './alert-draft';
+import { durationOf, groupYaml, ruleFileYaml, type AlertDraft } from './alert-draft';
 import { Timeline } from './timeline';
 
 interface Preview {
@@ -63,7 +63,7 @@ export function AlertPreview({ answer: { expression, start, end }, draft, onDraf
         {duration('For', 'forMs')}
         {duration('Keep firing for', 'keepFiringForMs')}
         {duration('Interval', 'intervalMs', response ? formatDuration(response.data.interval * 1000) : '')}
-        <CopyButton text={() => ruleYaml(expression, draft)}>Copy as YAML</CopyButton>
+        <CopyButton text={() => ruleFileYaml(expression, draft)}>Copy as YAML</CopyButton>
         <button class="link" onClick={() => onDraft(undefined)}>
           Close
         </button>
