@@ -368,7 +368,6 @@ check('works below any path', async (page, narthex) => {
 check('ends a query on the server with Stop', async (page, narthex) => {
   // 300 functions for each of 2.6 million steps take longer than this test waits.
   const value = `${'sin('.repeat(300)}vector(time())${')'.repeat(300)}`;
-  // Without a range, the page of a young server soon picks a shorter one, and runs the query again.
   await page.goto(narthex.url + queryPath(`sum_over_time(${value}[30d:1s])`, { range_input: '1h' }));
   await page.getByRole('button', { name: 'Stop' }).waitFor();
   await until(async () => (await narthex.metric('prometheus_engine_queries')) === 1);

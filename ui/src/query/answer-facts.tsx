@@ -7,15 +7,22 @@ import type { Running } from './answer/use-answer';
 interface AnswerFactsProps {
   answer?: Answer;
   running?: Running;
+  isStopped?: boolean;
   /** Whether the field has another expression than the one that was run. */
   isChanged: boolean;
 }
 
 /** One line: how much came, how long it took; or how much has come so far. */
-export function AnswerFacts({ answer, running, isChanged }: AnswerFactsProps) {
+export function AnswerFacts({ answer, running, isStopped, isChanged }: AnswerFactsProps) {
   return (
     <p class="summary" role="status">
-      {running ? <Progress running={running} /> : answer && <Facts answer={answer} />}
+      {running && <Progress running={running} />}
+      {isStopped && (
+        <>
+          <b>Stopped.</b> {answer && 'What is shown may be old or incomplete.'}
+        </>
+      )}
+      {!running && !isStopped && answer && <Facts answer={answer} />}
       {isChanged && <span class="quiet"> · Press Enter to run the changed expression</span>}
     </p>
   );

@@ -29,6 +29,7 @@ interface PanelViewProps {
   onPanel: (changes: Partial<Panel>) => void;
   onRange: (range: TimeRange) => void;
   onRunAgain: () => void;
+  onStop: () => void;
   onRemove?: () => void;
 }
 
@@ -42,7 +43,7 @@ export function PanelView(props: PanelViewProps) {
   const field = useRef<ExpressionFieldHandle>(null);
   const [text, setText] = useState(expression);
   const state = useAnswer({ panel, range, run, width: () => box.current!.clientWidth });
-  const { answer, running, error } = state;
+  const { answer, running, error, isStopped } = state;
 
   const failed = error instanceof ExpressionError ? error.expression : expression;
   useEffect(
@@ -59,9 +60,17 @@ export function PanelView(props: PanelViewProps) {
 
   const awaitsGraph = panel.view === 'graph' && running && !answer?.table?.range;
 
+  const stop = () => {
+    state.stop();
+    props.onStop();
+  };
+  const runAgain = () => {
+    state.resume();
+    props.onRunAgain();
+  };
   const submit = (next: string) => {
     if (next) addToHistory(next);
-    if (next === expression) props.onRunAgain();
+    if (next === expression) runAgain();
     else onPanel({ expression: next });
   };
 
@@ -76,7 +85,7 @@ export function PanelView(props: PanelViewProps) {
           handle={field}
         />
         {running ? (
-          <button class="run" onClick={state.stop}>
+          <button class="run" onClick={stop}>
             Stop
           </button>
         ) : (
@@ -94,14 +103,19 @@ export function PanelView(props: PanelViewProps) {
         <JoinedField
           key={index}
           expression={joined}
-          onRun={(next) => (next === joined ? props.onRunAgain() : onPanel({ joined: panel.joined.with(index, next) }))}
+          onRun={(next) => (next === joined ? runAgain() : onPanel({ joined: panel.joined.with(index, next) }))}
           onRemove={() => onPanel({ joined: panel.joined.toSpliced(index, 1) })}
         />
       ))}
       {expression && (
         <>
           <div class="facts">
-            <AnswerFacts answer={answer} running={running} isChanged={text.trim() !== expression} />
+            <AnswerFacts
+              answer={answer}
+              running={running}
+              isStopped={isStopped}
+              isChanged={text.trim() !== expression}
+            />
             <span class="space" />
             {!panel.alert && answer?.table && (
               <button class="link" onClick={() => onPanel({ alert: NEW_ALERT, view: 'graph' })}>
@@ -126,10 +140,12 @@ export function PanelView(props: PanelViewProps) {
           )}
           {error?.passes && answer && <Note tone="wait">Last result: {formatClock(answer.end * 1000)}.</Note>}
           {answer && <Warnings answer={answer} />}
-          {panel.showsExplanation && answer && !awaitsGraph && (
+          {panel.showsExplanation && answer && !awaitsGraph && !isStopped && (
             <Explanation key={answer.expression} answer={answer} onAsk={(next) => onPanel({ expression: next })} />
           )}
-          {answer && <AnswerView {...props} answer={answer} isWhole={!running && !error} />}
+          {answer && (
+            <AnswerView {...props} answer={answer} isWhole={!running && !error && !isStopped} isStopped={isStopped} />
+          )}
         </>
       )}
     </section>
@@ -151,14 +167,14 @@ function Warnings({ answer: { warnings, infos } }: { answer: Answer }) {
   );
 }
 
-function AnswerView(props: PanelViewProps & { answer: Answer; isWhole: boolean }) {
+function AnswerView(props: PanelViewProps & { answer: Answer; isWhole: boolean; isStopped?: boolean }) {
   const { answer, panel, range, onPanel, onRange, isWhole } = props;
   const { table, other } = answer;
   if (other)
     return <OtherResult data={other} expression={answer.expression} onAsk={(expression) => onPanel({ expression })} />;
   if (!table) return null;
   // The graph may move the preview, which would then ask again.
-  const preview = panel.alert && (panel.view !== 'graph' || table.range) && (
+  const preview = panel.alert && !props.isStopped && (panel.view !== 'graph' || table.range) && (
     <AlertPreview answer={answer} draft={panel.alert} onDraft={(alert) => onPanel({ alert })} />
   );
   if (table.metrics.length) {

@@ -56,6 +56,8 @@ export function QueryPage() {
           onPanel={(changes) => changePanel(index, changes)}
           onRange={changeRange}
           onRunAgain={runAgain}
+          // The address gets the range, because a change of the default would start the query again.
+          onStop={() => replaceAddress(writeQueryState(state))}
           onRemove={panels.length > 1 ? () => removePanel(index) : undefined}
         />
       ))}

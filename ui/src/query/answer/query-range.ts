@@ -17,11 +17,12 @@ export interface RangeQuery {
 }
 
 /** Aborting ends the worker, which closes the connection, which ends the query on the server. */
-export function queryRange(
+export async function queryRange(
   { expression, start, end, stepSeconds, isBackground }: RangeQuery,
   signal: AbortSignal,
   onProgress: (seriesRead: number) => void = () => {},
 ): Promise<RangeData> {
+  signal.throwIfAborted();
   const worker = new Worker(new URL(RANGE_WORKER_FILE, import.meta.url), { type: 'module' });
   const steps = Math.floor((end - start) / stepSeconds);
   const request: RangeRequest = {

@@ -19,7 +19,10 @@ export interface AnswerState {
   answer?: Answer;
   running?: Running;
   error?: ApiError;
+  isStopped?: boolean;
+  /** The query is not sent again until the user changes it, or until `resume`. */
   stop: () => void;
+  resume: () => void;
 }
 
 interface UseAnswerOptions {
@@ -31,18 +34,24 @@ interface UseAnswerOptions {
 }
 
 export function useAnswer({ panel, range, run, width }: UseAnswerOptions): AnswerState {
-  const [state, setState] = useState<Omit<AnswerState, 'stop'>>({});
+  const [state, setState] = useState<Omit<AnswerState, 'stop' | 'resume'>>({});
   const stop = useRef(() => {});
   const { expression, view, showsLimit, stepSeconds, compareWith } = panel;
-  const joined = JSON.stringify(panel.joined.filter(Boolean));
+  const joined = panel.joined.filter(Boolean);
+  const { lengthMs, endMs } = range;
+  const question = JSON.stringify([expression, view, showsLimit, stepSeconds, compareWith, joined, lengthMs, endMs]);
+  const stopped = useRef<string | undefined>(undefined);
 
   useEffect(() => {
+    if (stopped.current === question) return;
+    stopped.current = undefined;
     if (!expression) return setState({});
     const abort = new AbortController();
     const { signal } = abort;
     stop.current = () => {
       abort.abort();
-      setState(({ answer }) => ({ answer }));
+      stopped.current = question;
+      setState(({ answer }) => ({ answer, isStopped: true }));
     };
     const sinceMs = performance.now();
     setState(({ answer }) => ({ answer, running: { sinceMs, seriesRead: 0, seriesExpected: 0 } }));
@@ -80,7 +89,7 @@ export function useAnswer({ panel, range, run, width }: UseAnswerOptions): Answe
       })
       .finally(stopWatching);
     return () => abort.abort();
-  }, [expression, view, showsLimit, stepSeconds, compareWith, joined, range.lengthMs, range.endMs, run]);
+  }, [question, run]);
 
-  return { ...state, stop: () => stop.current() };
+  return { ...state, stop: () => stop.current(), resume: () => (stopped.current = undefined) };
 }
