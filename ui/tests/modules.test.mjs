@@ -103,8 +103,8 @@ test('a matcher is added to the selectors that give the label, in place of one f
 
 test('only a comparison with a number has a limit', () => {
   const check = (expression, expected) => assert.deepEqual(parseComparison(expression), expected);
-  check('rate(x[5m]) > 0.5', { left: 'rate(x[5m])', limit: 0.5 });
-  check('(up == 0)', { left: 'up', limit: 0 });
+  check('rate(x[5m]) > 0.5', { left: 'rate(x[5m])', operator: '>', limit: 0.5 });
+  check('(up == 0)', { left: 'up', operator: '==', limit: 0 });
   check('up > bool 0', undefined);
   check('up > on(job) down', undefined);
   check('1 > 2', undefined);
@@ -263,13 +263,28 @@ test('the link of an alert opens its graph also with a tenant', () => {
   assert.equal(readQueryState('g0.expr=up&g0.tab=1&tenant=a').panels[0].view, 'graph');
 });
 
-test('a band shows an outage between two steps', async () => {
-  const { withLows } = await loadModule('src/query/chart/states-drawing.ts');
-  const { lowestWithin } = await loadModule('src/promql/syntax.ts');
-  assert.equal(lowestWithin('up{a="b"} # c', 60), 'min_over_time(up{a="b"}[60s])');
-  assert.equal(lowestWithin('min(up)', 60), 'min_over_time((min(up)\n)[60s:])');
+test('the search between steps reads every sample where that is exact', async () => {
+  const { excursionsOf } = await loadModule('src/promql/syntax.ts');
+  const check = (left, operator, limit, isBinary, expected) => {
+    const options = { stepSeconds: 1800, resolutionSeconds: 60, isBinary };
+    assert.equal(excursionsOf({ left, operator, limit }, options).expression, expected);
+  };
+  check('up{a="b"} # c', '==', 0, true, 'min_over_time(up{a="b"}[30m]) == 0');
+  check('up', '!=', 1, true, 'min_over_time(up[30m]) != 1');
+  check('failed', '==', 1, true, 'max_over_time(failed[30m]) == 1');
+  check('free', '<=', 5, false, 'min_over_time(free[30m]) <= 5');
+  check('state', '==', 3, false, 'max_over_time(((state) == 3)[30m:60s])');
+  check('a or b', '==', 0, true, 'min_over_time(((a or b) == 0)[30m:60s])');
+});
+
+test('a graph shows an outage between two steps, also of a series that no step has', () => {
   const metrics = ['a', 'b'].map((job) => ({ __name__: 'up', job }));
-  const data = { steps: 3, metrics, values: Float64Array.of(1, 1, 1, 1, 1, NaN) };
-  const lows = { steps: 3, metrics: [{ job: 'b' }], values: Float64Array.of(1, 0, NaN) };
-  assert.deepEqual([...withLows(data, lows).values], [1, 1, 1, 1, 0, NaN]);
+  const data = { steps: 3, metrics, values: Float64Array.of(1, 1, 1, 1, 1, 1) };
+  const found = { steps: 3, metrics: [{ job: 'b' }, { job: 'c' }], values: Float64Array.of(NaN, NaN, 0, 0, NaN, NaN) };
+  const table = tableOfRange(data, undefined, found);
+  assert.deepEqual(table.metrics[2], { __name__: 'up', job: 'c' });
+  assert.deepEqual([...table.range.drawn.values], [1, 1, 1, 1, 1, 0, 0, NaN, NaN]);
+  assert.deepEqual([...table.range.min], [1, 0, 0]);
+  assert.deepEqual([...table.last], [1, 1, NaN]);
+  assert.deepEqual([...table.range.avg], [1, 1, NaN]);
 });

@@ -1,6 +1,7 @@
 // The parts of an expression. The server decides what is valid; the page only needs to know where things stand.
 import type { SyntaxNode } from '@lezer/common';
 import { parser } from '@prometheus-io/lezer-promql';
+import { formatDuration } from '../format/duration';
 
 export interface Part {
   /** The name of the node in Prometheus' grammar. */
@@ -90,6 +91,7 @@ export function isFilter(operator: string): boolean {
 
 export interface Comparison {
   left: string;
+  operator: string;
   limit: number;
 }
 
@@ -101,13 +103,36 @@ export function parseComparison(expression: string): Comparison | undefined {
   const [left, right] = top.parts;
   if (isNumber(left) || right?.kind !== 'NumberDurationLiteral') return undefined;
   const limit = Number(right.text);
-  return Number.isFinite(limit) ? { left: left.text, limit } : undefined;
+  return Number.isFinite(limit) ? { left: left.text, operator: operatorOf(top, expression), limit } : undefined;
 }
 
-/** The lowest value of `expression` within the last `seconds`: of all samples of a selector, else of a subquery. */
-export function lowestWithin(expression: string, seconds: number): string {
-  const top = parseParts(expression);
-  // The line break ends a comment at the end of the expression.
-  const range = top?.kind === 'VectorSelector' ? `${top.text}[${seconds}s]` : `(${expression}\n)[${seconds}s:]`;
-  return `min_over_time(${range})`;
+export interface Excursions {
+  expression: string;
+  /** Undefined: the query reads every sample. */
+  resolutionSeconds?: number;
+}
+
+interface ExcursionOptions {
+  stepSeconds: number;
+  resolutionSeconds: number;
+  /** Whether all values are 0 or 1. */
+  isBinary: boolean;
+}
+
+/** The query for the most extreme value within a step that meets the comparison. */
+export function excursionsOf({ left, operator, limit }: Comparison, options: ExcursionOptions): Excursions {
+  const { stepSeconds, resolutionSeconds, isBinary } = options;
+  const isEquality = operator === '==' || operator === '!=';
+  const isLow = isEquality ? (operator === '==') === (limit === 0) : operator.startsWith('<');
+  const extreme = isLow ? 'min_over_time' : 'max_over_time';
+  const step = formatDuration(stepSeconds * 1000);
+  // An expression may end with a comment, which its part lacks.
+  const { kind, text } = parseParts(left)!;
+  if (kind === 'VectorSelector' && (isBinary || !isEquality)) {
+    return { expression: `${extreme}(${text}[${step}]) ${operator} ${limit}` };
+  }
+  return {
+    expression: `${extreme}(((${text}) ${operator} ${limit})[${step}:${resolutionSeconds}s])`,
+    resolutionSeconds,
+  };
 }

@@ -4,12 +4,13 @@ import { ApiError, request } from '../../api/request';
 import type { InstantSeries, QueryData, QueryStats } from '../../api/types';
 import { mergeWarnings } from '../../api/warnings';
 import { parseDuration } from '../../format/duration';
+import type { Comparison as Condition } from '../../promql/syntax';
 import { loadAnalysis } from '../load-analysis';
 import type { Comparison, Panel } from '../panel-address';
 import { joinInstants, joinRanges } from './joined';
 import { queryRange } from './query-range';
 import type { RangeData } from './range-data';
-import { tableOfInstant, tableOfRange, type SeriesTable } from './series-table';
+import { isBinary, tableOfInstant, tableOfRange, type SeriesTable } from './series-table';
 
 export type OtherData = Exclude<QueryData, { resultType: 'vector' }>;
 
@@ -22,12 +23,12 @@ export interface Answer {
   table?: SeriesTable;
   other?: OtherData;
   /** The limit of `x > 5`, whose graph shows all of x. */
-  limit?: { value: number; seriesWithin: number };
+  limit?: Condition & { seriesWithin: number };
   earlier?: { data: RangeData; ago: Comparison };
   warnings: string[];
   infos: string[];
-  /** The lowest value between each step and the one before, for series that are 0 or 1. */
-  lows?: RangeData;
+  /** How the time between the steps was searched for values that meet the limit, or for zeros among ones. */
+  excursions?: { resolutionSeconds?: number; hasFailed?: boolean };
   /** In the browser. */
   durationMs: number;
   /** The part of it in which the server has evaluated. 0 if the server does not tell. */
@@ -106,22 +107,30 @@ export async function ask({ panel, start, end, width, signal, onAnswer, onProgre
   let answer: Answer = {
     ...common,
     table: tableOfRange(range, comparison ? undefined : instant),
-    limit: comparison && { value: comparison.limit, seriesWithin: seriesCount },
+    limit: comparison && { ...comparison, seriesWithin: seriesCount },
     warnings: mergeWarnings([range.warnings, common.warnings]),
     infos: mergeWarnings([range.infos, common.infos]),
     durationMs: performance.now() - beganMs,
     serverMs: common.serverMs + serverMsOf(range.stats),
     samplesRead: range.stats?.samples?.totalQueryableSamples ?? common.samplesRead,
   };
-  onAnswer(answer, true);
-
-  if (answer.table?.range?.areStates && !isJoined && !comparison && stepSeconds > SCRAPE_SECONDS) {
-    const lowest = (await loadAnalysis()).lowestWithin(expression, stepSeconds);
-    const query = { expression: lowest, start, end, stepSeconds, isBackground: true };
-    // Without them, the bands show the steps.
-    answer = { ...answer, lows: await queryRange(query, signal).catch(() => undefined) };
-    onAnswer(answer, true);
+  const areStates = answer.table!.range!.areStates && !isJoined;
+  const condition = comparison ?? (areStates ? { left: expression, operator: '==', limit: 0 } : undefined);
+  if (condition && stepSeconds > SCRAPE_SECONDS) {
+    onAnswer(answer, false);
+    const resolutionSeconds = Math.max(SCRAPE_SECONDS, Math.ceil((end - start) / SUBQUERY_STEPS_MAX));
+    const { excursionsOf } = await loadAnalysis();
+    const search = excursionsOf(condition, { stepSeconds, resolutionSeconds, isBinary: isBinary(range) });
+    const query = { expression: search.expression, start, end, stepSeconds, isBackground: true };
+    const found = await queryRange(query, signal).catch(() => undefined);
+    answer = {
+      ...answer,
+      table: tableOfRange(range, comparison ? undefined : instant, found),
+      excursions: { resolutionSeconds: search.resolutionSeconds, hasFailed: !found },
+      warnings: mergeWarnings([answer.warnings, found?.warnings ?? []]),
+    };
   }
+  onAnswer(answer, true);
 
   const ago = panel.compareWith;
   if (!ago || range.metrics.length > COMPARED_SERIES_MAX) return;
@@ -131,6 +140,9 @@ export async function ask({ panel, start, end, width, signal, onAnswer, onProgre
 
 /** A step of up to this length skips few samples. */
 const SCRAPE_SECONDS = 15;
+
+/** A week has a step each minute. */
+const SUBQUERY_STEPS_MAX = 7 * 24 * 60;
 
 function serverMsOf(stats?: QueryStats): number {
   return (stats?.timings?.execTotalTime ?? 0) * 1000;

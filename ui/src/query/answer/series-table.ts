@@ -1,6 +1,7 @@
 // An answer as the table and the graph need it: one row for each series.
 import type { Histogram, InstantSeries, Labels } from '../../api/types';
 import { parseValue } from '../../format/number';
+import { withExcursions, withRowsOf } from './excursions';
 import { readHeatmap, type Heatmap } from './heatmap';
 import type { RangeData } from './range-data';
 
@@ -31,6 +32,8 @@ export interface SeriesTable {
 
 export interface RangeTable {
   data: RangeData;
+  /** `data` with the excursions between its steps. `min` and `max` include them. */
+  drawn: RangeData;
   min: Float64Array;
   avg: Float64Array;
   max: Float64Array;
@@ -54,20 +57,26 @@ export function tableOfInstant(series: InstantSeries[]): SeriesTable {
 }
 
 /** The order of the instant answer comes first, since sort() and topk() chose it; then the series that have ended. */
-export function tableOfRange(received: RangeData, instant?: SeriesTable): SeriesTable {
-  const data = instant ? inOrderOf(instant, received) : received;
+export function tableOfRange(received: RangeData, instant?: SeriesTable, excursions?: RangeData): SeriesTable {
+  const all = excursions ? withRowsOf(received, excursions) : received;
+  const data = instant ? inOrderOf(instant, all) : all;
+  const drawn = excursions ? withExcursions(data, excursions) : data;
+  const summary = summarize(data);
+  const { min, max } = excursions ? summarize(drawn) : summary;
   const { values, steps, metrics } = data;
   const last = Float64Array.from(metrics, (_, row) => values[(row + 1) * steps - 1]);
-  const areStates =
-    metrics.length > 0 &&
-    metrics.length <= STATE_SERIES_MAX &&
-    values.every((value) => Number.isNaN(value) || value === 0 || value === 1);
+  const areStates = metrics.length <= STATE_SERIES_MAX && isBinary(drawn);
   return {
     ...describe(metrics, last),
     isNaNValue: instant?.isNaNValue ?? new Set(),
     histograms: instant?.histograms ?? new Map(),
-    range: { data, ...summarize(data), heatmap: readHeatmap(data), areStates },
+    range: { data, drawn, min, avg: summary.avg, max, heatmap: readHeatmap(data), areStates },
   };
+}
+
+/** Whether there are series, and all their values are 0 or 1. */
+export function isBinary({ values }: RangeData): boolean {
+  return values.length > 0 && values.every((value) => Number.isNaN(value) || value === 0 || value === 1);
 }
 
 function keyOf(labels: Labels): string {

@@ -72,7 +72,7 @@ export function useAnswer({ panel, range, run, width }: UseAnswerOptions): Answe
         if (signal.aborted) return;
         setState((old) => ({
           // A table alone does not replace a graph.
-          answer: isWhole || !old.answer?.table?.range ? answer : old.answer,
+          answer: isWhole || answer.table?.range || !old.answer?.table?.range ? answer : old.answer,
           running: isWhole ? undefined : old.running,
         }));
       },

@@ -23,8 +23,6 @@ export interface ChartContent {
   limit?: number;
   /** The same series at an earlier time. */
   earlier?: RangeData;
-  /** The same series without their names, with the lowest value since the step before. */
-  lows?: RangeData;
   nameOf: (row: number) => string;
 }
 

@@ -1,5 +1,4 @@
 import type uPlot from 'uplot';
-import type { Labels } from '../../api/types';
 import type { RangeData } from '../answer/range-data';
 import { clipped, invisibleSeries, type ChartContent, type Drawing } from './drawing';
 import { themeColour } from './line-style';
@@ -10,7 +9,6 @@ const AXIS_HEIGHT = 44;
 /** Series that are 0 or 1 as bands: high for 1, low and red for 0, so that not only the colour tells them apart. */
 export function statesDrawing(content: ChartContent, width: number): Drawing {
   const { data, rows, nameOf } = content;
-  const bands = withLows(data, content.lows);
   const charactersMax = width < 600 ? 14 : 34;
   const rowOf = (y: number) => rows[rows.length - 1 - Math.floor(y)];
   return {
@@ -24,27 +22,10 @@ export function statesDrawing(content: ChartContent, width: number): Drawing {
     },
     drawBelow: (plot) => {
       const colours: BandColours = { on: themeColour('ink-2'), off: themeColour('bad') };
-      rows.forEach((row, band) => drawBand(plot, bands, row, rows.length - 1 - band, colours));
+      rows.forEach((row, band) => drawBand(plot, data, row, rows.length - 1 - band, colours));
     },
     rowAt: (plot, _column, top) => rowOf(plot.posToVal(top, 'y')),
   };
-}
-
-/** Shows a step as 0 if the series was 0 at any time since the step before. */
-export function withLows(data: RangeData, lows?: RangeData): RangeData {
-  if (!lows) return data;
-  const keyOf = ({ __name__, ...labels }: Labels) => JSON.stringify(labels);
-  const rowsOfLows = new Map(lows.metrics.map((labels, row) => [keyOf(labels), row]));
-  const { steps } = data;
-  const values = data.values.slice();
-  data.metrics.forEach((labels, row) => {
-    const other = rowsOfLows.get(keyOf(labels));
-    if (other === undefined) return;
-    for (let step = 0; step < steps; step++) {
-      if (lows.values[other * steps + step] === 0) values[row * steps + step] = 0;
-    }
-  });
-  return { ...data, values };
 }
 
 /** Names of instances differ at their ends. */

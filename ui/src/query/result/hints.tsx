@@ -1,5 +1,6 @@
 // One line each on what a graph shows and what it leaves out.
 import type { Sort } from '../../components/rows';
+import { formatDuration } from '../../format/duration';
 import { formatCount, formatInteger } from '../../format/number';
 import type { Answer } from '../answer/answer';
 import type { ChartContent } from '../chart/drawing';
@@ -10,7 +11,7 @@ export function LimitHint({ limit, onExact }: { limit: NonNullable<Answer['limit
   const count = seriesWithin ? formatCount(seriesWithin, 'series', 'series') : 'No series';
   return (
     <p class="hint">
-      The whole curve, with the limit as a line. {count} {seriesWithin > 1 ? 'meet' : 'meets'} the condition now.{' '}
+      The whole curve, with the limit as a line. {count} {seriesWithin > 1 ? 'meet' : 'meets'} the condition at the end.{' '}
       <button class="link" onClick={onExact}>
         Show exact result
       </button>
@@ -26,14 +27,28 @@ export function ComparisonHint({ earlier }: { earlier: NonNullable<Answer['earli
 }
 
 /** What the kind of the graph does to the values. */
-export function ScaleHint({ content: { kind, yAxis, data, lows } }: { content: ChartContent }) {
-  if (kind === 'states' && lows) return <p class="hint">A step is red if the value was 0 at any time within it.</p>;
+export function ScaleHint({ content: { kind, yAxis, data } }: { content: ChartContent }) {
   if (kind === 'heatmap' && data.buckets && data.metrics.length > 1) {
     return <p class="hint">The heatmap adds up the buckets of all {formatInteger(data.metrics.length)} series.</p>;
   }
   if (kind !== 'heatmap' && data.buckets) return <p class="hint">A native histogram is drawn as its count.</p>;
   if (kind !== 'lines' || yAxis !== 'log') return null;
   return <p class="hint">Logarithmic scale: values of zero and below are left out.</p>;
+}
+
+export function ExcursionHint({ answer: { excursions, limit }, content }: { answer: Answer; content: ChartContent }) {
+  if (!excursions || content.kind === 'stack') return null;
+  const { hasFailed, resolutionSeconds } = excursions;
+  if (hasFailed) return <p class="hint">The search between the steps has failed, so short events may be missing.</p>;
+  const when = resolutionSeconds
+    ? `within it, checked every ${formatDuration(resolutionSeconds * 1000)}`
+    : 'at any time within it';
+  if (limit) return <p class="hint">A step shows the value that met the condition, if one did {when}.</p>;
+  return (
+    <p class="hint">
+      A step is {content.kind === 'states' ? 'red' : '0'} if the value was 0 {when}.
+    </p>
+  );
 }
 
 export function StackHint({ content: { rows, lines } }: { content: ChartContent }) {

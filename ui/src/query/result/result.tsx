@@ -1,5 +1,6 @@
 import type { ComponentChildren } from 'preact';
 import { useMemo, useRef, useState } from 'preact/hooks';
+import type { Labels } from '../../api/types';
 import { useElementWidth } from '../../components/element-width';
 import { useNarrowScreen } from '../../components/narrow-screen';
 import { Rows, type Sort } from '../../components/rows';
@@ -14,9 +15,9 @@ import type { Panel, YAxis } from '../panel-address';
 import type { TimeRange } from '../time-range';
 import { chooseDrawnRows } from './drawn-rows';
 import { Exemplars } from './exemplars';
-import { ComparisonHint, CrowdHint, LimitHint, ScaleHint, StackHint } from './hints';
+import { ComparisonHint, CrowdHint, ExcursionHint, LimitHint, ScaleHint, StackHint } from './hints';
 import { Legend } from './legend';
-import { labelColumnId, orderRows, UNSORTED } from './row-order';
+import { BY_OFFENCE, labelColumnId, orderRows, rankOffenders, UNSORTED } from './row-order';
 import { useSelection, type Selection } from './selection';
 import { seriesColumns } from './series-columns';
 import { SeriesDetails } from './series-details';
@@ -28,24 +29,33 @@ interface ResultProps {
   onPanel: (changes: Partial<Panel>) => void;
   onRange: (range: TimeRange) => void;
   belowChart?: ComponentChildren;
+  /** Above 0 for the series of alerts that have fired. */
+  rankOfFiring?: (labels: Labels) => number;
 }
 
 const CHART_HEIGHT = 340;
 const CHART_HEIGHT_NARROW = 240;
 
 /** The graph, and the table that is its legend. */
-export function Result({ answer, table, panel, onPanel, onRange, belowChart }: ResultProps) {
+export function Result({ answer, table, panel, onPanel, onRange, belowChart, rankOfFiring }: ResultProps) {
   const box = useRef<HTMLDivElement>(null);
   const width = useElementWidth(box);
   const isNarrow = useNarrowScreen();
-  const [sort, setSort] = useState(() => initialSort(table, panel.expression));
+  const offences = useMemo(
+    () => answer.limit && { comparison: answer.limit, ranks: rankOffenders(table, answer.limit, rankOfFiring) },
+    [table, answer.limit, rankOfFiring],
+  );
+  // The graph brings other series than the table that came before it.
+  const [chosenSort, setSort] = useState<Sort>();
+  const defaultSort = useMemo(() => (offences ? BY_OFFENCE : initialSort(table, panel.expression)), [!offences]);
+  const sort = chosenSort ?? defaultSort;
   const { filter, asLines } = panel;
   const setFilter = (filter: string) => onPanel({ filter });
   const selection = useSelection();
   const [hovered, setHovered] = useState<number>();
   const [column, setColumn] = useState<number>();
 
-  const rows = useMemo(() => orderRows(table, filter, sort), [table, filter, sort]);
+  const rows = useMemo(() => orderRows(table, filter, sort, offences?.ranks), [table, filter, sort, offences]);
   const kind = chartKind(answer, table, panel, asLines);
   const content = useChartContent({ answer, table, rows, kind, selection, yAxis: panel.yAxis });
 
@@ -56,6 +66,7 @@ export function Result({ answer, table, panel, onPanel, onRange, belowChart }: R
     end: answer.end,
     column,
     slots: content && hasLines ? new Map(content.lines.map(({ row, slot }) => [row, slot])) : undefined,
+    offences,
     selected: selection.keys,
     onSelect: select,
     width,
@@ -96,6 +107,7 @@ export function Result({ answer, table, panel, onPanel, onRange, belowChart }: R
         onFilter={setFilter}
         onAsk={(expression) => onPanel({ expression })}
       />
+      {content && <ExcursionHint answer={answer} content={content} />}
       {content && <ScaleHint content={content} />}
       {content?.kind === 'stack' && <StackHint content={content} />}
       {content?.kind === 'lines' && (
@@ -109,7 +121,7 @@ export function Result({ answer, table, panel, onPanel, onRange, belowChart }: R
         initialCount={seriesCount > 40 ? 20 : 40}
         unit="series"
         sort={sort}
-        onSort={(by) => setSort((old) => nextSort(old, by))}
+        onSort={(by) => setSort(nextSort(sort, by))}
         onSelect={content ? select : undefined}
         onHover={setHovered}
         isHighlighted={(row) => row === hovered}
@@ -172,14 +184,13 @@ function useChartContent({
       ...drawn,
       kind,
       yAxis,
-      data: table.range.data,
+      data: isStacked ? table.range.data : table.range.drawn,
       heatmap: table.range.heatmap,
-      limit: answer.limit?.value,
+      limit: answer.limit?.limit,
       earlier: answer.earlier?.data,
-      lows: answer.lows,
       nameOf: (row) => nameOf(table, row),
     };
-  }, [table, rows, keys, isExclusive, kind, yAxis, answer.limit, answer.earlier, answer.lows]);
+  }, [table, rows, keys, isExclusive, kind, yAxis, answer.limit, answer.earlier]);
 }
 
 function chartKind(answer: Answer, { range }: SeriesTable, panel: Panel, asLines: boolean): ChartContent['kind'] {
@@ -202,7 +213,7 @@ function initialSort({ differingLabels, metrics }: SeriesTable, expression: stri
 
 function nextSort(old: Sort, by: string): Sort {
   if (old.by === by) return { by, descending: !old.descending };
-  const isNumber = ['last', 'min', 'avg', 'max'].includes(by);
+  const isNumber = ['last', 'min', 'avg', 'max', BY_OFFENCE.by].includes(by);
   return { by, descending: isNumber };
 }
 

@@ -1,14 +1,17 @@
 import type { Labels } from '../../api/types';
 import { LabelList } from '../../components/label-list';
 import type { Column } from '../../components/rows';
+import { State } from '../../components/state';
 import { labelName } from '../../format/labels';
 import { formatExact, formatValue, parseValue } from '../../format/number';
 import { formatClock } from '../../format/time';
 import { formatReadable } from '../../format/unit';
+import type { Comparison } from '../../promql/syntax';
+import { meets } from '../answer/excursions';
 import { EXPRESSION_LABEL } from '../answer/joined';
 import type { DifferingLabel, SeriesTable } from '../answer/series-table';
 import { lineStyle } from '../chart/line-style';
-import { labelColumnId, type NumberColumn } from './row-order';
+import { BY_OFFENCE, labelColumnId, type NumberColumn } from './row-order';
 
 export interface SeriesColumnsOptions {
   table: SeriesTable;
@@ -18,6 +21,8 @@ export interface SeriesColumnsOptions {
   column?: number;
   /** The line of each row that has one. Undefined: there are no lines to select. */
   slots?: Map<number, number>;
+  /** The condition that is drawn as a limit, and `rankOffenders`. */
+  offences?: { comparison: Comparison; ranks: Float64Array };
   selected: Set<string>;
   onSelect: (row: number) => void;
   width: number;
@@ -44,9 +49,26 @@ export function seriesColumns(options: SeriesColumnsOptions): Column<number>[] {
       numberColumn('max', table.range.max),
     );
   }
+  if (options.offences) numbers.unshift(offenceColumn(table, options.offences));
   const taken = numbers.reduce((sum, { width }) => sum + parseInt(width) + GAP, 0) + (slots ? LINE_WIDTH + GAP : 0);
   const labels = isNarrow ? [allLabels(table, table.differingLabels)] : labelColumns(table, options.width - taken);
   return slots ? [lineColumn(options, slots), ...numbers, ...labels] : [...numbers, ...labels];
+}
+
+function offenceColumn(
+  { last }: SeriesTable,
+  { comparison, ranks }: NonNullable<SeriesColumnsOptions['offences']>,
+): Column<number> {
+  return {
+    id: BY_OFFENCE.by,
+    head: `${comparison.operator} ${formatValue(comparison.limit)}`,
+    width: '72px',
+    sortable: true,
+    cell: (row) => {
+      if (meets(last[row], comparison)) return <State tone="bad">Yes</State>;
+      return ranks[row] ? <State tone="warn">Earlier</State> : <span class="quiet">no</span>;
+    },
+  };
 }
 
 function lineColumn({ table, selected, onSelect }: SeriesColumnsOptions, slots: Map<number, number>): Column<number> {
@@ -124,7 +146,7 @@ function exactColumns({ last, metrics, keys, histograms }: SeriesTable, isNarrow
 function lastColumn({ table, end, column }: SeriesColumnsOptions): Column<number> {
   const { last, range, keys, isNaNValue } = table;
   if (range && column !== undefined) {
-    const { start, stepSeconds, steps, values } = range.data;
+    const { start, stepSeconds, steps, values } = range.drawn;
     const head = formatClock((start + column * stepSeconds) * 1000);
     return { ...numberColumn('last', last, head), cell: (row) => <Value value={values[row * steps + column]} /> };
   }
