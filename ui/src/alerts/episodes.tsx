@@ -1,3 +1,4 @@
+import type { Params } from '../api/request';
 import { useApi } from '../api/use-api';
 import type { Labels } from '../api/types';
 import { Failure } from '../components/failure';
@@ -22,11 +23,14 @@ export interface Episode {
 
 const LOOKBACK_SECONDS = 300;
 
+/** Rules may share a name. The server tells their alerts apart by the rule's labels. */
+export function episodeParameters({ name, labels = {}, group }: Rule): Params {
+  return { name, labels: JSON.stringify(labels), lookback_delta: Math.max(LOOKBACK_SECONDS, 2 * group.interval) };
+}
+
 /** Each time that an alert of the rule has fired in the last week. */
 export function Episodes({ rule }: { rule: Rule }) {
-  const lookback = Math.max(LOOKBACK_SECONDS, 2 * rule.group.interval);
-  const params = { name: rule.name, lookback_delta: lookback };
-  const { response, error } = useApi<Episode[]>('episodes', { params });
+  const { response, error } = useApi<Episode[]>('episodes', { params: episodeParameters(rule) });
   if (!response) return error ? <Failure error={error} subject="history of the alert" /> : <p class="hint">Reading…</p>;
   if (!response.data.length) return <p class="hint">It has not fired in the last week.</p>;
   return <EpisodeRows episodes={response.data} endMs={Date.now()} initialCount={20} />;

@@ -30,6 +30,8 @@ export interface Panel {
   stepSeconds?: number;
   /** The alert that the expression is tried as. */
   alert?: AlertDraft;
+  /** Whether the page names the rules that have this expression. The first panel only. */
+  showsFirings: boolean;
 }
 
 export interface QueryState {
@@ -51,12 +53,12 @@ export function newPanel(expression = ''): Panel {
     showsExemplars: false,
     showsExplanation: false,
     showsLimit: true,
+    showsFirings: false,
   };
 }
 
 export function readQueryState(search: string, defaultLengthMs = DEFAULT_LENGTH_MS): QueryState {
   const parameters = new URLSearchParams(search);
-  parameters.delete('tenant');
   const panels: Panel[] = [];
   for (let index = 0; parameters.has(`g${index}.expr`); index++) {
     const panel = readPanel(parameters, `g${index}.`);
@@ -64,10 +66,17 @@ export function readQueryState(search: string, defaultLengthMs = DEFAULT_LENGTH_
     else panels.push(panel);
   }
   // The link of an alert asks for a table, which is empty once the alert has ended.
-  if (parameters.size === 2 && panels.length && parameters.get('g0.tab') === '1') panels[0].view = 'graph';
+  if (isAlertLink(search)) panels[0] = { ...panels[0], view: 'graph', showsFirings: true };
   if (!panels.length) panels.push(newPanel(parameters.get('query') ?? ''));
   const refreshSeconds = REFRESH_SECONDS.find((seconds) => `${seconds}s` === parameters.get('refresh')) ?? 0;
   return { panels, range: readRange(parameters, defaultLengthMs), refreshSeconds };
+}
+
+/** Whether the address is that of a notification: `g0.expr=…&g0.tab=1`. */
+export function isAlertLink(search: string): boolean {
+  const parameters = new URLSearchParams(search);
+  parameters.delete('tenant');
+  return parameters.size === 2 && Boolean(parameters.get('g0.expr')) && parameters.get('g0.tab') === '1';
 }
 
 /** The address for a link of Prometheus 1, which has its panels as JSON after `#`. Undefined if it is none. */
@@ -101,6 +110,7 @@ function readPanel(parameters: URLSearchParams, prefix: string): Panel {
     compareWith: compare === '1h' || compare === '1d' || compare === '1w' ? compare : undefined,
     stepSeconds: readStep(get),
     alert: readDraft(get),
+    showsFirings: get('firings') === '1',
   };
 }
 
@@ -151,6 +161,7 @@ function panelParameters(panel: Panel, { lengthMs, endMs }: TimeRange): Record<s
     y_axis_min: panel.yAxis === 'zero' ? '0' : undefined,
     lines: panel.asLines ? '1' : undefined,
     filter: panel.filter || undefined,
+    firings: panel.showsFirings ? '1' : undefined,
     ...(panel.alert && draftParameters(panel.alert)),
   };
 }

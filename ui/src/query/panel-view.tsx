@@ -1,10 +1,12 @@
-import { useEffect, useRef, useState } from 'preact/hooks';
+import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
 import { Choice } from '../components/choice';
 import { Icon } from '../components/icon';
 import { Note } from '../components/note';
 import { formatClock } from '../format/time';
 import { NEW_ALERT } from './alert/alert-draft';
 import { AlertPreview } from './alert/alert-preview';
+import { FiringNote } from './alert/firing-note';
+import { rankByFirings, type RuleFirings } from './alert/firings';
 import { AnswerFacts } from './answer-facts';
 import { ExpressionError, type Answer } from './answer/answer';
 import { useAnswer } from './answer/use-answer';
@@ -23,6 +25,8 @@ import type { TimeRange } from './time-range';
 interface PanelViewProps {
   panel: Panel;
   range: TimeRange;
+  /** The rules with this expression, if the link of an alert was followed. */
+  firings?: RuleFirings[];
   /** Asks again when it changes. */
   run: number;
   takesFocus: boolean;
@@ -109,6 +113,9 @@ export function PanelView(props: PanelViewProps) {
       ))}
       {expression && (
         <>
+          {props.firings?.map((firings, index) => (
+            <FiringNote key={index} firings={firings} />
+          ))}
           <div class="facts">
             <AnswerFacts
               answer={answer}
@@ -168,7 +175,8 @@ function Warnings({ answer: { warnings, infos } }: { answer: Answer }) {
 }
 
 function AnswerView(props: PanelViewProps & { answer: Answer; isWhole: boolean; isStopped?: boolean }) {
-  const { answer, panel, range, onPanel, onRange, isWhole } = props;
+  const { answer, panel, range, onPanel, onRange, isWhole, firings } = props;
+  const rankOfFiring = useMemo(() => firings && rankByFirings(firings, answer.start * 1000), [firings, answer.start]);
   const { table, other } = answer;
   if (other)
     return <OtherResult data={other} expression={answer.expression} onAsk={(expression) => onPanel({ expression })} />;
@@ -189,6 +197,7 @@ function AnswerView(props: PanelViewProps & { answer: Answer; isWhole: boolean; 
         onPanel={onPanel}
         onRange={onRange}
         belowChart={preview}
+        rankOfFiring={rankOfFiring}
       />
     );
   }

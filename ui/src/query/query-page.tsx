@@ -4,8 +4,9 @@ import { isTyping } from '../app/keyboard';
 import { useObservable } from '../app/observable';
 import { serverReturns } from '../app/server-health';
 import { Icon } from '../components/icon';
+import { rangeOfFirings, useFirings } from './alert/firings';
 import { useDefaultLength } from './default-length';
-import { newPanel, readQueryState, writeQueryState, type Panel, type QueryState } from './panel-address';
+import { isAlertLink, newPanel, readQueryState, writeQueryState, type Panel, type QueryState } from './panel-address';
 import { PanelView } from './panel-view';
 import { Start } from './start/start';
 import { TimeBar } from './time-bar';
@@ -26,9 +27,16 @@ export function QueryPage() {
   useRefresh(refreshSeconds, runAgain);
   useTimeShortcuts(state.range, changeRange);
 
+  const firings = useFirings(panels[0].showsFirings ? panels[0].expression : undefined, runs + returns);
+  const awaitsRange = isAlertLink(search);
+  useEffect(() => {
+    if (awaitsRange && firings) replaceAddress(writeQueryState({ ...state, range: rangeOfFirings(firings) ?? range }));
+  }, [awaitsRange, firings]);
+  if (awaitsRange) return <div class="blank" />;
+
   const changePanel = (index: number, changes: Partial<Panel>) => {
     // The filter is for the series of one expression, and its letters are no steps of the history.
-    const panel = { ...panels[index], ...('expression' in changes && { filter: '' }), ...changes };
+    const panel = { ...panels[index], ...('expression' in changes && { filter: '', showsFirings: false }), ...changes };
     ('filter' in changes ? replaceAddress : navigate)(writeQueryState({ ...state, panels: panels.with(index, panel) }));
   };
   const removePanel = (index: number) => {
@@ -51,6 +59,7 @@ export function QueryPage() {
           key={keys.list[index]}
           panel={panel}
           range={range}
+          firings={index === 0 ? firings : undefined}
           run={runs + returns}
           takesFocus={index === panels.length - 1 && !panel.expression}
           onPanel={(changes) => changePanel(index, changes)}
