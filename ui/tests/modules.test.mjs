@@ -10,7 +10,6 @@ const { RangeReader } = await loadModule('src/query/answer/range-reader.ts');
 const { readHeatmap } = await loadModule('src/query/answer/heatmap.ts');
 const { narrowByLabel } = await loadModule('src/promql/narrow.ts');
 const { parseComparison } = await loadModule('src/promql/syntax.ts');
-const { similarNames } = await loadModule('src/promql/similar-names.ts');
 const { readQueryState, writeQueryState } = await loadModule('src/query/panel-address.ts');
 const { formatDuration, parseDuration } = await loadModule('src/format/duration.ts');
 const { formatValue } = await loadModule('src/format/number.ts');
@@ -109,13 +108,6 @@ test('only a comparison with a number has a limit', () => {
   check('up > on(job) down', undefined);
   check('1 > 2', undefined);
   check('up', undefined);
-});
-
-test('names are found in spite of typing errors', () => {
-  const names = ['node_load1', 'node_load5', 'go_goroutines', 'up'];
-  assert.deepEqual(similarNames('node_lood1', names), ['node_load1', 'node_load5']);
-  assert.deepEqual(similarNames('goroutines', names), ['go_goroutines']);
-  assert.deepEqual(similarNames('nothing_like_it', names), []);
 });
 
 test('the address of the Query page says everything, and old links are understood', () => {

@@ -28,7 +28,7 @@ export function AlertsHeadline({ rules, mayBeBlind, onShow }: AlertsHeadlineProp
       )}{' '}
       {emptyCount > 0 && (
         <button class="link" onClick={() => onShow('empty')}>
-          {formatCount(emptyCount, 'rule has', 'rules have')} a selector that matches no series.
+          {formatCount(emptyCount, 'rule finds', 'rules find')} no series now.
         </button>
       )}
     </>

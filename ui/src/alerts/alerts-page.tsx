@@ -101,7 +101,7 @@ const NOTHING: Record<View, string> = {
   firing: 'No alert is firing.',
   pending: 'No alert is pending.',
   broken: 'All rules can be evaluated.',
-  empty: 'All selectors that rules need match series.',
+  empty: 'No rule is known to lack the series that it needs.',
   rules: '',
 };
 

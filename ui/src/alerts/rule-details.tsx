@@ -6,8 +6,8 @@ import { formatDuration, formatElapsed } from '../format/duration';
 import { formatClock } from '../format/time';
 import { draftParameters, NEW_ALERT } from '../query/alert/alert-draft';
 import { AlertRows } from './alert-rows';
-import { EmptySelectors } from './empty-selectors';
 import { Episodes } from './episodes';
+import { RuleReasons } from './rule-reasons';
 import { isBroken, type Rule } from './rules-response';
 
 export function RuleDetails({ rule }: { rule: Rule }) {
@@ -20,7 +20,7 @@ export function RuleDetails({ rule }: { rule: Rule }) {
           <b>This rule cannot be evaluated.</b> {lastError}
         </Note>
       )}
-      <EmptySelectors rule={rule} />
+      <RuleReasons rule={rule} />
       <pre class="rule-expression">{query}</pre>
       <Links rule={rule} showsEpisodes={showsEpisodes} onEpisodes={() => setShowsEpisodes(!showsEpisodes)} />
       {showsEpisodes && <Episodes rule={rule} />}

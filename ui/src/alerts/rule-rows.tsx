@@ -9,6 +9,7 @@ import {
   activeSinceMs,
   alertsOf,
   emptySelectorsOf,
+  faultOf,
   hasLostSeries,
   isBroken,
   isFiring,
@@ -57,6 +58,8 @@ const ALERTS_NAMED = 3;
 function summaryOf(rule: Rule): string {
   if (isBroken(rule)) return rule.lastError ?? '';
   const alerts = alertsOf(rule);
+  const fault = faultOf(rule);
+  if (!alerts.length && fault) return fault.text;
   const [empty] = emptySelectorsOf(rule);
   if (!alerts.length && empty) return `${empty.selector} ${empty.hasMatched ? 'no longer matches' : 'matches nothing'}`;
   if (!alerts.length) return rule.query;

@@ -1,4 +1,5 @@
 // What `rules` answers, as Prometheus has it.
+import { isFault, type Reason } from '../api/explain';
 import type { Labels } from '../api/types';
 
 export interface Alert {
@@ -32,6 +33,8 @@ interface EvaluatedRule {
   lastError?: string;
   /** Prometheus does not have it. */
   emptySelectors?: EmptySelector[];
+  /** Why the rule had no results, up to an hour ago. Prometheus does not have it. */
+  diagnosis?: { at: string; reasons: Reason[] };
   /** Seconds. */
   evaluationTime: number;
   lastEvaluation: string;
@@ -77,8 +80,12 @@ export function emptySelectorsOf({ emptySelectors = [] }: AlertingRule | Recordi
   return emptySelectors.toSorted((a, b) => Number(b.hasMatched) - Number(a.hasMatched));
 }
 
+export function faultOf({ diagnosis }: AlertingRule | RecordingRule): Reason | undefined {
+  return diagnosis?.reasons.find(isFault);
+}
+
 export function readsNothing(rule: AlertingRule | RecordingRule): boolean {
-  return !!rule.emptySelectors?.length;
+  return !!rule.emptySelectors?.length || !!faultOf(rule);
 }
 
 export function hasLostSeries(rule: AlertingRule | RecordingRule): boolean {

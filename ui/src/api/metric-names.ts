@@ -1,4 +1,4 @@
-// Names and help texts of all metrics, for completion, the list of metrics and "did you mean". Fetched once in a while.
+// Names and help texts of all metrics, for completion and the list of metrics. Fetched once in a while.
 import { request } from './request';
 
 export interface MetricMetadata {

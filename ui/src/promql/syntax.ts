@@ -61,7 +61,7 @@ export function flatten(part: Part | undefined): Part[] {
   return part ? [part, ...part.parts.flatMap(flatten)] : [];
 }
 
-export function isNumber(part: Part): boolean {
+function isNumber(part: Part): boolean {
   if (part.kind === 'NumberDurationLiteral') return true;
   return ['UnaryExpr', 'ParenExpr', 'BinaryExpr'].includes(part.kind) && part.parts.every(isNumber);
 }
@@ -78,16 +78,11 @@ export function isRange(part: Part): boolean {
 }
 
 /** What stands between the sides of a binary expression: `>`, or `/ on(job)`. */
-export function operatorOf(part: Part, expression: string): string {
+function operatorOf(part: Part, expression: string): string {
   return expression.slice(part.parts[0].to, part.parts[1]?.from).trim();
 }
 
 const COMPARISON = /^(==|!=|[<>]=?)$/;
-
-/** Whether `operator` drops series: a comparison without `bool`. */
-export function isFilter(operator: string): boolean {
-  return /^(==|!=|[<>]=?)/.test(operator) && !operator.includes('bool');
-}
 
 export interface Comparison {
   left: string;

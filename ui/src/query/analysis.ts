@@ -2,5 +2,4 @@
 export { mendExpression } from '../promql/mends';
 export { narrowByLabel } from '../promql/narrow';
 export { excursionsOf, parseComparison } from '../promql/syntax';
-export { findReasons } from './empty/reasons';
 export { readPartCosts } from './explain/part-costs';

@@ -12,7 +12,7 @@ import { ExpressionError, type Answer } from './answer/answer';
 import { useAnswer } from './answer/use-answer';
 import { ExpressionField, type ExpressionFieldHandle } from './editor/expression-field';
 import { addToHistory } from './editor/expression-history';
-import { Empty } from './empty/empty';
+import { Empty, type FixHandlers } from './empty/empty';
 import { Explanation } from './explain/explanation';
 import { JoinedField } from './joined-field';
 import { OtherResult } from './other-result';
@@ -181,9 +181,13 @@ function AnswerView(props: PanelViewProps & { answer: Answer; isWhole: boolean; 
   if (other)
     return <OtherResult data={other} expression={answer.expression} onAsk={(expression) => onPanel({ expression })} />;
   if (!table) return null;
+  const handlers: FixHandlers = {
+    onAsk: (expression) => onPanel({ expression }),
+    onEnd: (endMs) => onRange({ ...range, endMs }),
+  };
   // The graph may move the preview, which would then ask again.
   const preview = panel.alert && !props.isStopped && (panel.view !== 'graph' || table.range) && (
-    <AlertPreview answer={answer} draft={panel.alert} onDraft={(alert) => onPanel({ alert })} />
+    <AlertPreview answer={answer} draft={panel.alert} onDraft={(alert) => onPanel({ alert })} {...handlers} />
   );
   if (table.metrics.length) {
     // Another expression or view sorts and selects anew.
@@ -209,8 +213,7 @@ function AnswerView(props: PanelViewProps & { answer: Answer; isWhole: boolean; 
           expression={answer.expression}
           startMs={panel.view === 'graph' ? answer.start * 1000 : undefined}
           endMs={answer.end * 1000}
-          onAsk={(expression) => onPanel({ expression })}
-          onEnd={(endMs) => onRange({ ...range, endMs })}
+          {...handlers}
         />
       )}
     </>

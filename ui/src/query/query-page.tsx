@@ -71,7 +71,9 @@ export function QueryPage() {
         />
       ))}
       {isStart ? (
-        <Start onAsk={(expression) => changePanel(0, { expression })} />
+        <Start
+          onAsk={(expression, endMs) => change({ panels: [{ ...panels[0], expression }], range: { ...range, endMs } })}
+        />
       ) : (
         <button class="add" onClick={() => change({ panels: [...panels, newPanel()] })}>
           <Icon name="plus" />

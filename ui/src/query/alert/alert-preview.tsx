@@ -1,11 +1,13 @@
 import { useEffect, useState } from 'preact/hooks';
 import { EpisodeRows, type Episode } from '../../alerts/episodes';
+import type { Reason } from '../../api/explain';
 import { ApiError, request, type ApiResponse } from '../../api/request';
 import { CopyButton } from '../../components/copy-button';
 import { Note } from '../../components/note';
 import { formatDuration, formatElapsed, parseDuration } from '../../format/duration';
 import { formatInteger } from '../../format/number';
 import type { Answer } from '../answer/answer';
+import { Reasons, type FixHandlers } from '../empty/empty';
 import { readableWarning } from '../problem';
 import { durationOf, groupYaml, ruleFileYaml, type AlertDraft } from './alert-draft';
 import { Timeline } from './timeline';
@@ -13,10 +15,10 @@ import { Timeline } from './timeline';
 interface Preview {
   /** Seconds. */
   interval: number;
-  rules: [{ firings: number; firingSeconds: number; episodes: Episode[] }];
+  rules: [{ firings: number; firingSeconds: number; episodes: Episode[]; reasons?: Reason[] }];
 }
 
-interface AlertPreviewProps {
+interface AlertPreviewProps extends FixHandlers {
   answer: Answer;
   draft: AlertDraft;
   /** Undefined ends the preview. */
@@ -24,7 +26,12 @@ interface AlertPreviewProps {
 }
 
 /** When the expression would have fired as an alert, in the time of its graph. */
-export function AlertPreview({ answer: { expression, start, end }, draft, onDraft }: AlertPreviewProps) {
+export function AlertPreview({
+  answer: { expression, start, end, table },
+  draft,
+  onDraft,
+  ...handlers
+}: AlertPreviewProps) {
   const { response, error, isRunning } = usePreview(groupYaml(expression, draft), start, end);
   const rule = response?.data.rules[0];
   const duration = (label: string, key: 'forMs' | 'keepFiringForMs' | 'intervalMs', placeholder = '0s') => (
@@ -45,6 +52,8 @@ export function AlertPreview({ answer: { expression, start, end }, draft, onDraf
         {rule ? describeFirings(rule) : error ? 'The alert cannot be tried.' : 'Trying the alert …'}
       </h2>
       {error && <Note tone="bad">{error.message}</Note>}
+      {/* An empty answer shows the same reasons below. */}
+      {rule?.reasons && !!table?.metrics.length && !isRunning && <Reasons reasons={rule.reasons} {...handlers} />}
       {response?.warnings.map((warning) => (
         <Note key={warning} tone="warn">
           {readableWarning(warning)}

@@ -1,19 +1,22 @@
 import { useEffect, useState } from 'preact/hooks';
+import { endMsOf, isFault, loadReasons, type Reason } from '../../api/explain';
+import { State } from '../../components/state';
 import { formatClock, formatDateTime } from '../../format/time';
-import { loadAnalysis } from '../load-analysis';
-import type { Fix, Reason } from './reasons';
 
-interface EmptyProps {
-  expression: string;
-  /** The time that was asked for; a table asks for one moment. */
-  startMs?: number;
-  endMs: number;
+export interface FixHandlers {
   onAsk: (expression: string) => void;
   onEnd: (endMs: number) => void;
 }
 
+interface EmptyProps extends FixHandlers {
+  expression: string;
+  /** The time that was asked for; a table asks for one moment. */
+  startMs?: number;
+  endMs: number;
+}
+
 /** Says why there is no data, and offers the mended expression. */
-export function Empty({ expression, startMs, endMs, onAsk, onEnd }: EmptyProps) {
+export function Empty({ expression, startMs, endMs, ...handlers }: EmptyProps) {
   return (
     <div class="empty">
       <h2>
@@ -21,44 +24,53 @@ export function Empty({ expression, startMs, endMs, onAsk, onEnd }: EmptyProps) 
           ? `No data at ${formatClock(endMs)}`
           : `No data from ${formatDateTime(startMs)} to ${formatDateTime(endMs)}`}
       </h2>
-      <Reasons
-        expression={expression}
-        timeMs={endMs}
-        onAsk={onAsk}
-        onEnd={onEnd}
-        whenUnknown="The expression is valid, but no series matches it at the end of this time."
-      />
+      <AskedReasons expression={expression} timeMs={endMs} {...handlers} />
     </div>
   );
 }
 
-interface ReasonsProps extends Pick<EmptyProps, 'expression' | 'onAsk' | 'onEnd'> {
-  timeMs: number;
-  /** The text if no reason is found. */
-  whenUnknown?: string;
+export function AskedReasons({
+  expression,
+  timeMs,
+  ...handlers
+}: FixHandlers & { expression: string; timeMs: number }) {
+  const [state, setState] = useState<{ reasons?: Reason[]; error?: Error }>({});
+  useEffect(() => {
+    const abort = new AbortController();
+    const { signal } = abort;
+    setState({});
+    loadReasons(expression, timeMs, signal).then(
+      (reasons) => signal.aborted || setState({ reasons }),
+      (error) => signal.aborted || setState({ error }),
+    );
+    return () => abort.abort();
+  }, [expression, timeMs]);
+  if (state.error) return <p class="quiet">The server cannot say why: {state.error.message}</p>;
+  return state.reasons ? <Reasons reasons={state.reasons} {...handlers} /> : <p class="quiet">Checking why …</p>;
 }
 
-export function Reasons({ expression, timeMs, whenUnknown, onAsk, onEnd }: ReasonsProps) {
-  const reasons = useReasons(expression, timeMs);
-  const apply = (fix: Fix) => ('endMs' in fix ? onEnd(fix.endMs) : onAsk(fix.expression));
+export function Reasons({ reasons, onAsk, onEnd }: FixHandlers & { reasons: Reason[] }) {
   return (
     <>
-      {!reasons && <p class="quiet">Checking why …</p>}
-      {reasons?.length === 0 && whenUnknown && <p>{whenUnknown}</p>}
-      {reasons?.map((reason) => (
-        <div class="reason" key={reason.text + reason.code}>
+      {reasons.map((reason, index) => (
+        <div class="reason" key={index}>
           <p>
-            {reason.text} {reason.code && <code>{reason.code}</code>}
+            <Verdict reason={reason} /> <bdi>{reason.text}</bdi>
           </p>
+          {reason.code && (
+            <p>
+              <code>{reason.code}</code>
+            </p>
+          )}
           <p>
-            {reason.fixes.map((fix) => (
+            {reason.fixes.map((fix, index) => (
               <button
-                key={fix.text}
+                key={index}
                 class="chip"
                 title={'expression' in fix ? fix.expression : undefined}
-                onClick={() => apply(fix)}
+                onClick={() => ('time' in fix ? onEnd(endMsOf(fix)) : onAsk(fix.expression))}
               >
-                {fix.text}
+                <bdi>{fix.text}</bdi>
               </button>
             ))}
           </p>
@@ -68,19 +80,7 @@ export function Reasons({ expression, timeMs, whenUnknown, onAsk, onEnd }: Reaso
   );
 }
 
-function useReasons(expression: string, timeMs: number): Reason[] | undefined {
-  const [reasons, setReasons] = useState<Reason[]>();
-  useEffect(() => {
-    const abort = new AbortController();
-    const { signal } = abort;
-    setReasons(undefined);
-    loadAnalysis()
-      .then(({ findReasons }) => findReasons({ expression, timeMs, signal }))
-      .then(
-        (found) => signal.aborted || setReasons(found),
-        () => signal.aborted || setReasons([]),
-      );
-    return () => abort.abort();
-  }, [expression, timeMs]);
-  return reasons;
+function Verdict({ reason }: { reason: Reason }) {
+  if (reason.allIsWell) return <State tone="ok">No fault.</State>;
+  return isFault(reason) ? <State tone="warn">Finds nothing.</State> : null;
 }

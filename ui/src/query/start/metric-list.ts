@@ -1,3 +1,4 @@
+import { endMsOf, loadReasons } from '../../api/explain';
 import { countSeries } from '../../api/instant';
 import { metadataOf, type MetadataByMetric } from '../../api/metric-names';
 import { seriesSelector } from '../../format/labels';
@@ -56,12 +57,21 @@ export function firstQueries({ name, type, suffixes }: Metric): FirstQuery[] {
   return queries;
 }
 
-/** The first query that has series at this time. A rate has none if the samples are few or far apart. */
-export async function chooseFirstQuery(metric: Metric, timeMs?: number): Promise<string> {
+/**
+ * The first query that has series: a rate has none if the samples are few or far apart. If the metric has ended, `endMs`
+ * is the time of its last sample.
+ */
+export async function chooseFirstQuery(metric: Metric): Promise<{ expression: string; endMs?: number }> {
   const expressions = firstQueries(metric).map(({ expression }) => expression);
-  for (const expression of expressions.slice(0, -1)) {
-    // The Query page shows an error better than this list can.
-    if (await countSeries(expression, timeMs).catch(() => 1)) return expression;
+  const selector = expressions.pop()!;
+  try {
+    const reasons = await loadReasons(selector, Date.now());
+    const ended = reasons.flatMap(({ fixes }) => fixes).find((fix) => 'time' in fix);
+    const endMs = ended && endMsOf(ended);
+    for (const expression of expressions) if (await countSeries(expression, endMs)) return { expression, endMs };
+    return { expression: selector, endMs };
+  } catch {
+    // The answer shows an error better than this list can.
+    return { expression: expressions[0] ?? selector };
   }
-  return expressions.at(-1)!;
 }

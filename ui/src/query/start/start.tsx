@@ -17,7 +17,7 @@ import { chooseFirstQuery, firstQueries, listMetrics, type Metric } from './metr
 import { suggestQuestions } from './questions';
 
 interface StartProps {
-  onAsk: (expression: string) => void;
+  onAsk: (expression: string, endMs?: number) => void;
 }
 
 const HISTORY_SHOWN = 6;
@@ -123,7 +123,7 @@ function MetricTable({ names, metadata, onAsk }: MetricTableProps) {
         keyOf={({ name }) => name}
         initialCount={50}
         unit="metrics"
-        onActivate={(metric) => chooseFirstQuery(metric).then(onAsk)}
+        onActivate={(metric) => chooseFirstQuery(metric).then(({ expression, endMs }) => onAsk(expression, endMs))}
       />
       {!shown.length && <p class="hint">No metric matches “{filter}”.</p>}
     </section>
