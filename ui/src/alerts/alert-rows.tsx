@@ -1,4 +1,5 @@
 import type { Labels } from '../api/types';
+import { AlertChangesLinks } from '../changes/changes-link';
 import { LinkedText } from '../components/external-link';
 import { LabelList } from '../components/label-list';
 import { useNarrowScreen } from '../components/narrow-screen';
@@ -43,16 +44,19 @@ export function AlertDetails({ alert }: { alert: Omit<Alert, 'state'> }) {
     since: formatDateTime(Date.parse(alert.activeAt)),
   };
   return (
-    <dl class="pairs">
-      {Object.entries(texts).map(([name, text]) => (
-        <>
-          <dt>{name}</dt>
-          <dd>
-            <LinkedText text={text} />
-          </dd>
-        </>
-      ))}
-    </dl>
+    <>
+      <AlertChangesLinks labels={alert.labels} activeMs={Date.parse(alert.activeAt)} />
+      <dl class="pairs">
+        {Object.entries(texts).map(([name, text]) => (
+          <>
+            <dt>{name}</dt>
+            <dd>
+              <LinkedText text={text} />
+            </dd>
+          </>
+        ))}
+      </dl>
+    </>
   );
 }
 

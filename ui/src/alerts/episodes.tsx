@@ -1,6 +1,7 @@
 import type { Params } from '../api/request';
 import { useApi } from '../api/use-api';
 import type { Labels } from '../api/types';
+import { AlertChangesLinks } from '../changes/changes-link';
 import { Failure } from '../components/failure';
 import { LabelList } from '../components/label-list';
 import { useNarrowScreen } from '../components/narrow-screen';
@@ -8,7 +9,7 @@ import { Rows, type Column } from '../components/rows';
 import { formatElapsed } from '../format/duration';
 import { formatDateTime } from '../format/time';
 import { AlertDetails } from './alert-rows';
-import type { Rule } from './rules-response';
+import type { AlertingRule, Rule } from './rules-response';
 
 export interface Episode {
   labels: Labels;
@@ -29,11 +30,11 @@ export function episodeParameters({ name, labels = {}, group }: Rule): Params {
 }
 
 /** Each time that an alert of the rule has fired in the last week. */
-export function Episodes({ rule }: { rule: Rule }) {
+export function Episodes({ rule }: { rule: Rule & AlertingRule }) {
   const { response, error } = useApi<Episode[]>('episodes', { params: episodeParameters(rule) });
   if (!response) return error ? <Failure error={error} subject="history of the alert" /> : <p class="hint">Reading…</p>;
   if (!response.data.length) return <p class="hint">It has not fired in the last week.</p>;
-  return <EpisodeRows episodes={response.data} endMs={Date.now()} initialCount={20} />;
+  return <EpisodeRows episodes={response.data} endMs={Date.now()} pendingMs={rule.duration * 1000} initialCount={20} />;
 }
 
 interface EpisodeRowsProps {
@@ -41,10 +42,12 @@ interface EpisodeRowsProps {
   hiddenLabels?: Labels;
   /** Until when an episode without an end is known to last. */
   endMs: number;
+  /** How long before its start an episode without `activeAt` became active. */
+  pendingMs?: number;
   initialCount: number;
 }
 
-export function EpisodeRows({ episodes, hiddenLabels = {}, endMs, initialCount }: EpisodeRowsProps) {
+export function EpisodeRows({ episodes, hiddenLabels = {}, endMs, pendingMs = 0, initialCount }: EpisodeRowsProps) {
   const isNarrow = useNarrowScreen();
   const length: Column<Episode> = {
     id: 'length',
@@ -68,11 +71,17 @@ export function EpisodeRows({ episodes, hiddenLabels = {}, endMs, initialCount }
       columns={isNarrow ? [START, length, labels] : [START, END, length, labels]}
       keyOf={({ labels, startsAt }) => JSON.stringify([labels, startsAt])}
       initialCount={initialCount}
-      detail={
-        episodes[0]?.annotations &&
-        (({ labels, annotations, value, activeAt }) => (
-          <AlertDetails alert={{ labels, annotations: annotations!, value: value!, activeAt: activeAt! }} />
-        ))
+      detail={({ labels, annotations, value, activeAt, startsAt }) =>
+        annotations ? (
+          <AlertDetails alert={{ labels, annotations, value: value!, activeAt: activeAt! }} />
+        ) : (
+          <>
+            <p>
+              <LabelList labels={labels} />
+            </p>
+            <AlertChangesLinks labels={labels} activeMs={Date.parse(startsAt) - pendingMs} />
+          </>
+        )
       }
     />
   );

@@ -23,7 +23,7 @@ export function RuleDetails({ rule }: { rule: Rule }) {
       <RuleReasons rule={rule} />
       <pre class="rule-expression">{query}</pre>
       <Links rule={rule} showsEpisodes={showsEpisodes} onEpisodes={() => setShowsEpisodes(!showsEpisodes)} />
-      {showsEpisodes && <Episodes rule={rule} />}
+      {showsEpisodes && rule.type === 'alerting' && <Episodes rule={rule} />}
       {rule.type === 'alerting' && rule.alerts.length > 0 && (
         <AlertRows alerts={rule.alerts} hiddenLabels={rule.labels} />
       )}

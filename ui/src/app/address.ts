@@ -37,7 +37,7 @@ export function withTenants(to: string, others: string): string {
   return search.size ? `${page}?${search}` : page;
 }
 
-function withOwnTenants(to: string): string {
+export function withOwnTenants(to: string): string {
   return tenants ? withTenants(to, tenants) : to;
 }
 

@@ -121,7 +121,7 @@ function readStep(get: (name: string) => string): number | undefined {
 }
 
 /** The time of the first panel is that of the page. */
-function readRange(parameters: URLSearchParams, defaultLengthMs: number): TimeRange {
+export function readRange(parameters: URLSearchParams, defaultLengthMs: number): TimeRange {
   const lengthMs = parseDuration(parameters.get('g0.range_input') ?? '') ?? defaultLengthMs;
   const end = parameters.get('g0.end_input') || parameters.get('g0.moment_input');
   const endMs = end ? Date.parse(end.replace(' ', 'T').replace(/Z?$/, 'Z')) : NaN;
@@ -144,13 +144,20 @@ export function writeQueryState({ panels, range, refreshSeconds }: QueryState): 
   return `query?${parameters}`;
 }
 
-function panelParameters(panel: Panel, { lengthMs, endMs }: TimeRange): Record<string, string | undefined> {
-  const end = endMs && new Date(endMs).toISOString().slice(0, 19).replace('T', ' ');
+export function rangeParameters({ lengthMs, endMs }: TimeRange): { range_input: string; end_input?: string } {
+  return {
+    range_input: formatDuration(Math.round(lengthMs / 1000) * 1000),
+    end_input: endMs ? new Date(endMs).toISOString().slice(0, 19).replace('T', ' ') : undefined,
+  };
+}
+
+function panelParameters(panel: Panel, range: TimeRange): Record<string, string | undefined> {
+  const { range_input, end_input } = rangeParameters(range);
   return {
     expr: panel.expression,
     tab: panel.view,
-    range_input: formatDuration(Math.round(lengthMs / 1000) * 1000),
-    [panel.view === 'table' ? 'moment_input' : 'end_input']: end || undefined,
+    range_input,
+    [panel.view === 'table' ? 'moment_input' : 'end_input']: end_input,
     display_mode: panel.isStacked ? 'stacked' : undefined,
     show_exemplars: panel.showsExemplars ? '1' : undefined,
     show_tree: panel.showsExplanation ? '1' : undefined,

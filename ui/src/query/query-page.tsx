@@ -1,8 +1,9 @@
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
-import { address, navigate, replaceAddress } from '../app/address';
+import { address, navigate, replaceAddress, useSearch } from '../app/address';
 import { isTyping } from '../app/keyboard';
 import { useObservable } from '../app/observable';
 import { serverReturns } from '../app/server-health';
+import { ChangesPage } from '../changes/changes-page';
 import { Icon } from '../components/icon';
 import { rangeOfFirings, useFirings } from './alert/firings';
 import { useDefaultLength } from './default-length';
@@ -12,8 +13,12 @@ import { Start } from './start/start';
 import { TimeBar } from './time-bar';
 import { narrow, shift, widen, type TimeRange } from './time-range';
 
-/** Expressions, each with its graph and its table. The address holds all that a link should bring back. */
 export function QueryPage() {
+  return useSearch().get('changes') ? <ChangesPage /> : <Panels />;
+}
+
+/** Expressions, each with its graph and its table. The address holds all that a link should bring back. */
+function Panels() {
   const search = useObservable(address).split('?')[1] ?? '';
   const defaultLengthMs = useDefaultLength();
   const state = useMemo(() => readQueryState(search, defaultLengthMs), [search, defaultLengthMs]);

@@ -9,8 +9,8 @@ interface TimeBarProps {
   range: TimeRange;
   onRange: (range: TimeRange) => void;
   /** 0: the page asks when it is told to. */
-  refreshSeconds: number;
-  onRefresh: (seconds: number) => void;
+  refreshSeconds?: number;
+  onRefresh?: (seconds: number) => void;
 }
 
 export function TimeBar({ range, onRange, refreshSeconds, onRefresh }: TimeBarProps) {
@@ -53,17 +53,19 @@ export function TimeBar({ range, onRange, refreshSeconds, onRefresh }: TimeBarPr
         </span>
       )}
       <span class="space" />
-      <label class="small refresh">
-        Refresh{' '}
-        <select value={refreshSeconds} onChange={(event) => onRefresh(Number(event.currentTarget.value))}>
-          <option value={0}>off</option>
-          {REFRESH_SECONDS.map((seconds) => (
-            <option key={seconds} value={seconds}>
-              {seconds} s
-            </option>
-          ))}
-        </select>
-      </label>
+      {onRefresh && (
+        <label class="small refresh">
+          Refresh{' '}
+          <select value={refreshSeconds} onChange={(event) => onRefresh(Number(event.currentTarget.value))}>
+            <option value={0}>off</option>
+            {REFRESH_SECONDS.map((seconds) => (
+              <option key={seconds} value={seconds}>
+                {seconds} s
+              </option>
+            ))}
+          </select>
+        </label>
+      )}
       <ZoneButton />
     </div>
   );

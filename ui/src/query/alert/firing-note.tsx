@@ -1,4 +1,5 @@
 import { link } from '../../app/address';
+import { AlertChangesLinks } from '../../changes/changes-link';
 import { LabelList } from '../../components/label-list';
 import { Note } from '../../components/note';
 import { formatCount } from '../../format/number';
@@ -23,6 +24,7 @@ export function FiringNote({ firings: { rule, episodes } }: { firings: RuleFirin
           ? `has ${formatCount(firingCount, 'firing alert')}, the newest since ${since}.`
           : `has been firing since ${since}.`}{' '}
       <LabelList labels={labels} hide={['alertname']} />
+      <AlertChangesLinks labels={labels} activeMs={Date.parse(startsAt) - rule.duration * 1000} />
     </Note>
   );
 }

@@ -1,6 +1,7 @@
 import type { ComponentChildren } from 'preact';
 import { useMemo, useRef, useState } from 'preact/hooks';
 import type { Labels } from '../../api/types';
+import { changesLink, selectorOfSeries } from '../../changes/changes-link';
 import { useElementWidth } from '../../components/element-width';
 import { useNarrowScreen } from '../../components/narrow-screen';
 import { Rows, type Sort } from '../../components/rows';
@@ -72,6 +73,13 @@ export function Result({ answer, table, panel, onPanel, onRange, belowChart, ran
     width,
     isNarrow,
   });
+  const shownRange = { lengthMs: (answer.end - answer.start) * 1000, endMs: answer.end * 1000 };
+  const changesSelector = useMemo(() => {
+    const selected = rows.filter((row) => selection.keys.has(table.keys[row]));
+    const offenders = rows.filter((row) => offences?.ranks[row]);
+    const meant = [selected, offenders].find((list) => list.length) ?? rows;
+    return selectorOfSeries(meant.map((row) => table.metrics[row]));
+  }, [table, rows, selection.keys, offences]);
   const seriesCount = table.metrics.length;
   const chartHeight = isNarrow ? CHART_HEIGHT_NARROW : CHART_HEIGHT;
 
@@ -91,6 +99,14 @@ export function Result({ answer, table, panel, onPanel, onRange, belowChart, ran
         />
       )}
       {!content && panel.view === 'graph' && <div class="chart waiting" style={{ height: `${chartHeight}px` }} />}
+      {content && (
+        <p class="hint">
+          Drag across the graph to select a range.{' '}
+          <a href={changesLink(changesSelector, shownRange)} title={changesSelector}>
+            What changed in this range?
+          </a>
+        </p>
+      )}
       {answer.earlier && <ComparisonHint earlier={answer.earlier} />}
       {panel.showsExemplars && content && (
         <Exemplars expression={answer.expression} start={answer.start} end={answer.end} />
@@ -129,6 +145,7 @@ export function Result({ answer, table, panel, onPanel, onRange, belowChart, ran
           <SeriesDetails
             labels={table.metrics[row]}
             commonLabels={table.commonLabels}
+            range={table.range && shownRange}
             value={table.last[row]}
             histogram={table.histograms.get(table.keys[row])}
             expression={answer.expression}

@@ -1,16 +1,20 @@
 import type { Histogram, Labels } from '../../api/types';
+import { changesLink, SCOPES, scopeSelector } from '../../changes/changes-link';
 import { CopyButton } from '../../components/copy-button';
 import { seriesSelector } from '../../format/labels';
 import { formatExact } from '../../format/number';
 import { formatReadable } from '../../format/unit';
 import { EXPRESSION_LABEL } from '../answer/joined';
 import { loadAnalysis } from '../load-analysis';
+import type { TimeRange } from '../time-range';
 import { BucketRows } from './bucket-rows';
 
 interface SeriesDetailsProps {
   labels: Labels;
   /** To exclude one of these would leave nothing. */
   commonLabels: Labels;
+  /** Of the graph, if there is one. */
+  range?: TimeRange;
   value: number;
   histogram?: Histogram;
   expression: string;
@@ -18,7 +22,15 @@ interface SeriesDetailsProps {
 }
 
 /** Every digit, every label, and the way to more or fewer of them. */
-export function SeriesDetails({ labels: all, commonLabels, value, histogram, expression, onAsk }: SeriesDetailsProps) {
+export function SeriesDetails({
+  labels: all,
+  commonLabels,
+  range,
+  value,
+  histogram,
+  expression,
+  onAsk,
+}: SeriesDetailsProps) {
   const { [EXPRESSION_LABEL]: source = expression, ...labels } = all;
   const narrow = async (label: string, operator: '=' | '!=') => {
     const { narrowByLabel } = await loadAnalysis();
@@ -50,6 +62,11 @@ export function SeriesDetails({ labels: all, commonLabels, value, histogram, exp
                       </button>
                     )}
                   </>
+                )}
+                {range && SCOPES.includes(name) && (
+                  <a class="link" href={changesLink(scopeSelector(labels, name), range)}>
+                    What changed?
+                  </a>
                 )}
               </td>
             </tr>

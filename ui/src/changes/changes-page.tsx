@@ -1,0 +1,134 @@
+import { useMemo, useState } from 'preact/hooks';
+import type { Labels, Sample } from '../api/types';
+import { useApi } from '../api/use-api';
+import { navigate, useSearch, withOwnTenants } from '../app/address';
+import { Failure } from '../components/failure';
+import { LabelList } from '../components/label-list';
+import { Note } from '../components/note';
+import { labelName, quote } from '../format/labels';
+import { formatCount, formatInteger } from '../format/number';
+import { formatClock } from '../format/time';
+import { newPanel, readRange, writeQueryState } from '../query/panel-address';
+import { readableWarning } from '../query/problem';
+import { TimeBar } from '../query/time-bar';
+import { describeLength, endOf } from '../query/time-range';
+import { changesLink } from './changes-link';
+import { Sparkline } from './sparkline';
+
+/** A row of `/api/v1/changes`. */
+interface Change {
+  metric: string;
+  text: string;
+  /** Of the most changed series. */
+  labels: Labels;
+  /** How many series of the metric have changed. */
+  series: number;
+  /** Seconds since 1970 of the first unusual step. */
+  at: number;
+  expression: string;
+  values: Sample[];
+  /** Some of the metrics that have the same curve. */
+  related: string[];
+  relatedCount: number;
+}
+
+const DEFAULT_LENGTH_MS = 15 * 60e3;
+/** The server compares the range with this many of its lengths before it. */
+const BASELINE_LENGTHS = 4;
+
+/** What was unusual in a range, among the series of one selector. */
+export function ChangesPage() {
+  const search = useSearch();
+  const selector = search.get('changes')!;
+  const range = readRange(search, DEFAULT_LENGTH_MS);
+  const [runs, setRuns] = useState(0);
+  const end = useMemo(() => Math.floor(endOf(range) / 1000), [selector, range.lengthMs, range.endMs, runs]);
+  const start = end - range.lengthMs / 1000;
+  const submit = (event: SubmitEvent) => {
+    event.preventDefault();
+    const next = (event.target as HTMLFormElement).querySelector('input')!.value.trim();
+    if (next === selector) setRuns(runs + 1);
+    else if (next) navigate(changesLink(next, range));
+  };
+  return (
+    <>
+      <TimeBar range={range} onRange={(next) => navigate(changesLink(selector, next))} />
+      <h1 class="changes-title">What changed?</h1>
+      <form class="tools" onSubmit={submit}>
+        <input
+          key={selector}
+          class="filter"
+          aria-label="Selector"
+          spellcheck={false}
+          required
+          defaultValue={selector}
+        />
+        <button>Compare</button>
+      </form>
+      <Changes key={`${selector} ${start} ${end} ${runs}`} selector={selector} start={start} end={end} />
+    </>
+  );
+}
+
+interface ChangesProps {
+  selector: string;
+  /** Seconds since 1970. */
+  start: number;
+  end: number;
+}
+
+function Changes(props: ChangesProps) {
+  const { selector, start, end } = props;
+  const { response, error } = useApi<Change[]>('changes', { params: { 'match[]': selector, start, end } });
+  if (!response) return error ? <Failure error={error} subject="list of changes" /> : <p class="hint">Reading…</p>;
+  const { data: changes, warnings } = response;
+  const baseline = describeLength(BASELINE_LENGTHS * (end - start) * 1000);
+  return (
+    <>
+      {warnings.map((warning) => (
+        <Note key={warning} tone="warn">
+          {readableWarning(warning)}
+        </Note>
+      ))}
+      <p class="hint" role="status">
+        {changes.length
+          ? `The shaded range is compared with the ${baseline} before it. The most unusual metric comes first.`
+          : `No unusual change was found, compared with the ${baseline} before this range.`}
+      </p>
+      <ol class="changes">
+        {changes.map((change) => (
+          <ChangeRow key={change.metric} change={change} {...props} />
+        ))}
+      </ol>
+    </>
+  );
+}
+
+function ChangeRow({ change, selector, start, end }: ChangesProps & { change: Change }) {
+  const { text, labels, series, at, expression, values, related, relatedCount } = change;
+  const from = Math.min(start - BASELINE_LENGTHS * (end - start), values[0]?.[0] ?? start);
+  const range = { lengthMs: (end - from) * 1000, endMs: end * 1000 };
+  const graph = writeQueryState({ panels: [newPanel(expression)], range, refreshSeconds: 0 });
+  const selected = Object.keys(labels).filter((name) => selector.includes(`${labelName(name)}=${quote(labels[name])}`));
+  return (
+    <li>
+      <Sparkline values={values} from={from} start={start} end={end} />
+      <div>
+        <a href={withOwnTenants(graph)}>
+          <bdi>{text}</bdi>
+        </a>
+        <p class="small">
+          From {formatClock(at * 1000)}
+          {series > 1 && `, in ${formatInteger(series)} series, most in`} <LabelList labels={labels} hide={selected} />
+        </p>
+        {relatedCount > 0 && (
+          <details class="small">
+            <summary>{formatCount(relatedCount, 'other metric')} changed alike</summary>
+            {related.join(', ')}
+            {relatedCount > related.length && ' …'}
+          </details>
+        )}
+      </div>
+    </li>
+  );
+}
