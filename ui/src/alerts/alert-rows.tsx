@@ -7,6 +7,7 @@ import { Rows, type Column } from '../components/rows';
 import { State } from '../components/state';
 import { formatValue } from '../format/number';
 import { formatClock, formatDateTime } from '../format/time';
+import { DeliveryDetails, DeliveryState } from './delivery';
 import type { Alert } from './rules-response';
 
 interface AlertRowsProps {
@@ -23,11 +24,12 @@ export function AlertRows({ alerts, hiddenLabels = {} }: AlertRowsProps) {
     width: 'minmax(100px, 4fr)',
     cell: (alert) => <LabelList labels={alert.labels} hide={['alertname', ...Object.keys(hiddenLabels)]} />,
   };
+  const delivery = alerts.some((alert) => alert.delivery) ? [DELIVERY] : [];
   return (
     <Rows
       name="Alerts"
       rows={alerts}
-      columns={isNarrow ? [STATE, labels, VALUE] : [STATE, labels, SUMMARY, VALUE, SINCE]}
+      columns={isNarrow ? [STATE_AND_DELIVERY, labels, VALUE] : [STATE, ...delivery, labels, SUMMARY, VALUE, SINCE]}
       keyOf={(alert) => JSON.stringify(alert.labels)}
       initialCount={20}
       unit="alerts"
@@ -45,6 +47,7 @@ export function AlertDetails({ alert }: { alert: Omit<Alert, 'state'> }) {
   };
   return (
     <>
+      <DeliveryDetails delivery={alert.delivery} />
       <AlertChangesLinks labels={alert.labels} activeMs={Date.parse(alert.activeAt)} />
       <dl class="pairs">
         {Object.entries(texts).map(([name, text]) => (
@@ -65,6 +68,23 @@ const STATE: Column<Alert> = {
   head: 'state',
   width: '84px',
   cell: ({ state }) => (state === 'firing' ? <State tone="bad">Firing</State> : <State tone="wait">Pending</State>),
+};
+
+const DELIVERY: Column<Alert> = {
+  id: 'delivery',
+  head: 'notification',
+  width: '90px',
+  cell: ({ delivery }) => <DeliveryState delivery={delivery} />,
+};
+
+const STATE_AND_DELIVERY: Column<Alert> = {
+  ...STATE,
+  cell: (alert) => (
+    <span class="two-lines">
+      {STATE.cell(alert)}
+      {DELIVERY.cell(alert)}
+    </span>
+  ),
 };
 
 const SUMMARY: Column<Alert> = {

@@ -6,13 +6,23 @@ import { Failure } from '../components/failure';
 import { FilterField } from '../components/filter-field';
 import { Headline } from '../components/headline';
 import { Note } from '../components/note';
+import { formatCount } from '../format/number';
 import { useMayBeBlind } from '../problems/problems';
 import { session } from '../tenants/session';
 import { AlertsHeadline } from './alerts-headline';
 import { GroupRows } from './group-rows';
 import { matchingRules, sortByState, sortByUrgency } from './rule-order';
 import { RuleRows } from './rule-rows';
-import { isBroken, isFiring, isPending, listRules, readsNothing, type Rule, type RuleGroup } from './rules-response';
+import {
+  alertsOf,
+  isBroken,
+  isFiring,
+  isPending,
+  listRules,
+  readsNothing,
+  type Rule,
+  type RuleGroup,
+} from './rules-response';
 
 export type View = 'firing' | 'pending' | 'broken' | 'empty' | 'rules';
 
@@ -48,12 +58,14 @@ export function AlertsPage() {
   }
   const firing = rules.filter(isFiring);
   const broken = rules.filter(isBroken);
+  const failedCount = firing.flatMap(alertsOf).filter(({ delivery }) => delivery?.state === 'failed').length;
   return (
     <>
       <AlertsHeadline rules={rules} mayBeBlind={mayBeBlind} onShow={(next) => writeAddress(next, '')} />
       {alertmanagers?.length === 0 && rules.some(({ type }) => type === 'alerting') && (
         <Note tone="warn">Alerts are not sent: no Alertmanager is known.</Note>
       )}
+      {failedCount > 0 && <Note tone="warn">The last notification of {formatCount(failedCount, 'alert')} failed.</Note>}
       <div class="tools">
         <Choice<View>
           name="Show"

@@ -8,6 +8,15 @@ export interface Alert {
   state: 'firing' | 'pending' | 'inactive' | 'unknown';
   activeAt: string;
   value: string;
+  /** Absent until the first notification has ended. Prometheus does not have it. */
+  delivery?: Delivery;
+}
+
+/** The result of the last notification of an alert. */
+export interface Delivery {
+  state: 'taken' | 'failed' | 'dropped' | 'noAlertmanager';
+  alertmanager?: string;
+  error?: string;
 }
 
 export interface AlertingRule extends EvaluatedRule {
