@@ -33,7 +33,8 @@ async function copyText(text: string): Promise<boolean> {
 function copyBySelection(text: string): boolean {
   const focused = document.activeElement as HTMLElement | null;
   const field = Object.assign(document.createElement('textarea'), { value: text, readOnly: true, className: 'unseen' });
-  field.style.position = 'fixed';
+  // The class would collapse the indentation.
+  field.style.cssText = 'position: fixed; white-space: pre';
   document.body.append(field);
   field.select();
   const isCopied = document.execCommand('copy');
