@@ -42,9 +42,11 @@ export function Result({ answer, table, panel, onPanel, onRange, belowChart, ran
   const box = useRef<HTMLDivElement>(null);
   const width = useElementWidth(box);
   const isNarrow = useNarrowScreen();
+  // A native histogram is drawn as its count, but meets no comparison.
+  const comparison = table.range?.data.buckets ? undefined : answer.limit;
   const offences = useMemo(
-    () => answer.limit && { comparison: answer.limit, ranks: rankOffenders(table, answer.limit, rankOfFiring) },
-    [table, answer.limit, rankOfFiring],
+    () => comparison && { comparison, ranks: rankOffenders(table, comparison, rankOfFiring) },
+    [table, comparison, rankOfFiring],
   );
   // The graph brings other series than the table that came before it.
   const [chosenSort, setSort] = useState<Sort>();

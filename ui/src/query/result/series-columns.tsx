@@ -66,7 +66,7 @@ function offenceColumn(
     sortable: true,
     cell: (row) => {
       if (meets(last[row], comparison)) return <State tone="bad">Yes</State>;
-      return ranks[row] ? <State tone="warn">Earlier</State> : <span class="quiet">no</span>;
+      return ranks[row] ? <State tone="warn">Earlier</State> : <span class="quiet">–</span>;
     },
   };
 }
