@@ -129,9 +129,9 @@ check('the link of an alert names its rule, and lists the offenders first, marke
   await see(page, /Down has been firing since .*host27/);
   await seeGraph(page);
   const rows = await seriesRows(page).allTextContents();
-  assert.match(rows[0], /^Yes.*host27$/);
-  assert.match(rows[1], /^Earlier.*host20$/);
-  assert.match(rows[2], /^–.*host00$/);
+  assert.match(rows[0], /host27== 0$/);
+  assert.match(rows[1], /host20Earlier$/);
+  assert.match(rows[2], /host00$/);
   await page.reload();
   await see(page, /Down has been firing since/);
 });
@@ -140,10 +140,10 @@ check('the link of an alert that has ended opens at its firing', async (page, { 
   await page.goto(url + queryPath('temperature > 90', { tab: '1' }));
   await see(page, /Hot last fired from .*host25/);
   await seeGraph(page);
-  assert.match(await seriesRows(page).first().textContent(), /^Earlier.*99host25$/);
+  assert.match(await seriesRows(page).first().textContent(), /99host25Earlier$/);
   await page.goto(url + queryPath('load > 2', { tab: '1' }));
   await seeGraph(page);
-  assert.match(await seriesRows(page).first().textContent(), /^Yes/);
+  assert.match(await seriesRows(page).first().textContent(), /> 2$/);
 });
 
 check('a week shows an outage of minutes', async (page, { url }) => {
@@ -151,8 +151,8 @@ check('a week shows an outage of minutes', async (page, { url }) => {
   for (const expression of ['up == 0', 'min by (instance) (up) < 1']) {
     await page.goto(url + queryPath(expression, { range_input: '1w', end_input, step_input: '1800' }));
     await see(page, 'A step shows the value that met the condition');
-    // The marker, and the last, lowest, average and highest value.
-    await page.getByRole('row', { name: /Earlier 1 0 1 1 .*host20/ }).waitFor();
+    // The last, lowest, average and highest value.
+    await page.getByRole('row', { name: / 1 0 1 1 .*host20 Earlier/ }).waitFor();
   }
 });
 

@@ -91,7 +91,7 @@ check(
 check('lists the rules that read nothing, first those that used to, with the nearest name', async (page, server) => {
   await until(async () => (await (await fetch(`${server.api}/api/v1/rules`)).text()).includes('"hasMatched":true'));
   await page.goto(`${server.url}alerts`);
-  await page.getByRole('button', { name: /2 rules have a selector that matches no series/ }).click();
+  await page.getByRole('button', { name: /2 rules find no series now/ }).click();
   const names = page.getByRole('row').getByText(/^(Gone|Mistyped|Missing|LongQueue)$/);
   await names.first().waitFor();
   assert.deepEqual(await names.allTextContents(), ['Gone', 'Mistyped']);

@@ -166,15 +166,16 @@ check('opens the links of Prometheus and of old notifications', async (page, { u
 
 check('is told why there is no data, and one click mends the expression', async (page, { url }) => {
   await page.goto(url + queryPath('node_cpu_seconds_total{mode="idel"}'));
-  await page.getByRole('button', { name: 'mode="idle" has 4' }).click();
+  await page.getByRole('button', { name: 'Use mode="idle"' }).click();
   await seeGraph(page);
   await page.goto(url + queryPath('node_lood1'));
   await page.getByRole('button', { name: 'Use node_load1', exact: true }).click();
   await seeGraph(page);
   await page.goto(url + queryPath('node_cpu_seconds_total / node_load1'));
-  await page.getByRole('button', { name: /^Match on/ }).waitFor();
+  await page.getByRole('button', { name: 'Match without cpu, mode' }).click();
+  await seeGraph(page);
   await page.goto(url + queryPath('node_load1 > bool 1 > 5', { limit_line: '0' }));
-  await see(page, 'its value is not > 5');
+  await see(page, /No fault.*> 5/);
 });
 
 check('keeps what it shows over back, forward and reload', async (page, { url }) => {

@@ -73,12 +73,13 @@ const STATE: Column<Alert> = {
 const DELIVERY: Column<Alert> = {
   id: 'delivery',
   head: 'notification',
-  width: '90px',
+  width: '96px',
   cell: ({ delivery }) => <DeliveryState delivery={delivery} />,
 };
 
 const STATE_AND_DELIVERY: Column<Alert> = {
   ...STATE,
+  width: DELIVERY.width,
   cell: (alert) => (
     <span class="two-lines">
       {STATE.cell(alert)}

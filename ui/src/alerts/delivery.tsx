@@ -8,7 +8,7 @@ const STATES: Record<Delivery['state'], { tone: Tone; word: string; sentence: st
     sentence: 'An Alertmanager has taken it. Its routes and silences decide the rest.',
   },
   failed: { tone: 'bad', word: 'Failed', sentence: 'The last notification failed.' },
-  dropped: { tone: 'warn', word: 'Dropped', sentence: 'alert_relabel_configs drop it, so it is not sent.' },
+  dropped: { tone: 'warn', word: 'Dropped', sentence: 'It is not sent, because alert_relabel_configs drop it.' },
   noAlertmanager: { tone: 'warn', word: 'Not sent', sentence: 'No Alertmanager is known.' },
 };
 
@@ -23,8 +23,7 @@ export function DeliveryDetails({ delivery }: { delivery?: Delivery }) {
   if (!state) return null;
   return (
     <p>
-      <DeliveryState delivery={delivery} /> {state.sentence}{' '}
-      <bdi class="quiet">{[delivery.alertmanager, delivery.error].filter(Boolean).join(': ')}</bdi>
+      {state.sentence} <bdi class="quiet">{[delivery.alertmanager, delivery.error].filter(Boolean).join(': ')}</bdi>
     </p>
   );
 }

@@ -118,8 +118,8 @@ function ChangeRow({ change, selector, start, end }: ChangesProps & { change: Ch
           <bdi>{text}</bdi>
         </a>
         <p class="small">
-          From {formatClock(at * 1000)}
-          {series > 1 && `, in ${formatInteger(series)} series, most in`} <LabelList labels={labels} hide={selected} />
+          First seen at {formatClock(at * 1000)}
+          {series > 1 && `, in ${formatInteger(series)} series, such as`} <LabelList labels={labels} hide={selected} />
         </p>
         {relatedCount > 0 && (
           <details class="small">

@@ -232,7 +232,7 @@ function initialSort({ differingLabels, metrics }: SeriesTable, expression: stri
 
 function nextSort(old: Sort, by: string): Sort {
   if (old.by === by) return { by, descending: !old.descending };
-  const isNumber = ['last', 'min', 'avg', 'max', BY_OFFENCE.by].includes(by);
+  const isNumber = ['last', 'min', 'avg', 'max'].includes(by);
   return { by, descending: isNumber };
 }
 

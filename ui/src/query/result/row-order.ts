@@ -18,7 +18,7 @@ export function labelColumnId(name: string): string {
 /** The series that are furthest from the others. No column of the table. */
 export const BY_OUTLIERS: Sort = { by: 'outliers', descending: true };
 
-/** The series that meet the condition of the expression. */
+/** The series that meet the condition of the expression. No column of the table. */
 export const BY_OFFENCE: Sort = { by: 'offence', descending: true };
 
 export const UNSORTED: Sort = { by: '', descending: false };

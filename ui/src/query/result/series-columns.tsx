@@ -1,4 +1,5 @@
 import type { Labels } from '../../api/types';
+import { Icon } from '../../components/icon';
 import { LabelList } from '../../components/label-list';
 import type { Column } from '../../components/rows';
 import { State } from '../../components/state';
@@ -11,7 +12,7 @@ import { meets } from '../answer/excursions';
 import { EXPRESSION_LABEL } from '../answer/joined';
 import type { DifferingLabel, SeriesTable } from '../answer/series-table';
 import { lineStyle } from '../chart/line-style';
-import { BY_OFFENCE, labelColumnId, type NumberColumn } from './row-order';
+import { labelColumnId, type NumberColumn } from './row-order';
 
 export interface SeriesColumnsOptions {
   table: SeriesTable;
@@ -49,24 +50,31 @@ export function seriesColumns(options: SeriesColumnsOptions): Column<number>[] {
       numberColumn('max', table.range.max),
     );
   }
-  if (options.offences) numbers.unshift(offenceColumn(table, options.offences));
-  const taken = numbers.reduce((sum, { width }) => sum + parseInt(width) + GAP, 0) + (slots ? LINE_WIDTH + GAP : 0);
-  const labels = isNarrow ? [allLabels(table, table.differingLabels)] : labelColumns(table, options.width - taken);
-  return slots ? [lineColumn(options, slots), ...numbers, ...labels] : [...numbers, ...labels];
+  const marks = options.offences ? [offenceColumn(table, options.offences)] : [];
+  const taken =
+    [...numbers, ...marks].reduce((sum, { width }) => sum + parseInt(width) + GAP, 0) + (slots ? LINE_WIDTH + GAP : 0);
+  const labels = isNarrow
+    ? [allLabels(table, table.differingLabels)]
+    : labelColumns(table, options.width - taken, !marks.length);
+  return slots ? [lineColumn(options, slots), ...numbers, ...labels, ...marks] : [...numbers, ...labels, ...marks];
 }
 
 function offenceColumn(
   { last }: SeriesTable,
   { comparison, ranks }: NonNullable<SeriesColumnsOptions['offences']>,
 ): Column<number> {
+  const condition = `${comparison.operator} ${formatValue(comparison.limit)}`;
   return {
-    id: BY_OFFENCE.by,
-    head: `${comparison.operator} ${formatValue(comparison.limit)}`,
-    width: '72px',
-    sortable: true,
+    id: 'condition',
+    head: (
+      <span role="img" aria-label="condition">
+        <Icon name="alerts" />
+      </span>
+    ),
+    width: `${Math.max(NUMBER_WIDTH, (condition.length + 3) * CHARACTER_WIDTH)}px`,
     cell: (row) => {
-      if (meets(last[row], comparison)) return <State tone="bad">Yes</State>;
-      return ranks[row] ? <State tone="warn">Earlier</State> : <span class="quiet">–</span>;
+      if (meets(last[row], comparison)) return <State tone="bad">{condition}</State>;
+      return ranks[row] > 0 && <State tone="warn">Earlier</State>;
     },
   };
 }
@@ -173,12 +181,12 @@ function Value({ value, isNaNValue = false }: { value: number; isNaNValue?: bool
   return <span title={formatExact(value)}>{formatValue(value)}</span>;
 }
 
-/** A column for each label that differs, as far as there is room; the others share the last. */
-function labelColumns(table: SeriesTable, width: number): Column<number>[] {
+/** A column for each label that differs, as far as there is room; the others share the last. `fills`: no column follows. */
+function labelColumns(table: SeriesTable, width: number, fills: boolean): Column<number>[] {
   const labels = table.differingLabels;
   const room = Math.max(1, Math.floor(width / LABEL_WIDTH));
   if (labels.length && labels.length <= room) {
-    return labels.map((label, index) => labelColumn(table, label, index === labels.length - 1));
+    return labels.map((label, index) => labelColumn(table, label, fills && index === labels.length - 1));
   }
   const own = labels.slice(0, room - 1);
   return [...own.map((label) => labelColumn(table, label, false)), allLabels(table, labels.slice(own.length))];
