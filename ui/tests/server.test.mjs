@@ -166,15 +166,16 @@ check('opens the links of Prometheus and of old notifications', async (page, { u
 
 check('is told why there is no data, and one click mends the expression', async (page, { url }) => {
   await page.goto(url + queryPath('node_cpu_seconds_total{mode="idel"}'));
-  await page.getByRole('button', { name: 'mode="idle" has 4' }).click();
+  await page.getByRole('button', { name: 'Use mode="idle"' }).click();
   await seeGraph(page);
   await page.goto(url + queryPath('node_lood1'));
   await page.getByRole('button', { name: 'Use node_load1', exact: true }).click();
   await seeGraph(page);
   await page.goto(url + queryPath('node_cpu_seconds_total / node_load1'));
-  await page.getByRole('button', { name: /^Match on/ }).waitFor();
+  await page.getByRole('button', { name: 'Match without cpu, mode' }).click();
+  await seeGraph(page);
   await page.goto(url + queryPath('node_load1 > bool 1 > 5', { limit_line: '0' }));
-  await see(page, 'its value is not > 5');
+  await see(page, /No fault.*> 5/);
 });
 
 check('keeps what it shows over back, forward and reload', async (page, { url }) => {
@@ -368,7 +369,6 @@ check('works below any path', async (page, narthex) => {
 check('ends a query on the server with Stop', async (page, narthex) => {
   // 300 functions for each of 2.6 million steps take longer than this test waits.
   const value = `${'sin('.repeat(300)}vector(time())${')'.repeat(300)}`;
-  // Without a range, the page of a young server soon picks a shorter one, and runs the query again.
   await page.goto(narthex.url + queryPath(`sum_over_time(${value}[30d:1s])`, { range_input: '1h' }));
   await page.getByRole('button', { name: 'Stop' }).waitFor();
   await until(async () => (await narthex.metric('prometheus_engine_queries')) === 1);

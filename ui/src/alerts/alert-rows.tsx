@@ -1,4 +1,5 @@
 import type { Labels } from '../api/types';
+import { AlertChangesLinks } from '../changes/changes-link';
 import { LinkedText } from '../components/external-link';
 import { LabelList } from '../components/label-list';
 import { useNarrowScreen } from '../components/narrow-screen';
@@ -6,6 +7,7 @@ import { Rows, type Column } from '../components/rows';
 import { State } from '../components/state';
 import { formatValue } from '../format/number';
 import { formatClock, formatDateTime } from '../format/time';
+import { DeliveryDetails, DeliveryState } from './delivery';
 import type { Alert } from './rules-response';
 
 interface AlertRowsProps {
@@ -22,11 +24,12 @@ export function AlertRows({ alerts, hiddenLabels = {} }: AlertRowsProps) {
     width: 'minmax(100px, 4fr)',
     cell: (alert) => <LabelList labels={alert.labels} hide={['alertname', ...Object.keys(hiddenLabels)]} />,
   };
+  const delivery = alerts.some((alert) => alert.delivery) ? [DELIVERY] : [];
   return (
     <Rows
       name="Alerts"
       rows={alerts}
-      columns={isNarrow ? [STATE, labels, VALUE] : [STATE, labels, SUMMARY, VALUE, SINCE]}
+      columns={isNarrow ? [STATE_AND_DELIVERY, labels, VALUE] : [STATE, ...delivery, labels, SUMMARY, VALUE, SINCE]}
       keyOf={(alert) => JSON.stringify(alert.labels)}
       initialCount={20}
       unit="alerts"
@@ -43,16 +46,20 @@ export function AlertDetails({ alert }: { alert: Omit<Alert, 'state'> }) {
     since: formatDateTime(Date.parse(alert.activeAt)),
   };
   return (
-    <dl class="pairs">
-      {Object.entries(texts).map(([name, text]) => (
-        <>
-          <dt>{name}</dt>
-          <dd>
-            <LinkedText text={text} />
-          </dd>
-        </>
-      ))}
-    </dl>
+    <>
+      <DeliveryDetails delivery={alert.delivery} />
+      <AlertChangesLinks labels={alert.labels} activeMs={Date.parse(alert.activeAt)} />
+      <dl class="pairs">
+        {Object.entries(texts).map(([name, text]) => (
+          <>
+            <dt>{name}</dt>
+            <dd>
+              <LinkedText text={text} />
+            </dd>
+          </>
+        ))}
+      </dl>
+    </>
   );
 }
 
@@ -61,6 +68,24 @@ const STATE: Column<Alert> = {
   head: 'state',
   width: '84px',
   cell: ({ state }) => (state === 'firing' ? <State tone="bad">Firing</State> : <State tone="wait">Pending</State>),
+};
+
+const DELIVERY: Column<Alert> = {
+  id: 'delivery',
+  head: 'notification',
+  width: '96px',
+  cell: ({ delivery }) => <DeliveryState delivery={delivery} />,
+};
+
+const STATE_AND_DELIVERY: Column<Alert> = {
+  ...STATE,
+  width: DELIVERY.width,
+  cell: (alert) => (
+    <span class="two-lines">
+      {STATE.cell(alert)}
+      {DELIVERY.cell(alert)}
+    </span>
+  ),
 };
 
 const SUMMARY: Column<Alert> = {

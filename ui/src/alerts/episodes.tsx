@@ -1,5 +1,7 @@
+import type { Params } from '../api/request';
 import { useApi } from '../api/use-api';
 import type { Labels } from '../api/types';
+import { AlertChangesLinks } from '../changes/changes-link';
 import { Failure } from '../components/failure';
 import { LabelList } from '../components/label-list';
 import { useNarrowScreen } from '../components/narrow-screen';
@@ -7,7 +9,7 @@ import { Rows, type Column } from '../components/rows';
 import { formatElapsed } from '../format/duration';
 import { formatDateTime } from '../format/time';
 import { AlertDetails } from './alert-rows';
-import type { Rule } from './rules-response';
+import type { AlertingRule, Rule } from './rules-response';
 
 export interface Episode {
   labels: Labels;
@@ -22,14 +24,17 @@ export interface Episode {
 
 const LOOKBACK_SECONDS = 300;
 
+/** Rules may share a name. The server tells their alerts apart by the rule's labels. */
+export function episodeParameters({ name, labels = {}, group }: Rule): Params {
+  return { name, labels: JSON.stringify(labels), lookback_delta: Math.max(LOOKBACK_SECONDS, 2 * group.interval) };
+}
+
 /** Each time that an alert of the rule has fired in the last week. */
-export function Episodes({ rule }: { rule: Rule }) {
-  const lookback = Math.max(LOOKBACK_SECONDS, 2 * rule.group.interval);
-  const params = { name: rule.name, lookback_delta: lookback };
-  const { response, error } = useApi<Episode[]>('episodes', { params });
+export function Episodes({ rule }: { rule: Rule & AlertingRule }) {
+  const { response, error } = useApi<Episode[]>('episodes', { params: episodeParameters(rule) });
   if (!response) return error ? <Failure error={error} subject="history of the alert" /> : <p class="hint">Reading…</p>;
   if (!response.data.length) return <p class="hint">It has not fired in the last week.</p>;
-  return <EpisodeRows episodes={response.data} endMs={Date.now()} initialCount={20} />;
+  return <EpisodeRows episodes={response.data} endMs={Date.now()} pendingMs={rule.duration * 1000} initialCount={20} />;
 }
 
 interface EpisodeRowsProps {
@@ -37,10 +42,12 @@ interface EpisodeRowsProps {
   hiddenLabels?: Labels;
   /** Until when an episode without an end is known to last. */
   endMs: number;
+  /** How long before its start an episode without `activeAt` became active. */
+  pendingMs?: number;
   initialCount: number;
 }
 
-export function EpisodeRows({ episodes, hiddenLabels = {}, endMs, initialCount }: EpisodeRowsProps) {
+export function EpisodeRows({ episodes, hiddenLabels = {}, endMs, pendingMs = 0, initialCount }: EpisodeRowsProps) {
   const isNarrow = useNarrowScreen();
   const length: Column<Episode> = {
     id: 'length',
@@ -64,11 +71,17 @@ export function EpisodeRows({ episodes, hiddenLabels = {}, endMs, initialCount }
       columns={isNarrow ? [START, length, labels] : [START, END, length, labels]}
       keyOf={({ labels, startsAt }) => JSON.stringify([labels, startsAt])}
       initialCount={initialCount}
-      detail={
-        episodes[0]?.annotations &&
-        (({ labels, annotations, value, activeAt }) => (
-          <AlertDetails alert={{ labels, annotations: annotations!, value: value!, activeAt: activeAt! }} />
-        ))
+      detail={({ labels, annotations, value, activeAt, startsAt }) =>
+        annotations ? (
+          <AlertDetails alert={{ labels, annotations, value: value!, activeAt: activeAt! }} />
+        ) : (
+          <>
+            <p>
+              <LabelList labels={labels} />
+            </p>
+            <AlertChangesLinks labels={labels} activeMs={Date.parse(startsAt) - pendingMs} />
+          </>
+        )
       }
     />
   );

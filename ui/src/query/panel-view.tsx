@@ -1,16 +1,18 @@
-import { useEffect, useRef, useState } from 'preact/hooks';
+import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
 import { Choice } from '../components/choice';
 import { Icon } from '../components/icon';
 import { Note } from '../components/note';
 import { formatClock } from '../format/time';
 import { NEW_ALERT } from './alert/alert-draft';
 import { AlertPreview } from './alert/alert-preview';
+import { FiringNote } from './alert/firing-note';
+import { rankByFirings, type RuleFirings } from './alert/firings';
 import { AnswerFacts } from './answer-facts';
 import { ExpressionError, type Answer } from './answer/answer';
 import { useAnswer } from './answer/use-answer';
 import { ExpressionField, type ExpressionFieldHandle } from './editor/expression-field';
 import { addToHistory } from './editor/expression-history';
-import { Empty } from './empty/empty';
+import { Empty, type FixHandlers } from './empty/empty';
 import { Explanation } from './explain/explanation';
 import { JoinedField } from './joined-field';
 import { OtherResult } from './other-result';
@@ -23,12 +25,15 @@ import type { TimeRange } from './time-range';
 interface PanelViewProps {
   panel: Panel;
   range: TimeRange;
+  /** The rules with this expression, if the link of an alert was followed. */
+  firings?: RuleFirings[];
   /** Asks again when it changes. */
   run: number;
   takesFocus: boolean;
   onPanel: (changes: Partial<Panel>) => void;
   onRange: (range: TimeRange) => void;
   onRunAgain: () => void;
+  onStop: () => void;
   onRemove?: () => void;
 }
 
@@ -42,7 +47,7 @@ export function PanelView(props: PanelViewProps) {
   const field = useRef<ExpressionFieldHandle>(null);
   const [text, setText] = useState(expression);
   const state = useAnswer({ panel, range, run, width: () => box.current!.clientWidth });
-  const { answer, running, error } = state;
+  const { answer, running, error, isStopped } = state;
 
   const failed = error instanceof ExpressionError ? error.expression : expression;
   useEffect(
@@ -59,9 +64,17 @@ export function PanelView(props: PanelViewProps) {
 
   const awaitsGraph = panel.view === 'graph' && running && !answer?.table?.range;
 
+  const stop = () => {
+    state.stop();
+    props.onStop();
+  };
+  const runAgain = () => {
+    state.resume();
+    props.onRunAgain();
+  };
   const submit = (next: string) => {
     if (next) addToHistory(next);
-    if (next === expression) props.onRunAgain();
+    if (next === expression) runAgain();
     else onPanel({ expression: next });
   };
 
@@ -76,7 +89,7 @@ export function PanelView(props: PanelViewProps) {
           handle={field}
         />
         {running ? (
-          <button class="run" onClick={state.stop}>
+          <button class="run" onClick={stop}>
             Stop
           </button>
         ) : (
@@ -94,14 +107,22 @@ export function PanelView(props: PanelViewProps) {
         <JoinedField
           key={index}
           expression={joined}
-          onRun={(next) => (next === joined ? props.onRunAgain() : onPanel({ joined: panel.joined.with(index, next) }))}
+          onRun={(next) => (next === joined ? runAgain() : onPanel({ joined: panel.joined.with(index, next) }))}
           onRemove={() => onPanel({ joined: panel.joined.toSpliced(index, 1) })}
         />
       ))}
       {expression && (
         <>
+          {props.firings?.map((firings, index) => (
+            <FiringNote key={index} firings={firings} />
+          ))}
           <div class="facts">
-            <AnswerFacts answer={answer} running={running} isChanged={text.trim() !== expression} />
+            <AnswerFacts
+              answer={answer}
+              running={running}
+              isStopped={isStopped}
+              isChanged={text.trim() !== expression}
+            />
             <span class="space" />
             {!panel.alert && answer?.table && (
               <button class="link" onClick={() => onPanel({ alert: NEW_ALERT, view: 'graph' })}>
@@ -126,10 +147,12 @@ export function PanelView(props: PanelViewProps) {
           )}
           {error?.passes && answer && <Note tone="wait">Last result: {formatClock(answer.end * 1000)}.</Note>}
           {answer && <Warnings answer={answer} />}
-          {panel.showsExplanation && answer && !awaitsGraph && (
+          {panel.showsExplanation && answer && !awaitsGraph && !isStopped && (
             <Explanation key={answer.expression} answer={answer} onAsk={(next) => onPanel({ expression: next })} />
           )}
-          {answer && <AnswerView {...props} answer={answer} isWhole={!running && !error} />}
+          {answer && (
+            <AnswerView {...props} answer={answer} isWhole={!running && !error && !isStopped} isStopped={isStopped} />
+          )}
         </>
       )}
     </section>
@@ -151,15 +174,20 @@ function Warnings({ answer: { warnings, infos } }: { answer: Answer }) {
   );
 }
 
-function AnswerView(props: PanelViewProps & { answer: Answer; isWhole: boolean }) {
-  const { answer, panel, range, onPanel, onRange, isWhole } = props;
+function AnswerView(props: PanelViewProps & { answer: Answer; isWhole: boolean; isStopped?: boolean }) {
+  const { answer, panel, range, onPanel, onRange, isWhole, firings } = props;
+  const rankOfFiring = useMemo(() => firings && rankByFirings(firings, answer.start * 1000), [firings, answer.start]);
   const { table, other } = answer;
   if (other)
     return <OtherResult data={other} expression={answer.expression} onAsk={(expression) => onPanel({ expression })} />;
   if (!table) return null;
+  const handlers: FixHandlers = {
+    onAsk: (expression) => onPanel({ expression }),
+    onEnd: (endMs) => onRange({ ...range, endMs }),
+  };
   // The graph may move the preview, which would then ask again.
-  const preview = panel.alert && (panel.view !== 'graph' || table.range) && (
-    <AlertPreview answer={answer} draft={panel.alert} onDraft={(alert) => onPanel({ alert })} />
+  const preview = panel.alert && !props.isStopped && (panel.view !== 'graph' || table.range) && (
+    <AlertPreview answer={answer} draft={panel.alert} onDraft={(alert) => onPanel({ alert })} {...handlers} />
   );
   if (table.metrics.length) {
     // Another expression or view sorts and selects anew.
@@ -173,6 +201,7 @@ function AnswerView(props: PanelViewProps & { answer: Answer; isWhole: boolean }
         onPanel={onPanel}
         onRange={onRange}
         belowChart={preview}
+        rankOfFiring={rankOfFiring}
       />
     );
   }
@@ -184,8 +213,7 @@ function AnswerView(props: PanelViewProps & { answer: Answer; isWhole: boolean }
           expression={answer.expression}
           startMs={panel.view === 'graph' ? answer.start * 1000 : undefined}
           endMs={answer.end * 1000}
-          onAsk={(expression) => onPanel({ expression })}
-          onEnd={(endMs) => onRange({ ...range, endMs })}
+          {...handlers}
         />
       )}
     </>

@@ -1,18 +1,24 @@
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
-import { address, navigate, replaceAddress } from '../app/address';
+import { address, navigate, replaceAddress, useSearch } from '../app/address';
 import { isTyping } from '../app/keyboard';
 import { useObservable } from '../app/observable';
 import { serverReturns } from '../app/server-health';
+import { ChangesPage } from '../changes/changes-page';
 import { Icon } from '../components/icon';
+import { rangeOfFirings, useFirings } from './alert/firings';
 import { useDefaultLength } from './default-length';
-import { newPanel, readQueryState, writeQueryState, type Panel, type QueryState } from './panel-address';
+import { isAlertLink, newPanel, readQueryState, writeQueryState, type Panel, type QueryState } from './panel-address';
 import { PanelView } from './panel-view';
 import { Start } from './start/start';
 import { TimeBar } from './time-bar';
 import { narrow, shift, widen, type TimeRange } from './time-range';
 
-/** Expressions, each with its graph and its table. The address holds all that a link should bring back. */
 export function QueryPage() {
+  return useSearch().get('changes') ? <ChangesPage /> : <Panels />;
+}
+
+/** Expressions, each with its graph and its table. The address holds all that a link should bring back. */
+function Panels() {
   const search = useObservable(address).split('?')[1] ?? '';
   const defaultLengthMs = useDefaultLength();
   const state = useMemo(() => readQueryState(search, defaultLengthMs), [search, defaultLengthMs]);
@@ -26,9 +32,16 @@ export function QueryPage() {
   useRefresh(refreshSeconds, runAgain);
   useTimeShortcuts(state.range, changeRange);
 
+  const firings = useFirings(panels[0].showsFirings ? panels[0].expression : undefined, runs + returns);
+  const awaitsRange = isAlertLink(search);
+  useEffect(() => {
+    if (awaitsRange && firings) replaceAddress(writeQueryState({ ...state, range: rangeOfFirings(firings) ?? range }));
+  }, [awaitsRange, firings]);
+  if (awaitsRange) return <div class="blank" />;
+
   const changePanel = (index: number, changes: Partial<Panel>) => {
     // The filter is for the series of one expression, and its letters are no steps of the history.
-    const panel = { ...panels[index], ...('expression' in changes && { filter: '' }), ...changes };
+    const panel = { ...panels[index], ...('expression' in changes && { filter: '', showsFirings: false }), ...changes };
     ('filter' in changes ? replaceAddress : navigate)(writeQueryState({ ...state, panels: panels.with(index, panel) }));
   };
   const removePanel = (index: number) => {
@@ -51,16 +64,21 @@ export function QueryPage() {
           key={keys.list[index]}
           panel={panel}
           range={range}
+          firings={index === 0 ? firings : undefined}
           run={runs + returns}
           takesFocus={index === panels.length - 1 && !panel.expression}
           onPanel={(changes) => changePanel(index, changes)}
           onRange={changeRange}
           onRunAgain={runAgain}
+          // The address gets the range, because a change of the default would start the query again.
+          onStop={() => replaceAddress(writeQueryState(state))}
           onRemove={panels.length > 1 ? () => removePanel(index) : undefined}
         />
       ))}
       {isStart ? (
-        <Start onAsk={(expression) => changePanel(0, { expression })} />
+        <Start
+          onAsk={(expression, endMs) => change({ panels: [{ ...panels[0], expression }], range: { ...range, endMs } })}
+        />
       ) : (
         <button class="add" onClick={() => change({ panels: [...panels, newPanel()] })}>
           <Icon name="plus" />

@@ -1,5 +1,7 @@
 import type { ComponentChildren } from 'preact';
 import { useMemo, useRef, useState } from 'preact/hooks';
+import type { Labels } from '../../api/types';
+import { changesLink, selectorOfSeries } from '../../changes/changes-link';
 import { useElementWidth } from '../../components/element-width';
 import { useNarrowScreen } from '../../components/narrow-screen';
 import { Rows, type Sort } from '../../components/rows';
@@ -14,9 +16,9 @@ import type { Panel, YAxis } from '../panel-address';
 import type { TimeRange } from '../time-range';
 import { chooseDrawnRows } from './drawn-rows';
 import { Exemplars } from './exemplars';
-import { ComparisonHint, CrowdHint, LimitHint, ScaleHint, StackHint } from './hints';
+import { ComparisonHint, CrowdHint, ExcursionHint, LimitHint, ScaleHint, StackHint } from './hints';
 import { Legend } from './legend';
-import { labelColumnId, orderRows, UNSORTED } from './row-order';
+import { BY_OFFENCE, labelColumnId, orderRows, rankOffenders, UNSORTED } from './row-order';
 import { useSelection, type Selection } from './selection';
 import { seriesColumns } from './series-columns';
 import { SeriesDetails } from './series-details';
@@ -28,24 +30,35 @@ interface ResultProps {
   onPanel: (changes: Partial<Panel>) => void;
   onRange: (range: TimeRange) => void;
   belowChart?: ComponentChildren;
+  /** Above 0 for the series of alerts that have fired. */
+  rankOfFiring?: (labels: Labels) => number;
 }
 
 const CHART_HEIGHT = 340;
 const CHART_HEIGHT_NARROW = 240;
 
 /** The graph, and the table that is its legend. */
-export function Result({ answer, table, panel, onPanel, onRange, belowChart }: ResultProps) {
+export function Result({ answer, table, panel, onPanel, onRange, belowChart, rankOfFiring }: ResultProps) {
   const box = useRef<HTMLDivElement>(null);
   const width = useElementWidth(box);
   const isNarrow = useNarrowScreen();
-  const [sort, setSort] = useState(() => initialSort(table, panel.expression));
+  // A native histogram is drawn as its count, but meets no comparison.
+  const comparison = table.range?.data.buckets ? undefined : answer.limit;
+  const offences = useMemo(
+    () => comparison && { comparison, ranks: rankOffenders(table, comparison, rankOfFiring) },
+    [table, comparison, rankOfFiring],
+  );
+  // The graph brings other series than the table that came before it.
+  const [chosenSort, setSort] = useState<Sort>();
+  const defaultSort = useMemo(() => (offences ? BY_OFFENCE : initialSort(table, panel.expression)), [!offences]);
+  const sort = chosenSort ?? defaultSort;
   const { filter, asLines } = panel;
   const setFilter = (filter: string) => onPanel({ filter });
   const selection = useSelection();
   const [hovered, setHovered] = useState<number>();
   const [column, setColumn] = useState<number>();
 
-  const rows = useMemo(() => orderRows(table, filter, sort), [table, filter, sort]);
+  const rows = useMemo(() => orderRows(table, filter, sort, offences?.ranks), [table, filter, sort, offences]);
   const kind = chartKind(answer, table, panel, asLines);
   const content = useChartContent({ answer, table, rows, kind, selection, yAxis: panel.yAxis });
 
@@ -56,11 +69,19 @@ export function Result({ answer, table, panel, onPanel, onRange, belowChart }: R
     end: answer.end,
     column,
     slots: content && hasLines ? new Map(content.lines.map(({ row, slot }) => [row, slot])) : undefined,
+    offences,
     selected: selection.keys,
     onSelect: select,
     width,
     isNarrow,
   });
+  const shownRange = { lengthMs: (answer.end - answer.start) * 1000, endMs: answer.end * 1000 };
+  const changesSelector = useMemo(() => {
+    const selected = rows.filter((row) => selection.keys.has(table.keys[row]));
+    const offenders = rows.filter((row) => offences?.ranks[row]);
+    const meant = [selected, offenders].find((list) => list.length) ?? rows;
+    return selectorOfSeries(meant.map((row) => table.metrics[row]));
+  }, [table, rows, selection.keys, offences]);
   const seriesCount = table.metrics.length;
   const chartHeight = isNarrow ? CHART_HEIGHT_NARROW : CHART_HEIGHT;
 
@@ -80,6 +101,14 @@ export function Result({ answer, table, panel, onPanel, onRange, belowChart }: R
         />
       )}
       {!content && panel.view === 'graph' && <div class="chart waiting" style={{ height: `${chartHeight}px` }} />}
+      {content && (
+        <p class="hint">
+          Drag across the graph to select a range.{' '}
+          <a href={changesLink(changesSelector, shownRange)} title={changesSelector}>
+            What changed in this range?
+          </a>
+        </p>
+      )}
       {answer.earlier && <ComparisonHint earlier={answer.earlier} />}
       {panel.showsExemplars && content && (
         <Exemplars expression={answer.expression} start={answer.start} end={answer.end} />
@@ -96,6 +125,7 @@ export function Result({ answer, table, panel, onPanel, onRange, belowChart }: R
         onFilter={setFilter}
         onAsk={(expression) => onPanel({ expression })}
       />
+      {content && <ExcursionHint answer={answer} content={content} />}
       {content && <ScaleHint content={content} />}
       {content?.kind === 'stack' && <StackHint content={content} />}
       {content?.kind === 'lines' && (
@@ -109,13 +139,15 @@ export function Result({ answer, table, panel, onPanel, onRange, belowChart }: R
         initialCount={seriesCount > 40 ? 20 : 40}
         unit="series"
         sort={sort}
-        onSort={(by) => setSort((old) => nextSort(old, by))}
+        onSort={(by) => setSort(nextSort(sort, by))}
         onSelect={content ? select : undefined}
         onHover={setHovered}
         isHighlighted={(row) => row === hovered}
         detail={(row) => (
           <SeriesDetails
             labels={table.metrics[row]}
+            commonLabels={table.commonLabels}
+            range={table.range && shownRange}
             value={table.last[row]}
             histogram={table.histograms.get(table.keys[row])}
             expression={answer.expression}
@@ -171,14 +203,13 @@ function useChartContent({
       ...drawn,
       kind,
       yAxis,
-      data: table.range.data,
+      data: isStacked ? table.range.data : table.range.drawn,
       heatmap: table.range.heatmap,
-      limit: answer.limit?.value,
+      limit: answer.limit?.limit,
       earlier: answer.earlier?.data,
-      lows: answer.lows,
       nameOf: (row) => nameOf(table, row),
     };
-  }, [table, rows, keys, isExclusive, kind, yAxis, answer.limit, answer.earlier, answer.lows]);
+  }, [table, rows, keys, isExclusive, kind, yAxis, answer.limit, answer.earlier]);
 }
 
 function chartKind(answer: Answer, { range }: SeriesTable, panel: Panel, asLines: boolean): ChartContent['kind'] {

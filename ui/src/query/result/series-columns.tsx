@@ -1,10 +1,14 @@
 import type { Labels } from '../../api/types';
+import { Icon } from '../../components/icon';
 import { LabelList } from '../../components/label-list';
 import type { Column } from '../../components/rows';
+import { State } from '../../components/state';
 import { labelName } from '../../format/labels';
 import { formatExact, formatValue, parseValue } from '../../format/number';
 import { formatClock } from '../../format/time';
 import { formatReadable } from '../../format/unit';
+import type { Comparison } from '../../promql/syntax';
+import { meets } from '../answer/excursions';
 import { EXPRESSION_LABEL } from '../answer/joined';
 import type { DifferingLabel, SeriesTable } from '../answer/series-table';
 import { lineStyle } from '../chart/line-style';
@@ -18,6 +22,8 @@ export interface SeriesColumnsOptions {
   column?: number;
   /** The line of each row that has one. Undefined: there are no lines to select. */
   slots?: Map<number, number>;
+  /** The condition that is drawn as a limit, and `rankOffenders`. */
+  offences?: { comparison: Comparison; ranks: Float64Array };
   selected: Set<string>;
   onSelect: (row: number) => void;
   width: number;
@@ -44,9 +50,33 @@ export function seriesColumns(options: SeriesColumnsOptions): Column<number>[] {
       numberColumn('max', table.range.max),
     );
   }
-  const taken = numbers.reduce((sum, { width }) => sum + parseInt(width) + GAP, 0) + (slots ? LINE_WIDTH + GAP : 0);
-  const labels = isNarrow ? [allLabels(table, table.differingLabels)] : labelColumns(table, options.width - taken);
-  return slots ? [lineColumn(options, slots), ...numbers, ...labels] : [...numbers, ...labels];
+  const marks = options.offences ? [offenceColumn(table, options.offences)] : [];
+  const taken =
+    [...numbers, ...marks].reduce((sum, { width }) => sum + parseInt(width) + GAP, 0) + (slots ? LINE_WIDTH + GAP : 0);
+  const labels = isNarrow
+    ? [allLabels(table, table.differingLabels)]
+    : labelColumns(table, options.width - taken, !marks.length);
+  return slots ? [lineColumn(options, slots), ...numbers, ...labels, ...marks] : [...numbers, ...labels, ...marks];
+}
+
+function offenceColumn(
+  { last }: SeriesTable,
+  { comparison, ranks }: NonNullable<SeriesColumnsOptions['offences']>,
+): Column<number> {
+  const condition = `${comparison.operator} ${formatValue(comparison.limit)}`;
+  return {
+    id: 'condition',
+    head: (
+      <span role="img" aria-label="condition">
+        <Icon name="alerts" />
+      </span>
+    ),
+    width: `${Math.max(NUMBER_WIDTH, (condition.length + 3) * CHARACTER_WIDTH)}px`,
+    cell: (row) => {
+      if (meets(last[row], comparison)) return <State tone="bad">{condition}</State>;
+      return ranks[row] > 0 && <State tone="warn">Earlier</State>;
+    },
+  };
 }
 
 function lineColumn({ table, selected, onSelect }: SeriesColumnsOptions, slots: Map<number, number>): Column<number> {
@@ -124,7 +154,7 @@ function exactColumns({ last, metrics, keys, histograms }: SeriesTable, isNarrow
 function lastColumn({ table, end, column }: SeriesColumnsOptions): Column<number> {
   const { last, range, keys, isNaNValue } = table;
   if (range && column !== undefined) {
-    const { start, stepSeconds, steps, values } = range.data;
+    const { start, stepSeconds, steps, values } = range.drawn;
     const head = formatClock((start + column * stepSeconds) * 1000);
     return { ...numberColumn('last', last, head), cell: (row) => <Value value={values[row * steps + column]} /> };
   }
@@ -151,12 +181,12 @@ function Value({ value, isNaNValue = false }: { value: number; isNaNValue?: bool
   return <span title={formatExact(value)}>{formatValue(value)}</span>;
 }
 
-/** A column for each label that differs, as far as there is room; the others share the last. */
-function labelColumns(table: SeriesTable, width: number): Column<number>[] {
+/** A column for each label that differs, as far as there is room; the others share the last. `fills`: no column follows. */
+function labelColumns(table: SeriesTable, width: number, fills: boolean): Column<number>[] {
   const labels = table.differingLabels;
   const room = Math.max(1, Math.floor(width / LABEL_WIDTH));
   if (labels.length && labels.length <= room) {
-    return labels.map((label, index) => labelColumn(table, label, index === labels.length - 1));
+    return labels.map((label, index) => labelColumn(table, label, fills && index === labels.length - 1));
   }
   const own = labels.slice(0, room - 1);
   return [...own.map((label) => labelColumn(table, label, false)), allLabels(table, labels.slice(own.length))];

@@ -1,14 +1,20 @@
 import type { Histogram, Labels } from '../../api/types';
+import { changesLink, SCOPES, scopeSelector } from '../../changes/changes-link';
 import { CopyButton } from '../../components/copy-button';
 import { seriesSelector } from '../../format/labels';
 import { formatExact } from '../../format/number';
 import { formatReadable } from '../../format/unit';
 import { EXPRESSION_LABEL } from '../answer/joined';
 import { loadAnalysis } from '../load-analysis';
+import type { TimeRange } from '../time-range';
 import { BucketRows } from './bucket-rows';
 
 interface SeriesDetailsProps {
   labels: Labels;
+  /** To exclude one of these would leave nothing. */
+  commonLabels: Labels;
+  /** Of the graph, if there is one. */
+  range?: TimeRange;
   value: number;
   histogram?: Histogram;
   expression: string;
@@ -16,11 +22,19 @@ interface SeriesDetailsProps {
 }
 
 /** Every digit, every label, and the way to more or fewer of them. */
-export function SeriesDetails({ labels: all, value, histogram, expression, onAsk }: SeriesDetailsProps) {
+export function SeriesDetails({
+  labels: all,
+  commonLabels,
+  range,
+  value,
+  histogram,
+  expression,
+  onAsk,
+}: SeriesDetailsProps) {
   const { [EXPRESSION_LABEL]: source = expression, ...labels } = all;
   const narrow = async (label: string, operator: '=' | '!=') => {
-    const { addMatcher } = await loadAnalysis();
-    onAsk(addMatcher(expression, label, operator, labels[label]));
+    const { narrowByLabel } = await loadAnalysis();
+    onAsk(narrowByLabel(expression, label, operator, labels[label]));
   };
   return (
     <>
@@ -38,14 +52,21 @@ export function SeriesDetails({ labels: all, value, histogram, expression, onAsk
                     <button class="link" title={`Add ${name}="…" to the expression`} onClick={() => narrow(name, '=')}>
                       Filter
                     </button>
-                    <button
-                      class="link"
-                      title={`Add ${name}!="…" to the expression`}
-                      onClick={() => narrow(name, '!=')}
-                    >
-                      Exclude
-                    </button>
+                    {!Object.hasOwn(commonLabels, name) && (
+                      <button
+                        class="link"
+                        title={`Add ${name}!="…" to the expression`}
+                        onClick={() => narrow(name, '!=')}
+                      >
+                        Exclude
+                      </button>
+                    )}
                   </>
+                )}
+                {range && SCOPES.includes(name) && (
+                  <a class="link" href={changesLink(scopeSelector(labels, name), range)}>
+                    What changed?
+                  </a>
                 )}
               </td>
             </tr>
