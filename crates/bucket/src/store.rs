@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use block::{Block, BlockFile, BlockMeta, BlockSource, LocalBlock, ReadError};
@@ -127,6 +128,9 @@ pub enum Tenancy {
 struct Folder {
     path: PathBuf,
     calls: Calls,
+    /// Asked at each call, and so before each listing, because a share may be mounted after the start.
+    is_network: fn(&Path) -> bool,
+    was_network: Arc<AtomicBool>,
 }
 
 pub(crate) fn fail(action: &'static str, key: &Key) -> impl FnOnce(object_store::Error) -> Error {
@@ -142,7 +146,8 @@ impl Bucket {
     /// The bucket in `folder` on a local disk, which is created if it does not exist.
     pub fn local(folder: &Path) -> Result<Bucket, Error> {
         let (path, files) = open_folder(folder)?;
-        Ok(Bucket::new(files, Some(Folder { path, calls: Calls::default() }), None, PART_BYTES))
+        let folder = Folder { path, calls: Calls::default(), is_network: |_| false, was_network: Arc::default() };
+        Ok(Bucket::new(files, Some(folder), None, PART_BYTES))
     }
 
     /// The same for a folder that may hang or fail. If `is_network` says so, blocks are not mapped. Must be called within a
@@ -151,8 +156,9 @@ impl Bucket {
         let (path, files) = open_folder(folder)?;
         let calls = Calls::bounded();
         let store = Arc::new(BoundedFolder { files, calls: calls.clone() });
-        let reads = is_network(&path).then(|| RemoteReads::new(store.clone(), Handle::current()));
-        Ok(Bucket::new(store, Some(Folder { path, calls }), reads, PART_BYTES))
+        let reads = RemoteReads::new(store.clone(), Handle::current());
+        let was_network = Arc::new(AtomicBool::new(is_network(&path)));
+        Ok(Bucket::new(store, Some(Folder { path, calls, is_network, was_network }), Some(reads), PART_BYTES))
     }
 
     /// The bucket of an S3 store, below `prefix`. Sends no request yet. `variable` reads environment variables, which
@@ -213,7 +219,12 @@ impl Bucket {
 
     /// Whether blocks are mapped into memory. Otherwise a read blocks its thread for a request, and gains from a page cache.
     pub fn maps_blocks(&self) -> bool {
-        self.reads.is_none()
+        self.folder.as_ref().is_some_and(|folder| !folder.was_network.load(Ordering::Relaxed))
+    }
+
+    /// `None` while blocks are mapped.
+    fn remote_reads(&self) -> Option<&RemoteReads> {
+        self.reads.as_ref().filter(|_| !self.maps_blocks())
     }
 
     /// How many `meta.json` files to read at once. Each read of a local file takes a thread.
@@ -239,10 +250,15 @@ impl Bucket {
         timeout: Duration,
         call: impl FnOnce(&Path) -> std::io::Result<T> + Send + 'static,
     ) -> Result<T, Error> {
-        let Folder { path, calls } = self.folder.as_ref().ok_or(Error::NotLocal)?;
-        let folder = path.clone();
-        let called = calls.run(timeout, move || call(&folder)).await.flatten();
-        called.map_err(|source| Error::Local { path: path.clone(), source })
+        let folder = self.folder.as_ref().ok_or(Error::NotLocal)?;
+        let Folder { path, is_network, was_network, .. } = folder.clone();
+        let call_and_check = move || {
+            let result = call(&path);
+            was_network.fetch_or(is_network(&path), Ordering::Relaxed);
+            result
+        };
+        let called = folder.calls.run(timeout, call_and_check).await.flatten();
+        called.map_err(|source| Error::Local { path: folder.path.clone(), source })
     }
 
     /// The library lists a folder that has vanished, such as an unmounted share, as empty.
@@ -279,7 +295,7 @@ impl Bucket {
 
     /// The `source` of a block behind the page cache, if this bucket has one.
     pub fn cached(&self, ulid: Ulid, source: Arc<dyn BlockSource>) -> Arc<dyn BlockSource> {
-        match &self.reads {
+        match self.remote_reads() {
             Some(RemoteReads { cache: Some(cache), .. }) => cache.block(ulid, source),
             _ => source,
         }
@@ -294,7 +310,7 @@ impl Bucket {
 
     /// The files of a block, without the page cache.
     pub fn source(&self, ulid: Ulid) -> Arc<dyn BlockSource> {
-        match &self.reads {
+        match self.remote_reads() {
             Some(reads) => Arc::new(reads.block(ulid, self.merge_memory())),
             None => Arc::new(LocalBlock::new(self.folder().expect("only a folder is mapped").join(ulid.to_string()))),
         }
@@ -429,7 +445,7 @@ impl Bucket {
     #[inline(never)]
     pub fn meta(&self, ulid: Ulid) -> BoxFuture<'_, Result<Option<BlockMeta>, ReadError>> {
         Box::pin(async move {
-            if let Some(reads) = &self.reads {
+            if let Some(reads) = self.remote_reads() {
                 return reads.meta(ulid).await;
             }
             let source = self.source(ulid);
@@ -557,7 +573,7 @@ impl Bucket {
         if created.as_ref().is_err_and(is_condition_refused) {
             return self.store.put(key, PutPayload::from(content)).await.map(drop);
         }
-        let Some(Folder { path, calls }) = &self.folder else { return created.map(drop) };
+        let Some(Folder { path, calls, .. }) = &self.folder else { return created.map(drop) };
         if !created.as_ref().is_err_and(create::needs_link) {
             return created.map(drop);
         }

@@ -16,8 +16,8 @@ use tracing::info;
 use crate::access::InForce;
 use crate::identity::Identity;
 
-/// Limit of the target and of the body in the line.
-const QUOTED_BYTES_MAX: usize = 512;
+/// Limit of the target and of the body in the line. A longer one ends with `...`.
+const QUOTED_BYTES_MAX: usize = 8 << 10;
 
 /// Logs when it is dropped, because a request can take effect although its client has left.
 pub(crate) struct Record {
@@ -25,7 +25,7 @@ pub(crate) struct Record {
     /// The beginning of the form or rule group, as far as the handler has read it.
     body: Arc<Mutex<Vec<u8>>>,
     client: Client,
-    /// The user of the password, or the name of the token.
+    /// The user of the password, the name of the token, or else `operator`.
     caller: Option<String>,
     /// Whom a gateway names. Narthex does not check it.
     forwarded_user: Option<String>,
@@ -48,16 +48,17 @@ impl Record {
         let headers = request.headers();
         let identity = Identity::of(in_force, headers, login).ok();
         let token = identity.as_ref().and_then(|identity| identity.token).map(|token| format!("token {}", token.name));
+        let operator = identity.as_ref().filter(|identity| identity.is_operator).map(|_| "operator".to_owned());
         let tenant = identity.map(|identity| {
             let file = &in_force.loaded.file;
             let named = if identity.named.is_empty() { vec![TenantId::anonymous()] } else { identity.named };
             named.iter().map(|id| file.name(id)).collect::<Vec<_>>().join("|")
         });
         let record = Record {
-            request: format!("{} {}", request.method(), request.uri()).chars().take(QUOTED_BYTES_MAX).collect(),
+            request: format!("{} {}", request.method(), config::without_secrets(&request.uri().to_string(), "xxxxx")),
             body: Arc::default(),
             client: Client::of(headers, request.extensions()),
-            caller: user(headers).filter(|_| login == Login::User).or(token),
+            caller: user(headers).filter(|_| login == Login::User).or(token).or(operator),
             forwarded_user: short_header(headers, "x-forwarded-email")
                 .or_else(|| short_header(headers, "x-forwarded-user")),
             tenant,
@@ -69,7 +70,7 @@ impl Record {
         let quoted = record.body.clone();
         let quote = move |bytes: &axum::body::Bytes| {
             let mut quoted = quoted.lock();
-            let room = QUOTED_BYTES_MAX - quoted.len();
+            let room = QUOTED_BYTES_MAX + 1 - quoted.len();
             quoted.extend(bytes.iter().take(room));
         };
         (request.map(|body| Body::from_stream(body.into_data_stream().inspect_ok(quote))), Some(record))
@@ -82,9 +83,9 @@ impl Record {
 
 impl Drop for Record {
     fn drop(&mut self) {
-        let body = String::from_utf8_lossy(&self.body.lock()).into_owned();
+        let body = quoted(&self.body.lock());
         info!(
-            request = self.request,
+            request = quoted(self.request.as_bytes()),
             body = Some(body).filter(|body| !body.is_empty()),
             status = self.status,
             tenant = self.tenant,
@@ -94,6 +95,11 @@ impl Drop for Record {
             "change requested"
         );
     }
+}
+
+fn quoted(text: &[u8]) -> String {
+    let (shown, rest) = text.split_at(text.len().min(QUOTED_BYTES_MAX));
+    format!("{}{}", String::from_utf8_lossy(shown), if rest.is_empty() { "" } else { "..." })
 }
 
 fn user(headers: &HeaderMap) -> Option<String> {

@@ -38,6 +38,9 @@ impl StateKeeper {
 
     /// Records the gap, and lists the problem.
     pub(crate) async fn report_put_back(&mut self, stored: &ClusterState) -> Result<(), StateError> {
+        let confirmed = self.blocks.bucket().state(&self.cluster).await?;
+        let stored =
+            &ClusterState { written: confirmed.map_or(stored.written, |state| state.written), ..stored.clone() };
         // If this process has run through it, only rulers were put back, and they hold no samples.
         if self.written.is_none() {
             let objects = ClusterObjects { state: Some(stored.clone()), ..ClusterObjects::default() };

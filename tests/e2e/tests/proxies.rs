@@ -144,10 +144,12 @@ fn each_request_that_changes_something_is_logged_once_with_its_caller() -> Resul
     let setup = Setup::narthex(folder.path())?.with_flag(&format!("--tenants.file={}", tenants.display()));
     let mut server = setup.with_flag("--web.enable-admin-api").with_flag("--web.enable-lifecycle").start()?;
     let mut tenant = server.setup.client().with_header("Authorization", "Bearer secret");
-    tenant.post_form("/api/v1/admin/tsdb/delete_series", &[("match[]", "doomed")])?.success("delete")?;
+    tenant
+        .post_form("/api/v1/admin/tsdb/delete_series", &[("pad", &"x".repeat(600)), ("match[]", "doomed")])?
+        .success("delete")?;
     tenant.post_form("/config/v1/rules/space", &[])?;
     tenant.post_form("/api/v1/upload/block/x/start", &[])?;
-    for path in ["/api/v1/query?query=1", "/-/reload", "/-/quit"] {
+    for path in ["/api/v1/query?query=1", "/-/reload?access_token=secret", "/-/quit"] {
         server.client.post_form(path, &[])?.success(path)?;
     }
     server.process.exit(PATIENCE)?;
@@ -157,7 +159,7 @@ fn each_request_that_changes_something_is_logged_once_with_its_caller() -> Resul
         ["delete_series", "=doomed", "status=204 tenant=a caller=\"token ci\""],
         ["POST", "rules/space", "status=403 tenant=a"],
         ["POST", "upload/block", "status=403"],
-        ["POST /-/reload", "status=200 tenant=anonymous", "client=127."],
+        ["POST /-/reload", "status=200 tenant=anonymous caller=operator", "client=127."],
         ["POST /-/quit", "status=200", "client=127."],
     ];
     let has_all = |(line, parts): (&&str, [&str; 3])| parts.iter().all(|part| line.contains(part));

@@ -31,9 +31,11 @@ fn a_folder_that_hangs_takes_few_threads_and_its_calls_time_out() {
 
 /// Reading a mapped file behind its end raises SIGBUS, as does a share that fails.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_read_that_fails_on_a_network_fails_only_its_query() {
+async fn a_read_that_fails_on_a_share_that_was_mounted_late_fails_only_its_query() {
     let folder = tempfile::tempdir().unwrap();
-    let blocks = Blocks::new(Bucket::shared(folder.path(), |_| true).unwrap());
+    let blocks = Blocks::new(Bucket::shared(folder.path(), |path| path.join("mounted").exists()).unwrap());
+    assert!(blocks.bucket().maps_blocks());
+    std::fs::write(folder.path().join("mounted"), "").unwrap();
     let ulid = put(blocks.bucket(), 0, "a").await;
     blocks.refresh().await.unwrap();
     assert_eq!(read(&blocks).await.unwrap().len(), 1);

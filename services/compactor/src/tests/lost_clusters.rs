@@ -269,6 +269,20 @@ async fn rulers_that_have_lost_their_disks_get_the_rule_groups_of_the_bucket() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_gap_of_a_directory_that_was_put_back_ends_with_the_last_confirmation_of_the_state() {
+    let place = Place::new();
+    let versions = StateVersions { map: 5, rules: 7 };
+    let state = ClusterState { cluster: CLUSTER.to_owned(), versions, ..place.put_lost_state().await };
+    place.bucket().set_state(&state).await.unwrap();
+    let confirmed = TimestampMs(place.now.fetch_add(9 * HOUR, Ordering::SeqCst) + 8 * HOUR);
+    place.bucket().confirm_state(&state, confirmed).await.unwrap();
+    let (mut keeper, _) = place.keeper(Vec::new());
+    keeper.run_round().await;
+    let problem = place.problems(&keeper).into_iter().find(|problem| problem.name == "NarthexDirectoryPutBack");
+    assert!(problem.unwrap().description.contains(&model::date::format(confirmed)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_control_plane_that_was_put_back_takes_the_newer_deletions_and_rule_groups() {
     // The bucket has the versions 5 and 7. The last rulers have restored the map, and count rule groups anew.
     for (map, rules, takes_group) in
