@@ -50,7 +50,7 @@ export function seriesColumns(options: SeriesColumnsOptions): Column<number>[] {
       numberColumn('max', table.range.max),
     );
   }
-  const marks = options.offences ? [offenceColumn(table, options.offences)] : [];
+  const marks = options.offences ? [offenceColumn(options, options.offences)] : [];
   const taken =
     [...numbers, ...marks].reduce((sum, { width }) => sum + parseInt(width) + GAP, 0) + (slots ? LINE_WIDTH + GAP : 0);
   const labels = isNarrow
@@ -60,10 +60,12 @@ export function seriesColumns(options: SeriesColumnsOptions): Column<number>[] {
 }
 
 function offenceColumn(
-  { last }: SeriesTable,
+  { table: { last }, isNarrow }: SeriesColumnsOptions,
   { comparison, ranks }: NonNullable<SeriesColumnsOptions['offences']>,
 ): Column<number> {
   const condition = `${comparison.operator} ${formatValue(comparison.limit)}`;
+  // A phone needs the room for the labels.
+  const word = (text: string) => <span class={isNarrow ? 'unseen' : undefined}>{text}</span>;
   return {
     id: 'condition',
     head: (
@@ -71,10 +73,10 @@ function offenceColumn(
         <Icon name="alerts" />
       </span>
     ),
-    width: `${Math.max(NUMBER_WIDTH, (condition.length + 3) * CHARACTER_WIDTH)}px`,
+    width: isNarrow ? '18px' : `${Math.max(NUMBER_WIDTH, (condition.length + 3) * CHARACTER_WIDTH)}px`,
     cell: (row) => {
-      if (meets(last[row], comparison)) return <State tone="bad">{condition}</State>;
-      return ranks[row] > 0 && <State tone="warn">Earlier</State>;
+      if (meets(last[row], comparison)) return <State tone="bad">{word(condition)}</State>;
+      return ranks[row] > 0 && <State tone="warn">{word('Earlier')}</State>;
     },
   };
 }
