@@ -99,6 +99,8 @@ async fn each_kind_of_change_has_a_row_whose_expression_gives_its_curve() {
     add(&mut store, r#"new{instance="a"}"#, from_event);
     add(&mut store, r#"old{instance="a"}"#, until_event);
     add(&mut store, r#"older{instance="a"}"#, until_event);
+    // Its newest samples have not arrived yet.
+    add(&mut store, r#"late_total{instance="a"}"#, |index| (index < SAMPLES - 3).then_some(900.0 * index as f64));
     // One pod replaces another all the time.
     for pod in 0..16 {
         add(&mut store, &format!(r#"pods{{instance="a", pod="{pod}"}}"#), |index| (index / 20 == pod).then_some(1.0));
@@ -115,21 +117,21 @@ async fn each_kind_of_change_has_a_row_whose_expression_gives_its_curve() {
     let (address, _) = start_with(store, ApiOptions::default()).await;
     let answer = changes(address, r#"{instance="a"}"#, RANGE).await;
     let expected = [
+        "node_disk_free_bytes fell from 2.79 GiB to 977 KiB.",
         "process_start_time_seconds shows a restart.",
         "The mean of wait_seconds rose from 0.1 to 2.",
         "node_memory_small_bytes rose from 0 B to 95.4 MiB.",
         "The rate of native rose from 2/s to 20/s.",
-        "The rate of errors_total rose from 0/s to 2/s.",
-        "node_disk_free_bytes fell from 2.79 GiB to 977 KiB.",
-        "node_memory_large_bytes rose from 954 MiB to 1.86 GiB.",
         "up fell from 1 to 0.",
+        "The rate of errors_total rose from 0/s to 2/s.",
+        "node_memory_large_bytes rose from 954 MiB to 1.86 GiB.",
         "The label version of app_info changed from \"1\" to \"2\".",
         "1 series of new began.",
         "1 series of old ended.",
     ];
     assert_eq!(texts(&answer), expected);
     let rows = &answer["data"];
-    let found = json!([rows[5]["labels"], rows[5]["related"], rows[5]["at"], rows[8]["to"], rows[10]["related"]]);
+    let found = json!([rows[0]["labels"], rows[0]["related"], rows[0]["at"], rows[8]["to"], rows[10]["related"]]);
     assert_eq!(found, json!([{"instance": "a", "d": "1"}, ["node_disk_used_bytes"], 4260, "2", ["older"]]));
     for row in rows.as_array().unwrap() {
         let query = harness::percent(row["expression"].as_str().unwrap());
@@ -139,7 +141,7 @@ async fn each_kind_of_change_has_a_row_whose_expression_gives_its_curve() {
     let cut = changes(address, r#"{instance="a"}"#, &format!("{RANGE}&limit=2")).await;
     assert_eq!((texts(&cut), &cut["warnings"]), (expected[..2].to_vec(), &json!(["results truncated due to limit"])));
     // A range shorter than a scrape interval gets a step of four.
-    assert_eq!(texts(&changes(address, "errors_total", "start=4240&end=4245").await), [expected[4]]);
+    assert_eq!(texts(&changes(address, "errors_total", "start=4240&end=4245").await), [expected[6]]);
 }
 
 #[tokio::test]

@@ -132,9 +132,11 @@ fn of_values(curves: &Curves, all: &[Curve]) -> Option<Change> {
     let steps = curves.steps;
     let excess_of = |curve: &Curve| {
         let mut values = curve.values.clone();
-        // Next to a gap, a rate is too low.
+        // Next to a gap, a rate is too low. So it is in the last step, if samples arrive late.
         for index in (steps.baseline..steps.count).filter(|_| curves.is_rate()) {
-            if curve.values[index - 1].is_nan() || curve.values.get(index + 1).is_some_and(|next| next.is_nan()) {
+            let previous = curve.values[index - 1];
+            let may_lack_end = curve.values.get(index + 1).map_or(curve.values[index] < previous, |next| next.is_nan());
+            if previous.is_nan() || may_lack_end {
                 values[index] = f64::NAN;
             }
         }
@@ -187,12 +189,14 @@ fn excess(values: &[f64], steps: Steps, noise: impl Fn(f64) -> f64) -> Option<Ex
     let before = usual[usual.len() / 2];
     let beyond = |value: f64| (value - high).max(low - value);
     let after = present(range).into_iter().max_by(|a, b| beyond(*a).total_cmp(&beyond(*b)))?;
-    let noise = noise(before);
-    let is_unusual = |value: &f64| beyond(*value) >= high - low + noise && (*value > before) == (after > before);
+    let tolerance = high - low + noise(before);
+    let is_unusual = |value: &f64| beyond(*value) >= tolerance && (*value > before) == (after > before);
     let step = steps.baseline + range.iter().position(is_unusual)?;
     let lasting = range.iter().filter(|value| is_unusual(value)).count().min(LASTING_STEPS);
     // Bursty series often set a new record for one step.
     let spread = if lasting == 1 { 3.0 * (high - low) } else { high - low };
+    // A fall to zero, as of a full disk, then scores like a rise from zero.
+    let noise = noise(before.abs().min(after.abs()));
     let score = Some(beyond(after) / (beyond(after) + spread + noise)).filter(|score| *score >= SCORE_MIN)?;
     let score = score * (0.9 + 0.1 * lasting as f64 / LASTING_STEPS as f64);
     Some(Excess { score, before, after, step })
