@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use axum::Router;
-use axum::body::Body;
+use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, Version, header};
 use axum::response::{IntoResponse, Response};
@@ -95,7 +95,7 @@ impl Guard {
                 let hides_text = route == Some(Route::Probe) && !caller.is_operator();
                 request.extensions_mut().insert(caller);
                 let response = self.pass(request).await;
-                if hides_text { server::status_only(response) } else { response }
+                if hides_text { without_details(response).await } else { response }
             }
             Err(denied) => {
                 if let Some(to) = routes::meant(method, path).filter(|_| route.is_none()) {
@@ -116,7 +116,8 @@ impl Guard {
             return;
         }
         let token = identity::token(&in_force.loaded, headers).ok().flatten().filter(|_| login != Login::User);
-        if file.enabled && file.trust_header && token.is_none() {
+        // A gateway sets or removes only the other header.
+        if file.enabled && file.trust_header && file.operator_name.is_none() && token.is_none() {
             for name in names {
                 headers.append(HeaderName::try_from(TENANT_HEADER).expect("a valid name"), name);
             }
@@ -191,6 +192,16 @@ fn admit(in_force: &InForce, route: Option<Route>, headers: &HeaderMap, login: L
         None => Need::Operator,
     };
     identity.admit(need)
+}
+
+/// The status of a probe, and the line `repaired`, for which a rolling restart waits.
+async fn without_details(response: Response) -> Response {
+    let (head, body) = response.into_parts();
+    let text = to_bytes(body, usize::MAX).await.unwrap_or_default();
+    if head.status == StatusCode::OK && text.split(|byte| *byte == b'\n').any(|line| line == b"repaired") {
+        return "OK\nrepaired\n".into_response();
+    }
+    server::status_only(Response::from_parts(head, Body::empty()))
 }
 
 /// The tenants that the credentials of a request may use.

@@ -79,7 +79,9 @@ impl Node {
         let routes = Router::new().fallback(|caller: Caller, uri: Uri| async move {
             let names: Vec<_> = caller.tenants().iter().map(model::TenantId::as_str).collect();
             let cors = [(header::ACCESS_CONTROL_ALLOW_HEADERS, "Accept"), (header::ACCESS_CONTROL_ALLOW_ORIGIN, "o")];
-            (cors, format!("{} {} {uri}", if caller.is_operator() { "operator" } else { "tenant" }, names.join("|")))
+            let kind = if caller.is_operator() { "operator" } else { "tenant" };
+            let note = if uri.query() == Some("repaired") { "\nrepaired\n" } else { "" };
+            (cors, format!("{kind} {} {uri}{note}", names.join("|")))
         });
         let (method, uri) = line.split_once(' ').unwrap();
         let request = Request::builder().method(method).uri(uri).extension(login);
@@ -365,6 +367,8 @@ async fn behind_a_gateway_a_request_without_a_tenant_is_a_problem_until_operator
         ("POST /-/quit", &[], 401, "names no tenant"),
         (QUERY, &[], 401, "names no tenant"),
         ("GET /-/ready", &[], 200, "OK\n"),
+        ("GET /-/ready?repaired", &[], 200, "OK\nrepaired\n"),
+        ("POST /api/v1/write", &[("thanos-tenant", "a")], 401, "names no tenant"),
         ("POST /-/quit", &[(ORG, "a")], 403, "for operators"),
         ("POST /-/quit", &[(ORG, "ops")], 200, "operator anonymous"),
         (QUERY, &[(ORG, "ops|b")], 200, "operator b "),
