@@ -59,6 +59,7 @@ fn shop() -> MemoryStore {
         r#"owner{app="a", team="x"} 1x90"#,
         r#"old_name{app="a"} 1x20"#,
         r#"old_names{app="a"} 1x90"#,
+        r#"bound{le="1.0"} 1x90"#,
         "gone 1x88 stale",
         "young _x90 1",
         &format!("slow{}", " 1 _x5".repeat(16)),
@@ -78,7 +79,7 @@ async fn each_reason_has_its_sentence_and_its_corrections() {
         (
             "sum(rate(request_total[1m] offset 1m)) > 9",
             &[
-                "! noMetric: There is no metric request_total at this time. Nearest names: requests_total.",
+                "! noMetric: There is no metric request_total at 1970-01-01T00:14:00Z. Nearest names: requests_total.",
                 "Use requests_total: sum(rate(requests_total[1m] offset 1m)) > 9",
             ],
         ),
@@ -111,6 +112,29 @@ async fn each_reason_has_its_sentence_and_its_corrections() {
             ],
         ),
         ("old_name offset 10m", &[]),
+        ("owner offset -1h", &["! tooFewSamples: owner is read 1h ahead, where it has no samples yet."]),
+        (
+            "count(wanted == 1) < 1",
+            &[
+                "! notZero: No series meets the condition, and the count or sum of nothing is nothing, not 0.",
+                "Add or vector(0): (count(wanted == 1) or vector(0)) < 1",
+            ],
+        ),
+        (
+            r#"requests_total{code=~"3xx"}"#,
+            &[
+                r#"! noValue: No series of requests_total has code=~"3xx" now. Some values: "200", "404", "500"."#,
+                r#"Leave out code=~"3xx": requests_total"#,
+            ],
+        ),
+        (
+            r#"bound{le="1"}"#,
+            &[
+                r#"! noValue: No series of bound has le="1" now. Nearest values: "1.0"."#,
+                r#"Use le="1.0": bound{le="1.0"}"#,
+                r#"Leave out le="1": bound"#,
+            ],
+        ),
         (
             "gone",
             &[

@@ -10,7 +10,7 @@ use rule_status::Fix;
 
 use super::selectors::reads_alerts;
 use super::{Finding, Findings, Obstacle, Search, Verdict, needs_floats, without_parentheses};
-use crate::inquiry::{differing_labels, node, number, rounded};
+use crate::inquiry::{call, differing_labels, node, number, rounded};
 
 /// Series of each side among which the most similar two are searched.
 const EXAMPLES_MAX: usize = 100;
@@ -76,7 +76,10 @@ impl Search<'_> {
         let is_vector_left = binary.lhs.value_type() == ValueType::Vector;
         let (vector, scalar) = if is_vector_left { (&binary.lhs, &binary.rhs) } else { (&binary.rhs, &binary.lhs) };
         if let Some(findings) = self.why_if_empty(vector, at).await? {
-            return Ok(findings);
+            let is_well =
+                findings.iter().all(|finding| finding.kind == "comparison" && finding.verdict == Verdict::Well);
+            let is_blind = is_well && is_total(vector) && self.accepts_zero(binary, is_vector_left, at).await?;
+            return Ok(if is_blind { vec![self.of_empty_total(vector).await] } else { findings });
         }
         let found = self.series(vector, at).await?;
         if found.has_only_histograms() {
@@ -102,6 +105,20 @@ impl Search<'_> {
         let pair = Pair { labels: labels.clone(), left, right };
         let fixes = Vec::from_iter(self.showing("Show the values", vector, at));
         Ok(vec![Finding { fixes, ..false_comparison(part, binary.op, found.samples.len(), &pair) }])
+    }
+
+    /// Whether a comparison with a scalar would be true if its vector were 0.
+    async fn accepts_zero(&mut self, binary: &Binary, is_vector_left: bool, at: TimestampMs) -> Result<bool, Obstacle> {
+        let mut with_zero = binary.clone();
+        **(if is_vector_left { &mut with_zero.lhs } else { &mut with_zero.rhs }) = call("vector", number(0.0));
+        Ok(is_filter(binary) && self.has_series(&node(ExprKind::Binary(with_zero)), at).await?)
+    }
+
+    /// `count(up == 1) < 1` is empty just when it should not be.
+    async fn of_empty_total(&mut self, total: &Expr) -> Finding {
+        let text = "No series meets the condition, and the count or sum of nothing is nothing, not 0.".to_owned();
+        let fix = self.editing("Add or vector(0)".to_owned(), total.pos, &format!("({total} or vector(0))")).await;
+        Finding { fixes: Vec::from_iter(fix), ..Finding::new("notZero", self.absent(), total, text) }
     }
 
     /// Both sides have series.
@@ -209,6 +226,12 @@ fn of_alternatives(left: Vec<Finding>, right: Vec<Finding>) -> Vec<Finding> {
     let is_well = |side: &[Finding]| side.iter().all(|finding| finding.verdict == Verdict::Well);
     let has_working_side = is_well(&left) || is_well(&right);
     left.into_iter().chain(right).filter(|finding| !has_working_side || finding.verdict != Verdict::Absent).collect()
+}
+
+fn is_total(expr: &Expr) -> bool {
+    let ExprKind::Aggregate(aggregate) = &without_parentheses(expr).kind else { return false };
+    let has_groups = aggregate.grouping.without || !aggregate.grouping.labels.is_empty();
+    matches!(aggregate.op, AggregateOp::Count | AggregateOp::Sum) && !has_groups
 }
 
 fn is_comparison(op: BinaryOp) -> bool {

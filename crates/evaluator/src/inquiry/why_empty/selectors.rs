@@ -159,6 +159,10 @@ impl Search<'_> {
             let text = format!("{name} has only one sample in the last {window} so far, and two are needed.");
             return Finding::new("tooFewSamples", Verdict::Well, part, text);
         }
+        if used.end > self.query.at && self.query.at - newest.at < window {
+            let text = format!("{name} is read {} ahead, where it has no samples yet.", used.end - self.query.at);
+            return Finding::new("tooFewSamples", Verdict::Fault, part, text);
+        }
         let text = format!(
             "{name} has ended. Its newest sample is from {}, {} earlier.",
             date::format(newest.at - DurationMs(newest.at.0.rem_euclid(1000))),
@@ -192,7 +196,8 @@ impl Search<'_> {
             return Finding::new("wrongType", Verdict::Fault, used.part, text);
         }
         let names = self.similar_metrics(used).await;
-        let text = format!("There is no metric {metric} at this time.{}", nearest("Nearest names", &names));
+        let time = if used.end == used.at { "this time".to_owned() } else { date::format(used.end) };
+        let text = format!("There is no metric {metric} at {time}.{}", nearest("Nearest names", &names));
         Finding {
             fixes: self.using_metrics(used, &names).await,
             ..Finding::new("noMetric", self.absent(), used.part, text)
@@ -252,13 +257,15 @@ impl Search<'_> {
             let first = Vec::from_iter(values.iter().take(FIXES_MAX).cloned());
             let mut shown = self.similar(matcher.value(), values).await;
             let mut title = "Nearest values";
+            // Any other value would change the meaning, as `code="200"` does in a ratio of errors.
+            let corrects = !shown.is_empty() && matches!(matcher.op(), MatchOp::Equal | MatchOp::Regex);
             if shown.is_empty() {
                 shown = first;
                 title = "Some values";
             }
             let quoted = Vec::from_iter(shown.iter().map(|value| promql::quoted(value.as_bytes())));
             let text = format!("{subject} has {} now.{}", condition(matcher), nearest(title, &quoted));
-            shown.retain(|_| matches!(matcher.op(), MatchOp::Equal | MatchOp::Regex));
+            shown.retain(|_| corrects);
             ("noValue", text, shown.iter().map(|value| Matcher::equal(label, value)).collect())
         };
         let mut finding = Finding::new(kind, self.absent(), used.part, text);
@@ -339,6 +346,10 @@ fn similar(word: &str, names: &[String]) -> Vec<String> {
     let lower = word.to_ascii_lowercase();
     let edits_max = (word.len() / 4).clamp(2, 6);
     let distance = |name: &str| {
+        // Prometheus 3 stores le="1" as "1.0".
+        if word.parse::<f64>().is_ok_and(|number| name.parse() == Ok(number)) {
+            return Some((0, 0));
+        }
         let name = name.to_ascii_lowercase();
         let length_difference = name.len().abs_diff(lower.len());
         // Half a name is often typed on purpose.
