@@ -128,6 +128,13 @@ impl Blocks {
             bucket.check_binding().await?;
             let top = bucket.top_folders().await?;
             let listed = top.iter().filter_map(|name| name.parse().ok()).collect();
+            let missed = known.read().missed_files();
+            for (ulid, file) in missed {
+                // An error must not keep the other blocks from being listed.
+                if bucket.has_object(&format!("{ulid}/{file}").into()).await.unwrap_or(true) {
+                    known.write().file_is_back(ulid);
+                }
+            }
             let unread = known.write().list(&listed);
             let mut followed = BTreeSet::new();
             self.read_other_deletions(&self.metas(), &mut followed).await?;
@@ -455,12 +462,10 @@ fn open_timeout(deadline: Option<Instant>) -> Duration {
 }
 
 fn retry(e: &ReadError) -> Retry {
-    if may_pass(e) {
-        Retry::Always
-    } else if is_absent(e) {
-        Retry::IfDeleted
-    } else {
-        Retry::Never
+    match e {
+        _ if may_pass(e) => Retry::Always,
+        ReadError::Io { file, .. } if is_absent(e) => Retry::IfDeleted(*file),
+        _ => Retry::Never,
     }
 }
 

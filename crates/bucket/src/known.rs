@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use block::BlockMeta;
+use block::{BlockFile, BlockMeta};
 use model::{TenantId, TimeRange};
 use storage::Missing;
 use ulid::Ulid;
@@ -106,8 +106,9 @@ impl Unreadable {
 pub(crate) enum Retry {
     /// The block is damaged and stays unreadable until it is deleted.
     Never,
-    /// A file is missing. If `meta.json` is gone as well, the block is being deleted; otherwise it is damaged.
-    IfDeleted,
+    /// A file is missing. If `meta.json` is gone as well, the block is being deleted. If the file is back, a share
+    /// was not mounted. Otherwise the block is damaged.
+    IfDeleted(BlockFile),
     /// The store was out of reach. The block is read again.
     Always,
 }
@@ -166,6 +167,19 @@ impl BlockList {
         unread
     }
 
+    /// The files that queries have missed since the last listing.
+    pub(crate) fn missed_files(&self) -> Vec<(Ulid, BlockFile)> {
+        let missed = |(ulid, block): (&Ulid, &Unreadable)| match block.retry {
+            Retry::IfDeleted(file) => Some((*ulid, file)),
+            Retry::Never | Retry::Always => None,
+        };
+        self.unreadable.iter().filter_map(missed).collect()
+    }
+
+    pub(crate) fn file_is_back(&mut self, ulid: Ulid) {
+        self.unreadable.entry(ulid).and_modify(|block| block.retry = Retry::Always);
+    }
+
     /// Forgets the blocks that a listing lacks. Not before the new ones are read, which may have their samples.
     pub(crate) fn finish(&mut self, listed: &BTreeSet<Ulid>) {
         self.is_read = true;
@@ -184,7 +198,7 @@ impl BlockList {
         match (read, before) {
             (MetaRead::Absent, _) => drop(self.absent.insert(ulid)),
             // `meta.json` is there, so the block is not being deleted: it is damaged.
-            (MetaRead::Meta(_), Some(before)) if before.retry == Retry::IfDeleted => {
+            (MetaRead::Meta(_), Some(before)) if matches!(before.retry, Retry::IfDeleted(_)) => {
                 self.unreadable.insert(ulid, Unreadable { retry: Retry::Never, ..before });
             }
             (MetaRead::Meta(meta), _) if is_downsampled(&meta) => drop(self.copies.insert(ulid, meta)),

@@ -592,6 +592,21 @@ async fn a_block_deleted_by_others_is_reported_as_missing_until_the_next_refresh
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_block_whose_file_was_away_between_two_refreshes_is_not_damaged() {
+    let store = RecordingStore::new();
+    let bucket = Bucket::of_store(store.clone());
+    let key = Key::from(format!("{}/chunks/000001", put(&bucket, 0, "a").await));
+    let blocks = Blocks::load(bucket).await.unwrap();
+    let bytes = store.inner.get(&key).await.unwrap().bytes().await.unwrap();
+    store.inner.delete_one(key.as_ref()).await;
+    while read(&blocks).await.is_err() {}
+    assert_eq!(missing(&blocks).len(), 1);
+    store.inner.put(&key, bytes.into()).await.unwrap();
+    blocks.refresh().await.unwrap();
+    assert_eq!((read(&blocks).await.unwrap().len(), blocks.damaged()), (1, Vec::new()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn queries_ignore_downsampled_copies() {
     let store = RecordingStore::new();
     let bucket = Bucket::of_store(store.clone());
