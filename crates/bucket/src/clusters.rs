@@ -77,6 +77,14 @@ impl Clusters {
     }
 }
 
+impl Adoption {
+    /// Whether the lost cluster has shown no sign of life since. Version 0.5 knows no confirmations.
+    fn follows(&self, state: &ClusterState) -> bool {
+        self.state_written == Some(state.written)
+            || state.changed.is_some() && self.state_written == state.changed && state.written <= self.time
+    }
+}
+
 fn adoption_key(cluster: &str) -> Key {
     Key::from(format!("closed/{cluster}/adoption.json"))
 }
@@ -101,8 +109,7 @@ impl Bucket {
                 let groups: BTreeSet<u32> = folders.iter().filter_map(|name| name.parse().ok()).collect();
                 let state = self.state(&cluster).await?;
                 let adoption: Option<Adoption> = self.read_json(&adoption_key(&cluster)).await?;
-                let written = state.as_ref().map(|state| state.written);
-                let adoption = adoption.filter(|adoption| written.is_none() || adoption.state_written == written);
+                let adoption = adoption.filter(|adoption| state.as_ref().is_none_or(|state| adoption.follows(state)));
                 if with_blocks.contains(cluster.as_str()) || !groups.is_empty() || state.is_some() || adoption.is_some()
                 {
                     clusters.insert(cluster, ClusterObjects { groups, state, adoption });

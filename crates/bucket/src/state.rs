@@ -16,6 +16,9 @@ pub struct ClusterState {
     pub since: i64,
     /// When it last did, or last found the file current: see [`Bucket::confirm_state`].
     pub written: i64,
+    /// The time in the file, if `written` is that of a confirmation.
+    #[serde(skip)]
+    pub changed: Option<i64>,
     /// The groups of ingesters that take samples.
     pub groups: Vec<u32>,
     /// Start and end of the times in which it has lost samples.
@@ -142,7 +145,7 @@ impl Bucket {
             read => read?,
         };
         if let Some(confirmation) = confirmation.filter(|confirmation| confirmation.state_written == state.written) {
-            state.written = confirmation.time;
+            (state.changed, state.written) = (Some(state.written), confirmation.time);
         }
         Ok(Some(state))
     }

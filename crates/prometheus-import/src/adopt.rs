@@ -109,7 +109,7 @@ pub async fn adopt_cluster(
         let adoption = Adoption {
             cluster: successor,
             time: now.0,
-            state_written: state.map(|state| state.written),
+            state_written: state.map(|state| state.changed.unwrap_or(state.written)),
             has_deletions: state.is_none_or(|state| state.deletions.is_empty()),
             has_rule_groups: state.is_none_or(|state| state.rule_groups.is_empty()),
         };

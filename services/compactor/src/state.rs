@@ -219,7 +219,9 @@ impl StateKeeper {
         state.holes = map.holes().iter().map(|hole| (hole.range.mint.0, hole.range.maxt.0)).collect();
         let known: BTreeSet<String> = state.deletions.iter().map(|stored| stored.id.clone()).collect();
         state.deletions.extend(map.deletions().map(StoredDeletion::new).filter(|stored| !known.contains(&stored.id)));
-        if is_alone && stored.as_ref() == Some(&state) {
+        // A lifecycle rule could archive an old file, which could then not be read.
+        let is_young = (self.clock)() - TimestampMs(state.written) < DurationMs::hours(12);
+        if is_alone && is_young && stored.as_ref() == Some(&state) {
             bucket.confirm_state(&state, (self.clock)()).await?;
         } else {
             state.written = (self.clock)().0;

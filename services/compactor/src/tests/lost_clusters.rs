@@ -283,6 +283,32 @@ async fn the_gap_of_a_directory_that_was_put_back_ends_with_the_last_confirmatio
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_adoption_that_names_the_last_change_holds_until_a_later_confirmation() {
+    let place = Place::new();
+    let state = place.put_lost_state().await;
+    let (time, state_written) = (state.written + 2 * HOUR, Some(state.written));
+    let adoption = Adoption { cluster: "new".into(), time, state_written, has_deletions: true, has_rule_groups: true };
+    place.bucket().set_adoption(&state.cluster, &adoption).await.unwrap();
+    for (confirmed, holds) in [(time - HOUR, true), (time + 1, false)] {
+        place.bucket().confirm_state(&state, TimestampMs(confirmed)).await.unwrap();
+        let clusters = place.bucket().clusters(&[]).await.unwrap();
+        assert_eq!(clusters.get(&state.cluster).unwrap().adoption.is_some(), holds);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_state_without_changes_is_written_twice_a_day() {
+    let place = Place::new();
+    let (mut keeper, _) = place.keeper(Vec::new());
+    keeper.run_round().await;
+    for (hours, is_written) in [(1, false), (12, true)] {
+        let now = place.now.fetch_add(hours * HOUR, Ordering::SeqCst) + hours * HOUR;
+        keeper.run_round().await;
+        assert_eq!(place.bucket().stored_state(CLUSTER).await.unwrap().unwrap().written == now, is_written);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_control_plane_that_was_put_back_takes_the_newer_deletions_and_rule_groups() {
     // The bucket has the versions 5 and 7. The last rulers have restored the map, and count rule groups anew.
     for (map, rules, takes_group) in
