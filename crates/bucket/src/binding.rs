@@ -252,7 +252,13 @@ impl Binding {
             (Ok(None), _) | (_, None) => false,
             (Ok(Some(found)), Some(expected)) if found == expected || found.accepted > expected.accepted => false,
             // Founders can overwrite each other's mark, and a lifecycle rule can archive it.
-            (Ok(Some(_)) | Err(_), Some(expected)) => bucket.has_object(&proof_key(&record.cluster, expected)).await?,
+            (Ok(Some(_)) | Err(_), Some(expected)) => {
+                match bucket.has_object(&proof_key(&record.cluster, expected)).await {
+                    // The first error says more: the answer to a HEAD has no body.
+                    Err(_) if read.is_err() => false,
+                    found => found?,
+                }
+            }
         };
         let read = read.or_else(|e| if is_proven { Ok(expected.clone()) } else { Err(e) })?;
         let has_newest = bucket.has_manifest(&record.cluster, newest).await?;

@@ -99,13 +99,14 @@ async fn the_newest_manifest_binds_where_no_mark_is_and_an_unreadable_mark_is_no
     std::fs::write(&mark, "{").unwrap();
     let (bucket, _) = site.start("first", Some(1)).await;
     bucket.check_binding().await.expect("its proof stands in for a mark that is damaged or archived");
-    std::fs::remove_file(
-        site.path("first").join(proof_key(CLUSTER, &bucket.binding().unwrap().bound_to().unwrap().0).as_ref()),
-    )
-    .unwrap();
+    let proof = site.path("first").join(proof_key(CLUSTER, &bucket.binding().unwrap().bound_to().unwrap().0).as_ref());
+    std::fs::remove_file(&proof).unwrap();
     let (bucket, _) = site.start("first", Some(1)).await;
     let error = bucket.check_binding().await.unwrap_err().to_string();
     assert!(error.contains("may be deleted") && !bucket.is_refused(), "{error}");
+    std::os::unix::fs::symlink(&proof, &proof).unwrap();
+    assert_eq!(bucket.check_binding().await.unwrap_err().to_string(), error, "a failing proof hides no error");
+    std::fs::remove_file(&proof).unwrap();
     std::fs::remove_file(&mark).unwrap();
     assert!(bucket.check_binding().await.is_ok() && mark.exists());
 }
