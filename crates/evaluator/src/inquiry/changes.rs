@@ -166,9 +166,10 @@ impl Inquiry {
             }
         }
         if !has_baseline {
-            changes
-                .warnings
-                .push("the series have too few samples before the range to show a rise or a fall".to_owned());
+            changes.warnings.push(
+                "the series have too few samples before the range to show a rise or a fall; try a shorter range"
+                    .to_owned(),
+            );
         }
         changes.rows = self.compute(move || judge::rank(rows)).await?;
         Ok(changes)

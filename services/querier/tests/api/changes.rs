@@ -145,6 +145,16 @@ async fn each_kind_of_change_has_a_row_whose_expression_gives_its_curve() {
 }
 
 #[tokio::test]
+async fn a_first_restart_has_a_row_and_a_series_that_turns_to_nan_has_not_ended() {
+    let mut store = MemoryStore::default();
+    add_counter(&mut store, r#"restarts_total{instance="a"}"#, |index| f64::from(index == EVENT + 1));
+    add(&mut store, r#"idle{instance="a"}"#, |index| Some(if index < EVENT { 1.0 } else { f64::NAN }));
+    let (address, _) = start_with(store, ApiOptions::default()).await;
+    let answer = changes(address, r#"{instance="a"}"#, RANGE).await;
+    assert!(matches!(texts(&answer)[..], [row] if row.starts_with("The rate of restarts_total rose")), "{answer}");
+}
+
+#[tokio::test]
 async fn changes_name_their_limits_and_what_they_cannot_compare() {
     let mut store = MemoryStore::default();
     store.load_series("m1 1", 4_000_000, 1);

@@ -34,7 +34,8 @@ struct Excess {
 pub(super) fn judge(curves: &Curves, series: &[RangeSeries]) -> Judged {
     let steps = curves.steps;
     let all: Vec<Curve> = series.iter().map(|series| Curve::of(series, steps)).collect();
-    let changes = of_values(curves, &all).into_iter().chain(of_presence(curves, &all));
+    let lives: Vec<Curve> = series.iter().map(|series| Curve::of_life(series, steps)).collect();
+    let changes = of_values(curves, &all).into_iter().chain(of_presence(curves, &lives));
     Judged {
         change: changes.max_by(|a, b| a.score.total_cmp(&b.score)),
         has_baseline: all.iter().any(|curve| present(&curve.values[..steps.baseline]).len() >= BASELINE_VALUES_MIN),
@@ -62,6 +63,13 @@ impl Curve {
         for (at, value) in series.points.iter().filter(|(_, value)| value.is_finite()) {
             values[steps.index(at)] = value;
         }
+        Curve { labels: series.labels.without_metric_name(), values }
+    }
+
+    /// 1 wherever the series has a sample, be it NaN or infinite.
+    fn of_life(series: &RangeSeries, steps: Steps) -> Curve {
+        let mut values = vec![f64::NAN; steps.count];
+        series.points.iter().for_each(|(at, _)| values[steps.index(at)] = 1.0);
         Curve { labels: series.labels.without_metric_name(), values }
     }
 
@@ -103,6 +111,8 @@ impl Curves {
             _ if self.is_start_time() => return 10.0,
             true if self.has_unit("seconds") => 0.02,
             true if self.has_unit("bytes") => MIB / 16.0,
+            // One of these is news.
+            true if self.has_unit("restarts") || self.has_unit("oom") => 0.2 / self.steps.step.as_secs_f64(),
             true => FEW_EVENTS / self.steps.step.as_secs_f64(),
             false if self.has_unit("seconds") => 0.005,
             false if self.has_unit("bytes") && !self.is_mean() => MIB,
