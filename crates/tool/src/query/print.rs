@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use super::{Format, Question};
 use crate::text::{json_labels, json_string};
+use crate::usage::printable;
 
 pub(crate) type Metric = BTreeMap<String, String>;
 
@@ -81,7 +82,7 @@ pub(super) fn text(question: &Question, data: &Value, format: Format) -> Result<
         }
         (Question::Labels { .. }, Format::Promql) => {
             let found: Option<Vec<String>> = read(data)?;
-            return Ok(found.iter().flatten().map(|value| format!("{value}\n")).collect());
+            return Ok(found.iter().flatten().map(|value| printable(value) + "\n").collect());
         }
         (Question::Series { .. } | Question::Labels { .. }, Format::Json) => json_text(data),
         (Question::Instant { .. } | Question::Range { .. }, _) => {

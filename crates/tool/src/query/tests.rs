@@ -103,6 +103,7 @@ fn labels_and_series_are_printed() {
     let labels =
         Question::Labels { name: "a".to_owned(), matches: Vec::new(), start: String::new(), end: String::new() };
     assert_eq!(printed(&labels, r#"["x","y z"]"#), ("x\ny z\n".to_owned(), "[\"x\",\"y z\"]\n".to_owned()));
+    assert_eq!(printed(&labels, r#"["\u001b[2J"]"#).0, "\"\\x1b[2J\"\n");
 }
 
 #[test]
