@@ -199,7 +199,8 @@ impl Inquiry {
             for series in batch? {
                 let Some(name) = series.labels.metric_name() else { continue };
                 let is_bucket = name.ends_with("_bucket") && series.labels.get("le").is_some();
-                if is_bucket || name == "ALERTS_FOR_STATE" {
+                // An alert is the effect, not the cause.
+                if is_bucket || name == "ALERTS" || name == "ALERTS_FOR_STATE" {
                     continue;
                 }
                 if let Some(listed) = metrics.get_mut(name) {

@@ -97,6 +97,7 @@ async fn each_kind_of_change_has_a_row_whose_expression_gives_its_curve() {
     add(&mut store, r#"app_info{instance="a", version="1", revision="x"}"#, until_event);
     add(&mut store, r#"app_info{instance="a", version="2", revision="y"}"#, from_event);
     add(&mut store, r#"new{instance="a"}"#, from_event);
+    add(&mut store, r#"ALERTS{instance="a"}"#, from_event);
     add(&mut store, r#"old{instance="a"}"#, until_event);
     add(&mut store, r#"older{instance="a"}"#, until_event);
     // Its newest samples have not arrived yet.

@@ -60,6 +60,7 @@ fn shop() -> MemoryStore {
         r#"old_name{app="a"} 1x20"#,
         r#"old_names{app="a"} 1x90"#,
         r#"bound{le="1.0"} 1x90"#,
+        r#"classic_sum{app="a"} 0+1x90"#,
         "gone 1x88 stale",
         "young _x90 1",
         &format!("slow{}", " 1 _x5".repeat(16)),
@@ -112,6 +113,22 @@ async fn each_reason_has_its_sentence_and_its_corrections() {
             ],
         ),
         ("old_name offset 10m", &[]),
+        (
+            "histogram_quantile(0.9, classic)",
+            &[
+                "! noMetric: There is no metric classic at this time. Nearest names: classic_sum, classic_bucket.",
+                "Use classic_bucket: histogram_quantile(0.9, classic_bucket)",
+                "Use classic_sum: histogram_quantile(0.9, classic_sum)",
+            ],
+        ),
+        (
+            r#"wanted{app="a"} and on (app) topk by (job) (1, ready)"#,
+            &[
+                "noOverlap: All is well: both sides of and have results, but for different series.",
+                r#"Show the left side: wanted{app="a"}"#,
+                "Show the right side: topk by (job) (1, ready)",
+            ],
+        ),
         ("owner offset -1h", &["! tooFewSamples: owner is read 1h ahead, where it has no samples yet."]),
         (
             "count(wanted == 1) < 1",

@@ -156,8 +156,16 @@ impl Search<'_> {
             return Ok(None);
         }
         let mut relaxed = Binary { return_bool: is_comparison(binary.op), ..binary.clone() };
-        remove_conditions(&mut relaxed.lhs);
-        remove_conditions(&mut relaxed.rhs);
+        for side in [&mut relaxed.lhs, &mut relaxed.rhs] {
+            // `and` allows duplicates.
+            if let ExprKind::Aggregate(aggregate) = &mut side.kind
+                && binary.op == BinaryOp::And
+                && matches!(aggregate.op, AggregateOp::Topk | AggregateOp::Bottomk)
+            {
+                aggregate.grouping.labels.clear();
+            }
+            remove_conditions(side);
+        }
         let Some(Pairing::NoPairs { left, right }) = self.pairing(&relaxed, at).await? else { return Ok(None) };
         let differing = differing_labels(&left, &right);
         let text = format!(

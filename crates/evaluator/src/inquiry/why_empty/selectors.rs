@@ -213,9 +213,17 @@ impl Search<'_> {
     async fn using_metrics(&mut self, used: Use<'_>, names: &[String]) -> Vec<Fix> {
         let mut fixes = Vec::new();
         let Some(index) = used.selector.matchers.iter().position(|m| m.name() == METRIC_NAME) else { return fixes };
+        let mut with_results = 0;
         for name in names {
             let corrected = used.changing(index, Some(Matcher::equal(METRIC_NAME, name)));
-            fixes.extend(self.replacing(format!("Use {name}"), used.part, &corrected, used.at).await);
+            let Some(fix) = self.replacing(format!("Use {name}"), used.part, &corrected, used.at).await else {
+                continue;
+            };
+            let Ok(whole) = self.parse(fix.expression.clone().unwrap_or_default()).await else { continue };
+            // Of the series of a histogram, only one may suit the function around them.
+            let has_results = self.has_series(&whole, self.query.at).await.unwrap_or(false);
+            fixes.insert(if has_results { with_results } else { fixes.len() }, fix);
+            with_results += usize::from(has_results);
         }
         fixes
     }
