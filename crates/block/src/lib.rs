@@ -39,7 +39,7 @@ pub use read::{
     ReadCache, ReadMemory, SeriesRef, Verified, VerifyError,
 };
 pub use rows::RowBuilder;
-pub use source::{BlockSource, LocalBlock, MemoryBlock, MemoryFile, RangeRead};
+pub use source::{BlockSource, LocalBlock, MemoryBlock, MemoryFile, RangeRead, UnmappedBlock};
 pub use symbols::{Symbols, SymbolsBuilder};
 pub use tombstones::{Interval, Tombstones};
 pub use write::{Directory, LocalDirectory, Origin, OutputFile, SkeletonWriter, Writer, WriterLimits};

@@ -112,6 +112,16 @@ impl BlockSource for LocalBlock {
     }
 }
 
+/// The directory of a block that may lie on a share. There, a failed read of a mapped file would end the process.
+#[derive(Clone, Debug)]
+pub struct UnmappedBlock(pub PathBuf);
+
+impl BlockSource for UnmappedBlock {
+    fn open(&self, file: BlockFile) -> io::Result<Arc<dyn RangeRead>> {
+        Ok(Arc::new(LocalFile(fs::File::open(self.0.join(file.to_string()))?)))
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct MemoryFile(pub Bytes);
 

@@ -1,17 +1,16 @@
 //! Proves, sample by sample, that other blocks of a backup hold what one block has.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 
-use block::{Block, BlockMeta, LocalBlock, SeriesRef};
+use block::{Block, BlockMeta, SeriesRef};
 use deletions::DeletedSeries;
 use model::{TimeRange, TimestampMs};
 use serde::{Deserialize, Serialize};
 use storage::Chunk;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::backup::Error;
 use crate::backup::store::TenantBackup;
+use crate::backup::{Error, files};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -55,7 +54,7 @@ pub(crate) fn compare(
     deleted: &DeletedSeries,
 ) -> Result<Coverage, CompareError> {
     let fetched = store.fetch(meta)?;
-    let block = Block::open(Arc::new(LocalBlock::new(&fetched.folder)))?;
+    let block = Block::open(files::source(&fetched.folder))?;
     // By the hash of their labels, each with the time that is not covered yet.
     let mut pending = HashMap::new();
     for series in block.postings(&[])? {
@@ -67,7 +66,7 @@ pub(crate) fn compare(
             break;
         }
         let fetched = store.fetch(holder)?;
-        let holder = Block::open(Arc::new(LocalBlock::new(&fetched.folder)))?;
+        let holder = Block::open(files::source(&fetched.folder))?;
         for held in holder.postings(&[])? {
             let hash = xxh3_128(holder.series(held)?.0.as_packed());
             let Some((series, rest)) = pending.remove(&hash) else { continue };

@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use block::{Block, BlockMeta, Directory, LocalBlock, LocalDirectory, ThanosFile, ThanosMeta};
+use block::{Block, BlockMeta, Directory, LocalDirectory, ThanosFile, ThanosMeta, UnmappedBlock};
 use transfer::Scratch;
 
 use crate::backup::Error;
@@ -71,6 +71,10 @@ pub(crate) fn check_version(meta: &BlockMeta) -> Result<(), Error> {
     }
 }
 
+pub(crate) fn source(folder: &Path) -> Arc<dyn block::BlockSource> {
+    Arc::new(UnmappedBlock(folder.to_owned()))
+}
+
 /// Reads every series and sample of the block in `folder`, and compares their checksums.
 pub(crate) fn check(folder: &Path, meta: &BlockMeta, files: &Files) -> Result<(), Damage> {
     for (name, bytes) in files {
@@ -81,7 +85,7 @@ pub(crate) fn check(folder: &Path, meta: &BlockMeta, files: &Files) -> Result<()
     if meta.stats.num_tombstones > 0 && !files.contains_key("tombstones") {
         return Err(Damage::File("tombstones".to_owned()));
     }
-    let source = Arc::new(LocalBlock::new(folder));
+    let source = source(folder);
     let found = Block::read_meta(&*source)?;
     if (found.ulid, found.range(), &found.stats, found.version) != (meta.ulid, meta.range(), &meta.stats, meta.version)
     {
@@ -91,4 +95,19 @@ pub(crate) fn check(folder: &Path, meta: &BlockMeta, files: &Files) -> Result<()
     let sized = BlockMeta { thanos: Some(ThanosMeta { files, ..ThanosMeta::default() }), ..meta.clone() };
     Block::verify(source, Arc::new(sized), u64::MAX, &|| ControlFlow::Continue(()))?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A mapped file that is cut ends the process, as one on a share that fails does.
+    #[test]
+    fn a_file_that_fails_while_it_is_open_gives_an_error() {
+        let folder = tempfile::tempdir().unwrap();
+        fs::write(folder.path().join("index"), [1; 100_000]).unwrap();
+        let index = source(folder.path()).open(block::BlockFile::Index).unwrap();
+        fs::write(folder.path().join("index"), []).unwrap();
+        assert!(index.read(90_000, 1).is_err());
+    }
 }

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::Arc;
 
-use block::{Block, LocalBlock};
+use block::Block;
 use bucket::{TenantBlock, TenantContents};
 use deletions::DeletedRange;
 use model::TimeRange;
@@ -43,7 +42,7 @@ impl StoredBlocks<'_> {
         for name in self.server.files(listed.meta.ulid)?.keys() {
             self.server.download(listed.meta.ulid, name, folder, |_| {})?;
         }
-        let mut block = Block::open(Arc::new(LocalBlock::new(folder))).map_err(intake::Error::Block)?;
+        let mut block = Block::open(files::source(folder)).map_err(intake::Error::Block)?;
         let deletions = contents.deletions.values().flatten().filter(|stored| listed.deletions.contains(&stored.id));
         for deleted in deletions.filter_map(|stored| DeletedRange::parse(&stored.deletion()?)) {
             block.hide(&deleted.matchers, deleted.range).map_err(intake::Error::Block)?;
