@@ -249,10 +249,10 @@ impl Binding {
         bucket.check_folder().await?;
         let read = bucket.mark(&record.cluster).await;
         let is_proven = match (&read, &expected) {
-            (Ok(None), _) | (_, None) => false,
+            (_, None) => false,
             (Ok(Some(found)), Some(expected)) if found == expected || found.accepted > expected.accepted => false,
-            // Founders can overwrite each other's mark, and a lifecycle rule can archive it.
-            (Ok(Some(_)) | Err(_), Some(expected)) => {
+            // Founders can overwrite each other's mark, and a lifecycle rule can archive or delete it.
+            (_, Some(expected)) => {
                 match bucket.has_object(&proof_key(&record.cluster, expected)).await {
                     // The first error says more: the answer to a HEAD has no body.
                     Err(_) if read.is_err() => false,
@@ -266,7 +266,7 @@ impl Binding {
         if state.local.moves_to(record, read.as_ref(), has_newest) {
             return Ok(Verdict::Moving);
         }
-        let found = if is_proven { expected.clone() } else { read };
+        let found = if is_proven && read.is_some() { expected.clone() } else { read };
         let may_found = state.is_ingester && state.announced.is_some();
         let mark = match (found, expected) {
             (Some(found), expected) if found.accepted > accepted(expected.as_ref()) => {
@@ -274,12 +274,14 @@ impl Binding {
                 Some(found)
             }
             (Some(found), Some(expected)) if found != expected => return Ok(state.wrong("the cluster's mark")),
-            (None, Some(_)) if newest.is_none() || !has_newest => return Ok(state.wrong("the cluster's mark")),
+            (None, Some(_)) if !is_proven && (newest.is_none() || !has_newest) => {
+                return Ok(state.wrong("the cluster's mark"));
+            }
             _ if !has_newest => return Ok(state.wrong("the newest closed range")),
             (_, None) if !may_found => None,
             (Some(found), _) => Some(found),
             (None, None) => self.create_mark(bucket, &record.cluster, BucketMark::new(0)).await,
-            // The manifest proves the bucket. A lifecycle rule may have removed the mark for its age.
+            // The manifest or `mark-ID` proves the bucket. A lifecycle rule may have removed the mark for its age.
             (None, Some(expected)) => {
                 if state.is_ingester {
                     self.create_mark(bucket, &record.cluster, expected.clone()).await;
@@ -302,7 +304,7 @@ impl Binding {
     /// problem of its own.
     async fn create_mark(&self, bucket: &Bucket, cluster: &str, mark: BucketMark) -> Option<BucketMark> {
         let _creating = self.0.creating.lock().await;
-        // Before another founder's mark can replace it. Whoever has read this mark then finds its proof.
+        // The proof comes first: a node that has read this mark needs it if another founder overwrites the mark.
         self.prove(bucket, cluster, &mark).await;
         drop(bucket.create(&mark_key(cluster), serde_json::to_vec(&mark).ok()?).await);
         bucket.mark(cluster).await.ok()?

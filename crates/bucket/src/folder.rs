@@ -2,8 +2,9 @@
 
 use std::fmt;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::executor::block_on;
@@ -28,6 +29,42 @@ const READ_BYTES_MAX: u64 = 8 << 20;
 pub(crate) const SHORT: Duration = Duration::from_secs(30);
 /// Timeout of a call that syncs, copies or lists many files.
 pub(crate) const LONG: Duration = Duration::from_mins(30);
+
+/// A bucket that is a folder.
+#[derive(Clone, Debug)]
+pub(crate) struct Folder {
+    pub(crate) path: PathBuf,
+    pub(crate) calls: Calls,
+    is_network: fn(&Path) -> bool,
+    was_network: Arc<AtomicBool>,
+}
+
+impl Folder {
+    pub(crate) fn new(path: PathBuf, calls: Calls, is_network: fn(&Path) -> bool) -> Folder {
+        let was_network = Arc::new(AtomicBool::new(is_network(&path)));
+        Folder { path, calls, is_network, was_network }
+    }
+
+    /// Asked before each listing, because a share may be mounted after the start. It may hang.
+    pub(crate) fn is_network(&self) -> bool {
+        let is_network = (self.is_network)(&self.path);
+        self.was_network.fetch_or(is_network, Ordering::Relaxed);
+        is_network
+    }
+
+    pub(crate) fn was_network(&self) -> bool {
+        self.was_network.load(Ordering::Relaxed)
+    }
+
+    /// Files in a bare mount point would be lost to the cluster, and can prevent the next mount.
+    pub(crate) fn check_mounted(&self) -> io::Result<()> {
+        if self.was_network() && !self.is_network() {
+            Err(io::Error::other("the share is not mounted"))
+        } else {
+            Ok(())
+        }
+    }
+}
 
 /// Runs the calls on a folder. The default has no limit and no timeout, for the data directory.
 #[derive(Clone, Debug, Default)]
@@ -98,7 +135,7 @@ pub(crate) fn is_network(_folder: &Path) -> bool {
 #[derive(Clone, Debug)]
 pub(crate) struct BoundedFolder {
     pub(crate) files: Arc<LocalFileSystem>,
-    pub(crate) calls: Calls,
+    pub(crate) folder: Folder,
 }
 
 impl BoundedFolder {
@@ -108,7 +145,21 @@ impl BoundedFolder {
         key: &Key,
         call: impl FnOnce(Arc<LocalFileSystem>, Key) -> F,
     ) -> BoxFuture<'static, Result<T>> {
-        self.calls.clone().drive(timeout, call(self.files.clone(), key.clone())).boxed()
+        self.folder.calls.clone().drive(timeout, call(self.files.clone(), key.clone())).boxed()
+    }
+
+    /// As [`BoundedFolder::call`], for a call that creates a file.
+    fn write<T: Send + 'static, F: Future<Output = Result<T>> + Send + 'static>(
+        &self,
+        timeout: Duration,
+        key: &Key,
+        call: impl FnOnce(Arc<LocalFileSystem>, Key) -> F + Send + 'static,
+    ) -> BoxFuture<'static, Result<T>> {
+        let folder = self.folder.clone();
+        self.call(timeout, key, |files, key| async move {
+            folder.check_mounted().map_err(failed)?;
+            call(files, key).await
+        })
     }
 }
 
@@ -121,12 +172,12 @@ impl fmt::Display for BoundedFolder {
 #[async_trait::async_trait]
 impl ObjectStore for BoundedFolder {
     async fn put_opts(&self, key: &Key, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
-        self.call(LONG, key, |files, key| async move { files.put_opts(&key, payload, options).await }).await
+        self.write(LONG, key, |files, key| async move { files.put_opts(&key, payload, options).await }).await
     }
 
     async fn put_multipart_opts(&self, key: &Key, options: PutMultipartOptions) -> Result<Box<dyn MultipartUpload>> {
-        let upload = self.call(SHORT, key, |files, key| async move { files.put_multipart_opts(&key, options).await });
-        Ok(Box::new(BoundedUpload { upload: Arc::new(Mutex::new(upload.await?)), calls: self.calls.clone() }))
+        let upload = self.write(SHORT, key, |files, key| async move { files.put_multipart_opts(&key, options).await });
+        Ok(Box::new(BoundedUpload { upload: Arc::new(Mutex::new(upload.await?)), calls: self.folder.calls.clone() }))
     }
 
     async fn get_opts(&self, key: &Key, options: GetOptions) -> Result<GetResult> {
@@ -173,7 +224,7 @@ impl ObjectStore for BoundedFolder {
 
     async fn copy_opts(&self, from: &Key, to: &Key, options: CopyOptions) -> Result<()> {
         let to = to.clone();
-        self.call(LONG, from, |files, from| async move { files.copy_opts(&from, &to, options).await }).await
+        self.write(LONG, from, |files, from| async move { files.copy_opts(&from, &to, options).await }).await
     }
 }
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use block::{Block, BlockFile, BlockMeta, BlockSource, LocalBlock, ReadError};
@@ -20,7 +19,7 @@ use ulid::Ulid;
 
 use crate::client::{ClientError, Stores};
 use crate::create;
-use crate::folder::{BoundedFolder, Calls, LONG, SHORT};
+use crate::folder::{BoundedFolder, Calls, Folder, LONG, SHORT};
 use crate::http::is_condition_refused;
 use crate::marks::DELETION_MARK;
 use crate::permit::{Permit, Reason};
@@ -123,16 +122,6 @@ pub enum Tenancy {
     On,
 }
 
-/// A bucket that is a folder.
-#[derive(Clone)]
-struct Folder {
-    path: PathBuf,
-    calls: Calls,
-    /// Asked at each call, and so before each listing, because a share may be mounted after the start.
-    is_network: fn(&Path) -> bool,
-    was_network: Arc<AtomicBool>,
-}
-
 pub(crate) fn fail(action: &'static str, key: &Key) -> impl FnOnce(object_store::Error) -> Error {
     let key = key.to_string();
     move |source| Error::Store { action, key, source }
@@ -146,7 +135,7 @@ impl Bucket {
     /// The bucket in `folder` on a local disk, which is created if it does not exist.
     pub fn local(folder: &Path) -> Result<Bucket, Error> {
         let (path, files) = open_folder(folder)?;
-        let folder = Folder { path, calls: Calls::default(), is_network: |_| false, was_network: Arc::default() };
+        let folder = Folder::new(path, Calls::default(), |_| false);
         Ok(Bucket::new(files, Some(folder), None, PART_BYTES))
     }
 
@@ -154,11 +143,10 @@ impl Bucket {
     /// runtime.
     pub(crate) fn shared(folder: &Path, is_network: fn(&Path) -> bool) -> Result<Bucket, Error> {
         let (path, files) = open_folder(folder)?;
-        let calls = Calls::bounded();
-        let store = Arc::new(BoundedFolder { files, calls: calls.clone() });
+        let folder = Folder::new(path, Calls::bounded(), is_network);
+        let store = Arc::new(BoundedFolder { files, folder: folder.clone() });
         let reads = RemoteReads::new(store.clone(), Handle::current());
-        let was_network = Arc::new(AtomicBool::new(is_network(&path)));
-        Ok(Bucket::new(store, Some(Folder { path, calls, is_network, was_network }), Some(reads), PART_BYTES))
+        Ok(Bucket::new(store, Some(folder), Some(reads), PART_BYTES))
     }
 
     /// The bucket of an S3 store, below `prefix`. Sends no request yet. `variable` reads environment variables, which
@@ -219,7 +207,7 @@ impl Bucket {
 
     /// Whether blocks are mapped into memory. Otherwise a read blocks its thread for a request, and gains from a page cache.
     pub fn maps_blocks(&self) -> bool {
-        self.folder.as_ref().is_some_and(|folder| !folder.was_network.load(Ordering::Relaxed))
+        self.folder.as_ref().is_some_and(|folder| !folder.was_network())
     }
 
     /// `None` while blocks are mapped.
@@ -251,10 +239,10 @@ impl Bucket {
         call: impl FnOnce(&Path) -> std::io::Result<T> + Send + 'static,
     ) -> Result<T, Error> {
         let folder = self.folder.as_ref().ok_or(Error::NotLocal)?;
-        let Folder { path, is_network, was_network, .. } = folder.clone();
+        let own = folder.clone();
         let call_and_check = move || {
-            let result = call(&path);
-            was_network.fetch_or(is_network(&path), Ordering::Relaxed);
+            let result = call(&own.path);
+            own.is_network();
             result
         };
         let called = folder.calls.run(timeout, call_and_check).await.flatten();
@@ -342,7 +330,9 @@ impl Bucket {
         Box::pin(async move {
             self.ensure_binding().await?;
             let from = folder.to_owned();
+            let own = self.folder.clone();
             let rename = move |bucket: &Path| {
+                own.map_or(Ok(()), |own| own.check_mounted())?;
                 let block = bucket.join(ulid.to_string());
                 if block.join("meta.json").exists() {
                     return Ok(false);

@@ -348,6 +348,24 @@ async fn the_retention_of_a_node_is_read_again_only_if_it_has_changed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_written_into_the_mount_point_of_a_share_that_is_unmounted() {
+    static IS_MOUNTED: AtomicBool = AtomicBool::new(true);
+    let folder = tempfile::tempdir().unwrap();
+    let bucket = Bucket::shared(folder.path(), |_| IS_MOUNTED.load(Ordering::Relaxed)).unwrap();
+    let (_guard, block, ulid) = cut(0, "a", "anonymous");
+    IS_MOUNTED.store(false, Ordering::Relaxed);
+    let errors = [
+        bucket.upload(&block, ulid).await.unwrap_err(),
+        bucket.adopt(&block, ulid).await.unwrap_err(),
+        bucket.create_manifest(&manifest(0, &[ulid])).await.unwrap_err(),
+    ];
+    assert!(errors.iter().all(|error| storage::chain(error).contains("not mounted")), "{errors:?}");
+    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+    IS_MOUNTED.store(true, Ordering::Relaxed);
+    bucket.adopt(&block, ulid).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_folder_that_has_vanished_is_no_empty_bucket() {
     let folder = tempfile::tempdir().unwrap();
     let bucket = Bucket::local(folder.path()).unwrap();

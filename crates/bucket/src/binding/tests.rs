@@ -112,6 +112,17 @@ async fn the_newest_manifest_binds_where_no_mark_is_and_an_unreadable_mark_is_no
 }
 
 #[tokio::test]
+async fn a_mark_that_is_deleted_before_the_first_range_closes_is_written_again() {
+    let site = Site::new();
+    assert!(site.passes("first", None).await);
+    let mark = site.path("first/closed/c/mark.json");
+    let before = std::fs::read(&mark).unwrap();
+    std::fs::remove_file(&mark).unwrap();
+    assert!(site.passes("first", None).await);
+    assert_eq!(std::fs::read(&mark).unwrap(), before);
+}
+
+#[tokio::test]
 async fn a_node_with_an_empty_directory_goes_by_the_announcement_of_the_leader() {
     let site = Site::new();
     let (first, _) = site.start("first", None).await;
