@@ -1,11 +1,14 @@
 //! `http_sd_configs`: requests target groups from a server at each refresh interval.
 
+use std::time::Duration;
+
 use config::{HttpDiscovery, TargetFormat, TextError, parse_target_groups};
 use httpclient::header::{ACCEPT, ACCEPT_ENCODING};
 use httpclient::{BodyError, Client, FetchError, HeaderMap, HeaderName, HeaderValue, without_password};
 
 use crate::group::{Group, groups_of};
-use crate::poll::{OriginGroups, Poller};
+use crate::poll::{Failure, OriginGroups, Poller};
+use crate::rest::{PAUSE_MAX, retry_after};
 
 /// The label with the URL of the server.
 const URL_LABEL: &str = "__meta_url";
@@ -21,8 +24,8 @@ pub(crate) enum AskError {
     Body(#[from] BodyError),
     #[error(transparent)]
     Refused(#[from] TextError),
-    #[error("server returned HTTP status {0}")]
-    Status(String),
+    #[error("server returned HTTP status {text}")]
+    Status { text: String, retry_after: Option<Duration> },
     #[error("unsupported content type {0:?}")]
     ContentType(String),
     #[error("body is not UTF-8")]
@@ -39,8 +42,11 @@ pub(crate) async fn run(config: HttpDiscovery, client: Client, poller: Poller) {
         let answer = tokio::time::timeout(timeout, ask(&config.url, &client, &headers)).await;
         match answer.unwrap_or(Err(AskError::Timeout)) {
             Ok(groups) => Ok(vec![OriginGroups { origin: config.url.clone(), groups }]),
-            Err(error @ AskError::Fetch(_)) => Err(error.to_string()),
-            Err(error) => Err(format!("{}: {error}", without_password(&config.url))),
+            Err(error @ AskError::Fetch(_)) => Err(Failure::from(error)),
+            Err(error) => Err(Failure {
+                message: format!("{}: {error}", without_password(&config.url)),
+                retry_after: if let AskError::Status { retry_after, .. } = error { retry_after } else { None },
+            }),
         }
     };
     poller.run(refresh).await;
@@ -59,7 +65,8 @@ fn headers(interval_seconds: f64) -> HeaderMap {
 async fn ask(url: &str, client: &Client, headers: &HeaderMap) -> Result<Vec<Group>, AskError> {
     let response = client.get(url, headers).await?;
     if response.status().as_u16() != 200 {
-        return Err(AskError::Status(response.status_text()));
+        let retry_after = retry_after(&response).map(|delay| delay.min(PAUSE_MAX));
+        return Err(AskError::Status { text: response.status_text(), retry_after });
     }
     if !is_json(response.content_type()) {
         return Err(AskError::ContentType(response.content_type().to_owned()));

@@ -40,12 +40,25 @@ impl From<OriginTargets> for OriginGroups {
     }
 }
 
+/// Why a refresh has failed.
+pub(crate) struct Failure {
+    pub(crate) message: String,
+    /// How long the server asks to wait.
+    pub(crate) retry_after: Option<Duration>,
+}
+
+impl<E: Display> From<E> for Failure {
+    fn from(error: E) -> Failure {
+        Failure { message: error.to_string(), retry_after: None }
+    }
+}
+
 /// The last refresh of a mechanism. It is locked during the next one.
 pub(crate) type LastRefresh = tokio::sync::Mutex<Option<Refresh>>;
 
 #[derive(Clone)]
 pub(crate) struct Refresh {
-    answer: Arc<Result<Vec<OriginGroups>, String>>,
+    answer: Arc<Result<Vec<OriginGroups>, Failure>>,
     failures_in_a_row: u32,
     next: Instant,
 }
@@ -84,7 +97,10 @@ pub(crate) struct Poller {
 
 impl Poller {
     /// Runs until the job's task is gone. What an origin had last stays while there is no answer for it.
-    pub(crate) async fn run<T: Into<OriginGroups>, E: Display>(self, mut ask: impl AsyncFnMut() -> Result<Vec<T>, E>) {
+    pub(crate) async fn run<T: Into<OriginGroups>, E: Into<Failure>>(
+        self,
+        mut ask: impl AsyncFnMut() -> Result<Vec<T>, E>,
+    ) {
         let mechanism = self.mechanism;
         loop {
             // Cancel-safe because the next job that gets the lock finds the refresh still due.
@@ -95,8 +111,8 @@ impl Poller {
                 None => {
                     let answer = match task::survive("polled discovery", ask()).await {
                         Some(Ok(found)) => Ok(found.into_iter().map(Into::into).collect()),
-                        Some(Err(error)) => Err(error.to_string()),
-                        None => Err("the refresh has panicked".to_owned()),
+                        Some(Err(error)) => Err(error.into()),
+                        None => Err("the refresh has panicked".into()),
                     };
                     let failures = last.as_ref().map_or(0, |last| last.failures_in_a_row);
                     last.insert(self.refresh(answer, began, failures)).clone()
@@ -108,9 +124,9 @@ impl Poller {
                     self.problem.clear();
                     found.clone()
                 }
-                Err(error) => {
+                Err(failure) => {
                     self.failures.inc();
-                    self.problem.fail(error);
+                    self.problem.fail(&failure.message);
                     Vec::new()
                 }
             };
@@ -126,13 +142,14 @@ impl Poller {
         }
     }
 
-    fn refresh(&self, answer: Result<Vec<OriginGroups>, String>, began: Instant, failures: u32) -> Refresh {
+    fn refresh(&self, answer: Result<Vec<OriginGroups>, Failure>, began: Instant, failures: u32) -> Refresh {
         let now = Instant::now();
         let mut next = began + self.interval;
         let mut failures_in_a_row = 0;
-        if let Err(error) = &answer {
+        if let Err(Failure { message: error, retry_after }) = &answer {
             error!(mechanism = self.name, %error, "refresh targets failed, the last good ones stay");
             next = next.min(now + self.retry_delay_min * (1 << failures.min(10)));
+            next = next.max(now + retry_after.unwrap_or_default());
             failures_in_a_row = failures.saturating_add(1);
         }
         Refresh { answer: Arc::new(answer), failures_in_a_row, next: next.max(now + self.interval.min(SHARING_TIME)) }

@@ -5,7 +5,9 @@ use std::time::Duration;
 use cloud_login::Login;
 use config::{CloudLogin, HttpClientConfig};
 use httpclient::header::{ACCEPT, ACCEPT_ENCODING, RETRY_AFTER};
-use httpclient::{BodyError, Client, FetchError, HeaderMap, HeaderValue, UnsupportedOption, without_password};
+use httpclient::{
+    BodyError, Client, FetchError, HeaderMap, HeaderValue, Response, UnsupportedOption, without_password,
+};
 use hyper::StatusCode;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -23,7 +25,7 @@ const RETRIES_MAX: u32 = 3;
 /// If a server asks for a longer delay, the refresh fails, so that the status shows it.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 /// Protects against a `Retry-After` that ends discovery for good.
-const PAUSE_MAX: Duration = Duration::from_secs(3600);
+pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(3600);
 /// How much of a server's error is shown.
 const MESSAGE_CHARS_MAX: usize = 300;
 
@@ -142,13 +144,17 @@ impl RestClient {
         if let Some(login) = &self.login {
             login.record_status(status.as_u16());
         }
-        let retry_after = response.header(&RETRY_AFTER).parse().ok().map(Duration::from_secs);
+        let retry_after = retry_after(&response);
         let body = response.read(BODY_BYTES_MAX, 0).await.map_err(|error| Fault::from(error).at(url))?;
         if status.is_success() {
             return Ok(body);
         }
         Err(Fault::Status { status, message: error_message(&body), retry_after }.at(url))
     }
+}
+
+pub(crate) fn retry_after(response: &Response) -> Option<Duration> {
+    response.header(&RETRY_AFTER).parse().ok().map(Duration::from_secs)
 }
 
 /// Google and Azure send `{"error": {"message": …}}`; Nomad and Eureka send text.

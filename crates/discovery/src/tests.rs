@@ -249,3 +249,16 @@ async fn a_failed_refresh_is_counted_and_a_problem_while_its_job_exists() {
         tokio::task::yield_now().await;
     }
 }
+
+#[tokio::test]
+async fn http_discovery_waits_as_long_as_the_server_asks() {
+    let refusal = json!({"request": "GET /", "status": 429, "headers": {"Retry-After": "2"}, "once": true});
+    let headers = json!({"Content-Type": "application/json"});
+    let answer = json!({"request": "GET /", "status": 200, "headers": headers, "body": [{"targets": ["a:1"]}]});
+    let server = Http::start(vec![refusal, answer]).await;
+    let began = tokio::time::Instant::now();
+    let discovery = start("http", &json!({"url": "http://{address}/"}), &server.address, &quick());
+    wait_for(&mut discovery.known(), "targets", |known| !known.groups.is_empty()).await;
+    assert!(began.elapsed() >= Duration::from_secs(2));
+    assert_eq!(server.heads().len(), 2);
+}
