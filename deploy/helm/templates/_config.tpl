@@ -35,6 +35,9 @@ then stays a string, and removing the marks after `toYaml` restores its spelling
 {{- $text := include "narthex.text" $values.config -}}
 {{- if include "narthex.hasDefaultConfig" . }}{{ $text = .Files.Get "files/prometheus.yml" }}{{ end -}}
 {{- if $values.users }}{{ $text = replace "# basic_auth: {username: narthex," "basic_auth: {username: narthex," $text }}{{ end -}}
+{{- with include "narthex.operatorHeader" . -}}
+{{- $text = replace "# basic_auth: {username: narthex," (print . "\n  # basic_auth: {username: narthex,") $text -}}
+{{- end -}}
 {{- $off := include "narthex.jobsOff" . -}}
 {{- if or $off $values.extraScrapeConfigs $values.externalLabels $values.alertmanagers -}}
   {{- $mark := "NarthexVerbatim" -}}

@@ -40,6 +40,12 @@ metadata:
 {{- if kindIs "string" . }}{{ . }}{{ else if . }}{{ toYaml . }}{{ end -}}
 {{- end -}}
 
+{{/* The line of an HTTP client's configuration that makes it an operator without a password. Empty if none is needed. */}}
+{{- define "narthex.operatorHeader" -}}
+{{- $name := (include "narthex.text" .Values.tenants | fromYaml).operator_name -}}
+{{- if and $name (not .Values.users) }}http_headers: {X-Scope-OrgID: {values: [{{ quote $name }}]}}{{ end -}}
+{{- end -}}
+
 {{/* The text of `bucket`. Empty for the placeholder, which version 0.4 had as its default. */}}
 {{- define "narthex.bucket" -}}
 {{- $text := include "narthex.text" .Values.bucket -}}

@@ -15,13 +15,14 @@ spec:
       backoffLimit: 1
       activeDeadlineSeconds: {{ .deadlineSeconds | default 21600 | int }}
       template: {{- include "narthex.pod" (dict "root" $ "role" "backup" "pod" "narthex.backup") | nindent 8 }}
-{{- if $.Values.users }}
+{{- $header := include "narthex.operatorHeader" $ }}
+{{- if or $.Values.users $header }}
 ---
 apiVersion: v1
 kind: ConfigMap
 {{ include "narthex.metadata" (dict "root" $ "name" "backup") }}
 data:
-  http.yml: "basic_auth: {username: narthex, password_file: /etc/web/password}"
+  http.yml: {{ $header | default "basic_auth: {username: narthex, password_file: /etc/web/password}" | quote }}
 {{- end }}
 {{- end }}
 {{- end }}
@@ -29,6 +30,7 @@ data:
 {{- /* The pod of a backup, for `narthex.pod`. */}}
 {{- define "narthex.backup" -}}
 {{- $root := .root -}}
+{{- $hasClient := or $root.Values.users (include "narthex.operatorHeader" $root) -}}
 {{- with $root.Values.backup -}}
 # Not named narthex: it is no target, and may not use gRPC.
 labels: {app.kubernetes.io/name: narthex-backup}
@@ -40,7 +42,7 @@ container:
   {{- if $root.Values.cluster }}
   - --compactor-url=http://compactor:9090
   {{- end }}
-  {{- if $root.Values.users }}
+  {{- if $hasClient }}
   - --http.config.file=/etc/client/http.yml
   {{- end }}
   {{- range .extraArgs }}
@@ -55,6 +57,8 @@ container:
   {{- end }}
   {{- if $root.Values.users }}
   - {name: web, mountPath: /etc/web}
+  {{- end }}
+  {{- if $hasClient }}
   - {name: client, mountPath: /etc/client}
   {{- end }}
 spec:
@@ -74,6 +78,8 @@ spec:
   {{- if $root.Values.users }}
   - name: web
     secret: {secretName: web, items: [{key: password, path: password}]}
+  {{- end }}
+  {{- if $hasClient }}
   - name: client
     configMap: {name: backup}
   {{- end }}

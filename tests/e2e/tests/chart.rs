@@ -585,6 +585,20 @@ fn a_backup_has_a_deadline_and_is_kept_if_it_fails() -> Result<()> {
 }
 
 #[test]
+fn the_backup_and_our_own_scrapes_send_the_name_of_operators() -> Result<()> {
+    let Some(chart) = Chart::new()? else { return Ok(()) };
+    let tenants = "{enabled: true, trust_header: true, operator_name: ops}";
+    let values = json!({"tenants": tenants, "backup": {"schedule": "@daily", "bucketSecret": "a"}});
+    let headers = &chart.config(&values)?["scrape_configs"][0]["http_headers"];
+    assert_eq!(*headers, json!({"X-Scope-OrgID": {"values": ["ops"]}}));
+    let objects = chart.render(&values)?;
+    assert_eq!(objects["ConfigMap/backup"]["data"]["http.yml"], r#"http_headers: {X-Scope-OrgID: {values: ["ops"]}}"#);
+    assert_eq!(with_flag(&objects, "--http.config.file"), "backup");
+    assert_eq!(each(&pods(&objects)["backup"]["spec"]["volumes"], "name"), ["backup", "scratch", "client"]);
+    Ok(())
+}
+
+#[test]
 fn values_that_add_to_the_configuration_keep_the_spelling_of_its_scalars() -> Result<()> {
     let Some(chart) = Chart::new()? else { return Ok(()) };
     let words = "1.10 010 012345678901 0x1F 1e3 1_000 +1 -0 .50 2001-02-03 NO yes y Off True \"1.10\" \"null\"";
