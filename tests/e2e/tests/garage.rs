@@ -33,18 +33,22 @@ fn start_garage(program: &Path, home: &Path) -> Result<(Process, String)> {
     Ok((process, s3))
 }
 
+/// Runs the script that follows `text` in the guide.
+fn run_on_a(program: &Path, folder: &Path, text: &str) -> Result<()> {
+    let programs = program.parent().context("the program lies in a folder")?.display();
+    let steps = format!("PATH='{programs}':\"$PATH\"; ssh() {{ (cd ../$1; shift; \"$@\"); }}\n{}", script(text)?);
+    let output = process::command(Path::new("sh")).args(["-ec", &steps]).current_dir(folder.join("a")).output()?;
+    ensure!(output.status.success(), "{output:?}");
+    Ok(())
+}
+
 #[test]
-fn three_machines_with_garage_close_and_read_ranges_after_the_loss_of_one() -> Result<()> {
+fn three_machines_with_garage_close_and_read_ranges_after_the_loss_of_one_and_replace_it() -> Result<()> {
     let Some(program) = peer::find("GARAGE")? else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let garages = ["a", "b", "c"].into_iter().map(|host| start_garage(&program, &folder.path().join(host)));
     let mut garages = garages.collect::<Result<Vec<_>>>()?;
-    let programs = program.parent().context("the program lies in a folder")?.display();
-    let steps = script("this joins them")?;
-    let steps = format!("PATH='{programs}':\"$PATH\"; ssh() {{ (cd ../$1; shift; \"$@\"); }}\n{steps}");
-    let output =
-        process::command(Path::new("sh")).args(["-ec", &steps]).current_dir(folder.path().join("a")).output()?;
-    ensure!(output.status.success(), "{output:?}");
+    run_on_a(&program, folder.path(), "this joins them")?;
 
     let bucket = fs::read_to_string(folder.path().join("a/bucket.yml"))?;
     let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
@@ -78,5 +82,18 @@ fn three_machines_with_garage_close_and_read_ranges_after_the_loss_of_one() -> R
         let problems = cluster.data_of(name, "/api/v1/status/problems")?.to_string();
         ensure!(!problems.contains("Bucket"), "{problems}");
     }
+
+    fs::remove_dir_all(folder.path().join("c"))?;
+    fs::remove_dir_all(cluster.data("all-3"))?;
+    garages[2] = start_garage(&program, &folder.path().join("c"))?;
+    run_on_a(&program, folder.path(), "replace the node")?;
+    cluster.config = NO_WINDOW.to_owned();
+    cluster.bucket_config = bucket.replace(S3_ADDRESS, &garages[2].1);
+    cluster.launch("all-3")?;
+    cluster.until_repaired("all-3")?;
+    // Only the new node can read the bucket now.
+    cluster.kill("all-1")?;
+    cluster.kill("all-2")?;
+    cluster.until_number("all-3", "sum(count_over_time(s3_test[2d]))", samples as f64)?;
     Ok(())
 }
