@@ -156,6 +156,17 @@ async fn a_first_restart_has_a_row_and_a_series_that_turns_to_nan_has_not_ended(
 }
 
 #[tokio::test]
+async fn a_leak_comes_before_a_gauge_that_twitches() {
+    let mut store = MemoryStore::default();
+    add(&mut store, r#"blocked{instance="a"}"#, |index| Some(f64::from((EVENT..EVENT + 3).contains(&index))));
+    let leak = |index: usize| 7e8 + 2e8 * (index % 20 / 10) as f64 + 4e7 * index.saturating_sub(EVENT) as f64;
+    add(&mut store, r#"used_bytes{instance="a"}"#, |index| Some(leak(index)));
+    let (address, _) = start_with(store, ApiOptions::default()).await;
+    let answer = changes(address, r#"{instance="a"}"#, RANGE).await;
+    assert_eq!(json!([answer["data"][0]["metric"], answer["data"][1]["metric"]]), json!(["used_bytes", "blocked"]));
+}
+
+#[tokio::test]
 async fn changes_name_their_limits_and_what_they_cannot_compare() {
     let mut store = MemoryStore::default();
     store.load_series("m1 1", 4_000_000, 1);

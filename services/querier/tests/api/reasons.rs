@@ -145,6 +145,20 @@ async fn each_reason_has_its_sentence_and_its_corrections() {
             ],
         ),
         (
+            r#"sum(rate(requests_total{job="api", code=~"4.."}[5m])) / sum(rate(requests_total[5m])) > 0.1"#,
+            &[
+                r#"noErrors: requests_total{code=~"4..",job="api"} finds nothing now, as before the first error. There are series with code="200"."#,
+            ],
+        ),
+        (
+            r#"requests_total{job="apo", code="500"}"#,
+            &[
+                r#"! noValue: No series of requests_total has job="apo" now. Nearest values: "api"."#,
+                r#"Use job="api": requests_total{code="500",job="api"}"#,
+                r#"Leave out job="apo": requests_total{code="500"}"#,
+            ],
+        ),
+        (
             r#"bound{le="1"}"#,
             &[
                 r#"! noValue: No series of bound has le="1" now. Nearest values: "1.0"."#,

@@ -16,6 +16,13 @@ const SEARCHES: [DurationMs; 3] = [DurationMs::hours(1), DurationMs::hours(24), 
 const NAMES_MAX: usize = 100_000;
 const NAME_BYTES_MAX: usize = 200;
 
+/// Values of a label that counts outcomes: those for success, and examples of those for errors.
+const OUTCOMES: [(&[&str], &[&str]); 3] = [
+    (&["200", "201", "202", "204"], &["400", "401", "403", "404", "408", "429", "500", "501", "502", "503", "504"]),
+    (&["OK"], &["Unknown", "Internal", "Unavailable", "DeadlineExceeded"]),
+    (&["ok", "success", "succeeded"], &["error", "fail", "failed", "failure", "timeout"]),
+];
+
 /// One use of a selector.
 #[derive(Clone, Copy)]
 struct Use<'e> {
@@ -72,6 +79,9 @@ impl Search<'_> {
             let text = format!("All is well: no alert matches {}.", used.text());
             return Ok(vec![Finding::new("noAlerts", Verdict::Well, part, text)]);
         }
+        if let Some(finding) = self.of_errors(used).await {
+            return Ok(vec![finding]);
+        }
         if let Some(newest) = self.newest(used, SEARCHES[0]).await? {
             return Ok(vec![self.of_gap(used, newest).await]);
         }
@@ -109,6 +119,30 @@ impl Search<'_> {
         };
         let end = self.modified_time(at, selector.at, selector.offset.as_ref())?;
         Ok(Use { part, selector, range, window: range.unwrap_or(self.inquiry.params.lookback), at, end })
+    }
+
+    /// A series that counts errors exists only after the first one. The series of successes show that the rest is right.
+    async fn of_errors(&mut self, used: Use<'_>) -> Option<Finding> {
+        for (index, matcher) in used.selector.matchers.iter().enumerate() {
+            let matches = |value: &&str| matcher.matches(value);
+            let wanted = OUTCOMES.iter().filter(|(good, bad)| !good.iter().all(matches) && bad.iter().any(matches));
+            let successes = Vec::from_iter(wanted.flat_map(|(good, _)| *good).filter(|value| !matches(value)));
+            let others = used.changing(index, None);
+            if successes.is_empty() || !is_selective(&others.selectors()[0].matchers) {
+                continue;
+            }
+            let found = self.series(&others, used.at).await.ok()?;
+            let mut values = found.samples.iter().filter_map(|sample| sample.labels.get(matcher.name()));
+            if let Some(success) = values.find(|value| successes.contains(&value)) {
+                let text = format!(
+                    "{} finds nothing now, as before the first error. There are series with {}.",
+                    used.text(),
+                    condition(&Matcher::equal(matcher.name(), success))
+                );
+                return Some(Finding::new("noErrors", Verdict::Well, used.part, text));
+            }
+        }
+        None
     }
 
     async fn newest(&mut self, used: Use<'_>, search: DurationMs) -> Result<Option<Newest>, Obstacle> {
