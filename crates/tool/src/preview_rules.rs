@@ -78,13 +78,7 @@ impl PreviewRules {
         let all = groups.iter().flat_map(|(file, group)| group.rules.iter().map(move |rule| (file, group, rule)));
         let records = all.clone().filter(|(.., rule)| !matches!(rule.kind, RuleKind::Alerting { .. }));
         let changed =
-            records.filter(|(_, group, rule)| self.changes_recording(group, rule, &loaded)).map(|(.., rule)| {
-                format!(
-                    "the recording rule {} differs from the loaded one, whose stored results the previews read",
-                    rule.name()
-                )
-            });
-        let changed: Vec<String> = changed.collect();
+            Vec::from_iter(records.filter_map(|(_, group, rule)| self.recording_warning(group, rule, &loaded)));
         warn(&changed, &mut warned, console)?;
         let alerts = all.filter(|(.., rule)| matches!(rule.kind, RuleKind::Alerting { .. }));
         for (file, group, rule) in alerts.clone() {
@@ -149,13 +143,18 @@ impl PreviewRules {
         Ok((serde_json::from_value(groups).map_err(|e| format!("bad_response: {e}"))?, warnings))
     }
 
-    /// Whether recording rules of this name are loaded, and none has the same expression and labels.
-    fn changes_recording(&self, group: &RuleGroup, rule: &Rule, loaded: &[LoadedGroup]) -> bool {
+    /// A warning unless a loaded recording rule has the same name, expression and labels.
+    fn recording_warning(&self, group: &RuleGroup, rule: &Rule, loaded: &[LoadedGroup]) -> Option<String> {
         let all = loaded.iter().flat_map(|group| &group.rules);
         let named = Vec::from_iter(all.filter(|old| old.duration.is_none() && old.name == rule.name()));
         let query = self.without_annotations(rule.clone()).expr;
         let labels = group.labels_of(rule);
-        !named.is_empty() && named.iter().all(|old| old.query != query || old.labels != labels)
+        let how = match named.is_empty() {
+            true => "is not loaded, and previews read only stored results",
+            false => "differs from the loaded one, whose stored results the previews read",
+        };
+        let is_loaded = named.iter().any(|old| old.query == query && old.labels == labels);
+        (!is_loaded).then(|| format!("the recording rule {} {how}", rule.name()))
     }
 
     /// The previews of the rule, and of the loaded rule of its name. Among several, equal labels and then an equal name
@@ -208,14 +207,18 @@ impl PreviewRules {
         if !self.prints_json {
             fields.push(("limit", "1".to_owned()));
         }
-        let answered = query::post(&self.url, "/api/v1/preview", &fields, send);
-        let (data, warnings) =
-            answered.map_err(|problem| match problem.starts_with("client_error: client error: 404") {
-                true => {
-                    "the server has no previews; it must be one process or a querier, as new as this program".to_owned()
-                }
-                false => problem,
-            })?;
+        let lacks_route = |problem: &str| problem.starts_with("client_error: client error: 404");
+        let mut answered = query::post(&self.url, "/api/v1/preview", &fields, send);
+        // Version 0.5 has only this path. With tenants, it answers 403 at a path that it does not know.
+        if answered.as_ref().is_err_and(|problem| lacks_route(problem) || problem.contains("client error: 403")) {
+            answered = query::post(&self.url, "/api/v1/rules/preview", &fields, send).or(answered);
+        }
+        let (data, warnings) = answered.map_err(|problem| match lacks_route(&problem) {
+            true => {
+                "the server has no previews; it must be one process or a querier, as new as this program".to_owned()
+            }
+            false => problem,
+        })?;
         let json = data["rules"][0].clone();
         match (data["interval"].as_f64(), json["firings"].as_u64(), json["firingSeconds"].as_f64()) {
             (Some(interval), Some(firings), Some(firing_seconds)) => {

@@ -153,6 +153,7 @@ fn a_preview_compares_each_alert_with_the_loaded_rule_of_its_name() {
         loaded("A", "never", json!({})),
         loaded("A", "rarely", json!({"s": "page"})),
         loaded("B", "rarely", json!({})),
+        json!({"name": "r", "query": "x"}),
     ];
     let previews = RefCell::new(0);
     let server = |call: &Call| {
@@ -189,6 +190,14 @@ fn a_preview_compares_each_alert_with_the_loaded_rule_of_its_name() {
     );
     let listed: serde_json::Value = serde_json::from_str(&out).unwrap();
     assert_eq!([&listed[0]["preview"]["firings"], &listed[0]["loaded"]["firings"]], [14, 3]);
+
+    for status in [403, 404] {
+        let released = |call: &Call| match call.url.contains("/api/v1/preview") {
+            true => Ok(Reply { status, body: Vec::new() }),
+            false => server(call),
+        };
+        assert_eq!(run(|c| preview(false, None).run(&released, c)).1, text);
+    }
 
     let older =
         |call: &Call| if call.form.is_some() { Ok(Reply { status: 404, body: Vec::new() }) } else { server(call) };
@@ -259,6 +268,7 @@ fn a_preview_prints_reasons_and_warns_of_changed_recording_rules() {
         firings_max: None,
     };
     let err = "warning: the recording rule changed differs from the loaded one, whose stored results the previews read\n\
+               warning: the recording rule new is not loaded, and previews read only stored results\n\
                warning: A: No b.\n    Use a: a\n";
     assert_eq!(run(|c| preview.run(&server, c)), (Outcome::Good, "A: never, not loaded\n".to_owned(), err.to_owned()));
 }
