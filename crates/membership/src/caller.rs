@@ -1,6 +1,7 @@
 //! Calls to the control plane. Only the ruler that leads can answer them. The caller finds it by asking any ruler.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,12 +36,15 @@ fn as_cause(status: Option<&Status>) -> String {
     status.map(|status| format!(": {}", status.message())).unwrap_or_default()
 }
 
-/// What to do with a ruler that did not answer in time, if other rulers name it as the leader.
+/// What to do with a leader that did not answer in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SlowLeader {
     /// Do not ask it again. For cheap calls that are repeated soon.
     Skip,
-    /// Ask it once more after all others, with [`CALL_TIMEOUT`]. It may hang, or a slow disk may delay its commits.
+    /// If it answered the last call, leave the request open, and wait for it once more after all others. Heartbeats share the
+    /// threads of an equal node's port with queries.
+    KeepOpen,
+    /// If others name it, ask it once more after all others, with [`CALL_TIMEOUT`]. It may hang, or a slow disk may delay its commits.
     RetryLast,
 }
 
@@ -84,6 +88,7 @@ impl Caller {
         let mut queue = self.addresses();
         let mut timed_out = BTreeSet::new();
         let mut retried = BTreeSet::new();
+        let mut kept_open: Option<(String, Pin<Box<F>>)> = None;
         let mut last = None;
         for _ in 0..ATTEMPTS_MAX {
             let Some(address) = queue.pop_front() else { break };
@@ -96,9 +101,15 @@ impl Caller {
             };
             let client = ControlPlaneClient::new(channel.clone()).max_decoding_message_size(SMALL_BYTES_MAX);
             let timeout = if retried.contains(&address) { CALL_TIMEOUT } else { timeout };
+            let open = kept_open.take_if(|(slow, _)| *slow == address);
+            let mut request = open.map_or_else(|| Box::pin(call(client)), |(_, request)| request);
             // Cancel-safe because a ruler that does not answer may have processed the request, as when a reply is lost.
-            let Ok(reply) = tokio::time::timeout(timeout, call(client)).await else {
-                self.leader.lock().take_if(|(known, _)| *known == address);
+            let Ok(reply) = tokio::time::timeout(timeout, &mut request).await else {
+                let was_leader = self.leader.lock().take_if(|(known, _)| *known == address).is_some();
+                if was_leader && slow_leader == SlowLeader::KeepOpen {
+                    queue.push_back(address.clone());
+                    kept_open = Some((address.clone(), request));
+                }
                 self.unresponsive.lock().insert(address.clone());
                 last = Some(Status::deadline_exceeded(format!("{address} did not answer within {timeout:?}")));
                 timed_out.insert(address);
@@ -249,6 +260,27 @@ mod tests {
             });
             assert_eq!(answer.await.is_ok(), slow_leader == SlowLeader::RetryLast);
             assert_eq!(calls, asked);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_late_answer_of_the_known_leader_counts() {
+        let (_, map) = watch::channel(Arc::default());
+        let caller = Caller::new(Dialer::default(), &["a:1", "b:1", "c:1"].map(str::to_owned), map);
+        for (seconds, is_answered) in [(1, true), (3, true), (3, true), (5, false)] {
+            let mut calls = 0;
+            let answer = caller.call_within(Duration::from_secs(2), SlowLeader::KeepOpen, |_| {
+                calls += 1;
+                let is_leader = calls == 1;
+                async move {
+                    if !is_leader {
+                        return Err(Status::unavailable("follower"));
+                    }
+                    tokio::time::sleep(Duration::from_secs(seconds)).await;
+                    Ok(tonic::Response::new(()))
+                }
+            });
+            assert_eq!(answer.await.is_ok(), is_answered, "{seconds} s");
         }
     }
 

@@ -405,7 +405,7 @@ async fn heartbeat(
             flags,
             work: Some(problems::work::clipped(work)),
         };
-        let reply = caller.call_within(ANSWER_TIMEOUT, SlowLeader::Skip, |mut client| {
+        let reply = caller.call_within(ANSWER_TIMEOUT, SlowLeader::KeepOpen, |mut client| {
             let request = request.clone();
             async move { client.heartbeat(request).await }
         });
