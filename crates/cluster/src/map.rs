@@ -238,6 +238,13 @@ impl ClusterMap {
         usize::try_from(partition.0).ok().and_then(|p| self.placement.get(p)).map_or(&[], Vec::as_slice)
     }
 
+    /// When the group of `member` last got a partition of another group, up to `until`.
+    pub fn last_gain(&self, member: &Replica, until: TimestampMs) -> Option<TimestampMs> {
+        let group = self.groups().iter().find(|group| group.newest().position(member).is_some())?.id();
+        let moves = self.placement.iter().flat_map(|owners| owners.iter().skip(1));
+        moves.filter(|owner| owner.group == group && owner.since <= until).map(|owner| owner.since).max()
+    }
+
     /// The partitions without an owner.
     pub fn unplaced(&self) -> impl Iterator<Item = PartitionId> + '_ {
         (0..).zip(&self.placement).filter(|(_, owners)| owners.is_empty()).map(|(p, _)| PartitionId(p))

@@ -72,6 +72,8 @@ pub struct Membership {
     pub is_receiving: bool,
     /// Whether its pulls from all peers fail. Either it is cut off from them, or they are down.
     pub pulls_fail: bool,
+    /// When its group last got partitions of another one. A move must be named from two seconds before it.
+    pub gained_at: Option<TimestampMs>,
     pub coverage: Coverage,
     /// Set by a learner that has pulled since its copy: up to `end`, its log holds nothing but what the others have up
     /// to `covers`. No member pulls from a learner, so none can tell it how far its log is sent.
@@ -298,6 +300,7 @@ impl State {
         let mut sending = BTreeSet::new();
         for (id, mut turn) in turns(own, heard, &self.pulled) {
             turn.has_peers = !membership.peers.is_empty();
+            turn.gained_at = membership.gained_at;
             turn.copy_end = self.copy_end;
             turn.has_older_peer |= !self.earlier_versions.is_empty();
             let is_in_copy = positions.iter().any(|saved| saved.id == id && saved.is_in_copy);

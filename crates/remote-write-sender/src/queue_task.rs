@@ -9,7 +9,7 @@ use config::{MetadataConfig, RemoteWriteConfig, RemoteWriteMessage};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use model::{Clock, Labels};
+use model::{Clock, DurationMs, Labels, TimestampMs};
 use remote_write::{compress, encode_v1, encode_v2};
 use remote_write_queue::{
     Checkpoint, Counts, Now, Outcome, Position, Queue, ReadBatch, Report, Request, Response, Selection, Selector,
@@ -41,6 +41,8 @@ const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
 const LIMIT_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a member of a group holds samples back. It pulls a batch that it has missed within half of this time.
 const SORTING_DELAY: Duration = Duration::from_secs(3);
+/// Time for the last request of the group that has lost a partition, beyond `batch_send_deadline`.
+const MOVE_MARGIN: DurationMs = DurationMs::secs(2);
 
 /// An entry's settings. They change at a reload.
 pub(crate) struct Settings {
@@ -313,7 +315,7 @@ impl SendState {
         tokio::select! {
             // Cancel-safe because metadata is sent completely at each interval, and samples count as sent only
             // after their response.
-            () = self.send_samples(orders) => {}
+            () = self.send_samples(orders, turns.clone()) => {}
             () = send_metadata(&entry) => {}
             true = async { turns.wait_for(|turn| !turn.sends).await.is_ok() } => {}
         }
@@ -323,7 +325,7 @@ impl SendState {
         self.remembered
     }
 
-    async fn send_samples(&mut self, orders: &mut watch::Receiver<Order>) {
+    async fn send_samples(&mut self, orders: &mut watch::Receiver<Order>, turns: watch::Receiver<Turn>) {
         let mut requests = Requests::new();
         let mut end = self.shared.log.end();
         let mut upkeep = tokio::time::interval(UPKEEP_INTERVAL);
@@ -342,6 +344,7 @@ impl SendState {
             if requests.len() > open || self.recorder.is_outdated(&self.queue) {
                 self.remember();
             }
+            self.wait_for_earlier_owner(turns.borrow().gained_at, now.wall);
             self.start_read(last);
             if self.flush_until.is_some() && self.reading.is_none() && self.queue.is_empty() {
                 return;
@@ -386,6 +389,16 @@ impl SendState {
 
     fn now(&self) -> Now {
         Now { elapsed: self.started.elapsed(), wall: (self.shared.clock)() }
+    }
+
+    /// The earlier owner of a partition still sends its last samples. A destination that needs order would refuse them after
+    /// newer ones.
+    fn wait_for_earlier_owner(&mut self, gained_at: Option<TimestampMs>, now: TimestampMs) {
+        let Some(gained_at) = gained_at.filter(|_| self.flush_until.is_none()) else { return };
+        let until = gained_at + self.entry.config.queue.batch_send_deadline + MOVE_MARGIN;
+        if now < until {
+            self.next_read = Instant::now() + (until - now).to_std();
+        }
     }
 
     /// Starts to read the log, if it is time and there is something to read, or to compare its size with the limit.

@@ -26,6 +26,8 @@ pub(crate) struct Turn {
     pub(crate) sends: bool,
     /// Whether the log also gets batches from other members, out of order.
     pub(crate) has_peers: bool,
+    /// See [`crate::Membership::gained_at`].
+    pub(crate) gained_at: Option<TimestampMs>,
     /// How far other members say that this member's log is done.
     pub(crate) reports: Vec<Progress>,
     /// Set while a member of an earlier version sends, which reports nothing: how far it has probably come.

@@ -36,6 +36,7 @@ impl Group for SendingGroup {
         let appended = self.ingester.shared.lock().core.appended_state().clone();
         let only_pulls = has_copied && has_pulled && appended.entry.is_learner(self.ingester.replica());
         Membership {
+            gained_at: self.map.borrow().last_gain(self.ingester.replica(), now + DurationMs::secs(2)),
             has_left: !takes_part(&appended.entry, self.ingester.replica()),
             pulled: only_pulls.then_some(Coverage { end: appended.data_position, covers: appended.covers }),
             is_filling: status.is_filling || state.entry.is_learner(self.ingester.replica()),

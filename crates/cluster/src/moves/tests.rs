@@ -106,6 +106,18 @@ fn a_new_group_takes_an_equal_share_from_each_other_in_time() {
 }
 
 #[test]
+fn only_the_new_group_has_gained_partitions_and_only_from_the_time_of_the_move() {
+    let mut moving = Moving::new(64, 1);
+    moving.add_group();
+    let first = moving.now + LEAD;
+    let last = moving.now + moving.settle().1;
+    let gain =
+        |group: usize, until| moving.map().last_gain(&moving.map().groups()[group].newest().members[0].replica, until);
+    assert_eq!([gain(0, last), gain(1, first - DurationMs(1))], [None, None]);
+    assert_eq!([gain(1, first), gain(1, TimestampMs::MAX)], [Some(first), Some(last)]);
+}
+
+#[test]
 fn nothing_moves_while_ingesters_are_missing_or_nodes_cannot_read_it() {
     let mut moving = Moving::new(64, 1);
     moving.add_group();

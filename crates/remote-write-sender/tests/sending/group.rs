@@ -40,6 +40,7 @@ struct Member {
     is_cut_off: bool,
     pulls_fail: bool,
     is_earlier_version: bool,
+    gained_at: Option<TimestampMs>,
 }
 
 struct Process {
@@ -84,6 +85,7 @@ impl Group for View {
             has_left: !own.is_live && !own.is_learner,
             is_receiving: own.has_room,
             pulls_fail: own.pulls_fail,
+            gained_at: own.gained_at,
             pulled: own.is_learner.then(|| coverage.clone()),
             coverage,
         }
@@ -133,11 +135,20 @@ impl Cluster {
 
     async fn start_all(size: usize, mut store: Store, queue_config: &str) -> Cluster {
         store.in_order = Some(Mutex::default());
+        Cluster::start_at(Instant::now(), size, Arc::new(store), queue_config).await
+    }
+
+    /// Another group with the same store and clock.
+    async fn start_another(&self) -> Cluster {
+        Cluster::start_at(self.began, 3, self.store.clone(), &self.queue_config).await
+    }
+
+    async fn start_at(began: Instant, size: usize, store: Arc<Store>, queue_config: &str) -> Cluster {
         let cluster = Cluster {
-            began: Instant::now(),
+            began,
             written: FakeLog::new(),
             members: Members::default(),
-            store: Arc::new(store),
+            store,
             times: Vec::new(),
             lag: 0,
             used_disk: None,
@@ -165,6 +176,7 @@ impl Cluster {
             is_cut_off: false,
             pulls_fail: false,
             is_earlier_version: false,
+            gained_at: None,
         });
     }
 

@@ -22,6 +22,8 @@ enum Story {
     TwoKills,
     /// There is no backlog, and only a member that has just returned is left.
     Return,
+    /// After the kill, all series move to another group as soon as no member reports a backlog, as rulers decide it.
+    Move,
 }
 
 struct Model {
@@ -109,6 +111,28 @@ impl Model {
         }
     }
 
+    fn reports_backlog(&self) -> bool {
+        let members = self.cluster.members.lock().unwrap();
+        let mut running = members.iter().flat_map(|member| &member.process);
+        running.any(|process| process.statuses.destination_with_backlog().is_some())
+    }
+
+    /// Returns the old group, which goes on sending.
+    async fn move_series(&mut self, case: &str) -> Cluster {
+        let new = self.cluster.start_another().await;
+        assert!(self.reports_backlog(), "{case}: the move would not wait");
+        while self.reports_backlog() {
+            self.run(1).await;
+        }
+        // A move is announced ahead.
+        self.run(20).await;
+        let at = TimestampMs(START + i64::try_from(self.cluster.began.elapsed().as_millis()).unwrap() + 2000);
+        (0..3).for_each(|n| new.with(n, |member| member.gained_at = Some(at)));
+        self.run(2).await;
+        self.cluster.pull(None);
+        std::mem::replace(&mut self.cluster, new)
+    }
+
     fn assert_no_loss_is_reported(&self, case: &str) {
         for member in self.cluster.members.lock().unwrap().iter() {
             let problems = member.process.iter().flat_map(|process| &process.sender).flat_map(|s| s.problems());
@@ -158,6 +182,7 @@ async fn check(story: Story, seed: u64) {
         model.await_new_samples(case).await;
         allowed *= 2;
     }
+    let _old_group = if matches!(story, Story::Move) { Some(model.move_series(case).await) } else { None };
     model.run(20).await;
     model.assert_no_loss_is_reported(case);
     sleep(Duration::from_secs(120)).await;
@@ -175,7 +200,8 @@ async fn check(story: Story, seed: u64) {
 async fn the_next_sender_continues_where_a_killed_one_was() {
     let first = harness::seed("the_next_sender_continues_where_a_killed_one_was");
     for seed in (0..2).map(|n| first.wrapping_add(n)) {
-        for story in [Story::Alone, Story::Backlog, Story::BacklogAfterRestarts, Story::TwoKills, Story::Return] {
+        use Story::{Alone, Backlog, BacklogAfterRestarts, Move, Return, TwoKills};
+        for story in [Alone, Backlog, BacklogAfterRestarts, TwoKills, Return, Move] {
             check(story, seed).await;
         }
     }
