@@ -250,7 +250,9 @@ impl ActiveConfig {
         let mut commits = Vec::new();
         for (name, reloader) in &reloaders.0 {
             let commit = reloader.prepare(&config, &objects).await;
-            commits.push((*name, commit.map_err(|cause| ReloadError::Refused { reloader: name, cause })?));
+            let masked = |cause: Cause| config.mask.apply(&cause.to_string()).into();
+            commits
+                .push((*name, commit.map_err(|cause| ReloadError::Refused { reloader: name, cause: masked(cause) })?));
         }
         let mut refused_objects = Vec::new();
         let mut refused_entries = Vec::new();
@@ -267,7 +269,9 @@ impl ActiveConfig {
         self.refusals.replace(refused_objects);
         let now = clock::now();
         let texts = self.report_without_effect(&config, refused_entries);
-        let notices = texts.into_iter().map(|(severity, text)| Notice { text, since: now, severity }).collect();
+        let notice =
+            |(severity, text): (Severity, String)| Notice { text: config.mask.apply(&text), since: now, severity };
+        let notices = texts.into_iter().map(notice).collect();
         *self.last_reload.lock() = LastReload { success: true, error: None, at: now, notices };
         self.metrics.successful.set(1);
         self.metrics.succeeded_at.set(now.0.div_euclid(1000));

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use config::{ByteSize, Config, Defaults, FileAccess, LoadError, ScrapeFeatures};
+use config::{ByteSize, Config, Defaults, FileAccess, LoadError, Lookup, ScrapeFeatures};
 use model::DurationMs;
 
 /// The configuration file, and the values of flags that the file can override.
@@ -19,6 +19,8 @@ pub struct Source {
     pub auto_reload: Option<Duration>,
     /// Reads an environment variable.
     pub variable: fn(&str) -> Option<String>,
+    /// Reads the variable of a `%{NAME}`. `None` without `--config.expand-env`.
+    pub expanded_variable: Option<fn(&str) -> Option<String>>,
 }
 
 impl Source {
@@ -33,6 +35,7 @@ impl Source {
             scrape_features: ScrapeFeatures::default(),
             auto_reload: None,
             variable: |_| None,
+            expanded_variable: None,
         }
     }
 
@@ -53,6 +56,7 @@ impl Source {
             read: &|path| config::text_of(std::fs::read(path)?),
             glob,
             variable: &self.variable,
+            expanded_variable: self.expanded_variable.as_ref().map(|lookup| lookup as Lookup<'_>),
             working_directory: &directory.to_string_lossy(),
         };
         let retention_time = self.retention;

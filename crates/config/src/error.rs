@@ -4,6 +4,7 @@ use std::fmt;
 use std::io;
 
 use crate::glob::BadPattern;
+use crate::variables::Mask;
 
 /// The end of Prometheus' error for a target with a scheme or a path.
 pub(crate) const NO_HOSTNAME: &str = "is not a valid hostname";
@@ -131,6 +132,21 @@ impl LoadError {
             LoadError::Pattern { pattern, .. } => (pattern, None),
             LoadError::Main { file, source } | LoadError::Imported { file, source } => (file, Some(source.at())),
         }
+    }
+
+    pub(crate) fn masked(mut self, mask: &Mask) -> LoadError {
+        match &mut self {
+            LoadError::Read { .. } => {}
+            LoadError::Main { source, .. } => mask.apply_to_error(source),
+            LoadError::Pattern { pattern: name, .. } | LoadError::ReadImported { file: name, .. } => {
+                *name = mask.apply(name)
+            }
+            LoadError::Imported { file, source } => {
+                *file = mask.apply(file);
+                mask.apply_to_error(source);
+            }
+        }
+        self
     }
 
     /// What to do, if Prometheus' text does not say it.

@@ -38,6 +38,7 @@ mod storage;
 pub mod target_groups;
 pub mod tenants;
 pub mod url;
+mod variables;
 pub mod web;
 mod yaml;
 
@@ -67,4 +68,5 @@ pub use secret::Secret;
 pub use secrets::without_secrets;
 pub use size::ByteSize;
 pub use target_groups::{TargetFormat, TargetGroup, parse_target_groups};
+pub use variables::{Lookup, Mask};
 pub use web::{WebConfig, parse_web};

@@ -1,5 +1,6 @@
 //! Loads `prometheus.yml` and the files it imports.
 
+use std::cell::RefCell;
 use std::collections::HashMap;
 use std::io;
 use std::path::Path;
@@ -17,15 +18,16 @@ use crate::raw::global::RawGlobal;
 use crate::raw::scrape::RawScrapeConfig;
 use crate::raw::storage::{RawExemplars, RawRetention};
 use crate::raw::{RawConfig, RawScrapeConfigs, scrape};
-use crate::read::read_into;
+use crate::read::{read_document, read_into};
 use crate::remote_read::RemoteReadConfig;
 use crate::remote_write::RemoteWriteConfig;
 use crate::scheme::NameValidation;
 use crate::scrape_config::{ScrapeConfig, ScrapeFeatures, ScrapeLimits, given};
 use crate::size::ByteSize;
+use crate::variables::{self, Lookup, Mask};
 use crate::yaml::decode::{Bytes, Int64};
 use crate::yaml::record::Paths;
-use crate::yaml::{Encode, Refusal};
+use crate::yaml::{Document, Encode, Out, Refusal, as_written};
 
 /// Defaults from the server's flags.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -48,6 +50,8 @@ pub struct FileAccess<'a> {
     pub glob: &'a dyn Fn(&str) -> Vec<String>,
     /// Reads an environment variable.
     pub variable: &'a dyn Fn(&str) -> Option<String>,
+    /// Reads the variable of a `%{NAME}`. `None` without `--config.expand-env`.
+    pub expanded_variable: Option<Lookup<'a>>,
     /// The folder to which imported files are relative. Only used in errors.
     pub working_directory: &'a str,
 }
@@ -73,8 +77,12 @@ pub struct Config {
     pub unsupported: Vec<UnsupportedBlock>,
     /// Variables in external labels that are empty or do not exist.
     pub empty_variables: Vec<String>,
+    /// For messages that may quote the value of a `%{NAME}`.
+    pub mask: Mask,
     scrape_features: ScrapeFeatures,
     raw: RawConfig,
+    /// The main file as written, if it has a `%{NAME}`. Defaults would repeat its value.
+    written: Option<Out>,
 }
 
 /// The `global` block. Jobs already contain its values where they do not override them.
@@ -131,6 +139,18 @@ pub struct NotForAgent(&'static str);
 
 /// Loads `file` and the files that it imports. Errors contain Prometheus' text and the position.
 pub fn load(file: &str, defaults: &Defaults, outside: &FileAccess<'_>) -> Result<Config, LoadError> {
+    let Some(lookup) = outside.expanded_variable else { return load_files(file, defaults, outside) };
+    let mask = RefCell::new(Mask::new());
+    let recording = |name: &str| lookup(name).inspect(|value| mask.borrow_mut().add(name, value));
+    let loaded = load_files(file, defaults, &FileAccess { expanded_variable: Some(&recording), ..*outside });
+    let mask = mask.into_inner();
+    match loaded {
+        Ok(config) => Ok(Config { mask, ..config }),
+        Err(error) => Err(error.masked(&mask)),
+    }
+}
+
+fn load_files(file: &str, defaults: &Defaults, outside: &FileAccess<'_>) -> Result<Config, LoadError> {
     let text = (outside.read)(Path::new(file)).map_err(|source| LoadError::Read { file: file.to_owned(), source })?;
     let main = |source| LoadError::Main { file: file.to_owned(), source };
     let loading = MainFile::of_text(&text, &go::dir_of(file), defaults, outside).map_err(main)?;
@@ -149,6 +169,7 @@ pub fn parse(
         read: &|_| Err(io::ErrorKind::Unsupported.into()),
         glob: &|_| Vec::new(),
         variable,
+        expanded_variable: None,
         working_directory: "",
     };
     MainFile::of_text(text, dir, defaults, &outside)?.finish(Vec::new()).map_err(unplaced)
@@ -161,6 +182,7 @@ fn unplaced(refusal: Refusal) -> TextError {
 /// A valid main file before its imports.
 struct MainFile {
     raw: RawConfig,
+    written: Option<Out>,
     runtime_given: bool,
     empty_variables: Vec<String>,
     scrape_features: ScrapeFeatures,
@@ -169,17 +191,19 @@ struct MainFile {
 impl MainFile {
     fn of_text(text: &str, dir: &str, defaults: &Defaults, outside: &FileAccess<'_>) -> Result<MainFile, TextError> {
         let mut raw = RawConfig::defaults();
-        read_into(text, &mut raw)?;
+        let doc = variables::parse(text, outside.expanded_variable)?;
+        read_document(&doc, &mut raw)?;
+        let written = doc.root().filter(|_| doc.rewritten().next().is_some()).map(|root| as_written(&doc, root));
         // A null document resets all values, including intervals. It is treated like an empty file.
         if raw.global.is_zero() {
             raw = RawConfig::defaults();
         }
         let runtime_given = !raw.runtime.is_zero();
         fill(&mut raw, defaults, outside.variable);
-        let empty_variables = expand_labels(&mut raw.global, outside.variable);
+        let empty_variables = expand_labels(&mut raw.global, &doc, outside);
         raw.otlp.check_strategy(raw.global.metric_name_validation_scheme).map_err(unplaced)?;
         raw.set_directory(dir);
-        Ok(MainFile { raw, runtime_given, empty_variables, scrape_features: defaults.scrape_features })
+        Ok(MainFile { raw, written, runtime_given, empty_variables, scrape_features: defaults.scrape_features })
     }
 
     /// Loads the jobs of the files in `scrape_config_files`.
@@ -196,7 +220,8 @@ impl MainFile {
                     .map_err(|source| LoadError::ReadImported { file: absolute.clone(), source })?;
                 let refused = |source| LoadError::Imported { file: absolute.clone(), source };
                 let mut jobs = RawScrapeConfigs::default();
-                read_into(&text, &mut jobs).map_err(refused)?;
+                let doc = variables::parse(&text, outside.expanded_variable).map_err(refused)?;
+                read_document(&doc, &mut jobs).map_err(refused)?;
                 for mut job in jobs.scrape_configs {
                     scrape::validate(job.as_mut(), &self.raw.global).map_err(|r| refused(unplaced(r)))?;
                     let Some(mut job) = job else { continue };
@@ -216,7 +241,7 @@ impl MainFile {
     }
 
     fn finish(self, imported: Vec<RawScrapeConfig>) -> Result<Config, Refusal> {
-        let MainFile { raw, runtime_given, empty_variables, scrape_features } = self;
+        let MainFile { raw, written, runtime_given, empty_variables, scrape_features } = self;
         let jobs = || raw.scrape_configs.iter().flatten().chain(&imported);
         let scrape_configs =
             jobs().map(|job| ScrapeConfig::from_raw(job, scrape_features)).collect::<Result<Vec<_>, _>>()?;
@@ -233,14 +258,17 @@ impl MainFile {
             otlp: OtlpConfig::from_raw(&raw.otlp),
             unsupported,
             empty_variables,
+            mask: Mask::new(),
             scrape_features,
             raw,
+            written,
         })
     }
 }
 
 impl Config {
-    /// The main file with defaults and without secrets, as `/api/v1/status/config` returns it.
+    /// The main file with defaults and without secrets, as `/api/v1/status/config` returns it. A file with a
+    /// `%{NAME}` is shown as written.
     pub fn to_yaml(&self) -> String {
         self.to_yaml_with(std::iter::empty())
     }
@@ -248,11 +276,25 @@ impl Config {
     /// Like [`Config::to_yaml`], with the jobs of further texts. Those that [`Config::more_jobs`] refuses and those
     /// whose name is taken are left out.
     pub fn to_yaml_with<'a>(&self, more_jobs: impl Iterator<Item = &'a str>) -> String {
-        let mut raw = self.raw.clone();
         let is_free = |job: &RawScrapeConfig| self.scrape_configs.iter().all(|own| own.job_name != job.job_name);
         let jobs = more_jobs.filter_map(|text| self.read_jobs(text).ok()).flatten();
-        raw.scrape_configs.extend(jobs.filter(|(job, _)| is_free(job)).map(|(job, _)| Some(job)));
-        let mut out = raw.encode();
+        let jobs = jobs.map(|(job, _)| job).filter(is_free);
+        let mut out = match self.written.clone() {
+            Some(Out::Map(mut blocks)) => {
+                let mut more = Vec::from_iter(jobs.map(|job| job.encode()));
+                match blocks.iter_mut().find(|(key, _)| key == "scrape_configs") {
+                    Some((_, Out::Seq(own))) => own.append(&mut more),
+                    Some((_, empty)) => *empty = Out::Seq(more),
+                    None => blocks.push(("scrape_configs".to_owned(), Out::Seq(more))),
+                }
+                Out::Map(blocks)
+            }
+            _ => {
+                let mut raw = self.raw.clone();
+                raw.scrape_configs.extend(jobs.map(Some));
+                raw.encode()
+            }
+        };
         crate::secrets::hide(&mut out);
         out.print()
     }
@@ -374,11 +416,15 @@ fn gogc(variable: &dyn Fn(&str) -> Option<String>) -> i64 {
 }
 
 /// Expands variables in external labels. Returns the names of empty variables.
-fn expand_labels(global: &mut RawGlobal, variable: &dyn Fn(&str) -> Option<String>) -> Vec<String> {
+fn expand_labels(global: &mut RawGlobal, doc: &Document, outside: &FileAccess<'_>) -> Vec<String> {
+    // A `$` in the value of a `%{NAME}` is not expanded again.
+    let escaping = |name: &str| Some(outside.expanded_variable?(name)?.replace('$', "$$"));
     let mut empty = Vec::new();
     for Bytes(value) in global.external_labels.0.values_mut() {
         let Ok(text) = str::from_utf8(value) else { continue };
-        let expanded = go::expand(text, |name| match variable(name) {
+        let written = doc.rewritten().find(|(_, new)| *new == text);
+        let escaped = written.and_then(|(written, _)| variables::expand(written, &escaping).ok());
+        let expanded = go::expand(escaped.as_deref().unwrap_or(text), |name| match (outside.variable)(name) {
             _ if name == "$" => "$".to_owned(),
             Some(text) if !text.is_empty() => text,
             _ => {

@@ -41,6 +41,8 @@ pub struct ScrapeLimits {
 pub struct ScrapeFeatures {
     /// `created-timestamp-zero-ingestion`. It also makes protobuf the preferred format, which has start times.
     pub start_zeros: bool,
+    /// `zero-before-new-counters`
+    pub new_counter_zeros: bool,
     /// `type-and-unit-labels`
     pub type_and_unit_labels: bool,
     /// `extra-scrape-metrics`: the default of `extra_scrape_metrics`.

@@ -44,6 +44,7 @@ impl Decode for Secret {
         "config.Secret".to_owned()
     }
     fn scalar(&mut self, d: &mut Decoder<'_>, id: NodeId, scalar: &crate::yaml::scalar::Scalar) -> Result<bool, Fail> {
+        d.doc().mark_secret(id);
         self.0.scalar(d, id, scalar)
     }
     fn sequence(&mut self, d: &mut Decoder<'_>, id: NodeId, _items: &[NodeId]) -> Result<bool, Fail> {

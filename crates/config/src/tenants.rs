@@ -1,5 +1,6 @@
 //! The file of `--tenants.file`: tenants with their tokens, limits, scrape jobs and rule files.
 
+mod blocked_queries;
 mod read;
 mod series_retention;
 #[cfg(test)]
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use model::{DurationMs, TenantId};
 
 use crate::{AlertmanagerConfig, RelabelConfig};
+pub use blocked_queries::{AskedQuery, BlockedQuery};
 pub use read::{parse_next_tenants, parse_tenants};
 pub use series_retention::{SelectorError, SelectorParser, SeriesRetention};
 
@@ -56,6 +58,8 @@ pub struct Tenant {
     pub metric_relabel_configs: Vec<RelabelConfig>,
     /// The first entry that matches a series decides how long it is kept.
     pub retention_by_series: Arc<[SeriesRetention]>,
+    /// They do not apply to its rules.
+    pub blocked_queries: Arc<[BlockedQuery]>,
     /// Labels that its queries remove to merge replicas, besides those of `--query.replica-label`.
     pub replica_labels: Vec<String>,
     /// Names of jobs. A job belongs to at most one tenant, and otherwise to the default tenant.
@@ -154,6 +158,11 @@ impl TenantsFile {
     /// `None` if the tenant is not listed, or needs `enabled`.
     pub fn retention_by_series(&self, tenant: &TenantId) -> Option<&[SeriesRetention]> {
         self.tenants.get(tenant).filter(|_| self.enabled || tenant.is_anonymous()).map(|of| &*of.retention_by_series)
+    }
+
+    /// The list in force. That of the default tenant needs no `enabled`.
+    pub fn blocked_queries(&self, tenant: &TenantId) -> &[BlockedQuery] {
+        self.tenants.get(tenant).filter(|_| self.enabled || tenant.is_anonymous()).map_or(&[], |of| &of.blocked_queries)
     }
 
     /// Whether `retention_by_series` has an effect for some tenant.

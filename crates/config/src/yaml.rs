@@ -13,9 +13,11 @@ pub(crate) mod record;
 pub(crate) mod scalar;
 mod spelling;
 pub(crate) mod tree;
+mod written;
 
 pub use decode::UnknownKeys;
 pub(crate) use decode::{Decode, Decoder, Fail, Refusal, refuse, refuse_at};
 pub(crate) use emit::{Encode, Out};
 pub(crate) use record::record;
 pub(crate) use tree::{Document, NodeId};
+pub(crate) use written::as_written;

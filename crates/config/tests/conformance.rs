@@ -20,6 +20,7 @@ fn load_from(folder: &Path, name: &str, defaults: &Defaults) -> Result<Config, L
         read: &|path| fs::read_to_string(folder.join(path)),
         glob: &|pattern| config::glob::expand(pattern, &names, &exists).expect("checked before"),
         variable: &|_| None,
+        expanded_variable: None,
         working_directory: "",
     };
     load(name, defaults, &outside)

@@ -26,6 +26,7 @@ struct Shared {
     /// By name and subject.
     events: Mutex<BTreeMap<String, BTreeMap<String, Event>>>,
     onsets: Mutex<Onsets>,
+    mask: OnceLock<fn(&str) -> String>,
     /// The name of this node, and the problems of the rest of the cluster.
     cluster: OnceLock<(String, ClusterSource)>,
 }
@@ -50,6 +51,11 @@ impl Registry {
         P: IntoIterator<Item = Problem>,
     {
         self.0.sources.lock().push(Arc::new(move || source().into_iter().collect()));
+    }
+
+    /// Passes the texts of all problems through `mask`, which removes secrets. Later calls have no effect.
+    pub fn mask_with(&self, mask: fn(&str) -> String) {
+        self.0.mask.get_or_init(|| mask);
     }
 
     /// Reports an event. The problem is listed for `lasts`, unless another with its name and subject replaces it. This
@@ -83,6 +89,11 @@ impl Registry {
         for of_name in self.0.events.lock().values_mut() {
             of_name.retain(|_, event| event.is_current(now));
             problems.extend(of_name.values().map(|event| event.problem.clone()));
+        }
+        if let Some(mask) = self.0.mask.get() {
+            for text in problems.iter_mut().flat_map(|p| [&mut p.subject, &mut p.description, &mut p.advice]) {
+                *text = mask(text);
+            }
         }
         let mut list = sort_and_fold(self.0.onsets.lock().update(problems, now));
         for listed in &mut list {

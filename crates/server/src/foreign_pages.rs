@@ -23,7 +23,10 @@ pub fn refuse_foreign_pages(router: Router, is_trusted: impl Fn(&str) -> bool + 
 
 /// Like [`refuse_foreign_pages`], for the routes that write samples.
 pub fn refuse_foreign_writes(router: Router, is_trusted: impl Fn(&str) -> bool + Send + Sync + 'static) -> Router {
-    refuse(router, |path| path == "/api/v1/write" || path.ends_with("/otlp/v1/metrics"), is_trusted)
+    let is_write = |path: &str| {
+        path == "/api/v1/write" || path.ends_with("/otlp/v1/metrics") || path.starts_with("/api/v1/import/")
+    };
+    refuse(router, is_write, is_trusted)
 }
 
 fn refuse(
@@ -100,7 +103,7 @@ mod tests {
             for path in ["/-/reload", "/-/quit", "/api/v1/admin/tsdb/delete_series", "/api/v1/admin/tsdb/snapshot"] {
                 assert_eq!(status("POST", path, headers).await, expected, "{path} {headers:?}");
             }
-            for path in ["/api/v1/write", "/api/v1/otlp/v1/metrics", "/otlp/v1/metrics"] {
+            for path in ["/api/v1/write", "/api/v1/import/prometheus", "/api/v1/otlp/v1/metrics", "/otlp/v1/metrics"] {
                 assert_eq!(status("POST", path, headers).await, expected, "{path} {headers:?}");
             }
             assert_eq!(status("PUT", "/-/quit", headers).await, expected, "{headers:?}");

@@ -55,9 +55,10 @@ fn missing_api(path: &str) -> Option<(&'static str, &'static str)> {
         _ if path.strip_prefix("/api/v1/upload/").is_some_and(|rest| rest == "limits" || rest.ends_with("/start")) => {
             ("upload of blocks needs --web.enable-block-upload", IN_CLUSTER)
         }
-        _ if path.starts_with("/metrics/job/") || path.starts_with("/metrics/job@base64/") => {
-            ("Narthex is no Pushgateway", "Push to a Pushgateway and scrape it, or use remote write at /api/v1/write.")
-        }
+        _ if path.starts_with("/metrics/job/") || path.starts_with("/metrics/job@base64/") => (
+            "Narthex is no Pushgateway",
+            "To store each push as samples, add /api/v1/import/prometheus to the address.",
+        ),
         _ => return None,
     })
 }

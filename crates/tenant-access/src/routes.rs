@@ -46,7 +46,7 @@ fn below_api(path: &str) -> Option<Route> {
         "status/buildinfo" | "status/walreplay" | "features" | "openapi.yaml" => {
             return Some(Route::Needs(Need::Nothing));
         }
-        "write" | "otlp/v1/metrics" => Write,
+        "write" | "otlp/v1/metrics" | "import/prometheus" => Write,
         "query" | "query_range" | "query_exemplars" | "explain" | "format_query" | "parse_query" => Read,
         "series" | "labels" | "metadata" | "read" | "status/tsdb" | "status/tsdb/blocks" | "status/usage" => Read,
         "search/metric_names" | "search/label_names" | "search/label_values" => Read,
@@ -54,6 +54,7 @@ fn below_api(path: &str) -> Option<Route> {
         "rules" | "rules/preview" | "alerts" | "alerts/episodes" | "alertmanagers" => Read,
         "preview" | "episodes" | "changes" => Read,
         "admin/tsdb/delete_series" | "admin/tsdb/clean_tombstones" => Admin,
+        _ if path.starts_with("import/prometheus/metrics/") => Write,
         _ if path.starts_with("upload/") => Upload,
         _ if path == "backup" || path.starts_with("backup/") => Backup,
         _ if has_form("label/", "/values") => Read,

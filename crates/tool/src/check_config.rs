@@ -5,7 +5,7 @@ use std::path::Path;
 
 use config::http_client::{Authentication, HttpClientConfig, Source, TlsConfig};
 use config::{
-    AlertmanagerConfig, Config, Defaults, FileAccess, LoadError, ScrapeConfig, ServiceDiscovery, TargetFormat,
+    AlertmanagerConfig, Config, Defaults, FileAccess, LoadError, Lookup, ScrapeConfig, ServiceDiscovery, TargetFormat,
     TargetGroup, UnsupportedBlock, parse_target_groups,
 };
 use model::quote::Quoted;
@@ -36,6 +36,8 @@ pub struct ConfigChecks {
     pub syntax_only: bool,
     /// Whether the configuration is for Prometheus' agent mode.
     pub for_agent: bool,
+    /// Whether `%{NAME}` is replaced.
+    pub expands_variables: bool,
     /// Scrape intervals of this length or more are reported, because samples become stale before the next scrape.
     pub interval_max: Option<DurationMs>,
     /// Options for rule files.
@@ -53,7 +55,14 @@ pub fn run(
     for file in files {
         writeln!(console.out, "Checking {file}")?;
         let mut warnings = Vec::new();
-        let checked = check(file, checks, targets, &mut warnings);
+        let expanded_variable = checks.expands_variables.then_some(targets.variable);
+        let checked = load(file, checks.syntax_only, targets.variable, expanded_variable).and_then(|config| {
+            let checked = check(&config, checks, targets, &mut warnings);
+            for warning in &mut warnings {
+                *warning = config.mask.apply(warning);
+            }
+            checked.map_err(|error| config.mask.apply(&error))
+        });
         warnings.iter().try_for_each(|warning| writeln!(console.out, "  WARNING: {warning}"))?;
         let named = match checked {
             Ok(named) => {
@@ -101,16 +110,15 @@ fn report_long_interval(
 }
 
 fn check(
-    file: &str,
+    config: &Config,
     checks: &ConfigChecks,
     targets: TargetChecks<'_>,
     warnings: &mut Vec<String>,
 ) -> Result<ConfigReferences, String> {
-    let config = load(file, checks.syntax_only, targets.variable)?;
     if checks.for_agent {
         config.check_for_agent().map_err(|e| e.to_string())?;
     }
-    let rule_files = if checks.syntax_only { Vec::new() } else { rule_files(&config)? };
+    let rule_files = if checks.syntax_only { Vec::new() } else { rule_files(config)? };
     for job in &config.scrape_configs {
         check_client(&job.http_client, checks.syntax_only)?;
         let named = format!("file_sd in scrape job {}", Quoted(job.job_name.as_bytes()));
@@ -122,20 +130,26 @@ fn check(
         let named = "file_sd in alertmanager config";
         check_discoveries(&alertmanager.service_discoveries, checks.syntax_only, named, &mut check, warnings)?;
     }
-    (targets.supported)(&config)?;
-    for UnsupportedBlock { block, jobs } in (targets.without_effect)(&config) {
+    (targets.supported)(config)?;
+    for UnsupportedBlock { block, jobs } in (targets.without_effect)(config) {
         let of_jobs = if jobs.is_empty() { String::new() } else { format!(" (jobs: {})", jobs.join(", ")) };
         warnings.push(format!("{block}{of_jobs} is not supported by Narthex and has no effect"));
     }
-    Ok(ConfigReferences { rule_files, jobs: config.scrape_configs })
+    Ok(ConfigReferences { rule_files, jobs: config.scrape_configs.clone() })
 }
 
-pub(crate) fn load(file: &str, syntax_only: bool, variable: &dyn Fn(&str) -> Option<String>) -> Result<Config, String> {
+pub(crate) fn load(
+    file: &str,
+    syntax_only: bool,
+    variable: Lookup<'_>,
+    expanded_variable: Option<Lookup<'_>>,
+) -> Result<Config, String> {
     let directory = std::env::current_dir().unwrap_or_default();
     let outside = FileAccess {
         read: &|path| config::text_of(std::fs::read(path)?),
         glob: &|pattern| if syntax_only { Vec::new() } else { files::matching(pattern).unwrap_or_default() },
         variable,
+        expanded_variable,
         working_directory: &directory.to_string_lossy(),
     };
     config::load(file, &Defaults::default(), &outside).map_err(|e| match &e {

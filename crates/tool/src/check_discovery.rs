@@ -30,14 +30,15 @@ struct PrintedTarget<'a> {
 }
 
 /// Loads the configuration in `file`, and returns its job. `None` after it has printed why there is none. `variable`
-/// reads the environment.
+/// reads the environment, and `expanded_variable` does so for `%{NAME}`.
 pub fn job(
     file: &str,
     name: &str,
-    variable: &dyn Fn(&str) -> Option<String>,
+    variable: config::Lookup<'_>,
+    expanded_variable: Option<config::Lookup<'_>>,
     console: &mut Console<'_>,
 ) -> io::Result<Option<ScrapeConfig>> {
-    let (jobs, unsupported) = match check_config::load(file, false, variable) {
+    let (jobs, unsupported) = match check_config::load(file, false, variable, expanded_variable) {
         Ok(config) => (config.scrape_configs, config.unsupported),
         Err(problem) => return writeln!(console.err, "Cannot load config {problem}").map(|()| None),
     };

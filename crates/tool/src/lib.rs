@@ -3,6 +3,7 @@
 //! The binary parses the command line, passes arguments as values, and ends the process. Commands write to a
 //! [`Console`].
 
+pub mod backfill;
 pub mod certificate;
 pub mod changes;
 pub mod check_config;

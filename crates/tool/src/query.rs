@@ -227,7 +227,7 @@ pub(crate) fn shown(time: ApiTime) -> String {
     format_f(time.seconds as f64 + f64::from(time.nanos) / 1e9)
 }
 
-fn form(fields: &Fields) -> String {
+pub(crate) fn form(fields: &Fields) -> String {
     let fields: Vec<String> =
         fields.iter().map(|(name, value)| format!("{}={}", escape_query(name), escape_query(value))).collect();
     fields.join("&")

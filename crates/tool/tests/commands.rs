@@ -72,7 +72,7 @@ fn a_missing_mechanism_of_discovery_is_named_for_its_job() {
     let folder = Folder::with(&[("p.yml", jobs)]);
     for (job, expected) in [("a", "  WARNING: hetzner_sd_configs is not supported yet and does nothing\n"), ("b", "")] {
         let (_, _, warnings) = folder.run(|console| {
-            assert!(check_discovery::job(&folder.path("p.yml"), job, &|_| None, console).unwrap().is_some());
+            assert!(check_discovery::job(&folder.path("p.yml"), job, &|_| None, None, console).unwrap().is_some());
             Outcome::Good
         });
         assert_eq!(warnings, expected);
@@ -139,7 +139,13 @@ fn check_config_of(folder: &Folder, file: &str, syntax_only: bool, for_agent: bo
     };
     folder.run(|console| {
         let rules = lint("all", true, console);
-        let checks = ConfigChecks { syntax_only, for_agent, interval_max: Some(DurationMs::mins(5)), rules };
+        let checks = ConfigChecks {
+            syntax_only,
+            for_agent,
+            expands_variables: false,
+            interval_max: Some(DurationMs::mins(5)),
+            rules,
+        };
         check_config::run(&[folder.path(file)], &checks, targets, console).unwrap()
     })
 }

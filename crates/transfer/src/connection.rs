@@ -90,6 +90,12 @@ impl Connection {
         self.send(Method::POST, path, headers, body.to_string().into())
     }
 
+    /// Like [`Connection::get`]. `form` is encoded already.
+    pub fn post_form(&self, path: &str, form: String) -> Result<Response<'_>, Error> {
+        let content_type = HeaderValue::from_static("application/x-www-form-urlencoded");
+        self.send(Method::POST, path, HeaderMap::from_iter([(CONTENT_TYPE, content_type)]), form.into())
+    }
+
     /// Like [`Connection::get`]. `headers` replace those of the connection.
     pub fn send(&self, method: Method, path: &str, headers: HeaderMap, body: Bytes) -> Result<Response<'_>, Error> {
         let (path, query) = path.split_once('?').unwrap_or((path, ""));

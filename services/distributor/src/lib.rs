@@ -1,4 +1,4 @@
-//! The distributor accepts samples by remote write 1.0 and 2.0, and by OTLP.
+//! The distributor accepts samples by remote write 1.0 and 2.0, by OTLP, and as text.
 //!
 //! Status codes are those of Prometheus, with three differences. Nothing is rolled back: a 400 lists the rejected
 //! samples, and the others are stored. A sample within the out-of-order window is never rejected as out of order. If a
@@ -6,6 +6,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
 mod content;
+mod import_route;
 mod otlp_route;
 mod pairs;
 mod relabelling;

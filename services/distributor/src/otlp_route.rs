@@ -4,7 +4,7 @@
 //! messages, and passes calls of gRPC to the same route.
 
 mod answers;
-mod encoding;
+pub(crate) mod encoding;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;

@@ -26,6 +26,7 @@ use tokio::time::{sleep, timeout};
 use writer::Writer;
 
 use crate::content::{self, Message};
+use crate::import_route;
 use crate::otlp_route::{OtlpOptions, OtlpReceiver};
 use crate::pairs::{PairRequest, Pairs, ReceiveOutcome};
 use crate::relabelling::{RelabelledRequest, Relabelling};
@@ -145,7 +146,7 @@ pub(crate) struct Stored {
     pub(crate) dropped_samples: Option<u64>,
 }
 
-/// Serves remote write and OTLP.
+/// Serves remote write, OTLP and pushed texts.
 pub struct Distributor {
     pub(crate) writer: Arc<Writer>,
     pub(crate) limits: Limits,
@@ -211,7 +212,8 @@ impl Distributor {
     }
 
     pub fn router(self: &Arc<Distributor>) -> Router {
-        let router = Router::new().route("/api/v1/write", post(write)).with_state(self.clone());
+        let router = Router::new().route("/api/v1/write", post(write)).merge(import_route::router());
+        let router = router.with_state(self.clone());
         router.merge(self.otlp.as_ref().map_or_else(Router::new, |otlp| otlp.router(self)))
     }
 

@@ -1,7 +1,9 @@
 //! What the program reads from environment variables.
 
+use config::Mask;
 use discovery::{ConsulEnvironment, ServiceAccount};
 use httpclient::EnvironmentProxy;
+use parking_lot::RwLock;
 use process::{Process, Timers};
 
 /// The value of an environment variable.
@@ -10,10 +12,24 @@ pub(crate) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
 
+/// The variables that configurations have used. It is global, as the log and the environment are.
+static EXPANDED: RwLock<Mask> = RwLock::new(Mask::new());
+
+/// The value for a `%{NAME}` in the configuration. From now on, [`masked`] hides it.
+pub(crate) fn expanded_variable(name: &str) -> Option<String> {
+    variable(name).inspect(|value| EXPANDED.write().add(name, value))
+}
+
+/// A line of the log, or a text of a problem, without the values of [`expanded_variable`].
+pub(crate) fn masked(text: &str) -> String {
+    EXPANDED.read().apply(text)
+}
+
 /// This process. End-to-end tests shorten its timers by a variable, which released versions ignore.
 pub(crate) fn process(memory: limits::Memory) -> Process {
     let timers = if variable("NARTHEX_SHORT_TIMERS").is_some() { Timers::SHORT } else { Timers::default() };
     let process = Process { timers, ..Process::new(memory) };
+    process.health.mask_with(masked);
     process.health.add_source(process::task::problems);
     process
 }

@@ -1,7 +1,7 @@
 //! Writes log messages to standard error.
 
 use std::fmt::{Debug, Write as _};
-use std::io::Write as _;
+use std::io::{self, Write as _};
 
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
@@ -12,6 +12,7 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
+use crate::environment;
 use crate::flags::{LogFlags, LogFormat, LogLevel};
 
 pub(crate) fn init(flags: LogFlags) {
@@ -31,8 +32,22 @@ pub(crate) fn init(flags: LogFlags) {
     match flags.format {
         LogFormat::Logfmt => registry.with(Logfmt).init(),
         LogFormat::Json => registry
-            .with(tracing_subscriber::fmt::layer().json().with_writer(std::io::stderr).with_target(false))
+            .with(tracing_subscriber::fmt::layer().json().with_writer(|| MaskedStderr).with_target(false))
             .init(),
+    }
+}
+
+/// Standard error without the values of `--config.expand-env`. Each write is a whole line.
+struct MaskedStderr;
+
+impl io::Write for MaskedStderr {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let masked = environment::masked(&String::from_utf8_lossy(line));
+        io::stderr().lock().write_all(masked.as_bytes()).map(|()| line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 
@@ -99,7 +114,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Logfmt {
     fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
         let line = line(event, &context);
         // There is no other place to report a failed write.
-        drop(std::io::stderr().lock().write_all(line.as_bytes()));
+        drop(MaskedStderr.write_all(line.as_bytes()));
     }
 }
 

@@ -1,6 +1,7 @@
 //! `narthex tool`: the command line of promtool's commands. The crate `tool` implements them.
 
 mod accept_bucket;
+mod backfill;
 mod backup;
 mod certificate;
 mod changes;
@@ -63,6 +64,8 @@ enum Task {
     AcceptBucket(accept_bucket::AcceptBucketFlags),
     /// Lets a cluster merge and expire the blocks that were imported for no cluster, or those of a lost cluster.
     Adopt(import::AdoptFlags),
+    /// Computes the past of recording rules, and stores it in a running server.
+    Backfill(backfill::BackfillFlags),
     /// Copies what is new of a server's samples, deletions and rule groups to a folder or a bucket.
     Backup(backup::BackupFlags),
     /// Brings a backup into an empty server or a running one.
@@ -149,6 +152,9 @@ struct CheckConfig {
     /// Whether the configurations are for Prometheus' agent mode.
     #[arg(long = "agent")]
     agent: bool,
+    /// Replace %{NAME} in the values of the configuration with the environment variable NAME.
+    #[arg(long = "config.expand-env")]
+    expand_env: bool,
     /// How far back the server looks for samples, for too-long-scrape-interval.
     #[arg(long = "query.lookback-delta", value_name = "DURATION", default_value = "5m", value_parser = model_duration)]
     lookback_delta: DurationMs,
@@ -299,6 +305,7 @@ impl Tool {
     ) -> io::Result<Outcome> {
         let promql = self.promql(console)?;
         match &self.task {
+            Task::Backfill(backfill) => backfill.run(promql, console),
             Task::Changes(changes) => changes.run(console),
             Task::Check(Check::Config(check)) => check.run(promql, console),
             Task::Check(Check::Rules(check)) => {
@@ -381,6 +388,7 @@ impl CheckConfig {
         let checks = ConfigChecks {
             syntax_only: self.syntax_only,
             for_agent: self.agent,
+            expands_variables: self.expand_env,
             interval_max: checks_interval.then_some(self.lookback_delta),
             rules: self.lint.rules(&of_rules.join(","), promql, console)?,
         };

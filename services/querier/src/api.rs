@@ -7,6 +7,7 @@ mod admin;
 mod admission;
 mod agent;
 mod answer;
+mod blocked;
 mod cached;
 mod changes;
 mod delivery;

@@ -19,6 +19,7 @@ use writer::AcceptedRange;
 use crate::families::Families;
 use crate::histograms::{FitError, HistogramRules};
 use crate::mixed::MixedSeries;
+use crate::new_counters::{GoodBody, NewCounters};
 use crate::order::{NewestSamples, OlderSamples};
 use crate::sample_rules::{SampleRules, SeriesError};
 
@@ -69,7 +70,7 @@ impl KnownLine {
 const EXEMPLAR_CHARS_MAX: usize = 128;
 
 /// The oldest accepted time advances while a scrape is written. A zero must not be the reason for a rejection.
-const START_MARGIN: DurationMs = DurationMs::mins(1);
+pub(crate) const START_MARGIN: DurationMs = DurationMs::mins(1);
 
 /// Value of `Row::fresh` for a series that is known already.
 pub(crate) const REMEMBERED: u32 = u32::MAX;
@@ -170,6 +171,7 @@ pub(crate) struct Memory {
     pub(crate) families: Families,
     pub(crate) mixed: MixedSeries,
     pub(crate) newest: NewestSamples,
+    pub(crate) new_counters: NewCounters,
     /// The size of the body for which [`crate::room::Room`] had room.
     pub(crate) admitted_bytes: usize,
     /// Exemplars without a timestamp on the last body. Targets repeat an exemplar until there is a new one.
@@ -193,6 +195,7 @@ impl Memory {
             families: Families::default(),
             mixed: MixedSeries::default(),
             newest: NewestSamples::default(),
+            new_counters: NewCounters::default(),
             admitted_bytes: 0,
             undated: HashMap::new(),
             labels: LabelsScratch::new(),
@@ -217,6 +220,9 @@ impl Memory {
     }
 
     fn finish(&mut self, outcome: Outcome, at: TimestampMs, rows: &mut Rows) {
+        if outcome == Outcome::Failed {
+            self.new_counters.interrupt();
+        }
         let markers = &mut rows.markers;
         let good_bodies = self.good_bodies;
         self.cache.finish_with_text(outcome, |kept, text| {
@@ -283,7 +289,7 @@ impl LineExtras {
 }
 
 /// Converts the body to text lines, which can be remembered.
-fn as_lines(body: Vec<u8>, format: Format, context: &Context<'_>) -> (Vec<u8>, LineExtras) {
+fn as_lines(body: Vec<u8>, format: Format, context: &Context<'_>) -> Lines {
     let choice = context.histograms.choice;
     let lines = match format {
         _ if !choice.changes(format) => Lines::of_text(body),
@@ -294,11 +300,13 @@ fn as_lines(body: Vec<u8>, format: Format, context: &Context<'_>) -> (Vec<u8>, L
         }
     };
     let features = context.rules.job.config.features;
-    let starts_from = features.start_zeros.then(|| context.admission.oldest + START_MARGIN);
-    let mut lines =
-        exposition::annotate(format, lines, Annotations { type_and_unit: features.type_and_unit_labels, starts_from });
-    lines.starts.retain(|(_, at)| starts_from.is_some_and(|from| *at >= from));
-    LineExtras::split(lines)
+    // An old start gives no zero, but shows that its series is not new.
+    let starts_from = match features.new_counter_zeros {
+        true => TimestampMs::MIN,
+        false => context.admission.oldest + START_MARGIN,
+    };
+    let starts_from = features.start_zeros.then_some(starts_from);
+    exposition::annotate(format, lines, Annotations { type_and_unit: features.type_and_unit_labels, starts_from })
 }
 
 /// Reads a body, which must not be empty. After an error the rows only contain staleness markers, and the counts
@@ -310,7 +318,11 @@ pub(crate) fn read(
     format: Format,
     counts: &mut Counts,
 ) -> (Vec<u8>, Rows, Result<(), ReadError>) {
-    let (body, extras) = as_lines(body, format, &context);
+    let features = context.rules.job.config.features;
+    let mut lines = as_lines(body, format, &context);
+    let starts = features.new_counter_zeros.then(|| lines.starts.clone());
+    lines.starts.retain(|(_, at)| features.start_zeros && *at >= context.admission.oldest + START_MARGIN);
+    let (body, extras) = LineExtras::split(lines);
     let mut reader = Reader {
         context,
         rows: Rows { samples: Vec::with_capacity(memory.rows_expected), ..Rows::default() },
@@ -345,6 +357,9 @@ pub(crate) fn read(
         Ok(()) if has_timestamps => memory.newest.filter(&mut rows, context.older),
         Ok(()) => memory.newest = NewestSamples::default(),
         Err(_) => {}
+    }
+    if let Some(starts) = starts.filter(|_| outcome.is_ok()) {
+        memory.new_counters.add_zeros(&mut rows, &GoodBody { text: &body, format, starts: &starts, context });
     }
     (body, rows, outcome)
 }

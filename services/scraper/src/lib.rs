@@ -26,6 +26,7 @@ mod histograms;
 mod loops;
 mod metrics;
 mod mixed;
+mod new_counters;
 mod next_scrape;
 mod order;
 mod owners;

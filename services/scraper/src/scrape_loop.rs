@@ -259,6 +259,10 @@ impl ScrapeLoop {
         // Refused and skipped series are not known to the writer.
         let has_skipped_series = self.memory.lock().newest.has_skipped_series;
         let last_epoch = self.last_write.lock().as_ref().filter(|last| last.refused.is_none()).map(|last| last.epoch);
+        // The loop is new, after a reload or a handover, or the last scrape is not stored.
+        if self.last_write.lock().is_none() {
+            self.memory.lock().new_counters.interrupt();
+        }
         let mut counts = Counts::default();
         let (body, rows, format, error) = match fetched {
             Err(e) => (Vec::new(), self.memory.lock().end_all(at), None, Some(e)),

@@ -36,6 +36,7 @@ fn load_files(files: &[(&str, &str)]) -> Result<Config, LoadError> {
             crate::glob::expand(pattern, &names, &|path| find(path).is_some()).unwrap()
         },
         variable: &|_| None,
+        expanded_variable: None,
         working_directory: "/work",
     };
     load("main.yml", &Defaults::default(), &outside)

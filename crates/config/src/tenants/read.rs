@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use model::{DurationMs, METRIC_NAME, TenantId};
 
+use super::blocked_queries::{self, RawBlockedQuery};
 use super::series_retention::{self, RawEntry};
 use super::values::{Count, Text};
 use super::{PairLabels, Right, Tenant, TenantLimits, TenantsFile, Token};
@@ -69,6 +70,7 @@ record! {
         max_samples_per_query: Option<Count> = "max_samples_per_query" [];
         retention: Option<DurationMs> = "retention" [];
         retention_by_series: Option<Vec<Option<RawEntry>>> = "retention_by_series" [];
+        blocked_queries: Option<Vec<Option<RawBlockedQuery>>> = "blocked_queries" [];
         ha_pairs: RawPairs = "ha_pairs" [];
         metric_relabel_configs: Option<Vec<Option<RawRelabelConfig>>> = "metric_relabel_configs" [];
         replica_labels: Option<Vec<Text>> = "replica_labels" [];
@@ -128,10 +130,13 @@ impl RawFile {
         let default_tenant = self.default_tenant.as_ref().map(|name| self.tenant_id(name)).transpose()?;
         let default_tenant = default_tenant.filter(|name| !name.is_anonymous());
         let mut unlisted = RawTenant::default().check(self.at, &self.defaults, dir)?;
-        // Tenants share the list of the defaults, so that its patterns are compiled once.
+        // Tenants share the lists of the defaults, so that their patterns are compiled once.
         let raw_list = self.defaults.retention_by_series.as_deref().unwrap_or_default();
         let default_list = series_retention::check(raw_list, self.defaults.at)?;
         unlisted.retention_by_series = default_list.clone();
+        let default_blocked = self.defaults.blocked_queries.as_deref().unwrap_or_default();
+        let default_blocked = blocked_queries::check(default_blocked, self.defaults.at)?;
+        unlisted.blocked_queries = default_blocked.clone();
         let mut tenants = BTreeMap::from([(TenantId::anonymous(), unlisted)]);
         for (name, raw) in &self.tenants {
             let id = match (self.tenant_id(name)?, &default_tenant) {
@@ -147,6 +152,9 @@ impl RawFile {
             let mut tenant = raw.check(name.at, &self.defaults, dir)?;
             if raw.settings.retention_by_series.is_none() {
                 tenant.retention_by_series = default_list.clone();
+            }
+            if raw.settings.blocked_queries.is_none() {
+                tenant.blocked_queries = default_blocked.clone();
             }
             tenants.insert(id, tenant);
         }
@@ -259,6 +267,7 @@ impl RawTenant {
             ha_pairs: self.settings.ha_pairs.check(&defaults.ha_pairs)?,
             metric_relabel_configs: self.settings.metric_relabel_configs(at, defaults)?,
             retention_by_series: series_retention::check(own_list, at)?,
+            blocked_queries: blocked_queries::check(self.settings.blocked_queries.as_deref().unwrap_or_default(), at)?,
             replica_labels: self.settings.replica_labels(defaults)?,
             scrape_jobs: self.scrape_jobs.iter().map(|job| job.text.clone()).collect(),
             rule_files: self.rule_files.iter().map(|pattern| go::join_dir(dir, &pattern.text)).collect(),

@@ -242,7 +242,7 @@ impl<'d> Decoder<'d> {
         let mut shown = String::new();
         let tag = node.tag.as_deref().unwrap_or(tag);
         if tag != "!!seq" && tag != "!!map" {
-            shown = match self.source_text(id) {
+            shown = match self.doc.written(id).unwrap_or(self.source_text(id)) {
                 // Go truncates bytes, so a truncated character is printed as a replacement character.
                 text if text.len() > 10 => format!(" `{}...`", String::from_utf8_lossy(&text.as_bytes()[..7])),
                 text => format!(" `{text}`"),

@@ -1,11 +1,13 @@
 //! Parses the first document of a YAML text into a tree. Aliases are not expanded. The decoder expands them, with a
 //! limit.
 
-use std::collections::HashMap;
+use std::cell::RefCell;
+use std::collections::{HashMap, HashSet};
 
 use granit_parser::{Event, Marker, Parser, ScalarStyle, Span, StructureStyle, Tag};
 
 use super::libyaml;
+use super::scalar::Scalar;
 use crate::error::Position;
 
 /// Maximum nesting depth. libyaml allows 10,000, and real configurations stay far below 100.
@@ -58,6 +60,10 @@ pub(crate) struct Document {
     root: Option<NodeId>,
     /// Whether the text has more documents.
     has_more: bool,
+    /// The original texts of the scalars that [`Document::rewrite_values`] has changed.
+    written: HashMap<NodeId, String>,
+    /// The scalars that were decoded as secrets.
+    secrets: RefCell<HashSet<NodeId>>,
 }
 
 /// A collection that has not ended yet.
@@ -122,7 +128,61 @@ impl Document {
             Ok((event, _)) => !matches!(event, Event::DocumentStart(..) | Event::DocumentEnd | Event::StreamEnd),
             Err(_) => true,
         });
-        Ok(Document { nodes: building.nodes, root: building.root, has_more })
+        Ok(Document {
+            nodes: building.nodes,
+            root: building.root,
+            has_more,
+            written: HashMap::new(),
+            secrets: RefCell::default(),
+        })
+    }
+
+    /// Replaces the text of each scalar that is no key. A new text can be a number or a boolean, but never null.
+    pub(crate) fn rewrite_values<E>(
+        &mut self,
+        rewrite: impl Fn(&str) -> Result<String, E>,
+    ) -> Result<(), (Position, E)> {
+        let mut keys = HashSet::new();
+        for (index, Node { at, tag, kind }) in self.nodes.iter_mut().enumerate() {
+            match kind {
+                // A mapping comes before its keys.
+                Kind::Mapping(pairs) => keys.extend(pairs.iter().map(|(key, _)| *key)),
+                Kind::Scalar { value, plain } if !keys.contains(&NodeId(index)) => {
+                    let new = rewrite(value).map_err(|e| (*at, e))?;
+                    if new == *value {
+                        continue;
+                    }
+                    *plain = true;
+                    if tag.is_none() && Scalar::resolve(None, &new, true) == Ok(Scalar::Null) {
+                        *tag = Some("!!str".to_owned());
+                    }
+                    self.written.insert(NodeId(index), std::mem::replace(value, new));
+                }
+                Kind::Scalar { .. } | Kind::Sequence(_) | Kind::Alias(_) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// The original text of a scalar that was rewritten.
+    pub(crate) fn written(&self, id: NodeId) -> Option<&str> {
+        self.written.get(&self.resolve(id)).map(String::as_str)
+    }
+
+    /// The original text of each rewritten scalar, with its new text.
+    pub(crate) fn rewritten(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.written.iter().filter_map(|(id, written)| match &self.node(*id).kind {
+            Kind::Scalar { value, .. } => Some((written.as_str(), value.as_str())),
+            Kind::Sequence(_) | Kind::Mapping(_) | Kind::Alias(_) => None,
+        })
+    }
+
+    pub(crate) fn mark_secret(&self, id: NodeId) {
+        self.secrets.borrow_mut().insert(self.resolve(id));
+    }
+
+    pub(crate) fn is_secret(&self, id: NodeId) -> bool {
+        self.secrets.borrow().contains(&id)
     }
 
     /// Whether more documents or invalid text follow.

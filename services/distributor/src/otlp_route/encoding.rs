@@ -42,7 +42,7 @@ pub(super) enum Format {
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum Compression {
+pub(crate) enum Compression {
     Identity,
     Gzip,
     /// The format of zlib, in HTTP as in gRPC.
@@ -94,7 +94,7 @@ impl Format {
 }
 
 impl Compression {
-    fn of(headers: &HeaderMap, header: &str) -> Result<Compression, String> {
+    pub(crate) fn of(headers: &HeaderMap, header: &str) -> Result<Compression, String> {
         let name = short_header(headers, header).unwrap_or_default();
         match name.to_ascii_lowercase().as_str() {
             "" | "identity" => Ok(Compression::Identity),
@@ -106,7 +106,7 @@ impl Compression {
     }
 
     /// The likely length of the decompressed body. gzip has it at its end, but that may be wrong.
-    pub(super) fn expected_len(self, body: &[u8]) -> usize {
+    pub(crate) fn expected_len(self, body: &[u8]) -> usize {
         const DEFLATE_RATIO_MAX: usize = 1032;
         let len = match self {
             Compression::Identity => return body.len(),
@@ -120,7 +120,7 @@ impl Compression {
     }
 
     /// Decompresses a body, and reserves the memory for that first.
-    pub(super) fn undo(self, body: Vec<u8>, reserve: Reserve<'_>) -> Result<Vec<u8>, Refusal> {
+    pub(crate) fn undo(self, body: Vec<u8>, reserve: Reserve<'_>) -> Result<Vec<u8>, Refusal> {
         let len = self.expected_len(&body);
         let body_bytes = body.capacity();
         let reserve = &mut |bytes| reserve(body_bytes + bytes);

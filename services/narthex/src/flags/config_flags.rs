@@ -25,6 +25,9 @@ pub(crate) struct ConfigFlags {
     /// How often `--config.auto-reload` looks for changes.
     #[arg(long = "config.auto-reload-interval", value_name = "DURATION", default_value = "30s", value_parser = duration)]
     pub(crate) auto_reload_interval: Duration,
+    /// Replace %{NAME} in the values of the configuration with the environment variable NAME.
+    #[arg(long = "config.expand-env")]
+    expand_env: bool,
     /// Allow POST /-/reload and /-/quit.
     #[arg(long = "web.enable-lifecycle")]
     pub(crate) enable_lifecycle: bool,
@@ -38,7 +41,8 @@ impl ConfigFlags {
     /// For a node of a cluster. Only flags of the compactor say how long its blocks are kept.
     pub(crate) fn source(&self) -> Source {
         let auto_reload = self.auto_reload.then_some(self.auto_reload_interval);
-        Source { auto_reload, variable: environment::variable, ..Source::new(self.file()) }
+        let expanded_variable = self.expand_env.then_some(environment::expanded_variable as fn(&str) -> _);
+        Source { auto_reload, expanded_variable, variable: environment::variable, ..Source::new(self.file()) }
     }
 
     pub(crate) fn load_source(

@@ -9,13 +9,15 @@ use model::DurationMs;
 use super::listen_address::listen_address;
 
 const EXTRA_METRICS: &str = "extra-scrape-metrics";
+const NEW_COUNTER_ZEROS: &str = "zero-before-new-counters";
 const START_ZEROS: &str = "created-timestamp-zero-ingestion";
 const SUMMED_DELTAS: &str = "otlp-deltatocumulative";
 const STORED_DELTAS: &str = "otlp-native-delta-ingestion";
 const TYPE_AND_UNIT: &str = "type-and-unit-labels";
 
 /// The features that only this file acts on.
-pub(crate) const WRITE_FEATURES: [&str; 4] = [EXTRA_METRICS, START_ZEROS, SUMMED_DELTAS, STORED_DELTAS];
+pub(crate) const WRITE_FEATURES: [&str; 5] =
+    [EXTRA_METRICS, NEW_COUNTER_ZEROS, START_ZEROS, SUMMED_DELTAS, STORED_DELTAS];
 
 /// `--enable-feature` of roles that evaluate no queries.
 #[derive(Args, Debug, Clone)]
@@ -65,6 +67,7 @@ impl ReceiverFlags {
 pub(crate) fn scrape_features(features: &[String]) -> ScrapeFeatures {
     ScrapeFeatures {
         start_zeros: has(features, START_ZEROS),
+        new_counter_zeros: has(features, NEW_COUNTER_ZEROS),
         type_and_unit_labels: has(features, TYPE_AND_UNIT),
         extra_metrics: has(features, EXTRA_METRICS),
     }

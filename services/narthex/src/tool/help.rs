@@ -5,7 +5,7 @@ use clap::{Command, Subcommand};
 use super::Task;
 
 const GROUPS: [(&str, &[&str]); 5] = [
-    ("Move data", &["export", "import", "push", "tsdb"]),
+    ("Move data", &["export", "import", "backfill", "push", "tsdb"]),
     ("Back up and recover", &["backup", "restore", "adopt", "accept-bucket", "removals"]),
     ("Query", &["query", "changes", "promql", "sql-view", "usage"]),
     ("Check and test", &["check", "test", "preview"]),

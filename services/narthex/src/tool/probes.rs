@@ -37,6 +37,9 @@ pub(super) struct CheckDiscovery {
     /// How long to wait at most until every mechanism has looked for targets.
     #[arg(long = "timeout", value_name = "DURATION", default_value = "30s", value_parser = duration)]
     timeout: Duration,
+    /// Replace %{NAME} in the values of the configuration with the environment variable NAME.
+    #[arg(long = "config.expand-env")]
+    expand_env: bool,
 }
 
 impl CheckServer {
@@ -49,7 +52,10 @@ impl CheckServer {
 
 impl CheckDiscovery {
     pub(super) fn run(&self, console: &mut Console<'_>) -> io::Result<Outcome> {
-        let Some(job) = check_discovery::job(&self.file, &self.job, &environment::variable, console)? else {
+        let variable: config::Lookup<'_> = &environment::variable;
+        let Some(job) =
+            check_discovery::job(&self.file, &self.job, variable, self.expand_env.then_some(variable), console)?
+        else {
             return Ok(Outcome::Failed);
         };
         let rules = match relabel::compile(&job.relabel_configs) {

@@ -68,6 +68,10 @@ paths:
           description: Seconds, or a duration such as 1m.
           schema: {type: string}
           example: 1m
+        - name: histograms
+          in: query
+          description: With chunks, native histograms come without loss in `histogramChunks`.
+          schema: {enum: [chunks]}
         - {$ref: "#/components/parameters/limit"}
         - {$ref: "#/components/parameters/timeout"}
         - {$ref: "#/components/parameters/lookback_delta"}
@@ -92,6 +96,7 @@ paths:
                 start: {type: string}
                 end: {type: string}
                 step: {type: string}
+                histograms: {enum: [chunks]}
                 limit: {type: integer}
                 timeout: {type: string}
                 lookback_delta: {type: string}
@@ -472,6 +477,56 @@ paths:
       responses:
         "202": {description: "The samples are those of the standby of an HA pair, and are dropped."}
         "204": {description: All samples are on disk.}
+        default: {$ref: "#/components/responses/Error"}
+  /api/v1/import/prometheus:
+    parameters: [{$ref: "#/components/parameters/tenant"}]
+    post:
+      operationId: importText
+      tags: [writes]
+      summary: Stores samples in the text format or OpenMetrics
+      parameters:
+        - {$ref: "#/components/parameters/extra_label"}
+        - {$ref: "#/components/parameters/pushTimestamp"}
+      requestBody: {required: true, content: {text/plain: {example: backup_bytes 1024}}}
+      responses:
+        "204": {description: All samples are on disk.}
+        default: {$ref: "#/components/responses/Error"}
+    put:
+      operationId: importTextPut
+      tags: [writes]
+      summary: Stores samples in the text format or OpenMetrics
+      parameters:
+        - {$ref: "#/components/parameters/extra_label"}
+        - {$ref: "#/components/parameters/pushTimestamp"}
+      requestBody: {required: true, content: {text/plain: {example: backup_bytes 1024}}}
+      responses:
+        "204": {description: All samples are on disk.}
+        default: {$ref: "#/components/responses/Error"}
+  /api/v1/import/prometheus/metrics/{labels}:
+    parameters: [{$ref: "#/components/parameters/tenant"}]
+    post:
+      operationId: importGroup
+      tags: [writes]
+      summary: The same, with labels in the path of a Pushgateway
+      parameters:
+        - {$ref: "#/components/parameters/groupingKey"}
+        - {$ref: "#/components/parameters/extra_label"}
+        - {$ref: "#/components/parameters/pushTimestamp"}
+      requestBody: {required: true, content: {text/plain: {example: backup_bytes 1024}}}
+      responses:
+        "200": {description: All samples are on disk.}
+        default: {$ref: "#/components/responses/Error"}
+    put:
+      operationId: importGroupPut
+      tags: [writes]
+      summary: The same, with labels in the path of a Pushgateway
+      parameters:
+        - {$ref: "#/components/parameters/groupingKey"}
+        - {$ref: "#/components/parameters/extra_label"}
+        - {$ref: "#/components/parameters/pushTimestamp"}
+      requestBody: {required: true, content: {text/plain: {example: backup_bytes 1024}}}
+      responses:
+        "200": {description: All samples are on disk.}
         default: {$ref: "#/components/responses/Error"}
   /api/v1/otlp/v1/metrics:
     parameters: [{$ref: "#/components/parameters/tenant"}]
@@ -1854,6 +1909,24 @@ components:
     password: {type: http, scheme: basic, description: "A user of --web.config.file, or a token as the password."}
     token: {type: http, scheme: bearer, description: A token of the tenants file.}
   parameters:
+    extra_label:
+      name: extra_label
+      in: query
+      description: NAME=VALUE, set in every series.
+      schema: {type: array, items: {type: string}}
+      example: [instance=db1]
+    pushTimestamp:
+      name: timestamp
+      in: query
+      description: Milliseconds since 1970, for lines without a timestamp.
+      schema: {type: integer}
+    groupingKey:
+      name: labels
+      in: path
+      required: true
+      description: job/NAME, and further pairs of name and value. Its slashes are not escaped.
+      schema: {type: string}
+      example: job/backup
     query:
       name: query
       in: query
@@ -2170,6 +2243,7 @@ components:
               metric: {$ref: "#/components/schemas/Labels"}
               values: {type: array, items: {$ref: "#/components/schemas/Sample"}}
               histograms: {type: array, items: {$ref: "#/components/schemas/Histogram"}}
+              histogramChunks: {type: array, items: {type: string}, description: Chunks of float histograms in Base64.}
         stats: {type: object}
     Scalar:
       type: object

@@ -8,8 +8,8 @@ use server::{Client, short_header};
 pub(crate) struct Origin {
     client: Client,
     /// From the headers of Grafana.
-    dashboard: Option<String>,
-    panel: Option<String>,
+    pub(crate) dashboard: Option<String>,
+    pub(crate) panel: Option<String>,
     /// The web page has asked by itself, not for an expression of the user.
     pub(crate) is_background: bool,
     /// With `GET`, browsers send the header `Origin` only for pages of other origins.

@@ -208,7 +208,8 @@ impl Run<'_> {
         };
         let preview = Preview::new(Arc::clone(&group), index, options);
         let first_query = query::query_params(self.api, self.form, preview.query(self.first, 1))?;
-        usage::record(self.api, self.form, rule.expr.clone(), &first_query).await?;
+        let expr = super::blocked::check(self.api, self.form, rule.query.as_bytes(), rule.expr.clone()).await?;
+        usage::record(self.api, self.form, expr, &first_query).await?;
         let preview = self.evaluate_all(rule, preview).await?;
         let outcome = self.api.compute(move || preview.finish()).await??;
         for metric in rule.metric_names().into_iter().filter(|_| !rule.may_be_empty()) {

@@ -16,7 +16,7 @@ use super::error::ApiError;
 use super::form::Form;
 use super::global::View;
 use super::queries::Execution;
-use super::result::ResultJson;
+use super::result::{HistogramForm, ResultJson};
 use super::{Api, across, params};
 
 /// Maximum number of warnings, and of infos, in a response.
@@ -27,6 +27,7 @@ const PRINTED_TOKEN_BYTES: usize = 4 * promql::DEPTH_MAX;
 
 pub(crate) const TRUNCATED: &str = "results truncated due to limit";
 
+/// Parses a query that is to be evaluated.
 pub(crate) async fn parse_query(api: &Api, form: &Form) -> Result<Expr, ApiError> {
     let text = form.get("query").to_vec();
     let options = api.options.parse;
@@ -34,7 +35,8 @@ pub(crate) async fn parse_query(api: &Api, form: &Form) -> Result<Expr, ApiError
         // The cache and the evaluator copy the tree.
         promql::parse_expr_within(&text, &options, &|bytes| memory.grow(bytes + size_of::<Expr>()))
     });
-    parsed.await?.map_err(|e| ApiError::parameter("query", e))
+    let expr = parsed.await?.map_err(|e| ApiError::parameter("query", e))?;
+    super::blocked::check(api, form, form.get("query"), expr).await
 }
 
 /// Parses the parameter `query` and calls `then`, both on the pool. `then` may take `token_bytes` for each token.
@@ -126,6 +128,10 @@ pub(crate) fn query_params(api: &Api, form: &Form, query: QueryParams) -> Result
 async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usize>, timeout: Duration) -> ApiResult {
     let params = query_params(api, form, query)?;
     let times = (params.start.0, params.step.0);
+    let histograms = match form.get("histograms") {
+        b"chunks" => HistogramForm::Chunks,
+        _ => HistogramForm::Buckets,
+    };
     let expr = super::usage::record(api, form, parse_query(api, form).await?, &params).await?;
     let tenant = account(&form.caller);
     let text = params.text.clone();
@@ -160,7 +166,7 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
     }
     tail.push(b'}');
     put_envelope_end(&mut tail, &warnings, &infos);
-    Ok(Answer::Result(Box::new(ResultJson::new(result.value, tail).holding(memory))))
+    Ok(Answer::Result(Box::new(ResultJson::new(result.value, histograms, tail).holding(memory))))
 }
 
 /// Truncates the value to `limit` series and returns whether it had more. Scalars and strings have no series.

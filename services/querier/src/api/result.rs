@@ -3,14 +3,24 @@
 
 use std::vec;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use json::{put_labels, put_list, put_number, put_points, put_text, put_timestamp, put_value};
-use model::{FloatHistogram, Labels, TimestampMs};
+use model::{FloatHistogram, Labels, SampleValue, TimestampMs};
 use promql::histogram_json;
 use promql::numbers;
 use promql_engine::{RangeSeries, Reservation, Value, VectorSample};
 
 /// Approximate size of a piece in bytes. A series is never split.
 const PIECE_BYTES: usize = 256 << 10;
+
+/// How a matrix has its native histograms.
+#[derive(Clone, Copy)]
+pub(crate) enum HistogramForm {
+    /// As in Prometheus. The schema and the bounds of empty buckets are lost.
+    Buckets,
+    /// Chunks of float histograms in Base64, for a client that stores them.
+    Chunks,
+}
 
 /// The part of a value that is not written yet.
 pub(crate) struct ResultJson {
@@ -33,13 +43,13 @@ enum Position {
 
 enum Elements {
     None,
-    Matrix(vec::IntoIter<RangeSeries>),
+    Matrix(vec::IntoIter<RangeSeries>, HistogramForm),
     Vector(TimestampMs, vec::IntoIter<VectorSample>),
 }
 
 impl ResultJson {
     /// Writes `{"status":"success","data":{"resultType":…,"result":…` for `value`. `tail` must close the JSON objects.
-    pub(crate) fn new(value: Value, tail: Vec<u8>) -> ResultJson {
+    pub(crate) fn new(value: Value, histograms: HistogramForm, tail: Vec<u8>) -> ResultJson {
         let mut head = b"{\"status\":\"success\",\"data\":{\"resultType\":\"".to_vec();
         let begin = |head: &mut Vec<u8>, result_type: &str| {
             head.extend_from_slice(result_type.as_bytes());
@@ -48,7 +58,7 @@ impl ResultJson {
         let elements = match value {
             Value::Matrix(series) => {
                 begin(&mut head, "matrix");
-                Elements::Matrix(series.into_iter())
+                Elements::Matrix(series.into_iter(), histograms)
             }
             Value::Vector { at, samples } => {
                 begin(&mut head, "vector");
@@ -93,7 +103,7 @@ impl ResultJson {
         };
         match &self.elements {
             Elements::None => true,
-            Elements::Matrix(series) => {
+            Elements::Matrix(series, _) => {
                 series.as_slice().iter().all(|s| fits(weigh(s.points.histograms().count(), s.points.len())))
             }
             Elements::Vector(_, samples) => {
@@ -134,7 +144,7 @@ impl Elements {
         let labels_bytes = |labels: &Labels| 2 * labels.as_packed().len() + 4 * POINT_BYTES;
         let (count, first_bytes) = match self {
             Elements::None => (0, None),
-            Elements::Matrix(all) => {
+            Elements::Matrix(all, _) => {
                 (all.len(), all.as_slice().first().map(|s| labels_bytes(&s.labels) + POINT_BYTES * s.points.len()))
             }
             Elements::Vector(_, all) => (all.len(), all.as_slice().first().map(|s| labels_bytes(&s.labels))),
@@ -146,7 +156,7 @@ impl Elements {
     fn write_next(&mut self, out: &mut Vec<u8>) -> bool {
         match self {
             Elements::None => false,
-            Elements::Matrix(series) => series.next().map(|series| put_series(out, &series)).is_some(),
+            Elements::Matrix(series, form) => series.next().map(|series| put_series(out, &series, *form)).is_some(),
             Elements::Vector(at, samples) => samples.next().map(|sample| put_sample(out, *at, &sample)).is_some(),
         }
     }
@@ -158,7 +168,7 @@ fn put_seconds(out: &mut Vec<u8>, at: TimestampMs) {
     put_number(out, at.0 as f64 / 1000.0);
 }
 
-fn put_series(out: &mut Vec<u8>, series: &RangeSeries) {
+fn put_series(out: &mut Vec<u8>, series: &RangeSeries, form: HistogramForm) {
     out.extend_from_slice(b"{\"metric\":");
     put_labels(out, &series.labels);
     let mut points = series.points.iter().peekable();
@@ -167,9 +177,18 @@ fn put_series(out: &mut Vec<u8>, series: &RangeSeries) {
         put_points(out, points);
     }
     let mut histograms = series.points.histograms().peekable();
-    if histograms.peek().is_some() {
-        out.extend_from_slice(b",\"histograms\":");
-        put_list(out, b"[]", histograms, |out, (at, h)| put_histogram(out, at, h));
+    match form {
+        _ if histograms.peek().is_none() => {}
+        HistogramForm::Buckets => {
+            out.extend_from_slice(b",\"histograms\":");
+            put_list(out, b"[]", histograms, |out, (at, h)| put_histogram(out, at, h));
+        }
+        HistogramForm::Chunks => {
+            let samples = histograms.map(|(at, h)| (at.0, SampleValue::FloatHistogram(Box::new((**h).clone()))));
+            let chunks = storage::values::encode(samples.collect());
+            out.extend_from_slice(b",\"histogramChunks\":");
+            put_list(out, b"[]", chunks, |out, chunk| put_text(out, &BASE64_STANDARD.encode(chunk.data)));
+        }
     }
     out.push(b'}');
 }

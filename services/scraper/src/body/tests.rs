@@ -61,7 +61,7 @@ fn older_and_revised(rows: &Rows) -> (usize, usize) {
 
 /// Reads each body at its second. Returns the samples as second and value, or count of a histogram.
 fn with_start_zeros(format: Format, bodies: &[(i64, Vec<u8>)]) -> Vec<(i64, f64)> {
-    let scrape_features = ScrapeFeatures { start_zeros: true, type_and_unit_labels: true, extra_metrics: false };
+    let scrape_features = ScrapeFeatures { start_zeros: true, type_and_unit_labels: true, ..ScrapeFeatures::default() };
     let defaults = Defaults { scrape_features, ..Defaults::default() };
     let config = config::parse("scrape_configs: [{job_name: j}]", "", &defaults, &|_| None).unwrap();
     assert_eq!(config.scrape_configs[0].scrape_protocols, exposition::PROTO_FIRST_SCRAPE_PROTOCOLS);

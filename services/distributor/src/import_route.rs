@@ -1,0 +1,155 @@
+//! `POST /api/v1/import/prometheus`: samples in the text formats. The route and its parameters are VictoriaMetrics'.
+
+mod page;
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::{StatusCode, Uri, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::post;
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+use model::{METRIC_NAME, TimestampMs, percent};
+use process::clock;
+use server::{Client, short_header};
+use storage::{AppendError, AppendOutcome};
+use tokio::runtime::Handle;
+
+use crate::Distributor;
+use crate::content::Message;
+use crate::otlp_route::encoding::Compression;
+use crate::tenancy::TenantState;
+use crate::write::{Refusal, Stored, USUAL_EXPANSION, rejections_text, text};
+use page::Page;
+
+const ROUTE: &str = "/api/v1/import/prometheus";
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+/// Labels in the URL. Each is set in every series.
+const LABELS_MAX: usize = 64;
+
+/// What the URL says about all samples.
+#[derive(Default)]
+struct Parameters {
+    /// They replace those of the body.
+    labels: Vec<(String, String)>,
+    timestamp: Option<TimestampMs>,
+}
+
+pub(crate) fn router() -> Router<Arc<Distributor>> {
+    let route = post(import).put(import);
+    Router::new().route(ROUTE, route.clone()).route(&format!("{ROUTE}/metrics/{{*labels}}"), route)
+}
+
+async fn import(State(distributor): State<Arc<Distributor>>, request: Request) -> Response {
+    // Clients of a Pushgateway take 204 for a failure.
+    let success = if request.uri().path().ends_with(ROUTE) { StatusCode::NO_CONTENT } else { StatusCode::OK };
+    let response = match distributor.tenant_of(&request) {
+        Err(response) => *response,
+        Ok(tenant) => match receive(distributor.clone(), tenant.clone(), request).await {
+            Err(refusal) => distributor.refuse(&tenant.id, &refusal),
+            Ok(outcome) => {
+                distributor.count(&tenant.id, &outcome);
+                let rejections = rejections_text(Message::V2, &outcome);
+                rejections.map_or_else(|| success.into_response(), |why| text(StatusCode::BAD_REQUEST, &why))
+            }
+        },
+    };
+    distributor.count_response(&response);
+    response
+}
+
+async fn receive(
+    distributor: Arc<Distributor>,
+    tenant: Arc<TenantState>,
+    request: Request,
+) -> Result<AppendOutcome, Refusal> {
+    let headers = request.headers();
+    let parameters = Parameters::of(request.uri()).map_err(AppendError::Malformed)?;
+    let announced = Compression::of(headers, header::CONTENT_ENCODING.as_str()).map_err(AppendError::Malformed)?;
+    let content_type = short_header(headers, header::CONTENT_TYPE.as_str()).unwrap_or_default();
+    let client = Client::of(headers, request.extensions());
+    let mut share = distributor.budget.reservation(&tenant.id);
+    let body = distributor.upload(request, &mut share).await?;
+    distributor.states.check_rate(&tenant)?;
+    let compression = if body.starts_with(&GZIP_MAGIC) { Compression::Gzip } else { announced };
+    distributor.reserve(&mut share, body.capacity() + USUAL_EXPANSION * compression.expected_len(&body)).await?;
+    let work = move |distributor: &Distributor, tenant: &TenantState, runtime: &Handle| {
+        let mut reserve = |bytes| runtime.block_on(distributor.reserve(&mut share, bytes));
+        let body = compression.undo(body, &mut reserve)?;
+        reserve(USUAL_EXPANSION * body.len())?;
+        let now = clock::now();
+        let page = Page::new(body, &content_type, parameters.labels, parameters.timestamp.unwrap_or(now));
+        let page = page.map_err(AppendError::Malformed)?;
+        let bytes_max = distributor.limits.request_memory_bytes_max;
+        let bytes = page.check(distributor.accepted(now), bytes_max).map_err(AppendError::Malformed)?;
+        if bytes > bytes_max {
+            return Err(Refusal::TooLarge { bytes, bytes_max });
+        }
+        reserve(bytes)?;
+        let Stored { outcome, dropped_samples } = runtime.block_on(distributor.store(tenant, &client, &page, now))?;
+        distributor.states.count_dropped(&tenant.id, dropped_samples);
+        Ok(outcome)
+    };
+    distributor.on_thread(tenant, work).await
+}
+
+impl Parameters {
+    fn of(uri: &Uri) -> Result<Parameters, String> {
+        let mut parameters = Parameters::default();
+        if let Some((_, path)) = uri.path().split_once("/prometheus/metrics/") {
+            parameters.add_path(path)?;
+        }
+        for (key, value) in uri.query().unwrap_or_default().split('&').filter_map(|pair| pair.split_once('=')) {
+            let value = utf8(percent::unescape_query(value.as_bytes()))?;
+            match key {
+                "extra_label" => {
+                    let (name, value) = value.split_once('=').ok_or("write extra_label=NAME=VALUE")?;
+                    parameters.add_label(name, value.to_owned())?;
+                }
+                "timestamp" => {
+                    let ms = value.parse().map_err(|_| "timestamp must be milliseconds since 1970")?;
+                    parameters.timestamp = Some(TimestampMs(ms));
+                }
+                _ => {}
+            }
+        }
+        Ok(parameters)
+    }
+
+    /// Reads the grouping key of a Pushgateway: `job/backup/path@base64/L3Zhcg`.
+    fn add_path(&mut self, path: &str) -> Result<(), String> {
+        let mut parts = path.trim_end_matches('/').split('/').map(|part| utf8(percent::unescape(part.as_bytes())));
+        while let Some(name) = parts.next().transpose()? {
+            let value = parts
+                .next()
+                .ok_or_else(|| format!("the label {:?} in the path has no value", limits::quote(&name)))??;
+            match name.strip_suffix("@base64") {
+                Some(name) => {
+                    self.add_label(name, utf8(BASE64_URL_SAFE_NO_PAD.decode(value.trim_end_matches('=')))?)?
+                }
+                None => self.add_label(&name, value)?,
+            }
+        }
+        match self.labels.first() {
+            Some((name, value)) if name == "job" && !value.is_empty() => Ok(()),
+            _ => Err("the path must go on with /metrics/job/NAME".to_owned()),
+        }
+    }
+
+    fn add_label(&mut self, name: &str, value: String) -> Result<(), String> {
+        if name.is_empty() || name == METRIC_NAME {
+            return Err(format!("a label in the URL needs a name other than {METRIC_NAME}"));
+        }
+        if self.labels.len() == LABELS_MAX {
+            return Err(format!("the URL has more than {LABELS_MAX} labels"));
+        }
+        self.labels.push((name.to_owned(), value));
+        Ok(())
+    }
+}
+
+fn utf8(decoded: Result<Vec<u8>, impl std::fmt::Display>) -> Result<String, String> {
+    let bytes = decoded.map_err(|e| format!("the URL is not valid: {e}"))?;
+    String::from_utf8(bytes).map_err(|_| "the URL is not valid: a value is not UTF-8".to_owned())
+}

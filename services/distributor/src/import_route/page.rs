@@ -1,0 +1,143 @@
+//! A pushed text as a source of samples. It is parsed for each walk, so that it takes no memory for its series.
+
+use exposition::{Entry, Format, LabelsError, LabelsScratch, Parser, Series};
+use model::{Labels, LabelsBuilder, Metadata, TimeRange, TimestampMs, date};
+use storage::{Appender, SampleSource};
+
+/// A series with a sample, an exemplar or a metric family in a batch, without its texts.
+const LINE_BYTES: usize = 256;
+/// A text is in the parser's labels, in a batch builder, and then in the batch.
+const TEXT_COPIES: usize = 3;
+/// A label in the lists of the parser and of the builder. Its text can be as short as five bytes.
+const LABEL_BYTES: usize = 128;
+
+pub(super) struct Page {
+    text: String,
+    format: Format,
+    labels: Vec<(String, String)>,
+    /// The time of samples without a timestamp.
+    at: TimestampMs,
+}
+
+impl Page {
+    /// Takes a text as editors and shells write it. Without a known content type, `# EOF` marks OpenMetrics.
+    pub(super) fn new(
+        body: Vec<u8>,
+        content_type: &str,
+        labels: Vec<(String, String)>,
+        at: TimestampMs,
+    ) -> Result<Page, String> {
+        let announced = exposition::format_for(content_type, None).ok().map(|choice| choice.format);
+        if announced == Some(Format::Protobuf) {
+            return Err("this route takes no protobuf: let the client push the text format".to_owned());
+        }
+        let mut text = config::text_of(body).map_err(|e| e.to_string())?.replace("\r\n", "\n");
+        text.truncate(text.trim_end().len());
+        let format = announced.unwrap_or(if text.ends_with("\n# EOF") { Format::OpenMetrics } else { Format::Text });
+        text.push('\n');
+        Ok(Page { text, format, labels, at })
+    }
+
+    /// Finds the first bad line. Returns the memory that a write takes, but stops counting beyond `bytes_max`.
+    pub(super) fn check(&self, accepted: TimeRange, bytes_max: usize) -> Result<usize, String> {
+        let label_count = |line: &str| line.bytes().filter(|byte| *byte == b'=').count();
+        let mut bytes =
+            TEXT_COPIES * self.text.len() + LABEL_BYTES * self.text.lines().map(label_count).max().unwrap_or(0);
+        let added_bytes: usize = self.labels.iter().map(|(name, value)| name.len() + value.len() + 2).sum();
+        let mut parser = Parser::new(self.format, self.text.as_bytes());
+        let mut scratch = LabelsScratch::new();
+        let mut has_samples = false;
+        while let Some(entry) = parser.next().map_err(|e| bad_line(e.line, e))? {
+            bytes += LINE_BYTES + TEXT_COPIES * added_bytes;
+            if bytes > bytes_max {
+                return Ok(bytes);
+            }
+            let Entry::Series(series) = entry else { continue };
+            has_samples = true;
+            series
+                .labels(&mut scratch)
+                .and_then(|()| scratch.to_labels())
+                .map_err(|e| bad_line(self.line_of(&series), e))?;
+            let at = series.sample.timestamp.unwrap_or(self.at);
+            if !accepted.contains(at) {
+                let unit =
+                    if self.format == Format::OpenMetrics { "OpenMetrics has seconds" } else { "write milliseconds" };
+                let why =
+                    format!("the time {} is out of bounds ({unit}); accepted are those {accepted}", date::format(at));
+                return Err(bad_line(self.line_of(&series), why));
+            }
+        }
+        match has_samples {
+            true => Ok(bytes),
+            false => Err("the body has no samples; curl needs --data-binary, because -d joins the lines".to_owned()),
+        }
+    }
+
+    fn line_of(&self, series: &Series<'_>) -> usize {
+        let offset = series.text().as_ptr().addr() - self.text.as_ptr().addr();
+        1 + self.text.as_bytes()[..offset].iter().filter(|byte| **byte == b'\n').count()
+    }
+
+    fn labels_of(&self, series: &Series<'_>, scratch: &mut LabelsScratch) -> Result<Labels, LabelsError> {
+        series.labels(scratch)?;
+        let mut builder = LabelsBuilder::from_labels(&scratch.to_labels()?);
+        for (name, value) in &self.labels {
+            builder.set(name, value);
+        }
+        Ok(builder.build())
+    }
+}
+
+impl SampleSource for Page {
+    fn walk(&self, appender: &mut impl Appender) -> Result<(), String> {
+        let mut parser = Parser::new(self.format, self.text.as_bytes());
+        let mut scratch = LabelsScratch::new();
+        let mut family = Family::default();
+        while let Some(entry) = parser.next().map_err(|e| e.to_string())? {
+            match entry {
+                Entry::Series(series) => {
+                    let labels = self.labels_of(&series, &mut scratch).map_err(|e| e.to_string())?;
+                    let Some(id) = appender.series(&labels, 1) else { continue };
+                    let at = series.sample.timestamp.unwrap_or(self.at);
+                    appender.sample(id, at.0, series.sample.value);
+                    // As in a scrape, an invalid exemplar is ignored.
+                    if let Some(exemplar) = parser.exemplar().and_then(|text| text.to_exemplar(&mut scratch).ok()) {
+                        appender.exemplar(id, exemplar.timestamp.unwrap_or(at).0, exemplar.value, &exemplar.labels);
+                    }
+                }
+                Entry::Type { family: name, metric_type } => family.switch_to(name, appender).metric_type = metric_type,
+                Entry::Help { family: name, text } => family.switch_to(name, appender).help = text.into_owned(),
+                Entry::Unit { family: name, unit } => {
+                    family.switch_to(name, appender).unit = String::from_utf8_lossy(unit).into_owned();
+                }
+                Entry::Comment(_) => {}
+            }
+        }
+        family.switch_to(b"", appender);
+        Ok(())
+    }
+}
+
+/// The metric family whose metadata lines are being read.
+#[derive(Default)]
+struct Family {
+    name: Vec<u8>,
+    metadata: Metadata,
+}
+
+impl Family {
+    /// Appends the metadata so far if `name` is another family.
+    fn switch_to(&mut self, name: &[u8], appender: &mut impl Appender) -> &mut Metadata {
+        if self.name != name {
+            let ended = std::mem::replace(self, Family { name: name.to_vec(), metadata: Metadata::default() });
+            if !ended.name.is_empty() {
+                appender.metadata(&String::from_utf8_lossy(&ended.name), &ended.metadata);
+            }
+        }
+        &mut self.metadata
+    }
+}
+
+fn bad_line(line: usize, why: impl ToString) -> String {
+    format!("line {line}: {}; nothing is stored", limits::shortened(&why.to_string()))
+}

@@ -1,0 +1,35 @@
+//! Refuses the `blocked_queries` of the tenants file. Rulers do not use the API, so no rule is blocked.
+
+use promql::ast::Expr;
+use tenants::AskedQuery;
+
+use super::Api;
+use super::error::{ApiError, ErrorType};
+use super::form::Form;
+
+/// Mimir's text.
+const BLOCKED: &str = "the request has been blocked by the cluster administrator";
+
+/// Refuses a query that any of the caller's tenants blocks. `expr` was parsed from `text`.
+pub(crate) async fn check(api: &Api, form: &Form, text: &[u8], expr: Expr) -> Result<Expr, ApiError> {
+    let file = api.evaluator.tenants().current();
+    let caller = form.caller.clone();
+    if caller.tenants().iter().all(|tenant| file.blocked_queries(tenant).is_empty()) {
+        return Ok(expr);
+    }
+    let text = String::from_utf8_lossy(text).into_owned();
+    let origin = form.origin.clone();
+    // Hundreds of patterns over a long text are too slow for a thread that serves sockets.
+    let compare = move || {
+        let printed = &expr.to_string();
+        let query =
+            AskedQuery { text: &text, printed, dashboard: origin.dashboard.as_deref(), panel: origin.panel.as_deref() };
+        let mut entries = caller.tenants().iter().flat_map(|tenant| file.blocked_queries(tenant));
+        match entries.find(|entry| entry.matches(query)).map(|entry| entry.reason.as_str()) {
+            None => Ok(expr),
+            Some("") => Err(ApiError::new(ErrorType::BadData, BLOCKED)),
+            Some(reason) => Err(ApiError::new(ErrorType::BadData, format!("{BLOCKED}: {reason}"))),
+        }
+    };
+    api.parse(&form.caller, compare).await?
+}

@@ -1,0 +1,96 @@
+use config::{Defaults, ScrapeFeatures};
+use exposition::HistogramChoice;
+use model::{Labels, TenantId};
+use writer::AcceptedRange;
+
+use super::*;
+use crate::body::{Counts, Memory, read};
+use crate::histograms::HistogramRules;
+use crate::order::OlderSamples;
+use crate::sample_rules::SampleRules;
+use crate::settings::JobSettings;
+
+const FEATURE: ScrapeFeatures =
+    ScrapeFeatures { new_counter_zeros: true, start_zeros: false, type_and_unit_labels: false, extra_metrics: false };
+
+/// Scrapes the bodies at the seconds 100, 110, …, and returns the added zeros as `NAME@SECOND`. `;` ends a line.
+fn zeros(scrape_features: ScrapeFeatures, choice: HistogramChoice, bodies: &[&str]) -> String {
+    let defaults = Defaults { scrape_features, ..Defaults::default() };
+    let config =
+        config::parse("scrape_configs: [{job_name: j, honor_labels: true}]", "", &defaults, &|_| None).unwrap();
+    let job = JobSettings::new(&config.scrape_configs[0], &crate::EnvironmentProxy::default(), "x", 1 << 20).unwrap();
+    let rules = SampleRules { job, target_labels: Labels::from_pairs([("instance", "i")]).unwrap() };
+    let mut memory = Memory::new(&rules);
+    let mut found = Vec::new();
+    for (second, body) in (100..).step_by(10).zip(bodies) {
+        let context = Context {
+            rules: &rules,
+            tenant: &TenantId::anonymous(),
+            admission: AcceptedRange { oldest: TimestampMs(0), newest: TimestampMs::MAX },
+            at: TimestampMs(second * 1000),
+            histograms: HistogramRules::new(&rules.job.config, choice),
+            older: OlderSamples::Drop,
+        };
+        let format = if body.ends_with("# EOF") { Format::OpenMetrics } else { Format::Text };
+        let body = format!("{body};").replace(';', "\n").into_bytes();
+        let (_, rows, _) = read(&mut memory, context, body, format, &mut Counts::default());
+        for row in rows.all().filter(|row| row.at != context.at.0 && !row.has_timestamp) {
+            assert_eq!(row.value, 0.0);
+            found.push(format!("{}@{}", rows.fresh[row.fresh as usize].metric_name().unwrap(), row.at / 1000));
+        }
+    }
+    found.join(" ")
+}
+
+const HISTOGRAM: &str = "# TYPE h histogram;h_bucket{le=\"+Inf\"} 2;h_sum 3;h_count 2";
+
+#[test]
+fn only_counters_that_are_certainly_new_get_a_zero() {
+    let c = |value: &str| format!("# TYPE c counter;c {value}");
+    let more_buckets = HISTOGRAM.replace("histogram;", "histogram;h_bucket{le=\"1\"} 1;");
+    let cases: [(&[&str], &str); 17] = [
+        (&["g 1", &c("1"), &c("2"), &c("1")], "c@100"),
+        (&["g 1;# EOF", "# TYPE c counter;c_total 1;c_created 105;# EOF"], "c_total@100"),
+        (&["g 1", HISTOGRAM], "h_bucket@100 h_sum@100 h_count@100"),
+        (&["g 1", "# TYPE s summary;s{quantile=\"0.5\"} 1;s_sum 1;s_count 1"], "s_sum@100 s_count@100"),
+        (&[&c("5"), "g 1", &c("1")], "c@110"),
+        (&[&c("5"), "g 1", &c("5")], ""),
+        (&[&c("5"), "g 1", &c("6")], ""),
+        (&[&c("1")], ""),
+        (&["g 1", "broken {", &c("1"), &c("1")], ""),
+        (&["g 1", "# TYPE g2 gauge;g2 1;untyped_total 1"], ""),
+        (&[&c("1"), &c("1;untyped 1;c_other 1")], ""),
+        (&["g 1", &c("1 110000")], ""),
+        (&["g 1", &c("NaN")], ""),
+        (&["g 1", "# TYPE c counter;c{instance=\"other\"} 1"], ""),
+        (&["g 1", "# TYPE c counter;c_total 1;# EOF"], ""),
+        (&[HISTOGRAM, &more_buckets], ""),
+        (&[HISTOGRAM, "g 1", &HISTOGRAM.replace("h_sum 3", "h_sum 1")], ""),
+    ];
+    for (bodies, expected) in cases {
+        assert_eq!(zeros(FEATURE, HistogramChoice::default(), bodies), expected, "{bodies:?}");
+        assert_eq!(zeros(ScrapeFeatures::default(), HistogramChoice::default(), bodies), "");
+    }
+}
+
+#[test]
+fn a_new_native_histogram_gets_a_zero() {
+    let choice = HistogramChoice { to_custom_buckets: true, ..HistogramChoice::default() };
+    assert_eq!(zeros(FEATURE, choice, &["g 1", HISTOGRAM, "g 1", HISTOGRAM]), "h@100");
+}
+
+#[test]
+fn a_start_time_decides_instead() {
+    let features = ScrapeFeatures { start_zeros: true, ..FEATURE };
+    for (start, expected) in [(105, "c_total@105"), (70, "c_total@70"), (5, "")] {
+        let body = format!("# TYPE c counter;c_total 1;c_created {start};# EOF");
+        assert_eq!(zeros(features, HistogramChoice::default(), &["g 1;# EOF", &body]), expected);
+    }
+}
+
+#[test]
+fn a_counter_that_returns_after_much_churn_gets_no_zero() {
+    let churn = String::from_iter((0..2 * VANISHED_EXTRA).map(|n| format!("g{n} 1;")));
+    let bodies = ["# TYPE c counter;c 5", &churn, "g 1", "# TYPE c counter;c 1;# TYPE d counter;d 1"];
+    assert_eq!(zeros(FEATURE, HistogramChoice::default(), &bodies), "d@120");
+}
