@@ -20,6 +20,7 @@ const { chooseTenants, parseTenants, refusalOf } = await loadModule('src/tenants
 const { pointsAsCsv, tableAsCsv } = await loadModule('src/query/copies.ts');
 const { tableOfInstant, tableOfRange } = await loadModule('src/query/answer/series-table.ts');
 const { textFilter } = await loadModule('src/components/text-filter.ts');
+const { linesForQuery } = await loadModule('src/status/blocking-lines.ts');
 const { findLines } = await loadModule('src/status/configuration-search.ts');
 
 const RANGE_RESPONSE = JSON.stringify({
@@ -266,4 +267,9 @@ test('a graph shows an outage between two steps, also of a series that no step h
   assert.deepEqual([...table.range.min], [1, 0, 0]);
   assert.deepEqual([...table.last], [1, 1, NaN]);
   assert.deepEqual([...table.range.avg], [1, 1, NaN]);
+});
+
+test('a query across tenants is blocked at the first of them', () => {
+  const entry = '      - pattern: "x > 1"\n        reason: too slow\n';
+  assert.equal(linesForQuery('x > 1', 'a|b'), `tenants:\n  a:\n    blocked_queries:\n${entry}`);
 });

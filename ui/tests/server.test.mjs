@@ -1,6 +1,6 @@
 // What people do, in a real browser before a real server.
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { ODD_TEXTS, startExporter } from './lab/exporter.mjs';
 import { Narthex } from './lab/narthex.mjs';
@@ -26,8 +26,8 @@ async function start() {
   exporter = await startExporter();
   const { port } = exporter.address();
   const narthex = await Narthex.start({
-    files: { 'rules.yml': RULES },
-    flags: ['--web.enable-admin-api', '--query.cache-min-samples=0'],
+    files: { 'rules.yml': RULES, 'tenants.yml': 'enabled: false' },
+    flags: ['--web.enable-admin-api', '--query.cache-min-samples=0', '--tenants.file=tenants.yml'],
     configuration: (own) => `
 global: { scrape_interval: 1s, scrape_timeout: 1s, evaluation_interval: 1s }
 rule_files: [rules.yml]
@@ -385,6 +385,26 @@ check('lists a running query, cancels it, and counts it among the slowest', asyn
   assert.equal((await asked).ok, false);
   await see(page, 'No running query matches');
   await page.getByRole('treegrid', { name: 'Slowest' }).getByText('sum_over_time(cos(').waitFor();
+});
+
+check('copies the lines that block a slow query or its dashboard', async (page, { api, url, folder }) => {
+  await page.context().grantPermissions(['clipboard-read', 'clipboard-write']);
+  const slow = (value) => `sum_over_time(vector(time())[3d:1s])\n  unless blockable{a='${value}'}`;
+  for (const [query, button] of [
+    [slow('short "é"'), 'Copy for this query'],
+    [slow(`long ${'é'.repeat(2000)}`), 'Copy for this query'],
+    [slow('board'), 'Copy for its dashboard'],
+  ]) {
+    const request = { method: 'POST', headers: { 'X-Dashboard-Uid': 'd' }, body: new URLSearchParams({ query }) };
+    const status = async () => (await fetch(`${api}/api/v1/query`, request)).status;
+    assert.equal(await status(), 200);
+    await page.goto(`${url}status?show=queries&search=${query.match(/'(\w+)/)[1]}`);
+    await page.getByRole('treegrid', { name: 'Slowest' }).getByText('blockable').click();
+    await page.getByRole('button', { name: button }).click();
+    await see(page, 'Copied');
+    writeFileSync(`${folder}/tenants.yml`, await page.evaluate(() => navigator.clipboard.readText()));
+    await until(async () => (await status()) === 400);
+  }
 });
 
 check('lists every firing of an alert, however short', async (page, { api, url }) => {

@@ -3,6 +3,7 @@ import { headersFor } from '../api/credentials';
 import { ApiError, readEnvelope, send } from '../api/request';
 import { useApi } from '../api/use-api';
 import { queryLink, withTenants } from '../app/address';
+import { CopyButton } from '../components/copy-button';
 import { Failure } from '../components/failure';
 import { useNarrowScreen } from '../components/narrow-screen';
 import { Note } from '../components/note';
@@ -11,6 +12,7 @@ import { textFilter } from '../components/text-filter';
 import { formatDuration, formatElapsed } from '../format/duration';
 import { formatInteger } from '../format/number';
 import { session } from '../tenants/session';
+import { linesForDashboard, linesForQuery } from './blocking-lines';
 import { Fact } from './server-facts';
 
 interface Query {
@@ -150,6 +152,16 @@ function details({ query, tenant, rangeSeconds, stepSeconds, client, userAgent, 
           Run it
         </a>
         {tenant && <bdi class="quiet">for {tenant}</bdi>}
+      </p>
+      <p class="hint">
+        To block it, add lines to the tenants file:{' '}
+        <CopyButton text={() => linesForQuery(query, tenant)}>Copy for this query</CopyButton>
+        {dashboard && (
+          <>
+            {' · '}
+            <CopyButton text={() => linesForDashboard(dashboard, tenant)}>Copy for its dashboard</CopyButton>
+          </>
+        )}
       </p>
     </>
   );
