@@ -72,6 +72,7 @@ mod preview;
 mod problems;
 mod profiles;
 mod proxies;
+mod recipes;
 mod remote_write;
 mod restart;
 mod result_cache;

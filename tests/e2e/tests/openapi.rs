@@ -154,7 +154,7 @@ impl Description {
             let name = text(&parameter["name"]);
             let value = percent(&text(example.get(0).unwrap_or(example)));
             if parameter["in"] == "path" {
-                path = path.replace(&format!("{{{name}}}"), &value);
+                path = path.replace(&format!("{{{name}}}"), &value.replace("%2F", "/"));
             } else {
                 pairs.push(format!("{}={value}", percent(&name)));
             }

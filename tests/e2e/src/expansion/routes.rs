@@ -31,6 +31,7 @@ const ROUTES: &[(&str, &[Inputs])] = &[
     ("/thanos.Store/LabelNames", &[reads::store_api::<4, 6>]),
     ("/thanos.Store/LabelValues", &[reads::store_api::<5, 7>]),
     ("/api/v1/write", &[writes::version_1, writes::version_2]),
+    ("/api/v1/import/prometheus", &[writes::texts]),
     ("/api/v1/otlp/v1/metrics", &[writes::otlp, writes::otlp_json]),
     ("/config/v1/rules/{namespace}", &[rule_groups::groups]),
     ("/api/v1/status/retention", &[retentions::previews]),
@@ -57,6 +58,7 @@ const PLAIN_ROUTES: &str = "
     /api/v1/alerts/episodes /api/v1/rules/preview /api/v1/status/removals /api/v1/admin/removals/now
     /api/v1/status/usage /api/v1/upload/limits /api/v1/upload/block/{block}/check
     /api/v1/backup /api/v1/backup/blocks/{block} /api/v1/backup/blocks/{block}/{*path}
+    /api/v1/import/prometheus/metrics/{*labels}
     /api/v1/next_scrape /api/v1/backup/complete /api/v1/backup/emptied/{block} /api/v1/status/tenants/unlisted
 ";
 

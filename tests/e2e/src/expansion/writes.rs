@@ -1,4 +1,4 @@
-//! Remote write and OTLP. Sources of the field numbers: `prompb/types.proto` and `write/v2/types.proto` of Prometheus,
+//! Remote write, OTLP and texts. Sources of the field numbers: `prompb/types.proto` and `write/v2/types.proto` of Prometheus,
 //! and `metrics.proto` of OpenTelemetry.
 
 use std::io::Write as _;
@@ -116,6 +116,17 @@ pub(super) fn otlp_json(path: &str) -> Vec<Input> {
         (("nested lists", |n| resources(&format!("[{{\"a\":{}", "[".repeat(300_000 * n)))), None),
     ];
     inputs(path, &WRITES, |path, text| gzipped(path, "application/json", &text))
+}
+
+pub(super) fn texts(path: &str) -> Vec<Input> {
+    const WRITES: [Write; 5] = [
+        (("short lines", |n| b"a 1\n".repeat(50_000 * n)), None),
+        (("empty lines", |n| b"\r\n".repeat(500_000 * n)), None),
+        (("many labels", |n| format!("a{{{}}} 1", "a=\"b\",".repeat(50_000 * n)).into()), None),
+        (("many series", |n| all(3000 * n, |i| format!("text{{i=\"{}\"}} 1\n", id(n, i)).into())), SERIES),
+        (("long help", |n| all(30 * n, |i| format!("# HELP {} {}\nt 1\n", id(n, i), long(n, i)).into())), METADATA),
+    ];
+    inputs(path, &WRITES, |path, text| gzipped(path, "text/plain", &text))
 }
 
 /// A field of protobuf with a text or a message.

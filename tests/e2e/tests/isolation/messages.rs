@@ -13,6 +13,7 @@ pub(super) enum Protocol {
     RemoteWrite1,
     RemoteWrite2,
     Otlp,
+    Text,
 }
 
 /// A body with its type.
@@ -67,6 +68,10 @@ impl Protocol {
                 put_bytes(&mut series, 5, &metadata);
                 put_bytes(&mut request, 5, &series);
                 compressed("application/x-protobuf;proto=io.prometheus.write.v2.Request", &request)
+            }
+            Protocol::Text => {
+                let text = format!("# HELP {metric} {help}\n{metric} {value} # {{trace=\"{trace}\"}} {value}\n# EOF\n");
+                Body { content_type: "application/openmetrics-text", bytes: text.into_bytes() }
             }
             Protocol::Otlp => {
                 let nanos = (at_ms * 1_000_000).to_string();

@@ -86,6 +86,7 @@ fn check_of_api(route: &str) -> Option<Check> {
     Some(match route {
         "write" | "push" => Check::Writes(&[Protocol::RemoteWrite1, Protocol::RemoteWrite2]),
         "otlp/v1/metrics" => Check::Writes(&[Protocol::Otlp]),
+        "import/prometheus" | "import/prometheus/metrics/{*labels}" => Check::Writes(&[Protocol::Text]),
         "admin/tsdb/delete_series" => Check::DeletesSeries,
         "admin/tsdb/clean_tombstones" => Check::Admin,
         "status/queries/{id}/cancel" => Check::CancelsQuery,

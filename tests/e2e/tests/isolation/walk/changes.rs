@@ -45,6 +45,7 @@ impl Walk {
 
     /// All tenants write an equal series. Each then has its own sample, exemplar and metadata.
     fn check_write(&self, node: &Node, route: &str, protocol: Protocol) -> Result<()> {
+        let route = &path_of(route, "job/j");
         let metric = format!("{protocol:?}_{}{route}", node.name).replace(['-', '/'], "_").to_lowercase();
         for tenant in &self.tenants {
             self.until_shown(node, tenant, &Request::post(route, protocol.write(tenant, &metric)), &[])?;

@@ -1,0 +1,104 @@
+//! `narthex tool backfill`.
+
+use std::fs;
+
+use anyhow::{Result, ensure};
+use e2e::api;
+use e2e::histogram::{Buckets, CUSTOM, Hint, Histogram};
+use e2e::write::{self, STALE, Series};
+use harness::now_ms;
+
+use super::{RULES, Site, examples};
+
+/// The second level comes first, in a group of its own.
+pub(super) const RULE_FILE: &str = "groups:\n\
+    - {name: a, rules: [{record: second, expr: sum(first) * 2}, {alert: Ignored, expr: first < 0}]}\n\
+    - {name: b, rules: [{record: first, expr: source, labels: {by: rule}}, {record: copy, expr: latency}]}\n";
+
+const MINUTE_MS: i64 = 60_000;
+const DAY_MS: i64 = 1440 * MINUTE_MS;
+
+pub(super) fn check(site: &Site) -> Result<()> {
+    let now = now_ms() / MINUTE_MS * MINUTE_MS;
+    let ago = |minutes: i64| now - minutes * MINUTE_MS;
+    let tenant = site.tenant.map(|tenant| format!(" --tenant={tenant}")).unwrap_or_default();
+    let midnight = (now / DAY_MS - 2) * DAY_MS;
+    fs::write(site.tool.path("old.om"), format!("source 4 {0}\norders_total 3 {0}\n# EOF\n", midnight / 1000 - 60))?;
+    site.tool.check(&format!("import --url={} --from=old.om{tenant}", site.address), 0, &[])?;
+    write::push(&mut site.client(), &sources(now))?;
+    site.until_number("second", 2.0)?;
+
+    let examples = examples(RULES, "The past of a new rule");
+    let command =
+        |n: usize| examples[n].replace("narthex tool ", "").replace("localhost:9090", &site.address) + &tenant;
+    site.tool.check(&command(0), 0, &["the retention is 15d"])?;
+    for (expr, at, expected) in [
+        ("second", midnight + MINUTE_MS, Some(8.0)),
+        // The source is found for five minutes, which span two blocks.
+        ("count_over_time(second[1h])", midnight + 30 * MINUTE_MS, Some(60.0)),
+        ("second", midnight + 5 * MINUTE_MS, None),
+        ("second", ago(61), Some(22.0)),
+        // A staleness marker has ended the other series.
+        ("sum(first{by='rule'})", ago(59), Some(1.0)),
+        ("abs(count_over_time(second[1h]) - 720) <= bool 2", now_ms(), Some(1.0)),
+    ] {
+        let found = site.number_at(expr, at)?;
+        ensure!(found == expected, "{expr} at {at}: {found:?}");
+    }
+    for kind in ["custom", "exponential"] {
+        let [source, copy] = ["latency", "copy"].map(|name| {
+            let fields = [("query", &*format!("{name}{{kind='{kind}'}}")), ("time", &api::seconds(ago(30)))];
+            api::data(&mut site.client(), "/api/v1/query", &fields).map(|data| data["result"][0]["histogram"].clone())
+        });
+        let source = source?;
+        ensure!(source.is_array() && source == copy?, "{kind}: {source}");
+    }
+    site.tool.check(
+        &command(0),
+        0,
+        &["first: 0 samples stored", "copy: 0 samples stored", "second: 0 samples stored"],
+    )?;
+
+    fs::write(site.tool.path("rename.yml"), &examples[1])?;
+    site.tool.check(&command(0).replace("rules.yml", "rename.yml"), 0, &[])?;
+    ensure!(site.number_at("shop_orders_total", midnight)? == Some(3.0));
+    // Samples of the old name each minute until the first of the new one, which are left alone.
+    ensure!(site.number_at("count_over_time(shop_orders_total[1h])", ago(1))? == Some(60.0));
+
+    let colliding = "groups: [{name: g, rules: [{record: r, expr: source, labels: {kind: one}}]}]";
+    fs::write(site.tool.path("bad.yml"), colliding)?;
+    let bad = command(0).replace("rules.yml", "bad.yml").replace("-30d", "-2h");
+    site.tool.check(&bad, 1, &["rule r: two series of the result become"])
+}
+
+/// Two hours of samples, one each minute.
+fn sources(now: i64) -> Vec<Series> {
+    let times = |minutes: std::ops::Range<i64>| minutes.rev().map(move |ago| now - ago * MINUTE_MS);
+    let floats = |name, labels, minutes, value| Series {
+        samples: times(minutes).map(|at| (at, value)).collect(),
+        ..Series::new(name, labels)
+    };
+    let histograms = |kind, schema, bounds: &[f64]| {
+        let histogram = |at_ms| Histogram {
+            at_ms,
+            schema,
+            floats: false,
+            hint: Hint::Unknown,
+            sum: 10.0,
+            zero_threshold: 0.0,
+            zero_count: 0.0,
+            positive: Buckets { first: 1, counts: vec![2.0, 0.0, 3.0] },
+            negative: Buckets::default(),
+            bounds: bounds.to_vec(),
+        };
+        Series { histograms: times(0..120).map(histogram).collect(), ..Series::new("latency", &[("kind", kind)]) }
+    };
+    vec![
+        floats("source", &[("kind", "lasting")], 0..120, 1.0),
+        floats("source", &[("kind", "ending")], 61..120, 10.0).with_sample(now - 60 * MINUTE_MS, STALE),
+        floats("orders_total", &[], 30..120, 5.0),
+        floats("shop_orders_total", &[], 0..30, 6.0),
+        histograms("custom", CUSTOM, &[0.1, 0.3, 1.0, 7.0]),
+        histograms("exponential", 3, &[]),
+    ]
+}

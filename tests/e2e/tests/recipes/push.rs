@@ -1,0 +1,72 @@
+//! `/api/v1/import/prometheus`.
+
+use std::io::Write;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use flate2::write::GzEncoder;
+use harness::now_ms;
+
+use super::{Site, examples};
+
+const GUIDE: &str = include_str!("../../../../docs/guides/remote-write.md");
+
+pub(super) fn check(site: &Site) -> Result<()> {
+    let [command, query] = &examples(GUIDE, "Push with curl")[..] else { anyhow::bail!("expected two examples") };
+    let tenant = site.tenant.map(|tenant| format!("-H 'X-Scope-OrgID: {tenant}'")).unwrap_or_default();
+    let command =
+        command.replace("curl", &format!("curl --noproxy '*' {tenant}")).replace("localhost:9090", &site.address);
+    let output = Command::new("sh").args(["-c", &command]).output()?;
+    ensure!(output.status.success(), "{output:?}");
+    site.until_number(query, 1024.0)?;
+
+    let push = |target: &str, headers: &[(&str, &str)], body: &[u8]| -> Result<(u16, String)> {
+        let response = site.client().request("POST", &format!("/api/v1/import/prometheus{target}"), headers, body)?;
+        Ok((response.status, String::from_utf8(response.body)?))
+    };
+    let mut encoder = GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    encoder.write_all(b"zipped 1\n")?;
+    let zipped = encoder.finish()?;
+    let wide = Vec::from_iter("\u{feff}wide 1\r\n".encode_utf16().flat_map(u16::to_le_bytes));
+    let ago_s = now_ms() / 1000 - 100;
+    let open = format!("open 1 {ago_s}\r\n# EOF\r\n\r\n");
+    let dated = format!("dated 1 {ago_s}000");
+    let at = format!("?timestamp={ago_s}000");
+    let has_time = |name: &str| format!("timestamp({name}) == bool {ago_s}");
+    let good: [(&str, &[u8], u16, &str); 9] = [
+        ("", b"# TYPE crlf gauge\r\n\r\ncrlf{a=\"b\"} 1\r\ndropped 1", 204, "crlf{a='b'} unless on () dropped"),
+        ("?extra_label=z=1", &zipped, 204, "zipped{z='1'}"),
+        ("", &wide, 204, "wide"),
+        ("", open.as_bytes(), 204, &has_time("open")),
+        ("", dated.as_bytes(), 204, &has_time("dated")),
+        (&at, b"undated 1", 204, &has_time("undated")),
+        ("?extra_label=a=x%3Dy+z&extra_label=b=2", b"extra{a=\"own\",c=\"3\"} 1", 204, "extra{a='x=y z',b='2',c='3'}"),
+        ("/metrics/job/a%20b/path@base64/L3Zhcg==/", b"grouped{job=\"own\"} 1", 200, "grouped{job='a b',path='/var'}"),
+        ("/metrics/job@base64/YS9i/empty@base64/=", b"grouped{empty=\"x\"} 1", 200, "grouped{job='a/b',empty=''}"),
+    ];
+    for (target, body, status, stored) in good {
+        let answer = push(target, &[], body)?;
+        ensure!(answer == (status, String::new()), "{stored}: {answer:?}");
+        site.until_number(stored, 1.0)?;
+    }
+    ensure!(push("?extra_label=z=2", &[("Content-Encoding", "gzip")], &zipped)?.0 == 204);
+    site.until_number("zipped{z='2'}", 1.0)?;
+
+    let many_labels = format!("?{}", "extra_label=a=b&".repeat(65));
+    for (target, body, expected) in [
+        ("", "refused 1\r\n\r\nb 1,5\r\n", "line 3: "),
+        ("", "refused 1\nb{a=\"1\",a=\"2\"} 1", "line 2: label name \"a\" is not unique"),
+        ("", &format!("refused 1\nb 1 {ago_s}"), "line 2: the time 1970-"),
+        ("", "# HELP refused Joined by curl -d.refused 1", "--data-binary"),
+        ("?extra_label=a", "refused 1", "NAME=VALUE"),
+        ("?extra_label=__name__=a", "refused 1", "needs a name"),
+        (&many_labels, "refused 1", "more than 64 labels"),
+        ("/metrics/job/a/instance", "refused 1", "has no value"),
+        ("/metrics/instance/a", "refused 1", "/metrics/job/NAME"),
+    ] {
+        let (status, text) = push(target, &[], body.as_bytes())?;
+        ensure!(status == 400 && text.contains(expected), "{target} {body:?}: {status} {text}");
+    }
+    ensure!(push("", &[], &b"refused 1\n".repeat(600_000))?.0 == 413);
+    site.until_number("absent(refused)", 1.0)
+}
