@@ -82,11 +82,11 @@ async fn receive(
         let page = Page::new(body, &content_type, parameters.labels, parameters.timestamp.unwrap_or(now));
         let page = page.map_err(AppendError::Malformed)?;
         let bytes_max = distributor.limits.request_memory_bytes_max;
-        let bytes = page.check(distributor.accepted(now), bytes_max).map_err(AppendError::Malformed)?;
-        if bytes > bytes_max {
-            return Err(Refusal::TooLarge { bytes, bytes_max });
-        }
-        reserve(bytes)?;
+        let mut admit =
+            |bytes| if bytes > bytes_max { Err(Refusal::TooLarge { bytes, bytes_max }) } else { reserve(bytes) };
+        let parsing_bytes = page.parsing_bytes();
+        admit(parsing_bytes)?;
+        admit(parsing_bytes + page.check(distributor.accepted(now)).map_err(AppendError::Malformed)?)?;
         let Stored { outcome, dropped_samples } = runtime.block_on(distributor.store(tenant, &client, &page, now))?;
         distributor.states.count_dropped(&tenant.id, dropped_samples);
         Ok(outcome)

@@ -31,27 +31,35 @@ impl Page {
         if announced == Some(Format::Protobuf) {
             return Err("this route takes no protobuf: let the client push the text format".to_owned());
         }
-        let mut text = config::text_of(body).map_err(|e| e.to_string())?.replace("\r\n", "\n");
+        let sent = config::text_of(body).map_err(|e| e.to_string())?;
+        let mut text = String::with_capacity(sent.len() + 1);
+        for line in sent.lines() {
+            // OpenMetrics needs the space before an empty text.
+            let has_text = line.starts_with("# HELP ") || line.starts_with("# UNIT ");
+            text += if has_text { line } else { line.trim_end() };
+            text.push('\n');
+        }
         text.truncate(text.trim_end().len());
         let format = announced.unwrap_or(if text.ends_with("\n# EOF") { Format::OpenMetrics } else { Format::Text });
         text.push('\n');
         Ok(Page { text, format, labels, at })
     }
 
-    /// Finds the first bad line. Returns the memory that a write takes, but stops counting beyond `bytes_max`.
-    pub(super) fn check(&self, accepted: TimeRange, bytes_max: usize) -> Result<usize, String> {
-        let label_count = |line: &str| line.bytes().filter(|byte| *byte == b'=').count();
-        let mut bytes =
-            TEXT_COPIES * self.text.len() + LABEL_BYTES * self.text.lines().map(label_count).max().unwrap_or(0);
+    /// The memory for the text, and for the labels of its longest series.
+    pub(super) fn parsing_bytes(&self) -> usize {
+        let label_counts = self.text.lines().map(|line| line.bytes().filter(|byte| *byte == b'=').count());
+        TEXT_COPIES * self.text.len() + LABEL_BYTES * label_counts.max().unwrap_or(0)
+    }
+
+    /// Finds the first bad line. Returns the memory that a write takes beside [`Page::parsing_bytes`].
+    pub(super) fn check(&self, accepted: TimeRange) -> Result<usize, String> {
+        let mut bytes = 0;
         let added_bytes: usize = self.labels.iter().map(|(name, value)| name.len() + value.len() + 2).sum();
         let mut parser = Parser::new(self.format, self.text.as_bytes());
         let mut scratch = LabelsScratch::new();
         let mut has_samples = false;
         while let Some(entry) = parser.next().map_err(|e| bad_line(e.line, e))? {
             bytes += LINE_BYTES + TEXT_COPIES * added_bytes;
-            if bytes > bytes_max {
-                return Ok(bytes);
-            }
             let Entry::Series(series) = entry else { continue };
             has_samples = true;
             series

@@ -29,12 +29,12 @@ pub(super) fn check(site: &Site) -> Result<()> {
     let zipped = encoder.finish()?;
     let wide = Vec::from_iter("\u{feff}wide 1\r\n".encode_utf16().flat_map(u16::to_le_bytes));
     let ago_s = now_ms() / 1000 - 100;
-    let open = format!("open 1 {ago_s}\r\n# EOF\r\n\r\n");
+    let open = format!("# HELP open \r\nopen 1 {ago_s}\r\n# EOF\r\n\r\n");
     let dated = format!("dated 1 {ago_s}000");
     let at = format!("?timestamp={ago_s}000");
     let has_time = |name: &str| format!("timestamp({name}) == bool {ago_s}");
     let good: [(&str, &[u8], u16, &str); 9] = [
-        ("", b"# TYPE crlf gauge\r\n\r\ncrlf{a=\"b\"} 1\r\ndropped 1", 204, "crlf{a='b'} unless on () dropped"),
+        ("", b"# TYPE crlf gauge \r\n\r\ncrlf{a=\"b\"} 1 \r\ndropped 1", 204, "crlf{a='b'} unless on () dropped"),
         ("?extra_label=z=1", &zipped, 204, "zipped{z='1'}"),
         ("", &wide, 204, "wide"),
         ("", open.as_bytes(), 204, &has_time("open")),
