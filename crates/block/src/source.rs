@@ -112,7 +112,7 @@ impl BlockSource for LocalBlock {
     }
 }
 
-/// The directory of a block that may lie on a share. There, a failed read of a mapped file would end the process.
+/// The directory of a block that may lie on a share. Read with `pread`, because a failed read of a mapped file raises SIGBUS.
 #[derive(Clone, Debug)]
 pub struct UnmappedBlock(pub PathBuf);
 

@@ -65,7 +65,8 @@ fn headers(interval_seconds: f64) -> HeaderMap {
 async fn ask(url: &str, client: &Client, headers: &HeaderMap) -> Result<Vec<Group>, AskError> {
     let response = client.get(url, headers).await?;
     if response.status().as_u16() != 200 {
-        let retry_after = retry_after(&response).map(|delay| delay.min(PAUSE_MAX));
+        let is_busy = matches!(response.status().as_u16(), 429 | 503);
+        let retry_after = retry_after(&response).filter(|_| is_busy).map(|delay| delay.min(PAUSE_MAX));
         return Err(AskError::Status { text: response.status_text(), retry_after });
     }
     if !is_json(response.content_type()) {

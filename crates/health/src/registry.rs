@@ -58,6 +58,11 @@ impl Registry {
         self.0.mask.get_or_init(|| mask);
     }
 
+    /// Another text for users, without the secrets that the mask removes.
+    pub fn masked(&self, text: &str) -> String {
+        self.0.mask.get().map_or_else(|| text.to_owned(), |mask| mask(text))
+    }
+
     /// Reports an event. The problem is listed for `lasts`, unless another with its name and subject replaces it. This
     /// takes a lock and allocates: call it once for a request, not for each sample.
     pub fn report(&self, problem: Problem, now: TimestampMs, lasts: DurationMs) {

@@ -41,8 +41,8 @@ fn as_cause(status: Option<&Status>) -> String {
 pub(crate) enum SlowLeader {
     /// Do not ask it again. For cheap calls that are repeated soon.
     Skip,
-    /// If it answered the last call, leave the request open, and wait for it once more after all others. Heartbeats share the
-    /// threads of an equal node's port with queries.
+    /// Leave the request to the first slow ruler open, and wait for the response once more after all others. For heartbeats,
+    /// because they wait behind queries at the port of an equal node.
     KeepOpen,
     /// If others name it, ask it once more after all others, with [`CALL_TIMEOUT`]. It may hang, or a slow disk may delay its commits.
     RetryLast,
@@ -88,27 +88,28 @@ impl Caller {
         let mut queue = self.addresses();
         let mut timed_out = BTreeSet::new();
         let mut retried = BTreeSet::new();
-        let mut kept_open: Option<(String, Pin<Box<F>>)> = None;
+        let mut kept_open: Option<(String, Channel, Pin<Box<F>>)> = None;
         let mut last = None;
         for _ in 0..ATTEMPTS_MAX {
             let Some(address) = queue.pop_front() else { break };
-            let channel = match self.channel(&address) {
-                Ok(channel) => channel,
-                Err(e) => {
-                    last = Some(Status::unavailable(e.to_string()));
-                    continue;
-                }
-            };
+            let open = kept_open.take_if(|(slow, ..)| *slow == address);
+            let channel =
+                match open.as_ref().map_or_else(|| self.channel(&address), |(_, channel, _)| Ok(channel.clone())) {
+                    Ok(channel) => channel,
+                    Err(e) => {
+                        last = Some(Status::unavailable(e.to_string()));
+                        continue;
+                    }
+                };
             let client = ControlPlaneClient::new(channel.clone()).max_decoding_message_size(SMALL_BYTES_MAX);
             let timeout = if retried.contains(&address) { CALL_TIMEOUT } else { timeout };
-            let open = kept_open.take_if(|(slow, _)| *slow == address);
-            let mut request = open.map_or_else(|| Box::pin(call(client)), |(_, request)| request);
+            let mut request = open.map_or_else(|| Box::pin(call(client)), |(.., request)| request);
             // Cancel-safe because a ruler that does not answer may have processed the request, as when a reply is lost.
             let Ok(reply) = tokio::time::timeout(timeout, &mut request).await else {
-                let was_leader = self.leader.lock().take_if(|(known, _)| *known == address).is_some();
-                if was_leader && slow_leader == SlowLeader::KeepOpen {
+                self.leader.lock().take_if(|(known, _)| *known == address);
+                if timed_out.is_empty() && slow_leader == SlowLeader::KeepOpen {
                     queue.push_back(address.clone());
-                    kept_open = Some((address.clone(), request));
+                    kept_open = Some((address.clone(), channel, request));
                 }
                 self.unresponsive.lock().insert(address.clone());
                 last = Some(Status::deadline_exceeded(format!("{address} did not answer within {timeout:?}")));
@@ -264,10 +265,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_late_answer_of_the_known_leader_counts() {
+    async fn the_late_answer_of_the_leader_counts() {
         let (_, map) = watch::channel(Arc::default());
         let caller = Caller::new(Dialer::default(), &["a:1", "b:1", "c:1"].map(str::to_owned), map);
-        for (seconds, is_answered) in [(1, true), (3, true), (3, true), (5, false)] {
+        for (seconds, is_answered) in [(1, true), (3, true), (3, true), (5, false), (3, true)] {
             let mut calls = 0;
             let answer = caller.call_within(Duration::from_secs(2), SlowLeader::KeepOpen, |_| {
                 calls += 1;

@@ -72,7 +72,7 @@ pub struct Membership {
     pub is_receiving: bool,
     /// Whether its pulls from all peers fail. Either it is cut off from them, or they are down.
     pub pulls_fail: bool,
-    /// When its group last got partitions of another one. A move must be named from two seconds before it.
+    /// When its group last got partitions of another one. Set shortly before the move, so that the queue pauses in time.
     pub gained_at: Option<TimestampMs>,
     pub coverage: Coverage,
     /// Set by a learner that has pulled since its copy: up to `end`, its log holds nothing but what the others have up

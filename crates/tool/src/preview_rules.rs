@@ -211,7 +211,7 @@ impl PreviewRules {
         let mut answered = query::post(&self.url, "/api/v1/preview", &fields, send);
         // Version 0.5 has only this path. With tenants, it answers 403 at a path that it does not know.
         if answered.as_ref().is_err_and(|problem| lacks_route(problem) || problem.contains("client error: 403")) {
-            answered = query::post(&self.url, "/api/v1/rules/preview", &fields, send).or(answered);
+            answered = query::post(&self.url, "/api/v1/rules/preview", &fields, send);
         }
         let (data, warnings) = answered.map_err(|problem| match lacks_route(&problem) {
             true => {

@@ -40,7 +40,7 @@ metadata:
 {{- if kindIs "string" . }}{{ . }}{{ else if . }}{{ toYaml . }}{{ end -}}
 {{- end -}}
 
-{{/* The line of an HTTP client's configuration that makes it an operator without a password. Empty if none is needed. */}}
+{{/* The header that identifies a client as an operator, as a line of YAML. Empty if none is needed. */}}
 {{- define "narthex.operatorHeader" -}}
 {{- $name := (include "narthex.text" .Values.tenants | fromYaml).operator_name -}}
 {{- if and $name (not .Values.users) }}http_headers: {X-Scope-OrgID: {values: [{{ quote $name }}]}}{{ end -}}

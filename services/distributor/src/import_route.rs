@@ -111,6 +111,7 @@ impl Parameters {
                     let ms = value.parse().map_err(|_| "timestamp must be milliseconds since 1970")?;
                     parameters.timestamp = Some(TimestampMs(ms));
                 }
+                _ if key.starts_with("extra_label") => return Err("write extra_label=NAME=VALUE".to_owned()),
                 _ => {}
             }
         }

@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 
 use exposition::{Entry, Format, LabelsScratch, Parser};
 use foldhash::fast::RandomState;
-use model::{METRIC_NAME, MetricType, TimestampMs};
+use model::{Labels, METRIC_NAME, MetricType, TimestampMs};
 
 use crate::body::{Context, HistogramRow, Row, Rows, START_MARGIN};
 
@@ -73,7 +73,8 @@ impl NewCounters {
         self.forget_vanished(rows.samples.len() + rows.histograms.len(), now);
         let Some(previous) = previous.filter(|_| !candidates.is_empty()) else { return };
         candidates.sort_unstable_by_key(|candidate| candidate.row.line);
-        let lines = body.counting_lines(&candidates, rows);
+        let mut lines = body.counting_lines(&candidates, rows);
+        GoodBody::remove_older_series(&mut lines, &candidates, rows, previous);
         let zero = |row: &Row| lines.contains(&row.line).then_some(Row { at: previous.0, value: 0.0, ..*row });
         let floats = Vec::from_iter(rows.samples.iter().filter_map(zero));
         rows.samples.splice(..0, floats);
@@ -160,6 +161,29 @@ impl GoodBody<'_> {
         // A new bucket of an old histogram has old observations.
         lines.extend(buckets.iter().filter(|(_, histogram)| counts.contains(histogram)).map(|(line, _)| *line));
         lines
+    }
+
+    /// Removes the lines whose `_created` series shows that they began before the `previous` scrape.
+    fn remove_older_series(lines: &mut HashSet<u32>, candidates: &[Candidate], rows: &Rows, previous: TimestampMs) {
+        let family_of = |labels: &Labels| {
+            let name = labels.metric_name().unwrap_or_default();
+            let mut stems =
+                ["_total", "_bucket", "_count", "_sum", "_created"].iter().filter_map(|end| name.strip_suffix(end));
+            (stems.next().unwrap_or(name).to_owned(), labels.without(&[METRIC_NAME, "le"]))
+        };
+        if lines.is_empty() {
+            return;
+        }
+        let is_old_start = |row: &&Row| row.value * 1000.0 <= previous.0 as f64;
+        let fresh_labels = |row: &Row| rows.fresh.get(row.fresh as usize);
+        let is_start = |labels: &&Labels| labels.metric_name().is_some_and(|name| name.ends_with("_created"));
+        let starts = rows.samples.iter().filter(is_old_start).filter_map(fresh_labels).filter(is_start);
+        let old: HashSet<_> = starts.map(family_of).collect();
+        for Candidate { row, .. } in candidates {
+            if fresh_labels(row).is_some_and(|labels| old.contains(&family_of(labels))) {
+                lines.remove(&row.line);
+            }
+        }
     }
 }
 

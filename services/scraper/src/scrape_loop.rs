@@ -456,6 +456,10 @@ impl ScrapeLoop {
 
     /// A target whose new series are refused is up, and shows why.
     fn last_error(&self, error: &Option<ScrapeError>) -> String {
+        self.shared.health.masked(&self.unmasked_error(error))
+    }
+
+    fn unmasked_error(&self, error: &Option<ScrapeError>) -> String {
         let refused = || self.last_write.lock().as_ref()?.refused.as_ref().map(|refused| refused.1.clone());
         let of_job = self.rules.job.config.limits.body_size.0;
         match error {

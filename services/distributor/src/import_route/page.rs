@@ -68,8 +68,11 @@ impl Page {
                 .map_err(|e| bad_line(self.line_of(&series), e))?;
             let at = series.sample.timestamp.unwrap_or(self.at);
             if !accepted.contains(at) {
-                let unit =
-                    if self.format == Format::OpenMetrics { "OpenMetrics has seconds" } else { "write milliseconds" };
+                let unit = if self.format == Format::OpenMetrics {
+                    "OpenMetrics has seconds"
+                } else {
+                    "timestamps are in milliseconds"
+                };
                 let why =
                     format!("the time {} is out of bounds ({unit}); accepted are those {accepted}", date::format(at));
                 return Err(bad_line(self.line_of(&series), why));

@@ -156,7 +156,7 @@ async fn a_first_restart_has_a_row_and_a_series_that_turns_to_nan_has_not_ended(
 }
 
 #[tokio::test]
-async fn a_leak_comes_before_a_gauge_that_twitches() {
+async fn a_leak_comes_before_a_brief_spike() {
     let mut store = MemoryStore::default();
     add(&mut store, r#"blocked{instance="a"}"#, |index| Some(f64::from((EVENT..EVENT + 3).contains(&index))));
     let leak = |index: usize| 7e8 + 2e8 * (index % 20 / 10) as f64 + 4e7 * index.saturating_sub(EVENT) as f64;

@@ -60,6 +60,8 @@ fn shop() -> MemoryStore {
         r#"old_name{app="a"} 1x20"#,
         r#"old_names{app="a"} 1x90"#,
         r#"bound{le="1.0"} 1x90"#,
+        r#"jobs{result="success"} 1x90"#,
+        r#"jobs{result="failed"} 1x90"#,
         r#"classic_sum{app="a"} 0+1x90"#,
         "gone 1x88 stale",
         "young _x90 1",
@@ -156,6 +158,13 @@ async fn each_reason_has_its_sentence_and_its_corrections() {
                 r#"! noValue: No series of requests_total has job="apo" now. Nearest values: "api"."#,
                 r#"Use job="api": requests_total{code="500",job="api"}"#,
                 r#"Leave out job="apo": requests_total{code="500"}"#,
+            ],
+        ),
+        (
+            r#"jobs{result="failure"}"#,
+            &[
+                r#"! noValue: No series of jobs has result="failure" now. Some values: "failed", "success"."#,
+                r#"Leave out result="failure": jobs"#,
             ],
         ),
         (

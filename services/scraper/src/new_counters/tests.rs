@@ -48,9 +48,11 @@ const HISTOGRAM: &str = "# TYPE h histogram;h_bucket{le=\"+Inf\"} 2;h_sum 3;h_co
 fn only_counters_that_are_certainly_new_get_a_zero() {
     let c = |value: &str| format!("# TYPE c counter;c {value}");
     let more_buckets = HISTOGRAM.replace("histogram;", "histogram;h_bucket{le=\"1\"} 1;");
-    let cases: [(&[&str], &str); 17] = [
+    let cases: [(&[&str], &str); 19] = [
         (&["g 1", &c("1"), &c("2"), &c("1")], "c@100"),
         (&["g 1;# EOF", "# TYPE c counter;c_total 1;c_created 105;# EOF"], "c_total@100"),
+        (&["g 1;# EOF", "# TYPE c counter;c_total 1;c_created 5;# EOF"], ""),
+        (&["g 1", "# TYPE c_total counter;c_total 1;# TYPE c_created gauge;c_created 5"], ""),
         (&["g 1", HISTOGRAM], "h_bucket@100 h_sum@100 h_count@100"),
         (&["g 1", "# TYPE s summary;s{quantile=\"0.5\"} 1;s_sum 1;s_count 1"], "s_sum@100 s_count@100"),
         (&[&c("5"), "g 1", &c("1")], "c@110"),

@@ -59,6 +59,7 @@ pub(super) fn check(site: &Site) -> Result<()> {
         ("", &format!("refused 1\nb 1 {ago_s}"), "line 2: the time 1970-"),
         ("", "# HELP refused Joined by curl -d.refused 1", "--data-binary"),
         ("?extra_label=a", "refused 1", "NAME=VALUE"),
+        ("?extra_labels=a=b", "refused 1", "extra_label=NAME"),
         ("?extra_label=__name__=a", "refused 1", "needs a name"),
         (&many_labels, "refused 1", "more than 64 labels"),
         ("/metrics/job/a/instance", "refused 1", "has no value"),

@@ -13,8 +13,8 @@ const SCORE_MIN: f64 = 0.5;
 const BASELINE_VALUES_MIN: usize = 8;
 /// Below the score of `up` that falls to 0, which explains why series have ended.
 const PRESENCE_SCORE_MAX: f64 = 0.85;
-/// Puts a twitch behind every large change.
-const TWITCH_WEIGHT: f64 = 0.6;
+/// Ranks a brief spike below large changes.
+const SPIKE_WEIGHT: f64 = 0.6;
 /// Two curves with this correlation show the same event.
 const CORRELATION_MIN: f64 = 0.8;
 
@@ -123,10 +123,16 @@ impl Curves {
         0.1 * median.abs() + floor
     }
 
-    /// Whether a whole-numbered gauge has left its value only for a part of a step.
-    fn is_twitch(&self, excess: &Excess) -> bool {
+    /// Whether a whole-numbered gauge has left its value only briefly, so that its average has moved by less than 1.
+    fn is_spike(&self, excess: &Excess, values: &[f64]) -> bool {
+        let unusual_steps =
+            values[excess.step..].iter().filter(|value| !value.is_nan() && **value != excess.before).count();
         let is_whole = self.measure == Measure::Value && excess.before.fract() == 0.0;
-        is_whole && !self.has_unit("ratio") && !self.has_unit("seconds") && (excess.after - excess.before).abs() < 1.0
+        is_whole
+            && !self.has_unit("ratio")
+            && !self.has_unit("seconds")
+            && (excess.after - excess.before).abs() < 1.0
+            && unusual_steps <= 2
     }
 
     fn shown(&self, value: f64) -> String {
@@ -159,7 +165,11 @@ fn of_values(curves: &Curves, all: &[Curve]) -> Option<Change> {
             }
         }
         let found = excess(&values, steps, |median| curves.noise(median))?;
-        Some(if curves.is_twitch(&found) { Excess { score: found.score * TWITCH_WEIGHT, ..found } } else { found })
+        Some(if curves.is_spike(&found, &values) {
+            Excess { score: found.score * SPIKE_WEIGHT, ..found }
+        } else {
+            found
+        })
     };
     let changed: Vec<(&Curve, Excess)> = all.iter().filter_map(|curve| Some((curve, excess_of(curve)?))).collect();
     let series = changed.len();

@@ -121,7 +121,7 @@ impl Search<'_> {
         Ok(Use { part, selector, range, window: range.unwrap_or(self.inquiry.params.lookback), at, end })
     }
 
-    /// A series that counts errors exists only after the first one. The series of successes show that the rest is right.
+    /// A series that counts errors exists only after the first one. If series of successes exist, the other matchers are correct.
     async fn of_errors(&mut self, used: Use<'_>) -> Option<Finding> {
         for (index, matcher) in used.selector.matchers.iter().enumerate() {
             let matches = |value: &&str| matcher.matches(value);
@@ -133,6 +133,12 @@ impl Search<'_> {
             }
             let found = self.series(&others, used.at).await.ok()?;
             let mut values = found.samples.iter().filter_map(|sample| sample.labels.get(matcher.name()));
+            // Status codes are standard, but another word for an error may be the one that was meant.
+            let may_be_meant =
+                |value: &str| OUTCOMES[2].1.iter().any(|error| value.to_lowercase().starts_with(&error[..3]));
+            if values.clone().any(may_be_meant) {
+                return None;
+            }
             if let Some(success) = values.find(|value| successes.contains(&value)) {
                 let text = format!(
                     "{} finds nothing now, as before the first error. There are series with {}.",
