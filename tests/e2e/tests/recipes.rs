@@ -217,7 +217,16 @@ fn the_recipes_work_in_one_process() -> Result<()> {
     let log = server.process.log();
     ensure!(log.contains("\"target\":\"http://%{SHOP_ADDRESS}/metrics\"") && !log.contains(TOKEN), "{log}");
     site.until_number("last_over_time(backup_bytes{instance='db1'}[1h])", 1024.0)?;
-    site.until_number("count_over_time(second[30m] offset 10m)", 360.0)
+    site.until_number("count_over_time(second[30m] offset 10m)", 360.0)?;
+
+    server.setup.config = server.setup.config.replace("credentials: '", "credentials_file: '/absent/");
+    server.setup.write_config()?;
+    server.process.signal(Signal::Hup)?;
+    wait::until_ok("the error of the target hides the value", PATIENCE, || {
+        let targets = api::get(&mut site.client(), "/api/v1/targets")?.to_string();
+        ensure!(targets.contains("/absent/%{SHOP_TOKEN}") && !targets.contains(TOKEN), "{targets}");
+        Ok(())
+    })
 }
 
 #[test]
