@@ -91,9 +91,13 @@ fn three_machines_with_garage_close_and_read_ranges_after_the_loss_of_one_and_re
     cluster.bucket_config = bucket.replace(S3_ADDRESS, &garages[2].1);
     cluster.launch("all-3")?;
     cluster.until_repaired("all-3")?;
-    // Only the new node can read the bucket now.
+    // Only the new node can read the bucket now, whose quorum needs the new Garage. The answer warns of recent samples.
     cluster.kill("all-1")?;
     cluster.kill("all-2")?;
-    cluster.until_number("all-3", "sum(count_over_time(s3_test[2d]))", samples as f64)?;
-    Ok(())
+    garages[0].0.kill()?;
+    wait::until_ok("the new machine reads the closed range", PATIENCE, || {
+        let found = cluster.query("all-3", "sum(count_over_time(s3_test[2d]))")?;
+        ensure!(found.answer.number() == Some(samples as f64), "{:?} {:?}", found.answer, found.annotations);
+        Ok(())
+    })
 }
