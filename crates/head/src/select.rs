@@ -47,6 +47,10 @@ const ADDED_SERIES_MAX: usize = 4096;
 /// A list of series, or of label names or values, up to this size is never refused.
 const LIST_BYTES_FREE: usize = 1 << 20;
 
+/// A graph shows a series for the lookback, or the window of `rate`, after its last sample. Label values include it for
+/// this long.
+const ENDED_SERIES_MARGIN: DurationMs = DurationMs::hours(1);
+
 /// Returns whether the process may allocate this many more bytes.
 pub(crate) type HasRoom = Box<dyn Fn(usize) -> bool + Send + Sync>;
 
@@ -296,10 +300,12 @@ impl Head {
         })
     }
 
-    /// Returns the values of the label `name`, sorted. Series that ended before the range do not count.
+    /// Returns the values of the label `name`, sorted. Series that ended over [`ENDED_SERIES_MARGIN`] before the
+    /// range do not count.
     pub fn label_values(&self, name: &str, query: &LabelQuery) -> Result<Vec<String>, SelectError> {
         self.collect_texts(query, |partition, conditions, values| {
-            let counts = |r| partition.get(r).has_samples_from(query.range.mint.0);
+            let counts =
+                |r| partition.get(r).has_samples_from(query.range.mint.0.saturating_sub(ENDED_SERIES_MARGIN.0));
             partition.postings().find_values(name, conditions, counts, values)
         })
     }

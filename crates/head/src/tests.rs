@@ -269,12 +269,13 @@ fn names_and_values_of_labels_are_those_of_matching_series() {
 }
 
 #[test]
-fn label_values_leave_out_series_that_ended_before_the_range() {
+fn label_values_leave_out_series_that_ended_over_an_hour_before_the_range() {
+    const HOUR: i64 = 3_600_000;
     let (head, _) = open(&SimDisk::new());
-    apply(&head, 1, &batch_of(&[(&labels("up", 1), 10, 1.0), (&labels("up", 2), 99, 1.0)]));
+    apply(&head, 1, &batch_of(&[(&labels("up", 1), 10, 1.0), (&labels("up", 2), 2 * HOUR, 1.0)]));
     for matcher_sets in [vec![], vec![up()]] {
-        for (mint, expected) in [(10, &["1", "2"][..]), (11, &["2"]), (99, &["2"])] {
-            let range = TimeRange::new(TimestampMs(mint), TimestampMs(100));
+        for (mint, expected) in [(11, &["1", "2"][..]), (HOUR + 10, &["1", "2"]), (HOUR + 11, &["2"])] {
+            let range = TimeRange::new(TimestampMs(mint), TimestampMs(3 * HOUR));
             let query = LabelQuery { tenant: tenant(), range, matcher_sets: matcher_sets.clone() };
             assert_eq!(head.label_values("instance", &query).unwrap(), expected, "{query:?}");
         }
