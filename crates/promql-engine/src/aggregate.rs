@@ -97,21 +97,21 @@ impl Columns {
         }
     }
 
-    fn add(&mut self, view: View<'_>) {
+    fn add(&mut self, first: usize, view: View<'_>) {
         let column = view.values;
         match self {
-            Columns::Sum { sum, c } => add_sum(sum, c, column),
-            Columns::Avg { sum, c, count, incremental } => add_avg(sum, c, count, incremental, column),
-            Columns::Least(least) => add_extreme(least, column, |new, old| new < old),
-            Columns::Largest(largest) => add_extreme(largest, column, |new, old| new > old),
+            Columns::Sum { sum, c } => add_sum(&mut sum[first..], &mut c[first..], column),
+            Columns::Avg { sum, c, count, incremental } => add_avg(sum, c, count, incremental, first, column),
+            Columns::Least(least) => add_extreme(&mut least[first..], column, |new, old| new < old),
+            Columns::Largest(largest) => add_extreme(&mut largest[first..], column, |new, old| new > old),
             Columns::Count(count) => {
-                for (n, v) in count.iter_mut().zip(column) {
+                for (n, v) in count[first..].iter_mut().zip(column) {
                     *n += if is_absent(*v) { 0.0 } else { 1.0 };
                 }
                 view.hists.iter().for_each(|(i, _)| count[i] += 1.0);
             }
             Columns::Group(seen) => {
-                for (s, v) in seen.iter_mut().zip(column) {
+                for (s, v) in seen[first..].iter_mut().zip(column) {
                     *s = if is_absent(*v) { *s } else { 1.0 };
                 }
                 view.hists.iter().for_each(|(i, _)| seen[i] = 1.0);
@@ -310,8 +310,8 @@ struct NameDrop {
 }
 
 impl NameDrop {
-    fn of(key: &Key, column: View<'_>) -> NameDrop {
-        let at = (0..column.values.len()).rev().find(|i| column.has(*i));
+    fn of(first: usize, key: &Key, column: View<'_>) -> NameDrop {
+        let at = (0..column.values.len()).rev().find(|i| column.has(*i)).map(|i| first + i);
         NameDrop { at, is_due: key.drop_name || key.was_dropped }
     }
 
@@ -376,13 +376,25 @@ impl Aggregator {
         self.in_order = true;
     }
 
-    pub(crate) fn add(&mut self, key: &Key, column: View<'_>, tally: &mut Tally<'_>) -> Result<(), QueryError> {
+    pub(crate) fn takes_short_rows(&self) -> bool {
+        use AggregateOp as Op;
+        self.kept.is_none() && matches!(self.op, Op::Sum | Op::Avg | Op::Min | Op::Max | Op::Count | Op::Group)
+    }
+
+    /// Adds a row that begins at step `first`. A row with histograms has all steps.
+    pub(crate) fn add(
+        &mut self,
+        first: usize,
+        key: &Key,
+        column: View<'_>,
+        tally: &mut Tally<'_>,
+    ) -> Result<(), QueryError> {
         let Some(kept) = &mut self.kept else {
             let at = self.grouper.find(key);
             if at == self.groups.len() {
                 tally.budget.hold_row(&key.labels)?;
             }
-            let held = self.add_to_group(at, key, column);
+            let held = self.add_to_group(at, first, key, column);
             return tally.hold(held);
         };
         kept.push(Row { key: key.clone(), values: column.values.into(), hists: column.hists.clone() });
@@ -399,14 +411,14 @@ impl Aggregator {
         tally.release(std::mem::take(&mut self.kept_held));
         for row in self.kept.take().into_iter().flatten() {
             let at = self.grouper.find(&row.key);
-            let held = self.add_to_group(at, &row.key, row.view());
+            let held = self.add_to_group(at, 0, &row.key, row.view());
             tally.hold(held)?;
         }
         Ok(())
     }
 
     /// Adds a row to group number `at`. Returns the additional cost in the sample budget.
-    fn add_to_group(&mut self, at: usize, key: &Key, column: View<'_>) -> usize {
+    fn add_to_group(&mut self, at: usize, first: usize, key: &Key, column: View<'_>) -> usize {
         let is_new = at == self.groups.len();
         if is_new {
             let columns = Columns::new(self.op, self.n);
@@ -414,9 +426,9 @@ impl Aggregator {
             self.groups.push(Totals { columns, hists, name_drop: NameDrop::default() });
         }
         if self.may_have_names {
-            self.groups[at].name_drop.join(NameDrop::of(key, column));
+            self.groups[at].name_drop.join(NameDrop::of(first, key, column));
         }
-        self.groups[at].columns.add(column);
+        self.groups[at].columns.add(first, column);
         let mut held = if is_new { Columns::cost(self.op, self.n) } else { 0 };
         if self.op == AggregateOp::Quantile {
             held += column.cost();
@@ -450,7 +462,7 @@ impl Aggregator {
         if let Some(kept) = other.kept.take() {
             tally.release(other.kept_held);
             for row in kept {
-                self.add(&row.key, row.view(), tally)?;
+                self.add(0, &row.key, row.view(), tally)?;
             }
             return Ok(());
         }
@@ -492,7 +504,7 @@ impl Aggregator {
             }
             for row in kept {
                 let at = self.grouper.find(&row.key);
-                self.add_to_group(at, &row.key, row.view());
+                self.add_to_group(at, 0, &row.key, row.view());
                 if sorts_groups && !self.grouper.has_one_group() {
                     note_first(&mut first, at, row.key);
                 }

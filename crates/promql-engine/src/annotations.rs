@@ -118,6 +118,15 @@ impl Annotations {
         other.by_text.iter().all(|(text, annotation)| self.by_text.get(text) == Some(annotation))
     }
 
+    /// Moves all positions, for an expression that begins at byte `start` of a longer text.
+    pub fn shift(&mut self, start: usize) {
+        for annotation in self.by_text.values_mut() {
+            for pos in [&mut annotation.pos, &mut annotation.after] {
+                *pos = Pos { start: pos.start + start, end: pos.end + start };
+            }
+        }
+    }
+
     /// The annotations of one severity, ordered by text.
     pub fn of(&self, severity: Severity) -> Vec<&Annotation> {
         let mut out: Vec<&Annotation> = self.by_text.values().filter(|a| a.severity == severity).collect();

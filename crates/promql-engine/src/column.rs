@@ -1,5 +1,7 @@
 //! A column contains the values of one series at all steps of a query, with a reserved NaN at steps without a value.
 
+use std::ops::Range;
+
 /// A quiet NaN that no arithmetic operation returns. Decoding replaces samples with these bits by the ordinary NaN,
 /// so it never stands for a value.
 const ABSENT_BITS: u64 = 0x7ffd_6e61_7274_6878;
@@ -49,6 +51,21 @@ impl Grid {
     /// Only the first step.
     pub(crate) fn first(self) -> Grid {
         Grid { count: self.count.min(1), is_instant: true, ..self }
+    }
+
+    /// Only these steps.
+    pub(crate) fn part(self, steps: &Range<usize>) -> Grid {
+        Grid { start: self.at(steps.start), count: steps.len(), ..self }
+    }
+
+    /// The number of steps before `t`.
+    pub(crate) fn count_before(self, t: i64) -> usize {
+        let ahead = t.saturating_sub(self.start);
+        if ahead <= 0 {
+            0
+        } else {
+            usize::try_from((ahead - 1) / self.step + 1).map_or(self.count, |n| n.min(self.count))
+        }
     }
 
     /// Timestamp of step `i`.

@@ -303,12 +303,13 @@ impl DecodedSeries {
             self.clean_ts.clear();
             self.clean_values.clear();
             self.clean_starts.clear();
-            for at in self.from..self.to {
-                if !model::is_stale(self.values[at]) {
-                    self.clean_ts.push(self.ts[at]);
-                    self.clean_values.push(self.values[at]);
-                    self.clean_starts.extend(self.starts.get(at));
-                }
+            let mut from = self.from;
+            for run in self.values[self.from..self.to].split(|v| model::is_stale(*v)) {
+                let places = from..from + run.len();
+                self.clean_ts.extend_from_slice(&self.ts[places.clone()]);
+                self.clean_values.extend_from_slice(run);
+                self.clean_starts.extend_from_slice(self.starts.get(places).unwrap_or_default());
+                from += run.len() + 1;
             }
         }
         Ok(())

@@ -14,7 +14,7 @@ use promql::ast::Cardinality;
 
 use super::annotations::Corrections;
 use super::binary::{self, Join};
-use super::column::{Grid, count_present};
+use super::column::{ABSENT, Grid, count_present};
 use super::elements;
 use super::error::QueryError;
 use super::finish::Diagnostics;
@@ -24,7 +24,7 @@ use super::map::{self, Work};
 use super::merge_sort::sort_by_labels;
 use super::node::{BinaryNode, HistogramFn, HistogramNode, MapOp, Node, Root, Scalar, ScalarNode, SinkSpec, Step};
 use super::plan::PlanTree;
-use super::result::{Points, RangeSeries, Value, VectorSample};
+use super::result::{Points, QueryResult, RangeSeries, Value, VectorSample};
 use super::row::{Key, Row, Uniqueness, check_unique, cost_of, merge_kinds, merge_rows, sort_in_storage_order};
 use super::sink::{Sink, SinkOutput};
 use super::source::{Buffers, Env};
@@ -230,6 +230,7 @@ impl<'a> Evaluator<'a> {
                 let rows = self.rows(input)?;
                 self.reduce(rows, in_order, spec, *grid)
             }
+            Node::Evaluated(result, grid) => self.evaluated(result, *grid),
             Node::Vector(scalar, n) => {
                 let scalar = self.resolve(scalar)?;
                 self.plan.budget.limits().check_column(*n)?;
@@ -295,6 +296,26 @@ impl<'a> Evaluator<'a> {
                 Ok(rows)
             }
         }
+    }
+
+    #[inline(never)]
+    fn evaluated(&mut self, result: &QueryResult, grid: Grid) -> Result<Vec<Row>, QueryError> {
+        let Value::Matrix(series) = &result.value else { return Err(QueryError::Malformed("a missing vector")) };
+        let mut rows = Vec::with_capacity(series.len());
+        for RangeSeries { labels, points } in series {
+            self.ticker.tick(grid.count)?;
+            let mut row = Row::of_floats(Key::new(labels.clone()), vec![ABSENT; grid.count].into());
+            points.write_floats(grid, &mut row.values);
+            for (at, h) in points.histograms().take_while(|(at, _)| at.0 <= grid.last()) {
+                row.hists.set(grid.count_before(at.0), grid.count, Arc::clone(h));
+            }
+            self.plan.budget.hold(row.view().cost())?;
+            rows.push(row);
+        }
+        self.diagnostics.annotations.merge(result.annotations.clone());
+        self.diagnostics.stats.add(&result.stats);
+        self.load = Load { peak: result.stats.peak_samples, ..Load::default() };
+        Ok(rows)
     }
 
     /// Adds the rows of a node to the sample budget, and counts them.
@@ -496,7 +517,7 @@ impl<'a> Evaluator<'a> {
 /// Whether the rows of a node are in Prometheus' order already. Others must be sorted into storage order.
 pub(crate) fn is_in_order(planned: &PlanTree, node: &Node) -> bool {
     match node {
-        Node::Sort { .. } | Node::LimitRatio { .. } | Node::Vector(..) => true,
+        Node::Sort { .. } | Node::LimitRatio { .. } | Node::Evaluated(..) | Node::Vector(..) => true,
         Node::Reduce { spec, grid, .. } => is_ordered_sink(spec, *grid),
         Node::Pipeline(at) => {
             let pipeline = &planned.pipelines[*at];

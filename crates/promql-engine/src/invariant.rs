@@ -35,7 +35,7 @@ pub(crate) struct Invariants {
 }
 
 /// Removes the parentheses around an expression.
-pub(crate) fn unparen(expr: &Expr) -> &Expr {
+pub fn unparen(expr: &Expr) -> &Expr {
     let mut expr = expr;
     while let ExprKind::Paren(inner) = &expr.kind {
         expr = inner;
@@ -44,7 +44,7 @@ pub(crate) fn unparen(expr: &Expr) -> &Expr {
 }
 
 /// Whether the expression contains a subquery.
-pub(crate) fn has_subquery(expr: &Expr) -> bool {
+pub fn has_subquery(expr: &Expr) -> bool {
     contains(expr, |kind| matches!(kind, ExprKind::Subquery(_)))
 }
 

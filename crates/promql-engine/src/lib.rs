@@ -75,7 +75,7 @@ mod worker;
 use std::sync::{Arc, OnceLock};
 
 use model::{DurationMs, Matcher, TimeRange, TimestampMs};
-use promql::ast::Expr;
+use promql::ast::{Expr, Pos};
 use storage::{WantedLabels, WantedSamples};
 
 pub use ::limits::StepwiseReservation as Reservation;
@@ -83,6 +83,7 @@ pub use annotations::{Annotation, Annotations, Severity};
 pub use error::{DurationProblem, QueryError};
 pub use finish::{JoinOutput, Partitions, QueryFinisher};
 pub(crate) use histogram::almost_equal;
+pub use invariant::{has_subquery, unparen};
 pub use limits::{Interrupt, Limits, QueryStats};
 pub use result::{Points, QueryResult, RangeSeries, Value, VectorSample};
 pub use skeletons::Shortcuts;
@@ -218,6 +219,8 @@ pub(crate) struct PlanState {
     budget: Budget,
     /// For each leaf. Set before its first worker starts.
     summaries: Vec<OnceLock<summaries::SummaryMode>>,
+    /// For each leaf.
+    known_rows: Vec<worker::KnownRows>,
 }
 
 impl PlanState {
@@ -245,10 +248,21 @@ pub fn is_quick_to_plan(expr: &Expr, params: &QueryParams) -> bool {
 
 /// Plans `expr`. Fails if the expression cannot be evaluated whatever the data is.
 pub fn plan(expr: &Expr, params: QueryParams) -> Result<Plan, QueryError> {
-    let planned = plan::plan(expr, &params)?;
+    plan_with_buckets(expr, params, &[])
+}
+
+/// Like [`plan`], with vectors of histogram functions that are evaluated already. Each is the result of a range query with
+/// the same steps, and has the position of the argument, without its parentheses. Its annotations refer to the text of `expr`.
+pub fn plan_with_buckets(
+    expr: &Expr,
+    params: QueryParams,
+    buckets: &[(Pos, Arc<QueryResult>)],
+) -> Result<Plan, QueryError> {
+    let planned = plan::plan(expr, &params, buckets)?;
     let budget = Budget::new(&params);
     let summaries = planned.leaves.iter().map(|_| OnceLock::new()).collect();
-    Ok(Plan { state: Arc::new(PlanState { params, planned, budget, summaries }) })
+    let known_rows = planned.leaves.iter().map(|_| worker::KnownRows::new()).collect();
+    Ok(Plan { state: Arc::new(PlanState { params, planned, budget, summaries, known_rows }) })
 }
 
 impl Plan {

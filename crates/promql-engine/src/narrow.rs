@@ -66,7 +66,9 @@ fn visit(node: &mut Node, planned: &mut PlanTree) -> Vec<Matcher> {
         }
         Node::Histogram(histogram) => retained(visit(&mut histogram.input, planned), |_| false),
         Node::Info(info) => retained(visit(&mut info.input, planned), |_| false),
-        Node::Partitioned(_) | Node::Deferred { .. } | Node::Vector(..) | Node::Fail(..) => Vec::new(),
+        Node::Partitioned(_) | Node::Deferred { .. } | Node::Evaluated(..) | Node::Vector(..) | Node::Fail(..) => {
+            Vec::new()
+        }
     }
 }
 

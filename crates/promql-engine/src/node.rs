@@ -13,6 +13,7 @@ use super::extended::Extension;
 use super::histogram::HistogramStat;
 use super::info::InfoNode;
 use super::math::{self, Keep, MathFn};
+use super::result::QueryResult;
 use super::row::{Key, Uniqueness};
 use super::steps::Readers;
 use super::time::TimeFn;
@@ -301,6 +302,8 @@ pub(crate) enum Node {
     Map { input: Box<Node>, from: Grid, step: Box<Step> },
     /// A sink over rows.
     Reduce { input: Box<Node>, spec: Box<SinkSpec>, grid: Grid },
+    /// A vector that the caller has evaluated, see [`crate::plan_with_buckets`].
+    Evaluated(Arc<QueryResult>, Grid),
     /// `vector(s)`
     Vector(Scalar, usize),
     /// An operator between two vectors.

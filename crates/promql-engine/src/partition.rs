@@ -67,6 +67,7 @@ fn extract_from(node: &mut Node, planned: &mut PlanTree) {
         | Node::Pipeline(_)
         | Node::Partitioned(_)
         | Node::Deferred { .. }
+        | Node::Evaluated(..)
         | Node::Vector(..)
         | Node::Fail(..) => {}
     }
@@ -194,6 +195,7 @@ impl Common<'_> {
             Node::Partitioned(_)
             | Node::Deferred { .. }
             | Node::Reduce { .. }
+            | Node::Evaluated(..)
             | Node::Vector(..)
             | Node::Info(_)
             | Node::Sort { .. }

@@ -12,7 +12,7 @@ mod selector;
 use std::sync::Arc;
 
 use model::{DurationMs, Labels, LabelsBuilder, METRIC_NAME, MatchOp, Matcher, TimeRange, TimestampMs};
-use promql::ast::{BinaryOp, Cardinality, Expr, ExprKind, UnaryOp, ValueType};
+use promql::ast::{BinaryOp, Cardinality, Expr, ExprKind, Pos, UnaryOp, ValueType};
 use storage::{SampleUse, StepWindows, WantedLabels, WantedSamples};
 
 use super::column::Grid;
@@ -27,7 +27,7 @@ use super::partition::{self, PartitionedNode};
 use super::row::{METADATA_LABELS, Uniqueness};
 use super::steps::Readers;
 use super::window::WindowEnd;
-use super::{Leaf, QueryParams, effort};
+use super::{Leaf, QueryParams, QueryResult, effort};
 use selector::{Instant, samples_of};
 
 /// Over a longer time, selectors with different windows share no leaf: each would have to read all samples.
@@ -122,6 +122,8 @@ impl StorageRange {
 
 struct Planner<'a> {
     params: &'a QueryParams,
+    /// See [`crate::plan_with_buckets`].
+    buckets: &'a [(Pos, Arc<QueryResult>)],
     times: QueryTimes,
     invariants: Invariants,
     leaves: Vec<Leaf>,
@@ -161,7 +163,11 @@ struct Planner<'a> {
     ticker: Ticker,
 }
 
-pub(crate) fn plan(expr: &Expr, params: &QueryParams) -> Result<PlanTree, QueryError> {
+pub(crate) fn plan(
+    expr: &Expr,
+    params: &QueryParams,
+    buckets: &[(Pos, Arc<QueryResult>)],
+) -> Result<PlanTree, QueryError> {
     let start = params.start.0;
     let end = params.end.0;
     let is_instant = params.is_instant();
@@ -171,6 +177,7 @@ pub(crate) fn plan(expr: &Expr, params: &QueryParams) -> Result<PlanTree, QueryE
     }
     let mut planner = Planner {
         params,
+        buckets,
         times: QueryTimes { start, end, step: if is_instant { 0 } else { params.step.0 } },
         invariants: Invariants::of(expr),
         leaves: Vec::new(),
@@ -321,6 +328,7 @@ impl Planner<'_> {
             Node::Map { input, .. } | Node::WithWarning(_, input) => self.is_ordered(input),
             Node::Partitioned(_)
             | Node::Deferred { .. }
+            | Node::Evaluated(..)
             | Node::Vector(..)
             | Node::Histogram(_)
             | Node::Info(_)

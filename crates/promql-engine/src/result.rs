@@ -98,6 +98,25 @@ impl Points {
         floats + self.hists.len()
     }
 
+    /// Writes the floats within `grid` to their steps of `column`. They must lie at its steps.
+    pub(crate) fn write_floats(&self, grid: Grid, column: &mut [f64]) {
+        match &self.floats {
+            Layout::OnGrid { grid: own, values } => {
+                let values = &values[own.count_before(grid.start)..];
+                let column = &mut column[grid.count_before(own.start)..];
+                let len = values.len().min(column.len());
+                column[..len].copy_from_slice(&values[..len]);
+            }
+            Layout::Listed { ts, values } => {
+                let within = ts.iter().zip(values).skip_while(|(t, _)| **t < grid.start);
+                for (t, value) in within {
+                    let Some(step) = column.get_mut(grid.count_before(*t)) else { break };
+                    *step = *value;
+                }
+            }
+        }
+    }
+
     /// The memory of the floats.
     pub(crate) fn float_bytes(&self) -> usize {
         match &self.floats {

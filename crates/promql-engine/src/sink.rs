@@ -91,8 +91,25 @@ impl Sink {
         }
     }
 
+    /// Whether the next row may have only some of the steps.
+    pub(crate) fn takes_short_rows(&self) -> bool {
+        matches!(&self.state, State::Aggregate(state) if state.takes_short_rows())
+    }
+
     pub(crate) fn add(
         &mut self,
+        key: &Key,
+        column: View<'_>,
+        delayed: bool,
+        budget: &Budget,
+    ) -> Result<(), QueryError> {
+        self.add_from(0, key, column, delayed, budget)
+    }
+
+    /// Adds a row that begins at step `first`. See [`Sink::takes_short_rows`].
+    pub(crate) fn add_from(
+        &mut self,
+        first: usize,
         key: &Key,
         column: View<'_>,
         delayed: bool,
@@ -111,7 +128,7 @@ impl Sink {
                     rows.push(Row { key, values: column.values.into(), hists: column.hists.clone() });
                 }
             }
-            State::Aggregate(state) => state.add(key, column, &mut tally)?,
+            State::Aggregate(state) => state.add(first, key, column, &mut tally)?,
             State::TopK(state) => state.add(key, column, &mut tally)?,
             State::CountValues(state) => state.add(key, column, &mut tally)?,
             State::Absent(state) => state.add(column, &mut tally)?,

@@ -17,7 +17,7 @@ const GAP_MIN: DurationMs = DurationMs::mins(20);
 /// Which samples storage may leave out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shortcuts {
-    /// None: the plain path.
+    /// None: the plain path. Each series is also computed by itself, at all steps.
     None,
     /// The chunks that no window reads.
     SkipChunks,

@@ -82,6 +82,26 @@ pub(crate) fn run(
     Ok(ran)
 }
 
+/// Like [`run`], for a series with the same floats as one for which it returned `values`.
+pub(crate) fn reuse(source: &Source, values: &[f64], work: &mut Work, env: &mut Env<'_>) -> Result<bool, QueryError> {
+    env.ticker.tick(values.len())?;
+    if values.is_empty() {
+        return Ok(false);
+    }
+    work.column.clear();
+    work.column.extend_from_slice(values);
+    work.hists.clear();
+    match source {
+        Source::Window(call) => {
+            annotate(call, &work.key, values, env);
+            work.key.drop_name |= !call.function.keeps_name();
+        }
+        Source::Timestamp { .. } | Source::Start { .. } => work.key.drop_name = true,
+        Source::Instant { .. } | Source::Smoothed { .. } | Source::Info { .. } => {}
+    }
+    Ok(true)
+}
+
 fn run_uncounted(
     source: &Source,
     decoded: &DecodedSeries,
@@ -386,7 +406,7 @@ pub(crate) fn windows(
     let view = View { values: column, hists };
     let out = Count::of(view, totals.largest_end);
     if any_present(column) {
-        annotate(call, key, numbers[0], column, env);
+        annotate(call, key, column, env);
     }
     key.drop_name |= !call.function.keeps_name() || key.was_dropped;
     Ok((out.points > 0, SamplesSeen { seen: totals.seen, read: totals.read, out }))
@@ -403,8 +423,9 @@ pub(crate) fn has_counter_suffix(metric_name: &str) -> bool {
 }
 
 /// Adds annotations about the arguments of a function, if it returned any value.
-fn annotate(call: &WindowCall, key: &Key, number: Number<'_>, column: &[f64], env: &mut Env<'_>) {
+fn annotate(call: &WindowCall, key: &Key, column: &[f64], env: &mut Env<'_>) {
     if call.function == window::WindowFn::Quantile {
+        let number = call.numbers[0].known().unwrap_or(Number::Const(0.0));
         for (i, _) in column.iter().enumerate().filter(|(_, v)| !is_absent(**v)) {
             let q = number.at(i);
             if q.is_nan() || !(0.0..=1.0).contains(&q) {

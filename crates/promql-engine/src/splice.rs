@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use model::TimestampMs;
 
-use crate::column::{ABSENT, Grid};
+use crate::column::{ABSENT, Grid, count_present, is_absent};
 use crate::hists::weight;
 use crate::limits::{ROW_BYTES, SAMPLE_BYTES, Ticker};
 use crate::{Points, QueryError, QueryParams, RangeSeries};
@@ -22,6 +22,8 @@ pub fn splice(
     let mut earlier = earlier.iter().peekable();
     let mut later = later.iter().peekable();
     let mut all = Vec::new();
+    let cut_step = grid.count_before(cut.0);
+    let mut column = vec![ABSENT; grid.count];
     let mut ticker = Ticker::new(&whole.interrupt);
     loop {
         let (order, labels) = match (earlier.peek().copied(), later.peek().copied()) {
@@ -32,39 +34,31 @@ pub fn splice(
         };
         ticker.tick(grid.count)?;
         let parts = [
-            (earlier.next_if(|_| order.is_le()), whole.start..cut),
-            (later.next_if(|_| order.is_ge()), cut..TimestampMs::MAX),
+            (earlier.next_if(|_| order.is_le()), 0..cut_step, whole.start..cut),
+            (later.next_if(|_| order.is_ge()), cut_step..grid.count, cut..TimestampMs::MAX),
         ];
-        let mut ts = Vec::new();
-        let mut values = Vec::new();
+        column.fill(ABSENT);
         let mut hists = Vec::new();
-        for (series, times) in parts {
+        for (series, steps, times) in parts {
             let Some(RangeSeries { points, .. }) = series else { continue };
-            for (at, value) in points.iter().filter(|(at, _)| times.contains(at)) {
-                ts.push(at.0);
-                values.push(value);
-            }
+            points.write_floats(grid.part(&steps), &mut column[steps]);
             hists.extend(points.histograms().filter(|(at, _)| times.contains(at)).map(|(at, h)| (at.0, Arc::clone(h))));
         }
-        if ts.is_empty() && hists.is_empty() {
+        let float_count = count_present(&column);
+        if float_count == 0 && hists.is_empty() {
             continue;
         }
-        let points = if ts.len() * 2 >= grid.count {
-            Points::on_grid(grid, column(grid, &ts, &values), hists)
+        let points = if float_count * 2 >= grid.count {
+            Points::on_grid(grid, column.as_slice().into(), hists)
         } else {
-            ts.shrink_to_fit();
-            values.shrink_to_fit();
-            Points::listed(ts, values, hists)
+            let mut floats = (Vec::with_capacity(float_count), Vec::with_capacity(float_count));
+            floats.extend(column.iter().enumerate().filter(|(_, v)| !is_absent(**v)).map(|(i, v)| (grid.at(i), *v)));
+            Points::listed(floats.0, floats.1, hists)
         };
         let series = RangeSeries { labels: labels.clone(), points };
         whole.memory.keep(series.memory_bytes())?;
         all.push(series);
     }
-}
-
-fn column(grid: Grid, ts: &[i64], values: &[f64]) -> Box<[f64]> {
-    let mut points = ts.iter().zip(values).peekable();
-    (0..grid.count).map(|i| points.next_if(|(at, _)| **at == grid.at(i)).map_or(ABSENT, |(_, value)| *value)).collect()
 }
 
 impl RangeSeries {

@@ -97,6 +97,7 @@ mod narrow;
 mod order;
 mod partition;
 mod property;
+mod rollouts;
 mod step_local;
 mod task_version;
 mod work;

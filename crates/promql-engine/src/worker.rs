@@ -1,6 +1,8 @@
 //! A worker receives series of one leaf on one thread. It decodes each series once, runs it through the pipelines of
 //! the leaf, and drops it.
 
+mod known_rows;
+mod reach;
 mod wire;
 
 use std::borrow::Cow;
@@ -10,21 +12,22 @@ use chunkenc::OmittedSums;
 use model::Labels;
 use storage::Series;
 
-use super::PlanState;
-use super::column::Grid;
 use super::decode::{DecodedSeries, Wanted};
 use super::error::QueryError;
 use super::finish::Diagnostics;
 use super::limits::{Budget, QueryStats, Ticker, column_cost};
 use super::load::{self, Count};
 use super::map::{self, Work};
-use super::node::{MapOp, Pipeline, SinkSpec, Source};
+use super::node::{MapOp, Pipeline, SinkSpec};
 use super::partition::Partitioner;
-use super::row::{Key, METADATA_LABELS, SeenLabels};
+use super::row::{Key, METADATA_LABELS, SeenLabels, Uniqueness};
 use super::sink::{RawSeries, Sink, State};
 use super::skeletons::needs_sums;
 use super::source::{self, Buffers, Env, Input};
 use super::steps::{StepSamples, StepStats};
+use super::{PlanState, Shortcuts};
+pub(crate) use known_rows::KnownRows;
+use known_rows::{Decoding, KnownRow};
 
 /// Series whose chunks are prefetched together, so that they fit into the L1 cache.
 const FETCHED_SERIES: usize = 32;
@@ -137,6 +140,11 @@ pub struct LeafWorker {
     states: Vec<PipelineState>,
     wanted: Wanted,
     decoded: DecodedSeries,
+    /// Whether rows are computed only at the steps that a series reaches.
+    shortens_rows: bool,
+    /// Whether series with equal chunks share their row.
+    shares_rows: bool,
+    hash_buffer: Vec<u8>,
     buffers: Buffers,
     work: Work,
     /// Cost of the worker's columns in the sample budget.
@@ -190,6 +198,13 @@ impl LeafWorker {
                 OmittedSums::Skipped
             },
         };
+        // Counts per step and overlapping start timestamps are noted while a row is computed.
+        let shortens_rows = plan.params.shortcuts != Shortcuts::None
+            && !plan.params.counts_steps
+            && !plan.params.options.start_timestamps
+            && !any(|pipeline| pipeline.reads.is_some());
+        let needs_samples = any(|pipeline| matches!(pipeline.sink, SinkSpec::Raw | SinkSpec::Points(..)));
+        let shares_rows = shortens_rows && pipelines.len() == 1 && !needs_samples;
         let decoded = DecodedSeries::default();
         let buffers = Buffers::default();
         LeafWorker {
@@ -198,6 +213,9 @@ impl LeafWorker {
             states,
             wanted,
             decoded,
+            shortens_rows,
+            shares_rows,
+            hash_buffer: Vec::new(),
             buffers,
             work,
             columns_held: 0,
@@ -308,14 +326,18 @@ impl LeafWorker {
     fn push_one(&mut self, plan: &PlanState, series: &Series) -> Result<(), QueryError> {
         check_type(plan, &series.labels)?;
         let pipelines = &plan.planned.leaf_plans[self.leaf].pipelines;
-        let decoded = match plan.summaries[self.leaf].get() {
-            None => self.decoded.fill(series, &self.wanted, &mut self.ticker)?,
-            Some(mode) => mode.fill(&mut self.decoded, series, &self.wanted, &mut self.ticker)?,
+        let known_rows = &plan.known_rows[self.leaf];
+        // Summaries add samples that are in no chunk.
+        let shares_row = self.shares_rows && plan.summaries[self.leaf].get().is_none();
+        let hash = if shares_row { known_rows.hash(series, &mut self.hash_buffer) } else { None };
+        let known = hash.and_then(|hash| known_rows.get(hash));
+        let decoding = match &known {
+            Some(row) => row.decoding,
+            None => self.decode(plan, series)?,
         };
         let Diagnostics { annotations, stats, steps } = &mut self.diagnostics;
-        stats.samples_decoded += decoded as u64;
-        self.decoded.skeletons().count(stats);
-        plan.budget.check_extra(self.decoded.len())?;
+        stats.add(&decoding.stats);
+        plan.budget.check_extra(decoding.held)?;
         let mut env = Env {
             delayed: plan.params.options.delayed_name_removal,
             type_and_unit_labels: plan.params.options.type_and_unit_labels,
@@ -354,14 +376,33 @@ impl LeafWorker {
                 _ => {}
             }
             self.work.key = Key::new(series.labels.clone());
-            let source = &pipeline.source;
-            let grid = pipeline.grid;
-            let unique = pipeline.unique;
-            let run = Run { source, grid, unique, stats_only: pipeline.stats_only };
+            let Pipeline { source, grid, unique, stats_only, .. } = pipeline;
             let budget = &plan.budget;
+            budget.limits().check_column(grid.count)?;
             env.counts_steps = steps.is_some() || pipeline.reads.is_some();
-            let run = run.source(&self.decoded, &mut self.work, &mut state.source_seen, &mut env, budget);
-            let (any, samples_seen) = match run {
+            let reached = match &known {
+                Some(row) => row.steps.clone(),
+                None if self.shortens_rows => reach::steps(source, &self.decoded, *grid),
+                None => 0..grid.count,
+            };
+            let ran = match &known {
+                Some(row) => source::reuse(source, &row.values, &mut self.work, &mut env).map(|any| (any, row.seen)),
+                None => source::run(source, &self.decoded, *stats_only, grid.part(&reached), &mut self.work, &mut env),
+            };
+            if let (Some(hash), None, Ok((any, seen))) = (hash, &known, &ran) {
+                let values = if *any { &self.work.column[..] } else { &[] };
+                let row = || KnownRow { decoding, steps: reached.clone(), values: values.into(), seen: *seen };
+                known_rows.insert(hash, values.len(), &plan.params.memory, row);
+            }
+            let stays_short = pipeline.steps.is_empty() && unique.is_none() && state.sink.takes_short_rows();
+            let checked = ran.and_then(|(any, seen)| {
+                if any && !stays_short {
+                    reach::widen(&mut self.work.column, reached.start, grid.count);
+                    check_unique(*unique, &mut self.work, &mut state.source_seen, env.delayed, budget)?;
+                }
+                Ok((any, seen))
+            });
+            let (any, samples_seen) = match checked {
                 Ok(ran) => ran,
                 Err(error) => {
                     state.note(0, &series.labels, error)?;
@@ -372,24 +413,26 @@ impl LeafWorker {
             state.source_count.add(samples_seen.out);
             self.steps_and_points.0 += u64::from(any) * grid.count as u64;
             self.steps_and_points.1 += samples_seen.out.points;
-            if any
-                && run_steps(
-                    pipeline,
-                    samples_seen.out,
-                    state,
-                    &mut self.work,
-                    &mut env,
-                    budget,
-                    StatsSink { stats, steps },
-                )?
-            {
-                state.sink.add(&self.work.key, self.work.view(), env.delayed, budget)?;
+            let counted = StatsSink { stats, steps };
+            if any && run_steps(pipeline, samples_seen.out, state, &mut self.work, &mut env, budget, counted)? {
+                let first = if stays_short { reached.start } else { 0 };
+                state.sink.add_from(first, &self.work.key, self.work.view(), env.delayed, budget)?;
             }
         }
         if pipelines.iter().any(|at| matches!(plan.planned.pipelines[*at].sink, SinkSpec::Raw)) {
             self.keep(&series.labels, &plan.budget)?;
         }
         Ok(())
+    }
+
+    fn decode(&mut self, plan: &PlanState, series: &Series) -> Result<Decoding, QueryError> {
+        let decoded = match plan.summaries[self.leaf].get() {
+            None => self.decoded.fill(series, &self.wanted, &mut self.ticker)?,
+            Some(mode) => mode.fill(&mut self.decoded, series, &self.wanted, &mut self.ticker)?,
+        };
+        let mut stats = QueryStats { samples_decoded: decoded as u64, ..QueryStats::default() };
+        self.decoded.skeletons().count(&mut stats);
+        Ok(Decoding { stats, held: self.decoded.len() })
     }
 
     /// Keeps the decoded samples for functions whose arguments depend on other selectors.
@@ -413,6 +456,7 @@ impl LeafWorker {
         (self.decoded, self.buffers) = (DecodedSeries::default(), Buffers::default());
         self.work = Work::new(Key::new(Labels::empty()));
         self.plan.budget.release(std::mem::take(&mut self.columns_held));
+        self.plan.known_rows[self.leaf].clear();
     }
 
     /// Number of series that were pushed.
@@ -434,35 +478,19 @@ fn check_type(plan: &PlanState, labels: &Labels) -> Result<(), QueryError> {
     if plan.planned.assumes_one_type && has_type() { Err(QueryError::TypesVary) } else { Ok(()) }
 }
 
-/// The source of a pipeline with the checks on its result.
-pub(crate) struct Run<'a> {
-    pub(crate) source: &'a Source,
-    pub(crate) grid: Grid,
-    pub(crate) unique: Option<super::row::Uniqueness>,
-    /// Only counts and sums of histograms are needed.
-    pub(crate) stats_only: bool,
-}
-
-impl Run<'_> {
-    /// Computes the row of a series. Returns false if it is empty.
-    pub(crate) fn source(
-        &self,
-        decoded: &DecodedSeries,
-        work: &mut Work,
-        seen: &mut SeenLabels,
-        env: &mut Env<'_>,
-        budget: &Budget,
-    ) -> Result<(bool, source::SamplesSeen), QueryError> {
-        budget.limits().check_column(self.grid.count)?;
-        let (any, samples_seen) = source::run(self.source, decoded, self.stats_only, self.grid, work, env)?;
-        if let (true, Some(mode)) = (any, self.unique) {
-            if !env.delayed {
-                work.key.apply_name_drop();
-            }
-            seen.insert(&work.key.labels, work.view(), mode, budget)?;
-        }
-        Ok((any, samples_seen))
+/// Fails if an earlier row had the labels of the current one, as far as `unique` forbids that.
+pub(crate) fn check_unique(
+    unique: Option<Uniqueness>,
+    work: &mut Work,
+    seen: &mut SeenLabels,
+    delayed: bool,
+    budget: &Budget,
+) -> Result<(), QueryError> {
+    let Some(mode) = unique else { return Ok(()) };
+    if !delayed {
+        work.key.apply_name_drop();
     }
+    seen.insert(&work.key.labels, work.view(), mode, budget)
 }
 
 /// Adds the samples that a source read to the statistics.
@@ -523,13 +551,8 @@ fn run_steps(
             count = Count::of(work.view(), samples_seen.out.window);
         }
         state.step_counts[at].add(count);
-        if let Some(mode) = step.unique {
-            if !env.delayed {
-                work.key.apply_name_drop();
-            }
-            if let Err(error) = state.step_seen[at].insert(&work.key.labels, work.view(), mode, budget) {
-                return state.note(at + 1, &Labels::empty(), error).map(|()| false);
-            }
+        if let Err(error) = check_unique(step.unique, work, &mut state.step_seen[at], env.delayed, budget) {
+            return state.note(at + 1, &Labels::empty(), error).map(|()| false);
         }
         from = step.grid;
     }

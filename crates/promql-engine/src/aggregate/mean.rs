@@ -55,10 +55,17 @@ impl Mean {
     }
 }
 
-/// Adds a row to the means of all steps.
-pub(super) fn add_avg(sum: &mut [f64], c: &mut [f64], count: &mut [f64], incremental: &mut Vec<bool>, column: &[f64]) {
-    let n = column.len();
-    for (i, v) in column.iter().enumerate() {
+/// Adds a row to the means of the steps from `first` on.
+pub(super) fn add_avg(
+    sum: &mut [f64],
+    c: &mut [f64],
+    count: &mut [f64],
+    incremental: &mut Vec<bool>,
+    first: usize,
+    column: &[f64],
+) {
+    let n = sum.len();
+    for (i, v) in (first..).zip(column) {
         if is_absent(*v) {
             continue;
         }

@@ -30,7 +30,7 @@ impl Aggregator {
     pub(crate) fn get(&mut self, from: &mut Reader<'_>, tally: &mut Tally<'_>) -> Result<(), TaskError> {
         self.annotations = Annotations::get(from)?;
         if from.bool()? {
-            return from.rows(self.n, |row| self.add(&row.key, row.view(), tally));
+            return from.rows(self.n, |row| self.add(0, &row.key, row.view(), tally));
         }
         self.kept = None;
         for _ in 0..from.length()? {

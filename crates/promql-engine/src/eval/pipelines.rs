@@ -11,8 +11,8 @@ use crate::merge_sort::sort_by_labels;
 use crate::node::Source;
 use crate::row::{Row, SeenLabels, Uniqueness, cost_of, merge_rows};
 use crate::sink::{RawSeries, SinkOutput};
-use crate::source::Env;
-use crate::worker::{Run, count_source};
+use crate::source::{self, Env};
+use crate::worker::{check_unique, count_source};
 
 impl Evaluator<'_> {
     /// Returns the output of a pipeline, or the error in its samples.
@@ -67,7 +67,6 @@ impl Evaluator<'_> {
         let mut has_duplicates = false;
         for RawSeries { labels, samples } in series {
             let mut work = Work::new(Key::new(labels));
-            let run = Run { source: &source, grid, unique, stats_only: kept.stats_only };
             let mut env = Env {
                 delayed,
                 type_and_unit_labels: plan.params.options.type_and_unit_labels,
@@ -77,7 +76,10 @@ impl Evaluator<'_> {
                 ticker: self.ticker,
                 buffers: &mut self.buffers,
             };
-            let ran = run.source(&samples, &mut work, &mut seen, &mut env, &plan.budget);
+            plan.budget.limits().check_column(grid.count)?;
+            let ran = source::run(&source, &samples, kept.stats_only, grid, &mut work, &mut env).and_then(|ran| {
+                check_unique(unique.filter(|_| ran.0), &mut work, &mut seen, delayed, &plan.budget).map(|()| ran)
+            });
             // The last of the sources that share the samples releases them.
             plan.budget.release(Arc::into_inner(samples).map_or(0, |samples| samples.weight()));
             let (any, samples_seen) = match ran {

@@ -364,8 +364,13 @@ impl Planner<'_> {
     ) -> Result<PlannedVector, QueryError> {
         let pos = self.arg_pos(call, vector)?;
         let first_pos = self.arg_pos(call, 0)?;
-        let built = self.vector(arg(call, vector)?, grid, Scope { needs_buckets: true, ..scope })?;
-        let input = self.close(built);
+        let input = match self.buckets.iter().find(|(evaluated, _)| *evaluated == pos) {
+            Some((_, result)) => Node::Evaluated(Arc::clone(result), grid),
+            None => {
+                let built = self.vector(arg(call, vector)?, grid, Scope { needs_buckets: true, ..scope })?;
+                self.close(built)
+            }
+        };
         Ok(node(Node::Histogram(Box::new(HistogramNode { function, input, grid, pos, first_pos })), grid))
     }
 }
