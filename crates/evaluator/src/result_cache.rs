@@ -5,10 +5,12 @@
 //! the parts might not add up to the answer of the whole query, the whole query is evaluated.
 
 mod admission;
+mod buckets;
 mod cache;
 mod entry;
 mod metrics;
 mod reads;
+mod running;
 
 pub use cache::{Options, Query, ResultCache, Reuse};
 

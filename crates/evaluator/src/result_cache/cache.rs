@@ -18,13 +18,16 @@ use crate::result_cache::admission::{CachePolicy, combines_series};
 use crate::result_cache::entry::{Entry, Key, Usage, is_storable, series_bytes};
 use crate::result_cache::metrics::Metrics;
 use crate::result_cache::reads::Reads;
+use crate::result_cache::running::Running;
 
 /// One result takes at most one of this many parts of the cache.
 const ENTRY_SHARE_MAX: u64 = 8;
 /// Smaller results are copied on the calling thread, because handing them to the pool takes as long.
-const INLINE_BYTES_MAX: u64 = 128 << 10;
+pub(super) const INLINE_BYTES_MAX: u64 = 128 << 10;
 /// Validation may take one of this many parts of a query's timeout.
 const VALIDATION_SHARE_MAX: u32 = 4;
+/// In a cluster, validation takes three calls. So a query must have this many times [`Options::samples_min`].
+const CLUSTER_SAMPLES_FACTOR: u64 = 4;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
@@ -96,6 +99,7 @@ pub struct ResultCache {
     /// The weight of `entries`, under whose lock it is set.
     memory: Mutex<limits::Reservation>,
     admission: CachePolicy,
+    running: Running,
     metrics: Metrics,
 }
 
@@ -113,13 +117,34 @@ impl quick_cache::Weighter<Key, SizedEntry> for ByBytes {
     }
 }
 
-type Outcome = Result<(QueryOutcome, Reuse), EvaluateError>;
+/// The answer to a query, and how it came about.
+pub(super) struct Evaluated {
+    pub(super) outcome: QueryOutcome,
+    pub(super) reuse: Reuse,
+    /// Also that of the reused steps.
+    pub(super) usage: Usage,
+}
+
+impl Evaluated {
+    fn without_reuse(outcome: QueryOutcome, reason: Reuse) -> Evaluated {
+        Evaluated { usage: Usage::default().plus(&outcome.result.stats), outcome, reuse: reason }
+    }
+}
+
+type Outcome = Result<Evaluated, EvaluateError>;
 
 impl ResultCache {
     pub fn new(options: Options, memory: &limits::Memory) -> ResultCache {
         let entries = Mutex::new(Cache::with_weighter(options.bytes_max, ByBytes));
         let memory = Mutex::new(memory.budget(limits::Purpose::CachedResults).reservation());
-        ResultCache { options, entries, memory, admission: CachePolicy::new(), metrics: Metrics::default() }
+        ResultCache {
+            options,
+            entries,
+            memory,
+            admission: CachePolicy::new(),
+            running: Running::default(),
+            metrics: Metrics::default(),
+        }
     }
 
     pub fn register(&self, registry: &mut Registry) {
@@ -128,7 +153,11 @@ impl ResultCache {
 
     /// Returns what [`Evaluator::evaluate`] would, but for statistics and timings, which are those of the evaluated
     /// steps.
-    pub async fn evaluate(&self, evaluator: &Evaluator, query: Query<'_>) -> Outcome {
+    pub async fn evaluate(
+        &self,
+        evaluator: &Evaluator,
+        query: Query<'_>,
+    ) -> Result<(QueryOutcome, Reuse), EvaluateError> {
         let Query { tenant, expr, params, timeout } = query;
         let Some(key) = Key::of(tenant, &params).filter(|_| self.options.bytes_max > 0) else {
             let reuse = if self.options.bytes_max > 0 { Reuse::Small } else { Reuse::Off };
@@ -140,9 +169,9 @@ impl ResultCache {
         let deadline = Instant::now() + timeout;
         let run = Run { cache: self, evaluator: unlogged, key, expr, params, deadline };
         let mut reuse = Reuse::Bypassed;
-        let outcome = run.evaluate().await.map(|(evaluated, found)| {
-            reuse = found;
-            evaluated
+        let outcome = run.evaluate().await.map(|evaluated| {
+            reuse = evaluated.reuse;
+            evaluated.outcome
         });
         evaluator.log_query(tenant, &run.params, &outcome);
         self.metrics.count(reuse);
@@ -161,13 +190,13 @@ impl ResultCache {
 }
 
 /// One request.
-struct Run<'a> {
-    cache: &'a ResultCache,
-    evaluator: Evaluator,
-    key: Key,
-    expr: &'a Expr,
-    params: QueryParams,
-    deadline: Instant,
+pub(super) struct Run<'a> {
+    pub(super) cache: &'a ResultCache,
+    pub(super) evaluator: Evaluator,
+    pub(super) key: Key,
+    pub(super) expr: &'a Expr,
+    pub(super) params: QueryParams,
+    pub(super) deadline: Instant,
 }
 
 /// Interrupts planning and splicing when the request is dropped.
@@ -182,12 +211,23 @@ impl Drop for CancelOnDrop<'_> {
 impl Run<'_> {
     async fn evaluate(&self) -> Outcome {
         let _cancel = CancelOnDrop(&self.params.interrupt);
-        let ResultCache { options, entries, admission, .. } = self.cache;
+        match Box::pin(self.evaluate_over_buckets()).await? {
+            Some(evaluated) => Ok(evaluated),
+            None => self.evaluate_whole().await,
+        }
+    }
+
+    pub(super) async fn evaluate_whole(&self) -> Outcome {
+        let _cancel = CancelOnDrop(&self.params.interrupt);
+        let ResultCache { options, entries, running, .. } = self.cache;
         let at_first_sight = || (options.samples_min > 0 && !combines_series(self.expr)).then_some(Reuse::Small);
-        if let Some(reason) = admission.verdict(&self.key).unwrap_or_else(at_first_sight) {
+        if let Some(reason) = self.verdict(&self.key).unwrap_or_else(at_first_sight) {
             return self.uncached(reason).await;
         }
         let Some(reads) = self.reads().await? else { return self.never_cached().await };
+        // The revision is taken afterwards, so the answer has all samples that were acknowledged before this request.
+        let first = timeout_at(self.deadline, running.enter(&self.key, self.params.start)).await;
+        let _first = first.map_err(|_| EvaluateError::TimedOut { stage: "query execution" })?;
         let entry = entries.lock().get(&self.key).map(|weighed| weighed.entry.clone());
         let Some(revision) = self.revision(&reads, entry.as_deref()).await else {
             return self.uncached(Reuse::Unvalidated).await;
@@ -204,9 +244,19 @@ impl Run<'_> {
             outcome => outcome?,
         };
         if !self.judge(&evaluated) {
-            return Ok((evaluated, reason));
+            return Ok(Evaluated::without_reuse(evaluated, reason));
         }
-        Ok((self.store(evaluated, &reads, revision, Usage::default()).await?, reason))
+        Ok(Evaluated::without_reuse(self.store(evaluated, &reads, revision, Usage::default()).await?, reason))
+    }
+
+    pub(super) fn verdict(&self, key: &Key) -> Option<Option<Reuse>> {
+        self.cache.admission.verdict(key)
+    }
+
+    pub(super) fn is_within_limits(&self, usage: Usage) -> bool {
+        let limits = self.params.limits;
+        let series_max = limits.series_max.min(self.evaluator.limits().series_max as u64);
+        usage.held_samples <= limits.samples_max && usage.series <= series_max
     }
 
     async fn uncached(&self, reason: Reuse) -> Outcome {
@@ -214,7 +264,7 @@ impl Run<'_> {
         if reason != Reuse::NotStepLocal {
             self.judge(&evaluated);
         }
-        Ok((evaluated, reason))
+        Ok(Evaluated::without_reuse(evaluated, reason))
     }
 
     async fn never_cached(&self) -> Outcome {
@@ -249,7 +299,7 @@ impl Run<'_> {
         entry: Arc<Entry>,
         reads: &Reads,
         revision: &Revision,
-    ) -> Result<Result<(QueryOutcome, Reuse), Reuse>, EvaluateError> {
+    ) -> Result<Result<Evaluated, Reuse>, EvaluateError> {
         let reused = entry.reusable_steps(&self.params, reads, revision);
         if reused == 0 {
             return Ok(Err(Reuse::Changed));
@@ -270,9 +320,7 @@ impl Run<'_> {
             Err(error) => return Err(error),
         };
         let usage = entry.usage.plus(&later.result.stats);
-        let limits = self.params.limits;
-        let series_max = limits.series_max.min(self.evaluator.limits().series_max as u64);
-        if usage.held_samples > limits.samples_max || usage.series > series_max {
+        if !self.is_within_limits(usage) {
             return Ok(Err(Reuse::NearLimits));
         }
         let whole = QueryParams { memory: later.memory.clone(), ..self.params.clone() };
@@ -286,7 +334,7 @@ impl Run<'_> {
         if has_new_steps && self.fits(&evaluated) {
             evaluated = self.store(evaluated, reads, revision.clone(), before).await?;
         }
-        Ok(Ok((evaluated, Reuse::Steps(reused.cast_unsigned()))))
+        Ok(Ok(Evaluated { outcome: evaluated, reuse: Reuse::Steps(reused.cast_unsigned()), usage }))
     }
 
     /// Continues an entry that has all steps. No series is selected: a store with missing data has no revision.
@@ -313,7 +361,9 @@ impl Run<'_> {
         if !evaluated.missing.is_empty() {
             return false;
         }
-        let verdict = if evaluated.result.stats.samples_decoded < self.cache.options.samples_min {
+        let factor = if self.evaluator.store().has_tasks() { CLUSTER_SAMPLES_FACTOR } else { 1 };
+        let verdict = if evaluated.result.stats.samples_decoded < self.cache.options.samples_min.saturating_mul(factor)
+        {
             Some(Reuse::Small)
         } else if !is_storable(evaluated) {
             Some(Reuse::Annotated)
@@ -354,7 +404,7 @@ impl Run<'_> {
         self.evaluator.evaluate(&self.key.tenant, self.expr, params, self.remaining()).await
     }
 
-    async fn on_pool<T: Send + 'static>(
+    pub(super) async fn on_pool<T: Send + 'static>(
         &self,
         f: impl FnOnce() -> Result<T, QueryError> + Send + 'static,
     ) -> Result<T, EvaluateError> {
@@ -367,7 +417,7 @@ impl Run<'_> {
     }
 }
 
-fn matrix(evaluated: &QueryOutcome) -> &[RangeSeries] {
+pub(super) fn matrix(evaluated: &QueryOutcome) -> &[RangeSeries] {
     match &evaluated.result.value {
         Value::Matrix(series) => series,
         Value::Vector { .. } | Value::Scalar { .. } | Value::String { .. } => {

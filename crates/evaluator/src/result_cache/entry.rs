@@ -24,12 +24,12 @@ pub(crate) struct Key {
     pub(crate) text: Arc<str>,
     pub(crate) step: DurationMs,
     /// The start modulo the step.
-    phase_ms: i64,
+    pub(crate) phase_ms: i64,
     /// Keeps a short view of a dashboard from replacing a long one.
     pub(crate) steps_log2: u32,
-    lookback: DurationMs,
-    subquery_step: DurationMs,
-    options: engine::Options,
+    pub(crate) lookback: DurationMs,
+    pub(crate) subquery_step: DurationMs,
+    pub(crate) options: engine::Options,
 }
 
 impl Key {

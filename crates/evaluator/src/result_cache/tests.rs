@@ -1,5 +1,7 @@
 //! Each answer of the cache equals that of the evaluator, over a store in memory that changes.
 
+mod buckets;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +35,7 @@ struct State {
     run: u64,
     parts: Vec<Part>,
     is_mute: bool,
+    is_cluster: bool,
     missing: Option<&'static str>,
     validations: usize,
     selections: usize,
@@ -85,6 +88,10 @@ impl Queryable for Store {
             state.append(series, at, 1e6);
         }
         Selection::new(futures::stream::iter([Ok(batch)]).boxed(), Missing::from_iter(state.missing))
+    }
+
+    fn has_tasks(&self) -> bool {
+        self.0.lock().is_cluster
     }
 
     fn revision(&self, request: &RevisionRequest) -> BoxFuture<'static, Option<Revision>> {
@@ -165,7 +172,9 @@ fn shown(outcome: Result<QueryOutcome, EvaluateError>) -> String {
 
 #[tokio::test]
 async fn late_samples_deletions_imports_and_restarts_never_make_an_answer_stale() {
-    const PANELS: [&str; 8] = [
+    const PANELS: [&str; 10] = [
+        "histogram_quantile(0.5, sum by (le) (label_replace(rate(y[4m]), 'le', '$1', 'a', '(.)')))",
+        "histogram_fraction(0, 1, sum by (le) (label_replace(x_total, 'le', '+Inf', 'a', '2') unless x_total{a='1'}))",
         "sum by (a) (rate(x_total[5m]))",
         "x_total",
         "x_total offset 7m - x_total",
@@ -368,6 +377,17 @@ async fn small_queries_are_not_validated() {
             assert_eq!(dashboard.refresh(text, 100).await, Some(reuse), "{text}");
         }
         assert_eq!(std::mem::take(&mut dashboard.store.0.lock().validations), validations, "{text}");
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_caches_only_larger_queries() {
+    let dashboard = Dashboard::new(Options { samples_min: 100, ..ALL_QUERIES });
+    dashboard.store.0.lock().is_cluster = true;
+    (0..10).for_each(|n| dashboard.write(&format!("x{{a='{n}'}}"), 0..100));
+    for (text, expected) in [("sum(x{a!~'[01]'})", Reuse::Small), ("sum(x)", Reuse::Steps(41))] {
+        dashboard.refresh(text, 100).await;
+        assert_eq!(dashboard.refresh(text, 100).await, Some(expected), "{text}");
     }
 }
 

@@ -1,0 +1,109 @@
+//! Quantiles share the aggregation of their buckets.
+
+use super::*;
+
+/// The buckets are not monotonic in minute 90.
+fn with_buckets(options: Options) -> Dashboard {
+    let dashboard = Dashboard::new(options);
+    for metric in ["x_bucket", "y"] {
+        for (pod, minutes) in [("a", 0..75), ("b", 70..200)] {
+            for le in ["1", "2", "+Inf"] {
+                dashboard.write(&format!("{metric}{{le='{le}',pod='{pod}'}}"), minutes.clone());
+            }
+        }
+    }
+    dashboard.store.0.lock().append("x_bucket{le='1',pod='b'}", 90 * MINUTE, 1e6);
+    dashboard
+}
+
+#[tokio::test]
+async fn other_quantiles_of_the_same_buckets_read_no_series() {
+    let dashboard = with_buckets(ALL_QUERIES);
+    for buckets in ["sum by (le) (rate(x_bucket[3m]))", "sum(rate(y[3m])) by (le, pod)", "sum by (le) (y) or sum(z)"] {
+        assert_eq!(
+            dashboard.refresh(&format!("histogram_quantile(0.5, {buckets})"), 100).await,
+            Some(Reuse::NotStored)
+        );
+        for text in [
+            "B",
+            "histogram_quantile(0.9, B)",
+            "histogram_quantile(7,\n  (B)\n) / 1000",
+            "histogram_fraction(0, 1.5, B)",
+            "histogram_quantiles(B, 'q', 0.5, 0.99)",
+            "sort(label_replace(topk(1, histogram_quantile(0.9, B)), 'a', 'b', '', ''))",
+            "histogram_quantile(0.9, B) - histogram_quantile(time() / 1e4, B) or vector(0)",
+        ] {
+            let text = text.replace('B', buckets);
+            dashboard.store.0.lock().selections = 0;
+            assert_eq!(dashboard.ask(&text, 100).await.1, Some(Reuse::Steps(41)), "{text}");
+            assert_eq!(dashboard.store.0.lock().selections, 0, "{text}");
+            dashboard.refresh(&text, 100).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_refresh_reuses_steps_although_buckets_are_not_monotonic() {
+    let dashboard = with_buckets(ALL_QUERIES);
+    let text = "histogram_quantile(0.5, sum by (le) (x_bucket))";
+    assert!(dashboard.ask(text, 100).await.0.contains("monotonicity"));
+    for minute in 101..140 {
+        assert_eq!(dashboard.refresh(text, minute).await, Some(Reuse::Steps(39)));
+    }
+}
+
+#[tokio::test]
+async fn other_expressions_with_quantiles_have_the_answers_and_errors_of_uncached_ones() {
+    let dashboard = with_buckets(ALL_QUERIES);
+    for text in [
+        "histogram_quantile(0.5, sum by (le) (x_bucket)) + sum(y)",
+        "histogram_quantile(scalar(y), sum by (le) (x_bucket))",
+        "histogram_quantile(0.5, sum by (le) (x_bucket @ 5400))",
+        "histogram_quantile(0.5, sum by (le) (x_bucket @ end()) + sum by (le) (y))",
+        "histogram_quantile(0.5, sum by (le) (rate(y[5m:1m])))",
+        "histogram_quantile(0.5, sum by (le) (y) # )\n)",
+        "histogram_quantile(0.5, sum(y))",
+        "histogram_quantile(0.5, sum by (le) (rate({le=~'.+'}[3m])))",
+        "histogram_quantile(0.5, sum by (le) (histogram_quantile(0.5, sum by (le) (x_bucket))))",
+        "max_over_time(histogram_quantile(0.5, sum by (le) (y))[5m:30s])",
+        "topk(scalar(histogram_quantile(0.5, sum by (le) (y @ 5400))), histogram_quantile(0.5, sum by (le) (y)))",
+        "histogram_quantile(0.5, sum by (le, pod) (y)) + on () histogram_quantile(0.5, sum by (le, pod) (y))",
+        "info(histogram_quantile(0.5, sum by (le) (y)))",
+    ] {
+        for minute in [100, 100, 103] {
+            dashboard.refresh(text, minute).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_limits_of_a_query_hold_for_its_aggregations_together() {
+    let mut dashboard = with_buckets(ALL_QUERIES);
+    let text = "histogram_quantile(0.5, sum by (le) (y)) + histogram_quantile(0.5, sum by (le) (x_bucket))";
+    assert!(dashboard.refresh(text, 100).await.is_some());
+    dashboard.limits.series_max = 11;
+    assert_eq!(dashboard.refresh(text, 100).await, None);
+}
+
+#[tokio::test]
+async fn the_quantile_is_cached_if_its_buckets_are_too_large() {
+    let dashboard = with_buckets(Options { bytes_max: 6000, ..ALL_QUERIES });
+    let text = "histogram_quantile(0.5, sum by (le) (y))";
+    for expected in [Reuse::NotStored, Reuse::NotStored, Reuse::Steps(41)] {
+        assert_eq!(dashboard.refresh(text, 100).await, Some(expected));
+    }
+}
+
+#[tokio::test]
+async fn simultaneous_quantiles_wait_for_one_evaluation_and_see_what_arrived_meanwhile() {
+    let texts = [0.5, 0.9, 0.99].map(|q| format!("histogram_quantile({q}, sum by (le) (y))"));
+    for racing in [None, Some(("y{le='1',pod='b'}", 95 * MINUTE))] {
+        let dashboard = with_buckets(ALL_QUERIES);
+        dashboard.store.0.lock().racing = racing;
+        let answers = futures::future::join_all(texts.iter().map(|text| dashboard.ask(text, 100))).await;
+        let misses = answers.iter().filter(|(_, reuse)| *reuse == Some(Reuse::NotStored)).count();
+        let with_late_sample = answers.iter().filter(|(answer, _)| answer.contains("monotonicity")).count();
+        assert_eq!((misses, with_late_sample), (1, if racing.is_some() { 2 } else { 0 }));
+        assert!(racing.is_some() || dashboard.store.0.lock().selections == 1);
+    }
+}
