@@ -59,13 +59,20 @@ pub fn read_uvarint<E>(mut next_byte: impl FnMut() -> Result<u8, E>) -> Result<O
 }
 
 /// Returns `None`, and takes nothing, if the varint is incomplete or exceeds 64 bits.
-#[inline]
+#[inline(always)]
 pub fn take_uvarint(bytes: &mut &[u8]) -> Option<u64> {
-    // Most varints have one byte.
-    if let [byte @ ..0x80, rest @ ..] = *bytes {
-        *bytes = rest;
-        return Some(u64::from(*byte));
-    }
+    // Most varints have one or two bytes.
+    let (n, rest) = match *bytes {
+        [low @ ..0x80, rest @ ..] => (u64::from(*low), rest),
+        [low, high @ ..0x80, rest @ ..] => (u64::from(low & 0x7f) | u64::from(*high) << 7, rest),
+        _ => return take_long_uvarint(bytes),
+    };
+    *bytes = rest;
+    Some(n)
+}
+
+#[inline]
+fn take_long_uvarint(bytes: &mut &[u8]) -> Option<u64> {
     let mut rest = bytes.iter();
     let n = read_uvarint(|| rest.next().copied().ok_or(())).ok()??;
     *bytes = rest.as_slice();

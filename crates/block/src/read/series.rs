@@ -106,8 +106,8 @@ impl<'a> SeriesEntry<'a> {
         self.body
     }
 
-    /// Calls `visit` with the symbols of each label's name and value. Returns what follows the labels.
-    fn pairs(&self, mut visit: impl FnMut(u64, u64) -> Result<(), ReadError>) -> Result<Cursor<'a>, ReadError> {
+    /// Calls `visit` with the symbols of each label's name and value.
+    fn pairs(&self, mut visit: impl FnMut(u64, u64) -> Result<(), ReadError>) -> Result<(), ReadError> {
         let truncated = || self.corrupt(Damage::Truncated);
         let mut cursor = Cursor::new(self.body);
         let count = cursor.uvarint().ok_or_else(truncated)?;
@@ -115,7 +115,22 @@ impl<'a> SeriesEntry<'a> {
             let name = cursor.uvarint().ok_or_else(truncated)?;
             visit(name, cursor.uvarint().ok_or_else(truncated)?)?;
         }
-        Ok(cursor)
+        Ok(())
+    }
+
+    /// What follows the labels. Only the ends of their symbols are looked for.
+    fn after_labels(&self) -> Option<Cursor<'a>> {
+        let mut cursor = Cursor::new(self.body);
+        let mut symbols = cursor.uvarint()?.checked_mul(2)?;
+        // The last byte of a varint has no high bit, so a word ends at most eight symbols.
+        while let (8.., Some((word, rest))) = (symbols, cursor.rest.split_first_chunk()) {
+            symbols -= u64::from((!u64::from_le_bytes(*word) & 0x8080_8080_8080_8080).count_ones());
+            cursor.rest = rest;
+        }
+        while symbols > 0 {
+            symbols -= u64::from(cursor.take(1)?[0] < 0x80);
+        }
+        Some(cursor)
     }
 
     /// Calls `visit` with the symbol of each label name.
@@ -124,7 +139,6 @@ impl<'a> SeriesEntry<'a> {
             visit(name);
             Ok(())
         })
-        .map(drop)
     }
 
     /// The size of all names and values.
@@ -148,7 +162,7 @@ impl<'a> SeriesEntry<'a> {
             let is_written = !is_wanted || into.push(self.symbol(name)?, self.symbol(value)?);
             if is_written { Ok(()) } else { Err(self.corrupt(Damage::Labels)) }
         };
-        self.pairs(write).map(drop)
+        self.pairs(write)
     }
 
     /// The value of a label; empty if the series does not have it.
@@ -176,7 +190,7 @@ impl<'a> SeriesEntry<'a> {
     pub(super) fn chunks(&self, into: &mut Vec<ChunkMeta>) -> Result<(), ReadError> {
         into.clear();
         let truncated = || self.corrupt(Damage::Truncated);
-        let mut cursor = self.pairs(|_, _| Ok(()))?;
+        let mut cursor = self.after_labels().ok_or_else(truncated)?;
         let count = cursor.uvarint().ok_or_else(truncated)?;
         for _ in 0..count {
             let chunk = next_chunk(&mut cursor, into.last()).ok_or_else(truncated)?;
