@@ -1,6 +1,8 @@
 //! Answers a read for the whole group: other members vouch that this replica has all of their samples
 //! (`replication::alone`).
 
+mod rounds;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -9,26 +11,38 @@ use cluster::Replica as ReplicaId;
 use model::TimeRange;
 use replication::alone::{QuorumRead, Voucher};
 use replication::latency::patience;
+use replication::range::span_of;
 use replication::replica::ReadReply;
 use replication::{Entry, Position, Rules};
 use tokio::time::timeout;
 
 use crate::pipeline::Shared;
 use crate::pull::Pulls;
+pub(crate) use rounds::Rounds;
 
 /// Timeout for a peer to vouch, and for the batches that it names to arrive here. After it, the next peer is asked. If
 /// too few peers vouch, the reader queries other replicas itself and receives their samples, too. A distant peer
 /// gets more time.
 const VOUCH_TIMEOUT_MIN: Duration = Duration::from_millis(100);
 
-/// Asks members to vouch for this replica until they form a quorum with it. Returns the position up to which the log
-/// must be applied before the replica answers, and the replies of the members.
-pub(crate) async fn vouched(
-    shared: Arc<Shared>,
-    pulls: Arc<Pulls>,
-    entry: Entry,
-    range: TimeRange,
-) -> (Position, Vec<(ReplicaId, ReadReply)>) {
+/// The position up to which the log must be applied before the replica answers, and the replies of the members.
+pub(crate) type Vouchers = (Position, Vec<(ReplicaId, ReadReply)>);
+
+/// Lets members vouch for this replica. Reads that arrive together share the calls.
+pub(crate) async fn vouched(shared: Arc<Shared>, pulls: Arc<Pulls>, entry: Entry, range: TimeRange) -> Vouchers {
+    let for_round = pulls.clone();
+    let (until, mut replies) =
+        pulls.vouching.join(entry, range, |entry, range| ask(shared, for_round, entry, range)).await;
+    for (_, reply) in &mut replies {
+        if let ReadReply::Held { dropped, .. } = reply {
+            dropped.retain(|(start, _)| span_of(*start).overlaps(&range));
+        }
+    }
+    (until, replies)
+}
+
+/// Asks members until they form a quorum with this replica.
+async fn ask(shared: Arc<Shared>, pulls: Arc<Pulls>, entry: Entry, range: TimeRange) -> Vouchers {
     let mut alone = {
         let group = shared.lock();
         QuorumRead::new(&group.core, &entry, pulls.peers_to_vouch(&group.core), Rules::ALL)

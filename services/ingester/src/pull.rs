@@ -16,7 +16,7 @@ use replication::latency::Latencies;
 use replication::puller::{Bodies, PullRequest, Puller, Step};
 use replication::range::range_of;
 use replication::replica::ListReply;
-use replication::{Position, State};
+use replication::{Entry, Position, State};
 use role_api::{Answer, FetchRequest, Member, Members, Unanswered};
 use storage::SelectError;
 use tokio::sync::{Notify, watch};
@@ -24,6 +24,7 @@ use tokio::time::Instant;
 use tracing::{debug, warn};
 
 use crate::Ingester;
+use crate::alone::{Rounds, Vouchers};
 use crate::bodies::to_define;
 use crate::copy::CopyStatus;
 use crate::ingester::log_failed;
@@ -122,6 +123,7 @@ pub(crate) struct Pulls {
     slow: Mutex<BTreeSet<ReplicaId>>,
     /// Of lists and vouchers. Lists keep it current without queries. No other lock is taken while it is held.
     pub(crate) latencies: Mutex<Latencies>,
+    pub(crate) vouching: Rounds<Entry, Vouchers>,
     /// Starts the next pulls early.
     soon: Notify,
     /// Ends the pause that pulls make after a list.
