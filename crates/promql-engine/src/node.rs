@@ -384,6 +384,8 @@ pub(crate) struct LeafPlan {
     pub(crate) buffered_for: Option<usize>,
     /// The windows of all its pipelines, if they have the same and storage can return less for them.
     pub(crate) windows: Option<storage::StepWindows>,
+    /// Each of its selectors could get summaries in a leaf of its own.
+    pub(crate) suits_summaries: bool,
     /// Series that do not satisfy these find no match in their join.
     pub(crate) narrowed_by: Vec<Matcher>,
 }

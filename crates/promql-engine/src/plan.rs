@@ -27,7 +27,7 @@ use super::partition::{self, PartitionedNode};
 use super::row::{METADATA_LABELS, Uniqueness};
 use super::steps::Readers;
 use super::window::WindowEnd;
-use super::{Leaf, QueryParams, effort};
+use super::{Leaf, QueryParams, effort, skeletons, summaries};
 use selector::{Instant, samples_of};
 
 /// Over a longer time, selectors with different windows share no leaf: each would have to read all samples.
@@ -413,8 +413,10 @@ impl Planner<'_> {
         matchers: Vec<Matcher>,
         range: TimeRange,
         used: Option<SampleUse>,
-        windows: Option<StepWindows>,
+        reader: Option<(&Source, Grid)>,
     ) -> usize {
+        let windows = reader.and_then(|(source, grid)| skeletons::windows_of(source, grid, self.params));
+        let suits_summaries = reader.is_some_and(|(source, grid)| summaries::suit(source, grid, range, self.params));
         let samples = used.filter(|_| self.params.names_functions).map_or(WantedSamples::All, WantedSamples::For);
         let storage_range = std::mem::take(&mut self.storage_range);
         if storage_range != StorageRange::default() {
@@ -432,16 +434,24 @@ impl Planner<'_> {
         let others = || self.leaves.iter().enumerate().filter(|other| shared(*other));
         self.is_split |= others().any(|(_, leaf)| leaf.samples != samples);
         let joined = |known: TimeRange| TimeRange::new(known.mint.min(range.mint), known.maxt.max(range.maxt));
-        let is_short = |range: TimeRange| range.maxt.0.saturating_sub(range.mint.0) <= SHARED_RANGE_MAX.0;
+        let length = |range: TimeRange| range.maxt.0.saturating_sub(range.mint.0);
+        let is_short = |range: TimeRange| length(range) <= SHARED_RANGE_MAX.0;
         let can_share = |(at, leaf): &(usize, &Leaf)| {
-            leaf.samples == samples && (self.leaf_plans[*at].windows == windows || is_short(joined(leaf.range)))
+            let known = &self.leaf_plans[*at];
+            // A much shorter selector would cost a long window its summaries, and reading it twice costs little.
+            let loses_summaries = known.suits_summaries && length(range) <= length(leaf.range) / 2
+                || suits_summaries && length(leaf.range) <= length(range) / 2;
+            leaf.samples == samples && !loses_summaries && (known.windows == windows || is_short(joined(leaf.range)))
         };
         if let Some(at) = others().find(can_share).map(|(at, _)| at) {
             self.leaves[at].range = joined(self.leaves[at].range);
             self.leaf_plans[at].windows.take_if(|known| Some(*known) != windows);
+            self.leaf_plans[at].suits_summaries &= suits_summaries;
             return at;
         }
-        self.new_leaf(matchers, range, samples, windows)
+        let at = self.new_leaf(matchers, range, samples, windows);
+        self.leaf_plans[at].suits_summaries = suits_summaries;
+        at
     }
 
     fn new_leaf(

@@ -11,11 +11,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use model::{DurationMs, Matcher, TimeRange, TimestampMs};
 use storage::{Series, SkeletonUse, StepWindows, WantedLabels, WantedSamples};
 
+use crate::column::Grid;
 use crate::decode::{DecodedSeries, Wanted};
 use crate::limits::Ticker;
 use crate::node::Source;
 use crate::skeletons::{all_windows, needs_sums};
-use crate::{Leaf, Plan, QueryError, Shortcuts};
+use crate::{Leaf, Plan, QueryError, QueryParams, Shortcuts};
 use series::Summary;
 
 /// A shorter window has about as few chunks as its newest samples have.
@@ -82,13 +83,7 @@ impl Summaries {
 impl Plan {
     /// How far the windows of a leaf can move until its summaries must be recorded again. `None` if it can have none.
     pub fn summary_lifetime(&self, leaf: usize) -> Option<DurationMs> {
-        let common = self.common_time(leaf)?;
-        let length = common.maxt.0 - common.mint.0;
-        // Each evaluation pays for the two edges, and one in a lifetime for the whole window. This minimises the sum.
-        let lifetime = length.saturating_mul(INTERVAL.0).isqrt();
-        let range = self.leaves()[leaf].range;
-        let edges = range.maxt.0.saturating_sub(range.mint.0).saturating_sub(length);
-        (edges <= 2 * lifetime).then_some(DurationMs(lifetime))
+        lifetime(self.common_time(leaf)?, self.leaves()[leaf].range)
     }
 
     /// Lets the workers of a leaf take old samples from `summaries`. Returns what is left to select, or `None` if they
@@ -155,29 +150,14 @@ impl Plan {
         Some(summaries)
     }
 
-    /// The time that all windows of a leaf have, if it is long and all their functions can read summaries.
     fn common_time(&self, leaf: usize) -> Option<TimeRange> {
-        let params = self.params();
         // Downsampled and deduplicated samples depend on the range that is read.
-        if params.shortcuts != Shortcuts::Skeletons || params.names_functions {
+        if self.params().names_functions {
             return None;
         }
         let planned = &self.state.planned;
-        let range = planned.leaves[leaf].range;
-        let mut mint = i64::MIN;
-        let mut maxt = i64::MAX;
-        for pipeline in planned.leaf_plans[leaf].pipelines.iter().map(|at| &planned.pipelines[*at]) {
-            let windows = all_windows(&pipeline.source, pipeline.grid, params)?;
-            if !matches!(pipeline.source, Source::Window(_)) || windows.skeletons == SkeletonUse::Never {
-                return None;
-            }
-            let [first_end, step, count, width] = windows.numbers();
-            mint = mint.max(first_end + (count - 1) * step - width + 1);
-            maxt = maxt.min(first_end + 1);
-        }
-        let is_read = range.mint.0 <= mint && maxt <= range.maxt.0;
-        (is_read && maxt.saturating_sub(mint) >= WINDOW_MIN.0)
-            .then(|| TimeRange::new(TimestampMs(mint), TimestampMs(maxt)))
+        let pipelines = planned.leaf_plans[leaf].pipelines.iter().map(|at| &planned.pipelines[*at]);
+        common_time(pipelines.map(|p| (&p.source, p.grid)), planned.leaves[leaf].range, self.params())
     }
 
     fn content(&self, leaf: usize) -> Content {
@@ -192,6 +172,44 @@ impl Plan {
             has_sums: pipelines().any(|pipeline| needs_sums(&pipeline.source)),
         }
     }
+}
+
+/// Whether a selector that reads `range` could get summaries in a leaf of its own.
+pub(crate) fn suit(source: &Source, grid: Grid, range: TimeRange, params: &QueryParams) -> bool {
+    common_time([(source, grid)], range, params).and_then(|common| lifetime(common, range)).is_some()
+}
+
+/// The time that all windows of the sources have, if it is long and all their functions can read summaries.
+fn common_time<'a>(
+    sources: impl IntoIterator<Item = (&'a Source, Grid)>,
+    range: TimeRange,
+    params: &QueryParams,
+) -> Option<TimeRange> {
+    if params.shortcuts != Shortcuts::Skeletons {
+        return None;
+    }
+    let mut mint = i64::MIN;
+    let mut maxt = i64::MAX;
+    for (source, grid) in sources {
+        let windows = all_windows(source, grid, params)?;
+        if !matches!(source, Source::Window(_)) || windows.skeletons == SkeletonUse::Never {
+            return None;
+        }
+        let [first_end, step, count, width] = windows.numbers();
+        mint = mint.max(first_end + (count - 1) * step - width + 1);
+        maxt = maxt.min(first_end + 1);
+    }
+    let is_read = range.mint.0 <= mint && maxt <= range.maxt.0;
+    (is_read && maxt.saturating_sub(mint) >= WINDOW_MIN.0).then(|| TimeRange::new(TimestampMs(mint), TimestampMs(maxt)))
+}
+
+/// `None` if too much of `range` lies outside of the `common` time of its windows.
+fn lifetime(common: TimeRange, range: TimeRange) -> Option<DurationMs> {
+    let length = common.maxt.0 - common.mint.0;
+    // Each evaluation pays for the two edges, and one in a lifetime for the whole window. This minimises the sum.
+    let lifetime = length.saturating_mul(INTERVAL.0).isqrt();
+    let edges = range.maxt.0.saturating_sub(range.mint.0).saturating_sub(length);
+    (edges <= 2 * lifetime).then_some(DurationMs(lifetime))
 }
 
 impl SummaryMode {

@@ -20,7 +20,7 @@ pub const RESULT_BYTES_MAX: usize = 64 << 20;
 /// Nodes exchange the state of the engine, so they run tasks only for queriers with the same version. Raise it with every
 /// change of plans, states or results; `tests/task_version.rs` fails if a recorded one changes. It travels as text,
 /// which earlier versions read and refuse.
-pub(crate) const VERSION: &str = "2";
+pub(crate) const VERSION: &str = "3";
 
 /// Up to this step, the chunks of a series are smaller than its row.
 const ROWS_LARGER_UP_TO: DurationMs = DurationMs::mins(1);

@@ -13,7 +13,6 @@ use crate::error::QueryError;
 use crate::extended::Extension;
 use crate::invariant::unparen;
 use crate::node::{Node, Pipeline, SinkSpec, Source};
-use crate::skeletons;
 use crate::steps::Readers;
 use crate::window::{ExactEnd, WindowEnd, WindowFn, WindowSpec};
 
@@ -147,8 +146,7 @@ impl Planner<'_> {
             self.types_vary() || !matchers.iter().any(|m| m.name() == METRIC_NAME && m.op() == MatchOp::Equal);
         let strict = matches!(source, Source::Window(_));
         let (unique, names_vary) = self.uniqueness(&changes, names_vary, strict);
-        let windows = skeletons::windows_of(&source, grid, self.params);
-        let leaf = self.leaf(matchers, range, self.sample_use(&source), windows);
+        let leaf = self.leaf(matchers, range, self.sample_use(&source), Some((&source, grid)));
         let mut pipeline = Pipeline {
             leaf,
             source,

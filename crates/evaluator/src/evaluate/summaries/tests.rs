@@ -309,6 +309,23 @@ async fn a_later_evaluation_decodes_the_edges_of_its_window() {
 }
 
 #[tokio::test]
+async fn a_long_window_gets_summaries_beside_a_much_shorter_one_of_its_selector() {
+    for (rule, hits) in [
+        ("sum(rate(x_total[6h])) > 0 and sum(rate(x_total[30m])) > 0", 1),
+        ("rate(x_total[5m]) + rate(x_total[6h]) + x_total + increase(x_total[6h])", 1),
+        ("rate(x_total[2h]) + rate(x_total[11h])", 2),
+        // These read most samples in any case, so they read them once.
+        ("rate(x_total[6h]) + changes(x_total[5h])", 0),
+        ("changes(x_total[6h]) + rate(x_total[2h])", 0),
+    ] {
+        let rules = Rules::new(1 << 20).with_counters(1);
+        let decoded = rules.repeat(rule, 0..3).await;
+        assert_eq!(rules.hits(), hits, "{rule}");
+        assert!(if hits == 0 { decoded == 720 } else { decoded < 400 }, "{rule}: {decoded}");
+    }
+}
+
+#[tokio::test]
 async fn a_window_that_begins_in_the_last_minute_of_a_skeleton_is_recorded() {
     let sum = "sum_over_time(x_total[8h])";
     for (rule, seconds) in [(sum, 31), (sum, 60), (sum, 61), ("increase(x_total[8h])", 45)] {
