@@ -108,6 +108,31 @@ pub fn fuzz_histograms(bytes: &[u8]) {
     check_histograms(false, bytes, integers.ok());
     check_starts(true, bytes);
     check_starts(false, bytes);
+    for is_float in [true, false] {
+        check_skimmed(HistogramSamples::new(is_float, bytes));
+        check_skimmed(HistogramSamples::with_starts(is_float, bytes));
+    }
+}
+
+/// A skimmer finds the same samples and the same error, also if it builds the samples later.
+fn check_skimmed(samples: HistogramSamples<'_>) {
+    let mut skimmer = crate::HistogramSkimmer::new(samples.clone());
+    let mut last_three = Vec::new();
+    for sample in samples {
+        let skimmed = skimmer.advance();
+        let Ok((t, h)) = sample else { return assert_eq!(skimmed.err(), sample.err()) };
+        let skimmed = skimmed.expect("the same chunk").expect("as many samples");
+        assert_eq!((skimmed.timestamp_ms, skimmed.is_stale), (t, h.is_stale()));
+        assert!(h.is_stale() || skimmed.hint == h.counter_reset_hint);
+        last_three.truncate(2);
+        last_three.insert(0, (t, h));
+        for (back, (t, h)) in (0..).zip(&last_three) {
+            let (found_t, found) = skimmer.build(back).expect("the same sample");
+            assert_eq!((found_t, found.counter_reset_hint), (*t, h.counter_reset_hint));
+            assert!(found.equals(h) || h.zero_threshold.is_nan(), "{found:?} instead of {h:?}");
+        }
+    }
+    assert_eq!(skimmer.advance(), Ok(None));
 }
 
 /// Histograms and start timestamps of a chunk must survive another encoding.

@@ -21,7 +21,7 @@ mod starts;
 mod value;
 
 pub use build::{Builder, FloatHistogramBuilder, HistogramBuilder, NeedsNewChunk};
-pub use decode::{HistogramSamples, IntegerHistogramSamples};
+pub use decode::{HistogramSamples, HistogramSkimmer, IntegerHistogramSamples, SkimmedHistogram};
 pub use sample::ChunkHistogram;
 use starts::Header;
 

@@ -20,8 +20,8 @@ pub mod fuzzing;
 
 pub use error::DecodeError;
 pub use histogram::{
-    Builder, ChunkHistogram, CounterReset, FloatHistogramBuilder, HistogramBuilder, HistogramSamples,
-    IntegerHistogramSamples, NeedsNewChunk,
+    Builder, ChunkHistogram, CounterReset, FloatHistogramBuilder, HistogramBuilder, HistogramSamples, HistogramSkimmer,
+    IntegerHistogramSamples, NeedsNewChunk, SkimmedHistogram,
 };
 pub use packed::{
     PACKED_SAMPLES_MAX, PackedValues, Packer, decode_packed, decode_packed_in, decode_packed_times, put_level_run,

@@ -3,7 +3,7 @@
 //! A run of ones, ended by a zero unless it has eight, gives the number of bits that follow: 0, 3, 6, 9, 12, 18, 25,
 //! 56 or 64.
 
-use crate::bits::{BitReader, put_bits};
+use crate::bits::{BitReader, PEEK_BITS, put_bits};
 
 /// Number of bits that follow a run of this many ones.
 const SIZES: [u32; 9] = [0, 3, 6, 9, 12, 18, 25, 56, 64];
@@ -59,6 +59,42 @@ pub(crate) fn take_int(bits: &mut BitReader<'_>) -> i64 {
     raw.cast_signed() - (1 << size)
 }
 
+/// Reads an integer for each item, as [`take_int`] does. Skips runs of zeros at once, so `apply` may not be called for
+/// a zero. The sizes of small integers cause no branches, which the processor could not predict.
+#[inline(always)]
+pub(crate) fn take_ints<T>(bits: &mut BitReader<'_>, items: &mut [T], apply: impl Fn(&mut T, i64)) {
+    /// Integers with up to this many leading ones take at most 32 bits.
+    const ONES_MAX: u32 = 6;
+    const ZEROS_MAX: u32 = PEEK_BITS - (ONES_MAX + 1 + SIZES[ONES_MAX as usize]);
+    // A local copy stays in registers.
+    let mut reader = *bits;
+    let mut at = 0;
+    while at < items.len() {
+        let word = reader.peek();
+        let zeros = word.leading_zeros().min(ZEROS_MAX);
+        let Some(item) = items.get_mut(at + zeros as usize) else {
+            reader.consume((items.len() - at) as u32);
+            break;
+        };
+        at += zeros as usize + 1;
+        reader.consume(zeros);
+        let word = word << zeros;
+        let ones = word.leading_ones();
+        if ones > ONES_MAX {
+            *bits = reader;
+            apply(item, take_int(bits));
+            reader = *bits;
+            continue;
+        }
+        let size = SIZES[ones as usize];
+        reader.consume(ones + 1 + size);
+        // The zero that ends the ones stays in front.
+        let raw = (word << ones >> (63 - size)).cast_signed();
+        apply(item, raw - (i64::from(2 * raw > 1 << size) << size));
+    }
+    *bits = reader;
+}
+
 /// The inverse of [`BitWriter::put_uint`].
 pub(crate) fn take_uint(bits: &mut BitReader<'_>) -> u64 {
     take_sized(bits).0
@@ -71,4 +107,26 @@ fn take_sized(bits: &mut BitReader<'_>) -> (u64, u32) {
     let size = SIZES[ones as usize];
     let raw = if size == 0 { 0 } else { bits.take(size) };
     (raw, size)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn integers_are_the_same_together_and_one_by_one(
+            bytes in prop::collection::vec(prop_oneof![Just(0u8), Just(0), Just(0xff), any::<u8>()], 8..120),
+            count in 0..200usize,
+        ) {
+            let mut singly = BitReader::new(&bytes, 0);
+            let expected: Vec<i64> = (0..count).map(|_| take_int(&mut singly)).collect();
+            let mut together = BitReader::new(&bytes, 0);
+            let mut found = vec![0; count];
+            take_ints(&mut together, &mut found, |item, value| *item = value);
+            prop_assert_eq!((found, together.position_bits()), (expected, singly.position_bits()));
+        }
+    }
 }

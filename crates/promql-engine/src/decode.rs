@@ -3,7 +3,9 @@
 mod histograms;
 mod skeletons;
 
-use chunkenc::{HistogramSamples, Omitted, OmittedSums};
+pub(crate) use histograms::WindowEdges;
+
+use chunkenc::{HistogramSamples, HistogramSkimmer, Omitted, OmittedSums};
 use model::{TimeRange, TimestampMs, join_values};
 use storage::{Chunk, ChunkEncoding, Series, StepWindows};
 
@@ -33,6 +35,8 @@ pub(crate) struct Wanted {
     /// A pipeline needs only counts and sums of histograms.
     pub(crate) stats: bool,
     pub(crate) sums: OmittedSums,
+    /// Set if the pipelines read only the histograms at these edges.
+    pub(crate) edges: Option<WindowEdges>,
 }
 
 impl Wanted {
@@ -66,6 +70,10 @@ pub(crate) struct DecodedSeries {
 impl DecodedSeries {
     /// Decodes the chunks of `series` that are wanted. Returns the number of decoded samples.
     pub(crate) fn fill(&mut self, series: &Series, wanted: &Wanted, ticker: &mut Ticker) -> Result<usize, QueryError> {
+        // The histograms of overlapping chunks are joined one by one.
+        if wanted.edges.is_some() && !series.chunks.is_sorted_by(|a, b| a.maxt < b.mint) {
+            return self.fill(series, &Wanted { edges: None, ..*wanted }, ticker);
+        }
         let range = wanted.range;
         self.skeletons.clear();
         self.ts.clear();
@@ -80,6 +88,7 @@ impl DecodedSeries {
             self.values.reserve(expected);
         }
         let mut in_order = true;
+        let mut decoded = 0;
         let mut chunks = series.chunks.iter().filter(|chunk| wanted.has(chunk));
         loop {
             let before = self.ts.last().copied();
@@ -95,8 +104,11 @@ impl DecodedSeries {
             in_order &= before.is_none_or(|last| part.first().is_none_or(|first| last < *first));
             in_order &= is_ascending(part);
             ticker.tick(n)?;
+            decoded += n;
         }
-        let decoded = self.ts.len() + self.hists.ts.len();
+        if self.hists.needs_all(&self.ts) {
+            return self.fill(series, &Wanted { edges: None, ..*wanted }, ticker);
+        }
         if self.starts.iter().all(|start| *start == 0) {
             self.starts.clear();
         } else {
@@ -119,11 +131,22 @@ impl DecodedSeries {
         Ok(decoded)
     }
 
-    /// Extends the range by the earlier samples of a summary.
-    pub(crate) fn prepend(&mut self, samples: Samples<'_>, omitted: Option<Omitted>) -> Result<(), QueryError> {
-        if !self.hists.ts.is_empty() {
+    /// Extends the range by the earlier histograms of a summary.
+    pub(crate) fn prepend_hists(
+        &mut self,
+        hists: HistSamples<'_>,
+        wanted: &Wanted,
+        ticker: &mut Ticker,
+    ) -> Result<(), QueryError> {
+        if wanted.edges.is_none() && !self.hists.ts.is_empty() {
             return Err(QueryError::Skeleton);
         }
+        self.skeletons.add_histograms(hists);
+        self.hists.prepend(hists, wanted.stats, ticker)
+    }
+
+    /// Extends the range by the earlier floats of a summary.
+    pub(crate) fn prepend(&mut self, samples: Samples<'_>, omitted: Option<Omitted>) {
         self.ts.splice(..self.from, samples.ts.iter().copied());
         self.values.splice(..self.from, samples.values.iter().copied());
         if self.has_markers {
@@ -135,7 +158,6 @@ impl DecodedSeries {
         self.to = self.to - self.from + samples.ts.len();
         self.from = 0;
         self.skeletons.add_summary(samples.ts.len(), omitted);
-        Ok(())
     }
 
     /// Removes samples outside of the range, to keep the rest in memory.
@@ -214,6 +236,9 @@ impl DecodedSeries {
             ChunkEncoding::HistogramSt => HistogramSamples::with_starts(false, &chunk.data),
             ChunkEncoding::FloatHistogramSt => HistogramSamples::with_starts(true, &chunk.data),
         };
+        if let Some(edges) = &wanted.edges {
+            return self.hists.skim(HistogramSkimmer::new(samples), edges, wanted.range, corrupt, ticker);
+        }
         let mut n = 0;
         while let Some(sample) = samples.next() {
             let (at, h) = sample.map_err(corrupt)?;

@@ -143,7 +143,7 @@ pub(crate) fn apply(
             }
             let (hist_ts, hists): (Vec<i64>, Vec<_>) =
                 work.hists.iter().map(|(i, h)| (from.at(i), unhinted(h))).unzip();
-            let hists = HistSamples { ts: &hist_ts, hists: &hists, starts: &[] };
+            let hists = HistSamples { ts: &hist_ts, hists: &hists, starts: &[], omitted: &[] };
             let input = Input { floats: Samples { ts: &ts, values: &values }, omitted: &[], hists };
             let out = Out { column: &mut work.other, hists: &mut work.hists };
             let result = source::windows(call, input, None, to, &mut work.key, out, env);

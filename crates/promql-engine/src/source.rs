@@ -344,12 +344,12 @@ pub(crate) fn windows(
         if !samples.ts.is_empty() {
             hist_windows.drop_at_shared_end(input.hists.ts, (samples.ts, windows), grid, wide.end);
         }
-        totals = totals.and(hist_windows.weights(input.hists.hists, grid, wide));
+        totals = totals.and(hist_windows.weights(input.hists, grid, wide));
     }
     if env.counts_steps {
         counted.windows(windows, wide.end, |lo, hi| windows.size(lo, hi) as u64);
         if !input.hists.ts.is_empty() {
-            counted.windows(hist_windows, wide.end, weight_of(input.hists.hists));
+            counted.windows(hist_windows, wide.end, weight_of(input.hists));
         }
     }
     if totals.seen == 0 {

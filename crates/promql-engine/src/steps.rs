@@ -4,11 +4,9 @@
 
 use std::sync::Arc;
 
-use model::FloatHistogram;
-
 use super::column::{Grid, is_absent};
 use super::hists::{View, weight};
-use super::window::{WindowEnd, Windows};
+use super::window::{HistSamples, WindowEnd, Windows};
 
 /// Samples per step of a query.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -136,17 +134,21 @@ impl StepSamples {
         let mut before = 0;
         for i in 0..windows.lo.len().min(self.seen.len()) {
             let (lo, hi) = windows.at(i);
-            self.seen[i] += weigh(lo, hi);
+            let seen = weigh(lo, hi);
+            self.seen[i] += seen;
             let is_read = i == 0 || matches!(end, WindowEnd::Before(_));
             if is_read {
-                self.read[i] += weigh(lo.max(before).min(hi), hi);
+                // Histograms may be omitted between the end of the previous window and the next sample.
+                self.read[i] += seen - weigh(lo, lo.max(before).min(hi));
             }
             before = hi;
         }
     }
 }
 
-/// The weight of the histograms `lo..hi`.
-pub(crate) fn weight_of(hists: &[Arc<FloatHistogram>]) -> impl Fn(usize, usize) -> u64 {
-    |lo, hi| hists[lo..hi].iter().map(|h| weight(h) as u64).sum()
+/// The weight of the histograms `lo..hi`, with those that are omitted between them.
+pub(crate) fn weight_of(samples: HistSamples<'_>) -> impl Fn(usize, usize) -> u64 {
+    move |lo, hi| {
+        samples.hists[lo..hi].iter().map(|h| weight(h) as u64).sum::<u64>() + samples.omitted_within(lo, hi).weight
+    }
 }

@@ -4,6 +4,7 @@
 //! kept. Every window has the whole second part, so that is reduced like one cell of a skeleton. The third part is read
 //! from storage each time. The caller decides whether the samples of the first two are still those of storage.
 
+mod histograms;
 mod series;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,11 +13,12 @@ use model::{DurationMs, Matcher, TimeRange, TimestampMs};
 use storage::{Series, SkeletonUse, StepWindows, WantedLabels, WantedSamples};
 
 use crate::column::Grid;
-use crate::decode::{DecodedSeries, Wanted};
+use crate::decode::{DecodedSeries, Wanted, WindowEdges};
 use crate::limits::Ticker;
 use crate::node::Source;
 use crate::skeletons::{all_windows, needs_sums};
 use crate::{Leaf, Plan, QueryError, QueryParams, Shortcuts};
+use histograms::HistogramSummary;
 use series::Summary;
 
 /// A shorter window has about as few chunks as its newest samples have.
@@ -45,6 +47,8 @@ struct Content {
     narrowed_by: Vec<Matcher>,
     has_falls: bool,
     has_sums: bool,
+    /// [`WindowEdges::last_count`]. `None` if the functions cannot read summaries of histograms.
+    last_histograms: Option<u16>,
 }
 
 /// What the workers of a leaf do with summaries.
@@ -60,6 +64,8 @@ pub(crate) struct Recording {
     mint: TimestampMs,
     /// The time of the samples that are reduced.
     reduced: TimeRange,
+    /// Every window that may use the summaries begins and ends where one of these does.
+    windows: StepWindows,
     keeps_falls: bool,
     bytes_max: usize,
     /// `None` after a series that has no summary, or no room. Held to add one series.
@@ -75,7 +81,7 @@ impl Summaries {
     /// The series with samples from `mint` on, sorted by id and without chunks. Storage does not return those that have
     /// ended.
     pub fn series_from(&self, mint: TimestampMs) -> Vec<Series> {
-        let within = self.series.iter().filter(|summary| summary.ts.last() >= Some(&mint.0));
+        let within = self.series.iter().filter(|summary| summary.last() >= Some(mint.0));
         within.map(|summary| Series { id: summary.id, labels: summary.labels.clone(), chunks: Vec::new() }).collect()
     }
 }
@@ -119,29 +125,31 @@ impl Plan {
         if until.0 < common.mint.0.midpoint(common.maxt.0) {
             return None;
         }
-        let samples = match wanted.samples.windows() {
-            // A skeleton must fit every window that may use the summaries.
-            Some(windows) => {
-                let range = wanted.range;
-                let count = (reduced_from.0 - range.mint.0).max(range.maxt.0 - until.0) + 1;
-                let width = until.0 - range.mint.0;
-                WantedSamples::Windows(StepWindows::new(until.0 - 1, 1, count, width, windows.skeletons)?)
-            }
-            None => WantedSamples::All,
-        };
+        // Skeletons and omitted histograms must fit every window that may use the summaries.
+        let count = (reduced_from.0 - wanted.range.mint.0).max(wanted.range.maxt.0 - until.0) + 1;
+        let skeletons = wanted.samples.windows().map(|windows| windows.skeletons);
+        let width = until.0 - wanted.range.mint.0;
+        let windows = StepWindows::new(until.0 - 1, 1, count, width, skeletons.unwrap_or(SkeletonUse::Never))?;
+        let samples = if skeletons.is_some() { WantedSamples::Windows(windows) } else { WantedSamples::All };
         let content = self.content(leaf);
         let keeps_falls = content.has_falls;
         let range = TimeRange::new(wanted.range.mint, until);
         let summaries = Summaries { content, range, reduced_from, series: Vec::new(), memory: memory.reservation() };
         let reduced = TimeRange::new(reduced_from, until);
-        let recording =
-            Recording { mint: range.mint, reduced, keeps_falls, bytes_max, summaries: Mutex::new(Some(summaries)) };
+        let recording = Recording {
+            mint: range.mint,
+            reduced,
+            windows,
+            keeps_falls,
+            bytes_max,
+            summaries: Mutex::new(Some(summaries)),
+        };
         self.state.summaries[leaf].set(SummaryMode::Record(Box::new(recording))).ok()?;
         Some(Leaf { samples, labels: WantedLabels::All, ..wanted.clone() })
     }
 
     /// What the workers of a leaf have recorded. To be called when the query has its result. `None` if a series has
-    /// histograms, or if the memory was too small.
+    /// histograms of which a function needs all, or if the memory was too small.
     pub fn take_summaries(&self, leaf: usize) -> Option<Summaries> {
         let SummaryMode::Record(recording) = self.state.summaries[leaf].get()? else { return None };
         let mut summaries = recording.lock().take()?;
@@ -170,6 +178,7 @@ impl Plan {
             narrowed_by: of_leaf.narrowed_by.clone(),
             has_falls: windows.any(|windows| windows.skeletons == SkeletonUse::Falls),
             has_sums: pipelines().any(|pipeline| needs_sums(&pipeline.source)),
+            last_histograms: WindowEdges::of(&self.state, leaf).map(|edges| edges.last_count),
         }
     }
 }
@@ -223,8 +232,13 @@ impl SummaryMode {
     ) -> Result<usize, QueryError> {
         match self {
             SummaryMode::Record(recording) => {
-                let count = decoded.fill(series, wanted, ticker)?;
-                recording.add(series, decoded);
+                let edges = wanted.edges.map(|edges| edges.with_windows(recording.windows));
+                let count = decoded.fill(series, &Wanted { edges, ..*wanted }, ticker)?;
+                if edges.is_some() || decoded.hists_with_markers(false).ts.is_empty() {
+                    recording.add(series, decoded);
+                } else {
+                    *recording.lock() = None;
+                }
                 Ok(count)
             }
             SummaryMode::Reuse(summaries) => {
@@ -235,9 +249,13 @@ impl SummaryMode {
                 };
                 let summary = &summaries.series[at];
                 let samples = summary.samples_from(wanted.range.mint);
-                decoded.prepend(samples, summary.omitted)?;
-                ticker.tick(samples.ts.len())?;
-                Ok(count + samples.ts.len())
+                decoded.prepend(samples, summary.omitted);
+                let none = HistogramSummary::default();
+                let hists = summary.histograms.as_deref().unwrap_or(&none).samples_from(wanted.range.mint);
+                decoded.prepend_hists(hists, wanted, ticker)?;
+                let kept = samples.ts.len() + hists.ts.len();
+                ticker.tick(kept)?;
+                Ok(count + kept)
             }
         }
     }
@@ -252,7 +270,7 @@ impl Recording {
         let mut recorded = self.lock();
         let Some(summaries) = &mut *recorded else { return };
         let Some(summary) = summary else { return *recorded = None };
-        if summary.ts.is_empty() {
+        if summary.last().is_none() {
             return;
         }
         let bytes = summaries.memory.bytes() + summary.memory_bytes();

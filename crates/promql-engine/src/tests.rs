@@ -90,6 +90,7 @@ mod behaviour;
 mod chunk_boundaries;
 mod deferred;
 mod finish;
+mod histogram_edges;
 mod interrupt;
 mod limit;
 mod monotonicity;

@@ -14,13 +14,10 @@ mod sums;
 
 pub(crate) use function::WindowFn;
 pub(crate) use histograms::{
-    FLOATS_PER_HISTOGRAM, HistSamples, HistogramMean, Histograms, Notes, smooth as smooth_histograms,
+    FLOATS_PER_HISTOGRAM, HistSamples, HistogramMean, Histograms, Notes, OmittedHists, smooth as smooth_histograms,
 };
 pub(crate) use search::StepSearch;
 
-use std::sync::Arc;
-
-use model::FloatHistogram;
 use promql::duration::{NS_PER_MS, seconds};
 
 use super::column::{ABSENT, Grid, float, secs};
@@ -221,15 +218,15 @@ impl Windows {
     }
 
     /// Like [`Windows::totals`], for histograms, which count by weight.
-    pub(crate) fn weights(&self, hists: &[Arc<FloatHistogram>], grid: Grid, spec: WindowSpec) -> Totals {
-        let mut sums = Vec::with_capacity(hists.len() + 1);
+    pub(crate) fn weights(&self, samples: HistSamples<'_>, grid: Grid, spec: WindowSpec) -> Totals {
+        let mut sums = Vec::with_capacity(samples.hists.len() + 1);
         let mut sum = 0;
         sums.push(sum);
-        for h in hists {
+        for h in samples.hists {
             sum += weight(h) as u64;
             sums.push(sum);
         }
-        let of = |lo: usize, hi: usize| sums[hi] - sums[lo];
+        let of = |lo: usize, hi: usize| sums[hi] - sums[lo] + samples.omitted_within(lo, hi).weight;
         let of_step = |i: usize| of(self.at(i).0, self.at(i).1);
         let steps = self.lo.len();
         if steps == 0 {

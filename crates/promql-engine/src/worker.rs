@@ -12,7 +12,7 @@ use storage::Series;
 
 use super::PlanState;
 use super::column::Grid;
-use super::decode::{DecodedSeries, Wanted};
+use super::decode::{DecodedSeries, Wanted, WindowEdges};
 use super::error::QueryError;
 use super::finish::Diagnostics;
 use super::limits::{Budget, QueryStats, Ticker, column_cost};
@@ -184,6 +184,7 @@ impl LeafWorker {
             range: plan.planned.leaves[leaf].range,
             windows: plan.planned.leaves[leaf].samples.windows(),
             stats: any(|pipeline| pipeline.stats_only),
+            edges: WindowEdges::of(&plan, leaf),
             sums: if any(|pipeline| needs_sums(&pipeline.source)) {
                 OmittedSums::Decoded
             } else {

@@ -1,7 +1,5 @@
 //! Decodes chunks.
 
-use std::borrow::Cow;
-
 use model::{CounterResetHint, FloatHistogram, Histogram, SCHEMA_MAX, reduce_resolution};
 
 use super::layout::Layout;
@@ -12,6 +10,9 @@ use super::{CounterReset, HEADER_BYTES};
 use crate::DecodeError;
 use crate::bits::BitReader;
 
+/// Number of samples before the current one that a [`HistogramSkimmer`] can still build.
+const SKIMMED_BACK_MAX: usize = 2;
+
 /// Decodes a chunk sample by sample.
 #[derive(Clone, Debug)]
 pub(super) struct Reader<'a, F: Field> {
@@ -21,6 +22,8 @@ pub(super) struct Reader<'a, F: Field> {
     read_count: u16,
     counter_reset: CounterReset,
     read: Option<(Layout, State<F>)>,
+    /// The states before that in `read`, at the number of their sample modulo the length. Only set by `skim`.
+    earlier: [Option<State<F>>; SKIMMED_BACK_MAX],
     /// `None` for a chunk without start timestamps.
     starts: Option<Starts>,
     failed: Option<DecodeError>,
@@ -36,6 +39,7 @@ impl<'a, F: Field> Reader<'a, F> {
             read_count: 0,
             counter_reset: header.counter_reset(bytes),
             read: None,
+            earlier: Default::default(),
             starts: (header == Header::WithStarts).then(Starts::default),
             failed: no_header,
         }
@@ -90,19 +94,10 @@ impl<'a, F: Field> Reader<'a, F> {
         if self.bits.overrun() { Err(DecodeError::Truncated { sample, sample_count }) } else { Ok(()) }
     }
 
-    /// Timestamp and counts of the last sample read. A staleness marker has only a sum.
+    /// Timestamp and counts of the last sample read.
     pub(super) fn counts(&self) -> Option<(i64, Counts<'static, F::Value>)> {
         let (_, state) = self.read.as_ref()?;
-        let zero = F::Value::default();
-        let stale = model::is_stale(state.sum());
-        let counts = Counts {
-            count: if stale { zero } else { state.count.value() },
-            zero_count: if stale { zero } else { state.zero_count.value() },
-            sum: state.sum(),
-            positive: if stale { Cow::Borrowed(&[][..]) } else { Cow::Owned(state.positive().collect()) },
-            negative: if stale { Cow::Borrowed(&[][..]) } else { Cow::Owned(state.negative().collect()) },
-        };
-        Some((state.timestamp_ms, counts))
+        Some((state.timestamp_ms, state.counts()))
     }
 
     /// Start timestamp of the last sample read; 0 if unknown.
@@ -119,31 +114,48 @@ impl<'a, F: Field> Reader<'a, F> {
         self.read
     }
 
-    /// Only the first sample of a chunk can follow a reset. The previous chunk may be missing, so that hint is
-    /// unknown.
-    fn hint(&self) -> CounterResetHint {
+    /// The hint of the sample with this number, counted from 1. Only the first sample of a chunk can follow a reset.
+    /// The previous chunk may be missing, so that hint is unknown.
+    fn hint(&self, number: u16) -> CounterResetHint {
         match self.counter_reset {
             CounterReset::Gauge => CounterResetHint::Gauge,
-            _ if self.read_count > 1 => CounterResetHint::NotReset,
+            _ if number > 1 => CounterResetHint::NotReset,
             CounterReset::Unknown | CounterReset::NotReset | CounterReset::Reset => CounterResetHint::Unknown,
         }
     }
 
     fn next_histogram<H: ChunkHistogram<Field = F>>(&mut self) -> Option<Result<(i64, H), DecodeError>> {
         match self.advance() {
-            Err(error) => return Some(Err(error)),
-            Ok(false) => return None,
-            Ok(true) => {}
+            Err(error) => Some(Err(error)),
+            Ok(false) => None,
+            Ok(true) => self.histogram(0).map(Ok),
         }
-        let (timestamp_ms, counts) = self.counts()?;
-        let (layout, _) = self.read.as_ref()?;
-        Some(Ok((
-            timestamp_ms,
-            match counts.is_stale() {
-                true => H::from_parts(CounterResetHint::Unknown, &Layout::default(), counts),
-                false => H::from_parts(self.hint(), layout, counts),
-            },
-        )))
+    }
+
+    /// Like [`Reader::advance`], but keeps the states of the samples before.
+    fn skim(&mut self) -> Result<Option<SkimmedHistogram>, DecodeError> {
+        if let Some((_, state)) = self.read.as_ref().filter(|_| self.read_count < self.sample_count) {
+            state.copy_to(&mut self.earlier[usize::from(self.read_count) % SKIMMED_BACK_MAX]);
+        }
+        let has_next = self.advance()?;
+        Ok(self.read.as_ref().filter(|_| has_next).map(|(_, state)| SkimmedHistogram {
+            timestamp_ms: state.timestamp_ms,
+            is_stale: model::is_stale(state.sum()),
+            hint: self.hint(self.read_count),
+        }))
+    }
+
+    /// Builds the sample that lies `back` samples before the last one read.
+    fn histogram<H: ChunkHistogram<Field = F>>(&self, back: u16) -> Option<(i64, H)> {
+        let (layout, last) = self.read.as_ref()?;
+        let number = self.read_count.checked_sub(back)?;
+        let state = if back == 0 { last } else { self.earlier[usize::from(number) % SKIMMED_BACK_MAX].as_ref()? };
+        let counts = state.counts();
+        let histogram = match counts.is_stale() {
+            true => H::from_parts(CounterResetHint::Unknown, &Layout::default(), counts),
+            false => H::from_parts(self.hint(number), layout, counts),
+        };
+        Some((state.timestamp_ms, histogram))
     }
 }
 
@@ -210,6 +222,48 @@ impl Iterator for HistogramSamples<'_> {
         let next = next.map(|next| next.and_then(|(t, h)| Ok((t, reduce_float(h)?))));
         self.ended = matches!(next, Some(Err(_)));
         next
+    }
+}
+
+/// Reads all samples of a chunk, but builds a histogram only on request. Building takes most of the time.
+#[derive(Clone, Debug)]
+pub struct HistogramSkimmer<'a>(Either<'a>);
+
+/// What is known of a sample before it is built.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SkimmedHistogram {
+    pub timestamp_ms: i64,
+    pub is_stale: bool,
+    /// The hint of the histogram, unless it is a staleness marker.
+    pub hint: CounterResetHint,
+}
+
+impl<'a> HistogramSkimmer<'a> {
+    /// `samples` must not have been read from.
+    pub fn new(samples: HistogramSamples<'a>) -> HistogramSkimmer<'a> {
+        HistogramSkimmer(samples.reader)
+    }
+
+    /// Reads the next sample. Returns `None` after the last. After an error, all further calls fail.
+    pub fn advance(&mut self) -> Result<Option<SkimmedHistogram>, DecodeError> {
+        match &mut self.0 {
+            Either::Integer(reader) => reader.skim(),
+            Either::Float(reader) => reader.skim(),
+        }
+    }
+
+    /// Builds the sample that lies `back` samples before the last one read, as [`HistogramSamples`] returns it.
+    ///
+    /// # Panics
+    /// If `back` is more than 2, or if there is no such sample.
+    pub fn build(&self, back: u16) -> Result<(i64, FloatHistogram), DecodeError> {
+        assert!(usize::from(back) <= SKIMMED_BACK_MAX, "the sample {back} before the last is gone");
+        let built = match &self.0 {
+            Either::Integer(reader) => reader.histogram(back).map(|(t, h)| (t, to_float(h))),
+            Either::Float(reader) => reader.histogram(back),
+        };
+        let (timestamp_ms, histogram) = built.expect("the sample was read");
+        Ok((timestamp_ms, reduce_float(histogram)?))
     }
 }
 

@@ -203,6 +203,26 @@ impl<F: Field> State<F> {
         self.buckets[self.positive_count..].iter().map(Field::value)
     }
 
+    /// The counts of the sample. A staleness marker has only a sum.
+    pub(crate) fn counts(&self) -> Counts<'static, F::Value> {
+        let zero = F::Value::default();
+        let stale = model::is_stale(self.sum());
+        Counts {
+            count: if stale { zero } else { self.count.value() },
+            zero_count: if stale { zero } else { self.zero_count.value() },
+            sum: self.sum(),
+            positive: if stale { Cow::Borrowed(&[][..]) } else { Cow::Owned(self.positive().collect()) },
+            negative: if stale { Cow::Borrowed(&[][..]) } else { Cow::Owned(self.negative().collect()) },
+        }
+    }
+
+    /// Copies the state into `to`, and reuses its allocation.
+    pub(crate) fn copy_to(&self, to: &mut Option<State<F>>) {
+        let mut buckets = to.take().map(|state| state.buckets).unwrap_or_default();
+        buckets.clone_from(&self.buckets);
+        *to = Some(State { buckets, ..*self });
+    }
+
     /// Encodes the layout and the first sample.
     pub(crate) fn put_first(
         out: &mut BitWriter,
@@ -279,6 +299,6 @@ impl<F: Field> State<F> {
         if model::is_stale(self.sum.value()) {
             return Some(());
         }
-        self.buckets.iter_mut().try_for_each(|bucket| bucket.take_next(bits))
+        F::take_next_buckets(&mut self.buckets, bits)
     }
 }

@@ -2,7 +2,7 @@
 //! in `tsdb/chunkenc`.
 
 use crate::bits::BitReader;
-use crate::varbit::{BitWriter, take_int, take_uint};
+use crate::varbit::{BitWriter, take_int, take_ints, take_uint};
 
 /// A number with the state left by previous samples. Reading and writing leave the same state.
 pub(crate) trait Field: Copy + std::fmt::Debug + Default + 'static {
@@ -30,6 +30,10 @@ pub(crate) trait Field: Copy + std::fmt::Debug + Default + 'static {
     fn take_first_bucket(bits: &mut BitReader<'_>) -> Self;
     /// The inverse of `put_next`. Returns `None` if the bits are invalid.
     fn take_next(&mut self, bits: &mut BitReader<'_>) -> Option<()>;
+    /// Calls `take_next` for each bucket.
+    fn take_next_buckets(buckets: &mut [Self], bits: &mut BitReader<'_>) -> Option<()> {
+        buckets.iter_mut().try_for_each(|bucket| bucket.take_next(bits))
+    }
 
     fn value(&self) -> Self::Value;
     /// Whether one total count is less than another.
@@ -84,6 +88,14 @@ impl Field for IntegerField {
     fn take_next(&mut self, bits: &mut BitReader<'_>) -> Option<()> {
         self.delta = self.delta.wrapping_add(take_int(bits));
         self.value = self.value.wrapping_add(self.delta);
+        Some(())
+    }
+
+    fn take_next_buckets(buckets: &mut [IntegerField], bits: &mut BitReader<'_>) -> Option<()> {
+        take_ints(bits, buckets, |bucket, change| bucket.delta = bucket.delta.wrapping_add(change));
+        for bucket in buckets {
+            bucket.value = bucket.value.wrapping_add(bucket.delta);
+        }
         Some(())
     }
 

@@ -1,12 +1,17 @@
 //! Decodes the histograms of a series from its chunks.
 
+mod edges;
+
+pub(crate) use edges::WindowEdges;
+
 use std::sync::Arc;
 
 use model::{CounterResetHint, FloatHistogram, TimeRange, join_histograms};
 
 use crate::error::QueryError;
+use crate::hists::weight;
 use crate::limits::Ticker;
-use crate::window::HistSamples;
+use crate::window::{HistSamples, OmittedHists};
 
 /// The histograms of the current series. Most series have none.
 #[derive(Debug, Default)]
@@ -19,6 +24,13 @@ pub(super) struct DecodedHists {
     stats: Vec<Arc<FloatHistogram>>,
     /// The histograms in the range without staleness markers, only set if there are any markers.
     clean: Option<Clean>,
+    /// See [`HistSamples::omitted`]. If it is set, all histograms are in the range and none is a staleness marker.
+    omitted: Vec<OmittedHists>,
+    /// The same with the weights of `stats`.
+    omitted_stats: Vec<OmittedHists>,
+    /// The time of the last sample that was skimmed, and whether any was not after the one before it.
+    last_skimmed: Option<i64>,
+    is_unordered: bool,
 }
 
 #[derive(Debug, Default)]
@@ -36,6 +48,10 @@ impl DecodedHists {
         self.starts.clear();
         self.stats.clear();
         self.clean = None;
+        self.omitted.clear();
+        self.omitted_stats.clear();
+        self.last_skimmed = None;
+        self.is_unordered = false;
     }
 
     /// Adds a histogram. `start` is 0 if unknown.
@@ -87,6 +103,32 @@ impl DecodedHists {
         Ok(())
     }
 
+    /// Extends the range by the earlier histograms of a summary. Afterwards there are no staleness markers and no start
+    /// timestamps: no function that reads summaries reads these.
+    pub(super) fn prepend(
+        &mut self,
+        earlier: HistSamples<'_>,
+        wants_stats: bool,
+        ticker: &mut Ticker,
+    ) -> Result<(), QueryError> {
+        let Some(total) = earlier.omitted.last() else { return Ok(()) };
+        if let Some(clean) = self.clean.take() {
+            self.ts = clean.ts;
+            self.hists = clean.hists;
+        }
+        self.starts.clear();
+        self.omitted.resize(self.ts.len(), OmittedHists::default());
+        for omitted in &mut self.omitted {
+            *omitted = omitted.and(*total);
+        }
+        self.omitted.splice(..0, earlier.omitted.iter().copied());
+        self.ts.splice(..0, earlier.ts.iter().copied());
+        self.hists.splice(..0, earlier.hists.iter().cloned());
+        self.stats.clear();
+        self.omitted_stats.clear();
+        if wants_stats { self.find_stats(ticker) } else { Ok(()) }
+    }
+
     /// Fills `stats`. Counter reset hints are computed here, because they depend on the buckets. Source: Prometheus
     /// `promql/histogram_stats_iterator.go`.
     fn find_stats(&mut self, ticker: &mut Ticker) -> Result<(), QueryError> {
@@ -109,6 +151,8 @@ impl DecodedHists {
                 ..FloatHistogram::default()
             }));
         }
+        let each = weight(&FloatHistogram::default()) as u64;
+        self.omitted_stats.extend(self.omitted.iter().map(|o| OmittedHists { count: o.count, weight: o.count * each }));
         Ok(())
     }
 
@@ -150,13 +194,14 @@ impl DecodedHists {
 
     pub(super) fn with_markers(&self, stats_only: bool) -> HistSamples<'_> {
         let hists = if stats_only { &self.stats } else { &self.hists };
-        HistSamples { ts: &self.ts, hists, starts: &self.starts }
+        let omitted = if stats_only { &self.omitted_stats } else { &self.omitted };
+        HistSamples { ts: &self.ts, hists, starts: &self.starts, omitted }
     }
 
     pub(super) fn without_markers(&self, stats_only: bool) -> HistSamples<'_> {
         match &self.clean {
             Some(Clean { ts, hists, starts, stats }) => {
-                HistSamples { ts, hists: if stats_only { stats } else { hists }, starts }
+                HistSamples { ts, hists: if stats_only { stats } else { hists }, starts, omitted: &[] }
             }
             None => self.with_markers(stats_only),
         }

@@ -7,12 +7,15 @@ use storage::{Chunk, ChunkEncoding, Series};
 use super::Wanted;
 use crate::error::QueryError;
 use crate::limits::QueryStats;
+use crate::window::HistSamples;
 
 /// What the skeletons of the current series have besides their samples.
 #[derive(Debug, Default)]
 pub(crate) struct DecodedSkeletons {
     omitted: Vec<Omitted>,
     kept: usize,
+    /// Number of histograms that a summary omits.
+    omitted_histograms: u64,
 }
 
 impl DecodedSkeletons {
@@ -24,11 +27,13 @@ impl DecodedSkeletons {
     pub(crate) fn count(&self, stats: &mut QueryStats) {
         stats.skeleton_samples += self.kept as u64;
         stats.omitted_samples += self.omitted.iter().map(|cell| u64::from(cell.count)).sum::<u64>();
+        stats.omitted_samples += self.omitted_histograms;
     }
 
     pub(super) fn clear(&mut self) {
         self.omitted.clear();
         self.kept = 0;
+        self.omitted_histograms = 0;
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -39,6 +44,12 @@ impl DecodedSkeletons {
     pub(super) fn add_summary(&mut self, kept: usize, omitted: Option<Omitted>) {
         self.kept += kept;
         self.omitted.extend(omitted);
+    }
+
+    /// Counts the histograms of a summary.
+    pub(super) fn add_histograms(&mut self, hists: HistSamples<'_>) {
+        self.kept += hists.ts.len();
+        self.omitted_histograms += hists.omitted_within(0, hists.ts.len()).count;
     }
 
     /// Appends the kept samples, and returns their number.

@@ -4,6 +4,7 @@ use chunkenc::{Omitted, two_sum};
 use model::{Labels, SeriesId, TimeRange, TimestampMs};
 use storage::Series;
 
+use super::histograms::HistogramSummary;
 use crate::decode::DecodedSeries;
 use crate::window::Samples;
 
@@ -16,13 +17,15 @@ const MAGNITUDE_MAX: f64 = 1e290;
 pub(super) struct Summary {
     pub(super) id: SeriesId,
     pub(super) labels: Labels,
-    pub(super) ts: Vec<i64>,
+    ts: Vec<i64>,
     values: Vec<f64>,
     pub(super) omitted: Option<Omitted>,
+    /// `None` for most series.
+    pub(super) histograms: Option<Box<HistogramSummary>>,
 }
 
 impl Summary {
-    /// Keeps all samples from `mint` until `reduced`, and a few of those within it. `None` for a series with histograms.
+    /// Keeps all samples from `mint` until `reduced`, and a few of those within it. `None` if a skeleton does not fit.
     pub(super) fn of(
         series: &Series,
         decoded: &DecodedSeries,
@@ -33,7 +36,7 @@ impl Summary {
         // The window may begin in the last minute of a skeleton. The omitted samples of its cells are then all before `mint`.
         let cells = decoded.skeletons().omitted().iter().filter(|cell| cell.after >= mint.0);
         let is_within = |cell: &Omitted| (reduced.mint.0..reduced.maxt.0).contains(&cell.after);
-        if !decoded.hists_with_markers(false).ts.is_empty() || !cells.clone().all(is_within) {
+        if !cells.clone().all(is_within) {
             return None;
         }
         let Samples { ts, values } = decoded.without_markers();
@@ -66,7 +69,21 @@ impl Summary {
         kept_values.shrink_to_fit();
         let count = u32::try_from(count).ok()?;
         let omitted = (count > 0).then(|| Omitted { after: ts[from], count, sum });
-        Some(Summary { id: series.id, labels: series.labels.clone(), ts: kept_ts, values: kept_values, omitted })
+        let histograms = HistogramSummary::of(decoded.hists(false), reduced);
+        let histograms = (!histograms.ts.is_empty()).then(|| Box::new(histograms));
+        Some(Summary {
+            id: series.id,
+            labels: series.labels.clone(),
+            ts: kept_ts,
+            values: kept_values,
+            omitted,
+            histograms,
+        })
+    }
+
+    /// The time of the newest sample.
+    pub(super) fn last(&self) -> Option<i64> {
+        self.ts.last().max(self.histograms.as_ref().and_then(|histograms| histograms.ts.last())).copied()
     }
 
     pub(super) fn samples_from(&self, mint: TimestampMs) -> Samples<'_> {
@@ -75,7 +92,9 @@ impl Summary {
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        size_of::<Summary>() + self.labels.as_packed().len() + size_of_val(&*self.ts) + size_of_val(&*self.values)
+        let floats = size_of_val(&*self.ts) + size_of_val(&*self.values);
+        let histograms = self.histograms.as_ref().map_or(0, |histograms| histograms.memory_bytes());
+        size_of::<Summary>() + self.labels.as_packed().len() + floats + histograms
     }
 }
 

@@ -31,9 +31,37 @@ pub(crate) struct HistSamples<'a> {
     pub(crate) hists: &'a [Arc<FloatHistogram>],
     /// One per histogram, or empty.
     pub(crate) starts: Starts<'a>,
+    /// One per histogram, or empty: the running total of those that are omitted before it. An omitted histogram is at no
+    /// edge of a window, is no gauge, and has the schema of the next. No reset lies directly before or after it.
+    pub(crate) omitted: &'a [OmittedHists],
+}
+
+/// Histograms of which `rate`, `increase` and `irate` need only the number.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct OmittedHists {
+    pub(crate) count: u64,
+    /// Number of samples that they count for.
+    pub(crate) weight: u64,
+}
+
+impl OmittedHists {
+    /// The sum of both.
+    pub(crate) fn and(self, other: OmittedHists) -> OmittedHists {
+        OmittedHists { count: self.count + other.count, weight: self.weight + other.weight }
+    }
 }
 
 impl<'a> HistSamples<'a> {
+    /// The histograms that are omitted between the first and the last of `lo..hi`.
+    pub(crate) fn omitted_within(&self, lo: usize, hi: usize) -> OmittedHists {
+        match self.omitted.get(lo..hi) {
+            Some([first, .., last]) => {
+                OmittedHists { count: last.count - first.count, weight: last.weight - first.weight }
+            }
+            _ => OmittedHists::default(),
+        }
+    }
+
     /// The histograms within `range`.
     pub(crate) fn within(self, range: model::TimeRange) -> HistSamples<'a> {
         let indexes = super::indexes_within(self.ts, range);
@@ -42,7 +70,12 @@ impl<'a> HistSamples<'a> {
 
     /// The histograms `lo..hi`.
     fn part(self, lo: usize, hi: usize) -> HistSamples<'a> {
-        HistSamples { ts: &self.ts[lo..hi], hists: &self.hists[lo..hi], starts: part_of_starts(self.starts, lo, hi) }
+        HistSamples {
+            ts: &self.ts[lo..hi],
+            hists: &self.hists[lo..hi],
+            starts: part_of_starts(self.starts, lo, hi),
+            omitted: self.omitted.get(lo..hi).unwrap_or_default(),
+        }
     }
 }
 
@@ -122,7 +155,7 @@ impl<'a> Window<'a> {
     }
 
     fn histogram(&self, at: usize) -> Sample<'a> {
-        let HistSamples { ts, hists, starts } = self.hists;
+        let HistSamples { ts, hists, starts, .. } = self.hists;
         Sample { stamp: stamp(starts, ts, at), value: Value::Histogram(&hists[at]) }
     }
 

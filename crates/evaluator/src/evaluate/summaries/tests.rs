@@ -390,7 +390,7 @@ async fn a_recording_that_lacks_data_or_misses_a_sample_is_not_used() {
 }
 
 #[tokio::test]
-async fn histograms_are_read_in_full_and_not_recorded_at_each_evaluation() {
+async fn histograms_of_which_a_function_needs_all_are_read_in_full_and_not_recorded_at_each_evaluation() {
     let rules = Rules::new(1 << 20).with_counters(1);
     let rule = "count_over_time(x_total[5h])";
     rules.repeat(rule, 0..3).await;
@@ -398,6 +398,27 @@ async fn histograms_are_read_in_full_and_not_recorded_at_each_evaluation() {
     assert!(rules.repeat(rule, 3..4).await > 500);
     rules.repeat(rule, 40..50).await;
     assert_eq!(rules.recordings(), 2);
+}
+
+#[tokio::test]
+async fn the_rate_of_histograms_gets_summaries_within_the_budget() {
+    for (bytes_max, hits) in [(1 << 20, 3), (16 << 10, 0)] {
+        let rules = Rules::new(bytes_max);
+        // The second series ends within the window, and the third turns from floats into histograms.
+        for (series, end) in [(0, START + HOUR), (1, START - HOUR), (2, START + HOUR)] {
+            for scrape in 0..end / SCRAPE_INTERVAL {
+                let count = (scrape % 1300) as u64;
+                let histogram = model::Histogram { count, zero_count: count, ..model::Histogram::default() };
+                let is_float = series == 2 && scrape * SCRAPE_INTERVAL <= START;
+                let value = if is_float { SampleValue::Float(1.0) } else { SampleValue::Histogram(histogram.into()) };
+                rules.store.0.lock().change(series).insert(scrape * SCRAPE_INTERVAL, value);
+            }
+        }
+        let decoded = rules.repeat("histogram_count(increase(x_total[5h]))", -2..3).await;
+        assert_eq!((rules.recordings(), rules.hits()), (1, hits));
+        assert_eq!(decoded < 600, hits > 0, "{decoded}");
+        assert_eq!(rules.used_bytes() > 10_000, hits > 0, "{}", rules.used_bytes());
+    }
 }
 
 #[tokio::test]

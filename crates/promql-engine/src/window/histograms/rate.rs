@@ -18,7 +18,7 @@ pub(super) fn is_gauge(h: &FloatHistogram) -> bool {
 impl HistSamples<'_> {
     /// Whether the counter was reset between histogram `at` and the one before it.
     pub(super) fn is_reset(&self, at: usize) -> bool {
-        let HistSamples { ts, hists, starts } = *self;
+        let HistSamples { ts, hists, starts, .. } = *self;
         stamp(starts, ts, at).is_reset_after(stamp(starts, ts, at - 1)) || hists[at].is_reset_after(&hists[at - 1])
     }
 }
@@ -33,7 +33,7 @@ impl Histograms<'_> {
         notes: &mut Notes<'_>,
     ) -> WindowResult<FloatHistogram> {
         let is_counter = function != WindowFn::Delta;
-        let HistSamples { ts, hists, starts } = window.hists;
+        let HistSamples { ts, hists, starts, .. } = window.hists;
         let gaps = ts.len().checked_sub(1).ok_or(NoResult::Empty)?;
         let spec = self.floats.spec;
         let end = spec.end.of(self.floats.grid.at(window.step));
@@ -45,7 +45,8 @@ impl Histograms<'_> {
             _ => change(is_counter.then_some(window.resets), window.hists, notes)?,
         };
         let mut interval = secs(ts[gaps].wrapping_sub(ts[0]));
-        let average = if gaps > 0 { interval / float(gaps) } else { 0.0 };
+        let omitted = window.hists.omitted_within(0, ts.len()).count;
+        let average = if gaps > 0 { interval / (float(gaps) + omitted as f64) } else { 0.0 };
         let extend = |ms: i64| if secs(ms) >= average * 1.1 { average / 2.0 } else { secs(ms) };
         let to_end = extend(end.wrapping_sub(ts[gaps]));
         let mut to_start = 0.0;
