@@ -139,6 +139,9 @@ impl<C: Cell> Parts<C> {
                 side.cells.iter_mut().zip(buckets).for_each(|(cell, v)| cell.add(signed(*v)));
                 continue;
             }
+            if spans.first().is_none_or(|span| beyond_zero(span.offset)) && side.add_in_place(spans, buckets, signed) {
+                continue;
+            }
             let new = side::indexed(spans, buckets).skip_while(|(index, _)| !beyond_zero(*index));
             side.add(new.map(|(index, v)| (index, signed(v))));
         }
@@ -170,7 +173,9 @@ impl<C: Cell> Parts<C> {
     fn combine_custom(&mut self, other: &FloatHistogram, signed: &impl Fn(f64) -> C) -> bool {
         let new = side::indexed(&other.positive_spans, &other.positive_buckets).map(|(index, v)| (index, signed(v)));
         if self.custom_values == other.custom_values {
-            self.positive.add(new);
+            if !self.positive.add_in_place(&other.positive_spans, &other.positive_buckets, signed) {
+                self.positive.add(new);
+            }
             return false;
         }
         let common = common_bounds(&self.custom_values, &other.custom_values);

@@ -114,6 +114,25 @@ impl<C: Cell> Side<C> {
         out
     }
 
+    /// Like [`Side::add`], but faster. Returns false and changes nothing unless this side has all buckets already.
+    pub(super) fn add_in_place(&mut self, spans: &[Span], counts: &[f64], cell_of: impl Fn(f64) -> C) -> bool {
+        let fits = is_regular(&self.spans, self.cells.len())
+            && is_regular(spans, counts.len())
+            && first_cells(&self.spans, spans).all(|first| first.is_some());
+        if !fits {
+            return false;
+        }
+        let mut rest = counts;
+        for (span, first) in spans.iter().zip(first_cells(&self.spans, spans).flatten()) {
+            let (counts, later) = rest.split_at(span.length as usize);
+            for (cell, count) in self.cells[first..].iter_mut().zip(counts) {
+                cell.add(cell_of(*count));
+            }
+            rest = later;
+        }
+        true
+    }
+
     /// Adds buckets in the order of their positions. As Prometheus, which inserts one bucket at a time: a new bucket
     /// joins the span before it, or else the span after it.
     pub(super) fn add(&mut self, other: impl Iterator<Item = (i32, C)>) {
@@ -138,6 +157,36 @@ impl<C: Cell> Side<C> {
         }
         *self = out;
     }
+}
+
+/// Whether the spans ascend, none is empty, and they have `count` buckets.
+fn is_regular(spans: &[Span], count: usize) -> bool {
+    spans.iter().enumerate().all(|(at, span)| span.length > 0 && (at == 0 || span.offset >= 0))
+        && spans.iter().map(|span| u64::from(span.length)).sum::<u64>() == count as u64
+}
+
+/// For each span of `inner`, the number of its first bucket among those of `outer`. `None` if no span of `outer` has it
+/// whole.
+fn first_cells<'a>(mut outer: &'a [Span], inner: &'a [Span]) -> impl Iterator<Item = Option<usize>> + 'a {
+    // The position after the spans that were passed, and the number of buckets in those of `outer`.
+    let mut inner_end = 0;
+    let mut outer_end = 0;
+    let mut cells = 0;
+    inner.iter().map(move |span| {
+        let first = inner_end + i64::from(span.offset);
+        inner_end = first + i64::from(span.length);
+        loop {
+            let (around, later) = outer.split_first()?;
+            let around_first = outer_end + i64::from(around.offset);
+            let around_end = around_first + i64::from(around.length);
+            if inner_end <= around_end {
+                return Some(cells + usize::try_from(first - around_first).ok()?);
+            }
+            outer = later;
+            outer_end = around_end;
+            cells += around.length as usize;
+        }
+    })
 }
 
 /// Removes empty buckets, except for runs of at most `empty_max` between others. Fills gaps up to that length.

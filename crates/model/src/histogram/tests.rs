@@ -150,6 +150,25 @@ proptest! {
     }
 
     #[test]
+    fn adding_in_place_gives_the_same_spans_and_counts(a in any_side(), b in any_side(), c in any_side()) {
+        let mut whole: side::Side<f64> = side::Side::of(&a.0, &a.1);
+        whole.add(side::indexed(&b.0, &b.1));
+        let mut compacted = a.clone();
+        side::compact(&mut compacted.0, &mut compacted.1, 0);
+        let same = (whole.spans.clone(), whole.cells.clone());
+        for other in [&same, &a, &b, &c, &compacted] {
+            let mut found = whole.clone();
+            let mut expected = whole.clone();
+            if found.add_in_place(&other.0, &other.1, |count| count) {
+                expected.add(side::indexed(&other.0, &other.1));
+            } else {
+                prop_assert_ne!(other, &same);
+            }
+            prop_assert_eq!((found.spans, found.cells), (expected.spans, expected.cells));
+        }
+    }
+
+    #[test]
     fn subtraction_reverts_addition(a in any_histogram(false), b in any_histogram(false)) {
         let mut both = a.clone();
         both.add(&b).unwrap();
