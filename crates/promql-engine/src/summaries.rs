@@ -4,6 +4,7 @@
 //! kept. Every window has the whole second part, so that is reduced like one cell of a skeleton. The third part is read
 //! from storage each time. The caller decides whether the samples of the first two are still those of storage.
 
+mod histograms;
 mod series;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,11 +12,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use model::{DurationMs, Matcher, TimeRange, TimestampMs};
 use storage::{Series, SkeletonUse, StepWindows, WantedLabels, WantedSamples};
 
-use crate::decode::{DecodedSeries, Wanted};
+use crate::column::Grid;
+use crate::decode::{DecodedSeries, Wanted, WindowEdges};
 use crate::limits::Ticker;
 use crate::node::Source;
 use crate::skeletons::{all_windows, needs_sums};
-use crate::{Leaf, Plan, QueryError, Shortcuts};
+use crate::{Leaf, Plan, QueryError, QueryParams, Shortcuts};
+use histograms::HistogramSummary;
 use series::Summary;
 
 /// A shorter window has about as few chunks as its newest samples have.
@@ -44,6 +47,8 @@ struct Content {
     narrowed_by: Vec<Matcher>,
     has_falls: bool,
     has_sums: bool,
+    /// [`WindowEdges::last_count`]. `None` if the functions cannot read summaries of histograms.
+    last_histograms: Option<u16>,
 }
 
 /// What the workers of a leaf do with summaries.
@@ -59,6 +64,8 @@ pub(crate) struct Recording {
     mint: TimestampMs,
     /// The time of the samples that are reduced.
     reduced: TimeRange,
+    /// Every window that may use the summaries begins and ends where one of these does.
+    windows: StepWindows,
     keeps_falls: bool,
     bytes_max: usize,
     /// `None` after a series that has no summary, or no room. Held to add one series.
@@ -74,7 +81,7 @@ impl Summaries {
     /// The series with samples from `mint` on, sorted by id and without chunks. Storage does not return those that have
     /// ended.
     pub fn series_from(&self, mint: TimestampMs) -> Vec<Series> {
-        let within = self.series.iter().filter(|summary| summary.ts.last() >= Some(&mint.0));
+        let within = self.series.iter().filter(|summary| summary.last() >= Some(mint.0));
         within.map(|summary| Series { id: summary.id, labels: summary.labels.clone(), chunks: Vec::new() }).collect()
     }
 }
@@ -82,13 +89,7 @@ impl Summaries {
 impl Plan {
     /// How far the windows of a leaf can move until its summaries must be recorded again. `None` if it can have none.
     pub fn summary_lifetime(&self, leaf: usize) -> Option<DurationMs> {
-        let common = self.common_time(leaf)?;
-        let length = common.maxt.0 - common.mint.0;
-        // Each evaluation pays for the two edges, and one in a lifetime for the whole window. This minimises the sum.
-        let lifetime = length.saturating_mul(INTERVAL.0).isqrt();
-        let range = self.leaves()[leaf].range;
-        let edges = range.maxt.0.saturating_sub(range.mint.0).saturating_sub(length);
-        (edges <= 2 * lifetime).then_some(DurationMs(lifetime))
+        lifetime(self.common_time(leaf)?, self.leaves()[leaf].range)
     }
 
     /// Lets the workers of a leaf take old samples from `summaries`. Returns what is left to select, or `None` if they
@@ -124,29 +125,31 @@ impl Plan {
         if until.0 < common.mint.0.midpoint(common.maxt.0) {
             return None;
         }
-        let samples = match wanted.samples.windows() {
-            // A skeleton must fit every window that may use the summaries.
-            Some(windows) => {
-                let range = wanted.range;
-                let count = (reduced_from.0 - range.mint.0).max(range.maxt.0 - until.0) + 1;
-                let width = until.0 - range.mint.0;
-                WantedSamples::Windows(StepWindows::new(until.0 - 1, 1, count, width, windows.skeletons)?)
-            }
-            None => WantedSamples::All,
-        };
+        // Skeletons and omitted histograms must fit every window that may use the summaries.
+        let count = (reduced_from.0 - wanted.range.mint.0).max(wanted.range.maxt.0 - until.0) + 1;
+        let skeletons = wanted.samples.windows().map(|windows| windows.skeletons);
+        let width = until.0 - wanted.range.mint.0;
+        let windows = StepWindows::new(until.0 - 1, 1, count, width, skeletons.unwrap_or(SkeletonUse::Never))?;
+        let samples = if skeletons.is_some() { WantedSamples::Windows(windows) } else { WantedSamples::All };
         let content = self.content(leaf);
         let keeps_falls = content.has_falls;
         let range = TimeRange::new(wanted.range.mint, until);
         let summaries = Summaries { content, range, reduced_from, series: Vec::new(), memory: memory.reservation() };
         let reduced = TimeRange::new(reduced_from, until);
-        let recording =
-            Recording { mint: range.mint, reduced, keeps_falls, bytes_max, summaries: Mutex::new(Some(summaries)) };
+        let recording = Recording {
+            mint: range.mint,
+            reduced,
+            windows,
+            keeps_falls,
+            bytes_max,
+            summaries: Mutex::new(Some(summaries)),
+        };
         self.state.summaries[leaf].set(SummaryMode::Record(Box::new(recording))).ok()?;
         Some(Leaf { samples, labels: WantedLabels::All, ..wanted.clone() })
     }
 
     /// What the workers of a leaf have recorded. To be called when the query has its result. `None` if a series has
-    /// histograms, or if the memory was too small.
+    /// histograms of which a function needs all, or if the memory was too small.
     pub fn take_summaries(&self, leaf: usize) -> Option<Summaries> {
         let SummaryMode::Record(recording) = self.state.summaries[leaf].get()? else { return None };
         let mut summaries = recording.lock().take()?;
@@ -155,29 +158,14 @@ impl Plan {
         Some(summaries)
     }
 
-    /// The time that all windows of a leaf have, if it is long and all their functions can read summaries.
     fn common_time(&self, leaf: usize) -> Option<TimeRange> {
-        let params = self.params();
         // Downsampled and deduplicated samples depend on the range that is read.
-        if params.shortcuts != Shortcuts::Skeletons || params.names_functions {
+        if self.params().names_functions {
             return None;
         }
         let planned = &self.state.planned;
-        let range = planned.leaves[leaf].range;
-        let mut mint = i64::MIN;
-        let mut maxt = i64::MAX;
-        for pipeline in planned.leaf_plans[leaf].pipelines.iter().map(|at| &planned.pipelines[*at]) {
-            let windows = all_windows(&pipeline.source, pipeline.grid, params)?;
-            if !matches!(pipeline.source, Source::Window(_)) || windows.skeletons == SkeletonUse::Never {
-                return None;
-            }
-            let [first_end, step, count, width] = windows.numbers();
-            mint = mint.max(first_end + (count - 1) * step - width + 1);
-            maxt = maxt.min(first_end + 1);
-        }
-        let is_read = range.mint.0 <= mint && maxt <= range.maxt.0;
-        (is_read && maxt.saturating_sub(mint) >= WINDOW_MIN.0)
-            .then(|| TimeRange::new(TimestampMs(mint), TimestampMs(maxt)))
+        let pipelines = planned.leaf_plans[leaf].pipelines.iter().map(|at| &planned.pipelines[*at]);
+        common_time(pipelines.map(|p| (&p.source, p.grid)), planned.leaves[leaf].range, self.params())
     }
 
     fn content(&self, leaf: usize) -> Content {
@@ -190,8 +178,47 @@ impl Plan {
             narrowed_by: of_leaf.narrowed_by.clone(),
             has_falls: windows.any(|windows| windows.skeletons == SkeletonUse::Falls),
             has_sums: pipelines().any(|pipeline| needs_sums(&pipeline.source)),
+            last_histograms: WindowEdges::of(&self.state, leaf).map(|edges| edges.last_count),
         }
     }
+}
+
+/// Whether a selector that reads `range` could get summaries in a leaf of its own.
+pub(crate) fn suit(source: &Source, grid: Grid, range: TimeRange, params: &QueryParams) -> bool {
+    common_time([(source, grid)], range, params).and_then(|common| lifetime(common, range)).is_some()
+}
+
+/// The time that all windows of the sources have, if it is long and all their functions can read summaries.
+fn common_time<'a>(
+    sources: impl IntoIterator<Item = (&'a Source, Grid)>,
+    range: TimeRange,
+    params: &QueryParams,
+) -> Option<TimeRange> {
+    if params.shortcuts != Shortcuts::Skeletons {
+        return None;
+    }
+    let mut mint = i64::MIN;
+    let mut maxt = i64::MAX;
+    for (source, grid) in sources {
+        let windows = all_windows(source, grid, params)?;
+        if !matches!(source, Source::Window(_)) || windows.skeletons == SkeletonUse::Never {
+            return None;
+        }
+        let [first_end, step, count, width] = windows.numbers();
+        mint = mint.max(first_end + (count - 1) * step - width + 1);
+        maxt = maxt.min(first_end + 1);
+    }
+    let is_read = range.mint.0 <= mint && maxt <= range.maxt.0;
+    (is_read && maxt.saturating_sub(mint) >= WINDOW_MIN.0).then(|| TimeRange::new(TimestampMs(mint), TimestampMs(maxt)))
+}
+
+/// `None` if too much of `range` lies outside of the `common` time of its windows.
+fn lifetime(common: TimeRange, range: TimeRange) -> Option<DurationMs> {
+    let length = common.maxt.0 - common.mint.0;
+    // Each evaluation pays for the two edges, and one in a lifetime for the whole window. This minimises the sum.
+    let lifetime = length.saturating_mul(INTERVAL.0).isqrt();
+    let edges = range.maxt.0.saturating_sub(range.mint.0).saturating_sub(length);
+    (edges <= 2 * lifetime).then_some(DurationMs(lifetime))
 }
 
 impl SummaryMode {
@@ -205,8 +232,13 @@ impl SummaryMode {
     ) -> Result<usize, QueryError> {
         match self {
             SummaryMode::Record(recording) => {
-                let count = decoded.fill(series, wanted, ticker)?;
-                recording.add(series, decoded);
+                let edges = wanted.edges.map(|edges| edges.with_windows(recording.windows));
+                let count = decoded.fill(series, &Wanted { edges, ..*wanted }, ticker)?;
+                if edges.is_some() || decoded.hists_with_markers(false).ts.is_empty() {
+                    recording.add(series, decoded);
+                } else {
+                    *recording.lock() = None;
+                }
                 Ok(count)
             }
             SummaryMode::Reuse(summaries) => {
@@ -217,9 +249,13 @@ impl SummaryMode {
                 };
                 let summary = &summaries.series[at];
                 let samples = summary.samples_from(wanted.range.mint);
-                decoded.prepend(samples, summary.omitted)?;
-                ticker.tick(samples.ts.len())?;
-                Ok(count + samples.ts.len())
+                decoded.prepend(samples, summary.omitted);
+                let none = HistogramSummary::default();
+                let hists = summary.histograms.as_deref().unwrap_or(&none).samples_from(wanted.range.mint);
+                decoded.prepend_hists(hists, wanted, ticker)?;
+                let kept = samples.ts.len() + hists.ts.len();
+                ticker.tick(kept)?;
+                Ok(count + kept)
             }
         }
     }
@@ -234,7 +270,7 @@ impl Recording {
         let mut recorded = self.lock();
         let Some(summaries) = &mut *recorded else { return };
         let Some(summary) = summary else { return *recorded = None };
-        if summary.ts.is_empty() {
+        if summary.last().is_none() {
             return;
         }
         let bytes = summaries.memory.bytes() + summary.memory_bytes();
