@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Prints the licences of all code that is linked into the program: crates with the C and C++ that they bundle, and the static
-# libraries of the distribution that tools/rocksdb.sh has chosen. Equal texts are printed once.
+# libraries of the distribution that tools/rocksdb.sh has chosen. Equal texts are printed once. tools/sbom.sh reads
+# this format.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 registry=${CARGO_HOME:-$HOME/.cargo}/registry/src
@@ -21,7 +22,7 @@ files() {
   { grep -Ihso '/usr/[^ ]*\.a\b' "$libraries"/*.so || true; } | while read -r archive; do
     package=$(dpkg-query -S "$(realpath "$archive")" | cut -d : -f 1)
     if [ -r "/usr/share/doc/$package/copyright" ]; then
-      printf '%s\t%s\n' "$package" "/usr/share/doc/$package/copyright"
+      printf '%s\t%s\n' "$package $(dpkg-query -W -f '${Version}\n' "$package" | head -n 1)" "/usr/share/doc/$package/copyright"
     else
       echo "warning: /usr/share/doc/$package/copyright is missing, so its licence is left out" >&2
     fi

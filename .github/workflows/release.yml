@@ -1,4 +1,5 @@
-# A tag vX.Y.Z makes a draft release with archives and Debian packages, and pushes the image to GitHub's registry.
+# A tag vX.Y.Z makes a draft release with archives, Debian packages, the chart, bills of materials and checksums. It pushes
+# the image and the chart to GitHub's registry.
 name: Release
 
 on:
@@ -17,9 +18,10 @@ jobs:
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v4
-      - name: The tag is the version of the program, and the changelog has a section for it
+      - name: The tag is the version of the program and the chart, and the changelog has a section for it
         run: |
           grep -xF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+          grep -xF "version: ${GITHUB_REF_NAME#v}" deploy/helm/Chart.yaml
           grep -xF "## ${GITHUB_REF_NAME#v}" CHANGELOG.md
 
   linux:
@@ -109,6 +111,17 @@ jobs:
           image=ghcr.io/${GITHUB_REPOSITORY,,}:$GITHUB_REF_NAME
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
           docker buildx imagetools create --tag "$image" "$image-amd64" "$image-arm64"
+      - name: A bill of materials for each archive
+        run: for archive in dist/*.tar.gz; do tools/sbom.sh "$archive" >"${archive%.tar.gz}.cdx.json"; done
+      - name: The chart, with that image as its default
+        run: |
+          chart=$RUNNER_TEMP/chart image=ghcr.io/${GITHUB_REPOSITORY,,}:$GITHUB_REF_NAME
+          tools/chart.sh "$chart"
+          sed -i "s|^# The image that you built.*|# The image of this release.|; s|^image: .*|image: $image|" "$chart/values.yaml"
+          helm template narthex "$chart" | grep -F "$image"
+          helm package "$chart" --destination dist
+          helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+          helm push dist/narthex-*.tgz "oci://ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/charts"
       - name: Draft the release
         run: |
           (cd dist && sha256sum narthex* >sha256sums.txt)
