@@ -17,8 +17,12 @@ const EXPRESSIONS: [&str; 2] =
 const SUM_OF_FRACTIONS: &str = "sum_over_time(K[W])";
 const SUM_ULPS_MAX: u64 = 2;
 
+/// The cache keeps its buckets, not its result.
+const OVER_BUCKETS: &str = "histogram_fraction(0, 1, sum by (le) (label_replace(count_over_time(K[W]), 'le', '1', '', '')) \
+    or sum by (le) (label_replace(count_over_time(K[W]) + 7, 'le', '+Inf', '', '')))";
+
 /// `K` is the metric without the series that is deleted in parts. A panel with `L` has one step with a long window.
-pub(super) const PANELS: [(Stream, &str); 14] = [
+pub(super) const PANELS: [(Stream, &str); 15] = [
     (Stream::Live, EXPRESSIONS[0]),
     (Stream::Late, EXPRESSIONS[0]),
     (Stream::Unordered, EXPRESSIONS[1]),
@@ -29,6 +33,7 @@ pub(super) const PANELS: [(Stream, &str); 14] = [
     (Stream::Dense, "max by (i) (rate(K[31m]))"),
     (Stream::Dense, "max by (i) (max_over_time(K[W]) * count_over_time(K[W]) - K)"),
     (Stream::Dense, "increase(M[W])"),
+    (Stream::Dense, OVER_BUCKETS),
     (Stream::Unordered, "sum(sum_over_time(M[L]))"),
     (Stream::Old, "sum by (i) (count_over_time(M[L])) * on (i) max_over_time(M[L])"),
     (Stream::Dense, "increase(K[L])"),

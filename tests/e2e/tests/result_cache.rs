@@ -16,8 +16,13 @@ use crate::object_store::{HOUR_MS, LONG_WINDOW, NO_WINDOW};
 const MINUTE_MS: i64 = 60_000;
 const STEP_MS: i64 = 5 * MINUTE_MS;
 const FLAGS: [&str; 3] = ["--query.cache-min-samples=0", "--web.enable-admin-api", "--web.enable-lifecycle"];
-/// The second has an info.
-const PANELS: [&str; 3] = ["sum(sum_over_time(sales[10m]))", "rate(sales{n='0'}[20m])", "sales - sales offset 10m"];
+/// The second has an info. Of the last, the cache keeps the buckets, and the infos are computed anew.
+const PANELS: [&str; 4] = [
+    "sum(sum_over_time(sales[10m]))",
+    "rate(sales{n='0'}[20m])",
+    "sales - sales offset 10m",
+    "histogram_quantile(0.5, sum by (le) (label_replace(label_replace(sales, 'le', '$1', 'n', '(.)'), 'le', '+Inf', 'n', '3')))",
+];
 
 struct Dashboard {
     client: Client,
