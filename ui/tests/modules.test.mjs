@@ -269,7 +269,9 @@ test('a graph shows an outage between two steps, also of a series that no step h
   assert.deepEqual([...table.range.avg], [1, 1, NaN]);
 });
 
-test('a query across tenants is blocked at the first of them', () => {
+test('a query across tenants is blocked at the first of them, with a warning about the defaults', () => {
+  const warning = "      # A tenant's list replaces defaults.blocked_queries, so repeat those entries in it.\n";
   const entry = '      - pattern: "x > 1"\n        reason: too slow\n';
-  assert.equal(linesForQuery('x > 1', 'a|b'), `tenants:\n  a:\n    blocked_queries:\n${entry}`);
+  assert.equal(linesForQuery('x > 1', 'a|b'), `tenants:\n  a:\n    blocked_queries:\n${warning}${entry}`);
+  assert.doesNotMatch(linesForQuery('x > 1'), /#/);
 });

@@ -3,6 +3,8 @@ import { scalar } from '../format/yaml';
 /** The server lists only the first 2,048 bytes of a query, and cuts no character. */
 const CUT_BYTES_MIN = 2045;
 
+export const REPLACES_DEFAULTS = "A tenant's list replaces defaults.blocked_queries, so repeat those entries in it.";
+
 /** The lines of the tenants file that block a query. `tenant` is `a` or `a|b`; one of them is enough. */
 export function linesForQuery(query: string, tenant?: string): string {
   const isCut = new TextEncoder().encode(query).length >= CUT_BYTES_MIN;
@@ -19,5 +21,6 @@ function lines(keys: string[], tenant?: string): string {
   const path = [...(tenant ? ['tenants', scalar(tenant.split('|')[0]!)] : ['defaults']), 'blocked_queries'];
   const indent = (depth: number) => '  '.repeat(depth);
   const entry = [...keys, 'reason: too slow'].map((key, n) => `${indent(path.length)}${n ? ' ' : '-'} ${key}\n`);
-  return [...path.map((key, depth) => `${indent(depth)}${key}:\n`), ...entry].join('');
+  const warning = tenant ? [`${indent(path.length)}# ${REPLACES_DEFAULTS}\n`] : [];
+  return [...path.map((key, depth) => `${indent(depth)}${key}:\n`), ...warning, ...entry].join('');
 }
