@@ -98,6 +98,8 @@ alerting:
   assert.ok((await remoteWrite(narthex.api, past.flat())).ok);
   timer = setInterval(() => remoteWrite(narthex.api, samplesAt(Date.now())), MINUTE / 2);
   await until(() => ['Down', 'Full', 'Exhausted'].every((name) => peer.links.has(name)));
+  // One process sends an alert before it writes the series, and the page asks for episodes only once.
+  await until(async () => (await query(narthex.api, 'ALERTS{alertname="Down"}')).length > 0);
   return narthex;
 }
 
