@@ -358,8 +358,12 @@ pub(crate) fn read(
         Ok(()) => memory.newest = NewestSamples::default(),
         Err(_) => {}
     }
-    if let Some(starts) = starts.filter(|_| outcome.is_ok()) {
-        memory.new_counters.add_zeros(&mut rows, &GoodBody { text: &body, format, starts: &starts, context });
+    match (starts, &outcome) {
+        (Some(starts), Ok(())) => {
+            memory.new_counters.add_zeros(&mut rows, &GoodBody { text: &body, format, starts: &starts, context });
+        }
+        (Some(_), Err(_)) => memory.new_counters.record_refused(&body, format),
+        (None, _) => {}
     }
     (body, rows, outcome)
 }
@@ -535,6 +539,9 @@ impl Reader<'_> {
         let histogram = self.extras.next_line();
         series.labels(&mut self.memory.labels)?;
         let Some(labels) = self.context.rules.apply(&self.memory.labels)? else {
+            if self.context.rules.job.config.features.new_counter_zeros {
+                self.memory.new_counters.record_dropped(&self.memory.labels);
+            }
             self.memory.cache.remember(series, KnownLine::Dropped)?;
             return Ok(None);
         };

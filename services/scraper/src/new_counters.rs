@@ -2,15 +2,18 @@
 //! so that `increase` sees its first events. A false jump is worse than a missing one, so in doubt there is no zero.
 
 use std::collections::{HashMap, HashSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 use exposition::{Entry, Format, LabelsScratch, Parser};
 use foldhash::fast::RandomState;
-use model::{Labels, METRIC_NAME, MetricType, TimestampMs};
+use model::{METRIC_NAME, MetricType, TimestampMs};
 
 use crate::body::{Context, HistogramRow, Row, Rows, START_MARGIN};
 
 /// Vanished series that are remembered with their values, beyond one for each current series.
 const VANISHED_EXTRA: usize = 10_000;
+/// The size of [`NewCounters::unstored`], about 1 MiB.
+const UNSTORED_MAX: usize = 100_000;
 /// The size of [`NewCounters::forgotten`], 128 KiB.
 const FORGOTTEN_BITS: usize = 1 << 20;
 
@@ -21,7 +24,9 @@ pub(crate) struct NewCounters {
     previous: Option<(TimestampMs, Format)>,
     /// The last sample of each series, by 64 bits of its id.
     seen: HashMap<u64, Seen, RandomState>,
-    /// A bit for the series that `seen` had no room for. A collision costs a zero, and never adds one. Empty until then.
+    /// The series that relabelling dropped, or that a refused body had, by the hash of their exposed labels.
+    unstored: HashSet<u64, RandomState>,
+    /// A bit for each series that found no room above. A collision costs a zero, and never adds one. Empty until then.
     forgotten: Vec<u64>,
 }
 
@@ -53,6 +58,30 @@ impl NewCounters {
         self.previous = None;
     }
 
+    /// Remembers a series that relabelling drops, because a reload may remove the rule. Jobs drop series with much
+    /// churn, so these never go to `forgotten`.
+    pub(crate) fn record_dropped(&mut self, exposed: &LabelsScratch) {
+        if self.unstored.len() < UNSTORED_MAX {
+            self.unstored.insert(hash_of(exposed.iter()));
+        }
+    }
+
+    /// Remembers the series of a refused body, up to its first syntax error.
+    pub(crate) fn record_refused(&mut self, text: &[u8], format: Format) {
+        let mut parser = Parser::new(format, text);
+        let mut exposed = LabelsScratch::new();
+        while let Ok(Some(entry)) = parser.next() {
+            let Entry::Series(series) = entry else { continue };
+            let Ok(()) = series.labels(&mut exposed) else { continue };
+            let key = hash_of(exposed.iter());
+            if self.unstored.len() < UNSTORED_MAX {
+                self.unstored.insert(key);
+            } else {
+                forget(&mut self.forgotten, key);
+            }
+        }
+    }
+
     pub(crate) fn add_zeros(&mut self, rows: &mut Rows, body: &GoodBody<'_>) {
         let Context { at: now, admission, .. } = body.context;
         // Another format can have other series for the same metrics.
@@ -73,15 +102,20 @@ impl NewCounters {
         self.forget_vanished(rows.samples.len() + rows.histograms.len(), now);
         let Some(previous) = previous.filter(|_| !candidates.is_empty()) else { return };
         candidates.sort_unstable_by_key(|candidate| candidate.row.line);
-        let mut lines = body.counting_lines(&candidates, rows);
-        GoodBody::remove_older_series(&mut lines, &candidates, rows, previous);
-        let zero = |row: &Row| lines.contains(&row.line).then_some(Row { at: previous.0, value: 0.0, ..*row });
+        let mut lines = body.counting_lines(&candidates, rows, self);
+        body.remove_older_series(&mut lines, previous);
+        let zero = |row: &Row| lines.contains_key(&row.line).then_some(Row { at: previous.0, value: 0.0, ..*row });
         let floats = Vec::from_iter(rows.samples.iter().filter_map(zero));
         rows.samples.splice(..0, floats);
         let histograms = Vec::from_iter(rows.histograms.iter().filter_map(|HistogramRow { row, value }| {
             Some(HistogramRow { row: zero(row)?, value: storage::start_zeros::zero_like(value) })
         }));
         rows.histograms.splice(..0, histograms);
+    }
+
+    fn was_unstored(&self, exposed: &LabelsScratch) -> bool {
+        let key = hash_of(exposed.iter());
+        self.unstored.contains(&key) || self.is_forgotten(key)
     }
 
     fn is_forgotten(&self, key: u64) -> bool {
@@ -93,13 +127,35 @@ impl NewCounters {
         if self.seen.len() <= 2 * current_count + VANISHED_EXTRA {
             return;
         }
-        self.forgotten.resize(FORGOTTEN_BITS / 64, 0);
         for (key, _) in self.seen.extract_if(|_, seen| seen.at != now) {
-            let (word, bit) = place_of(key);
-            self.forgotten[word] |= bit;
+            forget(&mut self.forgotten, key);
         }
         self.seen.shrink_to(2 * current_count);
     }
+}
+
+fn forget(forgotten: &mut Vec<u64>, key: u64) {
+    forgotten.resize(FORGOTTEN_BITS / 64, 0);
+    let (word, bit) = place_of(key);
+    forgotten[word] |= bit;
+}
+
+fn hash_of<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    labels.for_each(|label| label.hash(&mut hasher));
+    hasher.finish()
+}
+
+fn name_of(exposed: &LabelsScratch) -> &str {
+    exposed.iter().find(|(name, _)| *name == METRIC_NAME).map_or("", |(_, value)| value)
+}
+
+/// A hash that the series of one counter, histogram or summary share with their `_created` series.
+fn metric_of(exposed: &LabelsScratch) -> u64 {
+    let name = name_of(exposed);
+    let stem = ["_total", "_bucket", "_count", "_sum", "_created"].iter().find_map(|end| name.strip_suffix(end));
+    let shared = exposed.iter().filter(|(name, _)| ![METRIC_NAME, "le", "__type__", "__unit__"].contains(name));
+    hash_of(shared.chain([(METRIC_NAME, stem.unwrap_or(name))]))
 }
 
 fn place_of(key: u64) -> (usize, u64) {
@@ -120,10 +176,10 @@ impl GoodBody<'_> {
             && rows.fresh.get(row.fresh as usize).is_some_and(|labels| labels.get("instance") == instance)
     }
 
-    /// The lines of the `candidates`, which are sorted by line, that count events. Parses the body again, because the
-    /// cache skips the `TYPE` lines that name the families.
-    fn counting_lines(&self, candidates: &[Candidate], rows: &Rows) -> HashSet<u32> {
-        let mut lines = HashSet::new();
+    /// The lines of the `candidates`, which are sorted by line, that count events, each with its [`metric_of`]. Parses
+    /// the body again, because the cache skips the `TYPE` lines that name the families.
+    fn counting_lines(&self, candidates: &[Candidate], rows: &Rows, earlier: &NewCounters) -> HashMap<u32, u64> {
+        let mut lines = HashMap::new();
         let mut buckets = Vec::new();
         let mut counts = HashSet::new();
         let mut parser = Parser::new(self.format, self.text);
@@ -141,49 +197,51 @@ impl GoodBody<'_> {
                 continue;
             };
             let Ok(()) = series.labels(&mut scratch) else { continue };
-            let name = scratch.iter().find(|(name, _)| *name == METRIC_NAME).map(|(_, value)| value);
+            if !has_returned && earlier.was_unstored(&scratch) {
+                continue;
+            }
+            let metric = metric_of(&scratch);
             let histogram = || (family.clone(), rows.fresh[row.fresh as usize].without(&[METRIC_NAME, "le"]));
-            match (series.metric_type(), name.and_then(|name| name.strip_prefix(family.as_str()))) {
-                (MetricType::Counter, Some("" | "_total")) => drop(lines.insert(line)),
+            match (series.metric_type(), name_of(&scratch).strip_prefix(family.as_str())) {
+                (MetricType::Counter, Some("" | "_total")) => drop(lines.insert(line, metric)),
                 // A sum may fall, and the lines of a histogram must agree.
                 _ if *has_returned => {}
-                (MetricType::Histogram, Some("_bucket")) => buckets.push((line, histogram())),
+                (MetricType::Histogram, Some("_bucket")) => buckets.push((histogram(), (line, metric))),
                 (MetricType::Histogram, Some("_count")) => {
                     counts.insert(histogram());
-                    lines.insert(line);
+                    lines.insert(line, metric);
                 }
                 (MetricType::Histogram, Some("" | "_sum")) | (MetricType::Summary, Some("_count" | "_sum")) => {
-                    lines.insert(line);
+                    lines.insert(line, metric);
                 }
                 _ => {}
             }
         }
         // A new bucket of an old histogram has old observations.
-        lines.extend(buckets.iter().filter(|(_, histogram)| counts.contains(histogram)).map(|(line, _)| *line));
+        lines.extend(buckets.iter().filter(|(histogram, _)| counts.contains(histogram)).map(|(_, line)| *line));
         lines
     }
 
-    /// Removes the lines whose `_created` series shows that they began before the `previous` scrape.
-    fn remove_older_series(lines: &mut HashSet<u32>, candidates: &[Candidate], rows: &Rows, previous: TimestampMs) {
-        let family_of = |labels: &Labels| {
-            let name = labels.metric_name().unwrap_or_default();
-            let mut stems =
-                ["_total", "_bucket", "_count", "_sum", "_created"].iter().filter_map(|end| name.strip_suffix(end));
-            (stems.next().unwrap_or(name).to_owned(), labels.without(&[METRIC_NAME, "le"]))
-        };
+    /// Removes the lines whose `_created` series shows that they began before the `previous` scrape. Reads the text,
+    /// because relabelling may have dropped or changed that series.
+    fn remove_older_series(&self, lines: &mut HashMap<u32, u64>, previous: TimestampMs) {
         if lines.is_empty() {
             return;
         }
-        let is_old_start = |row: &&Row| row.value * 1000.0 <= previous.0 as f64;
-        let fresh_labels = |row: &Row| rows.fresh.get(row.fresh as usize);
-        let is_start = |labels: &&Labels| labels.metric_name().is_some_and(|name| name.ends_with("_created"));
-        let starts = rows.samples.iter().filter(is_old_start).filter_map(fresh_labels).filter(is_start);
-        let old: HashSet<_> = starts.map(family_of).collect();
-        for Candidate { row, .. } in candidates {
-            if fresh_labels(row).is_some_and(|labels| old.contains(&family_of(labels))) {
-                lines.remove(&row.line);
+        let mut old = HashSet::new();
+        let mut parser = Parser::new(self.format, self.text);
+        let mut exposed = LabelsScratch::new();
+        while let Ok(Some(entry)) = parser.next() {
+            if let Entry::Series(series) = entry
+                && series.sample.value * 1000.0 <= previous.0 as f64
+                && series.text().windows(8).any(|part| part == b"_created")
+                && series.labels(&mut exposed).is_ok()
+                && name_of(&exposed).ends_with("_created")
+            {
+                old.insert(metric_of(&exposed));
             }
         }
+        lines.retain(|_, metric| !old.contains(metric));
     }
 }
 

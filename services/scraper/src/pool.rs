@@ -518,6 +518,9 @@ async fn run_after(predecessor: Option<Predecessor>, scrape_loop: Arc<ScrapeLoop
         if continues_series {
             before = last.filter(|_| !was_handed_over);
         } else {
+            // A counter that the target has shown under the old rules is not new.
+            let new_counters = std::mem::take(&mut running.scrape_loop.memory.lock().new_counters);
+            scrape_loop.memory.lock().new_counters = new_counters;
             let shared = scrape_loop.shared.clone();
             shared.spawn_write(async move {
                 end_of_run::run(running.scrape_loop, last).await;

@@ -15,9 +15,14 @@ const FEATURE: ScrapeFeatures =
 
 /// Scrapes the bodies at the seconds 100, 110, …, and returns the added zeros as `NAME@SECOND`. `;` ends a line.
 fn zeros(scrape_features: ScrapeFeatures, choice: HistogramChoice, bodies: &[&str]) -> String {
+    zeros_of_job("", scrape_features, choice, bodies)
+}
+
+/// The same with more `keys` in the job.
+fn zeros_of_job(keys: &str, scrape_features: ScrapeFeatures, choice: HistogramChoice, bodies: &[&str]) -> String {
     let defaults = Defaults { scrape_features, ..Defaults::default() };
-    let config =
-        config::parse("scrape_configs: [{job_name: j, honor_labels: true}]", "", &defaults, &|_| None).unwrap();
+    let yaml = format!("scrape_configs: [{{job_name: j, honor_labels: true, {keys}}}]");
+    let config = config::parse(&yaml, "", &defaults, &|_| None).unwrap();
     let job = JobSettings::new(&config.scrape_configs[0], &crate::EnvironmentProxy::default(), "x", 1 << 20).unwrap();
     let rules = SampleRules { job, target_labels: Labels::from_pairs([("instance", "i")]).unwrap() };
     let mut memory = Memory::new(&rules);
@@ -95,4 +100,31 @@ fn a_counter_that_returns_after_much_churn_gets_no_zero() {
     let churn = String::from_iter((0..2 * VANISHED_EXTRA).map(|n| format!("g{n} 1;")));
     let bodies = ["# TYPE c counter;c 5", &churn, "g 1", "# TYPE c counter;c 1;# TYPE d counter;d 1"];
     assert_eq!(zeros(FEATURE, HistogramChoice::default(), &bodies), "d@120");
+}
+
+#[test]
+fn an_old_start_prevents_the_zero_although_the_job_drops_it() {
+    let job = "metric_relabel_configs: [{action: drop, source_labels: [__name__], regex: '.*_created'}]";
+    let counters = "# TYPE c_total counter;c_total{a=\"1\"} 500;c_total{a=\"2\"} 1;\
+                    # TYPE c_created gauge;c_created{a=\"1\"} 5;c_created{a=\"2\"} 105";
+    for (bodies, expected) in [
+        (["g 1", counters], "c_total@100"),
+        (["g 1", &format!("{HISTOGRAM};# TYPE h_created gauge;h_created 5")], ""),
+        (["g 1;# EOF", "# TYPE s summary;s_sum 1;s_count 1;s_created 5;# EOF"], ""),
+    ] {
+        for type_and_unit_labels in [false, true] {
+            let features = ScrapeFeatures { type_and_unit_labels, ..FEATURE };
+            assert_eq!(zeros_of_job(job, features, HistogramChoice::default(), &bodies), expected, "{bodies:?}");
+        }
+    }
+}
+
+#[test]
+fn a_counter_that_only_a_refused_body_had_gets_no_zero() {
+    let many = String::from_iter((0..UNSTORED_MAX).map(|n| format!("g{n} 1;")));
+    for refused in ["c 500;g 1;h 1", "g 1;h 1;c 500", "g{a=\"1\",b=\"2\"} 1;c 500", "c 500;{", &(many + "c 500")] {
+        let bodies = ["g 1", refused, "g 1", "# TYPE c counter;c 500;# TYPE d counter;d 1"];
+        let found = zeros_of_job("sample_limit: 2, label_limit: 3", FEATURE, HistogramChoice::default(), &bodies);
+        assert_eq!(found, "d@120", "{refused:.30}");
+    }
 }

@@ -1,6 +1,11 @@
 //! Tests reloads of the configuration while targets are being scraped.
 
-use super::support::{Reply, ScraperFixture, TestServer, job, until};
+use std::sync::Arc;
+
+use config::ScrapeFeatures;
+use parking_lot::Mutex;
+
+use super::support::{Reply, ScraperFixture, TestServer, job, parse_with, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unchanged_jobs_are_not_affected() {
@@ -144,4 +149,27 @@ async fn a_cancelled_reload_does_not_apply_half_a_configuration() {
     assert_eq!(fixture.pool().active[0].scrape_url, format!("http://{}/metrics", server.address));
     fixture.apply(&job("", &[])).await;
     assert!(fixture.pool().active.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_counter_that_earlier_rules_dropped_gets_no_zero() {
+    let body = Arc::new(Mutex::new("a 1\nold 500\n"));
+    let current = body.clone();
+    let server = TestServer::start(move |_| Reply::text(*current.lock())).await;
+    let features = ScrapeFeatures { new_counter_zeros: true, ..ScrapeFeatures::default() };
+    // Long enough that no scrape times out.
+    let config = |lines| parse_with(&job(lines, &[&server.address]).replace("100ms", "1s"), features);
+    let fixture = ScraperFixture::idle();
+    let dropping = "    metric_relabel_configs: [{action: drop, source_labels: [__name__], regex: old|b}]\n";
+    fixture.scraper.apply_config(&config(dropping)).await.unwrap();
+    until("the first body", || fixture.replica.last("a") == Some(1.0)).await;
+    *body.lock() = "a 2\nb 1\n";
+    until("the second body", || fixture.replica.last("a") == Some(2.0)).await;
+    fixture.scraper.apply_config(&config("")).await.unwrap();
+    until("the new rules", || fixture.replica.last("b").is_some()).await;
+    *body.lock() = "# TYPE old counter\nold 500\n# TYPE new counter\nnew 1\n";
+    until("the counters", || fixture.replica.last("new").is_some()).await;
+    fixture.scraper.stop().await;
+    let first = |name| fixture.replica.values(&[("__name__", name)])[0];
+    assert_eq!([first("old"), first("new")], [Some(500.0), Some(0.0)]);
 }

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use cluster::{ClusterMap, NodeState};
+use config::ScrapeFeatures;
 use model::TimestampMs;
 use parking_lot::Mutex;
 use role_api::ScrapingNode;
@@ -16,7 +17,7 @@ use target_status::{TargetFilter, TargetsSnapshot};
 use tokio::sync::watch;
 
 use super::control_plane::{TestControlPlane, node};
-use super::support::{Reply, ScraperFixture, TestServer};
+use super::support::{Reply, ScraperFixture, TestServer, parse_with};
 use crate::{Limits, Scraper, ShareInputs};
 
 const INTERVAL_MS: i64 = 1000;
@@ -106,20 +107,26 @@ struct Cluster {
     server: TestServer,
     /// Number of scrapes by path.
     scrapes: Arc<Mutex<BTreeMap<String, usize>>>,
+    features: ScrapeFeatures,
     nodes: Vec<Node>,
 }
 
 impl Cluster {
     /// Starts scrapers with the same configuration, which contains all targets.
     async fn start(names: &[&str]) -> Cluster {
+        Cluster::start_with(names, ScrapeFeatures::default(), |_| "a 1\n".to_owned()).await
+    }
+
+    /// `body` gets the number of the target's scrape.
+    async fn start_with(names: &[&str], features: ScrapeFeatures, body: fn(usize) -> String) -> Cluster {
         let scrapes: Arc<Mutex<BTreeMap<String, usize>>> = Arc::default();
         let counted = scrapes.clone();
         let server = TestServer::start(move |request| {
-            *counted.lock().entry(request.target.clone()).or_default() += 1;
-            Reply::text("a 1\n")
+            Reply::text(body(*counted.lock().entry(request.target.clone()).and_modify(|n| *n += 1).or_insert(1)))
         })
         .await;
-        let mut cluster = Cluster { control_plane: TestControlPlane::of(names), server, scrapes, nodes: Vec::new() };
+        let mut cluster =
+            Cluster { control_plane: TestControlPlane::of(names), server, scrapes, features, nodes: Vec::new() };
         for name in names {
             cluster.add(name).await;
         }
@@ -147,7 +154,7 @@ impl Cluster {
         let fixture = ScraperFixture::with(|writer, process_settings, metrics| {
             Scraper::of_cluster(writer, process_settings, limits, metrics, sharing).unwrap()
         });
-        fixture.apply(&self.yaml(TARGETS)).await;
+        fixture.scraper.apply_config(&parse_with(&self.yaml(TARGETS), self.features)).await.unwrap();
         fixture.scraper.discovered().await;
         self.nodes.push(Node { name: name.to_owned(), fixture, map });
     }
@@ -508,6 +515,40 @@ async fn the_new_ring_and_the_seeded_ticks_begin_without_a_gap() {
             let is_right =
                 is_shifted && steps.iter().all(|step| *step <= INTERVAL_MS) && steps.last() == Some(&INTERVAL_MS);
             check(is_right, || format!("target {target}: {:?}", cluster.by_node(target)))?;
+        }
+        Ok(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_scrape_after_a_handover_gets_no_zeros() {
+    retry_after_stalls(|| async {
+        let features = ScrapeFeatures { new_counter_zeros: true, ..ScrapeFeatures::default() };
+        let new_counter = |scrape| format!("# TYPE c counter\nc{{scrape=\"{scrape}\"}} 7\n");
+        let mut cluster = Cluster::start_with(&["s0"], features, new_counter).await;
+        cluster.until_each_has("two ticks", &["s0"], 2).await?;
+        cluster.control_plane.join("s1");
+        cluster.add("s1").await;
+        cluster.publish(&[]);
+        until("s1 holds its share", || !cluster.held("s1").is_empty()).await?;
+        let moved = cluster.held("s1");
+        cluster.until_each_has("five ticks of s1", &["s1"], 5).await?;
+        cluster.control_plane.set("s1", NodeState::Left);
+        cluster.publish(&[]);
+        until("the targets are back", || cluster.held("s0").len() == TARGETS).await?;
+        cluster.until_each_has("three more ticks", &["s0"], 3).await?;
+        cluster.stop().await;
+        for n in moved {
+            for (node, run_count) in cluster.nodes.iter().zip([2, 1]) {
+                let ticks = node.ticks(n);
+                let runs = Vec::from_iter(ticks.chunk_by(|a, b| b - a == INTERVAL_MS));
+                // The first scrape of a run gets no zero, and each other gets one at the tick before it.
+                let expected = Vec::from_iter(runs.iter().flat_map(|run| &run[..run.len() - 1]).copied());
+                let samples = node.fixture.replica.series(&[("__name__", "c"), ("n", &n.to_string())]);
+                let zeros = Vec::from_iter(samples.iter().filter(|(_, value)| *value == Some(0.0)).map(|(at, _)| *at));
+                check(runs.len() == run_count && zeros == expected, || format!("{n}: {zeros:?} for {runs:?}"))?;
+            }
         }
         Ok(())
     })

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use batch::{Batch, Column};
-use config::{Config, Defaults};
+use config::{Config, Defaults, ScrapeFeatures};
 use model::{Labels, Metadata, SampleValue, SeriesId, TenantId, is_stale};
 use parking_lot::Mutex;
 use process::Process;
@@ -311,7 +311,12 @@ pub(super) struct ScraperFixture {
 }
 
 pub(super) fn parse(yaml: &str) -> Config {
-    config::parse(yaml, "/", &Defaults::default(), &|_| None).unwrap_or_else(|e| panic!("{e}\n{yaml}"))
+    parse_with(yaml, ScrapeFeatures::default())
+}
+
+pub(super) fn parse_with(yaml: &str, scrape_features: ScrapeFeatures) -> Config {
+    let defaults = Defaults { scrape_features, ..Defaults::default() };
+    config::parse(yaml, "/", &defaults, &|_| None).unwrap_or_else(|e| panic!("{e}\n{yaml}"))
 }
 
 impl ScraperFixture {
