@@ -95,3 +95,15 @@ pub fn fuzz_values(bytes: &[u8]) {
         }
     }
 }
+
+/// Expands the variables of the input.
+pub fn fuzz_variables(bytes: &[u8]) {
+    let Ok(text) = str::from_utf8(bytes) else { return };
+    let escaped = text.replace("%{", "%%{");
+    assert_eq!(crate::variables::expand(&escaped, &|_| None).as_deref(), Ok(text), "an escaped text has no variable");
+    let with = |value: &str| crate::variables::expand(text, &|name| (name != "UNSET").then(|| value.to_owned()));
+    if !text.contains('\0') {
+        let value = "{A}%{A}%%{%";
+        assert_eq!(with(value), with("\0").map(|marked| marked.replace('\0', value)), "a value is not expanded");
+    }
+}

@@ -107,7 +107,14 @@ impl Backfill {
     fn range(&self, server: &Connection, console: &mut Console<'_>) -> Result<TimeRange, Error> {
         let mut start = self.start.max(TimestampMs(0));
         let end = self.end.min(self.now);
-        if let Some(retention) = transfer::upload_limits(server)?.retention.filter(|kept| start < self.now - *kept) {
+        let limits = match transfer::upload_limits(server) {
+            // Other errors of the first request mean a wrong URL, token or flag, so they end the command at once.
+            Err(transfer::Error::Refused { status: 503, .. }) => {
+                transfer::with_retries(&Progress::new("backfill", 0, ""), || transfer::upload_limits(server))?
+            }
+            limits => limits?,
+        };
+        if let Some(retention) = limits.retention.filter(|kept| start < self.now - *kept) {
             start = self.now - retention;
             writeln!(console.err, "the retention is {retention}, so the results begin at {}", date::format(start))?;
         }
@@ -134,7 +141,7 @@ impl Backfill {
         let live = loaded_groups.find_map(|group| Some((group, group["rules"].as_array()?.iter().find(is_same)?)));
         let end = range.maxt.min(self.now - group.query_offset.unwrap_or_default());
         let Some((live_group, live_rule)) = live else {
-            writeln!(console.err, "{} is not loaded: load it, and run this again to leave no gap", rule.name)?;
+            writeln!(console.err, "{} is not loaded. If you load it later, run this again to leave no gap", rule.name)?;
             return Ok(Evaluation::new(server, rule, group.interval, end));
         };
         let interval = live_group["interval"].as_f64().map(|seconds| DurationMs((seconds * 1000.0).round() as i64));

@@ -74,6 +74,12 @@ pub fn run(
             }
             Err(error) => {
                 writeln!(console.err, "  FAILED: {error}")?;
+                if !checks.expands_variables && error.contains("%{") {
+                    writeln!(
+                        console.err,
+                        "  To replace %{{NAME}} with an environment variable, add --config.expand-env"
+                    )?;
+                }
                 findings = Findings { any: true, errors: true };
                 ConfigReferences::default()
             }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{Request, State};
-use axum::http::{StatusCode, Uri, header};
+use axum::http::{HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
@@ -21,12 +21,15 @@ use crate::content::Message;
 use crate::otlp_route::encoding::Compression;
 use crate::tenancy::TenantState;
 use crate::write::{Refusal, Stored, USUAL_EXPANSION, rejections_text, text};
-use page::Page;
+use page::{Checked, Page};
 
 const ROUTE: &str = "/api/v1/import/prometheus";
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 /// Labels in the URL. Each is set in every series.
 const LABELS_MAX: usize = 64;
+/// A response with 204 has no body, and clients of VictoriaMetrics expect that status.
+const WARNING_HEADER: &str = "x-narthex-warning";
+const NO_METHOD: &str = "use POST or PUT. Pushes are stored as samples, so there is no group to read or delete";
 
 /// What the URL says about all samples.
 #[derive(Default)]
@@ -34,10 +37,12 @@ struct Parameters {
     /// They replace those of the body.
     labels: Vec<(String, String)>,
     timestamp: Option<TimestampMs>,
+    /// About the last unknown parameter.
+    warning: Option<String>,
 }
 
 pub(crate) fn router() -> Router<Arc<Distributor>> {
-    let route = post(import).put(import);
+    let route = post(import).put(import).fallback(|| async { text(StatusCode::METHOD_NOT_ALLOWED, NO_METHOD) });
     Router::new().route(ROUTE, route.clone()).route(&format!("{ROUTE}/metrics/{{*labels}}"), route)
 }
 
@@ -48,10 +53,15 @@ async fn import(State(distributor): State<Arc<Distributor>>, request: Request) -
         Err(response) => *response,
         Ok(tenant) => match receive(distributor.clone(), tenant.clone(), request).await {
             Err(refusal) => distributor.refuse(&tenant.id, &refusal),
-            Ok(outcome) => {
+            Ok((outcome, warnings)) => {
                 distributor.count(&tenant.id, &outcome);
                 let rejections = rejections_text(Message::V2, &outcome);
-                rejections.map_or_else(|| success.into_response(), |why| text(StatusCode::BAD_REQUEST, &why))
+                let mut response =
+                    rejections.map_or_else(|| success.into_response(), |why| text(StatusCode::BAD_REQUEST, &why));
+                for warning in warnings.into_iter().flat_map(HeaderValue::try_from) {
+                    response.headers_mut().append(WARNING_HEADER, warning);
+                }
+                response
             }
         },
     };
@@ -59,11 +69,12 @@ async fn import(State(distributor): State<Arc<Distributor>>, request: Request) -
     response
 }
 
+/// Also returns warnings for the client.
 async fn receive(
     distributor: Arc<Distributor>,
     tenant: Arc<TenantState>,
     request: Request,
-) -> Result<AppendOutcome, Refusal> {
+) -> Result<(AppendOutcome, Vec<String>), Refusal> {
     let headers = request.headers();
     let parameters = Parameters::of(request.uri()).map_err(AppendError::Malformed)?;
     let announced = Compression::of(headers, header::CONTENT_ENCODING.as_str()).map_err(AppendError::Malformed)?;
@@ -86,10 +97,11 @@ async fn receive(
             |bytes| if bytes > bytes_max { Err(Refusal::TooLarge { bytes, bytes_max }) } else { reserve(bytes) };
         let parsing_bytes = page.parsing_bytes();
         admit(parsing_bytes)?;
-        admit(parsing_bytes + page.check(distributor.accepted(now)).map_err(AppendError::Malformed)?)?;
+        let Checked { write_bytes, warning } = page.check(distributor.accepted(now)).map_err(AppendError::Malformed)?;
+        admit(parsing_bytes + write_bytes)?;
         let Stored { outcome, dropped_samples } = runtime.block_on(distributor.store(tenant, &client, &page, now))?;
         distributor.states.count_dropped(&tenant.id, dropped_samples);
-        Ok(outcome)
+        Ok((outcome, parameters.warning.into_iter().chain(warning).collect()))
     };
     distributor.on_thread(tenant, work).await
 }
@@ -112,7 +124,11 @@ impl Parameters {
                     parameters.timestamp = Some(TimestampMs(ms));
                 }
                 _ if key.starts_with("extra_label") => return Err("write extra_label=NAME=VALUE".to_owned()),
-                _ => {}
+                _ => {
+                    let name = limits::quote(key);
+                    parameters.warning =
+                        Some(format!("the parameter {name} is ignored; for a label, write extra_label={name}=VALUE"));
+                }
             }
         }
         Ok(parameters)

@@ -1,4 +1,4 @@
-//! Metrics of the HTTP API. The names are Prometheus', because existing dashboards read them.
+//! Metrics of the HTTP API. Those that Prometheus has keep its names, because existing dashboards read them.
 
 use process::Metrics;
 use prometheus_client::encoding::EncodeLabelSet;
@@ -25,6 +25,7 @@ pub(crate) struct HttpMetrics {
     durations: Family<Handler, Histogram, fn() -> Histogram>,
     /// Bytes of responses that are not streamed, by route.
     sizes: Family<Handler, Histogram, fn() -> Histogram>,
+    pub(crate) blocked_queries: Counter,
 }
 
 impl HttpMetrics {
@@ -34,14 +35,17 @@ impl HttpMetrics {
         let durations = Family::new_with_constructor(buckets as fn() -> Histogram);
         let size_buckets = || Histogram::new([1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9]);
         let sizes = Family::new_with_constructor(size_buckets as fn() -> Histogram);
+        let blocked_queries = Counter::default();
         metrics.register(|registry| {
             registry.register("prometheus_http_requests", "Counter of HTTP requests", requests.clone());
             let help = "Histogram of latencies for HTTP requests, until the answer begins";
             registry.register("prometheus_http_request_duration_seconds", help, durations.clone());
             let help = "Histogram of response size for HTTP requests";
             registry.register("prometheus_http_response_size_bytes", help, sizes.clone());
+            let help = "Queries that an entry of blocked_queries has refused";
+            registry.register("narthex_querier_blocked_queries", help, blocked_queries.clone());
         });
-        HttpMetrics { requests, durations, sizes }
+        HttpMetrics { requests, durations, sizes, blocked_queries }
     }
 
     /// Records the response to a request for `path`, which must be the path of a route.

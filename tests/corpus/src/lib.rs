@@ -36,6 +36,7 @@ pub const TARGETS: &[(&str, Run)] = &[
     ("config_target_groups", config::fuzzing::fuzz_target_groups),
     ("config_tenants", config::fuzzing::fuzz_tenants),
     ("config_values", config::fuzzing::fuzz_values),
+    ("config_variables", config::fuzzing::fuzz_variables),
     ("config_web", config::fuzzing::fuzz_web),
     ("discovery_dns", discovery::fuzzing::fuzz_dns),
     ("discovery_file", discovery::fuzzing::fuzz_file),

@@ -160,6 +160,7 @@ impl Site {
         let leak = shown.lines().find(|line| line.contains(TOKEN) || line.contains(&self.target));
         ensure!(leak.is_none(), "{leak:?}");
         fs::write(self.tool.path("unset.yml"), self.config())?;
+        self.tool.check("check config unset.yml", 1, &["add --config.expand-env"])?;
         let unset = "line 2: the environment variable SHOP_ADDRESS is not set";
         self.tool.check("check config --config.expand-env unset.yml", 1, &[unset])
     }
@@ -183,8 +184,16 @@ impl Site {
             ensure!(status == 400 && body.contains("administrator: use the page Series"), "{target}: {body}");
         }
         for (dashboard, expected) in [("old-overview", 400), ("another", 200)] {
-            ensure!(text(self.client().with_header("X-Dashboard-Uid", dashboard), "query?query=up")?.0 == expected);
+            for target in ["query?query=up", "changes?match[]=up"] {
+                ensure!(
+                    text(self.client().with_header("X-Dashboard-Uid", dashboard), target)?.0 == expected,
+                    "{target}"
+                );
+            }
         }
+        let metrics = String::from_utf8(self.client_of(None).get("/metrics")?.body)?;
+        let count = metrics.lines().find(|line| line.starts_with("narthex_querier_blocked_queries_total"));
+        ensure!(count == Some("narthex_querier_blocked_queries_total 7"), "{count:?}");
         if self.tenant.is_some() {
             for (tenant, expected) in [("other", 200), ("other|shop", 400), ("anonymous", 400)] {
                 ensure!(text(self.client_of(Some(tenant)), &instant)?.0 == expected, "{tenant}");

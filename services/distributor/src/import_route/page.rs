@@ -1,5 +1,8 @@
 //! A pushed text as a source of samples. It is parsed for each walk, so that it takes no memory for its series.
 
+use std::collections::HashSet;
+use std::hash::BuildHasher;
+
 use exposition::{Entry, Format, LabelsError, LabelsScratch, Parser, Series};
 use model::{Labels, LabelsBuilder, Metadata, TimeRange, TimestampMs, date};
 use storage::{Appender, SampleSource};
@@ -10,6 +13,8 @@ const LINE_BYTES: usize = 256;
 const TEXT_COPIES: usize = 3;
 /// A label in the lists of the parser and of the builder. Its text can be as short as five bytes.
 const LABEL_BYTES: usize = 128;
+/// The hash of a sample in a table that is growing.
+const HASH_BYTES: usize = 32;
 
 pub(super) struct Page {
     text: String,
@@ -17,6 +22,13 @@ pub(super) struct Page {
     labels: Vec<(String, String)>,
     /// The time of samples without a timestamp.
     at: TimestampMs,
+}
+
+pub(super) struct Checked {
+    /// The memory that a write takes beside [`Page::parsing_bytes`].
+    pub(super) write_bytes: usize,
+    /// About the first line that repeats a series and time.
+    pub(super) warning: Option<String>,
 }
 
 impl Page {
@@ -45,24 +57,27 @@ impl Page {
         Ok(Page { text, format, labels, at })
     }
 
-    /// The memory for the text, and for the labels of its longest series.
+    /// The memory for the text, for finding duplicates, and for the labels of its longest series.
     pub(super) fn parsing_bytes(&self) -> usize {
         let label_counts = self.text.lines().map(|line| line.bytes().filter(|byte| *byte == b'=').count());
-        TEXT_COPIES * self.text.len() + LABEL_BYTES * label_counts.max().unwrap_or(0)
+        TEXT_COPIES * self.text.len()
+            + HASH_BYTES * self.text.lines().count()
+            + LABEL_BYTES * label_counts.max().unwrap_or(0)
     }
 
-    /// Finds the first bad line. Returns the memory that a write takes beside [`Page::parsing_bytes`].
-    pub(super) fn check(&self, accepted: TimeRange) -> Result<usize, String> {
-        let mut bytes = 0;
+    /// Finds the first bad line.
+    pub(super) fn check(&self, accepted: TimeRange) -> Result<Checked, String> {
+        let mut write_bytes = 0;
         let added_bytes: usize = self.labels.iter().map(|(name, value)| name.len() + value.len() + 2).sum();
         let mut parser = Parser::new(self.format, self.text.as_bytes());
         let mut scratch = LabelsScratch::new();
-        let mut has_samples = false;
+        let replaced_names = Vec::from_iter(self.labels.iter().map(|(name, _)| name));
+        let mut samples = HashSet::<u64>::new();
+        let mut warning = None;
         while let Some(entry) = parser.next().map_err(|e| bad_line(e.line, e))? {
-            bytes += LINE_BYTES + TEXT_COPIES * added_bytes;
+            write_bytes += LINE_BYTES + TEXT_COPIES * added_bytes;
             let Entry::Series(series) = entry else { continue };
-            has_samples = true;
-            series
+            let labels = series
                 .labels(&mut scratch)
                 .and_then(|()| scratch.to_labels())
                 .map_err(|e| bad_line(self.line_of(&series), e))?;
@@ -77,11 +92,19 @@ impl Page {
                     format!("the time {} is out of bounds ({unit}); accepted are those {accepted}", date::format(at));
                 return Err(bad_line(self.line_of(&series), why));
             }
+            let hash = samples.hasher().hash_one((labels.without(&replaced_names), at.0));
+            if !samples.insert(hash) && warning.is_none() {
+                let line = self.line_of(&series);
+                warning = Some(format!("line {line} repeats a series and time; the larger value is kept"));
+            }
         }
-        match has_samples {
-            true => Ok(bytes),
-            false => Err("the body has no samples; curl needs --data-binary, because -d joins the lines".to_owned()),
+        if samples.is_empty() {
+            let text = self.text.trim();
+            let may_be_joined = !text.contains(['\n', '\r']) && !["", "# EOF"].contains(&text);
+            let advice = if may_be_joined { "; curl needs --data-binary, because -d joins the lines" } else { "" };
+            return Err(format!("the body has no samples{advice}"));
         }
+        Ok(Checked { write_bytes, warning })
     }
 
     fn line_of(&self, series: &Series<'_>) -> usize {

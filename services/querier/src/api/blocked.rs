@@ -1,5 +1,6 @@
 //! Refuses the `blocked_queries` of the tenants file. Rulers do not use the API, so no rule is blocked.
 
+use promql::ParseOptions;
 use promql::ast::Expr;
 use tenants::AskedQuery;
 
@@ -31,5 +32,14 @@ pub(crate) async fn check(api: &Api, form: &Form, text: &[u8], expr: Expr) -> Re
             Some(reason) => Err(ApiError::new(ErrorType::BadData, format!("{BLOCKED}: {reason}"))),
         }
     };
-    api.parse(&form.caller, compare).await?
+    api.parse(&form.caller, compare).await?.inspect_err(|_| _ = api.metrics.blocked_queries.inc())
+}
+
+/// The same for a selector, which the list of slow queries shows like a query.
+pub(crate) async fn check_selector(api: &Api, form: &Form, text: &[u8]) -> Result<(), ApiError> {
+    let owned = text.to_vec();
+    if let Ok(expr) = api.parse(&form.caller, move || promql::parse_expr(&owned, &ParseOptions::ALL)).await? {
+        check(api, form, text, expr).await?;
+    }
+    Ok(())
 }

@@ -15,7 +15,7 @@ use super::global::View;
 use super::queries::Execution;
 use super::query::TRUNCATED;
 use super::rules::put_member;
-use super::{Api, across, held, params, query, reasons};
+use super::{Api, across, blocked, held, params, query, reasons};
 
 const DEFAULT_RANGE: DurationMs = DurationMs::mins(15);
 const RANGE_MAX: DurationMs = DurationMs::hours(31 * 24);
@@ -36,6 +36,7 @@ pub(crate) async fn changes(api: &Api, form: &Form) -> ApiResult {
         return Err(ApiError::parameter("match[]", problem));
     }
     let matchers = params::matcher_sets(api, form, |problem| ApiError::parameter("match[]", problem)).await?.remove(0);
+    blocked::check_selector(api, form, text).await?;
     let view = View::of(api, form)?;
     let progress = Progress::default();
     let evaluator = view.evaluator(&query::evaluator(api, form)?).counting(progress.clone());

@@ -1,14 +1,18 @@
 //! `narthex tool backfill`.
 
 use std::fs;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use anyhow::{Result, ensure};
 use e2e::api;
+use e2e::fake_server::{self, Page};
 use e2e::histogram::{Buckets, CUSTOM, Hint, Histogram};
+use e2e::narthex::Setup;
 use e2e::write::{self, STALE, Series};
 use harness::now_ms;
 
 use super::{RULES, Site, examples};
+use crate::importing::Tool;
 
 /// The second level comes first, in a group of its own.
 pub(super) const RULE_FILE: &str = "groups:\n\
@@ -60,7 +64,7 @@ pub(super) fn check(site: &Site) -> Result<()> {
     )?;
 
     fs::write(site.tool.path("rename.yml"), &examples[1])?;
-    site.tool.check(&command(0).replace("rules.yml", "rename.yml"), 0, &[])?;
+    site.tool.check(&command(0).replace("rules.yml", "rename.yml"), 0, &["is not loaded. If you load it later"])?;
     ensure!(site.number_at("shop_orders_total", midnight)? == Some(3.0));
     // Samples of the old name each minute until the first of the new one, which are left alone.
     ensure!(site.number_at("count_over_time(shop_orders_total[1h])", ago(1))? == Some(60.0));
@@ -69,6 +73,38 @@ pub(super) fn check(site: &Site) -> Result<()> {
     fs::write(site.tool.path("bad.yml"), colliding)?;
     let bad = command(0).replace("rules.yml", "bad.yml").replace("-30d", "-2h");
     site.tool.check(&bad, 1, &["rule r: two series of the result become"])
+}
+
+#[test]
+fn a_query_that_is_too_large_is_halved_and_loses_no_step() -> Result<()> {
+    let tool = Tool::new()?;
+    let setup = Setup::narthex(&tool.path("server"))?.with_flag("--web.enable-block-upload");
+    let address = setup.address();
+    let mut server = setup.with_flag("--query.max-samples=100").start()?;
+    let start_s = (now_ms() / DAY_MS - 2) * DAY_MS / 1000;
+    let end_s = start_s + 333 * 60;
+    let whole = format!("/api/v1/query_range?query=vector(1)&start={start_s}&end={end_s}&step=60");
+    ensure!(server.client.get(&whole)?.status == 422);
+    fs::write(tool.path("r.yml"), "groups: [{name: g, rules: [{record: r, expr: vector(1)}]}]")?;
+    let command = format!("backfill --url={address} --start={start_s} --end={end_s} r.yml");
+    tool.check(&command, 0, &["r: 333 samples stored, 0 were"])?;
+    tool.check(&command, 0, &["r: 0 samples stored, 333 were"])
+}
+
+#[test]
+fn the_command_waits_for_a_compactor_that_is_down() -> Result<()> {
+    let requests = AtomicU32::new(0);
+    let address = fake_server::start(move |_| {
+        let (status, body) = match requests.fetch_add(1, Ordering::Relaxed) {
+            0 | 1 => ("503 Service Unavailable", r#"{"error":"the compactor a does not answer"}"#),
+            2 => ("200 OK", r#"{"block_bytes_max":1}"#),
+            _ => ("200 OK", r#"{"status":"success","data":{"groups":[]}}"#),
+        };
+        Page { status, content_type: "application/json", body: body.into() }
+    })?;
+    let tool = Tool::new()?;
+    fs::write(tool.path("r.yml"), "groups: []")?;
+    tool.check(&format!("backfill --url={address} --start=-1h r.yml"), 0, &["trying again in 1 s"])
 }
 
 /// Two hours of samples, one each minute.

@@ -68,6 +68,33 @@ pub(super) fn check(site: &Site) -> Result<()> {
         let (status, text) = push(target, &[], body.as_bytes())?;
         ensure!(status == 400 && text.contains(expected), "{target} {body:?}: {status} {text}");
     }
+    for empty in ["", "# EOF\n", "# HELP a b\n# TYPE a gauge\n", "# HELP refused CR only.\rrefused 1\r"] {
+        let answer = push("", &[], empty.as_bytes())?;
+        ensure!(answer == (400, "the body has no samples\n".to_owned()), "{empty:?}: {answer:?}");
+    }
+    let over_limit = format!("partly 1\nrefused{{a=\"{}\"}} 1", "a".repeat(300_000));
+    let (status, text) = push("", &[], over_limit.as_bytes())?;
+    ensure!(status == 400 && text.contains("(1 samples of the request are stored)"), "{status} {text}");
+    site.until_number("partly", 1.0)?;
+    let deletion = site.client().request("DELETE", "/api/v1/import/prometheus/metrics/job/a", &[], b"")?;
+    ensure!(deletion.status == 405 && deletion.excerpt().starts_with("use POST or PUT"), "{deletion:?}");
+
+    for (query, body, expected) in [
+        ("job=x", "warned 1", Some("the parameter job is ignored; for a label, write extra_label=job=VALUE")),
+        (
+            "extra_label=a=z",
+            "twice{a=\"1\"} 7\ntwice{a=\"2\"} 1",
+            Some("line 2 repeats a series and time; the larger value is kept"),
+        ),
+        ("extra_label=b=z", &format!("once{{a=\"1\"}} 1\nonce 1\nonce 1 {ago_s}000"), None),
+    ] {
+        let url = format!("{}/api/v1/import/prometheus?{query}", site.address);
+        let command = format!("curl -i --noproxy '*' {tenant} --data-binary '{body}' '{url}'");
+        let head = String::from_utf8(Command::new("sh").args(["-c", &command]).output()?.stdout)?;
+        let warning = head.lines().find_map(|line| line.strip_prefix("x-narthex-warning: "));
+        ensure!(head.starts_with("HTTP/1.1 204") && warning == expected, "{query}: {head}");
+    }
+    site.until_number("twice", 7.0)?;
     ensure!(push("", &[], &b"refused 1\n".repeat(600_000))?.0 == 413);
     site.until_number("absent(refused)", 1.0)
 }
