@@ -10,7 +10,6 @@ use cluster::{Group, GroupId, Replica as ReplicaId};
 use futures::FutureExt;
 use model::{TenantId, TimeRange, TimestampMs};
 use replication::Entry;
-use replication::range::span_of;
 use replication::replica::ReadReply;
 use role_api::{Answer, Barrier, ChangesRequest, Member, ReadScope, Reads, Vouched};
 use storage::LogMark;
@@ -63,9 +62,7 @@ pub(crate) fn send_behind<Q: Request>(
             return request.send_to_member(&*member, entry, Call::Alone).await;
         };
         for (_, reply) in &mut vouched {
-            if let ReadReply::Held { dropped, .. } = reply {
-                dropped.retain(|(start, _)| span_of(*start).overlaps(&range));
-            }
+            reply.narrow_to(range);
         }
         let ((reply, _), part) = request.send_to_member(&*member, entry, call).await?;
         Ok(((reply, vouched), part))

@@ -27,6 +27,9 @@ const TOGETHER_BYTES_MAX: usize = 4096;
 /// Maximum number of samples for which the buffers are sized in advance.
 const RESERVED_MAX: usize = 16_384;
 
+/// Number of samples that are searched for NaN at once, without branches.
+const NAN_SEARCH_SAMPLES: usize = 128;
+
 /// What the pipelines of a leaf need of each series.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wanted {
@@ -58,11 +61,13 @@ pub(crate) struct DecodedSeries {
     /// Samples `from .. to` are in the requested range.
     from: usize,
     to: usize,
-    /// The same without staleness markers, only filled if there are any.
+    /// The staleness markers among these, by their number when they were decoded.
+    markers: Vec<usize>,
+    /// The same without staleness markers, only filled if any but the last sample is one.
     clean_ts: Vec<i64>,
     clean_values: Vec<f64>,
     clean_starts: Vec<i64>,
-    has_markers: bool,
+    has_clean_copy: bool,
     hists: DecodedHists,
     skeletons: DecodedSkeletons,
 }
@@ -149,7 +154,7 @@ impl DecodedSeries {
     pub(crate) fn prepend(&mut self, samples: Samples<'_>, omitted: Option<Omitted>) {
         self.ts.splice(..self.from, samples.ts.iter().copied());
         self.values.splice(..self.from, samples.values.iter().copied());
-        if self.has_markers {
+        if self.has_clean_copy {
             self.clean_ts.splice(..0, samples.ts.iter().copied());
             self.clean_values.splice(..0, samples.values.iter().copied());
         }
@@ -311,30 +316,31 @@ impl DecodedSeries {
 
     /// Detects staleness markers, and replaces samples that have the bits of [`ABSENT`].
     fn find_nans(&mut self, ticker: &mut Ticker) -> Result<(), QueryError> {
-        self.has_markers = false;
-        let values = &mut self.values[self.from..self.to];
-        let mut any = false;
-        ticker.each_part(values, |part| any |= part.iter().fold(false, |any, v| any | v.is_nan()))?;
-        if !any {
-            return Ok(());
-        }
-        for v in values.iter_mut() {
-            if is_absent(*v) {
-                *v = NORMAL_NAN;
+        self.markers.clear();
+        for (number, part) in self.values[self.from..self.to].chunks_mut(NAN_SEARCH_SAMPLES).enumerate() {
+            ticker.tick(part.len())?;
+            if !part.iter().fold(false, |any, v| any | v.is_nan()) {
+                continue;
             }
-            self.has_markers |= model::is_stale(*v);
+            for (at, v) in (number * NAN_SEARCH_SAMPLES..).zip(part).filter(|(_, v)| v.is_nan()) {
+                if model::is_stale(*v) {
+                    self.markers.push(at);
+                } else if is_absent(*v) {
+                    *v = NORMAL_NAN;
+                }
+            }
         }
-        if self.has_markers {
+        self.has_clean_copy = self.markers.first().is_some_and(|at| self.from + at + 1 < self.to);
+        if self.has_clean_copy {
             self.clean_ts.clear();
             self.clean_values.clear();
             self.clean_starts.clear();
             let mut from = self.from;
-            for run in self.values[self.from..self.to].split(|v| model::is_stale(*v)) {
-                let places = from..from + run.len();
-                self.clean_ts.extend_from_slice(&self.ts[places.clone()]);
-                self.clean_values.extend_from_slice(run);
-                self.clean_starts.extend_from_slice(self.starts.get(places).unwrap_or_default());
-                from += run.len() + 1;
+            for end in self.markers.iter().map(|at| self.from + at).chain([self.to]) {
+                self.clean_ts.extend_from_slice(&self.ts[from..end]);
+                self.clean_values.extend_from_slice(&self.values[from..end]);
+                self.clean_starts.extend_from_slice(self.starts.get(from..end).unwrap_or_default());
+                from = end + 1;
             }
         }
         Ok(())
@@ -343,7 +349,7 @@ impl DecodedSeries {
     /// Returns all samples including staleness markers, and whether there are any.
     pub(crate) fn with_markers(&self) -> (Samples<'_>, bool) {
         let samples = Samples { ts: &self.ts[self.from..self.to], values: &self.values[self.from..self.to] };
-        (samples, self.has_markers)
+        (samples, !self.markers.is_empty())
     }
 
     /// Returns the histograms including staleness markers.
@@ -363,19 +369,19 @@ impl DecodedSeries {
 
     /// The start timestamps for [`DecodedSeries::without_markers`], if there are any.
     pub(crate) fn starts(&self) -> Option<Starts<'_>> {
-        match (self.starts.is_empty(), self.has_markers) {
+        match (self.starts.is_empty(), self.has_clean_copy) {
             (true, _) => None,
             (false, true) => Some(&self.clean_starts),
-            (false, false) => self.starts_with_markers(),
+            (false, false) => Some(&self.starts[self.from..self.to - self.markers.len()]),
         }
     }
 
     /// Returns the samples without staleness markers.
     pub(crate) fn without_markers(&self) -> Samples<'_> {
-        if self.has_markers {
-            Samples { ts: &self.clean_ts, values: &self.clean_values }
-        } else {
-            self.with_markers().0
+        if self.has_clean_copy {
+            return Samples { ts: &self.clean_ts, values: &self.clean_values };
         }
+        let places = self.from..self.to - self.markers.len();
+        Samples { ts: &self.ts[places.clone()], values: &self.values[places] }
     }
 }

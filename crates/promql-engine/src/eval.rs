@@ -173,7 +173,12 @@ impl<'a> Evaluator<'a> {
             self.ticker.tick(grid.count)?;
             if row.view().any() {
                 let hists = row.hists.iter().map(|(i, h)| (grid.at(i), Arc::clone(h))).collect();
-                series.push(RangeSeries { labels: row.key.labels, points: Points::on_grid(grid, row.values, hists) });
+                let points = if count_present(&row.values) * 2 >= grid.count {
+                    Points::on_grid(grid, row.values, hists)
+                } else {
+                    Points::compact(grid, &row.values, hists)
+                };
+                series.push(RangeSeries { labels: row.key.labels, points });
             }
         }
         self.matrix(series)

@@ -44,7 +44,7 @@ pub fn unparen(expr: &Expr) -> &Expr {
 }
 
 /// Whether the expression contains a subquery.
-pub fn has_subquery(expr: &Expr) -> bool {
+pub(crate) fn has_subquery(expr: &Expr) -> bool {
     contains(expr, |kind| matches!(kind, ExprKind::Subquery(_)))
 }
 

@@ -75,7 +75,7 @@ mod worker;
 use std::sync::{Arc, OnceLock};
 
 use model::{DurationMs, Matcher, TimeRange, TimestampMs};
-use promql::ast::{Expr, Pos};
+use promql::ast::{Expr, ExprKind, Pos};
 use storage::{WantedLabels, WantedSamples};
 
 pub use ::limits::StepwiseReservation as Reservation;
@@ -83,7 +83,7 @@ pub use annotations::{Annotation, Annotations, Severity};
 pub use error::{DurationProblem, QueryError};
 pub use finish::{JoinOutput, Partitions, QueryFinisher};
 pub(crate) use histogram::almost_equal;
-pub use invariant::{has_subquery, unparen};
+pub use invariant::unparen;
 pub use limits::{Interrupt, Limits, QueryStats};
 pub use result::{Points, QueryResult, RangeSeries, Value, VectorSample};
 pub use skeletons::Shortcuts;
@@ -95,6 +95,7 @@ pub use task::{RESULT_BYTES_MAX, plan_task};
 pub use wire::TaskError;
 pub use worker::LeafWorker;
 
+use histogram::HistogramStat;
 use limits::Budget;
 use plan::PlanTree;
 
@@ -249,6 +250,16 @@ pub fn is_quick_to_plan(expr: &Expr, params: &QueryParams) -> bool {
 /// Plans `expr`. Fails if the expression cannot be evaluated whatever the data is.
 pub fn plan(expr: &Expr, params: QueryParams) -> Result<Plan, QueryError> {
     plan_with_buckets(expr, params, &[])
+}
+
+/// Whether the vector of a histogram function has the same result as a query of its own. Annotations about a subquery
+/// have no position, `@` gives rows another order, and `histogram_count` would drop the buckets.
+pub fn is_independent(vector: &Expr) -> bool {
+    let has_stats =
+        |kind: &ExprKind| matches!(kind, ExprKind::Call(call) if HistogramStat::of_name(call.function).is_some());
+    !invariant::has_subquery(vector)
+        && !invariant::contains(vector, has_stats)
+        && vector.selectors().iter().all(|selector| selector.at.is_none())
 }
 
 /// Like [`plan`], with vectors of histogram functions that are evaluated already. Each is the result of a range query with

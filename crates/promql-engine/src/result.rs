@@ -1,5 +1,6 @@
 //! The value of a query.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use model::{FloatHistogram, Labels, TimestampMs};
@@ -86,6 +87,21 @@ impl Points {
         Points { floats: Layout::OnGrid { grid, values }, hists }
     }
 
+    /// Like [`Points::on_grid`], without room for steps that have no value if those are many.
+    pub(crate) fn compact(grid: Grid, column: &[f64], hists: Vec<(i64, Arc<FloatHistogram>)>) -> Points {
+        let end = column.iter().rposition(|v| !is_absent(*v)).map_or(0, |last| last + 1);
+        let first = column[..end].iter().position(|v| !is_absent(*v)).unwrap_or(0);
+        let grid = grid.part(&(first..end));
+        let column = &column[first..end];
+        let count = count_present(column);
+        if count * 2 >= column.len() {
+            return Points::on_grid(grid, column.into(), hists);
+        }
+        let mut floats = (Vec::with_capacity(count), Vec::with_capacity(count));
+        floats.extend(column.iter().enumerate().filter(|(_, v)| !is_absent(**v)).map(|(i, v)| (grid.at(i), *v)));
+        Points::listed(floats.0, floats.1, hists)
+    }
+
     pub(crate) fn listed(ts: Vec<i64>, values: Vec<f64>, hists: Vec<(i64, Arc<FloatHistogram>)>) -> Points {
         Points { floats: Layout::Listed { ts, values }, hists }
     }
@@ -96,6 +112,16 @@ impl Points {
             Layout::Listed { ts, .. } => ts.len(),
         };
         floats + self.hists.len()
+    }
+
+    /// A time range that has all floats.
+    pub(crate) fn float_times(&self) -> Range<i64> {
+        match &self.floats {
+            Layout::OnGrid { grid, .. } => grid.start..grid.last().saturating_add(1),
+            Layout::Listed { ts, .. } => {
+                ts.first().zip(ts.last()).map_or(0..0, |(first, last)| *first..last.saturating_add(1))
+            }
+        }
     }
 
     /// Writes the floats within `grid` to their steps of `column`. They must lie at its steps.

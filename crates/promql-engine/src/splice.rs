@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use model::TimestampMs;
 
-use crate::column::{ABSENT, Grid, count_present, is_absent};
+use crate::column::{ABSENT, Grid};
 use crate::hists::weight;
 use crate::limits::{ROW_BYTES, SAMPLE_BYTES, Ticker};
 use crate::{Points, QueryError, QueryParams, RangeSeries};
@@ -37,24 +37,23 @@ pub fn splice(
             (earlier.next_if(|_| order.is_le()), 0..cut_step, whole.start..cut),
             (later.next_if(|_| order.is_ge()), cut_step..grid.count, cut..TimestampMs::MAX),
         ];
-        column.fill(ABSENT);
         let mut hists = Vec::new();
+        let mut first = grid.count;
+        let mut end = 0;
         for (series, steps, times) in parts {
             let Some(RangeSeries { points, .. }) = series else { continue };
             points.write_floats(grid.part(&steps), &mut column[steps]);
+            let written = points.float_times();
+            first = first.min(grid.count_before(written.start));
+            end = end.max(grid.count_before(written.end));
             hists.extend(points.histograms().filter(|(at, _)| times.contains(at)).map(|(at, h)| (at.0, Arc::clone(h))));
         }
-        let float_count = count_present(&column);
-        if float_count == 0 && hists.is_empty() {
+        let written = first.min(end)..end;
+        let points = Points::compact(grid.part(&written), &column[written.clone()], hists);
+        column[written].fill(ABSENT);
+        if points.is_empty() {
             continue;
         }
-        let points = if float_count * 2 >= grid.count {
-            Points::on_grid(grid, column.as_slice().into(), hists)
-        } else {
-            let mut floats = (Vec::with_capacity(float_count), Vec::with_capacity(float_count));
-            floats.extend(column.iter().enumerate().filter(|(_, v)| !is_absent(**v)).map(|(i, v)| (grid.at(i), *v)));
-            Points::listed(floats.0, floats.1, hists)
-        };
         let series = RangeSeries { labels: labels.clone(), points };
         whole.memory.keep(series.memory_bytes())?;
         all.push(series);

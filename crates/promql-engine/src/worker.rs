@@ -15,7 +15,7 @@ use storage::Series;
 use super::decode::{DecodedSeries, Wanted, WindowEdges};
 use super::error::QueryError;
 use super::finish::Diagnostics;
-use super::limits::{Budget, QueryStats, Ticker, column_cost};
+use super::limits::{Budget, QueryStats, SAMPLE_BYTES, Ticker, column_cost};
 use super::load::{self, Count};
 use super::map::{self, Work};
 use super::node::{MapOp, Pipeline, SinkSpec};
@@ -36,9 +36,12 @@ const FETCHED_SERIES: usize = 32;
 /// points.
 const WORK_COLUMNS: usize = 4;
 
-/// A divisible query is evaluated in slices once it holds this many samples, if its series have a value at fewer than
-/// one of [`SPARSE_STEPS_PER_POINT`] steps. That is 16 MiB of empty columns.
+/// A divisible query is evaluated in slices once it holds many samples, if its series have a value at fewer than one of
+/// [`SPARSE_STEPS_PER_POINT`] steps. That is 16 to 64 MiB of empty columns. Slices take half as long again, so the bound
+/// is a share of what the query may take.
 const SPARSE_HELD_MIN: u64 = 1 << 19;
+const SPARSE_HELD_MAX: u64 = 1 << 21;
+const SPARSE_SHARE: u64 = 20;
 const SPARSE_STEPS_PER_POINT: u64 = 8;
 
 /// An error in the samples of a pipeline, with the position at which Prometheus would find it.
@@ -307,7 +310,14 @@ impl LeafWorker {
     fn check_sparse(&self) -> Result<(), QueryError> {
         let (steps, points) = self.steps_and_points;
         let is_sparse = self.plan.params.is_divisible && points.saturating_mul(SPARSE_STEPS_PER_POINT) < steps;
-        if is_sparse && self.plan.budget.held() > SPARSE_HELD_MIN { Err(QueryError::Sparse) } else { Ok(()) }
+        let held = self.plan.budget.held();
+        if !is_sparse || held <= SPARSE_HELD_MIN {
+            return Ok(());
+        }
+        let params = &self.plan.params;
+        let room = params.memory.budget().bytes_max().unwrap_or(0) as u64 / SAMPLE_BYTES;
+        let held_max = SPARSE_HELD_MAX.min(room.min(params.limits.samples_max) / SPARSE_SHARE);
+        if held > held_max { Err(QueryError::Sparse) } else { Ok(()) }
     }
 
     /// Merges another worker of the same leaf, which must not buffer series. Groups that both have are held once

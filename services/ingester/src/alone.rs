@@ -11,7 +11,6 @@ use cluster::Replica as ReplicaId;
 use model::TimeRange;
 use replication::alone::{QuorumRead, Voucher};
 use replication::latency::patience;
-use replication::range::span_of;
 use replication::replica::ReadReply;
 use replication::{Entry, Position, Rules};
 use tokio::time::timeout;
@@ -34,9 +33,7 @@ pub(crate) async fn vouched(shared: Arc<Shared>, pulls: Arc<Pulls>, entry: Entry
     let (until, mut replies) =
         pulls.vouching.join(entry, range, |entry, range| ask(shared, for_round, entry, range)).await;
     for (_, reply) in &mut replies {
-        if let ReadReply::Held { dropped, .. } = reply {
-            dropped.retain(|(start, _)| span_of(*start).overlaps(&range));
-        }
+        reply.narrow_to(range);
     }
     (until, replies)
 }

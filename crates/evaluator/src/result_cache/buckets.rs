@@ -3,17 +3,23 @@
 
 use std::sync::Arc;
 
+use futures::future::try_join_all;
 use promql::ast::{Expr, ExprKind, Pos};
 use promql::{ParseOptions, parse_expr};
 use promql_engine::{self as engine, Interrupt, QueryError, QueryParams, QueryResult, Reservation, unparen};
 use storage::ErrorClass;
 
 use crate::result_cache::cache::{Evaluated, INLINE_BYTES_MAX, Reuse, Run, matrix};
-use crate::result_cache::entry::{Key, Usage, series_bytes};
+use crate::result_cache::entry::{Key, Usage, step_count};
 use crate::{EvaluateError, QueryOutcome, Timings};
 
 /// A query with more aggregations of buckets is cached as a whole. Each of them is validated by itself.
 const AGGREGATIONS_MAX: usize = 8;
+
+/// A query with a larger tree is cached as a whole, because each request would compile its regular expressions twice.
+const TREE_BYTES_MAX: usize = 1 << 20;
+/// A larger tree is parsed on the pool.
+const INLINE_TREE_BYTES_MAX: usize = 64 << 10;
 
 const HISTOGRAM_FUNCTIONS: [&str; 3] = ["histogram_quantile", "histogram_quantiles", "histogram_fraction"];
 
@@ -29,33 +35,39 @@ impl Run<'_> {
     /// `None` if the query must be evaluated in one piece.
     pub(super) async fn evaluate_over_buckets(&self) -> Result<Option<Evaluated>, EvaluateError> {
         let Some(aggregations) = self.aggregations().await? else { return Ok(None) };
-        let mut parts = Vec::new();
-        for Aggregation { pos, text, expr } in &aggregations {
-            let key = Key { text: text.clone(), ..self.key.clone() };
-            if self.verdict(&key) == Some(Some(Reuse::TooLarge)) {
-                return Ok(None);
-            }
-            let params = QueryParams { text: text.clone(), interrupt: Interrupt::default(), ..self.params.clone() };
-            let run = Run { evaluator: self.evaluator.clone(), key, expr, params, ..*self };
-            match run.evaluate_whole().await {
-                Ok(part) => parts.push((*pos, part)),
-                // The whole query may have another error first.
-                Err(EvaluateError::Query(error)) if !is_limit(&error) => return Ok(None),
-                Err(error) => return Err(error),
-            }
+        let keys = Vec::from_iter(aggregations.iter().map(|one| Key { text: one.text.clone(), ..self.key.clone() }));
+        if keys.iter().any(|key| self.verdict(key) == Some(Some(Reuse::TooLarge))) {
+            return Ok(None);
         }
-        match self.finish(parts).await {
-            Ok(evaluated) => Ok(self.is_within_limits(evaluated.usage).then_some(evaluated)),
-            Err(EvaluateError::Query(_)) => Ok(None),
+        let parts = try_join_all(aggregations.iter().zip(&keys).map(|(one, key)| self.evaluate_part(one, key))).await;
+        let evaluated = match parts {
+            Ok(parts) => self.finish(parts).await,
+            Err(error) => Err(error),
+        };
+        match evaluated {
+            Ok(Some(evaluated)) => Ok(Some(evaluated)),
+            // In slices of time, the whole query holds only its quantiles.
+            Ok(None)
+            | Err(EvaluateError::Query(
+                QueryError::TooManySamples
+                | QueryError::TooManySamplesOfTenant { .. }
+                | QueryError::TooMuchMemory { .. },
+            )) => {
+                keys.iter().for_each(|key| self.note(key, Some(Reuse::TooLarge)));
+                Ok(None)
+            }
+            Err(error @ EvaluateError::Query(QueryError::TooManySeries | QueryError::TooManyBytes)) => Err(error),
+            // The whole query may have another error first.
+            Err(EvaluateError::Query(error)) if error.class() == ErrorClass::Caller => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    /// Parses each again, because other nodes get the text of a query, and annotations have positions in it.
+    /// Parses each aggregation again, because other nodes get the text of a query, and annotations have positions in it.
     async fn aggregations(&self) -> Result<Option<Vec<Aggregation>>, EvaluateError> {
         let mut found = Vec::new();
-        let is_divisible = !self.params.options.delayed_name_removal && find(self.expr, &mut found);
-        if !is_divisible || !(1..=AGGREGATIONS_MAX).contains(&found.len()) {
+        let can_split = !self.params.options.delayed_name_removal && collect_aggregations(self.expr, &mut found);
+        if !can_split || !(1..=AGGREGATIONS_MAX).contains(&found.len()) || self.expr.memory() > TREE_BYTES_MAX {
             return Ok(None);
         }
         let found: Vec<(Pos, String)> = found.into_iter().map(|expr| (expr.pos, expr.to_string())).collect();
@@ -66,13 +78,27 @@ impl Run<'_> {
             let expr = parse_expr(text, &ParseOptions::ALL).ok().filter(|expr| expr.to_string() == printed)?;
             Some(Aggregation { pos, text: text.into(), expr })
         };
-        self.on_pool(move || Ok(found.into_iter().map(parse).collect())).await
+        let parse_all = move || Ok(found.into_iter().map(parse).collect());
+        if self.expr.memory() <= INLINE_TREE_BYTES_MAX { Ok(parse_all()?) } else { self.on_pool(parse_all).await }
     }
 
-    /// Evaluates the query over the results of its aggregations.
-    async fn finish(&self, parts: Vec<(Pos, Evaluated)>) -> Result<Evaluated, EvaluateError> {
+    async fn evaluate_part(&self, aggregation: &Aggregation, key: &Key) -> Result<(Pos, Evaluated), EvaluateError> {
+        let Aggregation { pos, text, expr } = aggregation;
+        let params = QueryParams { text: text.clone(), interrupt: Interrupt::default(), ..self.params.clone() };
+        let run = Run { evaluator: self.evaluator.clone(), key: key.clone(), expr, params, ..*self };
+        Ok((*pos, run.evaluate_whole().await?))
+    }
+
+    /// Evaluates the query over the results of its aggregations. `None` if they are too large together.
+    async fn finish(&self, parts: Vec<(Pos, Evaluated)>) -> Result<Option<Evaluated>, EvaluateError> {
         let reuse = parts.iter().map(|(_, part)| part.reuse).min_by_key(|reuse| rank(*reuse)).unwrap_or(Reuse::Small);
-        let bytes: u64 = parts.iter().map(|(_, part)| series_bytes(matrix(&part.outcome))).sum();
+        // Each series becomes a row with all steps.
+        let row_bytes = step_count(&self.params).cast_unsigned() * size_of::<f64>() as u64;
+        let series = parts.iter().flat_map(|(_, part)| matrix(&part.outcome));
+        let bytes: u64 = series.map(|one| one.memory_bytes().max(row_bytes)).sum();
+        if bytes > self.entry_bytes_max() {
+            return Ok(None);
+        }
         let memory = Reservation::new(&self.evaluator.memory_of(&self.key.tenant));
         let mut usage = Usage::default();
         let mut timings = Timings::default();
@@ -107,7 +133,7 @@ impl Run<'_> {
         usage.held_samples += result.stats.held_samples;
         let text = self.params.text.clone();
         let outcome = QueryOutcome { result, timings, missing, missing_for_now, is_outage, text, memory };
-        Ok(Evaluated { outcome, reuse, usage })
+        Ok(self.is_within_limits(usage).then_some(Evaluated { outcome, reuse, usage }))
     }
 }
 
@@ -115,28 +141,24 @@ fn compute(expr: &Expr, params: QueryParams, buckets: &[(Pos, Arc<QueryResult>)]
     engine::plan_with_buckets(expr, params, buckets)?.finish([])
 }
 
-/// The lowest rank speaks for the query: a miss, or else the fewest reused steps.
+/// The query reports the part with the fewest reused steps, but a small part only if all are small.
 fn rank(reuse: Reuse) -> u64 {
     if reuse == Reuse::Small { u64::MAX } else { reuse.steps() }
 }
 
-/// Whether the whole query would only take longer to fail in the same way.
-fn is_limit(error: &QueryError) -> bool {
-    use QueryError as E;
-    let is_too_large = matches!(error, E::TooManySamples | E::TooManySamplesOfTenant { .. } | E::TooManySeries);
-    is_too_large || matches!(error, E::TooManyBytes | E::TooMuchMemory { .. }) || error.class() != ErrorClass::Caller
-}
-
 /// Adds the aggregated vectors of histogram functions to `found`. Returns whether they have all selectors.
-fn find<'a>(expr: &'a Expr, found: &mut Vec<&'a Expr>) -> bool {
+fn collect_aggregations<'a>(expr: &'a Expr, found: &mut Vec<&'a Expr>) -> bool {
     match &expr.kind {
         ExprKind::Number(_) | ExprKind::String(_) => true,
         ExprKind::Vector(_) | ExprKind::Matrix(_) | ExprKind::Subquery(_) => false,
-        ExprKind::Paren(inner) | ExprKind::Unary(_, inner) => find(inner, found),
-        ExprKind::Binary(binary) => find(&binary.lhs, found) && find(&binary.rhs, found),
+        ExprKind::Paren(inner) | ExprKind::Unary(_, inner) => collect_aggregations(inner, found),
+        ExprKind::Binary(binary) => {
+            collect_aggregations(&binary.lhs, found) && collect_aggregations(&binary.rhs, found)
+        }
         // Selectors have another meaning in a parameter.
         ExprKind::Aggregate(aggregate) => {
-            aggregate.param.as_ref().is_none_or(|param| param.selectors().is_empty()) && find(&aggregate.expr, found)
+            aggregate.param.as_ref().is_none_or(|param| param.selectors().is_empty())
+                && collect_aggregations(&aggregate.expr, found)
         }
         // It selects series of its own.
         ExprKind::Call(call) if call.function == "info" => false,
@@ -145,16 +167,15 @@ fn find<'a>(expr: &'a Expr, found: &mut Vec<&'a Expr>) -> bool {
                 found.push(arg);
                 return true;
             }
-            find(arg, found)
+            collect_aggregations(arg, found)
         }),
     }
 }
 
-/// Whether it is an aggregation, or an operator between aggregations. Annotations about a subquery have no position that
-/// could be shifted.
+/// Whether it is an aggregation, or an operator between aggregations.
 fn is_aggregated(expr: &Expr) -> bool {
     match &unparen(expr).kind {
-        ExprKind::Aggregate(_) => !engine::has_subquery(expr),
+        ExprKind::Aggregate(_) => engine::is_independent(expr),
         ExprKind::Binary(binary) => is_aggregated(&binary.lhs) && is_aggregated(&binary.rhs),
         _ => false,
     }

@@ -24,7 +24,7 @@ use crate::result_cache::running::Running;
 const ENTRY_SHARE_MAX: u64 = 8;
 /// Smaller results are copied on the calling thread, because handing them to the pool takes as long.
 pub(super) const INLINE_BYTES_MAX: u64 = 128 << 10;
-/// Validation may take one of this many parts of a query's timeout.
+/// Validation, and waiting for an equal query, may each take one of this many parts of a query's timeout.
 const VALIDATION_SHARE_MAX: u32 = 4;
 /// In a cluster, validation takes three calls. So a query must have this many times [`Options::samples_min`].
 const CLUSTER_SAMPLES_FACTOR: u64 = 4;
@@ -121,7 +121,7 @@ impl quick_cache::Weighter<Key, SizedEntry> for ByBytes {
 pub(super) struct Evaluated {
     pub(super) outcome: QueryOutcome,
     pub(super) reuse: Reuse,
-    /// Also that of the reused steps.
+    /// Includes the usage of reused steps.
     pub(super) usage: Usage,
 }
 
@@ -226,8 +226,9 @@ impl Run<'_> {
         }
         let Some(reads) = self.reads().await? else { return self.never_cached().await };
         // The revision is taken afterwards, so the answer has all samples that were acknowledged before this request.
-        let first = timeout_at(self.deadline, running.enter(&self.key, self.params.start)).await;
-        let _first = first.map_err(|_| EvaluateError::TimedOut { stage: "query execution" })?;
+        // The first query may store nothing, so this one keeps time to run by itself.
+        let wait = self.remaining() / VALIDATION_SHARE_MAX;
+        let _running = tokio::time::timeout(wait, running.enter(&self.key, self.params.start)).await;
         let entry = entries.lock().get(&self.key).map(|weighed| weighed.entry.clone());
         let Some(revision) = self.revision(&reads, entry.as_deref()).await else {
             return self.uncached(Reuse::Unvalidated).await;
@@ -253,6 +254,14 @@ impl Run<'_> {
         self.cache.admission.verdict(key)
     }
 
+    pub(super) fn note(&self, key: &Key, verdict: Option<Reuse>) {
+        self.cache.admission.note(key, verdict);
+    }
+
+    pub(super) fn entry_bytes_max(&self) -> u64 {
+        self.cache.options.bytes_max / ENTRY_SHARE_MAX
+    }
+
     pub(super) fn is_within_limits(&self, usage: Usage) -> bool {
         let limits = self.params.limits;
         let series_max = limits.series_max.min(self.evaluator.limits().series_max as u64);
@@ -268,7 +277,7 @@ impl Run<'_> {
     }
 
     async fn never_cached(&self) -> Outcome {
-        self.cache.admission.note(&self.key, Some(Reuse::NotStepLocal));
+        self.note(&self.key, Some(Reuse::NotStepLocal));
         self.uncached(Reuse::NotStepLocal).await
     }
 
@@ -370,12 +379,12 @@ impl Run<'_> {
         } else {
             (!self.fits(evaluated)).then_some(Reuse::TooLarge)
         };
-        self.cache.admission.note(&self.key, verdict);
+        self.note(&self.key, verdict);
         verdict.is_none()
     }
 
     fn fits(&self, evaluated: &QueryOutcome) -> bool {
-        series_bytes(matrix(evaluated)) <= self.cache.options.bytes_max / ENTRY_SHARE_MAX
+        series_bytes(matrix(evaluated)) <= self.entry_bytes_max()
     }
 
     /// Stores a copy of the result. `before` is the usage of its reused steps.

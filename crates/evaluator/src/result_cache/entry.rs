@@ -48,7 +48,7 @@ impl Key {
     }
 }
 
-fn step_count(params: &QueryParams) -> i64 {
+pub(crate) fn step_count(params: &QueryParams) -> i64 {
     (params.end.0.saturating_sub(params.start.0) / params.step.0).saturating_add(1)
 }
 

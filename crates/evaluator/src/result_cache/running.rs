@@ -14,7 +14,7 @@ use crate::result_cache::entry::Key;
 pub(crate) struct Running(Mutex<HashMap<(Key, TimestampMs), watch::Receiver<()>>>);
 
 /// Equal queries wait until this is dropped.
-pub(crate) struct First<'a> {
+pub(crate) struct RunningGuard<'a> {
     running: &'a Running,
     query: (Key, TimestampMs),
     _done: watch::Sender<()>,
@@ -23,14 +23,14 @@ pub(crate) struct First<'a> {
 impl Running {
     /// Returns at once if no equal query runs, and otherwise when that has ended. All that have waited continue together,
     /// because the first may have stored nothing.
-    pub(crate) async fn enter(&self, key: &Key, start: TimestampMs) -> Option<First<'_>> {
+    pub(crate) async fn enter(&self, key: &Key, start: TimestampMs) -> Option<RunningGuard<'_>> {
         let query = (key.clone(), start);
         let mut done = match self.0.lock().entry(query.clone()) {
             Entry::Occupied(first) => first.get().clone(),
             Entry::Vacant(place) => {
                 let (_done, receiver) = watch::channel(());
                 place.insert(receiver);
-                return Some(First { running: self, query, _done });
+                return Some(RunningGuard { running: self, query, _done });
             }
         };
         done.changed().await.ok();
@@ -38,7 +38,7 @@ impl Running {
     }
 }
 
-impl Drop for First<'_> {
+impl Drop for RunningGuard<'_> {
     fn drop(&mut self) {
         self.running.0.lock().remove(&self.query);
     }

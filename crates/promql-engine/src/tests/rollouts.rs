@@ -138,3 +138,30 @@ fn shared_rows_take_at_most_half_of_the_memory_and_return_it() {
         assert_eq!((budget.used_bytes(), budget.refusals()), (0, 0));
     }
 }
+
+#[test]
+fn a_query_over_many_ended_pods_is_sliced_only_if_its_columns_are_much_for_its_memory() {
+    let storage = counters(1500, 20, |n| n as f64);
+    let expr = parse_expr("sum by (pod) (x_bucket)", &ParseOptions::ALL).unwrap();
+    for (budget_mib, samples_max, steps, is_sliced) in [
+        (4096, 50_000_000, 1000, false),
+        (128, 50_000_000, 1000, true),
+        (4096, 1_000_000, 1000, true),
+        (4096, 50_000_000, 4000, true),
+    ] {
+        let params = QueryParams {
+            memory: Reservation::new(&Budget::new(Purpose::Queries, budget_mib << 20)),
+            limits: Limits { samples_max, ..Limits::default() },
+            is_divisible: true,
+            ..QueryParams::range(TimestampMs(0), TimestampMs(steps * INTERVAL_MS), DurationMs(INTERVAL_MS))
+        };
+        match evaluate(&expr, params, &storage) {
+            Ok(QueryResult { value: Value::Matrix(series), .. }) if !is_sliced => {
+                assert!(series.iter().all(|one| one.points.len() == 39 && one.memory_bytes() < 1000));
+            }
+            other => {
+                assert!(is_sliced && matches!(other, Err(QueryError::Sparse)), "{budget_mib} {samples_max} {steps}")
+            }
+        }
+    }
+}

@@ -98,9 +98,10 @@ fn groups_and_matches_are_computed_once_per_series() {
 
 /// Threads wait for each other only when they take a partition, in `finish.rs`, and when the memory of a tenant's query
 /// has grown by a step, in `limits`. The rare evaluation that records summaries also takes a lock for each series; `lib.rs`
-/// holds the choice to record, which is set before the workers start.
+/// holds the choice to record, which is set before the workers start. A series with many samples locks one shard of the
+/// known rows.
 #[test]
-fn the_engine_locks_only_to_finish_and_to_record_summaries() {
+fn the_engine_locks_only_to_finish_to_record_summaries_and_to_share_rows() {
     fn files(folder: &Path) -> Vec<PathBuf> {
         let entries = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
         entries.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
@@ -113,7 +114,7 @@ fn the_engine_locks_only_to_finish_and_to_record_summaries() {
         !path.starts_with(sources.join("tests")) && locks.iter().any(|lock| text.contains(lock))
     });
     found.sort();
-    assert_eq!(found, ["finish.rs", "lib.rs", "summaries.rs"].map(|file| sources.join(file)));
+    assert_eq!(found, ["finish.rs", "lib.rs", "summaries.rs", "worker/known_rows.rs"].map(|file| sources.join(file)));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hashbrown::HashMap;
@@ -18,24 +19,21 @@ const SAMPLES_MIN: usize = 100;
 
 /// Memory of the rows of one leaf. When it is full, further rows are not kept.
 const BYTES_MAX: usize = 32 << 20;
-/// Memory is reserved in such steps. As for each query, the first is free.
+/// The size by which the reservation grows. A smaller table reserves nothing.
 const RESERVED_STEP_BYTES: usize = 1 << 20;
 
-/// The rows of one leaf by the hash of their chunks.
+/// With this many locks, workers seldom wait for each other.
+const SHARDS: usize = 32;
+
+/// The rows of one leaf by the hash of their chunks. A lock is held for one look-up, insertion or reservation.
 #[derive(Debug)]
 pub(crate) struct KnownRows {
     /// Random, so that no sender can prepare series with equal hashes.
     seed: u64,
-    /// Held for one look-up or insertion.
-    table: Mutex<Table>,
-}
-
-#[derive(Debug, Default)]
-struct Table {
-    rows: HashMap<u128, Arc<KnownRow>>,
-    bytes: usize,
-    memory: Option<limits::Reservation>,
-    is_full: bool,
+    shards: [Mutex<HashMap<u128, Arc<KnownRow>>>; SHARDS],
+    /// The size of all rows. It is at least [`BYTES_MAX`] once the table is full.
+    bytes: AtomicUsize,
+    memory: Mutex<Option<limits::Reservation>>,
 }
 
 /// What the source of a pipeline has made of some chunks.
@@ -49,7 +47,7 @@ pub(super) struct KnownRow {
     pub(super) seen: SamplesSeen,
 }
 
-/// What the samples of a series count for.
+/// The statistics of decoding a series.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Decoding {
     pub(super) stats: QueryStats,
@@ -59,7 +57,12 @@ pub(super) struct Decoding {
 
 impl KnownRows {
     pub(crate) fn new() -> KnownRows {
-        KnownRows { seed: RandomState::new().hash_one(()), table: Mutex::default() }
+        KnownRows {
+            seed: RandomState::new().hash_one(()),
+            shards: Default::default(),
+            bytes: 0.into(),
+            memory: Mutex::default(),
+        }
     }
 
     /// `None` if the series has histograms or few samples. `buffer` is reused for the next series.
@@ -79,34 +82,43 @@ impl KnownRows {
     }
 
     pub(super) fn get(&self, hash: u128) -> Option<Arc<KnownRow>> {
-        self.table().rows.get(&hash).cloned()
+        lock(&self.shards[hash as usize % SHARDS]).get(&hash).cloned()
     }
 
     /// Keeps a row while half of the budget of `memory` stays free, so that the table makes no query fail.
     pub(super) fn insert(&self, hash: u128, value_count: usize, memory: &Reservation, row: impl FnOnce() -> KnownRow) {
-        let mut table = self.table();
-        if table.is_full {
+        if self.bytes.load(Ordering::Relaxed) >= BYTES_MAX {
             return;
         }
-        table.bytes += ROW_BYTES + value_count * size_of::<f64>();
-        let wanted = table.bytes / RESERVED_STEP_BYTES * RESERVED_STEP_BYTES;
-        if wanted > table.memory.as_ref().map_or(0, limits::Reservation::bytes) {
-            let reserved = table.memory.get_or_insert_with(|| memory.budget().reservation());
-            let spare_bytes = reserved.budget().bytes_max().unwrap_or(0) / 2;
-            table.is_full = wanted >= BYTES_MAX || reserved.try_resize_leaving(wanted, spare_bytes).is_err();
+        let row_bytes = ROW_BYTES + value_count * size_of::<f64>();
+        let before = self.bytes.fetch_add(row_bytes, Ordering::Relaxed);
+        let wanted = (before + row_bytes) / RESERVED_STEP_BYTES * RESERVED_STEP_BYTES;
+        if wanted > before && !self.reserve(wanted, memory) {
+            self.bytes.store(BYTES_MAX, Ordering::Relaxed);
+            return;
         }
-        if !table.is_full {
-            table.rows.insert(hash, Arc::new(row()));
-        }
+        let row = Arc::new(row());
+        lock(&self.shards[hash as usize % SHARDS]).insert(hash, row);
     }
 
     /// Drops all rows, and releases their memory.
     pub(super) fn clear(&self) {
-        let _dropped_without_lock = std::mem::take(&mut *self.table());
+        if self.bytes.swap(0, Ordering::Relaxed) > 0 {
+            self.shards.iter().for_each(|shard| *lock(shard) = HashMap::new());
+            *lock(&self.memory) = None;
+        }
     }
 
-    fn table(&self) -> MutexGuard<'_, Table> {
-        // If a worker panics, the query fails.
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    fn reserve(&self, bytes: usize, memory: &Reservation) -> bool {
+        let budget = memory.budget();
+        let spare_bytes = budget.bytes_max().unwrap_or(0) / 2;
+        let mut reserved = lock(&self.memory);
+        let reserved = reserved.get_or_insert_with(|| budget.reservation());
+        bytes < BYTES_MAX && reserved.try_resize_leaving(bytes.max(reserved.bytes()), spare_bytes).is_ok()
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // If a worker panics, the query fails.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,12 +1,12 @@
 //! Builds replies from the durable state.
 
 use cluster::GenerationNumber;
-use model::{SeriesId, TimestampMs};
+use model::{SeriesId, TimeRange, TimestampMs};
 
 use super::{ListReply, Replica, Request, SnapshotHead};
 use crate::alone::Voucher;
 use crate::quorum::Flags;
-use crate::range::end_of;
+use crate::range::{end_of, span_of};
 use crate::state::ManifestName;
 use crate::{Entry, Payload, Position, Rule};
 
@@ -75,6 +75,15 @@ pub enum ReadReply {
     },
     /// The replica knows a newer generation.
     Stale(Entry),
+}
+
+impl ReadReply {
+    /// Turns the reply for a longer time into that for `range`.
+    pub fn narrow_to(&mut self, range: TimeRange) {
+        if let ReadReply::Held { dropped, .. } = self {
+            dropped.retain(|(start, _)| span_of(*start).overlaps(&range));
+        }
+    }
 }
 
 /// The reply to a request.

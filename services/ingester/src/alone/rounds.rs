@@ -18,7 +18,7 @@ pub(crate) struct Rounds<K, T>(Mutex<Option<Round<K, T>>>);
 
 struct Round<K, T> {
     answer: WeakShared<BoxFuture<'static, T>>,
-    /// The key and the time of all its reads, until it is sent.
+    /// The key and the time range of its reads, until it is sent.
     unsent: Arc<Mutex<Option<(K, TimeRange)>>>,
 }
 

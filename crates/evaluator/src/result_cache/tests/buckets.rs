@@ -68,6 +68,7 @@ async fn other_expressions_with_quantiles_have_the_answers_and_errors_of_uncache
         "max_over_time(histogram_quantile(0.5, sum by (le) (y))[5m:30s])",
         "topk(scalar(histogram_quantile(0.5, sum by (le) (y @ 5400))), histogram_quantile(0.5, sum by (le) (y)))",
         "histogram_quantile(0.5, sum by (le, pod) (y)) + on () histogram_quantile(0.5, sum by (le, pod) (y))",
+        "limitk(1, histogram_quantiles(sum by (le, pod) (y @ 4400), 'q', 0.5))",
         "info(histogram_quantile(0.5, sum by (le) (y)))",
     ] {
         for minute in [100, 100, 103] {
@@ -89,9 +90,31 @@ async fn the_limits_of_a_query_hold_for_its_aggregations_together() {
 async fn the_quantile_is_cached_if_its_buckets_are_too_large() {
     let dashboard = with_buckets(Options { bytes_max: 6000, ..ALL_QUERIES });
     let text = "histogram_quantile(0.5, sum by (le) (y))";
-    for expected in [Reuse::NotStored, Reuse::NotStored, Reuse::Steps(41)] {
+    for expected in [Reuse::NotStored, Reuse::Steps(41)] {
         assert_eq!(dashboard.refresh(text, 100).await, Some(expected));
     }
+}
+
+#[tokio::test]
+async fn a_quantile_that_fits_its_limit_in_slices_succeeds_although_its_buckets_do_not() {
+    let mut dashboard = Dashboard::new(Options { bytes_max: 1 << 30, ..ALL_QUERIES });
+    dashboard.limits.samples_max = 560_000;
+    for pod in 0..100 {
+        for le in (1..20).map(|le| le.to_string()).chain(["+Inf".to_owned()]) {
+            let mut state = dashboard.store.0.lock();
+            state.append(&format!("x_bucket{{le='{le}',pod='{pod}'}}"), pod * 45_000, 1.0);
+        }
+    }
+    let ask = async |text: &str| {
+        let expr = parse_expr(text, &ParseOptions::ALL).unwrap();
+        let params = QueryParams { start: TimestampMs(0), step: DurationMs::secs(1), ..dashboard.params(text, 80) };
+        let query = Query { tenant: &TenantId::anonymous(), expr: &expr, params, timeout: Duration::from_secs(600) };
+        dashboard.cache.evaluate(&dashboard.evaluator, query).await.map(|(_, reuse)| reuse).ok()
+    };
+    for expected in [Reuse::NotStored, Reuse::Steps(4801)] {
+        assert_eq!(ask("histogram_quantile(0.9, sum by (le, pod) (x_bucket))").await, Some(expected));
+    }
+    assert_eq!(ask("sum by (le, pod) (x_bucket)").await, None);
 }
 
 #[tokio::test]
