@@ -19,6 +19,8 @@ const SAMPLES_MIN: usize = 100;
 
 /// Memory of the rows of one leaf. When it is full, further rows are not kept.
 const BYTES_MAX: usize = 32 << 20;
+/// The table grows beyond this size only by the size of the rows that were reused. So it stays small if all series differ.
+const UNUSED_BYTES_MAX: usize = 8 << 20;
 /// The size by which the reservation grows. A smaller table reserves nothing.
 const RESERVED_STEP_BYTES: usize = 1 << 20;
 
@@ -33,6 +35,7 @@ pub(crate) struct KnownRows {
     shards: [Mutex<HashMap<u128, Arc<KnownRow>>>; SHARDS],
     /// The size of all rows. It is at least [`BYTES_MAX`] once the table is full.
     bytes: AtomicUsize,
+    reused_bytes: AtomicUsize,
     memory: Mutex<Option<limits::Reservation>>,
 }
 
@@ -61,6 +64,7 @@ impl KnownRows {
             seed: RandomState::new().hash_one(()),
             shards: Default::default(),
             bytes: 0.into(),
+            reused_bytes: 0.into(),
             memory: Mutex::default(),
         }
     }
@@ -82,15 +86,18 @@ impl KnownRows {
     }
 
     pub(super) fn get(&self, hash: u128) -> Option<Arc<KnownRow>> {
-        lock(&self.shards[hash as usize % SHARDS]).get(&hash).cloned()
+        let row = lock(&self.shards[hash as usize % SHARDS]).get(&hash).cloned()?;
+        self.reused_bytes.fetch_add(row_bytes(row.values.len()), Ordering::Relaxed);
+        Some(row)
     }
 
     /// Keeps a row while half of the budget of `memory` stays free, so that the table makes no query fail.
     pub(super) fn insert(&self, hash: u128, value_count: usize, memory: &Reservation, row: impl FnOnce() -> KnownRow) {
-        if self.bytes.load(Ordering::Relaxed) >= BYTES_MAX {
+        let bytes_max = BYTES_MAX.min(UNUSED_BYTES_MAX.saturating_add(self.reused_bytes.load(Ordering::Relaxed)));
+        if self.bytes.load(Ordering::Relaxed) >= bytes_max {
             return;
         }
-        let row_bytes = ROW_BYTES + value_count * size_of::<f64>();
+        let row_bytes = row_bytes(value_count);
         let before = self.bytes.fetch_add(row_bytes, Ordering::Relaxed);
         let wanted = (before + row_bytes) / RESERVED_STEP_BYTES * RESERVED_STEP_BYTES;
         if wanted > before && !self.reserve(wanted, memory) {
@@ -116,6 +123,10 @@ impl KnownRows {
         let reserved = reserved.get_or_insert_with(|| budget.reservation());
         bytes < BYTES_MAX && reserved.try_resize_leaving(bytes.max(reserved.bytes()), spare_bytes).is_ok()
     }
+}
+
+fn row_bytes(value_count: usize) -> usize {
+    ROW_BYTES + value_count * size_of::<f64>()
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
