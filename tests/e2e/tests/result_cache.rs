@@ -21,7 +21,7 @@ const PANELS: [&str; 4] = [
     "sum(sum_over_time(sales[10m]))",
     "rate(sales{n='0'}[20m])",
     "sales - sales offset 10m",
-    "histogram_quantile(0.5, sum by (le) (label_replace(label_replace(sales, 'le', '$1', 'n', '(.)'), 'le', '+Inf', 'n', '3')))",
+    "histogram_quantile(0.5, sum by (le) (label_replace(label_replace(sales{n!=''}, 'le', '$1', 'n', '(.)'), 'le', '+Inf', 'n', '3')))",
 ];
 
 struct Dashboard {
