@@ -35,8 +35,9 @@ pub(crate) async fn changes(api: &Api, form: &Form) -> ApiResult {
         let problem = format!("expected one selector of at most {SELECTOR_BYTES_MAX} bytes");
         return Err(ApiError::parameter("match[]", problem));
     }
-    let matchers = params::matcher_sets(api, form, |problem| ApiError::parameter("match[]", problem)).await?.remove(0);
+    // First, so that the regular expressions are not held twice.
     blocked::check_selector(api, form, text).await?;
+    let matchers = params::matcher_sets(api, form, |problem| ApiError::parameter("match[]", problem)).await?.remove(0);
     let view = View::of(api, form)?;
     let progress = Progress::default();
     let evaluator = view.evaluator(&query::evaluator(api, form)?).counting(progress.clone());
