@@ -88,6 +88,9 @@ impl Backfill {
             self.until_visible(server, &probes)?;
             for Evaluation { rule, new_samples, old_samples, .. } in evaluations {
                 writeln!(console.out, "{}: {new_samples} samples stored, {old_samples} were there before", rule.name)?;
+                if new_samples + old_samples == 0 {
+                    writeln!(console.err, "{} has no result in this time: check its query, and the tenant", rule.name)?;
+                }
             }
         }
         Ok(())
@@ -142,7 +145,9 @@ impl Backfill {
         let end = range.maxt.min(self.now - group.query_offset.unwrap_or_default());
         let Some((live_group, live_rule)) = live else {
             writeln!(console.err, "{} is not loaded. If you load it later, run this again to leave no gap", rule.name)?;
-            return Ok(Evaluation::new(server, rule, group.interval, end));
+            let mut evaluation = Evaluation::new(server, rule, group.interval, end);
+            evaluation.is_loaded = false;
+            return Ok(evaluation);
         };
         let interval = live_group["interval"].as_f64().map(|seconds| DurationMs((seconds * 1000.0).round() as i64));
         let mut newest = None;

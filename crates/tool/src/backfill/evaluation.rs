@@ -18,6 +18,8 @@ use crate::query::{form, seconds, shown};
 const STEPS_MAX: i64 = 2880;
 /// Of one answer. Its samples take about three times as much memory.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
+/// How long a query finds a sample, by default.
+const LOOKBACK_MS: i64 = DurationMs::mins(5).0;
 
 /// The samples of a series, sorted by time.
 type Samples = Vec<(i64, SampleValue)>;
@@ -27,6 +29,8 @@ pub(super) struct Evaluation<'a> {
     /// Neither counts staleness markers.
     pub(super) new_samples: u64,
     pub(super) old_samples: u64,
+    /// Whether the server evaluates the rule. Otherwise, a target may write its series at any interval.
+    pub(super) is_loaded: bool,
     server: &'a Connection,
     interval_ms: i64,
     end: TimestampMs,
@@ -90,6 +94,7 @@ impl<'a> Evaluation<'a> {
             rule,
             new_samples: 0,
             old_samples: 0,
+            is_loaded: true,
             server,
             interval_ms: interval.0.max(1),
             end,
@@ -106,6 +111,7 @@ impl<'a> Evaluation<'a> {
         progress: &mut Progress,
     ) -> Result<Option<Probe>, Error> {
         let step = self.interval_ms;
+        let margin = step.max(LOOKBACK_MS);
         let end = range.maxt.min(self.end).0;
         let mut first = range.mint.0 + (-range.mint.0).rem_euclid(step);
         let mut probe = None;
@@ -117,13 +123,14 @@ impl<'a> Evaluation<'a> {
                 continue;
             };
             let results = self.with_markers(self.series_of(&answer)?, first, last);
-            let nearby = TimeRange::new(TimestampMs(first - step), TimestampMs(last + step));
+            let nearby = TimeRange::new(TimestampMs(first - margin), TimestampMs(last + margin));
             let stored = stored_times(self.server, selector(self.rule), nearby)?;
             for (labels, mut samples) in results {
                 let values = |samples: &Samples| samples.iter().filter(|(_, value)| !value.is_stale()).count() as u64;
                 let evaluated = values(&samples);
                 let times = stored.get(&labels).map_or(&[][..], Vec::as_slice);
                 samples.retain(|(at, _)| !is_covered(times, *at, step));
+                samples.retain(|(at, _)| self.is_loaded || !follows_other_writer(times, *at, step));
                 self.new_samples += values(&samples);
                 self.old_samples += evaluated - values(&samples);
                 progress.advance(0, evaluated);
@@ -236,6 +243,14 @@ fn check(labels: &Labels, samples: &Samples) -> Result<(), Error> {
 fn is_covered(stored: &[i64], at: i64, interval_ms: i64) -> bool {
     let next = stored.partition_point(|time| *time <= at - interval_ms);
     stored.get(next).is_some_and(|time| *time <= at + interval_ms / 2)
+}
+
+/// Whether a query at `at` finds a sample that no backfill wrote: one between the evaluations, or the first of two close
+/// ones. After a rename, a result there would be the last value of the old name, and look like a counter reset.
+fn follows_other_writer(stored: &[i64], at: i64, interval_ms: i64) -> bool {
+    let (earlier, later) = stored.split_at(stored.partition_point(|time| *time <= at));
+    let Some(previous) = earlier.last().filter(|previous| at - *previous < LOOKBACK_MS) else { return false };
+    previous % interval_ms != 0 || later.first().is_some_and(|next| next - previous <= LOOKBACK_MS)
 }
 
 /// Whether fewer steps may help: after a limit of the server, its timeout, or a long answer.

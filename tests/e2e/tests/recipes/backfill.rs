@@ -67,7 +67,10 @@ pub(super) fn check(site: &Site) -> Result<()> {
     site.tool.check(&command(0).replace("rules.yml", "rename.yml"), 0, &["is not loaded. If you load it later"])?;
     ensure!(site.number_at("shop_orders_total", midnight)? == Some(3.0));
     // Samples of the old name each minute until the first of the new one, which are left alone.
-    ensure!(site.number_at("count_over_time(shop_orders_total[1h])", ago(1))? == Some(60.0));
+    ensure!(site.number_at("count_over_time(shop_orders_total{every=''}[1h])", ago(1))? == Some(60.0));
+    ensure!(site.number_at("sum(resets(shop_orders_total{every='3m'}[1h]))", ago(1))? == Some(0.0));
+    // No staleness marker hides the new samples.
+    ensure!(site.number_at("sum(count_over_time(shop_orders_total{every='3m'}[1h:10s]))", ago(1))? == Some(720.0));
 
     let colliding = "groups: [{name: g, rules: [{record: r, expr: source, labels: {kind: one}}]}]";
     fs::write(site.tool.path("bad.yml"), colliding)?;
@@ -104,7 +107,7 @@ fn the_command_waits_for_a_compactor_that_is_down() -> Result<()> {
     })?;
     let tool = Tool::new()?;
     fs::write(tool.path("r.yml"), "groups: [{name: g, rules: [{record: r, expr: x}]}]")?;
-    tool.check(&format!("backfill --url={address} --start=-1h r.yml"), 0, &["trying again in 1 s"])
+    tool.check(&format!("backfill --url={address} --start=-1h r.yml"), 0, &["trying again in 1 s", "r has no result"])
 }
 
 /// Two hours of samples, one each minute.
@@ -129,7 +132,15 @@ fn sources(now: i64) -> Vec<Series> {
         };
         Series { histograms: times(0..120).map(histogram).collect(), ..Series::new("latency", &[("kind", kind)]) }
     };
+    let rare = |name, minutes, value, offset_ms: i64| Series {
+        samples: times(minutes).step_by(3).map(|at| (at - offset_ms, value)).collect(),
+        ..Series::new(name, &[("every", "3m"), ("offset", &offset_ms.to_string())])
+    };
     vec![
+        rare("orders_total", 30..120, 5.0, 0),
+        rare("shop_orders_total", 0..30, 6.0, 0),
+        rare("orders_total", 30..120, 5.0, 20_000),
+        rare("shop_orders_total", 0..30, 6.0, 20_000),
         floats("source", &[("kind", "lasting")], 0..120, 1.0),
         floats("source", &[("kind", "ending")], 61..120, 10.0).with_sample(now - 60 * MINUTE_MS, STALE),
         floats("orders_total", &[], 30..120, 5.0),
