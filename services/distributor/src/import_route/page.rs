@@ -45,7 +45,8 @@ impl Page {
         }
         let sent = config::text_of(body).map_err(|e| e.to_string())?;
         let mut text = String::with_capacity(sent.len() + 1);
-        for line in sent.lines() {
+        // The parser would take an indentation as a part of the name.
+        for line in sent.lines().map(str::trim_start) {
             // OpenMetrics needs the space before an empty text.
             let has_text = line.starts_with("# HELP ") || line.starts_with("# UNIT ");
             text += if has_text { line } else { line.trim_end() };

@@ -33,10 +33,11 @@ pub(super) fn check(site: &Site) -> Result<()> {
     let dated = format!("dated 1 {ago_s}000");
     let at = format!("?timestamp={ago_s}000");
     let has_time = |name: &str| format!("timestamp({name}) == bool {ago_s}");
-    let good: [(&str, &[u8], u16, &str); 9] = [
+    let good: [(&str, &[u8], u16, &str); 10] = [
         ("", b"# TYPE crlf gauge \r\n\r\ncrlf{a=\"b\"} 1 \r\ndropped 1", 204, "crlf{a='b'} unless on () dropped"),
         ("?extra_label=z=1", &zipped, 204, "zipped{z='1'}"),
         ("", &wide, 204, "wide"),
+        ("", b"  # TYPE indented gauge\n \tindented 1", 204, "indented"),
         ("", open.as_bytes(), 204, &has_time("open")),
         ("", dated.as_bytes(), 204, &has_time("dated")),
         (&at, b"undated 1", 204, &has_time("undated")),
