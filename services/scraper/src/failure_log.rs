@@ -9,7 +9,7 @@ pub(crate) fn line(at: TimestampMs, error: &str, scrape_pool: &str, url: &str) -
         ("{\"time\":", date::format(at).as_str()),
         (",\"level\":\"ERROR\",\"msg\":", error),
         (",\"scrape_pool\":", scrape_pool),
-        (",\"target\":", &config::without_secrets(url, "xxxxx")),
+        (",\"target\":", url),
     ] {
         out.extend_from_slice(before.as_bytes());
         put_text(&mut out, text);

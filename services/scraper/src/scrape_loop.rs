@@ -484,7 +484,9 @@ impl ScrapeLoop {
             debug!(target = %self.shown_url(), error = %e, "scrape failed");
             let job = &self.rules.job.config;
             if let Some(file) = &job.scrape_failure_log_file {
-                let line = crate::failure_log::line(at, &e.to_string(), &job.job_name, &self.target.url);
+                let health = &self.shared.health;
+                let url = health.masked(&config::without_secrets(&self.target.url, "xxxxx"));
+                let line = crate::failure_log::line(at, &health.masked(&e.to_string()), &job.job_name, &url);
                 self.shared.failure_log.append(file.as_ref(), line);
             }
         }

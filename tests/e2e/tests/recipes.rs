@@ -229,11 +229,15 @@ fn the_recipes_work_in_one_process() -> Result<()> {
     site.until_number("count_over_time(second[30m] offset 10m)", 360.0)?;
 
     server.setup.config = server.setup.config.replace("credentials: '", "credentials_file: '/absent/");
+    let failures = site.tool.path("failures.log");
+    server.setup.config += &format!("    scrape_failure_log_file: {}\n", failures.display());
     server.setup.write_config()?;
     server.process.signal(Signal::Hup)?;
     wait::until_ok("the error of the target hides the value", PATIENCE, || {
         let targets = api::get(&mut site.client(), "/api/v1/targets")?.to_string();
         ensure!(targets.contains("/absent/%{SHOP_TOKEN}") && !targets.contains(TOKEN), "{targets}");
+        let log = fs::read_to_string(&failures)?;
+        ensure!(log.contains("/absent/%{SHOP_TOKEN}") && !log.contains(TOKEN) && !log.contains(&site.target), "{log}");
         Ok(())
     })
 }
