@@ -29,7 +29,8 @@ pub struct BlockedQuery {
 enum Pattern {
     /// The expression as Prometheus prints it, so that its layout does not matter.
     Printed(String),
-    Regexp(Regexp),
+    /// As in Mimir, it also matches a query that equals its text.
+    Regexp(Regexp, String),
 }
 
 /// A query of the API.
@@ -49,7 +50,9 @@ impl BlockedQuery {
             && self.panel.as_deref().is_none_or(|panel| query.panel == Some(panel))
             && self.pattern.as_ref().is_none_or(|pattern| match pattern {
                 Pattern::Printed(printed) => printed == query.printed,
-                Pattern::Regexp(regexp) => regexp.is_match(query.text.trim()) || regexp.is_match(query.printed),
+                Pattern::Regexp(regexp, text) => {
+                    [query.text.trim(), query.printed].iter().any(|asked| asked == text || regexp.is_match(asked))
+                }
             })
     }
 }
@@ -74,7 +77,7 @@ pub(super) fn check(raw: &[Option<RawBlockedQuery>], at: Position) -> Result<Arc
             return refuse(&[at], "an entry of blocked_queries needs pattern or dashboard");
         };
         let query = entry.check()?;
-        if let Some(Pattern::Regexp(regexp)) = &query.pattern {
+        if let Some(Pattern::Regexp(regexp, _)) = &query.pattern {
             regexp_bytes += regexp.memory();
         }
         if checked.len() == ENTRIES_MAX || regexp_bytes > REGEXP_BYTES_MAX {
@@ -97,7 +100,9 @@ impl RawBlockedQuery {
             return refuse(&[self.at], "panel needs dashboard: each dashboard numbers its own panels");
         }
         let pattern = condition(&self.pattern)?.map(|text| match self.regex {
-            true => Regexp::matcher(&text).map(Pattern::Regexp).map_err(|e| format!("pattern is not valid: {e}")),
+            true => Regexp::matcher(&text)
+                .map(|regexp| Pattern::Regexp(regexp, text))
+                .map_err(|e| format!("pattern is not valid: {e}")),
             false => promql::parse_expr(&text, &ParseOptions::ALL)
                 .map(|expr| Pattern::Printed(expr.to_string()))
                 .map_err(|e| format!("pattern is no query, and a regular expression needs `regex: true`: {e}")),
@@ -128,6 +133,7 @@ mod tests {
             ("pattern: x, regex: true", "x + 1", None, false),
             ("dashboard: d", "x", Some(("d", "1")), true),
             ("dashboard: d", "x", None, false),
+            ("pattern: 'rate(x[5m])', regex: true", "rate(x[5m])", None, true),
             ("dashboard: d, panel: 2", "x", Some(("d", "2")), true),
             ("dashboard: d, panel: 2", "x", Some(("d", "1")), false),
             ("dashboard: d, pattern: y", "x", Some(("d", "1")), false),
