@@ -101,12 +101,13 @@ fn the_command_waits_for_a_compactor_that_is_down() -> Result<()> {
         let (status, body) = match requests.fetch_add(1, Ordering::Relaxed) {
             0 | 1 => ("503 Service Unavailable", r#"{"error":"the compactor a does not answer"}"#),
             2 => ("200 OK", r#"{"block_bytes_max":1}"#),
-            _ => ("200 OK", r#"{"status":"success","data":{"groups":[],"resultType":"matrix","result":[]}}"#),
+            _ => ("200 OK", r#"{"status":"success","data":{"groups":[]}}"#),
         };
         Page { status, content_type: "application/json", body: body.into() }
     })?;
     let tool = Tool::new()?;
-    fs::write(tool.path("r.yml"), "groups: [{name: g, rules: [{record: r, expr: x}]}]")?;
+    // With this offset, no evaluation falls into the hour.
+    fs::write(tool.path("r.yml"), "groups: [{name: g, query_offset: 2h, rules: [{record: r, expr: x}]}]")?;
     tool.check(&format!("backfill --url={address} --start=-1h r.yml"), 0, &["trying again in 1 s", "r has no result"])
 }
 
