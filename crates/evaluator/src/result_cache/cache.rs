@@ -26,8 +26,6 @@ const ENTRY_SHARE_MAX: u64 = 8;
 pub(super) const INLINE_BYTES_MAX: u64 = 128 << 10;
 /// Validation, and waiting for an equal query, may each take one of this many parts of a query's timeout.
 const VALIDATION_SHARE_MAX: u32 = 4;
-/// In a cluster, validation takes three calls. So a query must have this many times [`Options::samples_min`].
-const CLUSTER_SAMPLES_FACTOR: u64 = 4;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
@@ -370,9 +368,7 @@ impl Run<'_> {
         if !evaluated.missing.is_empty() {
             return false;
         }
-        let factor = if self.evaluator.store().has_tasks() { CLUSTER_SAMPLES_FACTOR } else { 1 };
-        let verdict = if evaluated.result.stats.samples_decoded < self.cache.options.samples_min.saturating_mul(factor)
-        {
+        let verdict = if evaluated.result.stats.samples_decoded < self.cache.options.samples_min {
             Some(Reuse::Small)
         } else if !is_storable(evaluated) {
             Some(Reuse::Annotated)

@@ -35,7 +35,6 @@ struct State {
     run: u64,
     parts: Vec<Part>,
     is_mute: bool,
-    is_cluster: bool,
     missing: Option<&'static str>,
     validations: usize,
     selections: usize,
@@ -88,10 +87,6 @@ impl Queryable for Store {
             state.append(series, at, 1e6);
         }
         Selection::new(futures::stream::iter([Ok(batch)]).boxed(), Missing::from_iter(state.missing))
-    }
-
-    fn has_tasks(&self) -> bool {
-        self.0.lock().is_cluster
     }
 
     fn revision(&self, request: &RevisionRequest) -> BoxFuture<'static, Option<Revision>> {
@@ -377,17 +372,6 @@ async fn small_queries_are_not_validated() {
             assert_eq!(dashboard.refresh(text, 100).await, Some(reuse), "{text}");
         }
         assert_eq!(std::mem::take(&mut dashboard.store.0.lock().validations), validations, "{text}");
-    }
-}
-
-#[tokio::test]
-async fn a_cluster_caches_only_larger_queries() {
-    let dashboard = Dashboard::new(Options { samples_min: 100, ..ALL_QUERIES });
-    dashboard.store.0.lock().is_cluster = true;
-    (0..10).for_each(|n| dashboard.write(&format!("x{{a='{n}'}}"), 0..100));
-    for (text, expected) in [("sum(x{a!~'[01]'})", Reuse::Small), ("sum(x)", Reuse::Steps(41))] {
-        dashboard.refresh(text, 100).await;
-        assert_eq!(dashboard.refresh(text, 100).await, Some(expected), "{text}");
     }
 }
 
