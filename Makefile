@@ -3,7 +3,7 @@ SHELL := /bin/bash
 CACHE := $(if $(XDG_CACHE_HOME),$(XDG_CACHE_HOME),$(HOME)/.cache)
 TARGET := $(CACHE)/narthex-target
 
-.PHONY: help build build-benchmark build-profiling install deb archive run setup setup-tests check check-dependencies test just-test test-changed test-seeds test-upgrades check-skipped test-e2e doc differential overload chaos fmt fuzz sim bench bench-check bench-check-process bench-check-promql bench-instructions bench-check-cluster test-compose test-k8s test-portable test-debian13
+.PHONY: help build build-benchmark build-profiling install deb archive run setup setup-tests check check-dependencies test just-test test-changed test-seeds test-upgrades check-skipped test-e2e doc differential overload chaos fmt fuzz sim bench bench-check bench-check-process bench-check-promql bench-instructions bench-check-cluster test-compose test-k8s test-portable test-arm64 test-debian13
 
 # Lists the targets that have a description behind `##`.
 help:
@@ -107,6 +107,10 @@ test-e2e: setup-tests ## end-to-end tests only: the program beside Prometheus an
 # The feature `portable` turns off the code that only Linux has.
 test-portable: setup-tests ## test on Linux the code that macOS gets
 	@$(TEST_DATA) tools/test.sh --features narthex/portable -p narthex -p process -p data-dir -p prometheus-import
+
+test-arm64: setup-tests ## build it for arm64, and test formats, PromQL and upgrades under QEMU
+	@[ -n "$(RELEASED)" ] || { echo "NARTHEX_RELEASED must name a folder of released versions; tools/released.sh makes one"; exit 1; }
+	@$(TEST_DATA) tools/test-arm64.sh
 
 test-debian13: ## make run and make test in a fresh Debian 13, as root
 	@root=$$(mktemp -d -p /var/tmp) && trap 'rm -rf --one-file-system "$$root"' EXIT && \

@@ -90,7 +90,9 @@ write_cargo_config() {
 target-dir = \"$target\"
 
 [env]
-ROCKSDB_LIB_DIR = \"$libraries\""
+ROCKSDB_LIB_DIR = \"$libraries\"
+# jemalloc aborts on a kernel with larger pages than it was built for. On arm64 they have up to 64 KiB.
+AARCH64_UNKNOWN_LINUX_GNU_JEMALLOC_SYS_WITH_LG_PAGE = \"16\""
   if has mold; then
     config="$config
 [target.'cfg(target_os = \"linux\")']

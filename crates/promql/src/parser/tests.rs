@@ -96,7 +96,13 @@ fn walk(text: &str) {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "the test joins the thread")]
 fn the_deepest_expressions_fit_on_the_stack() {
+    // A quarter of `process::STACK_BYTES`. On arm64 they need a little more than the 2 MiB of a test's thread.
+    std::thread::Builder::new().stack_size(4 << 20).spawn(walk_deepest_expressions).unwrap().join().unwrap();
+}
+
+fn walk_deepest_expressions() {
     for text in nested(DEPTH_MAX) {
         walk(&text);
     }
