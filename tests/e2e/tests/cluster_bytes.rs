@@ -38,6 +38,7 @@ impl Scrapes {
     /// Checks the bytes per sample and replica, after the scrape in which a new process learns the series.
     fn check_bytes(&mut self, cluster: &Cluster) -> Result<()> {
         let bytes = |scrapes: &Scrapes| {
+            cluster.until_metric(WRITER, "narthex_writer_in_flight_bytes", 0.0)?;
             let mut logged = 0.0;
             for name in INGESTERS {
                 wait::until_ok("the newest scrape is stored", PATIENCE, || {
@@ -49,7 +50,11 @@ impl Scrapes {
             }
             anyhow::Ok([cluster.metric(WRITER, "narthex_replication_pushed_bytes_total")?[0], logged])
         };
-        self.write(cluster, 2)?;
+        // A replica that misses or lags behind the first scrape gets the definitions later, during a measurement.
+        INGESTERS.iter().try_for_each(|name| cluster.until_repaired(name))?;
+        self.write(cluster, 1)?;
+        bytes(self)?;
+        self.write(cluster, 1)?;
         let before = bytes(self)?;
         self.write(cluster, ROUNDS)?;
         let after = bytes(self)?;
