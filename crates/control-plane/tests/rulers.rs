@@ -216,9 +216,8 @@ async fn three_rulers_create_a_cluster_that_survives_its_leader() {
     reused.wait_for_standing(&JoinState::Refused(in_use.into())).await;
     drop((stranger, reused));
     let moved = member(&rulers, "c", "b", "z9", "b:1", 1).await;
-    moved
-        .wait_for_standing(&JoinState::Refused("node b with directory 0000000000000001 is in zone z1, not z9".into()))
-        .await;
+    let other_zone = "node b with directory 0000000000000001 is in zone z1, not z9; start it with --cluster.zone=z1";
+    moved.wait_for_standing(&JoinState::Refused(other_zone.into())).await;
     drop(moved);
 
     // The leader stops. The others elect a new one, and the map and the states of the members do not change.

@@ -266,9 +266,11 @@ async fn a_node_that_the_cluster_refuses_permanently_ends_with_the_reason() {
     let flags = cluster.flags("i");
     let http = flags.web.listen_addresses[0].clone();
     let (stop, stop_signal) = oneshot::channel();
-    // An ingester that joins in one zone and restarts in another.
+    // An ingester that joins a group in one zone and restarts in another.
     let joined = async {
         wait_for_status(&http, "/-/ready", 200).await;
+        let mut map = cluster.voter.map_source().map();
+        tokio::time::timeout(TIMEOUT, map.wait_for(|map| !map.groups().is_empty())).await.unwrap().unwrap();
         stop.send(()).unwrap();
     };
     tokio::join!(run_idle(INGESTER, flags.clone(), stop_signal), joined).0.unwrap();
