@@ -193,9 +193,8 @@ impl Endpoints {
                 if entry.filter_external_labels { config.global.external_labels.clone() } else { Labels::empty() };
             let is_same = |remote: &&Arc<Remote>| remote.config == *entry && remote.external_labels == labels;
             let kept = before.remotes.iter().find(is_same).cloned();
-            match kept
-                .map_or_else(|| Remote::new(entry.clone(), labels, discovery, self.metrics.clone()).map(Arc::new), Ok)
-            {
+            let create = || Remote::new(entry.clone(), labels, config.mask.clone(), discovery, self.metrics.clone());
+            match kept.map_or_else(|| create().map(Arc::new), Ok) {
                 Ok(remote) => next.remotes.push(remote),
                 Err(e) => report.entries.push(format!("remote_read from {}: {e}", entry.url).into()),
             }

@@ -204,6 +204,18 @@ impl Site {
 }
 
 #[test]
+fn a_warning_of_remote_read_shows_no_variable() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let config = format!("remote_read: [{{url: 'http://{}/%{{KEY}}', read_recent: true}}]", harness::free_address()?);
+    let mut setup = Setup::narthex(folder.path())?.with_config(&config).with_flag("--config.expand-env");
+    setup.environment.push(("KEY".to_owned(), TOKEN.to_owned()));
+    let mut server = setup.start()?;
+    let body = String::from_utf8(server.client.get("/api/v1/query?query=up")?.body)?;
+    ensure!(body.contains("remote_read: ") && body.contains("/%{KEY}") && !body.contains(TOKEN), "{body}");
+    server.stop()
+}
+
+#[test]
 fn the_recipes_work_in_one_process() -> Result<()> {
     let mut site = Site::new(None)?;
     let mut setup = Setup::narthex(&site.tool.path("server"))?.with_config(&site.config());

@@ -1,7 +1,7 @@
 //! An entry of `remote_read`. Source of the behaviour: `storage/remote/read.go` of Prometheus.
 
 use bytes::Bytes;
-use config::RemoteReadConfig;
+use config::{Mask, RemoteReadConfig};
 use httpclient::{Client, HeaderMap, HeaderName, HeaderValue, UnsupportedOption};
 use model::{DurationMs, Labels, MatchOp, Matcher, TimeRange, TimestampMs};
 use read_protocol::RawSeries;
@@ -25,12 +25,14 @@ pub(crate) struct Remote {
     pub(crate) calls: Calls,
     client: Client,
     headers: HeaderMap,
+    mask: Mask,
 }
 
 impl Remote {
     pub(crate) fn new(
         config: RemoteReadConfig,
         external_labels: Labels,
+        mask: Mask,
         dependencies: &discovery::Dependencies,
         metrics: CallMetrics,
     ) -> Result<Remote, UnsupportedOption> {
@@ -44,7 +46,7 @@ impl Remote {
             headers.insert(name, value);
         }
         let name = httpclient::without_password(&config.url.reveal());
-        Ok(Remote { config, external_labels, name, calls: Calls::new(metrics), client, headers })
+        Ok(Remote { config, external_labels, name, calls: Calls::new(metrics), client, headers, mask })
     }
 
     /// The part of `range` for which it is asked.
@@ -113,9 +115,9 @@ impl Remote {
     }
 
     pub(crate) fn warning(&self, error: &CallError) -> String {
-        match error {
+        self.mask.apply(&match error {
             CallError::Refused(text) => format!("remote_read: {text}"),
             other => format!("remote_read: remote server {}: {other}", self.name),
-        }
+        })
     }
 }
