@@ -9,7 +9,8 @@ const UPDATE: &str = "NARTHEX_UPDATE_DOCS";
 /// Fails if `generate` would change the page, whose path is relative to the checkout. With `NARTHEX_UPDATE_DOCS=1` it
 /// rewrites the page instead.
 pub fn check_generated(page: &str, generate: impl FnOnce(&str) -> String) {
-    let path = format!("{}/../../{page}", env!("CARGO_MANIFEST_DIR"));
+    // Tests run in the folder of their package. A path from the build could be that of another checkout with the same cache.
+    let path = format!("../../{page}");
     let old = fs::read_to_string(&path).expect("the page exists");
     let new = generate(&old);
     if variable(UPDATE).is_some() {
