@@ -410,7 +410,10 @@ fn thanos_finds_no_fault_in_blocks_of_all_lengths() -> Result<()> {
     let mut server = setup.start()?;
     let log = wait::until("a block of eight days", CLOSE_TIMEOUT, || {
         server.process.ensure_running()?;
-        let is_merged = blocks(&setup.data())?.iter().any(|block| (block.mint, block.maxt) == (from_ms, until_ms));
+        // Until the sources have their marks, they overlap the merged block.
+        let mut unmarked = blocks(&setup.data())?;
+        unmarked.retain(|block| !block.path.join("deletion-mark.json").exists());
+        let is_merged = matches!(&unmarked[..], [block] if (block.mint, block.maxt) == (from_ms, until_ms));
         Ok(is_merged.then(|| server.process.plain_log()))
     })?;
     // Merging begins while ranges are still being closed, so the number of merges depends on timing.

@@ -114,7 +114,7 @@ fn at_each_step_of_the_guide_answers_are_true_or_warn_and_no_alert_resolves() ->
 
     site.configure(SENDER, to_narthex, &[])?;
     site.upload_pair()?;
-    // A receiver uploads all its samples when it stops.
+    // A receiver uploads all its samples when it stops. Those of Thanos 0.42.0 to 0.42.2 do not, and fail this test.
     RECEIVERS.into_iter().chain(SIDECARS).try_for_each(|name| site.stop(name))?;
     let is_removed = |flag: &str| flag.starts_with("--endpoint=") || flag.starts_with("--query.replica-label=");
     site.change("narthex", |flags| flags.retain(|flag| !is_removed(flag)))?;
