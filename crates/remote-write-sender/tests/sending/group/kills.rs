@@ -184,6 +184,8 @@ async fn check(story: Story, seed: u64) {
     }
     let _old_group = if matches!(story, Story::Move) { Some(model.move_series(case).await) } else { None };
     model.run(20).await;
+    // The sender may have missed the last batches.
+    model.cluster.pull(None);
     model.assert_no_loss_is_reported(case);
     sleep(Duration::from_secs(120)).await;
     let stored = model.stored();
