@@ -7,6 +7,8 @@ use std::collections::HashMap;
 use batch::Batch;
 use serde::{Deserialize, Serialize};
 
+use crate::finished::FinishedSamples;
+
 /// Maximum number of batches in a checkpoint. It bounds the file and the messages between members.
 pub(crate) const BATCHES_MAX: usize = 8192;
 /// A checkpoint with more shards is damaged.
@@ -35,6 +37,9 @@ pub struct Checkpoint {
     pub(crate) batches: Vec<BatchName>,
     pub(crate) shards: Vec<ShardProgress>,
     pub(crate) refusals: Refusals,
+    /// Open batches with finished samples, by their index in `batches`. `shards` leaves some of those samples out, such as
+    /// those of a late batch. The list is large and changes with each response, so it is empty unless the store is away.
+    pub(crate) started: Vec<(usize, FinishedSamples)>,
 }
 
 /// What it means if the store refuses the first requests of the next sender.
@@ -74,6 +79,8 @@ struct Encoded {
     batches: Vec<(usize, u64)>,
     shards: Vec<ShardProgress>,
     refusals: Refusals,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    started: Vec<(usize, FinishedSamples)>,
 }
 
 impl Checkpoint {
@@ -88,18 +95,18 @@ impl Checkpoint {
             }
             batches.push((index, seq));
         }
-        let encoded = Encoded { writers, batches, shards: self.shards, refusals: self.refusals };
+        let encoded = Encoded { writers, batches, shards: self.shards, refusals: self.refusals, started: self.started };
         serde_json::to_string(&encoded).expect("numbers can be encoded")
     }
 
     /// `None` if the text is damaged.
     pub fn decode(text: &str) -> Option<Checkpoint> {
-        let Encoded { writers, batches, shards, refusals } = serde_json::from_str(text).ok()?;
+        let Encoded { writers, batches, shards, refusals, started } = serde_json::from_str(text).ok()?;
         let name = |(index, seq): (usize, u64)| Some(BatchName { writer: *writers.get(index)?, seq });
         let batches: Vec<BatchName> = batches.into_iter().map(name).collect::<Option<_>>()?;
         let is_valid =
             (1..=SHARDS_MAX).contains(&shards.len()) && shards.iter().all(|shard| shard.batches <= batches.len());
-        is_valid.then_some(Checkpoint { batches, shards, refusals })
+        is_valid.then_some(Checkpoint { batches, shards, refusals, started })
     }
 }
 
@@ -111,7 +118,12 @@ mod tests {
     fn a_checkpoint_survives_its_encoding_and_damage_is_noticed() {
         let batches = [(9, 1), (u64::MAX, 7), (9, 3)].map(|(writer, seq)| BatchName { writer, seq }).to_vec();
         let shards = vec![ShardProgress { batches: 3, requests: vec![Span { first: (5, -1), last: (6, 2) }] }];
-        let checkpoint = Checkpoint { batches, shards, refusals: Refusals::Repeats };
+        let mut finished = FinishedSamples::none_of(&[]);
+        finished.insert(70);
+        let checkpoint = Checkpoint { batches, shards, refusals: Refusals::Losses, started: vec![(2, finished)] };
+        let released = Checkpoint { started: Vec::new(), ..checkpoint.clone() };
+        assert!(!released.clone().encode().contains("started"));
+        assert_eq!(Checkpoint::decode(&released.clone().encode()), Some(released));
         let text = checkpoint.clone().encode();
         assert_eq!(Checkpoint::decode(&text), Some(checkpoint));
         for (intact, damaged) in [(":3,", ":4,"), (r#"s":[{"#, r#"s":[],"other":[{"#), ("[1,7]", "[2,7]"), ("{", "")] {

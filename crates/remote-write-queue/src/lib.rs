@@ -12,6 +12,7 @@ mod batches;
 mod checkpoint;
 mod counts;
 mod doubt;
+mod finished;
 #[doc(hidden)]
 pub mod fuzzing;
 mod load;

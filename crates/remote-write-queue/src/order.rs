@@ -9,6 +9,7 @@ use std::time::Duration;
 use foldhash::fast::FixedState;
 
 use crate::batches::BatchNumber;
+use crate::finished::Place;
 use crate::shard::{QueueEntry, QueuedItem, Tag};
 
 /// Maximum number of samples that are held back. It bounds the memory, and how far a backlog is searched for older
@@ -79,14 +80,22 @@ impl Sorter {
         if self.delay.is_zero() { 0 } else { HELD_MAX }
     }
 
-    pub(crate) fn push(&mut self, now: Duration, batch: BatchNumber, queued: QueuedItem) {
+    pub(crate) fn push(&mut self, now: Duration, batch: BatchNumber, place: Place, queued: QueuedItem) {
         if now.saturating_sub(self.forgot_at) >= FORGET_AFTER {
             self.forgot_at = now;
             self.series.retain(|_, series| std::mem::take(&mut series.is_active));
         }
         let QueuedItem { key, item } = queued;
         let mut waiting = QueueEntry {
-            tag: Tag { batch, key, at: item.timestamp, is_late: false, is_duplicate: false, is_misplaced: false },
+            tag: Tag {
+                batch,
+                place,
+                key,
+                at: item.timestamp,
+                is_late: false,
+                is_duplicate: false,
+                is_misplaced: false,
+            },
             item,
         };
         let series = self.series.entry(key).or_default();

@@ -7,7 +7,7 @@ use config::{QueueConfig, RemoteWriteMessage};
 use model::{DurationMs, TimestampMs};
 use remote_write::SentItem;
 
-use crate::batches::{Batches, ReadBatch, Resumption};
+use crate::batches::{Batches, ReadBatch, RemainingBatch, Resumption};
 use crate::checkpoint::{BatchName, Checkpoint, Refusals};
 use crate::doubt::Doubt;
 use crate::load::{self, Load, next_shards};
@@ -170,7 +170,8 @@ impl Queue {
         } else {
             Refusals::Repeats
         };
-        Some(Checkpoint { refusals, ..checkpoint })
+        let started = if self.is_store_away { self.batches.started() } else { Vec::new() };
+        Some(Checkpoint { refusals, started, ..checkpoint })
     }
 
     /// Whether requests have failed for a while, and none has arrived.
@@ -199,6 +200,7 @@ impl Queue {
             self.unknown_until = self.unknown_until.max(batch.position);
             (0..self.shards.len()).for_each(|shard| self.give_up_doubt(shard));
         }
+        let batch = RemainingBatch::whole(batch);
         match &mut self.resumption {
             Some(resumption) => resumption.push(batch).into_iter().for_each(|batch| self.add(now.elapsed, batch)),
             None => self.add(now.elapsed, batch),
@@ -408,16 +410,21 @@ impl Queue {
         }
     }
 
-    fn add(&mut self, now: Duration, batch: ReadBatch) {
+    fn add(&mut self, now: Duration, RemainingBatch { batch, removed }: RemainingBatch) {
         let number = self.batches.next_number();
         if self.resumption.as_ref().is_some_and(|resumption| resumption.is_listed(batch.name)) {
             self.sorter.unlisted_from = number + 1;
         }
-        self.batches.push(&batch);
+        let mut finished = removed.clone();
+        if let Some(earlier) = self.resumption.as_ref().and_then(|resumption| resumption.finished_samples(batch.name)) {
+            finished.merge(earlier);
+        }
+        self.batches.push(&batch, finished);
         self.load.read(batch.items.len());
-        for queued in batch.items {
+        let places = (0..).filter(|place| !removed.contains(*place));
+        for (queued, place) in batch.items.into_iter().zip(places) {
             self.pending += Counts::of(&queued.item);
-            self.sorter.push(now, number, queued);
+            self.sorter.push(now, number, place, queued);
         }
         self.release(now);
     }
@@ -428,6 +435,11 @@ impl Queue {
             return;
         }
         while let Some(sorted) = self.sorter.pop() {
+            // Skipped only after sorting. So the other samples keep the order of the earlier sender, which probes rely on.
+            if self.batches.is_finished(sorted.tag) {
+                self.discard(&[sorted]);
+                continue;
+            }
             self.waiting += 1;
             let shard = shard_of(sorted.tag.key, self.shards.len());
             self.shards[shard].push(now, self.deadline, sorted);
@@ -488,7 +500,7 @@ impl Queue {
     }
 
     fn count_refused(&mut self, now: Duration, shard: usize, counts: Counts) {
-        if let Some(doubt) = self.shards[shard].doubt.as_mut().filter(|doubt| !doubt.is_too_old) {
+        if let Some(doubt) = self.shards[shard].doubt.as_mut() {
             doubt.repeated += counts;
             self.report.repeated += counts;
         } else if counts.total() > 0 {
@@ -518,7 +530,7 @@ impl Queue {
 
     fn finish(&mut self, counts: Counts, tags: impl IntoIterator<Item = Tag>) {
         self.pending = self.pending - counts;
-        self.batches.finish(tags.into_iter().map(|tag| tag.batch));
+        self.batches.finish(tags);
     }
 }
 

@@ -11,6 +11,7 @@ use crate::Counts;
 use crate::batches::BatchNumber;
 use crate::checkpoint::{SampleId, Span};
 use crate::doubt::Doubt;
+use crate::finished::Place;
 use crate::parts::{Kind, Part, Parts};
 use crate::response::Backoff;
 
@@ -36,6 +37,7 @@ pub(crate) struct QueueEntry {
 #[derive(Clone, Copy)]
 pub(crate) struct Tag {
     pub(crate) batch: BatchNumber,
+    pub(crate) place: Place,
     pub(crate) key: u64,
     /// The timestamp by which it is sorted. An exemplar has that of its sample.
     pub(crate) at: i64,

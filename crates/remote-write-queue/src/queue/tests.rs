@@ -178,10 +178,12 @@ fn samples_of_a_series_stay_in_order_whatever_the_store_answers() {
     }
 }
 
-/// Like Prometheus, refuses a whole request if a sample is not newer than the last of its series.
+/// Like Prometheus, refuses a whole request if a sample is too old, or not newer than the last of its series.
 #[derive(Default)]
 struct StrictStore {
     newest: BTreeMap<u64, i64>,
+    /// Samples before this time are too old.
+    oldest: i64,
     stored: usize,
     requests: Vec<Vec<i64>>,
 }
@@ -190,19 +192,28 @@ impl StrictStore {
     /// Answers all requests that are due.
     fn serve(&mut self, queue: &mut Queue, now: Now) {
         while let Some(request) = queue.next_request(now) {
-            let mut changed = BTreeMap::new();
-            let is_accepted = request.items.iter().all(|item| {
-                let key: u64 = item.labels.get("key").unwrap().parse().unwrap();
-                let last = changed.insert(key, item.timestamp).or(self.newest.get(&key).copied());
-                last.is_none_or(|last| last < item.timestamp)
-            });
-            if is_accepted {
-                self.newest.extend(changed);
-                self.stored += request.items.len();
-            }
-            queue.answered(now, request.shard, Some(&response(if is_accepted { 204 } else { 400 })));
-            self.requests.push(times(Some(request)));
+            self.answer(queue, now, request);
         }
+    }
+
+    fn answer(&mut self, queue: &mut Queue, now: Now, request: Request) {
+        let mut changed = BTreeMap::new();
+        let is_in_order = request.items.iter().all(|item| {
+            let key: u64 = item.labels.get("key").unwrap().parse().unwrap();
+            let last = changed.insert(key, item.timestamp).or(self.newest.get(&key).copied());
+            last.is_none_or(|last| last < item.timestamp)
+        });
+        let response = if request.items.iter().any(|item| item.timestamp < self.oldest) {
+            Response { message: "out of bounds".to_owned(), ..response(400) }
+        } else if is_in_order {
+            self.newest.extend(changed);
+            self.stored += request.items.len();
+            response(204)
+        } else {
+            response(400)
+        };
+        queue.answered(now, request.shard, Some(&response));
+        self.requests.push(times(Some(request)));
     }
 }
 
@@ -390,6 +401,111 @@ fn a_series_that_is_first_refused_after_an_outage_and_a_restart_costs_no_others(
     let mut store = StrictStore { newest: [(99, i64::MAX)].into(), ..StrictStore::default() };
     store.serve(&mut next, at(0));
     assert_eq!((store.stored, next.take_report().failed.samples), (297, 3));
+}
+
+/// A member whose last batch was pulled late, so that its checkpoints do not show exactly what it has sent.
+fn member_with_a_late_batch(checkpoint: Option<Checkpoint>) -> Queue {
+    let queue = queue("max_samples_per_send: 60").with_sorting_delay(Duration::from_secs(3));
+    let end = if checkpoint.is_some() { 4 } else { 0 };
+    let mut queue = queue.resuming(checkpoint, end);
+    for (position, time) in [(1, 10), (2, 30), (3, 20), (4, 40)] {
+        push(&mut queue, at(0), position, (0..100).map(|key| item(key, time)).collect());
+    }
+    queue.read_all(Duration::from_secs(3));
+    queue.flush();
+    queue
+}
+
+/// The store takes `accepted` requests and is then away, while the sender changes `changes` times.
+fn sender_after_an_outage(store: &mut StrictStore, accepted: usize, changes: usize) -> Queue {
+    let mut queue = member_with_a_late_batch(None);
+    for _ in 0..accepted {
+        let request = queue.next_request(at(3000)).unwrap();
+        store.answer(&mut queue, at(3000), request);
+    }
+    for _ in 0..changes {
+        queue.next_request(at(5000)).unwrap();
+        queue.answered(at(5000), 0, None);
+        queue = member_with_a_late_batch(queue.checkpoint());
+    }
+    queue
+}
+
+#[test]
+fn batches_that_were_sent_in_part_before_an_outage_and_restarts_are_not_repeated() {
+    for accepted in 0..6 {
+        for changes in 1..=2 {
+            let mut store = StrictStore::default();
+            let mut queue = sender_after_an_outage(&mut store, accepted, changes);
+            store.serve(&mut queue, at(6000));
+            assert_eq!((store.stored, store.requests.concat().len()), (400, 400), "{accepted} {changes}");
+        }
+    }
+}
+
+#[test]
+fn losses_after_an_outage_and_restarts_are_reported_and_cost_no_other_samples() {
+    let mut store = StrictStore::default();
+    let mut queue = sender_after_an_outage(&mut store, 1, 2);
+    store.newest.extend([(98, i64::MAX), (99, i64::MAX)]);
+    store.serve(&mut queue, at(6000));
+    assert_eq!((store.stored, queue.take_report().failed.samples), (392, 8));
+
+    let mut store = StrictStore::default();
+    let mut queue = sender_after_an_outage(&mut store, 1, 2);
+    store.oldest = 20;
+    store.serve(&mut queue, at(6000));
+    assert_eq!((store.stored, queue.take_report().failed.samples), (360, 40));
+}
+
+#[test]
+fn a_timeout_or_a_kill_soon_after_an_outage_loses_no_sample() {
+    for accepted in 1..6 {
+        for answered in 0..6 - accepted {
+            for is_killed in [false, true] {
+                let mut store = StrictStore::default();
+                let mut queue = sender_after_an_outage(&mut store, accepted, 1);
+                for _ in 0..answered {
+                    let request = queue.next_request(at(6000)).unwrap();
+                    store.answer(&mut queue, at(6000), request);
+                }
+                queue.next_request(at(6000)).unwrap();
+                if is_killed {
+                    queue = member_with_a_late_batch(queue.checkpoint());
+                } else {
+                    queue.answered(at(6000), 0, Some(&response(Response::TIMEOUT)));
+                }
+                store.serve(&mut queue, at(9000));
+                let failed = queue.take_report().failed.samples;
+                assert_eq!((store.stored, failed), (400, 0), "{accepted} {answered} {is_killed}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_sender_that_selects_other_samples_skips_none_by_their_place() {
+    let mut store = StrictStore::default();
+    let checkpoint = sender_after_an_outage(&mut store, 1, 1).checkpoint().unwrap();
+    assert_eq!(checkpoint.started.len(), 1);
+    let mut next = queue("").resuming(Some(checkpoint), 1);
+    push(&mut next, at(0), 1, (100..200).map(|key| item(key, 10)).collect());
+    next.read_all(Duration::ZERO);
+    next.flush();
+    store.serve(&mut next, at(0));
+    assert_eq!(store.stored, 160);
+}
+
+#[test]
+fn samples_that_became_too_old_during_a_restart_cost_no_others_of_their_request() {
+    let mut first = queue("");
+    push_rounds(&mut first, 10, 100);
+    first.next_request(at(0)).unwrap();
+    let mut next = queue("").resuming(first.checkpoint(), 100);
+    push_rounds(&mut next, 10, 100);
+    let mut store = StrictStore { oldest: 41, ..StrictStore::default() };
+    store.serve(&mut next, at(0));
+    assert_eq!((store.stored, next.take_report().failed.samples), (600, 400));
 }
 
 #[test]

@@ -208,3 +208,11 @@ async fn the_next_sender_continues_where_a_killed_one_was() {
         }
     }
 }
+
+/// With these seeds, a shard has sent a part of a batch, and holds a late one, when the members restart.
+#[tokio::test(start_paused = true)]
+async fn restarts_while_the_store_is_away_report_no_loss() {
+    for seed in [35, 46] {
+        check(Story::BacklogAfterRestarts, seed).await;
+    }
+}
