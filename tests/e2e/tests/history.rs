@@ -138,7 +138,8 @@ fn promtool_and_prometheus_read_the_blocks_and_answers_stay_the_same() -> Result
     let folder = tempfile::tempdir()?;
     let mut setup = Setup::narthex(&folder.path().join("narthex"))?.with_config(LONG_WINDOW);
     let until_ms = now_ms() - 60_000;
-    let from_ms = until_ms - 26 * HOUR_MS;
+    // Each block must have all series, so the first one is whole.
+    let from_ms = (until_ms - 26 * HOUR_MS) / BLOCK_MS * BLOCK_MS;
     let series = history(&mut random, 30, from_ms, until_ms);
 
     let mut server = setup.start()?;
