@@ -29,6 +29,19 @@ impl Scrapes {
         Ok(())
     }
 
+    fn write_to_all_replicas(&mut self, cluster: &Cluster, rounds: i64) -> Result<()> {
+        self.write(cluster, rounds)?;
+        cluster.until_metric(WRITER, "narthex_writer_in_flight_bytes", 0.0)?;
+        for name in INGESTERS {
+            wait::until_ok("the newest scrape is stored", PATIENCE, || {
+                let newest = cluster.metric(name, "prometheus_tsdb_head_max_time")?[0];
+                ensure!(newest as i64 == self.from_ms + self.count, "{name}: {newest}");
+                Ok(())
+            })?;
+        }
+        Ok(())
+    }
+
     fn until_complete(&self, cluster: &Cluster) -> Result<()> {
         cluster.until_number(WRITER, "sum(count_over_time(m[1h]))", (self.count * SERIES) as f64)?;
         cluster.until_number(WRITER, "count(min_over_time(m[1h]) == max_over_time(m[1h]))", SERIES as f64)?;
@@ -37,27 +50,20 @@ impl Scrapes {
 
     /// Checks the bytes per sample and replica, after the scrape in which a new process learns the series.
     fn check_bytes(&mut self, cluster: &Cluster) -> Result<()> {
-        let bytes = |scrapes: &Scrapes| {
-            cluster.until_metric(WRITER, "narthex_writer_in_flight_bytes", 0.0)?;
+        let bytes = || {
             let mut logged = 0.0;
             for name in INGESTERS {
-                wait::until_ok("the newest scrape is stored", PATIENCE, || {
-                    let newest = cluster.metric(name, "prometheus_tsdb_head_max_time")?[0];
-                    ensure!(newest as i64 == scrapes.from_ms + scrapes.count, "{name}: {newest}");
-                    Ok(())
-                })?;
                 logged += cluster.metric(name, "narthex_ingester_log_bytes")?[0];
             }
             anyhow::Ok([cluster.metric(WRITER, "narthex_replication_pushed_bytes_total")?[0], logged])
         };
         // A replica that misses or lags behind the first scrape gets the definitions later, during a measurement.
         INGESTERS.iter().try_for_each(|name| cluster.until_repaired(name))?;
-        self.write(cluster, 1)?;
-        bytes(self)?;
-        self.write(cluster, 1)?;
-        let before = bytes(self)?;
-        self.write(cluster, ROUNDS)?;
-        let after = bytes(self)?;
+        self.write_to_all_replicas(cluster, 1)?;
+        self.write_to_all_replicas(cluster, 1)?;
+        let before = bytes()?;
+        self.write_to_all_replicas(cluster, ROUNDS)?;
+        let after = bytes()?;
         let [pushed, logged] = [0, 1].map(|at| (after[at] - before[at]) / (3 * ROUNDS * SERIES) as f64);
         ensure!((3.0..8.0).contains(&pushed) && (1.0..6.0).contains(&logged), "{pushed} pushed, {logged} logged");
         Ok(())
