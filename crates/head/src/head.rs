@@ -1,4 +1,4 @@
-//! The head of a node: tenants, their partitions, and the gate that makes a batch visible as a whole.
+//! The head of a node: tenants, their partitions, and the apply lock that makes a batch visible as a whole.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -58,7 +58,7 @@ pub struct Head {
     pub(crate) files: ChunkFiles,
     /// Position of the last applied batch. The lock is held while a batch is applied, and while a reader records what
     /// is visible to it, so that a reader never sees a part of a batch. It is taken before the lock of any partition.
-    pub(crate) gate: Mutex<u64>,
+    pub(crate) apply_lock: Mutex<u64>,
     pub(crate) mint: AtomicI64,
     pub(crate) maxt: AtomicI64,
     pub(crate) appended: AtomicU64,
@@ -160,7 +160,7 @@ impl Head {
 
     /// Position of the last applied batch.
     pub fn applied(&self) -> u64 {
-        *self.gate.lock()
+        *self.apply_lock.lock()
     }
 
     /// The greatest position of any batch in a partition. If a batch was applied while a snapshot was written, this
@@ -283,8 +283,8 @@ impl Head {
         refs: &Refs,
         keep: Option<Keep<'_>>,
     ) -> Result<ApplyOutcome, Error> {
-        let mut gate = self.gate.lock();
-        assert!(position > *gate, "batch {position} after {}", *gate);
+        let mut last_position = self.apply_lock.lock();
+        assert!(position > *last_position, "batch {position} after {}", *last_position);
         let mut applied = ApplyOutcome::default();
         let mut refs = &refs.0[..];
         let tenant = self.tenant_or_new(batch.tenant());
@@ -292,7 +292,7 @@ impl Head {
             applied.add(self.apply_section(position, &tenant, section, &mut refs, keep)?);
         }
         self.note_bounds(batch);
-        *gate = position;
+        *last_position = position;
         Ok(applied)
     }
 
@@ -310,8 +310,8 @@ impl Head {
 
     /// Ends a replay. All batches up to `position` are applied.
     pub fn replayed(&self, position: u64) {
-        let mut gate = self.gate.lock();
-        *gate = position.max(*gate);
+        let mut last_position = self.apply_lock.lock();
+        *last_position = position.max(*last_position);
     }
 
     /// Includes the batch in the time bounds of the head. [`Head::apply`] calls this itself.
@@ -449,8 +449,8 @@ impl Head {
         let gone = self.drop_before(t, on_removed);
         self.mint.fetch_max(t.0.min(self.maxt.load(Ordering::Relaxed)), Ordering::Relaxed);
         for (id, tenant) in self.all_tenants().iter().filter(|(id, tenant)| !id.is_anonymous() && tenant.has_ended()) {
-            // Without the gate, a batch could be applied to a tenant that the head no longer has.
-            let _gate = self.gate.lock();
+            // Without the apply lock, a batch could be applied to a tenant that the head no longer has.
+            let _guard = self.apply_lock.lock();
             let mut forgotten = self.forgotten.lock();
             if tenant.has_ended() && self.tenant(id).is_some_and(|held| Arc::ptr_eq(&held, tenant)) {
                 self.tenants.write().remove(id);

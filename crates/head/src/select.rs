@@ -215,15 +215,15 @@ impl Head {
     ) -> Result<Option<Vec<(u32, SelectedSeries)>>, SelectError> {
         let partition = |p: &u32| tenant.lock(*p);
         // Series created later are invisible. Otherwise a part of a target's first scrape could be seen.
-        let gate = self.gate.lock();
+        let guard = self.apply_lock.lock();
         let is_shared = !tenant.is_split();
         let partitions = if is_shared { &[0] } else { partitions };
         let bounds: Vec<Bounds> = partitions.iter().map(|p| partition(p).bounds()).collect();
-        drop(gate);
+        drop(guard);
         let Some(matches) = self.find_matches(tenant, partitions, &bounds, request)? else { return Ok(None) };
         let count = matches.series_count();
         let mut found = Vec::with_capacity(count);
-        let gate = self.gate.lock();
+        let guard = self.apply_lock.lock();
         let bytes = count * size_of::<(u32, SelectedSeries)>();
         if order == Order::Id && bytes > LIST_BYTES_FREE && self.has_room.get().is_some_and(|has| !has(bytes)) {
             return Err(SelectError::Unavailable(format!("memory for {count} series (--memory.limit)")));
@@ -233,7 +233,7 @@ impl Head {
             let Some(visible) = index.visible(refs, bounds) else { return Ok(None) };
             found.extend(visible.map(|s| (*p, s)));
         }
-        drop(gate);
+        drop(guard);
         if is_shared {
             // The selection finds each series by its partition, also if the index is split before it is read.
             found.iter_mut().for_each(|(p, s)| *p = s.id.partition(self.limits.partition_count).0);

@@ -134,7 +134,7 @@ impl Tenant {
     }
 
     /// Gives each partition its own index, if `more` series do not fit into the shared one. The caller holds no index.
-    /// If there are readers, it holds the gate.
+    /// If there are readers, it holds the apply lock.
     pub(crate) fn split_for(&self, more: usize) {
         let Some(mut shared) = self.lock_shared().filter(|index| index.ids().len() + more > SHARED_SERIES_MAX) else {
             return;

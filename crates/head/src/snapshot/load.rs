@@ -65,7 +65,7 @@ fn empty_head(disk: Arc<dyn Disk>, snapshots: SnapshotFiles, limits: Limits, fil
         skipped_range: Mutex::default(),
         tenants: RwLock::default(),
         files,
-        gate: Mutex::new(position),
+        apply_lock: Mutex::new(position),
         mint: AtomicI64::new(i64::MAX),
         maxt: AtomicI64::new(i64::MIN),
         appended: AtomicU64::new(0),

@@ -21,8 +21,8 @@ impl Head {
         extra: impl FnOnce() -> Vec<u8>,
     ) -> Result<u64, Error> {
         let (position, extra) = {
-            let gate = self.gate.lock();
-            (*gate, extra())
+            let last_position = self.apply_lock.lock();
+            (*last_position, extra())
         };
         // A snapshot is worthless without the chunks that it refers to, so these are synced first.
         self.files.sync()?;
