@@ -396,6 +396,23 @@ fn name_and_zone_are_those_of_the_host_and_stay_with_the_directory_and_a_bucket_
 }
 
 #[test]
+fn nodes_in_one_zone_form_a_group_when_two_of_them_restart_in_other_zones() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
+    NODES.iter().for_each(|name| cluster.move_to(name, "host.a"));
+    cluster.launch_all()?;
+    cluster.until_says(NODES[2], "ingesters are up in 1 zones")?;
+    for (name, zone) in [(NODES[0], "host.b"), (NODES[1], "host.c")] {
+        cluster.stop(name)?;
+        cluster.move_to(name, zone);
+        cluster.launch(name)?;
+    }
+    cluster.start_all()?;
+    cluster.write(NODES[2], &sample(0))?;
+    cluster.until_number(NODES[0], COUNT, 1.0)
+}
+
+#[test]
 fn a_node_whose_clock_jumps_ahead_scrapes_by_the_time_of_the_others() -> Result<()> {
     let Some(library) = peer::find("LIBFAKETIME")? else { return Ok(()) };
     let folder = tempfile::tempdir()?;

@@ -73,7 +73,7 @@ fn sentence<'a>(shortcomings: impl Iterator<Item = &'a Shortcoming>) -> String {
 fn incomplete(short: &[Shortcoming]) -> Option<Problem> {
     let reasons = sentence(short.iter().filter(|one| one.group().is_none() && one.endangers()));
     let advice = if short.iter().any(|one| matches!(one, Shortcoming::TooFewZones { .. })) {
-        "Start ingesters in other zones. Nodes on one machine each need their own --cluster.zone."
+        "Start ingesters in other zones. If three nodes share a machine, restart two, each with a new --cluster.zone."
     } else {
         "Start more ingesters, in as many zones as the replication factor."
     };

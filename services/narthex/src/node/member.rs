@@ -350,19 +350,17 @@ fn join(node: &mut Node, host: &mut Host, setup: &Setup) -> Presence {
     presence
 }
 
-/// Resolves with the reason when the cluster has refused the node for [`REFUSAL_TIMEOUT`].
+/// Resolves with the latest reason when the cluster has refused the node for [`REFUSAL_TIMEOUT`].
 async fn permanent_refusal(mut join_state: watch::Receiver<JoinState>) -> String {
     loop {
-        let refused = join_state.wait_for(|join_state| matches!(join_state, JoinState::Refused(_))).await;
-        let reason = match refused.as_deref() {
-            Ok(JoinState::Refused(reason)) => reason.clone(),
+        if join_state.wait_for(|join_state| matches!(join_state, JoinState::Refused(_))).await.is_err() {
             // The node has stopped sending heartbeats.
-            Ok(_) | Err(_) => return std::future::pending().await,
-        };
-        drop(refused);
+            return std::future::pending().await;
+        }
         let other = join_state.wait_for(|join_state| !matches!(join_state, JoinState::Refused(_)));
-        if tokio::time::timeout(REFUSAL_TIMEOUT, other).await.is_err() {
-            return reason;
+        let has_lasted = tokio::time::timeout(REFUSAL_TIMEOUT, other).await.is_err();
+        if has_lasted && let JoinState::Refused(reason) = &*join_state.borrow() {
+            return reason.clone();
         }
     }
 }

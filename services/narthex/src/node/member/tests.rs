@@ -312,6 +312,17 @@ async fn a_node_that_the_cluster_refuses_permanently_ends_with_the_reason() {
     cluster.stop().await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_refused_node_ends_with_the_latest_reason() {
+    let (publish, join_state) = watch::channel(JoinState::Refused("first".into()));
+    let refuse_again = async {
+        tokio::time::sleep(REFUSAL_TIMEOUT / 2).await;
+        publish.send_replace(JoinState::Refused("latest".into()));
+    };
+    let (reason, ()) = tokio::join!(permanent_refusal(join_state), refuse_again);
+    assert_eq!(reason, "latest");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 6)]
 async fn readiness_is_answered_while_the_map_changes_and_a_source_of_problems_reads_it() {
     let cluster = Cluster::start().await;
