@@ -74,7 +74,10 @@ pub fn run(
             }
             Err(error) => {
                 writeln!(console.err, "  FAILED: {error}")?;
-                if !checks.expands_variables && error.contains("%{") {
+                // The error hides a variable in the place of a password.
+                let may_be_hidden =
+                    error.contains(":xxxxx@") && files::read(file).is_ok_and(|text| text.contains("%{"));
+                if !checks.expands_variables && (error.contains("%{") || may_be_hidden) {
                     writeln!(
                         console.err,
                         "  To replace %{{NAME}} with an environment variable, add --config.expand-env"

@@ -160,7 +160,10 @@ impl Site {
         let leak = shown.lines().find(|line| line.contains(TOKEN) || line.contains(&self.target));
         ensure!(leak.is_none(), "{leak:?}");
         fs::write(self.tool.path("unset.yml"), self.config())?;
-        self.tool.check("check config unset.yml", 1, &["add --config.expand-env"])?;
+        fs::write(self.tool.path("url.yml"), "remote_write: [{url: 'http://user:%{KEY}@store/write'}]")?;
+        for file in ["unset.yml", "url.yml"] {
+            self.tool.check(&format!("check config {file}"), 1, &["add --config.expand-env"])?;
+        }
         let unset = "line 2: the environment variable SHOP_ADDRESS is not set";
         self.tool.check("check config --config.expand-env unset.yml", 1, &[unset])
     }
