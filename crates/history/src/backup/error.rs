@@ -17,8 +17,8 @@ pub enum Error {
     },
     #[error("--url and --compactor-url lead to different clusters")]
     TwoClusters,
-    #[error("list the blocks (a querier of version 0.4 needs --compactor-url)")]
-    NoRoute(#[source] transfer::Error),
+    #[error("{0} (a querier of version 0.4 needs --compactor-url)")]
+    NoRoute(transfer::Error),
     #[error("the server lists no tenant; check the token of --token-file, or the user of --http.config.file")]
     NoTenants,
     #[error("the server has no tenant {0} for these credentials")]

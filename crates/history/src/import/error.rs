@@ -14,8 +14,8 @@ pub enum Error {
     Folder(#[from] prometheus_import::ImportError),
     #[error("read a block")]
     Block(#[from] block::ReadError),
-    #[error("ask for the limits of uploads (a querier of version 0.4 needs --compactor-url)")]
-    NoUploads(#[source] transfer::Error),
+    #[error("{0} (a querier of version 0.4 needs --compactor-url)")]
+    NoUploads(transfer::Error),
     #[error("parse --match")]
     Selector(#[from] promql::ParseErrors),
     #[error("the import compares by remote read, which needs the right `read`, and a querier as --url")]
