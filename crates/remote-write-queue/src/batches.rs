@@ -5,7 +5,7 @@ use std::collections::{HashMap, VecDeque};
 use crate::Position;
 use crate::checkpoint::{BATCHES_MAX, BatchName, Checkpoint, Refusals, ShardProgress};
 use crate::finished::FinishedSamples;
-use crate::shard::{QueuedItem, Shard, Tag, shard_of};
+use crate::shard::{Origin, QueuedItem, Shard, Tag, shard_of};
 
 /// A queue looks for the batches of its checkpoint until it has read this many samples of other batches.
 const UNLISTED_SAMPLES_MAX: usize = 1 << 18;
@@ -102,8 +102,8 @@ impl Batches {
         while self.finished.pop_front_if(|(at, _)| *at < position).is_some() {}
     }
 
-    /// `unassigned` is the first batch with samples that no shard has yet.
-    pub(crate) fn checkpoint(&self, shards: &[Shard], unassigned: BatchNumber, samples_max: usize) -> Checkpoint {
+    /// `unassigned` is the first sample that no shard has yet.
+    pub(crate) fn checkpoint(&self, shards: &[Shard], unassigned: Origin, samples_max: usize) -> Checkpoint {
         let finished = self.finished.iter().map(|(_, name)| *name);
         let batches: Vec<_> = finished.chain(self.open.iter().map(|batch| batch.name)).take(BATCHES_MAX).collect();
         let progress = |shard: &Shard| {
@@ -119,10 +119,14 @@ impl Batches {
         let mut started = Vec::new();
         let mut words = 0;
         for (index, batch) in (self.finished.len()..BATCHES_MAX).zip(&self.open) {
-            words += batch.finished.word_count();
-            if batch.finished.word_count() > 0 && words <= STARTED_WORDS_MAX {
-                started.push((index, batch.finished.clone()));
+            if batch.finished.is_empty() {
+                continue;
             }
+            words += batch.finished.encoded_words();
+            if words > STARTED_WORDS_MAX {
+                break;
+            }
+            started.push((index, batch.finished.clone()));
         }
         started
     }
@@ -154,7 +158,7 @@ impl Resumption {
         }
     }
 
-    /// Removes the samples that the earlier sender has finished. Returns the batches that can be sent now.
+    /// Removes the samples before each shard's first request. Returns the batches that can be sent now.
     pub(crate) fn push(&mut self, mut remaining: RemainingBatch) -> Vec<RemainingBatch> {
         match self.indexes.get(&remaining.batch.name) {
             Some(index) => self.remove_finished(*index, &mut remaining),

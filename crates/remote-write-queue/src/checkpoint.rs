@@ -37,8 +37,8 @@ pub struct Checkpoint {
     pub(crate) batches: Vec<BatchName>,
     pub(crate) shards: Vec<ShardProgress>,
     pub(crate) refusals: Refusals,
-    /// Open batches with finished samples, by their index in `batches`. `shards` leaves some of those samples out, such as
-    /// those of a late batch. The list is large and changes with each response, so it is empty unless the store is away.
+    /// The finished samples of unfinished batches, with the index in `batches`. It is exact even if a late batch has changed
+    /// the order. The list is large and changes with each response, so it is empty unless the store is away.
     pub(crate) started: Vec<(usize, FinishedSamples)>,
 }
 

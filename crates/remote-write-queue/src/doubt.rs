@@ -31,6 +31,8 @@ pub(crate) struct Doubt {
     pub(crate) until: Position,
     /// Samples that count as delivered because of refusals.
     pub(crate) repeated: Counts,
+    /// Whether the last refusal was about the age of samples. Then they count as lost.
+    pub(crate) is_too_old: bool,
     /// The requests of the earlier sender that this one has not reached.
     pub(crate) requests: VecDeque<Span>,
     refusals: u32,
@@ -44,6 +46,7 @@ impl Doubt {
         Doubt {
             until,
             repeated: Counts::default(),
+            is_too_old: false,
             requests: requests.into(),
             refusals: 0,
             acceptances_in_a_row: 0,
@@ -73,9 +76,10 @@ impl Doubt {
 
     /// Returns whether the doubt has to be given up.
     pub(crate) fn refused(&mut self, response: &Response) -> bool {
+        self.is_too_old = response.is_about_age();
         self.refusals += 1;
         self.acceptances_in_a_row = 0;
-        self.refusals > REFUSALS_MAX || !response.may_be_about_order()
+        self.refusals > REFUSALS_MAX || !(self.is_too_old || response.may_be_about_order())
     }
 }
 

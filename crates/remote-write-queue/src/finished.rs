@@ -12,7 +12,7 @@ pub(crate) type Place = usize;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FinishedSamples {
-    /// A hash of the batch's samples. A sender with other relabelling rules has other samples at the same places.
+    /// A hash of the batch's samples. Relabelling and dropped exemplars can give two senders different samples.
     digest: u64,
     /// A bit for each place, up to the last finished one.
     words: Vec<u64>,
@@ -28,7 +28,7 @@ impl FinishedSamples {
         FinishedSamples { digest: hasher.finish(), words: Vec::new() }
     }
 
-    /// Adds those of an earlier sender, if it had the same samples.
+    /// Adds the samples that an earlier sender has finished, if its batch had the same samples.
     pub(crate) fn merge(&mut self, earlier: &FinishedSamples) {
         if self.digest == earlier.digest {
             self.words.resize(self.words.len().max(earlier.words.len()), 0);
@@ -47,7 +47,12 @@ impl FinishedSamples {
         self.words.get(place / 64).is_some_and(|word| word & (1 << (place % 64)) != 0)
     }
 
-    pub(crate) fn word_count(&self) -> usize {
-        self.words.len()
+    pub(crate) fn is_empty(&self) -> bool {
+        self.words.is_empty()
+    }
+
+    /// The size in a checkpoint, in which the digest and the field names take as much as three words.
+    pub(crate) fn encoded_words(&self) -> usize {
+        self.words.len() + 3
     }
 }

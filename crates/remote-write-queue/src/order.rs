@@ -10,7 +10,7 @@ use foldhash::fast::FixedState;
 
 use crate::batches::BatchNumber;
 use crate::finished::Place;
-use crate::shard::{QueueEntry, QueuedItem, Tag};
+use crate::shard::{Origin, QueueEntry, QueuedItem, Tag};
 
 /// Maximum number of samples that are held back. It bounds the memory, and how far a backlog is searched for older
 /// samples.
@@ -70,9 +70,9 @@ impl Sorter {
         self.held.len()
     }
 
-    /// The first batch of which a sample is held.
-    pub(crate) fn first_batch(&self) -> Option<BatchNumber> {
-        self.held.iter().take(self.moved + 1).map(|(_, waiting)| waiting.tag.batch).min()
+    /// The held sample that was read first.
+    pub(crate) fn first_origin(&self) -> Option<Origin> {
+        self.held.iter().take(self.moved + 1).map(|(_, waiting)| waiting.tag.origin()).min()
     }
 
     /// The number of samples that [`Sorter::pop`] may keep.
@@ -144,27 +144,27 @@ impl Sorter {
         Some(waiting)
     }
 
-    /// Sorts the samples of each unsorted series among the places that the series has.
+    /// Sorts the samples of each unsorted series among the slots that the series has.
     fn sort(&mut self) {
         self.moved = self.held.len();
-        let mut places: HashMap<u64, Vec<usize>, FixedState> =
+        let mut slots: HashMap<u64, Vec<usize>, FixedState> =
             self.unsorted.drain().map(|key| (key, Vec::new())).collect();
-        for (place, (_, waiting)) in self.held.iter().enumerate() {
-            if let Some(places) = places.get_mut(&waiting.tag.key) {
-                places.push(place);
+        for (slot, (_, waiting)) in self.held.iter().enumerate() {
+            if let Some(slots) = slots.get_mut(&waiting.tag.key) {
+                slots.push(slot);
             }
         }
-        for (key, places) in places {
-            let mut sorted: Vec<QueueEntry> = places.iter().map(|place| self.held[*place].1.clone()).collect();
+        for (key, slots) in slots {
+            let mut sorted: Vec<QueueEntry> = slots.iter().map(|slot| self.held[*slot].1.clone()).collect();
             // Stable, so that exemplars stay behind their samples.
             sorted.sort_by_key(|waiting| waiting.tag.at);
             if let Some(newest) = sorted.last() {
                 self.series.entry(key).or_default().pushed = newest.tag.at;
             }
-            for (place, mut waiting) in places.into_iter().zip(sorted) {
-                let has_overtaken = waiting.tag.batch > self.held[place].1.tag.batch;
+            for (slot, mut waiting) in slots.into_iter().zip(sorted) {
+                let has_overtaken = waiting.tag.batch > self.held[slot].1.tag.batch;
                 waiting.tag.is_misplaced |= has_overtaken && waiting.tag.batch >= self.unlisted_from;
-                self.held[place].1 = waiting;
+                self.held[slot].1 = waiting;
             }
         }
     }

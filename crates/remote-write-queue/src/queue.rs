@@ -160,7 +160,7 @@ impl Queue {
         if self.resumption.as_ref().is_some_and(Resumption::is_gathering) {
             return None;
         }
-        let unassigned = self.sorter.first_batch().unwrap_or(self.batches.next_number());
+        let unassigned = self.sorter.first_origin().unwrap_or((self.batches.next_number(), 0));
         let checkpoint = self.batches.checkpoint(&self.shards, unassigned, self.config.samples_per_send_max);
         let is_in_doubt = self.shards.iter().any(|shard| shard.doubt.is_some());
         let refusals = if !self.allows_probes() {
@@ -341,6 +341,10 @@ impl Queue {
         let shard = &mut self.shards[n];
         let accepted_witness = std::mem::take(&mut shard.parts.accepted_witness);
         if is_refused && !response.has_kept_valid_samples() && !self.store_tests.keeps_valid_samples(now) {
+            // Probes would drop the newer samples of the request with the old ones.
+            if open.kind != Kind::Late && shard.doubt.take_if(|doubt| doubt.is_too_old).is_some() {
+                shard.parts.cancel_probes();
+            }
             let refused = match shard.doubt {
                 Some(_) => shard.parts.refused_in_doubt(open.into_part(), &shard.waiting),
                 None => shard.parts.refused(open.into_part(), &mut self.budget, now),
@@ -500,7 +504,7 @@ impl Queue {
     }
 
     fn count_refused(&mut self, now: Duration, shard: usize, counts: Counts) {
-        if let Some(doubt) = self.shards[shard].doubt.as_mut() {
+        if let Some(doubt) = self.shards[shard].doubt.as_mut().filter(|doubt| !doubt.is_too_old) {
             doubt.repeated += counts;
             self.report.repeated += counts;
         } else if counts.total() > 0 {

@@ -63,12 +63,16 @@ impl Response {
         message.contains("err-mimir-") || message.split("user=").skip(1).any(|tenant| !tenant.starts_with(['"', '\\']))
     }
 
+    /// Whether the message says that samples are too old. Prometheus says "out of bounds".
+    pub(crate) fn is_about_age(&self) -> bool {
+        self.message.contains("out of bounds") || self.message.contains("too old")
+    }
+
     /// Whether the store may have refused samples because it has them, or newer ones. Thanos says so with 409.
     pub(crate) fn may_be_about_order(&self) -> bool {
         let message = self.message.trim();
         let says_so = ["out of order", "out-of-order", "duplicate"].iter().any(|words| message.contains(words));
-        let is_about_age = message.contains("out of bounds") || message.contains("too old");
-        !is_about_age && (self.status == 409 || self.status == 400 && (says_so || message.is_empty()))
+        self.status == 409 || self.status == 400 && (says_so || message.is_empty())
     }
 
     /// What the store says it has written; `None` if it does not say.

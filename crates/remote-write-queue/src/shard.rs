@@ -18,6 +18,9 @@ use crate::response::Backoff;
 /// Maximum number of requests of a shard in a checkpoint.
 const SPANS_MAX: usize = 32;
 
+/// Where a sample was read.
+pub(crate) type Origin = (BatchNumber, Place);
+
 /// A sample on its way to a shard.
 #[derive(Clone, Debug, PartialEq)]
 pub struct QueuedItem {
@@ -52,6 +55,10 @@ pub(crate) struct Tag {
 impl Tag {
     pub(crate) fn id(self) -> SampleId {
         (self.key, self.at)
+    }
+
+    pub(crate) fn origin(self) -> Origin {
+        (self.batch, self.place)
     }
 }
 
@@ -113,14 +120,17 @@ impl Shard {
     }
 
     /// The first batch that the shard has not finished, and its next requests as far as they are certain. `unassigned` is
-    /// the first batch with samples that no shard has yet.
-    pub(crate) fn progress(&self, unassigned: BatchNumber, samples_max: usize) -> (BatchNumber, Vec<Span>) {
+    /// the first sample that no shard has yet.
+    pub(crate) fn progress(&self, unassigned: Origin, samples_max: usize) -> (BatchNumber, Vec<Span>) {
         let open = self.request.as_ref().filter(|open| !open.kind.is_witness());
         let waiting = self.parts.samples().chain(&self.waiting).map(|waiting| &waiting.tag);
-        let batches = open.iter().flat_map(|open| &open.tags).chain(waiting).map(|tag| tag.batch).chain([unassigned]);
+        let origins =
+            open.iter().flat_map(|open| &open.tags).chain(waiting).map(|tag| tag.origin()).chain([unassigned]);
         let is_whole = open.is_none_or(|open| open.kind == Kind::InOrder && !open.is_repeated) && self.parts.is_empty();
-        if !is_whole || !batches.clone().is_sorted() {
-            return (batches.min().unwrap_or(unassigned), Vec::new());
+        let (first_batch, _) = origins.clone().min().unwrap_or(unassigned);
+        // The next sender skips what was read before the first request, so no such sample may still wait.
+        if !is_whole || !origins.is_sorted() {
+            return (first_batch, Vec::new());
         }
         let mut spans = Vec::new();
         if let Some((first, last)) = open.and_then(|open| open.tags.first().zip(open.tags.last())) {
@@ -134,7 +144,7 @@ impl Shard {
             spans.push(Span { first: self.waiting[start].tag.id(), last: self.waiting[end - 1].tag.id() });
             start = end;
         }
-        (batches.clone().next().unwrap_or(unassigned), spans)
+        (first_batch, spans)
     }
 
     pub(crate) fn push(&mut self, now: Duration, deadline: Duration, item: QueueEntry) {

@@ -497,6 +497,40 @@ fn a_sender_that_selects_other_samples_skips_none_by_their_place() {
 }
 
 #[test]
+fn a_sample_that_a_late_one_has_pushed_back_is_sent_after_a_restart() {
+    let member = |checkpoint| {
+        let queue = queue("max_samples_per_send: 60").with_sorting_delay(Duration::from_secs(3));
+        let mut queue = queue.resuming(checkpoint, 0);
+        push(&mut queue, at(0), 1, (0..100).map(|key| item(key, 30)).collect());
+        push(&mut queue, at(0), 2, vec![item(0, 20)]);
+        queue.read_all(Duration::from_secs(3));
+        queue.flush();
+        queue
+    };
+    let mut store = StrictStore::default();
+    let mut first = member(None);
+    let request = first.next_request(at(3000)).unwrap();
+    store.answer(&mut first, at(3000), request);
+    first.next_request(at(3000)).unwrap();
+    store.serve(&mut member(first.checkpoint()), at(3000));
+    assert_eq!((store.stored, store.newest[&0]), (101, 30));
+}
+
+#[test]
+fn repeats_stay_no_loss_if_a_later_sample_is_too_old() {
+    let mut next = queue("max_samples_per_send: 10").resuming(queue("").checkpoint(), 3);
+    for (position, keys, time) in [(1, 0..10, 20), (2, 10..11, 5), (3, 0..10, 30)] {
+        push(&mut next, at(0), position, keys.map(|key| item(key, time)).collect());
+    }
+    next.read_all(Duration::ZERO);
+    next.flush();
+    let mut store =
+        StrictStore { oldest: 10, newest: (0..10).map(|key| (key, 20)).collect(), ..StrictStore::default() };
+    store.serve(&mut next, at(0));
+    assert_eq!((store.stored, next.take_report().failed.samples), (10, 1));
+}
+
+#[test]
 fn samples_that_became_too_old_during_a_restart_cost_no_others_of_their_request() {
     let mut first = queue("");
     push_rounds(&mut first, 10, 100);
