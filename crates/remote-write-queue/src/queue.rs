@@ -170,7 +170,9 @@ impl Queue {
         } else {
             Refusals::Repeats
         };
-        let started = if self.is_store_away { self.batches.started() } else { Vec::new() };
+        let is_in_order = self.shards.iter().all(|shard| shard.sends_in_read_order(unassigned));
+        let is_routine = is_in_order && !is_in_doubt && !self.is_store_away;
+        let started = if is_routine { Vec::new() } else { self.batches.started() };
         Some(Checkpoint { refusals, started, ..checkpoint })
     }
 

@@ -122,16 +122,12 @@ impl Shard {
     /// The first batch that the shard has not finished, and its next requests as far as they are certain. `unassigned` is
     /// the first sample that no shard has yet.
     pub(crate) fn progress(&self, unassigned: Origin, samples_max: usize) -> (BatchNumber, Vec<Span>) {
-        let open = self.request.as_ref().filter(|open| !open.kind.is_witness());
-        let waiting = self.parts.samples().chain(&self.waiting).map(|waiting| &waiting.tag);
-        let origins =
-            open.iter().flat_map(|open| &open.tags).chain(waiting).map(|tag| tag.origin()).chain([unassigned]);
-        let is_whole = open.is_none_or(|open| open.kind == Kind::InOrder && !open.is_repeated) && self.parts.is_empty();
-        let (first_batch, _) = origins.clone().min().unwrap_or(unassigned);
+        let (first_batch, _) = self.origins(unassigned).min().unwrap_or(unassigned);
         // The next sender skips what was read before the first request, so no such sample may still wait.
-        if !is_whole || !origins.is_sorted() {
+        if !self.sends_in_read_order(unassigned) {
             return (first_batch, Vec::new());
         }
+        let open = self.open_request();
         let mut spans = Vec::new();
         if let Some((first, last)) = open.and_then(|open| open.tags.first().zip(open.tags.last())) {
             spans.push(Span { first: first.id(), last: last.id() });
@@ -145,6 +141,12 @@ impl Shard {
             start = end;
         }
         (first_batch, spans)
+    }
+
+    /// Whether the shard sends whole requests, with its samples in the order in which they were read.
+    pub(crate) fn sends_in_read_order(&self, unassigned: Origin) -> bool {
+        let is_whole = self.open_request().is_none_or(|open| open.kind == Kind::InOrder && !open.is_repeated);
+        is_whole && self.parts.is_empty() && self.origins(unassigned).is_sorted()
     }
 
     pub(crate) fn push(&mut self, now: Duration, deadline: Duration, item: QueueEntry) {
@@ -188,6 +190,18 @@ impl Shard {
             sent_at: now,
             written: None,
         })
+    }
+
+    /// The open request, unless it is a witness.
+    fn open_request(&self) -> Option<&OpenRequest> {
+        self.request.as_ref().filter(|open| !open.kind.is_witness())
+    }
+
+    /// The origins of the unfinished samples, in the order in which they are sent.
+    fn origins(&self, unassigned: Origin) -> impl Iterator<Item = Origin> {
+        let open = self.open_request().into_iter().flat_map(|open| &open.tags);
+        let waiting = self.parts.samples().chain(&self.waiting).map(|waiting| &waiting.tag);
+        open.chain(waiting).map(|tag| tag.origin()).chain([unassigned])
     }
 
     /// Number of samples in the request that begins at `start`. An exemplar is not separated from the sample in front of it, because

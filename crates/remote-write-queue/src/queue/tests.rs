@@ -191,7 +191,12 @@ struct StrictStore {
 impl StrictStore {
     /// Answers all requests that are due.
     fn serve(&mut self, queue: &mut Queue, now: Now) {
-        while let Some(request) = queue.next_request(now) {
+        self.serve_up_to(queue, now, usize::MAX);
+    }
+
+    fn serve_up_to(&mut self, queue: &mut Queue, now: Now, requests: usize) {
+        for _ in 0..requests {
+            let Some(request) = queue.next_request(now) else { return };
             self.answer(queue, now, request);
         }
     }
@@ -419,10 +424,7 @@ fn member_with_a_late_batch(checkpoint: Option<Checkpoint>) -> Queue {
 /// The store takes `accepted` requests and is then away, while the sender changes `changes` times.
 fn sender_after_an_outage(store: &mut StrictStore, accepted: usize, changes: usize) -> Queue {
     let mut queue = member_with_a_late_batch(None);
-    for _ in 0..accepted {
-        let request = queue.next_request(at(3000)).unwrap();
-        store.answer(&mut queue, at(3000), request);
-    }
+    store.serve_up_to(&mut queue, at(3000), accepted);
     for _ in 0..changes {
         queue.next_request(at(5000)).unwrap();
         queue.answered(at(5000), 0, None);
@@ -465,10 +467,7 @@ fn a_timeout_or_a_kill_soon_after_an_outage_loses_no_sample() {
             for is_killed in [false, true] {
                 let mut store = StrictStore::default();
                 let mut queue = sender_after_an_outage(&mut store, accepted, 1);
-                for _ in 0..answered {
-                    let request = queue.next_request(at(6000)).unwrap();
-                    store.answer(&mut queue, at(6000), request);
-                }
+                store.serve_up_to(&mut queue, at(6000), answered);
                 queue.next_request(at(6000)).unwrap();
                 if is_killed {
                     queue = member_with_a_late_batch(queue.checkpoint());
@@ -509,8 +508,7 @@ fn a_sample_that_a_late_one_has_pushed_back_is_sent_after_a_restart() {
     };
     let mut store = StrictStore::default();
     let mut first = member(None);
-    let request = first.next_request(at(3000)).unwrap();
-    store.answer(&mut first, at(3000), request);
+    store.serve_up_to(&mut first, at(3000), 1);
     first.next_request(at(3000)).unwrap();
     store.serve(&mut member(first.checkpoint()), at(3000));
     assert_eq!((store.stored, store.newest[&0]), (101, 30));
@@ -528,6 +526,64 @@ fn repeats_stay_no_loss_if_a_later_sample_is_too_old() {
         StrictStore { oldest: 10, newest: (0..10).map(|key| (key, 20)).collect(), ..StrictStore::default() };
     store.serve(&mut next, at(0));
     assert_eq!((store.stored, next.take_report().failed.samples), (10, 1));
+}
+
+/// Batches of three jobs, each with some of its job's series. One in four arrives after the next ones.
+fn batches_out_of_order(random: &mut Random) -> Vec<Vec<QueuedItem>> {
+    let mut batches = Vec::new();
+    for round in 1..=12 {
+        for job in 0..3 {
+            let keys = (job * 100..).take(20).filter(|_| random.below(5) > 0);
+            let batch = Vec::from_iter(keys.map(|key| item(key, round)));
+            let overtaken_by = if random.below(4) == 0 { random.below(8) } else { 0 };
+            batches.push((batches.len() as u64 + overtaken_by, batch));
+        }
+    }
+    batches.sort_by_key(|(arrival, _)| *arrival);
+    batches.into_iter().map(|(_, batch)| batch).collect()
+}
+
+/// Changes the sender during an outage, or by a kill a few requests after its checkpoint. Returns the reported loss.
+fn check_changes_of_sender(seed: u64, changes: usize) -> u64 {
+    let mut random = Random::new(seed);
+    let batches = batches_out_of_order(&mut random);
+    let config = format!("max_samples_per_send: {}, min_shards: {}", random.pick(&[7, 30]), random.pick(&[1, 3]));
+    let member = |checkpoint, end| {
+        let mut queue = queue(&config).with_sorting_delay(Duration::from_secs(3)).resuming(checkpoint, end);
+        for (position, batch) in (1..).zip(&batches) {
+            push(&mut queue, at(0), position, batch.clone());
+        }
+        queue.read_all(Duration::from_secs(3));
+        queue.flush();
+        queue
+    };
+    let mut store = StrictStore::default();
+    let mut queue = member(None, 0);
+    let mut failed = 0;
+    for _ in 0..changes {
+        store.serve_up_to(&mut queue, at(3000), random.index(8));
+        let is_away = random.below(2) == 0;
+        while is_away && let Some(request) = queue.next_request(at(5000)) {
+            queue.answered(at(5000), request.shard, None);
+        }
+        let checkpoint = queue.checkpoint();
+        if !is_away {
+            store.serve_up_to(&mut queue, at(3000), random.index(4));
+        }
+        failed += queue.take_report().failed.samples;
+        queue = member(checkpoint, batches.len() as u64);
+    }
+    store.serve(&mut queue, at(6000));
+    assert_eq!(store.stored, batches.concat().len(), "seed {seed}, {changes} changes");
+    failed + queue.take_report().failed.samples
+}
+
+#[test]
+fn two_changes_of_the_sender_lose_no_sample_and_one_reports_no_loss() {
+    for seed in 0..200 {
+        assert_eq!(check_changes_of_sender(seed, 1), 0, "seed {seed}");
+        check_changes_of_sender(seed, 2);
+    }
 }
 
 #[test]
