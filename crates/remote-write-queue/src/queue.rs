@@ -509,20 +509,33 @@ impl Queue {
         if let Some(doubt) = self.shards[shard].doubt.as_mut().filter(|doubt| !doubt.is_too_old) {
             doubt.repeated += counts;
             self.report.repeated += counts;
-        } else if counts.total() > 0 {
+        } else {
+            self.count_lost(now, counts);
+        }
+    }
+
+    fn count_lost(&mut self, now: Duration, counts: Counts) {
+        if counts.total() > 0 {
             self.report.failed += counts;
             self.is_refusal_repeated = self.refused_at.replace(now).is_some();
         }
     }
 
     fn drop_refused(&mut self, now: Duration, shard: usize, samples: &[QueueEntry]) {
-        let counts = self.discard(samples);
+        let sent_until = self.shards[shard].doubt.as_ref().map_or(Position::MAX, |doubt| doubt.until);
         let mut duplicates = Counts::default();
-        for sample in samples.iter().filter(|sample| sample.tag.is_duplicate) {
-            duplicates += Counts::of(&sample.item);
+        let mut never_sent = Counts::default();
+        for sample in samples {
+            if sample.tag.is_duplicate {
+                duplicates += Counts::of(&sample.item);
+            } else if self.batches.position(sample.tag.batch) > sent_until {
+                never_sent += Counts::of(&sample.item);
+            }
         }
+        let counts = self.discard(samples);
         self.report.repeated += duplicates;
-        self.count_refused(now, shard, counts - duplicates);
+        self.count_lost(now, never_sent);
+        self.count_refused(now, shard, counts - duplicates - never_sent);
         let newest = samples.iter().map(|waiting| waiting.item.timestamp).max();
         self.report.newest_sent = self.report.newest_sent.max(newest);
     }

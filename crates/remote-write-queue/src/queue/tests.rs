@@ -587,6 +587,19 @@ fn two_changes_of_the_sender_lose_no_sample_and_one_reports_no_loss() {
 }
 
 #[test]
+fn refused_samples_that_were_logged_after_a_restart_are_reported() {
+    let mut next = queue("").resuming(queue("").checkpoint(), 1);
+    push(&mut next, at(0), 1, (0..10).map(|key| item(key, 20)).collect());
+    push(&mut next, at(0), 2, (10..15).map(|key| item(key, 5)).collect());
+    next.read_all(Duration::ZERO);
+    next.flush();
+    let mut store = StrictStore { newest: (0..15).map(|key| (key, 20)).collect(), ..StrictStore::default() };
+    store.serve(&mut next, at(0));
+    let report = next.take_report();
+    assert_eq!((report.repeated.samples, report.failed.samples), (10, 5));
+}
+
+#[test]
 fn samples_that_became_too_old_during_a_restart_cost_no_others_of_their_request() {
     let mut first = queue("");
     push_rounds(&mut first, 10, 100);
