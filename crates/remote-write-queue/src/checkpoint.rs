@@ -38,7 +38,7 @@ pub struct Checkpoint {
     pub(crate) shards: Vec<ShardProgress>,
     pub(crate) refusals: Refusals,
     /// The finished samples of unfinished batches, with the index in `batches`. It is exact even if a late batch has changed
-    /// the order. The list is large, so it is empty while all shards send in order and the store answers.
+    /// the order. The list is large, so it is empty while the store answers, and all shards send in order without doubt.
     pub(crate) started: Vec<(usize, FinishedSamples)>,
 }
 

@@ -54,6 +54,10 @@ impl Doubt {
         }
     }
 
+    pub(crate) fn extend_to(&mut self, position: Position) {
+        self.until = self.until.max(position);
+    }
+
     /// The number of samples at the front of `waiting` that were one request of the earlier sender.
     pub(crate) fn earlier_request(&mut self, waiting: &VecDeque<QueueEntry>, samples_max: usize) -> Option<usize> {
         let first = waiting.front()?.tag.id();

@@ -301,10 +301,14 @@ impl Queue {
             let may_have_arrived = response.is_some_and(|response| response.status == Response::TIMEOUT);
             let is_silent = self.finished_at.is_none_or(|at| now.elapsed.saturating_sub(at) >= AWAY_AFTER);
             self.is_store_away = is_silent && !may_have_arrived;
-            let last = open.tags.iter().map(|tag| tag.batch).max().filter(|_| open.kind == Kind::InOrder);
-            if let Some(last) = last.filter(|_| may_have_arrived && allows_probes && doubt.is_none()) {
-                *doubt = Some(Doubt::new(self.batches.position(last), Vec::new()));
-                parts.was_one_request = true;
+            let last = open.tags.iter().map(|tag| tag.batch).max().filter(|_| !open.kind.is_witness());
+            if may_have_arrived && let Some(position) = last.map(|last| self.batches.position(last)) {
+                if let Some(doubt) = doubt {
+                    doubt.extend_to(position);
+                } else if allows_probes && open.kind == Kind::InOrder {
+                    *doubt = Some(Doubt::new(position, Vec::new()));
+                    parts.was_one_request = true;
+                }
             }
         } else if let (Some(response), Some(open)) = (response, self.shards[shard].close(now.elapsed)) {
             self.finished_at = Some(now.elapsed);
@@ -420,6 +424,10 @@ impl Queue {
         let number = self.batches.next_number();
         if self.resumption.as_ref().is_some_and(|resumption| resumption.is_listed(batch.name)) {
             self.sorter.unlisted_from = number + 1;
+            // A member may pull a batch of the earlier sender after it has taken over.
+            for doubt in self.shards.iter_mut().filter_map(|shard| shard.doubt.as_mut()) {
+                doubt.extend_to(batch.position);
+            }
         }
         let mut finished = removed.clone();
         if let Some(earlier) = self.resumption.as_ref().and_then(|resumption| resumption.finished_samples(batch.name)) {

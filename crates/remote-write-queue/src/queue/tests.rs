@@ -202,13 +202,19 @@ impl StrictStore {
     }
 
     fn answer(&mut self, queue: &mut Queue, now: Now, request: Request) {
+        let response = self.take(&request);
+        queue.answered(now, request.shard, Some(&response));
+        self.requests.push(times(Some(request)));
+    }
+
+    fn take(&mut self, request: &Request) -> Response {
         let mut changed = BTreeMap::new();
         let is_in_order = request.items.iter().all(|item| {
             let key: u64 = item.labels.get("key").unwrap().parse().unwrap();
             let last = changed.insert(key, item.timestamp).or(self.newest.get(&key).copied());
             last.is_none_or(|last| last < item.timestamp)
         });
-        let response = if request.items.iter().any(|item| item.timestamp < self.oldest) {
+        if request.items.iter().any(|item| item.timestamp < self.oldest) {
             Response { message: "out of bounds".to_owned(), ..response(400) }
         } else if is_in_order {
             self.newest.extend(changed);
@@ -216,9 +222,7 @@ impl StrictStore {
             response(204)
         } else {
             response(400)
-        };
-        queue.answered(now, request.shard, Some(&response));
-        self.requests.push(times(Some(request)));
+        }
     }
 }
 
@@ -597,6 +601,40 @@ fn refused_samples_that_were_logged_after_a_restart_are_reported() {
     store.serve(&mut next, at(0));
     let report = next.take_report();
     assert_eq!((report.repeated.samples, report.failed.samples), (10, 5));
+}
+
+#[test]
+fn two_requests_in_a_row_that_arrive_without_a_response_are_no_loss() {
+    let mut queue = queue("max_samples_per_send: 60");
+    push_rounds(&mut queue, 100, 3);
+    let mut store = StrictStore::default();
+    let mut timeouts = 0;
+    let mut now = at(0);
+    while let Some(request) = queue.next_request(now) {
+        if request.items.len() < 60 || request.attempt > 0 || timeouts == 2 {
+            store.answer(&mut queue, now, request);
+            continue;
+        }
+        store.take(&request);
+        queue.answered(now, 0, Some(&response(Response::TIMEOUT)));
+        timeouts += 1;
+        now = at(timeouts * 1000);
+    }
+    assert_eq!((timeouts, store.stored, queue.take_report().failed.samples), (2, 300, 0));
+}
+
+#[test]
+fn batches_that_a_new_sender_pulls_after_its_start_may_be_repeats() {
+    let mut store = StrictStore::default();
+    let mut first = queue("");
+    push_rounds(&mut first, 10, 2);
+    let checkpoint = first.checkpoint();
+    store.serve(&mut first, at(0));
+    let mut next = queue("").resuming(checkpoint, 1);
+    push_rounds(&mut next, 10, 2);
+    store.serve(&mut next, at(0));
+    let report = next.take_report();
+    assert_eq!((report.repeated.samples, report.failed.samples), (20, 0));
 }
 
 #[test]
