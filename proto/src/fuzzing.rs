@@ -52,7 +52,7 @@ pub fn messages() -> Vec<(&'static str, Vec<u8>)> {
         v1::AdmitVoterRequest { cluster: "c".into(), voter: Some(voter), by_operator: true, program: program() };
     vec![
         ("push", push.encode_to_vec()),
-        ("peer", v1::PeerRequest { to: to(), frame: frame() }.encode_to_vec()),
+        ("peer", v1::PeerRequest { to: to(), frame: frame(), fields: None }.encode_to_vec()),
         ("raft", raft.encode_to_vec()),
         ("map", v1::MapUpdate { map: frame(), version: 4, age_ms: 12 }.encode_to_vec()),
         ("report", report.encode_to_vec()),

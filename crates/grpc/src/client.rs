@@ -24,7 +24,7 @@ use cluster::{Address, DecodeError, Replica};
 use futures::StreamExt;
 use futures::stream::{BoxStream, unfold};
 use proto::Channel;
-use proto::v1::{PeerReply, PeerRequest, Recipient};
+use proto::v1::{PeerReply, PeerRequest, Recipient, ReplyFields, RequestFields};
 use role_api::Unanswered;
 use storage::{SelectError, SelectRequest, SeriesBatch};
 use tokio::time::Instant;
@@ -115,8 +115,12 @@ impl Link {
 
     /// Builds a request with its timeout, from a value that is sent in a frame.
     fn framed<R: Record>(&self, request: &R, timeout: Duration) -> Request<PeerRequest> {
+        self.framed_with(request, RequestFields::default(), timeout)
+    }
+
+    fn framed_with<R: Record>(&self, request: &R, fields: RequestFields, timeout: Duration) -> Request<PeerRequest> {
         let frame = Some(proto::seal(encode(request)));
-        self.request(PeerRequest { to: Some(self.to.clone()), frame }, timeout)
+        self.request(PeerRequest { to: Some(self.to.clone()), frame, fields: Some(fields) }, timeout)
     }
 
     fn request<M>(&self, message: M, timeout: Duration) -> Request<M> {
@@ -138,8 +142,10 @@ impl Link {
         let read = async {
             let called = tokio::time::timeout(timeout, call).await.map_err(|_| ReadError::Late)?;
             let response = called?;
-            self.newest_map.record(response.metadata());
-            let payload = proto::open(response.into_inner().frame, MESSAGE_BYTES_MAX)?;
+            self.newest_map.record_header(response.metadata());
+            let PeerReply { frame, fields } = response.into_inner();
+            self.newest_map.record_fields(fields);
+            let payload = proto::open(frame, MESSAGE_BYTES_MAX)?;
             Ok::<R, ReadError>(decode(&payload)?)
         };
         read.await.map_err(|error| self.unanswered(&error))
@@ -197,7 +203,7 @@ impl Link {
         let opened = async {
             let called = tokio::time::timeout_at(deadline, call).await.map_err(|_| ReadError::Late)?;
             let response = called?;
-            self.newest_map.record(response.metadata());
+            self.newest_map.record_header(response.metadata());
             Ok(Messages::Stream { stream: Box::new(response.into_inner()), deadline })
         };
         let messages = opened.await.map_err(|error: ReadError| self.unanswered(&error))?;
@@ -207,7 +213,8 @@ impl Link {
     /// Returns the head of a response and the rest.
     async fn read_head<H: Record>(self: Arc<Link>, mut messages: Messages) -> Result<(H, ResponseReader), Unanswered> {
         let opened = async {
-            let head = messages.next().await?;
+            let (head, fields) = messages.next_with_fields().await?;
+            self.newest_map.record_fields(fields);
             match message_stream::read(&head)? {
                 Message::Head(from) => Ok((message_stream::finished(from)?, messages)),
                 Message::Fragment(_) | Message::Series(_) | Message::End(_) => Err(ReadError::Unexpected),
@@ -230,12 +237,16 @@ enum Messages {
 impl Messages {
     /// Cancel-safe because it only waits.
     async fn next(&mut self) -> Result<Bytes, ReadError> {
+        Ok(self.next_with_fields().await?.0)
+    }
+
+    async fn next_with_fields(&mut self) -> Result<(Bytes, Option<ReplyFields>), ReadError> {
         let next = match self {
             Messages::Stream { stream, deadline } => tokio::time::timeout_at(*deadline, stream.message()).await,
-            Messages::Received(messages) => return messages.next().ok_or(ReadError::Cut),
+            Messages::Received(messages) => return Ok((messages.next().ok_or(ReadError::Cut)?, None)),
         };
         let reply = next.map_err(|_| ReadError::Late)??.ok_or(ReadError::Cut)?;
-        Ok(proto::open(reply.frame, MESSAGE_BYTES_MAX)?)
+        Ok((proto::open(reply.frame, MESSAGE_BYTES_MAX)?, reply.fields))
     }
 }
 

@@ -1,7 +1,7 @@
 //! The empty selectors and diagnoses of rules are no part of the record of a rule, which released versions read.
 //!
 //! A querier asks for them with a header. A ruler that knows it starts its reply with `false` instead of `true`, and
-//! sends a [`FullStatus`]. Versions 0.5 and 0.6 neither send nor read its last part.
+//! sends a [`FullStatus`]. Version 0.5 neither sends nor reads its last part.
 
 use std::sync::Arc;
 

@@ -1,19 +1,26 @@
-//! Members name their cluster map in a header of their answers to reads: `VERSION GROUP GROUP …`. Older nodes send none,
-//! and ignore it.
+//! Members name their cluster map in their answers to reads. Up to version 0.6 it is a header: `VERSION GROUP GROUP …`.
 
 use std::sync::Arc;
 
 use cluster::{ClusterMap, GroupId, MapVersion};
 use parking_lot::Mutex;
+use proto::v1::{self, ReplyFields};
 use role_api::MapSummary;
 use tonic::metadata::MetadataMap;
 
+use crate::service::AdmittedCall;
+
 const HEADER: &str = "narthex-map";
 
-pub(crate) fn write(map: &ClusterMap, headers: &mut MetadataMap) {
+pub(crate) fn write(map: &ClusterMap, call: &mut AdmittedCall) {
     let MapSummary { version, groups } = MapSummary::of(map);
+    if call.request_fields.is_some() {
+        let groups = groups.iter().map(|group| group.0).collect();
+        call.reply_fields.get_or_insert_default().map = Some(v1::MapSummary { version: version.0, groups });
+        return;
+    }
     let text = groups.iter().fold(version.to_string(), |text, group| text + " " + &group.to_string());
-    headers.insert(HEADER, text.parse().expect("digits and spaces are a valid header"));
+    call.reply_headers.insert(HEADER, text.parse().expect("digits and spaces are a valid header"));
 }
 
 /// The newest map that any member has named. The lock guards a pointer.
@@ -25,9 +32,20 @@ impl NewestMap {
         self.0.lock().clone()
     }
 
-    /// Takes in the headers of an answer.
-    pub(crate) fn record(&self, headers: &MetadataMap) {
-        let Some(summary) = headers.get(HEADER).and_then(|value| parse(value.to_str().ok()?)) else { return };
+    pub(crate) fn record_fields(&self, fields: Option<ReplyFields>) {
+        if let Some(map) = fields.and_then(|fields| fields.map) {
+            let groups = map.groups.into_iter().take(ClusterMap::GROUPS_MAX).map(GroupId).collect();
+            self.record(MapSummary { version: MapVersion(map.version), groups });
+        }
+    }
+
+    pub(crate) fn record_header(&self, headers: &MetadataMap) {
+        if let Some(summary) = headers.get(HEADER).and_then(|value| parse(value.to_str().ok()?)) {
+            self.record(summary);
+        }
+    }
+
+    fn record(&self, summary: MapSummary) {
         let mut newest = self.0.lock();
         if newest.as_ref().is_none_or(|newest| newest.version < summary.version) {
             *newest = Some(Arc::new(summary));
@@ -53,9 +71,9 @@ mod tests {
         for text in ["7 0", "9 0 2", "8 0 1", "", "10 x", "11  1", "-1"] {
             let mut headers = MetadataMap::new();
             headers.insert(HEADER, text.parse().unwrap());
-            newest.record(&headers);
+            newest.record_header(&headers);
         }
-        newest.record(&MetadataMap::new());
+        newest.record_header(&MetadataMap::new());
         let expected = MapSummary { version: MapVersion(9), groups: vec![GroupId(0), GroupId(2)] };
         assert_eq!(newest.get().as_deref(), Some(&expected));
     }

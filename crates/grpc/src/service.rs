@@ -22,12 +22,12 @@ use bytes::Bytes;
 use cluster::{DecodeError, Replica};
 use futures::stream::unfold;
 use futures::{Stream, StreamExt};
-use proto::v1::{PeerReply, PeerRequest, Recipient};
+use proto::v1::{PeerReply, PeerRequest, Recipient, ReplyFields, RequestFields};
 use role_api::{Answer, Unanswered};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
-use tonic::{Request, Response, Status};
+use tonic::{Extensions, Request, Response, Status};
 
 use crate::MESSAGE_BYTES_MAX;
 use crate::record::{Record, decode, decode_if_quick, encode};
@@ -72,6 +72,11 @@ pub(crate) struct Gate {
 pub(crate) struct AdmittedCall {
     _permit: OwnedSemaphorePermit,
     deadline: Option<Instant>,
+    /// `None` for a caller up to version 0.6.
+    pub(crate) request_fields: Option<RequestFields>,
+    /// Sent with the first message of the reply.
+    pub(crate) reply_fields: Option<ReplyFields>,
+    pub(crate) reply_headers: MetadataMap,
 }
 
 pub(crate) type ReplyStream = Pin<Box<dyn Stream<Item = Result<PeerReply, Status>> + Send>>;
@@ -104,11 +109,18 @@ impl Gate {
 
     fn open(&self, request: Request<PeerRequest>) -> Result<(AdmittedCall, Bytes), Status> {
         let deadline = deadline(request.metadata());
-        let PeerRequest { to, frame } = request.into_inner();
+        let PeerRequest { to, frame, fields } = request.into_inner();
         self.own.check(to.as_ref())?;
         let rejected = |_| Status::resource_exhausted("too many calls at once");
         let permit = self.permits.clone().try_acquire_owned().map_err(rejected)?;
-        Ok((AdmittedCall { _permit: permit, deadline }, proto::open(frame, MESSAGE_BYTES_MAX)?))
+        let call = AdmittedCall {
+            _permit: permit,
+            deadline,
+            request_fields: fields,
+            reply_fields: None,
+            reply_headers: MetadataMap::new(),
+        };
+        Ok((call, proto::open(frame, MESSAGE_BYTES_MAX)?))
     }
 }
 
@@ -120,20 +132,28 @@ impl AdmittedCall {
 
     /// Returns a single message.
     pub(crate) async fn unary<R: Record>(self, answer: Answer<R>) -> Result<Response<PeerReply>, Status> {
-        reply(encode(&self.wait(answer).await?)).map(Response::new)
+        let answer = self.wait(answer).await?;
+        self.respond(&answer)
+    }
+
+    pub(crate) fn respond<R: Record>(self, answer: &R) -> Result<Response<PeerReply>, Status> {
+        let payload = encode(answer);
+        Ok(Response::from_parts(self.reply_headers, reply(payload, self.reply_fields)?, Extensions::new()))
     }
 
     /// Returns a stream of messages.
-    pub(crate) fn stream(self, messages: impl Stream<Item = Bytes> + Send + 'static) -> Response<ReplyStream> {
+    pub(crate) fn stream(mut self, messages: impl Stream<Item = Bytes> + Send + 'static) -> Response<ReplyStream> {
+        let headers = std::mem::take(&mut self.reply_headers);
         let state = Some((self, Box::pin(messages)));
-        Response::new(Box::pin(unfold(state, |state| async move {
-            let (call, mut messages) = state?;
+        let replies: ReplyStream = Box::pin(unfold(state, |state| async move {
+            let (mut call, mut messages) = state?;
             // Cancel-safe because a stream that exceeds its timeout ends.
             match until(call.deadline, messages.next()).await {
-                Ok(message) => Some((reply(message?), Some((call, messages)))),
+                Ok(message) => Some((reply(message?, call.reply_fields.take()), Some((call, messages)))),
                 Err(late) => Some((Err(late), None)),
             }
-        })))
+        }));
+        Response::from_parts(headers, replies, Extensions::new())
     }
 }
 
@@ -147,12 +167,12 @@ pub(crate) fn pieces(value: &Bytes) -> Vec<Bytes> {
 }
 
 /// Wraps an outgoing message.
-pub(crate) fn reply(payload: Bytes) -> Result<PeerReply, Status> {
+pub(crate) fn reply(payload: Bytes, fields: Option<ReplyFields>) -> Result<PeerReply, Status> {
     if payload.len() > MESSAGE_BYTES_MAX - OVERHEAD_BYTES {
         let error = format!("a single message of {} bytes, at most {MESSAGE_BYTES_MAX} can be sent", payload.len());
         return Err(Status::out_of_range(error));
     }
-    Ok(PeerReply { frame: Some(proto::seal(payload)) })
+    Ok(PeerReply { frame: Some(proto::seal(payload)), fields })
 }
 
 pub(crate) fn unreadable(error: DecodeError) -> Status {
@@ -226,7 +246,8 @@ mod tests {
         ] {
             let to = Some(Recipient { cluster: "c".into(), node: "n".into(), incarnation: 1 });
             let frame = Some(proto::seal(encode(&Matcher::new("job", op, value).unwrap())));
-            let admitted = gate.admit_matchers::<Matcher>(Request::new(PeerRequest { to, frame })).now_or_never();
+            let admitted =
+                gate.admit_matchers::<Matcher>(Request::new(PeerRequest { to, frame, fields: None })).now_or_never();
             assert_eq!(admitted.map(|admitted| admitted.is_ok()), expected.then_some(true), "{value}");
         }
     }

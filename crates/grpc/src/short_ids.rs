@@ -9,7 +9,7 @@ use tonic::metadata::MetadataMap;
 /// Enough for any head and any order of series. A response to a fetch is large, and is repeated as a whole.
 pub(crate) const FETCHED: ShortIdBytes = ShortIdBytes::new(6);
 
-/// A caller asks for compact batches in this header of a fetch.
+/// A caller up to version 0.6 asks for compact batches in this header of a fetch.
 const HEADER: &str = "narthex-id-bytes";
 
 /// A further byte costs as much as repeating one push in twenty. Ids grow if more than one in this many is repeated.
@@ -41,10 +41,6 @@ impl PushedIdBytes {
         // An update that is lost to a concurrent one does no harm.
         self.points.store(change(self.points.load(Ordering::Relaxed)), Ordering::Relaxed);
     }
-}
-
-pub(crate) fn write_header(bytes: ShortIdBytes, headers: &mut MetadataMap) {
-    headers.insert(HEADER, bytes.get().into());
 }
 
 pub(crate) fn read_header(headers: &MetadataMap) -> Option<ShortIdBytes> {

@@ -139,11 +139,9 @@ impl Remote {
     ) -> Result<Result<Option<FetchReply>, ParseError>, Unanswered> {
         let link = &self.link;
         let timeout = link.limits.stream_timeout;
-        let mut request = link.framed(fetch, timeout);
-        if self.is_compact() {
-            let id_bytes = if known.is_some() { short_ids::FETCHED } else { ShortIdBytes::FULL };
-            short_ids::write_header(id_bytes, request.metadata_mut());
-        }
+        let id_bytes = if known.is_some() { short_ids::FETCHED } else { ShortIdBytes::FULL };
+        let short_id_bytes = self.is_compact().then_some(id_bytes.get() as u32);
+        let request = link.framed_with(fetch, proto::v1::RequestFields { short_id_bytes }, timeout);
         let mut client = client(link);
         let (batch_count, reading) = link.clone().stream::<Option<usize>>(timeout, client.fetch(request)).await?;
         let messages: Vec<Bytes> = reading.collect().await?;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use batch::{BATCH_BYTES_MAX, Batch, DefinedSeries, ParseError};
+use batch::{BATCH_BYTES_MAX, Batch, DefinedSeries, ParseError, ShortIdBytes};
 use bytes::Bytes;
 use cluster::{ClusterMap, Replica};
 use futures::StreamExt;
@@ -17,7 +17,7 @@ use storage::SelectRequest;
 use tokio::sync::{Semaphore, watch};
 use tonic::{Request, Response, Status};
 
-use super::{Gate, OVERHEAD_BYTES, Own, ReplyStream, deadline, reply, within};
+use super::{AdmittedCall, Gate, OVERHEAD_BYTES, Own, ReplyStream, deadline, reply, within};
 use crate::entries::{EntryName, ReceivedEntries};
 use crate::message_stream::{messages, series_messages};
 use crate::record::WithCheckpoints;
@@ -80,11 +80,11 @@ impl IngesterService {
     }
 
     /// Names this node's cluster map in the answer to a read.
-    fn with_map<T>(&self, mut response: Response<T>) -> Response<T> {
+    fn with_map(&self, mut call: AdmittedCall) -> AdmittedCall {
         if let Some(map) = self.map.as_ref().map(|map| map.borrow().clone()) {
-            map_header::write(&map, response.metadata_mut());
+            map_header::write(&map, &mut call);
         }
-        response
+        call
     }
 
     async fn receive(&self, request: Request<PushRequest>) -> Result<PushResponse, Status> {
@@ -152,7 +152,7 @@ impl Ingester for IngesterService {
     async fn push(&self, request: Request<PushRequest>) -> Result<Response<PeerReply>, Status> {
         let response = encode(&self.receive(request).await?);
         debug_assert!(response.len() < MESSAGE_BYTES_MAX - OVERHEAD_BYTES);
-        reply(response).map(Response::new)
+        reply(response, None).map(Response::new)
     }
 
     async fn list(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
@@ -177,8 +177,10 @@ impl Ingester for IngesterService {
     }
 
     async fn fetch(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
-        let id_bytes = short_ids::read_header(request.metadata());
+        let in_header = short_ids::read_header(request.metadata());
         let (call, fetch) = self.gate.admit::<FetchRequest>(request)?;
+        let in_field = call.request_fields.as_ref().and_then(|fields| fields.short_id_bytes);
+        let id_bytes = in_field.map(|bytes| ShortIdBytes::new(bytes as usize)).or(in_header);
         let fetched = call.wait(self.member.fetch(fetch)).await?;
         let batch_count = fetched.as_ref().map(|fetched| fetched.batches.len());
         let batches = fetched.map(|fetched| [fetched.batches, fetched.definitions].concat()).unwrap_or_default();
@@ -194,7 +196,7 @@ impl Ingester for IngesterService {
         let (call, (entry, request)) = self.gate.admit_matchers::<(Entry, SelectRequest)>(request).await?;
         let labels = request.labels.clone();
         let SelectReply { reply, series, .. } = call.wait(self.member.select(entry, request)).await?;
-        Ok(self.with_map(call.stream(series_messages(&reply, series, labels))))
+        Ok(self.with_map(call).stream(series_messages(&reply, series, labels)))
     }
 
     async fn select_many(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
@@ -210,7 +212,8 @@ impl Ingester for IngesterService {
             }
             Ok(responses)
         });
-        Ok(self.with_map(call.unary(responses).await?))
+        let answer = call.wait(responses).await?;
+        self.with_map(call).respond(&answer)
     }
 
     async fn select_alone(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
@@ -218,18 +221,19 @@ impl Ingester for IngesterService {
         let labels = request.labels.clone();
         let SelectReply { reply, vouched, series } = call.wait(self.member.select_alone(entry, request)).await?;
         let replies: ReadReplies = (reply, vouched);
-        Ok(self.with_map(call.stream(series_messages(&replies, series, labels))))
+        Ok(self.with_map(call).stream(series_messages(&replies, series, labels)))
     }
 
     async fn vouch(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
         let (call, (entry, range, after)) = self.gate.admit::<(Entry, TimeRange, Position)>(request)?;
-        Ok(self.with_map(call.unary(self.member.vouch(entry, range, after)).await?))
+        let answer = call.wait(self.member.vouch(entry, range, after)).await?;
+        self.with_map(call).respond(&answer)
     }
 
     async fn changes(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
         let (call, (entry, request)) = self.gate.admit::<(Entry, ChangesRequest)>(request)?;
         let reply = call.wait(self.member.changes(entry, request)).await?;
-        Ok(self.with_map(call.stream(messages(&reply, Vec::<bool>::new()))))
+        Ok(self.with_map(call).stream(messages(&reply, Vec::<bool>::new())))
     }
 
     async fn sending(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
@@ -246,14 +250,14 @@ impl Ingester for IngesterService {
     async fn labels(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
         let (call, (entry, request)) = self.gate.admit_matchers::<(Entry, LabelRequest)>(request).await?;
         let labelled = call.wait(self.member.labels(entry, request)).await?;
-        Ok(self.with_map(call.stream(messages(&labelled.reply, labelled.values))))
+        Ok(self.with_map(call).stream(messages(&labelled.reply, labelled.values)))
     }
 
     async fn partitions(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
         let (call, (entry, tenant, range)) = self.gate.admit::<(Entry, TenantId, TimeRange)>(request)?;
         let held = call.wait(self.member.partitions(entry, tenant, range)).await?;
         let held = held.ok_or_else(|| Status::unimplemented("this member reports no partitions"))?;
-        Ok(self.with_map(call.stream(messages(&held, Vec::<bool>::new()))))
+        Ok(self.with_map(call).stream(messages(&held, Vec::<bool>::new())))
     }
 
     async fn exemplars(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {

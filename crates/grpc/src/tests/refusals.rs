@@ -172,10 +172,26 @@ async fn invalid_requests_do_not_reach_the_member() {
         ("unknown frame", Code::Unimplemented, sealed(question.clone()).map(|f| Frame { version: 7, ..f })),
     ];
     for (what, code, frame) in spoiled {
-        let status = client.select(PeerRequest { to: to_a(), frame }).await.expect_err(what);
+        let status = client.select(PeerRequest { to: to_a(), frame, fields: None }).await.expect_err(what);
         assert_eq!(status.code(), code, "{what}: {}", status.message());
     }
     assert!(fake.requests.lock().is_empty());
-    client.select(PeerRequest { to: to_a(), frame: sealed(question) }).await.unwrap();
+    client.select(PeerRequest { to: to_a(), frame: sealed(question), fields: None }).await.unwrap();
     assert_eq!(fake.requests.lock().len(), 1);
+}
+
+#[tokio::test]
+async fn a_caller_with_fields_gets_the_map_in_a_field_and_a_released_one_in_a_header() {
+    let (map, entry) = group_of_a("x:1");
+    let (_sender, receiver) = tokio::sync::watch::channel(map.clone());
+    let node = TestNode::start(&replica("a", 1), &Arc::new(Fake::default()), None, None, Some(receiver));
+    let frame = Some(proto::seal(encode(&(entry, select_request()))));
+    for has_fields in [false, true] {
+        let request = PeerRequest { to: to_a(), frame: frame.clone(), fields: has_fields.then(Default::default) };
+        let response = raw(&node).await.select(request).await.unwrap();
+        assert_eq!(response.metadata().contains_key("narthex-map"), !has_fields);
+        let head = response.into_inner().message().await.unwrap().unwrap();
+        let version = head.fields.and_then(|fields| fields.map).map(|map| map.version);
+        assert_eq!(version, has_fields.then_some(map.version().0));
+    }
 }
