@@ -27,7 +27,7 @@ pub enum Question {
     Metadata(Option<String>),
     /// `targets/relabel_steps`, for the rules of a scrape pool. The caller computes the steps.
     RelabelRules(String),
-    /// `next_scrape`, with the request as JSON. Scrapers up to version 0.6 refuse it.
+    /// `next_scrape`, with the request as JSON. Scrapers up to version 0.5 refuse it.
     NextScrape(NextScrapeRequest),
 }
 

@@ -80,7 +80,7 @@ pub struct TargetsSnapshot {
     pub dropped: Vec<DroppedTarget>,
     /// Number of dropped targets for every pool.
     pub dropped_counts: BTreeMap<String, u64>,
-    /// By pool. Scrapers up to version 0.6 report none.
+    /// By pool. Scrapers up to version 0.5 report none.
     pub jobs: BTreeMap<String, JobStatus>,
 }
 

@@ -338,7 +338,7 @@ impl Api {
             .route("/api/v1/features", self.get(sync_endpoint!(|api, _form| features::features(api))))
     }
 
-    /// The paths that previews and episodes had up to version 0.6. prom-label-proxy passes on each GET below
+    /// The paths that previews and episodes had up to version 0.5. prom-label-proxy passes on each GET below
     /// `/api/v1/rules` and `/api/v1/alerts` without its matcher.
     fn earlier_routes(self: &Arc<Api>) -> Router {
         if self.options.is_behind_label_proxy {

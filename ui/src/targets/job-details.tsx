@@ -9,7 +9,7 @@ export interface Job {
   targets: Target[];
   downCount: number;
   droppedCount: number;
-  /** Absent for scrapers up to version 0.6. */
+  /** Absent for scrapers up to version 0.5. */
   status?: JobStatus;
 }
 
