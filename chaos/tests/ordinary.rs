@@ -1,15 +1,26 @@
 //! A short ordinary life in each layout, and the load balancer of the guide.
 
 use anyhow::{Result, ensure};
+use chaos::ordinary::Run;
+use chaos::ordinary::check::{Verdict, judge};
 use chaos::ordinary::events::{Kind, Reloads, Step};
 use chaos::ordinary::site::{Balancer, Layout};
-use chaos::ordinary::{Run, check};
 use harness::{Client, now_ms, peer};
 use rig::cluster::{Cluster, PATIENCE};
 use rig::write::Series;
 use rig::{api, process, wait};
 
 fn check_life(layout: Layout, kinds: &[Kind]) -> Result<()> {
+    let mut verdict = play(layout, kinds)?;
+    if matches!(verdict, Verdict::None { .. }) && harness::variable("NARTHEX_REPEAT_WITHOUT_VERDICT").is_some() {
+        eprintln!("{verdict}");
+        verdict = play(layout, kinds)?;
+    }
+    ensure!(verdict == Verdict::Passed, "{verdict}");
+    Ok(())
+}
+
+fn play(layout: Layout, kinds: &[Kind]) -> Result<Verdict> {
     let folder = tempfile::tempdir()?;
     let step = |(node, kind): (usize, &Kind)| Step {
         kind: *kind,
@@ -19,9 +30,8 @@ fn check_life(layout: Layout, kinds: &[Kind]) -> Result<()> {
     let steps = kinds.iter().enumerate().map(step).collect();
     let program = std::path::absolute(process::binary()?)?;
     let history = Run { layout, steps, program, folder: folder.path().to_owned() }.perform()?;
-    let violations = check::describe_violations(&history, 10);
-    ensure!(violations.is_empty(), "{violations}since {}: {:?}", history.began_ms, history.events);
-    Ok(())
+    eprintln!("since {}: {:?}", history.began_ms, history.events);
+    Ok(judge(&history, 10))
 }
 
 #[test]
@@ -50,7 +60,6 @@ fn the_last_node_answers_queries_through_the_load_balancer() -> Result<()> {
     let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
     cluster.start_all()?;
     let nodes = ["all-1", "all-2", "all-3"];
-    nodes.iter().try_for_each(|name| cluster.until_repaired(name))?;
     let balancer = Balancer::start(folder.path(), &nodes.map(|name| cluster.http(name)))?;
     let written_ms = now_ms();
     cluster.write("all-3", &[Series::new("m", &[]).with_sample(written_ms, 7.0)])?;

@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use benches::machine;
 use chaos::ordinary::Run;
-use chaos::ordinary::check::describe_violations;
+use chaos::ordinary::check::{Verdict, judge};
 use chaos::ordinary::events::{self, Kind};
 use chaos::ordinary::history::History;
 use chaos::ordinary::site::Layout;
@@ -53,9 +53,9 @@ fn main() -> Result<ExitCode> {
     let arguments = Arguments::parse();
     if let Some(file) = &arguments.check {
         let bytes = std::fs::read(file).with_context(|| format!("read {}", file.display()))?;
-        let violations = describe_violations(&serde_json::from_slice(&bytes)?, usize::MAX);
-        print!("{violations}");
-        return Ok(if violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+        let verdict = judge(&serde_json::from_slice(&bytes)?, usize::MAX);
+        println!("{verdict}");
+        return Ok(if verdict == Verdict::Passed { ExitCode::SUCCESS } else { ExitCode::FAILURE });
     }
     let program = std::path::absolute(arguments.program.clone().map_or_else(rig::process::binary, Ok)?)?;
     let work = match &arguments.work {
@@ -71,18 +71,15 @@ fn run_seed(arguments: &Arguments, program: &Path, work: &Path, seed: u64) -> Re
     let steps = if arguments.events.is_empty() { events::life(seed) } else { events::steps(seed, &arguments.events) };
     let run = Run { layout: arguments.layout, steps, program: program.to_owned(), folder: folder.clone() };
     let history = run.perform().with_context(|| format!("logs: {}", folder.display()))?;
-    let violations = describe_violations(&history, SHOWN_MAX);
-    if violations.is_empty() {
-        println!("seed {seed}: passed; {}", summarize(&run, &history));
-    } else {
-        println!("seed {seed}: FAILED; {}\n{violations}  logs: {}", summarize(&run, &history), folder.display());
-    }
-    if violations.is_empty() && !arguments.keep {
+    let verdict = judge(&history, SHOWN_MAX);
+    println!("seed {seed}: {verdict}\n  {}", summarize(&run, &history));
+    if verdict == Verdict::Passed && !arguments.keep {
         std::fs::remove_dir_all(&folder).with_context(|| format!("delete {}", folder.display()))?;
     } else {
         std::fs::write(folder.join("history.json"), serde_json::to_vec(&history)?)?;
+        println!("  logs: {}", folder.display());
     }
-    Ok(violations.is_empty())
+    Ok(verdict == Verdict::Passed)
 }
 
 fn summarize(run: &Run, history: &History) -> String {

@@ -1,7 +1,7 @@
 //! Compares the subject with the reference. Each check is a pure function of the history, and returns its violations.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
+use std::fmt::{self, Write as _};
 
 use super::events::{Allowance, Kind, WHOLE_EVENT_MS};
 use super::files::{INTERVAL_MS, STEADY, interval_ms};
@@ -29,8 +29,51 @@ const LASTING_MS: i64 = 180_000;
 /// The two sides scrape and evaluate at different offsets. A third interval is for writing, committing and sending.
 const NOTIFICATION_MARGIN_MS: i64 = 3 * INTERVAL_MS;
 
-/// A line for each violation, and at most `shown_max` for a check. Empty if the run has passed.
-pub fn describe_violations(history: &History, shown_max: usize) -> String {
+/// Stalls of the test machine may excuse this share of a run.
+const EXCUSED_PERCENT_MAX: usize = 10;
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Verdict {
+    Passed,
+    Failed {
+        violations: String,
+    },
+    /// The run passes only with the excuses of stalls, and these cover too much of it.
+    None {
+        excused_percent: usize,
+    },
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Verdict::Passed => write!(f, "passed"),
+            Verdict::Failed { violations } => write!(f, "FAILED\n{}", violations.trim_end()),
+            Verdict::None { excused_percent } => {
+                write!(f, "NO VERDICT: stalls excuse {excused_percent} % of the run; repeat it on a quiet machine")
+            }
+        }
+    }
+}
+
+/// Shows at most `shown_max` violations of each check.
+pub fn judge(history: &History, shown_max: usize) -> Verdict {
+    let violations = describe_violations(history, shown_max);
+    if !violations.is_empty() {
+        return Verdict::Failed { violations };
+    }
+    let mut unexcused = history.clone();
+    unexcused.events.retain(|event| !event.is_stall());
+    let is_stalled = |at_ms: &i64| history.events.iter().any(|event| event.is_stall() && event.covers(*at_ms));
+    let excused_percent = (100 * history.seconds().filter(is_stalled).count()).div_ceil(history.seconds().count());
+    if excused_percent > EXCUSED_PERCENT_MAX && !describe_violations(&unexcused, 1).is_empty() {
+        return Verdict::None { excused_percent };
+    }
+    Verdict::Passed
+}
+
+/// A line for each violation.
+fn describe_violations(history: &History, shown_max: usize) -> String {
     let mut text = String::new();
     for (name, check) in CHECKS {
         let violations = check(history);
@@ -162,8 +205,7 @@ pub(super) fn destination(history: &History) -> Vec<String> {
     for one in &history.subject.stored {
         let name = series_name(&one.labels);
         let forwarded = history.subject.forwarded.get(&name).map_or(&[][..], Vec::as_slice);
-        let is_missing =
-            |sample: &&(i64, f64)| forwarded.binary_search(&sample.0).is_err() && !history.is_excused(sample.0);
+        let is_missing = |sample: &&(i64, f64)| forwarded.binary_search(&sample.0).is_err();
         let missing = Vec::from_iter(one.samples.iter().filter(is_missing));
         if let Some(first) = missing.first() {
             violations.push(format!(
@@ -255,6 +297,10 @@ fn is_state_explained(history: &History, fires: bool, at_ms: i64, reference: &[&
 }
 
 impl Event {
+    fn is_stall(&self) -> bool {
+        matches!(self.kind, Kind::Stall | Kind::LongStall)
+    }
+
     fn extended(&self, by_ms: i64) -> Event {
         Event { ended_ms: self.ended_ms + by_ms, ..*self }
     }
@@ -287,8 +333,7 @@ impl History {
     /// `at 31.5 s (Restart + 2.0 s)`, with the last event that was begun.
     fn when(&self, at_ms: i64) -> String {
         let seconds = |since_ms: i64| (at_ms - since_ms) as f64 / 1000.0;
-        let is_played = |event: &&Event| !matches!(event.kind, Kind::Stall | Kind::LongStall);
-        let last = self.events.iter().filter(is_played).rfind(|event| event.began_ms <= at_ms);
+        let last = self.events.iter().rfind(|event| !event.is_stall() && event.began_ms <= at_ms);
         let last = last.map(|event| format!(" ({:?} + {:.1} s)", event.kind, seconds(event.began_ms)));
         format!("at {:.1} s{}", seconds(self.began_ms), last.unwrap_or_default())
     }

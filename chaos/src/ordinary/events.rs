@@ -75,7 +75,7 @@ pub struct Allowance {
     pub problems: &'static [&'static str],
     /// The same for problems that stay listed for minutes after their cause.
     pub lasting_problems: &'static [&'static str],
-    /// No check applies.
+    /// Only the check for lost samples applies.
     pub excuses_all: bool,
 }
 
