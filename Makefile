@@ -1,9 +1,9 @@
 # Narthex. `make` lists the targets.
 SHELL := /bin/bash
 CACHE := $(if $(XDG_CACHE_HOME),$(XDG_CACHE_HOME),$(HOME)/.cache)
-TARGET := $(CACHE)/narthex-target
+TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
 
-.PHONY: help build build-benchmark build-profiling install deb archive run setup setup-tests check check-dependencies test just-test test-changed test-seeds test-upgrades check-skipped test-e2e doc differential overload chaos fmt fuzz sim bench bench-check bench-check-process bench-check-promql bench-instructions bench-check-cluster test-compose test-k8s test-portable test-arm64 test-debian13
+.PHONY: help build build-benchmark build-profiling install deb archive run setup setup-tests check check-dependencies test test-all just-test test-changed test-seeds test-upgrades check-skipped test-e2e doc differential overload chaos fmt fuzz sim bench bench-check bench-check-process bench-check-promql bench-instructions bench-check-cluster test-compose test-k8s test-portable test-arm64 test-debian13
 
 # Lists the targets that have a description behind `##`.
 help:
@@ -62,7 +62,11 @@ check-dependencies: ## licences, sources and duplicate versions of crates, by de
 	@command -v cargo-deny >/dev/null || { echo "cargo-deny is missing; get it with: cargo install --locked cargo-deny"; exit 1; }
 	cargo deny --locked check licenses bans sources
 
-test: check just-test ## format, lints, all tests
+test: ## the tests within one process, and those of the main job with real processes
+	@tools/setup.sh --runner
+	@$(TEST_DATA) tools/test.sh --quick
+
+test-all: check test-ui just-test ## format, lints, the page, all tests
 
 # Answers decided by Prometheus, where they lie beside the checkout.
 CONFORMANCE := $(or $(NARTHEX_CONFORMANCE),$(realpath ../shared/conformance))
@@ -121,7 +125,7 @@ doc: setup ## documentation of the code, as HTML
 	@echo "open $(TARGET)/doc/narthex/index.html"
 
 # Ten thousand random expressions, errors, samples at the edges of windows, native histograms and start timestamps, against a Prometheus 3,
-# whose program PROMETHEUS names; and the memory of a sum over a million series. 25 minutes. `make test` compares with Debian's 2.42.
+# whose program PROMETHEUS names; and the memory of a sum over a million series. 25 minutes. `make test-all` compares with Debian's 2.42.
 differential: setup ## random queries against a Prometheus 3: PROMETHEUS=<its program>
 	@[ -x "$(PROMETHEUS)" ] || { echo "say which: make differential PROMETHEUS=<the program of a Prometheus 3>"; exit 1; }
 	$(BUILD) --bin narthex
@@ -144,7 +148,7 @@ chaos: setup ## make it fail under load, and check its promises: SEEDS=1-4 ROUND
 	$(if $(RELEASED),NARTHEX_RELEASED=$(RELEASED)) $(TARGET)/debug/chaos-run chaos/scenarios
 	$(TARGET)/debug/chaos-random --links --slow --seeds $(SEEDS) --rounds $(ROUNDS) --jobs $(JOBS)
 	for nodes in 3 6; do $(TARGET)/debug/chaos-random --equal-nodes $$nodes --links --slow --seeds $(SEEDS) --rounds $(ROUNDS) --jobs $(JOBS) || exit; done
-	for layout in one three; do $(TEST_DATA) $(TARGET)/debug/chaos-ordinary --layout $$layout --seeds $(LIVES) --jobs $(JOBS) || exit; done
+	for layout in one three; do $(TEST_DATA) $(TARGET)/debug/chaos-ordinary --layout $$layout --seeds $(LIVES) --jobs 1 || exit; done
 
 fmt: ## format the code
 	cargo fmt --all

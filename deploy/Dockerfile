@@ -19,7 +19,7 @@ WORKDIR /source
 COPY . .
 # Where a binary is given there is nothing to do: the classic builder builds stages that nobody needs, too.
 RUN [ "$BINARY" != build ] || { tools/setup.sh && cargo build --release --locked -p narthex && \
-    cp "$HOME/.cache/narthex-target/release/narthex" /narthex && tools/strip.sh /narthex && \
+    cp target/release/narthex /narthex && tools/strip.sh /narthex && \
     tools/licenses.sh >/narthex.licenses; }
 
 # Applications with the instrumentation of Prometheus and of OpenTelemetry, and a node_exporter.

@@ -5,7 +5,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 registry=${CARGO_HOME:-$HOME/.cargo}/registry/src
-libraries=${XDG_CACHE_HOME:-$HOME/.cache}/narthex-target/static-libraries
+libraries=${XDG_CACHE_HOME:-$HOME/.cache}/narthex-libraries/static
 crates=$(cargo tree --locked --quiet -p narthex --edges normal,no-proc-macro --prefix none --format '{p} [{l}]' |
   grep ' v[0-9]' | grep -v ' (/' | sed 's/ (\*)$//' | sort -u)
 

@@ -19,7 +19,7 @@ build() {
   # With the current time, so that cargo does not take the files for those of another version.
   git archive "$commit" | tar -xm -C "$source"
   # A build folder of its own leaves the program of this checkout alone.
-  (cd "$source" && XDG_CACHE_HOME=$released/build tools/setup.sh && cargo build --locked -p narthex)
+  (cd "$source" && XDG_CACHE_HOME=$released/build tools/setup.sh && CARGO_TARGET_DIR=$released/build/narthex-target cargo build --locked -p narthex)
   program=$released/build/narthex-target/debug/narthex
   for role in all ruler ingester distributor querier store compactor scraper admin; do
     # Early versions lack some roles.

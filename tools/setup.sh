@@ -1,17 +1,19 @@
 #!/usr/bin/env bash
-# Installs what the build needs and writes .cargo/config.toml, so that a bare `cargo`, `cargo fuzz` and `make` build the same thing
-# in the same folder. Without apt it installs nothing, and names what is missing. Quick when nothing is to be done.
+# Installs what the build needs and writes .cargo/config.toml, so that a bare `cargo`, `cargo fuzz` and `make` build the same thing.
+# Without apt it installs nothing, and names what is missing. Quick when nothing is to be done.
 #
 #   tools/setup.sh            for building
-#   tools/setup.sh --tests    for lints and tests as well
+#   tools/setup.sh --runner   for `make test` as well
+#   tools/setup.sh --tests    for lints and all tests as well
 set -euo pipefail
 cd "$(dirname "$0")/.."
-target="${XDG_CACHE_HOME:-$HOME/.cache}/narthex-target"
-libraries="$target/static-libraries"
+cache=${XDG_CACHE_HOME:-$HOME/.cache}
+# Outside the build folder, because compiling RocksDB is slow.
+libraries=$cache/narthex-libraries/static
 case ${1:-} in
-  '') tests=false ;;
+  '' | --runner) tests=false ;;
   --tests) tests=true ;;
-  *) echo "usage: tools/setup.sh [--tests]" >&2 && exit 2 ;;
+  *) echo "usage: tools/setup.sh [--runner | --tests]" >&2 && exit 2 ;;
 esac
 
 has() { command -v "$1" >/dev/null; }
@@ -86,9 +88,6 @@ TEXT
 
 write_cargo_config() {
   local config="# Written by tools/setup.sh; not in git.
-[build]
-target-dir = \"$target\"
-
 [env]
 ROCKSDB_LIB_DIR = \"$libraries\"
 # jemalloc aborts on a kernel with larger pages than it was built for. On arm64 they have up to 64 KiB.
@@ -104,7 +103,7 @@ rustflags = [\"-C\", \"link-arg=-fuse-ld=mold\"]"
 
 # Tests run without them, only slower and with one lint less. Compiling them would take longer than they save.
 fetch_test_tools() {
-  local tools=${target%/*}/narthex-tools
+  local tools=$cache/narthex-tools
   if has cargo-nextest || [ -x "$tools/bin/cargo-nextest" ] || ! has micromamba; then return 0; fi
   echo "Fetching from conda-forge into $tools: cargo-nextest cargo-machete"
   micromamba create --quiet --yes --prefix "$tools" --channel conda-forge cargo-nextest=0.9 cargo-machete=0.9 >/dev/null ||
@@ -113,7 +112,7 @@ fetch_test_tools() {
 
 check_rust
 if has apt-get && has dpkg-query; then install_with_apt; else name_what_is_missing; fi
-mkdir -p .cargo "$target"
+mkdir -p .cargo
 write_cargo_config
-if $tests; then fetch_test_tools; fi
+if [ $# -gt 0 ]; then fetch_test_tools; fi
 tools/rocksdb.sh "$libraries"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the seeded tests with many seeds, and prints the command that repeats each failure. It reads from the report of
-# the last `make test` which tests have printed a seed.
+# the last `make just-test` which tests have printed a seed.
 #
 #   tools/test-seeds.sh FIRST COUNT [FILTER]      a filter of nextest, such as 'not package(e2e)'
 set -uo pipefail
@@ -9,7 +9,7 @@ export PATH=$PATH:${XDG_CACHE_HOME:-$HOME/.cache}/narthex-tools/bin
 first=$1 count=$2 filter=${3:-all()}
 report=target/nextest/default/junit.xml
 command -v cargo-nextest >/dev/null || { echo "cargo-nextest is missing; get it with: cargo install --locked cargo-nextest"; exit 2; }
-[ -r $report ] || { echo "$report is missing; run make test first"; exit 2; }
+[ -r $report ] || { echo "$report is missing; run make just-test first"; exit 2; }
 
 printing() { awk -F '"' '/<testcase / { name = $2 } /NARTHEX_SEED=/ { print name }' $report; }
 properties() {

@@ -1,14 +1,18 @@
 #!/usr/bin/env bash
-# Runs tests, and ends with those that were skipped. With cargo-nextest all tests share one pool; without it, `cargo test`
+# Runs tests, and ends with the verdict. With cargo-nextest all tests share one pool; without it, `cargo test`
 # runs one test program after the other.
 #
+#   tools/test.sh --quick       those of `make test`: all within one process but tests/slow.txt, and tests/main-job.txt
+#   tools/test.sh --rest        all others
 #   tools/test.sh --workspace
 #   tools/test.sh -p head -p wal
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 cache=${XDG_CACHE_HOME:-$HOME/.cache}
 export PATH=$PATH:$cache/narthex-tools/bin
-export NARTHEX_SKIPPED=$cache/narthex-target/skipped-tests
+mkdir -p "${CARGO_TARGET_DIR:-target}"
+NARTHEX_SKIPPED=$(cd "${CARGO_TARGET_DIR:-target}" && pwd)/skipped-tests
+export NARTHEX_SKIPPED
 : >"$NARTHEX_SKIPPED"
 # One commit gives one result. `make test-seeds` tries other seeds.
 export NARTHEX_SEED=${NARTHEX_SEED:-20261121}
@@ -23,14 +27,39 @@ with_examples() {
   done
 }
 
-status=0
-if command -v cargo-nextest >/dev/null; then
-  cargo nextest run --cargo-quiet --no-tests=pass --test-threads $((3 * $(getconf _NPROCESSORS_ONLN))) "$@" || status=$?
-  examples=$(with_examples "$@")
+listed() { grep '^[^#]' "tests/$1.txt"; }
+filter() { echo "test(/$(listed "$1" | paste -s -d '|' -)/)"; }
+
+with_nextest() {
+  local quick examples
+  quick="(not (package(e2e) | package(chaos) | $(filter slow))) | $(filter main-job)"
+  case ${1:-} in
+    --quick) set -- --workspace -E "$quick" ;;
+    --rest) set -- --workspace -E "not ($quick)" && examples=$(with_examples --workspace) ;;
+    *) examples=$(with_examples "$@") ;;
+  esac
+  cargo nextest run --no-tests=pass --test-threads $((3 * $(getconf _NPROCESSORS_ONLN))) "$@" || return
   # shellcheck disable=SC2086  # a list of words
-  [ -z "$examples" ] || cargo test --quiet --doc $examples >/dev/null || { echo "examples fail: cargo test --doc" $examples; status=1; }
-else
-  cargo test --quiet "$@" || status=$?
-fi
-tools/skipped.sh "$NARTHEX_SKIPPED"
+  [ -z "${examples:-}" ] || cargo test --quiet --doc $examples >/dev/null || { echo "examples fail: cargo test --doc" $examples; return 1; }
+}
+
+# shellcheck disable=SC2046  # lists of words
+with_cargo() {
+  local within=(--workspace --exclude e2e --exclude chaos)
+  case ${1:-} in
+    --quick)
+      cargo test --quiet "${within[@]}" --tests -- $(listed slow | sed 's/^/--skip /') &&
+        cargo test --quiet -p e2e -p chaos --tests -- --test-threads 6 $(listed main-job) ;;
+    --rest)
+      cargo test --quiet "${within[@]}" --tests -- $(listed slow) && cargo test --quiet --doc $(with_examples --workspace) &&
+        cargo test --quiet -p e2e -- $(listed main-job | sed 's/^/--skip /') &&
+        cargo test --quiet -p chaos -- --test-threads 1 $(listed main-job | sed 's/^/--skip /') ;;
+    *) cargo test --quiet "$@" ;;
+  esac
+}
+
+if command -v cargo-nextest >/dev/null; then with_nextest "$@"; else with_cargo "$@"; fi
+status=$?
+[ ! -s "$NARTHEX_SKIPPED" ] || echo "$(tools/skipped.sh "$NARTHEX_SKIPPED" | sed -n 1p). What they need: tools/skipped.sh $NARTHEX_SKIPPED"
+if [ $status = 0 ]; then echo "PASSED in $SECONDS s"; else echo "FAILED after $SECONDS s"; fi
 exit $status

@@ -37,6 +37,7 @@ jobs:
         with:
           path: |
             /usr/local/cargo/registry
+            ~/.cache/narthex-libraries
             ~/.cache/narthex-target
           key: build-${{ runner.arch }}-1.95-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
           restore-keys: build-${{ runner.arch }}-1.95-

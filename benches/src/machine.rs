@@ -14,14 +14,6 @@ pub fn cache_folder() -> Result<PathBuf> {
     Ok(PathBuf::from(variable("HOME").context("HOME is not set")?).join(".cache"))
 }
 
-/// The folder into which `make` builds.
-pub fn target_folder() -> Result<PathBuf> {
-    match variable("CARGO_TARGET_DIR") {
-        Some(folder) => Ok(PathBuf::from(folder)),
-        None => Ok(cache_folder()?.join("narthex-target")),
-    }
-}
-
 /// One line with the processor, cores, memory, kernel and load.
 pub fn describe() -> String {
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();

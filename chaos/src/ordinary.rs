@@ -53,7 +53,7 @@ impl Run {
     pub fn perform(&self) -> Result<History> {
         let recorder = Arc::new(Recorder::new(self.layout));
         let first_program = if self.steps.iter().any(|step| step.kind == Kind::Upgrade) {
-            e2e::released::newest().context("an upgrade needs NARTHEX_RELEASED")?.unpack_program(&self.folder)?
+            e2e::released::newest().context("an upgrade needs NARTHEX_RELEASED")?.program()?
         } else {
             self.program.clone()
         };

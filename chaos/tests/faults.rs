@@ -61,7 +61,7 @@ fn counts(summary: &Summary) -> [u64; 5] {
 
 #[test]
 fn a_correct_system_has_no_violations() -> Result<()> {
-    for seed in 0..SEEDS {
+    for seed in harness::seeds(SEEDS) {
         let (summary, _) = run(Fault::None, seed, |_, _| ())?;
         ensure!(counts(&summary) == [0; 5] && summary.found == summary.acked, "seed {seed}: {summary:?}");
         ensure!(!summary.is_violated() && summary.examples.is_empty());
@@ -70,7 +70,7 @@ fn a_correct_system_has_no_violations() -> Result<()> {
 }
 
 fn check_caught(fault: Fault, expected: [u64; 5], class: &str) -> Result<()> {
-    for seed in 0..SEEDS {
+    for seed in harness::seeds(SEEDS) {
         let (summary, applied) = run(fault, seed, |_, _| ())?;
         ensure!(applied == 1, "the proxy forged {applied} samples");
         ensure!(counts(&summary) == expected, "{fault:?}, seed {seed}: {summary:?}");
@@ -116,7 +116,7 @@ fn hide(server: &FakePrometheus, plan: &Plan) {
 
 #[test]
 fn missing_samples_are_lost_if_the_warning_is_removed() -> Result<()> {
-    for seed in 0..SEEDS {
+    for seed in harness::seeds(SEEDS) {
         let (summary, _) = run(Fault::None, seed, hide)?;
         ensure!(counts(&summary) == [0, 0, 0, 0, 20], "seed {seed}: {summary:?}");
         ensure!(!summary.is_violated() && summary.examples["warned"].contains(WARNING), "{summary:?}");
@@ -177,7 +177,7 @@ fn a_failed_query_is_an_error() -> Result<()> {
 }
 
 fn start_ledger(folder: &Path, server: &FakePrometheus) -> Result<Process> {
-    let mut command = process::command(Path::new(env!("CARGO_BIN_EXE_chaos-ledger")));
+    let mut command = process::command(&process::built_binary("chaos-ledger")?);
     command.args(["write", "--connections", "3", "--series", "4", "--pause-ms", "0", "--url", &server.address()]);
     command.arg("--folder").arg(folder.join("ledger"));
     Process::start(command, &folder.join("log"))

@@ -13,7 +13,7 @@ fn load(name: &str) -> Result<Scenario> {
 }
 
 fn run(scenario: &Scenario, folder: &Path) -> Result<Row> {
-    let ledger = PathBuf::from(env!("CARGO_BIN_EXE_chaos-ledger"));
+    let ledger = rig::process::built_binary("chaos-ledger")?;
     run::run(scenario, folder, &ledger, &mut |line| eprintln!("{line}"))
 }
 
@@ -48,7 +48,7 @@ fn from_newest_version(name: &str) -> Result<()> {
     let Some(released) = released::newest() else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let mut scenario = load(name)?;
-    scenario.released = Some(released.unpack_program(folder.path())?);
+    scenario.released = Some(released.program()?);
     let row = run(&scenario, folder.path()).with_context(|| released.version.clone())?;
     ensure!(!row.failed && row.verdict == "holds", "{}: {row:?}", released.version);
     Ok(())

@@ -94,7 +94,7 @@ fn main() -> Result<ExitCode> {
     let out = arguments.out.unwrap_or_else(|| work.join("results.jsonl"));
     let narthex = match arguments.narthex {
         Some(narthex) => narthex,
-        None => machine::target_folder()?.join("release/narthex"),
+        None => rig::process::built_binary("narthex")?,
     };
     let loadgen = std::env::current_exe().context("find this program")?.with_file_name("loadgen");
     ensure!(loadgen.is_file(), "{} is missing: build the package's binaries, both", loadgen.display());

@@ -259,7 +259,7 @@ mod tests {
     #[test]
     fn twelve_rounds_have_twelve_different_main_faults_and_twenty_seeds_have_every_kind() {
         let mut seen = BTreeSet::new();
-        for seed in 1..=20 {
+        for seed in harness::seeds(20) {
             let rounds = rounds(seed, 12, &[], &[]);
             assert_eq!(rounds.iter().map(|steps| steps[0].kind).collect::<BTreeSet<_>>().len(), 12);
             seen.extend(rounds.iter().flatten().map(|step| step.kind));

@@ -301,7 +301,7 @@ async fn check_labels(case: &Case, faults: Faults) -> usize {
 
 #[tokio::test(start_paused = true)]
 async fn answers_are_complete_with_one_faulty_member_per_group_and_one_faulty_store() {
-    for seed in 0..600 {
+    for seed in harness::seeds(600) {
         check_select(&Case::new(seed, Faults::Tolerable), Faults::Tolerable).await;
         if seed % 4 == 0 {
             check_select(&Case { is_repeated: true, ..Case::new(seed, Faults::Tolerable) }, Faults::Tolerable).await;
@@ -313,7 +313,7 @@ async fn answers_are_complete_with_one_faulty_member_per_group_and_one_faulty_st
 #[tokio::test(start_paused = true)]
 async fn missing_data_is_always_reported() {
     let mut incomplete = 0;
-    for seed in 0..800 {
+    for seed in harness::seeds(800) {
         let warnings = check_select(&Case::new(seed, Faults::Any), Faults::Any).await;
         incomplete += usize::from(warnings > 0);
         if seed % 4 == 0 {

@@ -2,7 +2,7 @@
 
 use limits::{MemoryPlan, Purpose, Role};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/limits.md");
+const PAGE: &str = "../../docs/reference/limits.md";
 const ROLES: [Role; 7] =
     [Role::Compactor, Role::Distributor, Role::Ingester, Role::Querier, Role::Ruler, Role::Scraper, Role::Store];
 const LIMITS_MIB: [u64; 3] = [512, 4 << 10, 32 << 10];

@@ -169,7 +169,7 @@ mod tests {
 
     #[test]
     fn the_manifests_for_kubernetes_have_valid_flags_and_a_valid_configuration() {
-        let folder = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/k8s"));
+        let folder = Path::new("../../deploy/k8s");
         let read = |file: &str| std::fs::read_to_string(folder.join(file)).unwrap();
         // Flags that are patched into every node, and the rulers, which other roles get in the same way.
         let patches = read("cluster/kustomization.yaml") + &read("tls/kustomization.yaml");

@@ -34,6 +34,13 @@ pub(crate) fn process(memory: limits::Memory) -> Process {
     process
 }
 
+/// End-to-end tests fix the time of day by a variable.
+pub(crate) fn set_clock() {
+    if let Some(by_ms) = variable("NARTHEX_CLOCK_BEHIND_MS").and_then(|text| text.parse().ok()) {
+        process::clock::set_back(by_ms);
+    }
+}
+
 /// The proxies that environment variables name.
 pub(crate) fn proxies() -> EnvironmentProxy {
     let value = |upper: &str, lower: &str| variable(upper).or_else(|| variable(lower)).unwrap_or_default();

@@ -43,6 +43,7 @@ const ALLOCATOR_OPTIONS: &CStr = if cfg!(all(target_os = "linux", not(feature = 
 static MALLOC_CONF: AtomicPtr<c_char> = AtomicPtr::new(ALLOCATOR_OPTIONS.as_ptr().cast_mut());
 
 fn main() -> std::process::ExitCode {
+    environment::set_clock();
     let arguments = command_line::with_implied_command(std::env::args_os().collect());
     if !arguments.get(1).is_some_and(|command| command == "admin" || command == "tool") {
         ignore_hang_ups();

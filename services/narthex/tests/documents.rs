@@ -8,7 +8,7 @@ use std::path::{Component, Path, PathBuf};
 
 use promql_engine::Limits;
 
-const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+const ROOT: &str = "../..";
 
 /// Reads all files with this extension below `folder`, except in folders of tools and builds.
 fn read_files(folder: &Path, extension: &str, found: &mut BTreeMap<PathBuf, String>) {

@@ -70,7 +70,7 @@ impl Rulers {
 
     fn spawn(&mut self, i: usize) {
         let dir = self.dirs.path().join(format!("{i}"));
-        let mut command = Command::new(env!("CARGO_BIN_EXE_narthex"));
+        let mut command = Command::new(e2e::process::binary().unwrap());
         command
             .arg("ruler")
             .arg(format!("--cluster.control-plane={}", self.grpc.join(",")))
@@ -243,7 +243,7 @@ fn a_ruler_hands_leadership_over_when_it_stops() {
 #[test]
 fn without_tls_a_ruler_listens_on_loopback_only() {
     let dir = TempDir::new().unwrap();
-    let output = Command::new(env!("CARGO_BIN_EXE_narthex"))
+    let output = Command::new(e2e::process::binary().unwrap())
         .args(["ruler", "--cluster.control-plane=10.0.0.1:9095", "--cluster.node-id=r", "--cluster.zone=z"])
         .args(["--grpc.listen-address=0.0.0.0:0", "--web.listen-address=127.0.0.1:0"])
         .arg(format!("--storage.path={}", dir.path().display()))
@@ -256,13 +256,13 @@ fn without_tls_a_ruler_listens_on_loopback_only() {
 
 #[test]
 fn every_role_is_in_the_help_and_names_a_missing_file() {
-    let help = Command::new(env!("CARGO_BIN_EXE_narthex")).arg("--help").output().unwrap();
+    let help = Command::new(e2e::process::binary().unwrap()).arg("--help").output().unwrap();
     let help = String::from_utf8(help.stdout).unwrap();
     assert!(help.contains("ruler"), "{help}");
     for role in ["ingester", "distributor", "querier", "store", "scraper"] {
         assert!(help.contains(&format!("\n  {role} ")), "{help}");
         let dir = TempDir::new().unwrap();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_narthex"));
+        let mut command = Command::new(e2e::process::binary().unwrap());
         command
             .args([role, "--cluster.control-plane=127.0.0.1:1", "--cluster.node-id=r", "--cluster.zone=z"])
             .args(["--grpc.listen-address=127.0.0.1:0", "--web.listen-address=127.0.0.1:0"])

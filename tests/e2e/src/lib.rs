@@ -8,10 +8,9 @@ pub mod cgroup;
 pub mod compare;
 pub mod expansion;
 pub mod fake_server;
-pub mod features;
 pub mod narthex;
 pub mod released;
 pub mod watchdog;
 
 pub use harness::peer;
-pub use rig::{api, cluster, histogram, process, wait, write};
+pub use rig::{api, cluster, features, histogram, process, wait, write};

@@ -39,7 +39,7 @@ impl Setup {
 
     /// The Prometheus that `NARTHEX_PROMETHEUS` names, or Debian's, with its data in `folder`. `None` if there is none.
     pub fn prometheus(folder: &Path) -> Result<Option<Setup>> {
-        let path = match harness::variable("NARTHEX_PROMETHEUS") {
+        let path = match harness::peer::named("NARTHEX_PROMETHEUS") {
             Some(path) => Some(PathBuf::from(path)),
             None => peer::find("PROMETHEUS")?,
         };
@@ -48,7 +48,7 @@ impl Setup {
 
     /// Debian's Prometheus 2.42, and the one that `NARTHEX_PROMETHEUS` names, each with its data in its own folder.
     pub fn every_prometheus(folder: &Path) -> Result<Vec<Setup>> {
-        let named = harness::variable("NARTHEX_PROMETHEUS").map(PathBuf::from);
+        let named = harness::peer::named("NARTHEX_PROMETHEUS").map(PathBuf::from);
         let programs = peer::find("PROMETHEUS")?.into_iter().chain(named);
         programs.enumerate().map(|(n, path)| Setup::new(path, &folder.join(n.to_string()), false)).collect()
     }

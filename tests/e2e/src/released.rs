@@ -57,7 +57,7 @@ pub fn newest() -> Option<Released> {
 /// If the version is missing, the test is reported as skipped.
 pub fn version(name: &str) -> Option<Released> {
     let (_, commit) = listed().find(|(listed, _)| *listed == name).expect("the version is listed");
-    let folder = harness::variable("NARTHEX_RELEASED").map(|root| Path::new(&root).join(commit));
+    let folder = harness::peer::named("NARTHEX_RELEASED").map(|root| Path::new(&root).join(commit));
     let folder = folder.filter(|folder| folder.join("narthex.xz").is_file());
     if folder.is_none() {
         harness::skip(&format!("the released version {name} (NARTHEX_RELEASED)"));
@@ -79,13 +79,21 @@ impl Released {
         has_data
     }
 
-    /// Unpacks the program into a folder, and returns its path.
-    pub fn unpack_program(&self, into: &Path) -> Result<PathBuf> {
-        let path = into.join(format!("narthex-{}", self.version));
-        let output = File::create(&path).with_context(|| format!("create {}", path.display()))?;
-        let mut command = Command::new("xz");
-        run(command.arg("-dc").arg(self.folder.join("narthex.xz")).stdout(output))?;
-        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755))?;
+    /// The path of the program. It is unpacked once, beside the running test.
+    pub fn program(&self) -> Result<PathBuf> {
+        let archive = self.folder.join("narthex.xz");
+        let name = format!("released-{}-{}", self.version, archive.metadata()?.len());
+        let folder = std::env::current_exe()?.with_file_name(name);
+        std::fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
+        let lock = File::create(folder.join("lock"))?;
+        lock.lock()?;
+        let path = folder.join(format!("narthex-{}", self.version));
+        if !path.is_file() {
+            let unfinished = folder.join("unfinished");
+            run(Command::new("xz").arg("-dc").arg(archive).stdout(File::create(&unfinished)?))?;
+            std::fs::set_permissions(&unfinished, std::fs::Permissions::from_mode(0o755))?;
+            std::fs::rename(unfinished, &path)?;
+        }
         Ok(path)
     }
 

@@ -12,7 +12,6 @@ use e2e::peer;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-const CHECKOUT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const BUCKET: &str = "type: GCS\nconfig: {bucket: history}\n";
 
 /// By `KIND/NAME`.
@@ -47,7 +46,7 @@ impl Chart {
 
     fn helm(&self, command: &[&str], values: &Value) -> Result<String> {
         self.write("values.json", &values.to_string())?;
-        let chart = format!("{CHECKOUT}/deploy/helm");
+        let chart = in_checkout("deploy/helm");
         let start = [command[0], "narthex", &chart, "--namespace=narthex", "--values=values.json"];
         self.run(&self.helm, &[&start[..], &command[1..]].concat())
     }
@@ -74,7 +73,7 @@ impl Chart {
         const LOOKUP: &str = r#"{{ define "narthex.lookup" }}
             {{- get (.root.Files.Get "live.json" | fromJson) (print .kind "/" .name) | default dict | toJson }}
             {{- end }}"#;
-        self.run("cp", &["-r", &format!("{CHECKOUT}/deploy/helm"), "."])?;
+        self.run("cp", &["-r", &in_checkout("deploy/helm"), "."])?;
         self.write("helm/templates/_lookup.tpl", LOOKUP)?;
         self.write("helm/live.json", &live.to_string())?;
         self.write("values.json", &values.to_string())?;
@@ -128,15 +127,20 @@ fn with_flag(objects: &Objects, flag: &str) -> String {
     pods.into_keys().collect::<Vec<_>>().join(" ")
 }
 
+fn in_checkout(path: &str) -> String {
+    harness::checkout().join(path).display().to_string()
+}
+
 fn read(file: &str) -> Result<String> {
-    Ok(fs::read_to_string(format!("{CHECKOUT}/{file}"))?)
+    Ok(fs::read_to_string(in_checkout(file))?)
 }
 
 #[test]
 fn the_files_of_the_chart_are_current() -> Result<()> {
     let copy = tempfile::tempdir()?;
-    ensure!(Command::new(format!("{CHECKOUT}/tools/chart.sh")).arg(copy.path()).status()?.success());
-    let diff = Command::new("diff").arg("-rq").arg(copy.path()).arg(format!("{CHECKOUT}/deploy/helm")).output()?;
+    ensure!(Command::new(harness::checkout().join("tools/chart.sh")).arg(copy.path()).status()?.success());
+    let diff =
+        Command::new("diff").arg("-rq").arg(copy.path()).arg(harness::checkout().join("deploy/helm")).output()?;
     assert!(diff.status.success(), "run `tools/chart.sh deploy/helm`: {}", String::from_utf8_lossy(&diff.stdout));
     let version = env!("CARGO_PKG_VERSION");
     assert!(read("deploy/helm/Chart.yaml")?.contains(&format!("\nversion: {version}\nappVersion: {version}\n")));
@@ -176,7 +180,7 @@ fn the_chart_renders_the_manifests() -> Result<()> {
         ),
     ];
     for (overlay, edits, values) in cases {
-        chart.run("cp", &["-r", &format!("{CHECKOUT}/deploy/k8s"), &format!("{CHECKOUT}/deploy/mixin"), "."])?;
+        chart.run("cp", &["-r", &in_checkout("deploy/k8s"), &in_checkout("deploy/mixin"), "."])?;
         let file = format!("k8s/{overlay}/kustomization.yaml");
         let text = edits.iter().fold(read(&format!("deploy/{file}"))?, |text, (old, new)| text.replace(old, new));
         chart.write(&file, &text)?;
@@ -557,7 +561,7 @@ fn values_add_to_the_configuration_and_default_jobs_yield_to_monitors() -> Resul
 #[test]
 fn the_values_for_kube_prometheus_stack_add_its_alertmanager_and_our_dashboards() -> Result<()> {
     let Some(chart) = Chart::new()? else { return Ok(()) };
-    let file = format!("--values={CHECKOUT}/deploy/helm/values-kube-prometheus-stack.yaml");
+    let file = format!("--values={}/deploy/helm/values-kube-prometheus-stack.yaml", harness::checkout().display());
     let objects = chart.parse(&chart.helm(&["template", &file], &json!({}))?)?;
     let config = text_of(&objects["ConfigMap/narthex"]["data"]["prometheus.yml"]);
     assert!(config.contains("app.kubernetes.io/name=alertmanager") && !config.contains("kubelet"), "{config}");
@@ -626,7 +630,7 @@ fn openshift_chooses_the_ids_also_if_the_chart_is_a_dependency() -> Result<()> {
     let Some(chart) = Chart::new()? else { return Ok(()) };
     let values = json!({"openshift": true, "cluster": true, "backup": {"schedule": "@daily", "volumeClaim": "a"}});
     chart.run("mkdir", &["-p", "outer/charts"])?;
-    chart.run("cp", &["-r", &format!("{CHECKOUT}/deploy/helm"), "outer/charts/narthex"])?;
+    chart.run("cp", &["-r", &in_checkout("deploy/helm"), "outer/charts/narthex"])?;
     chart.write("outer/Chart.yaml", "{apiVersion: v2, name: outer, version: 1.0.0}")?;
     chart.write("outer/values.yaml", &json!({"narthex": values}).to_string())?;
     let objects = chart.parse(&chart.run(&chart.helm, &["template", "narthex", "outer"])?)?;

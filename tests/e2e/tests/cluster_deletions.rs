@@ -4,8 +4,8 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 use e2e::cluster::{Cluster, PATIENCE};
+use e2e::wait;
 use e2e::write::Series;
-use e2e::{features, wait};
 use harness::now_ms;
 
 use crate::deleting::backfill;
@@ -94,11 +94,6 @@ fn a_recent_backfill_is_read_although_its_series_was_deleted_before() -> Result<
     let store = cluster.add("store", "z1")?;
     cluster.start_all()?;
     cluster.until_number("querier-1", sum, 100.0)?;
-    wait::until_ok("the features are enabled", PATIENCE, || {
-        let map = cluster.data_of("querier-1", "/api/v1/status/cluster")?;
-        ensure!(features::are_defaults(&map), "{map}");
-        Ok(())
-    })?;
     cluster.post("querier-1", "/api/v1/admin/tsdb/delete_series?match[]=sales")?;
     cluster.until_number("querier-1", sum, 0.0)?;
     backfill(&cluster.bucket(), &times, 7)?;

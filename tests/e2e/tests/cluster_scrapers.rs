@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail, ensure};
 use e2e::api::{self, Range};
 use e2e::cluster::{Cluster, PATIENCE};
 use e2e::process::Signal;
-use e2e::{features, wait};
+use e2e::wait;
 use harness::{Client, now_ms};
 
 const INTERVAL_MS: i64 = 4_000;
@@ -135,9 +135,6 @@ impl ScrapingCluster {
         cluster.start_all()?;
         let cluster = ScrapingCluster { nodes: cluster, delays: SchedulingDelays::measure() };
         // A new cluster enables `stable-targets` after its first scrapes, which changes owners and ticks once.
-        wait::until("the features are enabled", PATIENCE, || {
-            Ok(features::are_defaults(&cluster.nodes.data_of("querier-1", "/api/v1/status/cluster")?).then_some(()))
-        })?;
         wait::until_ok("the old ticks have ended", PATIENCE, || {
             let since_ms = now_ms();
             cluster.until_scraped(since_ms, 3)?;

@@ -69,6 +69,7 @@ fn check_metrics(http: &str) -> Result<()> {
 
 #[test]
 fn the_cluster_of_the_documentation_starts_scrapes_itself_turns_tls_on_and_stops() -> Result<()> {
+    harness::use_real_clock();
     let folder = tempfile::tempdir()?;
     let ports = (10 + std::process::id() % 9).to_string();
     std::fs::write(folder.path().join("cluster.sh"), script("`cluster.sh`")?.replace(PORTS, &ports))?;
@@ -113,7 +114,7 @@ fn turn_tls_on(folder: &Path, querier: &str) -> Result<()> {
     };
     let before = now_ms();
     run(folder, STOP)?;
-    run(folder, concat!("'", env!("CARGO_MANIFEST_DIR"), "/../../deploy/certificate.sh' tls 2>/dev/null"))?;
+    run(folder, &format!("'{}/deploy/certificate.sh' tls 2>/dev/null", harness::checkout().display()))?;
     let script = std::fs::read_to_string(folder.join("cluster.sh"))?;
     let with_tls = script.replace("narthex \"$role\"", "narthex \"$role\" --grpc.config.file=tls/grpc.yml");
     ensure!(with_tls != script, "the script starts its nodes in another way");

@@ -81,6 +81,7 @@ impl Drills<'_> {
 
 #[test]
 fn the_drills_of_the_documentation_end_with_all_that_survived() -> Result<()> {
+    harness::use_real_clock();
     let folder = tempfile::tempdir()?;
     let [_, _, high, low] = std::process::id().to_be_bytes();
     let drills = Drills { folder: folder.path(), host: format!("127.{high}.{low}.2") };

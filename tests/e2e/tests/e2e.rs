@@ -94,6 +94,7 @@ mod tenant_queries;
 mod tenant_retention;
 mod tenant_rules;
 mod three_machines;
+mod two_groups;
 mod upgrade;
 mod upgrade_to_tenants;
 mod usage;

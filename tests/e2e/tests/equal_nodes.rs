@@ -137,7 +137,6 @@ fn queries_on_all_nodes_starve_neither_raft_nor_heartbeats() -> Result<()> {
     let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
     cluster.flags.push(format!("--query.max-concurrency={CLIENTS}"));
     cluster.start_all()?;
-    NODES.iter().try_for_each(|name| cluster.until_repaired(name))?;
     cluster.write("all-1", &Vec::from_iter((0..200).flat_map(sample)))?;
     // Each of its selectors is so little work that it is done on the thread that serves the request.
     let many = Vec::from_iter((1..=200).map(|n| format!("count(written{{n!=\"{n}\"}})"))).join(" + ");
@@ -231,7 +230,6 @@ fn a_node_that_runs_on_without_its_vote_is_repaired_and_lists_no_old_rules() -> 
     let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
     cluster.flags.push("--web.enable-rules-api".to_owned());
     cluster.start_all()?;
-    NODES.iter().try_for_each(|name| cluster.until_repaired(name))?;
     // Queriers ask the first ruler by name.
     admin(&cluster, &["remove-voter", "all-1"])?;
     cluster.until_says("all-1", "\nrepaired\nthis node has no vote")?;
@@ -444,7 +442,6 @@ fn the_cluster_continues_from_the_one_machine_that_has_kept_its_disk() -> Result
     let folder = tempfile::tempdir()?;
     let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
     cluster.start_all()?;
-    NODES.iter().try_for_each(|name| cluster.until_repaired(name))?;
     let [survivor, lost @ ..] = NODES;
     // So the survivor is one of the two that acknowledge.
     cluster.kill(lost[0])?;

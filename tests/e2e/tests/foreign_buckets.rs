@@ -150,7 +150,7 @@ fn sorted(answer: &Answer) -> Vec<api::Points> {
 #[test]
 fn answers_over_a_bucket_that_thanos_compacts_equal_those_of_its_store_gateway() -> Result<()> {
     const HOURS: i64 = 58;
-    let Some(thanos) = harness::variable("NARTHEX_THANOS").map(PathBuf::from) else {
+    let Some(thanos) = harness::peer::named("NARTHEX_THANOS").map(PathBuf::from) else {
         harness::skip("Thanos (NARTHEX_THANOS)");
         return Ok(());
     };

@@ -44,6 +44,7 @@ fn run_on_a(program: &Path, folder: &Path, text: &str) -> Result<()> {
 
 #[test]
 fn three_machines_with_garage_close_and_read_ranges_after_the_loss_of_one_and_replace_it() -> Result<()> {
+    harness::use_real_clock();
     let Some(program) = peer::find("GARAGE")? else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let garages = ["a", "b", "c"].into_iter().map(|host| start_garage(&program, &folder.path().join(host)));

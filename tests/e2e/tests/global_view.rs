@@ -76,8 +76,7 @@ fn a_single_process_reads_a_pair_by_store_api_with_tls_and_a_third_by_remote_rea
     let folder = tempfile::tempdir()?;
     let now = now_ms();
     let setup = |name: &str| Setup::narthex(&folder.path().join(name));
-    let mut certificate =
-        std::process::Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/certificate.sh"));
+    let mut certificate = std::process::Command::new(harness::checkout().join("deploy/certificate.sh"));
     ensure!(certificate.arg("tls").current_dir(folder.path()).output()?.status.success(), "make a certificate");
     let tls = folder.path().join("tls");
     let addresses = [free_address()?, free_address()?];
@@ -219,7 +218,7 @@ struct Thanos {
 
 impl Thanos {
     fn is_there() -> bool {
-        harness::variable("NARTHEX_THANOS")
+        harness::peer::named("NARTHEX_THANOS")
             .or_else(|| {
                 harness::skip("Thanos (NARTHEX_THANOS)");
                 None
@@ -230,7 +229,7 @@ impl Thanos {
     fn start(folder: &Path, arguments: &[&str]) -> Result<Thanos> {
         let grpc = free_address()?;
         let http = free_address()?;
-        let mut command = process::command(Path::new(&harness::variable("NARTHEX_THANOS").unwrap_or_default()));
+        let mut command = process::command(Path::new(&harness::peer::named("NARTHEX_THANOS").unwrap_or_default()));
         command
             .args(arguments)
             .args([format!("--grpc-address={grpc}"), format!("--http-address={http}")])

@@ -388,7 +388,7 @@ fn blocks_older_than_the_retention_are_deleted() -> Result<()> {
 #[test]
 fn thanos_finds_no_fault_in_blocks_of_all_lengths() -> Result<()> {
     const DAY_MS: i64 = 24 * HOUR_MS;
-    let Some(thanos) = harness::variable("NARTHEX_THANOS").map(PathBuf::from) else {
+    let Some(thanos) = harness::peer::named("NARTHEX_THANOS").map(PathBuf::from) else {
         harness::skip("Thanos (NARTHEX_THANOS)");
         return Ok(());
     };

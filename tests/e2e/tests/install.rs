@@ -8,11 +8,8 @@ use anyhow::{Context, Result, ensure};
 use e2e::narthex::{REQUEST_TIMEOUT, START_TIMEOUT, binary};
 use e2e::process::{self, Process};
 use e2e::{api, wait};
+use harness::checkout;
 use harness::{Client, now_ms};
-
-fn checkout() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
-}
 
 fn run(command: &mut Command) -> Result<String> {
     let Output { status, stdout, stderr } = command.output().with_context(|| format!("run {command:?}"))?;

@@ -23,7 +23,7 @@ const DASHBOARDS: [&str; 3] = [
 const VARIABLES: [(&str, &str); 3] = [("$__rate_interval", "1m"), ("$job", ".*"), ("$instance", ".*")];
 
 fn file(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/mixin").join(name)
+    harness::checkout().join("deploy/mixin").join(name)
 }
 
 #[test]

@@ -67,7 +67,6 @@ fn each_of_three_equal_nodes_serves_uploads_backups_and_removals() -> Result<()>
     cluster.flags.extend(SHARED_FLAGS.map(str::to_owned));
     cluster.start_all()?;
     let names = cluster.names();
-    names.iter().try_for_each(|name| cluster.until_repaired(name))?;
 
     // A load balancer sends the steps of an upload to different nodes.
     let block = "01ARZ3NDEKTSV4RRFFQ69G5FAV";

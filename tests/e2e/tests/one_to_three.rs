@@ -255,7 +255,7 @@ fn samples_deletions_and_alerts_last_from_one_released_process_to_six_nodes() ->
     let folder = tempfile::tempdir()?;
     let mut site = Site::new(folder.path(), &[])?;
     released.unpack_data(&folder.path().join(OLD))?;
-    site.start_alone(&released.unpack_program(folder.path())?)?;
+    site.start_alone(&released.program()?)?;
     site.write_and_delete()?;
     let starts = raise_alerts(&mut site.client(OLD), 2)?;
     let answers = released.answers()?;
@@ -462,7 +462,7 @@ fn a_takeover_waits_for_a_shared_bucket_and_is_repeated_after_a_released_version
     let folder = tempfile::tempdir()?;
     let mut site = Site::new(folder.path(), &[])?;
     let sample = |name| [Series::new(name, &[]).with_sample(now_ms(), 1.0)];
-    let earlier = released.unpack_program(folder.path())?;
+    let earlier = released.program()?;
     site.start_alone(&earlier)?;
     site.cluster.stop(OLD)?;
     site.start_alone(&binary()?)?;

@@ -96,7 +96,6 @@ fn one_reload_reaches_the_nodes_with_the_same_files_and_the_others_are_named() -
     let (mut cluster, _alertmanager) = monitoring(folder.path())?;
     cluster.flags.push("--web.enable-lifecycle".to_owned());
     cluster.start_all()?;
-    NODES.iter().try_for_each(|name| cluster.until_repaired(name))?;
     until_scraped(&cluster, "all-1")?;
     let changed = cluster.config.replace("job_name: j,", "job_name: j, scrape_timeout: 1900ms,");
     ["all-1", "all-2"].iter().try_for_each(|name| std::fs::write(cluster.config_file(name), &changed))?;
@@ -129,8 +128,8 @@ fn one_reload_reaches_the_nodes_with_the_same_files_and_the_others_are_named() -
 fn a_node_that_stops_is_not_ready_but_serves_until_a_second_signal_or_its_time_is_over() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let (mut cluster, _alertmanager) = monitoring(folder.path())?;
+    cluster.has_short_timers = false;
     cluster.start_all()?;
-    NODES.iter().try_for_each(|name| cluster.until_repaired(name))?;
     let told = Instant::now();
     cluster.process("all-3")?.signal(Signal::Term)?;
     cluster.until_says("all-3", "is not ready.\nstopping")?;
@@ -252,7 +251,6 @@ fn a_backup_leads_back_to_one_process() -> Result<()> {
     let mut cluster = Cluster::of_equal_nodes(&tool.path("cluster"), 3)?;
     cluster.flags.push("--web.enable-backup-api".to_owned());
     cluster.start_all()?;
-    NODES.iter().try_for_each(|name| cluster.until_repaired(name))?;
     cluster.write("all-1", &sample(0))?;
     let backup = format!("backup --url={} backup", cluster.http("all-2"));
     wait::until_ok("the backup is made", PATIENCE, || tool.check(&backup, 0, &[]))?;

@@ -144,8 +144,7 @@ fn gauge_call() -> Result<Vec<u8>> {
 #[test]
 fn the_port_of_grpc_has_the_tls_of_the_web_file() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut certificate =
-        process::command(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/certificate.sh")));
+    let mut certificate = process::command(&harness::checkout().join("deploy/certificate.sh"));
     ensure!(certificate.arg(folder.path()).output()?.status.success(), "make a certificate");
     std::fs::write(folder.path().join("call"), gauge_call()?)?;
     let grpc = free_address()?;

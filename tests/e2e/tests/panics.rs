@@ -47,7 +47,7 @@ const TAKEOVER: &str = "takeover";
 
 /// The names that the product passes to these functions of `process::task`.
 fn names(functions: &[&str]) -> Result<BTreeSet<String>> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let root = harness::checkout();
     let mut pending = vec![root.join("crates"), root.join("services")];
     let mut names = BTreeSet::new();
     while let Some(path) = pending.pop() {
@@ -189,11 +189,6 @@ fn a_node_of_a_cluster_ends_with_the_name_of_a_task_that_panics() -> Result<()> 
     let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
     cluster.flags.push(format!("--grpc.config.file={}", tls.join("grpc.yml").display()));
     cluster.start_all()?;
-    cluster.until_repaired("all-3")?;
-    // If the founder ends sooner, the features wait for the downgrade window, and with them some tasks.
-    wait::until("the features are enabled", PATIENCE, || {
-        Ok(e2e::features::are_defaults(&cluster.data_of("all-3", "/api/v1/status/cluster")?).then_some(()))
-    })?;
     cluster.kill("all-3")?;
     for task in OF_CLUSTER {
         check_node_ends(&mut cluster, "all-3", task)?;

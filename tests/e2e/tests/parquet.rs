@@ -241,7 +241,7 @@ for file in sorted(glob.glob("chunks/*.parquet")):
     print(len(set(map(repr, lists))), sum(map(len, lists[0])))
 "#;
     let Some(python) = e2e::peer::find("PARQUET_PYTHON")? else { return Ok(()) };
-    let block = concat!(env!("CARGO_MANIFEST_DIR"), "/../../crates/compaction/golden-compact");
+    let block = harness::checkout().join("crates/compaction/golden-compact");
     let output = Command::new(python).args(["-c", READ]).current_dir(block).output()?;
     ensure!(output.stdout == b"1 480\n1 1917\n1 957\n", "{output:?}");
     Ok(())
@@ -332,7 +332,7 @@ fn the_last_release_refuses_the_directory_and_deletes_no_parquet_block_of_a_shar
     let Some(released) = released::version("0.3") else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let folder = folder.path();
-    let program = released.unpack_program(folder)?;
+    let program = released.program()?;
     let (setup, block) = with_parquet_block(folder)?;
     let mut old = Setup::narthex(&folder.join("new"))?.run_by(&program).launch_with_log("old.log")?;
     ensure!(!old.exit(START_TIMEOUT)?.success(), "{}", old.log_tail());
@@ -355,7 +355,7 @@ fn the_last_release_refuses_the_directory_and_deletes_no_parquet_block_of_a_shar
 
 #[test]
 fn the_compactor_of_thanos_deletes_no_parquet_block() -> Result<()> {
-    let Some(thanos) = harness::variable("NARTHEX_THANOS").map(PathBuf::from) else {
+    let Some(thanos) = harness::peer::named("NARTHEX_THANOS").map(PathBuf::from) else {
         harness::skip("Thanos (NARTHEX_THANOS)");
         return Ok(());
     };

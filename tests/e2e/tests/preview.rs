@@ -19,7 +19,7 @@ fn start(cluster: &mut Cluster, folder: &std::path::Path) -> Result<()> {
     std::fs::write(folder.join("rules.yml"), RULES)?;
     std::fs::write(folder.join("rulers.yml"), "rule_files: [rules.yml]")?;
     cluster.flag("ruler-1", format!("--config.file={}", folder.join("rulers.yml").display()));
-    cluster.start_all()
+    cluster.start_all_unsettled()
 }
 
 /// Waits until the rule was evaluated, and the querier shows this as its first empty selector.
@@ -73,12 +73,12 @@ fn a_rule_names_its_empty_selector_until_series_come_and_is_compared_with_a_chan
     std::fs::write(&changed, RULES.replace("3m", "1m"))?;
     let url = format!("--url=http://{}", cluster.http("querier-1"));
     let arguments = ["tool", "preview", "rules", &url, "--start=-20m", "--max-firings=1"];
-    let output = Command::new(cluster.program()).args(arguments).arg(&changed).output()?;
+    let output = e2e::process::command(cluster.program()).args(arguments).arg(&changed).output()?;
     ensure!(output.stdout == b"Long: 2 times, now 1; for 5m in all, now 2m\nOptional: never, now 0\n", "{output:?}");
     ensure!(output.status.code() == Some(3), "{output:?}");
     ensure!(String::from_utf8_lossy(&output.stderr).contains("queue has no samples from the start"), "{output:?}");
 
-    let output = Command::new(cluster.program()).args(["tool", "changes", &url, r#"{a="c"}"#]).output()?;
+    let output = e2e::process::command(cluster.program()).args(["tool", "changes", &url, r#"{a="c"}"#]).output()?;
     ensure!(String::from_utf8_lossy(&output.stdout).contains("1 series of other began."), "{output:?}");
     Ok(())
 }
@@ -102,7 +102,7 @@ fn a_closed_output_fails_only_the_commands_that_write() -> Result<()> {
 fn the_status_of_rules_travels_to_and_from_a_version_without_empty_selectors() -> Result<()> {
     let Some(released) = released::version("0.4") else { return Ok(()) };
     let folder = tempfile::tempdir()?;
-    let old = released.unpack_program(folder.path())?;
+    let old = released.program()?;
     let new = Cluster::new(folder.path(), 0)?.program().to_owned();
     let mut cluster = Cluster::of_program(&old, folder.path(), 1)?;
     cluster.flag("ruler-1", "--cluster.replication-factor=1".to_owned());

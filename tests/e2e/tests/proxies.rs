@@ -65,7 +65,7 @@ fn bearer(folder: &Path, claims: &Value) -> Result<String> {
 
 #[test]
 fn behind_prom_label_proxy_a_team_sees_only_its_own_series() -> Result<()> {
-    let Some(program) = harness::variable("NARTHEX_LABEL_PROXY") else {
+    let Some(program) = harness::peer::named("NARTHEX_LABEL_PROXY") else {
         harness::skip("prom-label-proxy (NARTHEX_LABEL_PROXY)");
         return Ok(());
     };
@@ -100,7 +100,7 @@ fn behind_prom_label_proxy_a_team_sees_only_its_own_series() -> Result<()> {
 
 #[test]
 fn behind_oauth2_proxy_a_user_gets_the_tenant_of_a_claim_and_nothing_without_one() -> Result<()> {
-    let Some(program) = harness::variable("NARTHEX_OAUTH2_PROXY") else {
+    let Some(program) = harness::peer::named("NARTHEX_OAUTH2_PROXY") else {
         harness::skip("oauth2-proxy (NARTHEX_OAUTH2_PROXY)");
         return Ok(());
     };

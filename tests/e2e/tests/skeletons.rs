@@ -106,6 +106,7 @@ fn run(command: &mut Command) -> Result<String> {
 
 #[test]
 fn one_process_and_a_cluster_read_skeletons_and_others_read_their_block() -> Result<()> {
+    harness::use_real_clock();
     let folder = tempfile::tempdir()?;
     let setup = Setup::narthex(&folder.path().join("all"))?;
     std::fs::create_dir_all(setup.data())?;
@@ -163,7 +164,7 @@ fn in_a_cluster(folder: &Path, block: &Path, history: &History, answers: &[Value
 
 fn by_other_programs(folder: &Path, block: &Path, history: &History, answers: &[Value]) -> Result<()> {
     if let Some(released) = released::newest() {
-        let setup = Setup::narthex(&folder.join("released"))?.run_by(&released.unpack_program(folder)?);
+        let setup = Setup::narthex(&folder.join("released"))?.run_by(&released.program()?);
         copy(block, &setup.data().join("bucket"))?;
         let mut server = setup.start()?;
         let path = format!("/api/v1/query_range?{}", history.parameters(QUERIES[0], "1h"));

@@ -11,8 +11,6 @@ use e2e::wait;
 
 use crate::documents::{KillOnDrop, script};
 
-const CHECKOUT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
-
 /// Needs Thanos. `migration.rs` runs its commands.
 const THANOS_PAGE: &str = "from-thanos-and-mimir.md";
 
@@ -57,7 +55,7 @@ fn run_page(page: &str) -> Result<usize> {
     };
     fs::write(folder.join("cluster.sh"), adapt(script("`cluster.sh`")?))?;
     fs::write(folder.join(".curlrc"), "fail\nsilent\nshow-error\nnoproxy = \"*\"\n")?;
-    std::os::unix::fs::symlink(format!("{CHECKOUT}/deploy"), folder.join("deploy"))?;
+    std::os::unix::fs::symlink(harness::checkout().join("deploy"), folder.join("deploy"))?;
     let program = binary()?;
     let programs = program.parent().context("the binary lies in a folder")?.display();
     let shell = |line: &str, log: &str| {
@@ -94,11 +92,12 @@ fn run_page(page: &str) -> Result<usize> {
 
 #[test]
 fn the_commands_of_the_pages_for_starting_work() -> Result<()> {
+    harness::use_real_clock();
     for (start, test) in NOT_RUN {
-        ensure!(Path::new(CHECKOUT).join(test).exists(), "{start}: there is no {test}");
+        ensure!(harness::checkout().join(test).exists(), "{start}: there is no {test}");
     }
     let mut count = 0;
-    for entry in fs::read_dir(format!("{CHECKOUT}/docs/start"))? {
+    for entry in fs::read_dir(harness::checkout().join("docs/start"))? {
         let path = entry?.path();
         if !path.ends_with(THANOS_PAGE) {
             count += run_page(&fs::read_to_string(&path)?).with_context(|| path.display().to_string())?;

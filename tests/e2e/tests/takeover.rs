@@ -122,7 +122,7 @@ fn check(prometheus: Setup) -> Result<()> {
     let narthex = Setup::narthex(data.parent().context("a data directory in a folder")?)?;
     // The oldest released version imports nothing. If it was started on the directory, it has left its own files there.
     if let Some(released) = released::version("0.1") {
-        let program = released.unpack_program(data.parent().context("a folder")?)?;
+        let program = released.program()?;
         server.kill()?;
         narthex.clone().run_by(&program).start()?.stop()?;
         ensure!(blocks(&data.join("bucket"))? == 0, "{} has imported the directory already", released.version);

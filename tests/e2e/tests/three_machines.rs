@@ -73,6 +73,7 @@ impl Machines {
 
 #[test]
 fn three_machines_become_a_cluster_in_five_steps_and_each_can_be_replaced() -> Result<()> {
+    harness::use_real_clock();
     let section = PAGE.split("\n## ").nth(1).filter(|text| text.starts_with("Three machines")).context("no section")?;
     ensure!(section.contains("\n5. ") && !section.contains("\n6. "), "there are not five steps");
     let blocks = section.split("```").skip(1).step_by(2).filter_map(|block| Some(block.split_once('\n')?.1));

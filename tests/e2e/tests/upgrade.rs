@@ -217,7 +217,7 @@ fn features_of(program: &Path) -> Result<BTreeSet<String>> {
     for name in cluster.names() {
         cluster.run_by(&name, program.to_path_buf());
     }
-    cluster.start_all()?;
+    cluster.start_all_unsettled()?;
     Ok(features::listed(&cluster.data_of("querier-1", "/api/v1/status/cluster")?))
 }
 
@@ -237,7 +237,7 @@ fn check_way_back(released: &Released) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let now = now_ms();
     let current = Setup::narthex(folder.path())?;
-    let earlier = current.clone().run_by(&released.unpack_program(folder.path())?);
+    let earlier = current.clone().run_by(&released.program()?);
     let push = |server: &mut Server, name: &str, text: &str| {
         let mut series = Series::new(name, &[("text", text)]);
         series.samples.push((now, 1.0));
@@ -283,7 +283,7 @@ fn after_the_downgrade_window_a_released_version_refuses_the_directory_and_harms
     let folder = tempfile::tempdir()?;
     let now = now_ms();
     let current = Setup::narthex(folder.path())?;
-    let earlier = current.clone().run_by(&released.unpack_program(folder.path())?);
+    let earlier = current.clone().run_by(&released.program()?);
     let push = |server: &mut Server, when: &str| {
         write::push(&mut server.client, &[Series::new("orders", &[("when", when)]).with_sample(now, 1.0)])
     };
@@ -310,7 +310,7 @@ fn a_new_directory_has_no_downgrade_window() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let current = Setup::narthex(folder.path())?;
     current.start()?.stop()?;
-    let mut refused = current.run_by(&released.unpack_program(folder.path())?).launch()?;
+    let mut refused = current.run_by(&released.program()?).launch()?;
     ensure!(!refused.exit(PATIENCE)?.success(), "{}", refused.log_tail());
     Ok(())
 }
@@ -319,10 +319,10 @@ fn a_new_directory_has_no_downgrade_window() -> Result<()> {
 fn a_released_node_joins_only_if_it_can_read_messages_of_the_others() -> Result<()> {
     for released in released::all() {
         let folder = tempfile::tempdir()?;
-        let program = released.unpack_program(folder.path())?;
+        let program = released.program()?;
         let known = features_of(&program)?;
         let mut cluster = Cluster::of_factor(folder.path(), 1)?;
-        cluster.start_all()?;
+        cluster.start_all_unsettled()?;
         let enabled = wait::until_ok("a new cluster uses its features", PATIENCE, || {
             let map = cluster.data_of("querier-1", "/api/v1/status/cluster")?;
             ensure!(features::are_defaults(&map), "{map}");

@@ -110,7 +110,7 @@ fn while_tenants_are_off_the_header_is_ignored_and_a_released_version_takes_the_
     let setup = Setup::narthex(folder.path())?.with_flag("--web.enable-rules-api");
     let address = setup.address();
     let tenant = Some("team-a");
-    let earlier = setup.clone().run_by(&released.unpack_program(folder.path())?);
+    let earlier = setup.clone().run_by(&released.program()?);
     earlier.start()?.stop()?;
     let server = setup.with_flag(&tenants_flag(folder.path(), false)?).start()?;
     until_pushed(&address, tenant, "orders")?;
@@ -137,10 +137,10 @@ fn a_cluster_enables_tenants_when_its_last_released_node_is_upgraded() -> Result
     let last = cluster.add("distributor", "z1")?;
 
     // A released ruler creates the cluster. A new one would enable its features at once, and refuse the released node.
-    let program = released.unpack_program(folder.path())?;
+    let program = released.program()?;
     cluster.run_by("ruler-1", program.clone());
     cluster.run_by(&last, program);
-    cluster.start_all()?;
+    cluster.start_all_unsettled()?;
     wait::until("the released node has joined", PATIENCE, || {
         let nodes = cluster.data_of("ruler-1", "/api/v1/status/cluster")?["nodes"].to_string();
         Ok(nodes.contains(&last).then_some(()))

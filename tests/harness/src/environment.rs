@@ -1,12 +1,11 @@
-//! The clock and the environment.
+//! The checkout and the environment.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::path::PathBuf;
 
-/// Milliseconds since 1970.
-#[expect(clippy::disallowed_methods, reason = "the one place where tests read the clock")]
-pub fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock is past 1970");
-    i64::try_from(since.as_millis()).expect("the clock is before the year 292 million")
+/// The root of the checkout in which the test runs. The test may have been built in another one.
+pub fn checkout() -> PathBuf {
+    let package = std::env::current_dir().expect("cargo runs a test in the folder of its package");
+    package.ancestors().find(|folder| folder.join("tools/peers.sh").is_file()).unwrap_or(&package).to_owned()
 }
 
 /// An environment variable, or `None` if it is unset or empty.

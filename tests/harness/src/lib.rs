@@ -2,6 +2,7 @@
 //! recorded answers of Prometheus, other programs to test with, generated pages, and the report of skipped tests.
 #![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 
+mod clock;
 pub mod conformance;
 mod damage;
 mod environment;
@@ -13,12 +14,13 @@ pub mod protobuf;
 mod random;
 mod skip;
 
+pub use clock::{clock_behind_ms, now_ms, use_real_clock};
 pub use damage::damaged;
-pub use environment::{now_ms, variable};
+pub use environment::{checkout, variable};
 pub use generated::check_generated;
 pub use http::{Client, Response, percent};
 pub use ports::{free_address, free_port};
-pub use random::{Random, seed};
+pub use random::{Random, seed, seeds};
 pub use skip::skip;
 
 /// Two lower-case digits for each byte.

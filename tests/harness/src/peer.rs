@@ -12,8 +12,7 @@ use anyhow::{Result, ensure};
 pub fn find(name: &str) -> Result<Option<PathBuf>> {
     static UNPACKED: OnceLock<HashMap<String, String>> = OnceLock::new();
     let variable = format!("NARTHEX_PEER_{name}");
-    let Some(path) = crate::variable(&variable).or_else(|| UNPACKED.get_or_init(unpacked).get(&variable).cloned())
-    else {
+    let Some(path) = named(&variable).or_else(|| UNPACKED.get_or_init(unpacked).get(&variable).cloned()) else {
         crate::skip(&format!("a program from tools/peers.sh ({variable})"));
         return Ok(None);
     };
@@ -21,11 +20,14 @@ pub fn find(name: &str) -> Result<Option<PathBuf>> {
     Ok(Some(PathBuf::from(path)))
 }
 
+/// The path of a program that a variable names.
+pub fn named(variable: &str) -> Option<String> {
+    crate::use_real_clock();
+    crate::variable(variable)
+}
+
 fn unpacked() -> HashMap<String, String> {
-    // Cargo runs tests in the folder of their package. The folder at compile time may be another checkout.
-    let package = std::env::current_dir().unwrap_or_default();
-    let script = package.ancestors().map(|folder| folder.join("tools/peers.sh")).find(|path| path.is_file());
-    let output = script.and_then(|script| Command::new("bash").arg(script).arg("--env").output().ok());
+    let output = Command::new("bash").arg(crate::checkout().join("tools/peers.sh")).arg("--env").output().ok();
     let text = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
     let pairs = text.lines().filter_map(|line| line.split_once('='));
     pairs.map(|(name, path)| (name.to_string(), path.to_string())).collect()

@@ -72,9 +72,16 @@ impl Random {
 /// The seed in `NARTHEX_SEED`, or another one in each run. Prints it, so that a failure can be repeated.
 pub fn seed(test: &str) -> u64 {
     let given = crate::variable("NARTHEX_SEED").and_then(|text| text.parse().ok());
-    let seed = given.unwrap_or_else(|| crate::now_ms().unsigned_abs() ^ u64::from(std::process::id()) << 44);
+    let seed = given.unwrap_or_else(|| crate::clock::real_ms().unsigned_abs() ^ u64::from(std::process::id()) << 44);
     eprintln!("{test}: NARTHEX_SEED={seed}");
     seed
+}
+
+/// So many consecutive seeds, which follow from [`seed`]. Neighbouring values of `NARTHEX_SEED` share none.
+pub fn seeds(count: u64) -> std::ops::Range<u64> {
+    // Small enough for tests to compute with.
+    let first = Random::new(seed("seeds")).bits() >> 32;
+    first..first + count
 }
 
 #[cfg(test)]

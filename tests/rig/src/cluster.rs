@@ -15,7 +15,7 @@ use serde_json::Value;
 use crate::node::{Node, zone_of_host};
 use crate::process::{self, Process, Signal};
 use crate::write::{self, Series};
-use crate::{api, wait};
+use crate::{api, features, wait};
 
 /// How long tests wait for a condition: ten times what it takes on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(240);
@@ -277,8 +277,38 @@ impl Cluster {
         idle.collect::<Vec<_>>().iter().try_for_each(|name| self.launch(name))
     }
 
-    /// Starts all stopped nodes, and waits until all nodes are ready.
+    /// Starts all stopped nodes, and waits until the cluster has its members, is repaired and has its features.
     pub fn start_all(&mut self) -> Result<()> {
+        self.start_all_unsettled()?;
+        for name in self.names() {
+            let settled = wait::until_ok(&format!("{name} has settled"), PATIENCE, || self.ensure_settled(&name));
+            settled.with_context(|| self.log_tail(&name))?;
+        }
+        Ok(())
+    }
+
+    /// Judges by the node's own cluster map.
+    fn ensure_settled(&self, name: &str) -> Result<()> {
+        let status = self.data_of(name, "/api/v1/status/cluster")?;
+        let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
+        for (node, _) in self.running() {
+            let is_up = list(&status["nodes"]).iter().any(|one| one["name"] == *node.id && one["state"] == "up");
+            ensure!(is_up, "{} is not up: {}", node.id, status["nodes"]);
+        }
+        let pending = features::pending(&status);
+        ensure!(pending.is_empty(), "these features are not enabled: {pending:?}");
+        let has_ingesters = self.running().any(|(node, _)| matches!(node.role, "ingester" | "all"));
+        ensure!(!has_ingesters || status["partitionsWithoutOwner"] == 0, "partitions have no owner: {status}");
+        let mut members = list(&status["groups"]).into_iter().flat_map(|group| list(&group["members"]));
+        if members.any(|member| member["node"] == *self.node(name).id) {
+            let page = self.text(name, "/-/ready")?;
+            ensure!(page.contains("\nrepaired\n"), "{page}");
+        }
+        Ok(())
+    }
+
+    /// Starts all stopped nodes, and waits only until they are ready.
+    pub fn start_all_unsettled(&mut self) -> Result<()> {
         self.launch_all()?;
         self.names().iter().try_for_each(|name| self.until_ready(name))
     }

@@ -22,6 +22,11 @@ pub fn are_defaults(status: &Value) -> bool {
     !defaults.is_empty() && enabled(status) == defaults
 }
 
+/// The features that a cluster enables by itself, and has not enabled yet.
+pub fn pending(status: &Value) -> BTreeSet<String> {
+    names(status, |feature| feature["enabled"] != true && !ON_REQUEST.iter().any(|name| feature["name"] == *name))
+}
+
 fn names(status: &Value, is_wanted: impl Fn(&Value) -> bool) -> BTreeSet<String> {
     let features = status["features"].as_array().into_iter().flatten().filter(|feature| is_wanted(feature));
     features.filter_map(|feature| feature["name"].as_str()).map(str::to_owned).collect()

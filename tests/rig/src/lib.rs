@@ -3,6 +3,7 @@
 
 pub mod api;
 pub mod cluster;
+pub mod features;
 pub mod histogram;
 pub mod node;
 pub mod process;

@@ -29,15 +29,16 @@ pub fn built_binary(name: &str) -> Result<PathBuf> {
 }
 
 /// A command that the kernel kills when the thread that started it ends. `setpriv` execs, so the process id is that of the program.
+/// A Narthex that it starts has the clock of the test.
 pub fn command(program: &Path) -> Command {
     let setpriv = Path::new("/usr/bin/setpriv");
+    let mut command = Command::new(program);
     if setpriv.exists() {
-        let mut command = Command::new(setpriv);
+        command = Command::new(setpriv);
         command.args(["--pdeathsig", "KILL", "--"]).arg(program);
-        command
-    } else {
-        Command::new(program)
     }
+    command.env("NARTHEX_CLOCK_BEHIND_MS", harness::clock_behind_ms().to_string());
+    command
 }
 
 /// The variable that shortens the timers of Narthex.

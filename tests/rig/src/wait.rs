@@ -4,8 +4,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(25);
-
 /// Calls `ask` until it returns a value. An error ends the wait at once.
 pub fn until<T>(what: &str, most: Duration, mut ask: impl FnMut() -> Result<Option<T>>) -> Result<T> {
     let began = Instant::now();
@@ -16,7 +14,7 @@ pub fn until<T>(what: &str, most: Duration, mut ask: impl FnMut() -> Result<Opti
         if began.elapsed() >= most {
             bail!("{what}: not within {most:?}");
         }
-        std::thread::sleep(POLL_INTERVAL);
+        pause(began);
     }
 }
 
@@ -27,7 +25,12 @@ pub fn until_ok<T>(what: &str, most: Duration, mut ask: impl FnMut() -> Result<T
         match ask() {
             Ok(answer) => return Ok(answer),
             Err(e) if began.elapsed() >= most => return Err(e.context(format!("{what}: not within {most:?}"))),
-            Err(_) => std::thread::sleep(POLL_INTERVAL),
+            Err(_) => pause(began),
         }
     }
+}
+
+/// A long wait polls less often, which leaves the CPU to the processes that it waits for.
+fn pause(began: Instant) {
+    std::thread::sleep((began.elapsed() / 20).clamp(Duration::from_millis(25), Duration::from_millis(200)));
 }

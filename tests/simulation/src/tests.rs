@@ -10,7 +10,7 @@ const SEEDS: u64 = 15_000;
 #[test]
 fn the_protocol_passes_and_everything_happens() {
     let mut total = Report::default();
-    for seed in 0..SEEDS {
+    for seed in harness::seeds(SEEDS) {
         match run(seed, Rules::ALL) {
             Ok(report) => total.add(report),
             Err(failure) => panic!("{failure}"),
@@ -43,7 +43,7 @@ fn the_protocol_passes_and_everything_happens() {
 
 #[test]
 fn a_seed_reproduces() {
-    for seed in 0..20 {
+    for seed in harness::seeds(20) {
         assert_eq!(run(seed, Rules::ALL), run(seed, Rules::ALL));
     }
 }

@@ -2,7 +2,7 @@
 import { spawn } from 'node:child_process';
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import net from 'node:net';
-import { homedir, tmpdir } from 'node:os';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { readBuiltPage, servePage } from './page-server.mjs';
 import { forward } from './reverse-proxy.mjs';
@@ -11,8 +11,8 @@ const START_MS_MAX = 60_000;
 
 /** The program that NARTHEX_BINARY names, else the one that `cargo build` made. */
 export function findBinary() {
-  const cache = process.env.XDG_CACHE_HOME ?? join(homedir(), '.cache');
-  const binary = process.env.NARTHEX_BINARY ?? join(cache, 'narthex-target/debug/narthex');
+  const target = process.env.CARGO_TARGET_DIR ?? join(import.meta.dirname, '../../../target');
+  const binary = process.env.NARTHEX_BINARY ?? join(target, 'debug/narthex');
   return existsSync(binary) ? binary : undefined;
 }
 

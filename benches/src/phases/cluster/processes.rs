@@ -92,7 +92,7 @@ impl Processes {
             }
             self.cluster.launch(&name)?;
         }
-        self.cluster.start_all()
+        self.cluster.start_all_unsettled()
     }
 
     /// host:port for remote write.

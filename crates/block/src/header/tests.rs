@@ -36,7 +36,7 @@ impl RangeRead for CountedFile {
 #[test]
 fn a_block_with_an_index_header_gives_the_same_answers() {
     let folder = tempfile::tempdir().unwrap();
-    for seed in 1..20 {
+    for seed in harness::seeds(19) {
         let memory = in_memory(&random_series(&mut Random::new(seed), 200), WriterLimits::default());
         let near = open(&memory).unwrap();
         let reads = Arc::new(AtomicUsize::new(0));
@@ -96,7 +96,7 @@ fn damage_anywhere_in_a_header_is_detected() {
 fn arbitrary_bytes_as_a_header_never_panic() {
     let folder = tempfile::tempdir().unwrap();
     let mut random = Random::new(11);
-    for seed in 1..5 {
+    for seed in harness::seeds(4) {
         let memory = in_memory(&random_series(&mut Random::new(seed), 30), WriterLimits::default());
         let path = folder.path().join("header");
         IndexHeader::write(&memory, &path).unwrap();

@@ -158,7 +158,7 @@ fn concurrent_random_reads_are_right_whatever_the_size_of_the_cache() {
         let remote = Remote::new(0);
         let file = remote.through(&cache);
         std::thread::scope(|scope| {
-            for seed in 0..4 {
+            for seed in harness::seeds(4) {
                 let remote = &remote;
                 let file = &file;
                 let mut random = Random::new(seed);

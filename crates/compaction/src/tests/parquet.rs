@@ -10,8 +10,8 @@ use super::*;
 use crate::{CheckError, check_digest};
 
 const HOUR: i64 = HOURS_2 / 2;
-const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/golden");
-const GOLDEN_COMPACT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/golden-compact");
+const GOLDEN: &str = "golden";
+const GOLDEN_COMPACT: &str = "golden-compact";
 
 type Series = Vec<(i64, SampleValue)>;
 

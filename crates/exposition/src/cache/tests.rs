@@ -247,7 +247,7 @@ fn edit(lines: &mut Vec<String>, random: &mut Random, fresh: &mut usize) {
 
 #[test]
 fn cached_bodies_give_the_same_samples_as_the_parser() {
-    for seed in 1..60u64 {
+    for seed in harness::seeds(59) {
         let mut random = Random::new(seed);
         let mut lines: Vec<String> = (0..40).map(|i| format!("m{}{{i=\"{i}\"}} {i}\n", i % 7)).collect();
         lines.insert(3, "# TYPE m1 histogram\n".to_owned());

@@ -139,7 +139,7 @@ async fn a_member_of_the_only_group_reads_a_week_from_its_own_store_without_task
 
 #[tokio::test(start_paused = true)]
 async fn reads_behind_a_barrier_are_complete_or_say_what_is_missing() {
-    for seed in 0..300 {
+    for seed in harness::seeds(300) {
         for faults in [Faults::Tolerable, Faults::Any] {
             let mut case = Case::new(seed, faults);
             case.fake.fake_cluster.lock().own = (seed % 4 < 3).then(|| replica(0, seed as usize % 4));

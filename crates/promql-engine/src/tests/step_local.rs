@@ -40,7 +40,7 @@ fn queries_that_depend_on_their_range_are_not_step_local() {
 #[test]
 fn spliced_parts_of_random_queries_equal_the_whole() {
     let mut compared = 0;
-    for seed in 1000..1400 {
+    for seed in harness::seeds(400) {
         let mut random = Random::new(seed);
         let mut grammar = Grammar { random: &mut random, several_names: false, in_subquery: false };
         let series = grammar.series();

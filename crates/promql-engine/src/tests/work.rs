@@ -106,7 +106,7 @@ fn the_engine_locks_only_to_finish_to_record_summaries_and_to_share_rows() {
         let entries = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
         entries.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
     }
-    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let sources = harness::checkout().join("crates/promql-engine/src");
     let locks = ["Mutex", "RwLock", "Condvar", "OnceLock", "Semaphore", "mpsc", "parking_lot"];
     let mut found: Vec<PathBuf> = files(&sources);
     found.retain(|path| {

@@ -134,7 +134,7 @@ fn a_queue_reads_no_more_than_its_capacity() {
 /// must never be after a sample that is still needed.
 #[test]
 fn samples_of_a_series_stay_in_order_whatever_the_store_answers() {
-    for seed in 0..30 {
+    for seed in harness::seeds(30) {
         let mut random = Random::new(seed);
         let mut queue = queue("max_samples_per_send: 5, capacity: 40, max_shards: 8, batch_send_deadline: 100ms");
         let mut open = Vec::<(u64, Request)>::new();
@@ -584,7 +584,7 @@ fn check_changes_of_sender(seed: u64, changes: usize) -> u64 {
 
 #[test]
 fn two_changes_of_the_sender_lose_no_sample_and_one_reports_no_loss() {
-    for seed in 0..200 {
+    for seed in harness::seeds(200) {
         assert_eq!(check_changes_of_sender(seed, 1), 0, "seed {seed}");
         check_changes_of_sender(seed, 2);
     }

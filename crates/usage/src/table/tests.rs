@@ -59,12 +59,9 @@ fn selectors_that_differ_in_values_share_an_entry() {
 
 #[test]
 fn nodes_agree_on_the_latest_use_whatever_the_order_and_the_losses() {
-    for seed in 1..=20_u64 {
-        let mut state = seed;
-        let mut random = |below: usize| {
-            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            (state >> 33) as usize % below
-        };
+    for seed in harness::seeds(20) {
+        let mut random = harness::Random::new(seed);
+        let mut random = |below: usize| random.index(below);
         let tables = [began_at(3), began_at(1), began_at(2)];
         let mut peers = [Peer::default(); 3];
         let mut model = HashMap::new();

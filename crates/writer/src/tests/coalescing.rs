@@ -537,7 +537,7 @@ async fn run(seed: u64) -> (u64, u64) {
 async fn acknowledged_samples_are_on_two_members_under_random_faults() {
     let mut acked = 0;
     let mut joined = 0;
-    for seed in 1..=60 {
+    for seed in harness::seeds(60) {
         let (a, j) = run(seed).await;
         acked += a;
         joined += j;

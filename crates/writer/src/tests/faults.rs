@@ -94,7 +94,7 @@ async fn run(seed: u64) -> (u32, u32) {
 async fn acknowledged_samples_are_on_two_members_whatever_fails() {
     let mut acked = 0;
     let mut refused = 0;
-    for seed in 1..=60 {
+    for seed in harness::seeds(60) {
         let (a, r) = run(seed).await;
         acked += a;
         refused += r;

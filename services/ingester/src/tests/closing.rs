@@ -495,7 +495,7 @@ async fn a_cutter_that_is_killed_at_any_step_leaves_one_manifest_and_no_incomple
 
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_cutters_and_lost_responses_leave_one_manifest() {
-    for seed in 0..6 {
+    for seed in harness::seeds(6) {
         let closers = Closers::new().await;
         closers.skip_to_turn_of(&[1, 2]).await;
         closers.stores.iter().for_each(|store| store.lose_seed.store(seed, Ordering::SeqCst));

@@ -106,7 +106,7 @@ async fn a_new_member_is_filled_although_the_logs_are_truncated() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn crashes_and_a_bad_network_do_not_make_a_new_member_lose_samples() {
-    for seed in 0..4 {
+    for seed in harness::seeds(4) {
         let mut random = Random::new(seed);
         let mut acknowledged = Samples::new();
         let (mut group, control) = with_a_new_member(&mut random, &mut acknowledged).await;

@@ -19,7 +19,7 @@ const OK: PushReply = PushReply::Ok(GenerationNumber(1));
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_third_member_pulls_what_the_other_two_accepted() {
-    for seed in 0..4 {
+    for seed in harness::seeds(4) {
         let mut group = TestGroup::new();
         let mut random = Random::new(seed);
         (0..3).for_each(|n| group.pull(n));
@@ -68,7 +68,7 @@ async fn the_third_member_pulls_what_the_other_two_accepted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn crashes_lose_no_sample_that_two_members_acknowledged() {
-    for seed in 100..112 {
+    for seed in harness::seeds(12) {
         let mut group = TestGroup::new();
         let mut random = Random::new(seed);
         (0..3).for_each(|n| group.pull(n));

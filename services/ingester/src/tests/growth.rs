@@ -329,7 +329,7 @@ async fn grow_and_drain(seed: u64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn samples_are_found_while_a_cluster_grows_and_its_first_group_is_drained() {
-    for seed in 0..2 {
+    for seed in harness::seeds(2) {
         grow_and_drain(seed).await;
     }
 }

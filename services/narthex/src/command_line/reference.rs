@@ -88,7 +88,7 @@ fn the_page_of_flags_is_generated() {
 
 #[test]
 fn generating_adds_and_removes_rows_and_corrects_defaults() {
-    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/flags.md")).unwrap();
+    let page = std::fs::read_to_string("../../docs/reference/flags.md").unwrap();
     let page = generate(&page);
     let wrong = page.replace("`--query.timeout` | `2m` |", "`--query.timeout` | `3m` |");
     assert!(wrong != page && generate(&wrong) == page);

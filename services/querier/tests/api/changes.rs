@@ -67,7 +67,7 @@ fn texts(answer: &Value) -> Vec<&str> {
 
 #[tokio::test]
 async fn quiet_series_give_at_most_three_rows() {
-    for seed in 1..=3 {
+    for seed in harness::seeds(3) {
         let (address, _) = start_with(quiet(seed, 20), ApiOptions::default()).await;
         let answer = changes(address, r#"{instance="a"}"#, RANGE).await;
         println!("seed {seed}: {:?}", texts(&answer));

@@ -256,7 +256,7 @@ fn scripts_have_the_same_results_over_skeletons() {
 #[test]
 fn random_expressions_have_the_same_results_over_skeletons() {
     let mut with_skeletons = 0;
-    for seed in 0..40 {
+    for seed in harness::seeds(40) {
         let mut random = Random::new(seed);
         let mut blocks = Blocks::default();
         for (labels, _) in (Grammar { random: &mut random, several_names: false, in_subquery: false }).series() {

@@ -187,7 +187,7 @@ fn scripts_have_the_same_results_in_tasks_and_slices() {
 #[test]
 fn random_expressions_have_the_same_results_in_tasks_and_slices() {
     let mut covered = Covered::default();
-    for seed in 0..1000 {
+    for seed in harness::seeds(1000) {
         let mut random = Random::new(seed);
         let is_instant = random.one_in(3);
         let mut grammar = Grammar { random: &mut random, several_names: is_instant, in_subquery: false };

@@ -13,14 +13,12 @@ use crate::startup::stop_signal;
 
 /// For telling the control plane that a node leaves. If that fails, the node's lease expires.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a node answers queries at least after it has ceased to be ready. With its defaults, HAProxy takes six seconds
-/// to notice that.
-const SERVING_TIME: Duration = Duration::from_secs(7);
 
 /// Gives up the roles that other nodes can take, winds down, and stops the roles and the voter. Without a `presence`, the node
 /// neither notifies nor waits for other nodes.
 pub(super) async fn stop(node: Node, host: Host, presence: Option<Presence>) -> anyhow::Result<()> {
     let member = node.member();
+    let serving_time = node.process.timers.serving;
     let Node { roles, parts, mut map, .. } = node;
     // Ingesters and rulers stay in the cluster map, because they come back with what they hold.
     let kept = Roles::of(roles.iter().filter(|role| matches!(role, Role::Ingester | Role::Ruler)));
@@ -38,7 +36,7 @@ pub(super) async fn stop(node: Node, host: Host, presence: Option<Presence>) -> 
     };
     let serve = async {
         if roles.contains(Role::Querier) {
-            drop(tokio::time::timeout(SERVING_TIME, process::stopped(&mut skips_serving)).await);
+            drop(tokio::time::timeout(serving_time, process::stopped(&mut skips_serving)).await);
         }
     };
     let is_last = |map: &ClusterMap| {
