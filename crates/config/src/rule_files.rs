@@ -159,6 +159,25 @@ pub fn parse_rules(file: &str, text: &str, checks: &RuleChecks<'_>) -> Result<Ru
     Ok(RuleFile { groups, has_ignored_documents })
 }
 
+/// Like [`parse_rules`], and also takes the files of `mimirtool`, and manifests with `PrometheusRule` objects. Groups of
+/// different namespaces or objects may have one name.
+pub fn parse_wrapped_rules(
+    file: &str,
+    text: &str,
+    checks: &RuleChecks<'_>,
+) -> Result<Vec<RuleGroup>, Vec<RuleFileError>> {
+    let raw = read::read_wrapped(text, checks.unknown_keys).map_err(|refused| unreadable(file, &refused))?;
+    let mut found = Errors { file, checks, errors: Vec::new() };
+    for groups in &raw {
+        found.check_groups(groups);
+    }
+    if found.errors.is_empty() {
+        Ok(raw.into_iter().flatten().map(RawGroup::checked).collect())
+    } else {
+        Err(found.errors)
+    }
+}
+
 /// Parses a group without a file around it, as Mimir's ruler API has it. `file` names it in errors.
 pub fn parse_rule_group(file: &str, text: &str, checks: &RuleChecks<'_>) -> Result<RuleGroup, Vec<RuleFileError>> {
     let raw = read::read_group(text, checks.unknown_keys).map_err(|refused| unreadable(file, &refused))?;

@@ -44,7 +44,7 @@ pub use error::RuleError;
 pub use expansion::{EVALUATION_STEPS_MAX, RuleResult};
 pub use gap::Gap;
 pub use group::{Decision, Group, RejectedSample, RuleSample, Write};
-pub use load::{LoadOptions, LoadedFile, load, load_failing_group, load_group, load_group_within};
+pub use load::{LoadOptions, LoadedFile, load, load_failing_group, load_group, load_group_within, load_wrapped};
 pub use preview::{Episode, Preview, PreviewError, PreviewOptions, PreviewOutcome};
 pub use restore::ForState;
 pub use rule_status::{

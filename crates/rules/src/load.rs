@@ -57,6 +57,16 @@ pub fn load(file: &str, text: &str, options: &LoadOptions) -> Result<LoadedFile,
     Ok(LoadedFile { groups, has_ignored_documents: parsed.has_ignored_documents })
 }
 
+/// Like [`load`], for what [`rule_files::parse_wrapped_rules`] takes. Also returns each group as it is written.
+pub fn load_wrapped(
+    file: &str,
+    text: &str,
+    options: &LoadOptions,
+) -> Result<Vec<(GroupDefinition, rule_files::RuleGroup)>, Vec<RuleFileError>> {
+    let groups = with_checks(options, &|_| true, |checks| rule_files::parse_wrapped_rules(file, text, checks))?;
+    Ok(groups.into_iter().map(|group| (group_of(file, group.clone(), options), group)).collect())
+}
+
 /// Loads a group without a file around it. Its namespace takes the place of the file. Also returns the group as it is
 /// printed.
 pub fn load_group(

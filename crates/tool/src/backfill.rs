@@ -3,6 +3,7 @@
 //! No state outlasts a run. Rules are evaluated at the multiples of their interval, so the next run finds what is done
 //! in the stored series.
 
+mod differences;
 mod evaluation;
 mod order;
 
@@ -18,7 +19,7 @@ use ulid::Ulid;
 
 use crate::console::{Console, Outcome};
 use crate::files;
-use evaluation::{Evaluation, stored_times};
+use evaluation::{Evaluation, stored_samples};
 
 /// Between two reads of a sample that queries do not see yet.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -86,8 +87,9 @@ impl Backfill {
             }
             let probes = store(server, &mut evaluations, range, scratch.path())?;
             self.until_visible(server, &probes)?;
-            for Evaluation { rule, new_samples, old_samples, .. } in evaluations {
+            for Evaluation { rule, new_samples, old_samples, differences, .. } in evaluations {
                 writeln!(console.out, "{}: {new_samples} samples stored, {old_samples} were there before", rule.name)?;
+                differences.report(rule, server, console)?;
                 if new_samples + old_samples == 0 {
                     writeln!(console.err, "{} has no result in this time: check its query, and the tenant", rule.name)?;
                 }
@@ -99,9 +101,9 @@ impl Backfill {
     fn groups(&self) -> Result<Vec<GroupDefinition>, Error> {
         let mut groups = Vec::new();
         for file in &self.files {
-            let loaded = rules::load(file, &files::read(file).map_err(Error::Input)?, &self.load);
-            let lines = |errors: Vec<_>| Vec::from_iter(errors.iter().map(ToString::to_string)).join("\n");
-            groups.extend(loaded.map_err(|errors| Error::Input(lines(errors)))?.groups);
+            groups.extend(
+                files::rule_groups(file, &self.load).map_err(Error::Input)?.into_iter().map(|(group, _)| group),
+            );
         }
         Ok(groups)
     }
@@ -153,7 +155,11 @@ impl Backfill {
         let mut newest = None;
         if live_rule["health"] == "ok" {
             let recent = TimeRange::new(self.now - LIVE_LOOKBACK, self.now);
-            newest = stored_times(server, evaluation::selector(rule), recent)?.into_values().flatten().max();
+            newest = stored_samples(server, evaluation::selector(rule), recent)?
+                .into_values()
+                .flatten()
+                .map(|(at, _)| at)
+                .max();
         }
         let end = newest.map_or(end, |newest| end.min(TimestampMs(newest + 1)));
         Ok(Evaluation::new(server, rule, interval.unwrap_or(group.interval), end))
@@ -166,7 +172,7 @@ impl Backfill {
         for Probe { labels, at } in probes {
             let selector = Vec::from_iter(labels.iter().map(|label| Matcher::equal(label.name, label.value)));
             let range = TimeRange::new(*at, *at + DurationMs(1));
-            while !stored_times(server, selector.clone(), range)?.contains_key(labels) {
+            while !stored_samples(server, selector.clone(), range)?.contains_key(labels) {
                 if Instant::now() > deadline {
                     return Err(Error::NotVisible(labels.clone()));
                 }

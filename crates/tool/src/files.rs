@@ -5,6 +5,8 @@ use std::io;
 use std::path::Path;
 
 use config::glob::{self, BadPattern};
+use config::rule_files::RuleGroup;
+use rules::{GroupDefinition, LoadOptions};
 
 /// The text of Go's error, such as `no such file or directory`.
 pub(crate) fn reason(error: &io::Error) -> String {
@@ -23,6 +25,12 @@ pub(crate) fn read(path: &str) -> Result<String, String> {
         Err(e) if e.kind() == io::ErrorKind::IsADirectory => Err(format!("read {path}: {}", reason(&e))),
         Err(e) => Err(format!("open {path}: {}", reason(&e))),
     }
+}
+
+/// The groups of a rule file, a file of `mimirtool` or a manifest: loaded, and as they are written.
+pub(crate) fn rule_groups(path: &str, options: &LoadOptions) -> Result<Vec<(GroupDefinition, RuleGroup)>, String> {
+    let loaded = rules::load_wrapped(path, &read(path)?, options);
+    loaded.map_err(|errors| Vec::from_iter(errors.iter().map(ToString::to_string)).join("\n"))
 }
 
 /// Returns Go's error if nothing exists at the path.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use config::rule_files::{Rule, RuleChecks, RuleGroup, RuleKind, parse_rules};
+use config::rule_files::{Rule, RuleGroup, RuleKind};
 use model::{DurationMs, TimestampMs};
 use promql::{parse_expr, quoted};
 use rules::LoadOptions;
@@ -128,10 +128,7 @@ impl PreviewRules {
     fn read_files(&self) -> Result<Vec<(&str, RuleGroup)>, String> {
         let mut groups = Vec::new();
         for file in &self.files {
-            let text = files::read(file)?;
-            let parsed = rules::load(file, &text, &self.load).and_then(|_| parse_rules(file, &text, &RuleChecks::NONE));
-            let parsed = parsed.map_err(|errors| Vec::from_iter(errors.iter().map(ToString::to_string)).join("\n"))?;
-            groups.extend(parsed.groups.into_iter().map(|group| (file.as_str(), group)));
+            groups.extend(files::rule_groups(file, &self.load)?.into_iter().map(|(_, group)| (file.as_str(), group)));
         }
         Ok(groups)
     }

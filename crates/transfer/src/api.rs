@@ -32,7 +32,7 @@ pub(crate) fn range_query(range: TimeRange) -> String {
 }
 
 /// The parameter `match[]`.
-pub(crate) fn match_query(matchers: &[Matcher]) -> String {
+pub fn match_query(matchers: &[Matcher]) -> String {
     let text = |matcher: &Matcher| {
         let name = matcher.name();
         let name = if is_legacy_label_name(name) { name.to_owned() } else { Value::from(name).to_string() };

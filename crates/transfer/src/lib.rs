@@ -15,7 +15,7 @@ mod slices;
 mod time;
 mod upload;
 
-pub use api::api_data;
+pub use api::{api_data, match_query};
 pub use blocks::BlockBuilder;
 pub use connection::{Connection, Endpoint, Response};
 pub use error::Error;

@@ -19,6 +19,13 @@ struct RawFile {
     groups: List<RawGroup>,
 }
 
+/// A rule file, a file of `mimirtool`, or an object or list of Kubernetes.
+#[derive(Default)]
+struct RawDocument {
+    is_wrapped: bool,
+    files: Vec<RawFile>,
+}
+
 #[derive(Default)]
 pub(super) struct RawGroup {
     pub(super) at: Position,
@@ -62,6 +69,27 @@ pub(super) fn read(text: &str, unknown_keys: UnknownKeys) -> Result<(Vec<RawGrou
     Ok((file.groups.0, has_more))
 }
 
+/// Decodes the groups of each namespace or object. As in Prometheus, a plain rule file must be the first document.
+pub(super) fn read_wrapped(text: &str, unknown_keys: UnknownKeys) -> Result<Vec<Vec<RawGroup>>, TextError> {
+    let lines = Vec::from_iter(text.split_inclusive('\n'));
+    let is_start = |line: &str| line.strip_prefix("---").is_some_and(|rest| rest.starts_with(char::is_whitespace));
+    let mut files = Vec::new();
+    let mut lines_before = 0;
+    for lines in lines.chunk_by(|_, next| !is_start(next)) {
+        // Errors name the line within the whole text.
+        let padded = "\n".repeat(lines_before) + &lines.concat();
+        lines_before += lines.len();
+        if lines[0].starts_with("%YAML") {
+            continue;
+        }
+        let (document, _) = decode::<RawDocument>(&padded, unknown_keys, usize::MAX)?;
+        if document.is_wrapped || files.is_empty() {
+            files.extend(document.files.into_iter().map(|file| file.groups.0));
+        }
+    }
+    Ok(files)
+}
+
 /// Decodes a group without a file around it.
 pub(super) fn read_group(text: &str, unknown_keys: UnknownKeys) -> Result<RawGroup, TextError> {
     decode(text, unknown_keys, GROUP_ALIAS_BYTES_MAX).map(|(group, _)| group)
@@ -97,6 +125,33 @@ impl Decode for RawFile {
                 name => d.unknown_key(entry.key, name, &Self::type_name(), &["groups"]),
             };
         }
+        Ok(true)
+    }
+}
+
+impl Decode for RawDocument {
+    fn type_name() -> String {
+        RawFile::type_name()
+    }
+    fn mapping(&mut self, d: &mut Decoder<'_>, _id: NodeId, pairs: &[(NodeId, NodeId)]) -> Result<bool, Fail> {
+        let entries = entries(d, pairs)?;
+        self.is_wrapped = entries.iter().any(|entry| entry.name == "kind" || entry.name == "namespace");
+        let mut kind = String::new();
+        if let Some(entry) = entries.iter().find(|entry| entry.name == "kind") {
+            d.fill(entry.value, &mut kind)?;
+        }
+        let mut file = RawFile::default();
+        let mut items = List::<RawDocument>::default();
+        for entry in entries {
+            match (kind.as_str(), entry.name.as_str()) {
+                ("", "groups") => d.fill(entry.value, &mut file.groups)?,
+                ("", name) if name != "namespace" => d.unknown_key(entry.key, name, &Self::type_name(), &["groups"]),
+                ("PrometheusRule", "spec") => d.fill(entry.value, &mut file)?,
+                ("List" | "PrometheusRuleList", "items") => d.fill(entry.value, &mut items)?,
+                _ => true,
+            };
+        }
+        self.files = items.0.into_iter().flat_map(|item| item.files).chain([file]).collect();
         Ok(true)
     }
 }

@@ -166,3 +166,26 @@ fn an_error_quotes_at_most_a_kibibyte_and_keeps_its_reason() {
         assert!(error.len() <= "n: ".len() + 1024 && error.contains(reason), "{error}");
     }
 }
+
+#[test]
+fn groups_are_found_in_files_of_mimirtool_and_in_manifests() {
+    let parse = |text: &str| {
+        let text = text.replace("GROUPS", "groups: [{name: g, rules: [{record: r, expr: up}]}]");
+        super::parse_wrapped_rules(
+            "r.yml",
+            &text,
+            &RuleChecks { unknown_keys: UnknownKeys::Refuse, ..RuleChecks::NONE },
+        )
+    };
+    for (text, count) in [
+        ("%YAML 1.1\n---\nGROUPS", 1),
+        ("# A comment.\n---\nGROUPS\n---\nGROUPS", 1),
+        ("namespace: a\r\nGROUPS\r\n---\r\nnamespace: b\r\nGROUPS\r\n---\r\n", 2),
+        ("kind: Service\nspec: {ports: []}\n--- # rules\nspec: {GROUPS}\nmetadata: {name: a}\nkind: PrometheusRule", 1),
+        ("kind: List\nitems: [{kind: PrometheusRule, spec: {GROUPS}}, {kind: PrometheusRule, spec: {GROUPS}}]", 2),
+    ] {
+        assert_eq!(parse(text).unwrap().len(), count, "{text}");
+    }
+    let errors = parse("namespace: a\nGROUPS\n---\nkind: PrometheusRule\nspec: {group: []}").unwrap_err();
+    assert_eq!(errors[0].at.line, 5);
+}

@@ -10,6 +10,7 @@ use serde::de::IgnoredAny;
 use storage::ChunkEncoding;
 use transfer::{BlockBuilder, Connection, Progress, RawSeries, Reader, View};
 
+use super::differences::{Differences, common_offsets};
 use super::{Error, Probe};
 use crate::query::print::{At, Metric, Number};
 use crate::query::{form, seconds, shown};
@@ -22,13 +23,14 @@ const ANSWER_BYTES_MAX: usize = 64 << 20;
 const LOOKBACK_MS: i64 = DurationMs::mins(5).0;
 
 /// The samples of a series, sorted by time.
-type Samples = Vec<(i64, SampleValue)>;
+pub(super) type Samples = Vec<(i64, SampleValue)>;
 
 pub(super) struct Evaluation<'a> {
     pub(super) rule: &'a RuleDefinition,
     /// Neither counts staleness markers.
     pub(super) new_samples: u64,
     pub(super) old_samples: u64,
+    pub(super) differences: Differences,
     /// Whether the server evaluates the rule. Otherwise, a target may write its series at any interval.
     pub(super) is_loaded: bool,
     server: &'a Connection,
@@ -66,21 +68,21 @@ pub(super) fn selector(rule: &RuleDefinition) -> Vec<Matcher> {
     labels.chain([Matcher::equal(METRIC_NAME, &rule.name)]).collect()
 }
 
-/// The sorted times of the stored samples and staleness markers.
-pub(super) fn stored_times(
+/// The stored samples and staleness markers.
+pub(super) fn stored_samples(
     server: &Connection,
     selector: Vec<Matcher>,
     range: TimeRange,
-) -> Result<HashMap<Labels, Vec<i64>>, Error> {
-    let mut times = HashMap::<Labels, Vec<i64>>::new();
+) -> Result<HashMap<Labels, Samples>, Error> {
+    let mut stored = HashMap::<Labels, Samples>::new();
     Reader::new(server, View::Stored, vec![selector]).read(range, &mut Progress::hidden(), |series| {
-        let of_series = times.entry(series.labels).or_default();
+        let of_series = stored.entry(series.labels).or_default();
         for chunk in &series.chunks {
-            of_series.extend(storage::chunks::decode(chunk).map_err(unreadable)?.iter().map(|(at, _)| *at));
+            of_series.extend(storage::chunks::decode(chunk).map_err(unreadable)?);
         }
         Ok::<(), Error>(())
     })?;
-    Ok(times)
+    Ok(stored)
 }
 
 impl<'a> Evaluation<'a> {
@@ -94,6 +96,7 @@ impl<'a> Evaluation<'a> {
             rule,
             new_samples: 0,
             old_samples: 0,
+            differences: Differences::default(),
             is_loaded: true,
             server,
             interval_ms: interval.0.max(1),
@@ -122,13 +125,20 @@ impl<'a> Evaluation<'a> {
                 self.steps_max = steps / 2;
                 continue;
             };
-            let results = self.with_markers(self.series_of(&answer)?, first, last);
+            let results = self.series_of(&answer)?;
             let nearby = TimeRange::new(TimestampMs(first - margin), TimestampMs(last + margin));
-            let stored = stored_times(self.server, selector(self.rule), nearby)?;
-            for (labels, mut samples) in results {
+            let stored = stored_samples(self.server, selector(self.rule), nearby)?;
+            self.differences.compare(&stored, &results);
+            if self.is_loaded {
+                let live = TimeRange::new(TimestampMs(first), TimestampMs(self.end.0.min(last + step)));
+                for offset in common_offsets(&stored, live, step) {
+                    self.compare_live(&stored, first + offset, live.maxt.0 - 1, progress)?;
+                }
+            }
+            for (labels, mut samples) in self.with_markers(results, first, last) {
                 let values = |samples: &Samples| samples.iter().filter(|(_, value)| !value.is_stale()).count() as u64;
                 let evaluated = values(&samples);
-                let times = stored.get(&labels).map_or(&[][..], Vec::as_slice);
+                let times = &Vec::from_iter(stored.get(&labels).into_iter().flatten().map(|(at, _)| *at));
                 samples.retain(|(at, _)| !is_covered(times, *at, step));
                 samples.retain(|(at, _)| self.is_loaded || !follows_other_writer(times, *at, step));
                 self.new_samples += values(&samples);
@@ -142,6 +152,25 @@ impl<'a> Evaluation<'a> {
             first = last + step;
         }
         Ok(probe)
+    }
+
+    /// Evaluates the rule again at the times of its live results, from `first` up to `until`.
+    fn compare_live(
+        &mut self,
+        stored: &HashMap<Labels, Samples>,
+        first: i64,
+        until: i64,
+        progress: &Progress,
+    ) -> Result<(), Error> {
+        let steps = (until - first) / self.interval_ms + 1;
+        let Some(answer) = self.query(first, first + (steps - 1) * self.interval_ms, progress)? else {
+            let middle = first + steps / 2 * self.interval_ms;
+            self.compare_live(stored, first, middle - 1, progress)?;
+            return self.compare_live(stored, middle, until, progress);
+        };
+        let results = self.series_of(&answer)?;
+        self.differences.compare(stored, &results);
+        Ok(())
     }
 
     /// `None` if the query is too large, and has several steps.

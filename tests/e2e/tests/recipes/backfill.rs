@@ -95,6 +95,40 @@ fn a_query_that_is_too_large_is_halved_and_loses_no_step() -> Result<()> {
 }
 
 #[test]
+fn results_that_lack_a_late_site_are_counted_and_replaced_by_the_printed_command() -> Result<()> {
+    let tool = Tool::new()?;
+    let groups = "groups: [{name: g, interval: 1m, rules: [{record: total, expr: sum(m)}]}]";
+    fs::write(tool.path("live.yml"), groups)?;
+    fs::write(tool.path("object.yml"), format!("kind: PrometheusRule\nspec: {{{groups}}}"))?;
+    let setup = Setup::narthex(&tool.path("server"))?.with_config("rule_files: [../live.yml]");
+    let mut server = setup.with_flag("--web.enable-block-upload").with_flag("--web.enable-admin-api").start()?;
+    let start_ms = (now_ms() / MINUTE_MS - 120) * MINUTE_MS;
+    let series = |name, offset_ms: i64, value: fn(i64) -> f64| Series {
+        samples: (0..30).map(|n| (start_ms + n * MINUTE_MS + offset_ms, value(n))).collect(),
+        ..Series::new(name, &[])
+    };
+    // The source changes between the multiples of the interval and the live evaluations.
+    let recorded = series("total", 7000, |n| if (10..15).contains(&n) { -1.0 } else { n as f64 });
+    write::push(&mut server.client, &[series("m", 3000, |n| n as f64), recorded])?;
+
+    let url = format!("--url=http://{}", server.setup.address());
+    let backfill = || -> Result<String> {
+        let mut command = e2e::process::command(&e2e::process::binary()?);
+        let output = command.args(["tool", "backfill", &url, "--start=-3h"]).arg(tool.path("object.yml")).output()?;
+        ensure!(output.status.success(), "{output:?}");
+        Ok(String::from_utf8(output.stdout)?)
+    };
+    let printed = backfill()?;
+    ensure!(printed.contains("total: 5 recorded samples differ"), "{printed}");
+    let deletion = printed.lines().last().unwrap_or_default().replace("curl", "curl -fsS --noproxy '*'");
+    ensure!(std::process::Command::new("sh").args(["-c", &deletion]).status()?.success(), "{deletion}");
+    let printed = backfill()?;
+    ensure!(printed.contains("total: 4 samples stored") && !printed.contains("differ"), "{printed}");
+    ensure!(server.number("total", start_ms + 12 * MINUTE_MS + 10_000)? == 11.0);
+    Ok(())
+}
+
+#[test]
 fn the_command_waits_for_a_compactor_that_is_down() -> Result<()> {
     let requests = AtomicU32::new(0);
     let address = fake_server::start(move |_| {
