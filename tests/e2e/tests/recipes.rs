@@ -271,3 +271,20 @@ fn the_recipes_work_for_a_tenant_of_a_cluster() -> Result<()> {
     ensure!(of_other.as_array().is_some_and(Vec::is_empty), "{of_other}");
     Ok(())
 }
+
+#[test]
+fn a_blocked_selector_is_refused_in_remote_read() -> Result<()> {
+    let tool = Tool::new()?;
+    let entries = r#"[{pattern: 'a{job="j"}'}, {pattern: '{__name__="b"}'}, {pattern: '.*user.*', regex: true}]"#;
+    std::fs::write(tool.path("tenants.yml"), format!("defaults: {{blocked_queries: {entries}}}"))?;
+    let flag = format!("--tenants.file={}", tool.path("tenants.yml").display());
+    let source = Setup::narthex(&tool.path("source"))?.with_flag(&flag).start()?;
+    let config = format!("remote_read: [{{url: 'http://{}/api/v1/read', read_recent: true}}]", source.setup.address());
+    let mut reader = Setup::narthex(&tool.path("reader"))?.with_config(&config).start()?;
+    for (selector, is_blocked) in [("a{job='j'}", true), ("b", true), ("c{user='u'}", true), ("a", false)] {
+        let response = reader.client.get(&format!("/api/v1/query?query={}", percent(selector)))?;
+        let text = String::from_utf8(response.body)?;
+        ensure!(text.contains("blocked by the cluster administrator") == is_blocked, "{selector}: {text}");
+    }
+    Ok(())
+}

@@ -1,5 +1,6 @@
 //! Refuses the `blocked_queries` of the tenants file. Rulers do not use the API, so no rule is blocked.
 
+use model::{METRIC_NAME, MatchOp, Matcher};
 use promql::ParseOptions;
 use promql::ast::Expr;
 use tenants::AskedQuery;
@@ -42,4 +43,18 @@ pub(crate) async fn check_selector(api: &Api, form: &Form, text: &[u8]) -> Resul
         check(api, form, text, expr).await?;
     }
     Ok(())
+}
+
+/// The same for a query of remote read: as `{__name__="up",job="a"}`, like Mimir, and as `up{job="a"}`.
+pub(crate) async fn check_matchers(api: &Api, form: &Form, matchers: &[Matcher]) -> Result<(), ApiError> {
+    let file = api.evaluator.tenants().current();
+    if form.caller.tenants().iter().all(|tenant| file.blocked_queries(tenant).is_empty()) {
+        return Ok(());
+    }
+    check_selector(api, form, deletions::selector(matchers).as_bytes()).await?;
+    let is_name = |matcher: &Matcher| matcher.name() == METRIC_NAME && matcher.op() == MatchOp::Equal;
+    let Some(index) = matchers.iter().position(is_name) else { return Ok(()) };
+    let mut others = matchers.to_vec();
+    let name = others.remove(index);
+    check_selector(api, form, format!("{}{}", name.value(), deletions::selector(&others)).as_bytes()).await
 }

@@ -106,7 +106,7 @@ pub(crate) struct Form {
 
 impl Form {
     /// The parameters and the caller of a request. `body` is encoded like a query string.
-    fn of_request(request: &Parts, body: Option<&[u8]>) -> Form {
+    pub(crate) fn of_request(request: &Parts, body: Option<&[u8]>) -> Form {
         let form = Form::parse(request.uri.path(), request.uri.query().unwrap_or(""), body);
         Form {
             no_store: super::cached::says_no_store(&request.headers),

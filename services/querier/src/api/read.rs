@@ -6,6 +6,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
+use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::Response;
 use axum::routing::any;
@@ -24,7 +25,7 @@ use super::error::ApiError;
 use super::form::Form;
 use super::global::{incomplete, is_on};
 use super::raw::{RawReader, RawView, disjoint, pieces, undecodable};
-use super::{Api, across, answer, held, method_not_allowed};
+use super::{Api, across, answer, blocked, held, method_not_allowed};
 
 const PATH: &str = "/api/v1/read";
 const WARNINGS_MAX: usize = 5;
@@ -73,14 +74,22 @@ async fn respond(api: &Api, request: Request) -> Response {
         Ok(admitted) => admitted,
         Err(error) => return failed(error),
     };
-    let view = match view(&Form::parse(PATH, request.uri().query().unwrap_or(""), None)) {
+    let (parts, body) = request.into_parts();
+    let form = Form::of_request(&parts, None);
+    let view = match view(&form) {
         Ok(view) => view,
         Err(error) => return failed(error),
     };
-    let (remote_read::Request { queries, response_type }, _parsed) = match decode(api, caller, request).await {
+    let (remote_read::Request { queries, response_type }, _parsed) = match decode(api, caller, &parts, body).await {
         Ok(request) => request,
         Err(error) => return failed(error),
     };
+    // Exports and backups must stay complete.
+    for query in queries.iter().flatten().filter(|_| view == RawView::Served) {
+        if let Err(error) = blocked::check_matchers(api, &form, &query.matchers).await {
+            return failed(error);
+        }
+    }
     let answered = match queries {
         Ok(queries) => {
             api.in_turn(&api.remote_reads, caller, answer_queries(api, caller, view, queries, response_type)).await
@@ -114,9 +123,9 @@ fn view(form: &Form) -> Result<RawView, ApiError> {
 async fn decode(
     api: &Api,
     caller: &Caller,
-    request: Request,
+    parts: &Parts,
+    body: Body,
 ) -> Result<(remote_read::Request, limits::Reservation), ApiError> {
-    let (parts, body) = request.into_parts();
     let body = server::read_body(&parts.extensions, body, REQUEST_BYTES_MAX, &api.bodies(caller)).await?;
     let decoded = api.parse_reserved(caller, move |memory| {
         let request = remote_read::Request::decode_within(&body, &|bytes| memory.grow(bytes));
