@@ -71,7 +71,8 @@ pub fn lines(body: &[u8], choice: HistogramChoice) -> Lines {
     lines_within(body, choice, LINES_BYTES_MAX)
 }
 
-fn lines_within(body: &[u8], choice: HistogramChoice, bytes_max: usize) -> Lines {
+/// Like [`lines`], with a limit on the length of the lines.
+pub fn lines_within(body: &[u8], choice: HistogramChoice, bytes_max: usize) -> Lines {
     let mut out = LinesWriter::new(Format::Protobuf, bytes_max);
     let mut scratch = Scratch::default();
     let outcome = families(body, choice, &mut scratch, &mut out);

@@ -66,6 +66,9 @@ fn is_route(path: &str) -> bool {
 }
 
 async fn answer(prefix: RoutePrefix, router: Router, mut request: Request) -> Response {
+    if let Some(uri) = meant_write_path(request.uri().path()).and_then(|path| with_path(request.uri(), &path)) {
+        *request.uri_mut() = uri;
+    }
     let path = request.uri().path();
     match prefix.below(&request) {
         // The page loads its files relative to the folder of its address.
@@ -86,6 +89,18 @@ async fn answer(prefix: RoutePrefix, router: Router, mut request: Request) -> Re
         _ if path == "/" => redirect(&format!("{}/{}", prefix.path, query(request.uri()))),
         _ => (StatusCode::NOT_FOUND, "404 page not found\n").into_response(),
     }
+}
+
+/// A path that writes samples, without its needless slashes. Such a request gets no redirect, because some clients take
+/// that for success. In the grouping key of a push, an empty segment is a value.
+fn meant_write_path(path: &str) -> Option<String> {
+    const WRITES: [&str; 4] = ["/api/v1/write", "/api/v1/push", "/otlp/v1/metrics", "/api/v1/import/prometheus"];
+    let (route, key) = path.split_at(path.find("/metrics/job").unwrap_or(path.len()));
+    if !route.contains("//") && !route.ends_with('/') {
+        return None;
+    }
+    let route: String = route.split('/').filter(|part| !part.is_empty()).flat_map(|part| ["/", part]).collect();
+    WRITES.iter().any(|write| route.ends_with(write)).then(|| route + key)
 }
 
 /// The query of a URI with its question mark.
@@ -130,6 +145,20 @@ mod tests {
                 None => String::from_utf8(to_bytes(response.into_body(), 1000).await.unwrap().to_vec()).unwrap(),
             };
             assert_eq!(found, *expected, "{flags:?} {path}");
+        }
+    }
+
+    #[test]
+    fn only_paths_that_write_samples_lose_their_needless_slashes() {
+        for (path, expected) in [
+            ("//api/v1/write", Some("/api/v1/write")),
+            ("/prom//api/v1/push/", Some("/prom/api/v1/push")),
+            ("/api/v1/otlp//v1/metrics", Some("/api/v1/otlp/v1/metrics")),
+            ("/api/v1/import/prometheus//metrics/job/a/b//c/", Some("/api/v1/import/prometheus/metrics/job/a/b//c/")),
+            ("/api/v1/write", None),
+            ("//api/v1/admin/tsdb/delete_series", None),
+        ] {
+            assert_eq!(meant_write_path(path).as_deref(), expected);
         }
     }
 

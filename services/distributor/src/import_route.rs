@@ -1,4 +1,4 @@
-//! `POST /api/v1/import/prometheus`: samples in the text formats. The route and its parameters are VictoriaMetrics'.
+//! `POST /api/v1/import/prometheus`: samples in the exposition formats. The route and its parameters are VictoriaMetrics'.
 
 mod page;
 
@@ -90,12 +90,15 @@ async fn receive(
         let body = compression.undo(body, &mut reserve)?;
         reserve(USUAL_EXPANSION * body.len())?;
         let now = clock::now();
-        let page = Page::new(body, &content_type, parameters.labels, parameters.timestamp.unwrap_or(now));
-        let page = page.map_err(AppendError::Malformed)?;
         let bytes_max = distributor.limits.request_memory_bytes_max;
         let mut admit =
             |bytes| if bytes > bytes_max { Err(Refusal::TooLarge { bytes, bytes_max }) } else { reserve(bytes) };
-        let parsing_bytes = page.parsing_bytes();
+        let format = exposition::format_for(&content_type, None).ok().map(|choice| choice.format);
+        let decoding_bytes = Page::decoding_bytes(&body, format);
+        admit(decoding_bytes)?;
+        let page = Page::new(body, format, parameters.labels, parameters.timestamp.unwrap_or(now));
+        let page = page.map_err(AppendError::Malformed)?;
+        let parsing_bytes = decoding_bytes + page.parsing_bytes();
         admit(parsing_bytes)?;
         let Checked { write_bytes, warning } = page.check(distributor.accepted(now)).map_err(AppendError::Malformed)?;
         admit(parsing_bytes + write_bytes)?;
@@ -134,10 +137,13 @@ impl Parameters {
         Ok(parameters)
     }
 
-    /// Reads the grouping key of a Pushgateway: `job/backup/path@base64/L3Zhcg`.
+    /// Reads the grouping key of a Pushgateway: `job/backup/path@base64/L3Zhcg`. A value may be empty, and slashes may follow.
     fn add_path(&mut self, path: &str) -> Result<(), String> {
-        let mut parts = path.trim_end_matches('/').split('/').map(|part| utf8(percent::unescape(part.as_bytes())));
+        let mut parts = path.split('/').map(|part| utf8(percent::unescape(part.as_bytes())));
         while let Some(name) = parts.next().transpose()? {
+            if name.is_empty() && parts.clone().all(|part| part.is_ok_and(|part| part.is_empty())) {
+                break;
+            }
             let value = parts
                 .next()
                 .ok_or_else(|| format!("the label {:?} in the path has no value", limits::quote(&name)))??;

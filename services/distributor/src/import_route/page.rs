@@ -3,8 +3,10 @@
 use std::collections::HashSet;
 use std::hash::BuildHasher;
 
-use exposition::{Entry, Format, LabelsError, LabelsScratch, Parser, Series};
-use model::{Labels, LabelsBuilder, Metadata, TimeRange, TimestampMs, date};
+use exposition::{
+    Entry, Format, HistogramChoice, LabelsError, LabelsScratch, LineHistogram, LinesError, Parser, Series,
+};
+use model::{Exemplar, Labels, LabelsBuilder, Metadata, TimeRange, TimestampMs, date};
 use storage::{Appender, SampleSource};
 
 /// A series with a sample, an exemplar or a metric family in a batch, without its texts.
@@ -15,10 +17,15 @@ const TEXT_COPIES: usize = 3;
 const LABEL_BYTES: usize = 128;
 /// The hash of a sample in a table that is growing.
 const HASH_BYTES: usize = 32;
+/// A bucket or a label that takes two bytes in protobuf, in a list that is growing.
+const PROTOBUF_EXPANSION: usize = 64;
 
 pub(super) struct Page {
     text: String,
     format: Format,
+    /// What protobuf has beside its lines, by the number of the sample.
+    histograms: Vec<LineHistogram>,
+    exemplars: Vec<(u64, Exemplar)>,
     labels: Vec<(String, String)>,
     /// The time of samples without a timestamp.
     at: TimestampMs,
@@ -27,7 +34,7 @@ pub(super) struct Page {
 pub(super) struct Checked {
     /// The memory that a write takes beside [`Page::parsing_bytes`].
     pub(super) write_bytes: usize,
-    /// About the first line that repeats a series and time.
+    /// About a body without samples, or the first line that repeats a series and time.
     pub(super) warning: Option<String>,
 }
 
@@ -35,13 +42,12 @@ impl Page {
     /// Takes a text as editors and shells write it. Without a known content type, `# EOF` marks OpenMetrics.
     pub(super) fn new(
         body: Vec<u8>,
-        content_type: &str,
+        announced: Option<Format>,
         labels: Vec<(String, String)>,
         at: TimestampMs,
     ) -> Result<Page, String> {
-        let announced = exposition::format_for(content_type, None).ok().map(|choice| choice.format);
         if announced == Some(Format::Protobuf) {
-            return Err("this route takes no protobuf: let the client push the text format".to_owned());
+            return Page::from_protobuf(&body, labels, at);
         }
         let sent = config::text_of(body).map_err(|e| e.to_string())?;
         let mut text = String::with_capacity(sent.len() + 1);
@@ -50,12 +56,50 @@ impl Page {
             // OpenMetrics needs the space before an empty text.
             let has_text = line.starts_with("# HELP ") || line.starts_with("# UNIT ");
             text += if has_text { line } else { line.trim_end() };
+            // Scripts write `Gauge`, which a Pushgateway takes.
+            if line.starts_with("# TYPE ")
+                && let Some(last_word) = text.rfind([' ', '\t'])
+            {
+                text[last_word..].make_ascii_lowercase();
+            }
             text.push('\n');
         }
         text.truncate(text.trim_end().len());
         let format = announced.unwrap_or(if text.ends_with("\n# EOF") { Format::OpenMetrics } else { Format::Text });
         text.push('\n');
-        Ok(Page { text, format, labels, at })
+        Ok(Page { text, format, histograms: Vec::new(), exemplars: Vec::new(), labels, at })
+    }
+
+    fn from_protobuf(body: &[u8], labels: Vec<(String, String)>, at: TimestampMs) -> Result<Page, String> {
+        let choice = HistogramChoice { native: true, classic_too: true, to_custom_buckets: false };
+        let lines = exposition::protobuf::lines_within(body, choice, lines_bytes_max(body));
+        match lines.error {
+            Some(LinesError::TooLong) => {
+                return Err("the protobuf body expands too much: push the text format".to_owned());
+            }
+            Some(error) => {
+                return Err(format!("invalid protobuf: {}; nothing is stored", limits::shortened(&error.to_string())));
+            }
+            None => {}
+        }
+        let text = String::from_utf8(lines.text).map_err(|e| e.to_string())?;
+        Ok(Page {
+            text,
+            format: Format::Protobuf,
+            histograms: lines.histograms,
+            exemplars: lines.exemplars,
+            labels,
+            at,
+        })
+    }
+
+    /// The memory that [`Page::new`] takes beside copies of the body.
+    pub(super) fn decoding_bytes(body: &[u8], announced: Option<Format>) -> usize {
+        if announced == Some(Format::Protobuf) {
+            PROTOBUF_EXPANSION * body.len() + 2 * lines_bytes_max(body)
+        } else {
+            0
+        }
     }
 
     /// The memory for the text, for finding duplicates, and for the labels of its longest series.
@@ -101,9 +145,10 @@ impl Page {
         }
         if samples.is_empty() {
             let text = self.text.trim();
-            let may_be_joined = !text.contains(['\n', '\r']) && !["", "# EOF"].contains(&text);
-            let advice = if may_be_joined { "; curl needs --data-binary, because -d joins the lines" } else { "" };
-            return Err(format!("the body has no samples{advice}"));
+            if self.format != Format::Protobuf && !text.contains('\n') && !["", "# EOF"].contains(&text) {
+                return Err("the body is one comment: lines must end with LF, and curl needs --data-binary, because -d joins them".to_owned());
+            }
+            warning = Some("the body has no samples".to_owned());
         }
         Ok(Checked { write_bytes, warning })
     }
@@ -128,15 +173,24 @@ impl SampleSource for Page {
         let mut parser = Parser::new(self.format, self.text.as_bytes());
         let mut scratch = LabelsScratch::new();
         let mut family = Family::default();
+        let mut sample_count = 0;
         while let Some(entry) = parser.next().map_err(|e| e.to_string())? {
             match entry {
                 Entry::Series(series) => {
+                    let number = sample_count;
+                    sample_count += 1;
                     let labels = self.labels_of(&series, &mut scratch).map_err(|e| e.to_string())?;
                     let Some(id) = appender.series(&labels, 1) else { continue };
                     let at = series.sample.timestamp.unwrap_or(self.at);
-                    appender.sample(id, at.0, series.sample.value);
+                    match self.histograms.binary_search_by_key(&number, |histogram| histogram.line) {
+                        Ok(index) => appender.histogram(id, at.0, self.histograms[index].value.clone()),
+                        Err(_) => appender.sample(id, at.0, series.sample.value),
+                    }
+                    let later = &self.exemplars[self.exemplars.partition_point(|(line, _)| *line < number)..];
+                    let beside = later.iter().take_while(|(line, _)| *line == number).map(|(_, exemplar)| exemplar);
                     // As in a scrape, an invalid exemplar is ignored.
-                    if let Some(exemplar) = parser.exemplar().and_then(|text| text.to_exemplar(&mut scratch).ok()) {
+                    let in_line = parser.exemplar().and_then(|text| text.to_exemplar(&mut scratch).ok());
+                    for exemplar in beside.chain(&in_line) {
                         appender.exemplar(id, exemplar.timestamp.unwrap_or(at).0, exemplar.value, &exemplar.labels);
                     }
                 }
@@ -171,6 +225,11 @@ impl Family {
         }
         &mut self.metadata
     }
+}
+
+/// Each bucket of a protobuf body becomes a line with all labels.
+fn lines_bytes_max(body: &[u8]) -> usize {
+    16 * body.len() + (1 << 20)
 }
 
 fn bad_line(line: usize, why: impl ToString) -> String {

@@ -126,7 +126,26 @@ pub(super) fn texts(path: &str) -> Vec<Input> {
         (("many series", |n| all(3000 * n, |i| format!("text{{i=\"{}\"}} 1\n", id(n, i)).into())), SERIES),
         (("long help", |n| all(30 * n, |i| format!("# HELP {} {}\nt 1\n", id(n, i), long(n, i)).into())), METADATA),
     ];
-    inputs(path, &WRITES, |path, text| gzipped(path, "text/plain", &text))
+    // Each is a `Metric` of prometheus/client_model.
+    const HISTOGRAMS: [Write; 2] = [
+        (("empty buckets", |n| field(7, field(3, "").repeat(20_000 * n))), None),
+        (
+            ("buckets with a long label", |n| {
+                let label = [field(1, "a"), field(2, "b".repeat(10_000))].concat();
+                [field(1, label), field(7, field(3, "").repeat(5000 * n))].concat()
+            }),
+            None,
+        ),
+    ];
+    let mut found = inputs(path, &WRITES, |path, text| gzipped(path, "text/plain", &text));
+    found.extend(inputs(path, &HISTOGRAMS, |path, metric| {
+        let mut family = [field(1, "h"), field(4, metric)].concat();
+        put_whole(&mut family, 3, 4);
+        let mut body = Vec::new();
+        put_varint(&mut body, family.len() as u64);
+        gzipped(path, "application/vnd.google.protobuf", &[body, family].concat())
+    }));
+    found
 }
 
 /// A field of protobuf with a text or a message.

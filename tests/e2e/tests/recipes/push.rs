@@ -6,10 +6,13 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use flate2::write::GzEncoder;
 use harness::now_ms;
+use harness::protobuf::{put_bytes, put_double, put_varint, put_whole};
 
 use super::{Site, examples};
 
 const GUIDE: &str = include_str!("../../../../docs/guides/remote-write.md");
+const PROTOBUF: (&str, &str) =
+    ("Content-Type", "application/vnd.google.protobuf; proto=io.prometheus.client.MetricFamily; encoding=delimited");
 
 pub(super) fn check(site: &Site) -> Result<()> {
     let [command, query] = &examples(GUIDE, "Push with curl")[..] else { anyhow::bail!("expected two examples") };
@@ -33,7 +36,10 @@ pub(super) fn check(site: &Site) -> Result<()> {
     let dated = format!("dated 1 {ago_s}000");
     let at = format!("?timestamp={ago_s}000");
     let has_time = |name: &str| format!("timestamp({name}) == bool {ago_s}");
-    let good: [(&str, &[u8], u16, &str); 10] = [
+    let good: [(&str, &[u8], u16, &str); 13] = [
+        ("", b"# TYPE Cased Gauge\nCased 1", 204, "Cased"),
+        ("//metrics/job/a", b"doubled 1", 200, "doubled{job='a'}"),
+        ("/metrics/job/a/instance/", b"unnamed{instance=\"x\"} 1", 200, "unnamed{job='a',instance=''}"),
         ("", b"# TYPE crlf gauge \r\n\r\ncrlf{a=\"b\"} 1 \r\ndropped 1", 204, "crlf{a='b'} unless on () dropped"),
         ("?extra_label=z=1", &zipped, 204, "zipped{z='1'}"),
         ("", &wide, 204, "wide"),
@@ -53,12 +59,19 @@ pub(super) fn check(site: &Site) -> Result<()> {
     ensure!(push("?extra_label=z=2", &[("Content-Encoding", "gzip")], &zipped)?.0 == 204);
     site.until_number("zipped{z='2'}", 1.0)?;
 
+    let body = protobuf_body();
+    ensure!(push("/metrics/job/go", &[PROTOBUF], &body)? == (200, String::new()));
+    site.until_number("from_go{job='go'} + histogram_count(native_from_go)", 5.0)?;
+    ensure!(push("/metrics/job/go", &[PROTOBUF], b"")? == (200, String::new()));
+    ensure!(push("/metrics/job/go", &[PROTOBUF], &body[..body.len() - 1])?.1.contains("invalid protobuf"));
+
     let many_labels = format!("?{}", "extra_label=a=b&".repeat(65));
     for (target, body, expected) in [
         ("", "refused 1\r\n\r\nb 1,5\r\n", "line 3: "),
         ("", "refused 1\nb{a=\"1\",a=\"2\"} 1", "line 2: label name \"a\" is not unique"),
         ("", &format!("refused 1\nb 1 {ago_s}"), "line 2: the time 1970-"),
         ("", "# HELP refused Joined by curl -d.refused 1", "--data-binary"),
+        ("", "# HELP refused CR only.\rrefused 1\r", "must end with LF"),
         ("?extra_label=a", "refused 1", "NAME=VALUE"),
         ("?extra_labels=a=b", "refused 1", "extra_label=NAME"),
         ("?extra_label=__name__=a", "refused 1", "needs a name"),
@@ -69,9 +82,9 @@ pub(super) fn check(site: &Site) -> Result<()> {
         let (status, text) = push(target, &[], body.as_bytes())?;
         ensure!(status == 400 && text.contains(expected), "{target} {body:?}: {status} {text}");
     }
-    for empty in ["", "# EOF\n", "# HELP a b\n# TYPE a gauge\n", "# HELP refused CR only.\rrefused 1\r"] {
+    for empty in ["", "# EOF\n", "# HELP a b\n# TYPE a gauge\n"] {
         let answer = push("", &[], empty.as_bytes())?;
-        ensure!(answer == (400, "the body has no samples\n".to_owned()), "{empty:?}: {answer:?}");
+        ensure!(answer == (204, String::new()), "{empty:?}: {answer:?}");
     }
     let over_limit = format!("partly 1\nrefused{{a=\"{}\"}} 1", "a".repeat(300_000));
     let (status, text) = push("", &[], over_limit.as_bytes())?;
@@ -81,6 +94,7 @@ pub(super) fn check(site: &Site) -> Result<()> {
     ensure!(deletion.status == 405 && deletion.excerpt().starts_with("use POST or PUT"), "{deletion:?}");
 
     for (query, body, expected) in [
+        ("", "", Some("the body has no samples")),
         ("job=x", "warned 1", Some("the parameter job is ignored; for a label, write extra_label=job=VALUE")),
         (
             "extra_label=a=z",
@@ -98,4 +112,25 @@ pub(super) fn check(site: &Site) -> Result<()> {
     site.until_number("twice", 7.0)?;
     ensure!(push("", &[], &b"refused 1\n".repeat(600_000))?.0 == 413);
     site.until_number("absent(refused)", 1.0)
+}
+
+/// A gauge of 2, and a native histogram with three zeros. Source of the numbers: `metrics.proto` of prometheus/client_model.
+fn protobuf_body() -> Vec<u8> {
+    let mut gauge = Vec::new();
+    put_double(&mut gauge, 1, 2.0);
+    let mut histogram = Vec::new();
+    put_whole(&mut histogram, 1, 3);
+    put_whole(&mut histogram, 7, 3);
+    let mut body = Vec::new();
+    for (name, metric_type, field, value) in [("from_go", 1, 2, gauge), ("native_from_go", 4, 7, histogram)] {
+        let mut metric = Vec::new();
+        put_bytes(&mut metric, field, &value);
+        let mut family = Vec::new();
+        put_bytes(&mut family, 1, name.as_bytes());
+        put_whole(&mut family, 3, metric_type);
+        put_bytes(&mut family, 4, &metric);
+        put_varint(&mut body, family.len() as u64);
+        body.extend(family);
+    }
+    body
 }
