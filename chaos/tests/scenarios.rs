@@ -1,6 +1,6 @@
 //! Scenarios: a process and a cluster keep acknowledged samples, also through upgrades, and a lost disk is noticed.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use chaos::run;

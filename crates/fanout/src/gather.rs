@@ -267,15 +267,29 @@ impl<Q: Request> SourceCollector<'_, Q> {
 
     /// Reads the manifests that replicas name, concurrently. Those that cannot be read are reported as missing.
     async fn read_manifests(&self, readers: &mut [Reader]) {
-        let mut reading = FuturesUnordered::new();
+        let mut wanted = Vec::new();
         for (at, reader) in readers.iter().enumerate() {
             for ask in reader.blocks_wanted() {
-                let Ask::Manifest { start, name } = ask else { continue };
-                reading.push(async move {
-                    let answer = self.clients.manifest(self.shared, self.request.tenant(), &name).await;
-                    (at, start, answer)
-                });
+                if let Ask::Manifest { start, name } = ask {
+                    wanted.push((at, start, name));
+                }
             }
+        }
+        if wanted.is_empty() {
+            return;
+        }
+        let tenant = self.request.tenant();
+        let names = wanted.iter().map(|(_, _, name)| String::from(&**name)).collect();
+        let mut found = self.clients.manifests(self.shared, tenant, names).await;
+        let mut reading = FuturesUnordered::new();
+        for (at, start, name) in wanted {
+            let mut answer = found.remove(&*name);
+            reading.push(async move {
+                if answer.is_none() {
+                    answer = self.clients.manifest(self.shared, tenant, &name).await;
+                }
+                (at, start, answer)
+            });
         }
         while let Some((at, start, answer)) = reading.next().await {
             if let Some(answer) = answer.filter(|answer| answer.start == start) {

@@ -128,6 +128,20 @@ impl StoreClients {
         }
     }
 
+    /// The manifests that one call to one store brings in the usual time. So a manifest that has to come from a slow
+    /// bucket delays the others only that long.
+    pub(crate) async fn manifests(
+        &self,
+        shared: &Shared,
+        tenant: &TenantId,
+        names: Vec<String>,
+    ) -> BTreeMap<String, ManifestReply> {
+        let store = self.order(tenant.as_str().as_bytes()).find_map(|node| self.stores.get_key_value(node));
+        let Some((node, store)) = store.filter(|_| names.len() > 1) else { return BTreeMap::new() };
+        let answer = tokio::time::timeout(shared.hedge_after(node), store.manifests(tenant.clone(), names)).await;
+        answer.ok().and_then(Result::ok).into_iter().flatten().collect()
+    }
+
     /// Reads a manifest.
     pub(crate) async fn manifest(&self, shared: &Shared, tenant: &TenantId, name: &str) -> Option<ManifestReply> {
         let call = |_: &NodeId, store: &dyn Store| store.manifest(tenant.clone(), name.to_owned());

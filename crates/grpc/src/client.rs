@@ -139,14 +139,22 @@ impl Link {
         timeout: Duration,
         call: impl Future<Output = Result<Response<PeerReply>, Status>>,
     ) -> Result<R, Unanswered> {
+        Ok(self.unary_with_fields(timeout, call).await?.0)
+    }
+
+    async fn unary_with_fields<R: Record>(
+        &self,
+        timeout: Duration,
+        call: impl Future<Output = Result<Response<PeerReply>, Status>>,
+    ) -> Result<(R, ReplyFields), Unanswered> {
         let read = async {
             let called = tokio::time::timeout(timeout, call).await.map_err(|_| ReadError::Late)?;
             let response = called?;
             self.newest_map.record_header(response.metadata());
             let PeerReply { frame, fields } = response.into_inner();
-            self.newest_map.record_fields(fields);
+            self.newest_map.record_fields(fields.as_ref());
             let payload = proto::open(frame, MESSAGE_BYTES_MAX)?;
-            Ok::<R, ReadError>(decode(&payload)?)
+            Ok::<_, ReadError>((decode::<R>(&payload)?, fields.unwrap_or_default()))
         };
         read.await.map_err(|error| self.unanswered(&error))
     }
@@ -214,7 +222,7 @@ impl Link {
     async fn read_head<H: Record>(self: Arc<Link>, mut messages: Messages) -> Result<(H, ResponseReader), Unanswered> {
         let opened = async {
             let (head, fields) = messages.next_with_fields().await?;
-            self.newest_map.record_fields(fields);
+            self.newest_map.record_fields(fields.as_ref());
             match message_stream::read(&head)? {
                 Message::Head(from) => Ok((message_stream::finished(from)?, messages)),
                 Message::Fragment(_) | Message::Series(_) | Message::End(_) => Err(ReadError::Unexpected),

@@ -22,7 +22,8 @@ use crate::{Limits, Traffic};
 /// earlier generations still refer to the old incarnation.
 const INCARNATIONS_MAX: usize = 4;
 
-/// Connections to the nodes of a cluster. There is one per node of the map, which is established by the first call.
+/// Connections to the nodes of a cluster. Each node of the map has one, and an ingester a second one for writes and
+/// replication. The first call establishes a connection.
 pub struct Connections {
     cluster: Bytes,
     dialer: Dialer,
@@ -58,6 +59,7 @@ pub struct OwnRoles {
 struct NodeConnection {
     address: Address,
     channel: Channel,
+    replication_channel: Channel,
     /// Members by incarnation. They contain what is known about the replica.
     members: BTreeMap<Incarnation, Arc<dyn Member>>,
 }
@@ -86,9 +88,7 @@ impl Connections {
         change(&mut self.pool.lock().own.get_or_insert_with(|| (replica.clone(), OwnRoles::default())).1);
     }
 
-    fn link(&self, replica: &Replica, connected: &NodeConnection) -> Arc<Link> {
-        let address = &connected.address;
-        let channel = connected.channel.clone();
+    fn link(&self, replica: &Replica, address: &Address, channel: Channel) -> Arc<Link> {
         Arc::new(Link::new(&self.cluster, replica, address, channel, self.limits, self.newest_map.clone()))
     }
 
@@ -113,7 +113,8 @@ impl Connections {
             if let Some(role) = pool.own(&replica).and_then(&own) {
                 return Some((node, role));
             }
-            let link = self.link(&replica, pool.connect(self, map, &node)?);
+            let connected = pool.connect(self, map, &node)?;
+            let link = self.link(&replica, &connected.address, connected.channel.clone());
             Some((node, remote(link)))
         });
         found.collect()
@@ -142,8 +143,13 @@ impl Pool {
             let node = map.node(id).filter(|node| node.state != NodeState::Left)?;
             let _on_its_runtime = with.runtime.enter();
             // Calls have timeouts of their own, which are at most this long.
-            let channel = with.dialer.dial(node.address.as_str(), with.limits.stream_timeout).ok()?;
-            let connected = NodeConnection { address: node.address.clone(), channel, members: BTreeMap::new() };
+            let dial = || with.dialer.dial(node.address.as_str(), with.limits.stream_timeout).ok();
+            let connected = NodeConnection {
+                address: node.address.clone(),
+                channel: dial()?,
+                replication_channel: dial()?,
+                members: BTreeMap::new(),
+            };
             self.nodes.insert(id.clone(), connected);
         }
         self.nodes.get_mut(id)
@@ -162,8 +168,10 @@ impl Members for Connections {
         if let Some(member) = connected.members.get(&replica.incarnation) {
             return Some(member.clone());
         }
-        let link = self.link(replica, connected);
-        let member: Arc<dyn Member> = Arc::new(RemoteMember::new(link, self.map.clone(), self.traffic.clone()));
+        let link = self.link(replica, &connected.address, connected.channel.clone());
+        let replication_link = self.link(replica, &connected.address, connected.replication_channel.clone());
+        let member: Arc<dyn Member> =
+            Arc::new(RemoteMember::new(link, replication_link, self.map.clone(), self.traffic.clone()));
         if connected.members.len() >= INCARNATIONS_MAX {
             connected.members.clear();
         }

@@ -32,9 +32,9 @@ impl NewestMap {
         self.0.lock().clone()
     }
 
-    pub(crate) fn record_fields(&self, fields: Option<ReplyFields>) {
-        if let Some(map) = fields.and_then(|fields| fields.map) {
-            let groups = map.groups.into_iter().take(ClusterMap::GROUPS_MAX).map(GroupId).collect();
+    pub(crate) fn record_fields(&self, fields: Option<&ReplyFields>) {
+        if let Some(map) = fields.and_then(|fields| fields.map.as_ref()) {
+            let groups = map.groups.iter().copied().take(ClusterMap::GROUPS_MAX).map(GroupId).collect();
             self.record(MapSummary { version: MapVersion(map.version), groups });
         }
     }

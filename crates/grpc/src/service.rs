@@ -108,19 +108,22 @@ impl Gate {
     }
 
     fn open(&self, request: Request<PeerRequest>) -> Result<(AdmittedCall, Bytes), Status> {
-        let deadline = deadline(request.metadata());
-        let PeerRequest { to, frame, fields } = request.into_inner();
-        self.own.check(to.as_ref())?;
+        let (headers, _, PeerRequest { to, frame, fields }) = request.into_parts();
+        let call = AdmittedCall { request_fields: fields, ..self.admit_call(&headers, to.as_ref())? };
+        Ok((call, proto::open(frame, MESSAGE_BYTES_MAX)?))
+    }
+
+    /// Admits a call that has messages of its own.
+    pub(crate) fn admit_call(&self, headers: &MetadataMap, to: Option<&Recipient>) -> Result<AdmittedCall, Status> {
+        self.own.check(to)?;
         let rejected = |_| Status::resource_exhausted("too many calls at once");
-        let permit = self.permits.clone().try_acquire_owned().map_err(rejected)?;
-        let call = AdmittedCall {
-            _permit: permit,
-            deadline,
-            request_fields: fields,
+        Ok(AdmittedCall {
+            _permit: self.permits.clone().try_acquire_owned().map_err(rejected)?,
+            deadline: deadline(headers),
+            request_fields: None,
             reply_fields: None,
             reply_headers: MetadataMap::new(),
-        };
-        Ok((call, proto::open(frame, MESSAGE_BYTES_MAX)?))
+        })
     }
 }
 

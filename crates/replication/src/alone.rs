@@ -7,22 +7,60 @@
 //! itself.
 //!
 //! The replica compares lists of batches and not covers. Covers only grow with pulls, about once a second, while most
-//! of the listed batches came from the writer and are here already.
+//! of the listed batches came from the writer and are here already. The replica remembers how far it has compared each
+//! log, so that the next voucher lists only what is new. A long list comes in pages.
 
-use cluster::Replica as ReplicaId;
+use std::collections::BTreeMap;
+
+use cluster::{GenerationNumber, Replica as ReplicaId};
 
 use crate::quorum::{Flags, Purpose, Replies, has_quorum};
 use crate::replica::{ReadReply, Replica};
 use crate::state::PositionContent;
-use crate::{Entry, Payload, Position, Rules};
+use crate::{Entry, Payload, Position, Rule, Rules};
 
 /// The answer of a member that vouches for another replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Voucher {
     /// How the member would reply to the reader.
     pub reply: ReadReply,
-    /// What its log holds after the position asked for. `None` if that part is too long for one answer, or truncated.
+    /// What its log holds after the position asked for. `None` if that part is truncated.
     pub holds: Option<Vec<PositionContent>>,
+    /// `None` from a member up to version 0.6, which lists all or nothing.
+    pub page: Option<Page>,
+}
+
+/// The part of a log that a voucher lists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Page {
+    /// The list is complete up to this position.
+    pub to: Position,
+    /// The last durable data position of the log.
+    pub end: Position,
+}
+
+/// How far a replica has found the logs of its peers in its own, at one generation. Unlike a cover, this is not
+/// durable, so no peer may truncate its log for it.
+#[derive(Debug, Default)]
+pub(crate) struct ComparedLogs {
+    generation: Option<GenerationNumber>,
+    by_peer: BTreeMap<ReplicaId, Compared>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Compared {
+    peer_position: Position,
+    /// The replica has the peer's samples once it has applied its own log up to here.
+    own_position: Position,
+}
+
+impl ComparedLogs {
+    fn entry(&mut self, generation: GenerationNumber, peer: &ReplicaId) -> &mut Compared {
+        if self.generation.replace(generation) != Some(generation) {
+            self.by_peer.clear();
+        }
+        self.by_peer.entry(peer.clone()).or_default()
+    }
 }
 
 /// A read that one replica answers for a quorum.
@@ -33,6 +71,8 @@ pub struct QuorumRead {
     replies: Replies,
     vouched: Vec<(ReplicaId, ReadReply)>,
     to_ask: std::vec::IntoIter<ReplicaId>,
+    /// The member that has more pages, and the end of its log at the first one. Later batches came after the question.
+    unfinished: Option<(ReplicaId, Position)>,
     until: Position,
 }
 
@@ -41,7 +81,15 @@ impl QuorumRead {
     pub fn new<P: Payload>(replica: &Replica<P>, entry: &Entry, peers: Vec<ReplicaId>, rules: Rules) -> QuorumRead {
         let own = Flags { generation: entry.newest().number, filled: replica.durable().filled };
         let replies = Replies::from([(replica.id().clone(), own)]);
-        QuorumRead { entry: entry.clone(), rules, replies, vouched: Vec::new(), to_ask: peers.into_iter(), until: 0 }
+        QuorumRead {
+            entry: entry.clone(),
+            rules,
+            replies,
+            vouched: Vec::new(),
+            to_ask: peers.into_iter(),
+            unfinished: None,
+            until: 0,
+        }
     }
 
     /// The next member to ask. `None` if those that have vouched are a quorum, or no member is left.
@@ -49,13 +97,40 @@ impl QuorumRead {
         if has_quorum(&self.entry, Purpose::Read, &self.replies, self.rules) { None } else { self.to_ask.next() }
     }
 
+    /// The member to ask for its next page. The caller may give up on it, and go on with [`QuorumRead::next_peer`].
+    pub fn unfinished_peer(&self) -> Option<&ReplicaId> {
+        self.unfinished.as_ref().map(|(peer, _)| peer)
+    }
+
+    /// Returns the position after which `peer` has to list its log.
+    pub fn begin_request<P: Payload>(&mut self, replica: &mut Replica<P>, peer: &ReplicaId) -> Position {
+        let compared = *replica.compared.entry(self.entry.newest().number, peer);
+        self.until = self.until.max(compared.own_position);
+        compared.peer_position.max(replica.cover_of(peer))
+    }
+
     /// Takes in a voucher. Returns false if the replica does not hold everything that the voucher names. Then the
     /// caller shows it again later, or gives up.
-    pub fn on_voucher<P: Payload>(&mut self, replica: &Replica<P>, from: &ReplicaId, voucher: &Voucher) -> bool {
-        // A member at a newer generation, or with too long a list, cannot vouch. The reader will ask it directly.
-        let (ReadReply::Held { flags, .. }, Some(holds)) = (&voucher.reply, &voucher.holds) else { return true };
+    pub fn on_voucher<P: Payload>(&mut self, replica: &mut Replica<P>, from: &ReplicaId, voucher: &Voucher) -> bool {
+        // A member at a newer generation, or without a list, cannot vouch. The reader will ask it directly.
+        let (ReadReply::Held { flags, .. }, Some(holds)) = (&voucher.reply, &voucher.holds) else {
+            self.unfinished = None;
+            return true;
+        };
         let Some(until) = replica.holds(holds) else { return false };
         self.until = self.until.max(until);
+        let unfinished = self.unfinished.take().filter(|(peer, _)| peer == from);
+        if let Some(page) = voucher.page {
+            let compared = replica.compared.entry(self.entry.newest().number, from);
+            if compared.peer_position < page.to {
+                *compared = Compared { peer_position: page.to, own_position: self.until };
+            }
+            let end = unfinished.map_or(page.end, |(_, end)| end);
+            if page.to < end && self.rules.enforces(Rule::VouchedToTheEnd) {
+                self.unfinished = Some((from.clone(), end));
+                return true;
+            }
+        }
         self.replies.insert(from.clone(), *flags);
         self.vouched.push((from.clone(), voucher.reply.clone()));
         true

@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use cluster::{GenerationNumber, Replica as ReplicaId};
 use model::{DurationMs, SeriesId, TimestampMs};
 
+use crate::alone::ComparedLogs;
 use crate::entry::is_newer;
 use crate::range::{CONSENT_TOLERANCE, due_at, end_of};
 use crate::state::{ManifestName, PositionContent, Record, State};
@@ -123,6 +124,7 @@ pub struct Replica<P> {
     waiting: VecDeque<PendingReply>,
     /// The position up to which each peer has durably covered this log, as the peer reported.
     covered_by: BTreeMap<ReplicaId, Position>,
+    pub(crate) compared: ComparedLogs,
 }
 
 impl<P: Payload> Replica<P> {
@@ -153,6 +155,7 @@ impl<P: Payload> Replica<P> {
             pending_bytes: 0,
             waiting: VecDeque::new(),
             covered_by: BTreeMap::new(),
+            compared: ComparedLogs::default(),
         }
     }
 

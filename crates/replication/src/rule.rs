@@ -9,6 +9,8 @@ pub enum Rule {
     ReadsAskAQuorum,
     /// A replica answers for another one only if it holds everything in the other's log.
     VouchedWhenHeld,
+    /// A voucher in pages counts only when they reach the end that the log had at the first one.
+    VouchedToTheEnd,
     /// A writer counts acknowledgements only together with those of the same generation.
     AcksOfOneGeneration,
     /// A replica serves no request of a generation older than its own.
@@ -74,9 +76,10 @@ pub enum Rule {
 }
 
 impl Rule {
-    pub const ALL: [Rule; 31] = [
+    pub const ALL: [Rule; 32] = [
         Rule::ReadsAskAQuorum,
         Rule::VouchedWhenHeld,
+        Rule::VouchedToTheEnd,
         Rule::AcksOfOneGeneration,
         Rule::OlderGenerationsRefused,
         Rule::NewDiskNewIncarnation,

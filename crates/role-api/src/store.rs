@@ -95,6 +95,11 @@ pub trait Store: Send + Sync + 'static {
     /// Returns a manifest by its name. Fails if it does not exist.
     fn manifest(&self, tenant: TenantId, name: String) -> Answer<ManifestReply>;
 
+    /// Returns manifests with their names, to save calls. The caller asks [`Store::manifest`] for those that are missing.
+    fn manifests(&self, _tenant: TenantId, _names: Vec<String>) -> Answer<Vec<(String, ManifestReply)>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
     /// Lists the blocks in a time range.
     fn index(&self, tenant: TenantId, range: TimeRange) -> Answer<Index>;
 

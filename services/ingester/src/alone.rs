@@ -50,16 +50,20 @@ async fn ask(shared: Arc<Shared>, pulls: Arc<Pulls>, entry: Entry, range: TimeRa
         let wait = patience(pulls.latencies.lock().estimate(&peer.node), VOUCH_TIMEOUT_MIN);
         let asked = async {
             let member = pulls.members()?.member(&peer)?;
-            let after = {
-                let group = shared.lock();
-                covered = group.core.synced_position();
-                group.core.cover_of(&peer)
-            };
-            let voucher = pulls.measured(&peer, member.vouch(entry.clone(), range, after)).await.ok()?;
-            held(&shared, &mut alone, &peer, &voucher).await;
-            Some(())
+            loop {
+                let after = {
+                    let mut group = shared.lock();
+                    covered = group.core.synced_position();
+                    alone.begin_request(&mut group.core, &peer)
+                };
+                let voucher = pulls.measured(&peer, member.vouch(entry.clone(), range, after)).await.ok()?;
+                held(&shared, &mut alone, &peer, &voucher).await;
+                if alone.unfinished_peer().is_none() {
+                    return Some(());
+                }
+            }
         };
-        // Cancel-safe because a voucher is accepted as a whole or not at all.
+        // Cancel-safe because a member counts only after its last page.
         let in_time = timeout(wait, asked).await.ok().flatten().is_some();
         pulls.vouched(&peer, in_time);
     }
@@ -84,7 +88,7 @@ async fn held(shared: &Shared, alone: &mut QuorumRead, peer: &ReplicaId, voucher
         let mut next_append = std::pin::pin!(appended.notified());
         // Registered before the check, so that no append in between is missed.
         next_append.as_mut().enable();
-        if alone.on_voucher(&shared.lock().core, peer, voucher) {
+        if alone.on_voucher(&mut shared.lock().core, peer, voucher) {
             return;
         }
         next_append.await;

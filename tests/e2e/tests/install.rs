@@ -1,7 +1,7 @@
 //! What users install works outside of the checkout: the Debian package, `make install`, and the files of the image.
 
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Output};
 
 use anyhow::{Context, Result, ensure};

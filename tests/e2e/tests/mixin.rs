@@ -1,7 +1,7 @@
 //! Runs the tests of the alerts in `deploy/mixin`, and evaluates all its expressions on a cluster that also has the
 //! metrics of a single process.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};

@@ -66,13 +66,13 @@ impl Simulation {
         let Some(at) = process.quorum_reads.iter().position(|open| open.id == id) else { return Ok(()) };
         let open = &mut process.quorum_reads[at];
         if let Some((from, voucher)) = &open.voucher {
-            if !open.core.on_voucher(&process.replica, from, voucher) {
+            if !open.core.on_voucher(&mut process.replica, from, voucher) {
                 return Ok(());
             }
             open.voucher = None;
         }
-        if let Some(peer) = open.core.next_peer() {
-            let after = process.replica.cover_of(&peer);
+        if let Some(peer) = open.core.unfinished_peer().cloned().or_else(|| open.core.next_peer()) {
+            let after = open.core.begin_request(&mut process.replica, &peer);
             let message = Message::Vouch { read: id, entry: open.entry.clone(), after };
             self.send(here, Endpoint::Replica(peer), message);
             return Ok(());

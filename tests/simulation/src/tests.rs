@@ -79,6 +79,7 @@ macro_rules! left_out {
 left_out! {
     without_reads_ask_a_quorum: ReadsAskAQuorum,
     without_vouched_when_held: VouchedWhenHeld,
+    without_vouched_to_the_end: VouchedToTheEnd,
     without_acks_of_one_generation: AcksOfOneGeneration,
     without_older_generations_refused: OlderGenerationsRefused,
     without_new_disk_new_incarnation: NewDiskNewIncarnation,

@@ -661,6 +661,16 @@ impl FakeStore {
     }
 }
 
+fn manifest(fake: &Fake, name: &str) -> Result<ManifestReply, Unanswered> {
+    let mut parts = name.split('/').skip(1).map(|part| part.parse::<i64>().unwrap());
+    let group = parts.next().unwrap();
+    let number = parts.next().unwrap();
+    let fake_cluster = fake.fake_cluster.lock();
+    let group = &fake_cluster.groups[&GroupId(u32::try_from(group).unwrap())];
+    let blocks = group.manifests.get(&number).ok_or(Unanswered("no such manifest".to_owned()))?.clone();
+    Ok(ManifestReply { start: start_of(number), blocks, hole: false })
+}
+
 /// Which of the requested blocks the store serves, their series, and whether the stream fails.
 fn serve_blocks(
     fake: &Fake,
@@ -714,17 +724,16 @@ impl Store for FakeStore {
         })
     }
 
+    fn manifests(&self, _: TenantId, names: Vec<String>) -> Answer<Vec<(String, ManifestReply)>> {
+        let fake = self.fake.clone();
+        answered(self.fault("manifests"), Live::new(&self.fake.live), move || {
+            names.into_iter().filter_map(|name| Some((name.clone(), manifest(&fake, &name).ok()?))).collect()
+        })
+    }
+
     fn manifest(&self, _: TenantId, name: String) -> Answer<ManifestReply> {
         let fake = self.fake.clone();
-        let found = async move {
-            let mut parts = name.split('/').skip(1).map(|part| part.parse::<i64>().unwrap());
-            let group = parts.next().unwrap();
-            let number = parts.next().unwrap();
-            let fake_cluster = fake.fake_cluster.lock();
-            let group = &fake_cluster.groups[&GroupId(u32::try_from(group).unwrap())];
-            let blocks = group.manifests.get(&number).ok_or(Unanswered("no such manifest".to_owned()))?.clone();
-            Ok(ManifestReply { start: start_of(number), blocks, hole: false })
-        };
+        let found = async move { manifest(&fake, &name) };
         let late = answered(self.fault("manifest"), Live::new(&self.fake.live), || ());
         async move {
             late.await?;

@@ -55,3 +55,17 @@ async fn only_one_small_selection_waits_for_a_silent_replica() {
     }
     assert_eq!(metrics.hedged.get(), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn one_call_brings_all_manifests() {
+    let fake = plain(|fake_cluster| {
+        (0..5).for_each(|_| fake_cluster.close(GroupId(0)));
+        for member in fake_cluster.groups.get_mut(&GroupId(0)).unwrap().members.values_mut() {
+            member.dropped = 5;
+        }
+    });
+    let map = fake.fake_cluster.lock().map();
+    let (cluster, _, _sender) = cluster(&fake, map);
+    read(&cluster, request(span(BASE, NOW))).await.unwrap();
+    assert_eq!(calls(&fake, "manifest"), 1);
+}

@@ -9,8 +9,8 @@ use cluster::{ClusterMap, Feature, Replica as ReplicaId};
 use model::{ExemplarSeries, Matcher, Metadata, TenantId, TimeRange, TimestampMs};
 use proto::Channel;
 use proto::v1::ingester_client::IngesterClient;
-use proto::v1::{Frame, PushRequest};
-use replication::alone::Voucher;
+use proto::v1::{Frame, PushRequest, RequestFields};
+use replication::alone::{Page, Voucher};
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply};
 use replication::{Entry, Position};
 use role_api::{
@@ -35,6 +35,8 @@ pub(crate) struct RemoteMember(Arc<Remote>);
 
 struct Remote {
     link: Arc<Link>,
+    /// For writes and calls between members. Waiting reads can take all streams of the other connection.
+    replication_link: Arc<Link>,
     map: watch::Receiver<Arc<ClusterMap>>,
     traffic: Traffic,
     sent_entry: SentEntry,
@@ -43,9 +45,15 @@ struct Remote {
 }
 
 impl RemoteMember {
-    pub(crate) fn new(link: Arc<Link>, map: watch::Receiver<Arc<ClusterMap>>, traffic: Traffic) -> RemoteMember {
+    pub(crate) fn new(
+        link: Arc<Link>,
+        replication_link: Arc<Link>,
+        map: watch::Receiver<Arc<ClusterMap>>,
+        traffic: Traffic,
+    ) -> RemoteMember {
         RemoteMember(Arc::new(Remote {
             link,
+            replication_link,
             map,
             traffic,
             sent_entry: SentEntry::default(),
@@ -85,9 +93,11 @@ impl Remote {
         match response {
             PushResponse::Replied(reply) => Ok(reply),
             PushResponse::SendEntry => {
-                Err(self.link.unanswered(&"the node requests an entry that it has just received"))
+                Err(self.replication_link.unanswered(&"the node requests an entry that it has just received"))
             }
-            PushResponse::SendFullIds => Err(self.link.unanswered(&"the batch does not match its checksum")),
+            PushResponse::SendFullIds => {
+                Err(self.replication_link.unanswered(&"the batch does not match its checksum"))
+            }
         }
     }
 
@@ -107,16 +117,16 @@ impl Remote {
     async fn push_once(&self, named: &NamedEntry, with_entry: bool, batch: Frame) -> Result<PushResponse, Unanswered> {
         self.traffic.pushed_bytes.inc_by(batch.payload.len() as u64);
         let request = PushRequest {
-            to: Some(self.link.to.clone()),
+            to: Some(self.replication_link.to.clone()),
             group: named.name.group,
             generation: named.name.generation,
             entry_crc32c: named.name.crc32c,
             entry: with_entry.then(|| named.frame.clone()),
             batch: Some(batch),
         };
-        let timeout = self.link.limits.push_timeout;
-        let request = self.link.request(request, timeout);
-        self.link.unary(timeout, client(&self.link).push(request)).await
+        let timeout = self.replication_link.limits.push_timeout;
+        let request = self.replication_link.request(request, timeout);
+        self.replication_link.unary(timeout, client(&self.replication_link).push(request)).await
     }
 
     async fn fetch(
@@ -129,7 +139,7 @@ impl Remote {
             self.traffic.id_misses.inc();
             reply = self.fetch_once(&fetch, None).await?;
         }
-        reply.map_err(|error| self.link.unanswered(&format_args!("read answer: {error}")))
+        reply.map_err(|error| self.replication_link.unanswered(&format_args!("read answer: {error}")))
     }
 
     async fn fetch_once(
@@ -137,11 +147,11 @@ impl Remote {
         fetch: &FetchRequest,
         known: Option<Arc<dyn SeriesIndex>>,
     ) -> Result<Result<Option<FetchReply>, ParseError>, Unanswered> {
-        let link = &self.link;
+        let link = &self.replication_link;
         let timeout = link.limits.stream_timeout;
         let id_bytes = if known.is_some() { short_ids::FETCHED } else { ShortIdBytes::FULL };
         let short_id_bytes = self.is_compact().then_some(id_bytes.get() as u32);
-        let request = link.framed_with(fetch, proto::v1::RequestFields { short_id_bytes }, timeout);
+        let request = link.framed_with(fetch, RequestFields { short_id_bytes }, timeout);
         let mut client = client(link);
         let (batch_count, reading) = link.clone().stream::<Option<usize>>(timeout, client.fetch(request)).await?;
         let messages: Vec<Bytes> = reading.collect().await?;
@@ -172,7 +182,7 @@ impl Member for RemoteMember {
     }
 
     fn list(&self, puller: ReplicaId, entry: Entry, after: Position) -> Answer<ListReply> {
-        let link = self.link();
+        let link = self.0.replication_link.clone();
         Box::pin(async move {
             let timeout = link.limits.short_timeout;
             let request = link.framed(&(puller, entry, after), timeout);
@@ -193,7 +203,7 @@ impl Member for RemoteMember {
     }
 
     fn snapshot(&self, entry: Entry) -> Answer<SnapshotReply> {
-        let link = self.link();
+        let link = self.0.replication_link.clone();
         Box::pin(async move {
             let timeout = link.limits.short_timeout;
             let request = link.framed(&entry, timeout);
@@ -202,7 +212,7 @@ impl Member for RemoteMember {
     }
 
     fn seal(&self, entry: Entry, start: TimestampMs) -> Answer<SealReply> {
-        let link = self.link();
+        let link = self.0.replication_link.clone();
         Box::pin(async move {
             let timeout = link.limits.short_timeout;
             let request = link.framed(&(entry, start), timeout);
@@ -245,11 +255,12 @@ impl Member for RemoteMember {
     }
 
     fn vouch(&self, entry: Entry, range: TimeRange, after: Position) -> Answer<Voucher> {
-        let link = self.link();
+        let link = self.0.replication_link.clone();
         Box::pin(async move {
             let timeout = link.limits.short_timeout;
             let request = link.framed(&(entry, range, after), timeout);
-            link.unary(timeout, client(&link).vouch(request)).await
+            let (voucher, fields) = link.unary_with_fields::<Voucher>(timeout, client(&link).vouch(request)).await?;
+            Ok(Voucher { page: fields.voucher_page.map(|page| Page { to: page.to, end: page.end }), ..voucher })
         })
     }
 

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::TryFutureExt;
-use model::{TenantId, TimeRange};
+use model::{TenantId, TimeRange, TimestampMs};
 use proto::Channel;
 use proto::v1::store_client::StoreClient;
+use proto::v1::{ManifestsRequest, TenantManifest};
 use replication::manifest::BlockName;
 use role_api::{Answer, BlockOutline, Index, LabelRequest, ManifestReply, Store, StoreLabels, StoreSeries};
 use storage::SelectRequest;
@@ -57,6 +58,16 @@ impl Store for RemoteStore {
         })
     }
 
+    fn manifests(&self, tenant: TenantId, names: Vec<String>) -> Answer<Vec<(String, ManifestReply)>> {
+        let link = self.0.clone();
+        Box::pin(async move {
+            let request = ManifestsRequest { to: Some(link.to.clone()), tenant: tenant.as_str().to_owned(), names };
+            let response = client(&link).manifests(link.request(request, link.limits.short_timeout)).await;
+            let reply = response.map_err(|status| link.unanswered(&status))?.into_inner();
+            Ok(reply.manifests.into_iter().filter_map(decode_manifest).collect())
+        })
+    }
+
     fn describe(&self, blocks: Vec<BlockName>) -> Answer<Vec<(BlockName, BlockOutline)>> {
         let link = self.0.clone();
         Box::pin(async move {
@@ -89,4 +100,9 @@ impl Store for RemoteStore {
             Ok(Index { entries: reading.collect().await?, age, imported, foreign })
         })
     }
+}
+
+fn decode_manifest(TenantManifest { name, start_ms, blocks, hole }: TenantManifest) -> Option<(String, ManifestReply)> {
+    let blocks = blocks.iter().map(|bytes| bytes[..].try_into().ok().map(BlockName::from_be_bytes));
+    Some((name, ManifestReply { start: TimestampMs(start_ms), blocks: blocks.collect::<Option<_>>()?, hole }))
 }

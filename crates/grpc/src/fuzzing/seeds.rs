@@ -171,7 +171,10 @@ pub fn answers() -> Vec<Seed> {
         ("push_need", push(PushReply::Need(vec![SeriesId(1), SeriesId(u128::MAX)]))),
         ("push_full", push(PushReply::Full { limit_bytes: 64 << 20 })),
         ("push_refused", push(PushReply::Refused("why".into()))),
-        ("voucher", encode(&Voucher { reply: ReadReply::Stale(entry()), holds: Some(vec![items[0].1.clone()]) })),
+        (
+            "voucher",
+            encode(&Voucher { reply: ReadReply::Stale(entry()), holds: Some(vec![items[0].1.clone()]), page: None }),
+        ),
         ("listed", encode(&ListReply::Listed { to: 9, items })),
         ("list_truncated", encode(&ListReply::Truncated)),
         ("snapshot", encode(&SnapshotReply { reply: Ok(head), tenants: vec![tenant()] })),

@@ -141,7 +141,6 @@ macro_rules! parts {
 parts!(Flags, 9, generation, filled);
 parts!(SnapshotHead, 52, of, flags, position, covers, sealed_before, dropped, watermark);
 parts!(SnapshotReply, 5, reply, tenants);
-parts!(Voucher, 2, reply, holds);
 parts!(LogMark, 24, replica, run, position);
 parts!(HeadChanges, 33, mark, held_from, appended_from);
 parts!(ChangesRequest, 25, tenant, range, since);
@@ -196,4 +195,18 @@ pub(crate) fn merge_neighbours(pieces: Vec<ExemplarSeries>) -> Vec<ExemplarSerie
         }
     }
     all
+}
+
+/// The page travels in `ReplyFields`.
+impl Record for Voucher {
+    const BYTES_MIN: usize = 2;
+
+    fn put(&self, out: &mut Encoder) {
+        self.reply.put(out);
+        self.holds.put(out);
+    }
+
+    fn get(from: &mut Source<'_>) -> Result<Voucher, DecodeError> {
+        Ok(Voucher { reply: Record::get(from)?, holds: Record::get(from)?, page: None })
+    }
 }

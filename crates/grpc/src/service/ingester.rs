@@ -9,7 +9,8 @@ use cluster::{ClusterMap, Replica};
 use futures::StreamExt;
 use model::{Matcher, TenantId, TimeRange, TimestampMs};
 use proto::v1::ingester_server::{Ingester, IngesterServer};
-use proto::v1::{PeerReply, PeerRequest, PushRequest};
+use proto::v1::{PeerReply, PeerRequest, PushRequest, VoucherPage};
+use replication::alone::Page;
 use replication::replica::PushReply;
 use replication::{Entry, Position};
 use role_api::{Answer, ChangesRequest, FetchRequest, LabelRequest, Member, SelectReply, SendingStatus};
@@ -38,6 +39,8 @@ const _: () = assert!(SELECTIONS_MAX * SMALL_RESPONSE_BYTES_MAX <= MESSAGE_BYTES
 /// Serves a [`Member`].
 pub struct IngesterService {
     gate: Gate,
+    /// For calls between members, so that waiting reads do not refuse them.
+    replication_gate: Gate,
     member: Arc<dyn Member>,
     known: ReceivedEntries,
     map: Option<watch::Receiver<Arc<ClusterMap>>>,
@@ -68,7 +71,8 @@ impl IngesterService {
     ) -> IngesterServer<IngesterService> {
         let push_bytes = Semaphore::new(PUSH_BYTES_MAX);
         IngesterServer::new(IngesterService {
-            gate: Gate::new(own),
+            gate: Gate::new(own.clone()),
+            replication_gate: Gate::new(own),
             member,
             known: ReceivedEntries::new(map.clone()),
             map,
@@ -156,17 +160,17 @@ impl Ingester for IngesterService {
     }
 
     async fn list(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
-        let (call, (puller, entry, after)) = self.gate.admit::<(Replica, Entry, Position)>(request)?;
+        let (call, (puller, entry, after)) = self.replication_gate.admit::<(Replica, Entry, Position)>(request)?;
         call.unary(self.member.list(puller, entry, after)).await
     }
 
     async fn seal(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
-        let (call, (entry, start)) = self.gate.admit::<(Entry, TimestampMs)>(request)?;
+        let (call, (entry, start)) = self.replication_gate.admit::<(Entry, TimestampMs)>(request)?;
         call.unary(self.member.seal(entry, start)).await
     }
 
     async fn snapshot(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
-        let (call, entry) = self.gate.admit::<Entry>(request)?;
+        let (call, entry) = self.replication_gate.admit::<Entry>(request)?;
         call.unary(self.member.snapshot(entry)).await
     }
 
@@ -178,7 +182,7 @@ impl Ingester for IngesterService {
 
     async fn fetch(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
         let in_header = short_ids::read_header(request.metadata());
-        let (call, fetch) = self.gate.admit::<FetchRequest>(request)?;
+        let (call, fetch) = self.replication_gate.admit::<FetchRequest>(request)?;
         let in_field = call.request_fields.as_ref().and_then(|fields| fields.short_id_bytes);
         let id_bytes = in_field.map(|bytes| ShortIdBytes::new(bytes as usize)).or(in_header);
         let fetched = call.wait(self.member.fetch(fetch)).await?;
@@ -225,9 +229,16 @@ impl Ingester for IngesterService {
     }
 
     async fn vouch(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
-        let (call, (entry, range, after)) = self.gate.admit::<(Entry, TimeRange, Position)>(request)?;
-        let answer = call.wait(self.member.vouch(entry, range, after)).await?;
-        self.with_map(call).respond(&answer)
+        let (mut call, (entry, range, after)) = self.replication_gate.admit::<(Entry, TimeRange, Position)>(request)?;
+        let mut voucher = call.wait(self.member.vouch(entry, range, after)).await?;
+        if let Some(Page { to, end }) = voucher.page {
+            call.reply_fields.get_or_insert_default().voucher_page = Some(VoucherPage { to, end });
+            // A released caller would take a page for the whole list.
+            if to < end && call.request_fields.is_none() {
+                voucher.holds = None;
+            }
+        }
+        self.with_map(call).respond(&voucher)
     }
 
     async fn changes(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {

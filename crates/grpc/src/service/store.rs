@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use futures::StreamExt;
 use model::{TenantId, TimeRange};
 use proto::v1::store_server::{Store as StoreRpc, StoreServer};
-use proto::v1::{PeerReply, PeerRequest};
+use proto::v1::{ManifestsReply, ManifestsRequest, PeerReply, PeerRequest, TenantManifest};
 use replication::manifest::BlockName;
 use role_api::{Index, IndexEntry, LabelRequest, Store, StoreSeries};
 use storage::{ForeignBlocks, ForeignCause, SelectRequest};
@@ -13,6 +14,11 @@ use tonic::{Request, Response, Status};
 use super::{Gate, Own, ReplyStream};
 use crate::message_stream::{messages, series_messages};
 use crate::{MESSAGE_BYTES_MAX, windows_header};
+
+/// Keeps a reply within one message. A group has twelve manifests for a day.
+const MANIFESTS_MAX: usize = 4096;
+/// Manifests that one call reads from the bucket at a time.
+const MANIFEST_READS_MAX: usize = 64;
 
 /// Serves a [`Store`].
 pub struct StoreService {
@@ -55,6 +61,24 @@ impl StoreRpc for StoreService {
     async fn manifest(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
         let (call, (tenant, name)) = self.gate.admit::<(TenantId, String)>(request)?;
         call.unary(self.store.manifest(tenant, name)).await
+    }
+
+    async fn manifests(&self, request: Request<ManifestsRequest>) -> Result<Response<ManifestsReply>, Status> {
+        let (headers, _, ManifestsRequest { to, tenant, names }) = request.into_parts();
+        let call = self.gate.admit_call(&headers, to.as_ref())?;
+        let tenant = TenantId::new(&tenant).ok_or_else(|| Status::invalid_argument("invalid tenant"))?;
+        let store = self.store.clone();
+        let reads = futures::stream::iter(names).take(MANIFESTS_MAX).map(move |name: String| {
+            let read = store.manifest(tenant.clone(), name.clone());
+            async move {
+                let manifest = read.await.ok()?;
+                let blocks = manifest.blocks.iter().map(|block| block.to_be_bytes().to_vec().into()).collect();
+                Some(TenantManifest { name, start_ms: manifest.start.0, blocks, hole: manifest.hole })
+            }
+        });
+        let found = reads.buffer_unordered(MANIFEST_READS_MAX).filter_map(std::future::ready).boxed();
+        let manifests = call.wait::<Vec<_>>(Box::pin(async { Ok(found.collect().await) })).await?;
+        Ok(Response::new(ManifestsReply { manifests }))
     }
 
     async fn describe(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {

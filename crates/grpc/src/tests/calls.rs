@@ -165,6 +165,8 @@ async fn remote_stores_and_scrapers_answer_like_local_ones() {
     assert_eq!(labels, near.labels(blocks, label_request()).await);
     let tenant = select_request().tenant;
     assert_eq!(store.manifest(tenant.clone(), "m".into()).await, near.manifest(tenant.clone(), "m".into()).await);
+    let one = ("m".to_owned(), near.manifest(tenant.clone(), "m".into()).await.unwrap());
+    assert_eq!(store.manifests(tenant.clone(), vec!["none".into(), "m".into()]).await, Ok(vec![one]));
     let none = store.manifest(tenant.clone(), "none".into()).await.unwrap_err();
     assert!(none.0.contains("there is no such manifest"), "{none}");
     let range = select_request().range;

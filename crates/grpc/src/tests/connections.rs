@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use cluster::{NodeState, Role};
+use futures::FutureExt;
 use proto::{ClientTls, Dialer};
 use role_api::{MapSummary, Member, Members as _, ScrapingNodes as _, Stores as _};
 use rustls::pki_types::PrivateKeyDer;
@@ -187,4 +188,29 @@ async fn a_connection_between_nodes_survives_many_calls_that_are_cancelled_befor
         }
         assert_eq!(head[3], expected);
     }
+}
+
+#[tokio::test]
+async fn waiting_reads_hold_up_neither_writes_nor_replication() {
+    /// The streams of a connection.
+    const STREAMS: usize = 200;
+    let fake = Arc::new(Fake { hangs: true, ..Fake::default() });
+    let node = TestNode::plain(&fake);
+    let (map, entry) = group_of_a(&node.address);
+    let (found, _say) = connections(map, Limits::default());
+    let member = found.member(&replica("a", 1)).unwrap();
+    let arrivals = async {
+        for count in 1..=STREAMS {
+            process::task::spawn_short(member.select(entry.clone(), select_request()).map(drop));
+            while fake.requests.lock().len() < count {
+                tokio::task::yield_now().await;
+            }
+        }
+        process::task::spawn_short(member.push(entry.clone(), batch(1, 3)).map(drop));
+        process::task::spawn_short(member.list(replica("b", 1), entry.clone(), 1).map(drop));
+        while fake.pushed.lock().is_empty() || !fake.requests.lock().iter().any(|request| request.starts_with("list")) {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(super::support::TIMEOUT, arrivals).await.unwrap();
 }

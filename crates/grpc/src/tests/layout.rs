@@ -57,6 +57,7 @@ fn seeds() -> Vec<Bytes> {
         encode(&Voucher {
             reply: held(),
             holds: Some(vec![PositionContent::Merged { of: replica("b", 1), position: 3 }]),
+            page: None,
         }),
         encode(&ManifestReply { start: TimestampMs(1), blocks: vec![1, 2], hole: false }),
         Bytes::from(entry.encode()),

@@ -20,7 +20,7 @@ use model::{
 use parking_lot::Mutex;
 use proto::Dialer;
 use relabel::Rule;
-use replication::alone::Voucher;
+use replication::alone::{Page, Voucher};
 use replication::manifest::BlockName;
 use replication::quorum::Flags;
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply, SnapshotHead};
@@ -327,7 +327,11 @@ impl Member for Fake {
 
     fn vouch(&self, entry: Entry, range: TimeRange, after: Position) -> Answer<Voucher> {
         let listed = PositionContent::Batch { key: BatchKey { writer: 7, seq: after }, bounds: None };
-        let voucher = Voucher { reply: held(), holds: (after > 0).then(|| vec![listed]) };
+        let voucher = Voucher {
+            reply: held(),
+            holds: (after > 0).then(|| vec![listed]),
+            page: Some(Page { to: after + 1, end: 9 }),
+        };
         self.answer(format!("vouch {entry:?} {range:?} {after}"), voucher)
     }
 

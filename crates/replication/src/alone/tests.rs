@@ -31,9 +31,9 @@ fn one_of_three_waits_until_it_holds_what_its_voucher_lists() {
     let mut read = alone(&asked);
     assert_eq!(read.next_peer(), Some(id(2)));
     let voucher = voucher(&mut peer, 0);
-    assert!(!read.on_voucher(&asked, &id(2), &voucher), "3 is missing");
+    assert!(!read.on_voucher(&mut asked, &id(2), &voucher), "3 is missing");
     asked.push(Token(9), &entry(3, 0), batch(3, &[10]), Vec::new());
-    assert!(read.on_voucher(&asked, &id(2), &voucher));
+    assert!(read.on_voucher(&mut asked, &id(2), &voucher));
     assert_eq!(read.next_peer(), None);
     let (until, vouched) = read.finish();
     assert_eq!((until, vouched), (4, vec![(id(2), voucher.reply)]), "3 is not synced yet");
@@ -44,15 +44,15 @@ fn one_of_three_waits_until_it_holds_what_its_voucher_lists() {
 
 #[test]
 fn a_member_that_cannot_vouch_is_skipped() {
-    let asked = member(1, &[]);
+    let mut asked = member(1, &[]);
     let mut peer = member(3, &[]);
     let mut read = alone(&asked);
     read.next_peer();
     let too_much = Voucher { holds: None, ..voucher(&mut peer, 0) };
-    assert!(read.on_voucher(&asked, &id(2), &too_much));
+    assert!(read.on_voucher(&mut asked, &id(2), &too_much));
     assert_eq!(read.next_peer(), Some(id(3)));
-    let moved_on = Voucher { reply: ReadReply::Stale(entry(3, 1)), holds: Some(Vec::new()) };
-    assert!(read.on_voucher(&asked, &id(3), &moved_on));
+    let moved_on = Voucher { reply: ReadReply::Stale(entry(3, 1)), holds: Some(Vec::new()), page: None };
+    assert!(read.on_voucher(&mut asked, &id(3), &moved_on));
     assert_eq!(read.next_peer(), None, "no member is left");
     assert_eq!(read.finish(), (0, Vec::new()));
 }
@@ -66,13 +66,31 @@ fn a_group_of_one_needs_nobody() {
 }
 
 #[test]
-fn a_log_too_long_for_one_answer_is_no_voucher() {
+fn a_long_log_comes_in_pages_up_to_the_end_that_it_had_at_first() {
     let limits = Limits { list_max: 2, ..Limits::default() };
     let (mut peer, _) = Replica::new(id(2), &entry(3, 0), limits, Rules::ALL);
-    for seq in 1..=3 {
-        peer.push(Token(seq), &entry(3, 0), batch(seq, &[10]), Vec::new());
+    let mut asked = member(1, &[1, 2, 3, 4]);
+    let mut read = alone(&asked);
+    for (seqs, unfinished) in [(1..=3, Some(id(2))), (4..=9, None)] {
+        for seq in seqs {
+            peer.push(Token(seq), &entry(3, 0), batch(seq, &[10]), Vec::new());
+        }
+        peer.synced(peer.appended_position());
+        let after = read.begin_request(&mut asked, &id(2));
+        assert!(read.on_voucher(&mut asked, &id(2), &voucher(&mut peer, after)));
+        assert_eq!(read.unfinished_peer(), unfinished.as_ref());
     }
-    peer.synced(peer.appended_position());
-    assert_eq!(voucher(&mut peer, 0).holds, None);
-    assert_eq!(voucher(&mut peer, 2).holds.map(|holds| holds.len()), Some(2));
+    assert_eq!(read.finish().1.len(), 1);
+}
+
+#[test]
+fn the_next_read_lists_only_what_is_new_and_still_waits_until_the_rest_is_applied() {
+    let mut asked = member(1, &[1, 2]);
+    asked.push(Token(3), &entry(3, 0), batch(3, &[10]), Vec::new());
+    assert!(alone(&asked).on_voucher(&mut asked, &id(2), &voucher(&mut member(2, &[3]), 0)));
+    let mut next = alone(&asked);
+    assert_eq!(next.begin_request(&mut asked, &id(2)), 2);
+    assert_eq!((next.finish().0, asked.cover_of(&id(2))), (4, 0));
+    let mut of_next_generation = QuorumRead::new(&asked, &entry(3, 1), Vec::new(), Rules::ALL);
+    assert_eq!(of_next_generation.begin_request(&mut asked, &id(2)), 0);
 }

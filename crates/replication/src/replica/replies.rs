@@ -4,7 +4,7 @@ use cluster::GenerationNumber;
 use model::{SeriesId, TimeRange, TimestampMs};
 
 use super::{ListReply, Replica, Request, SnapshotHead};
-use crate::alone::Voucher;
+use crate::alone::{Page, Voucher};
 use crate::quorum::Flags;
 use crate::range::{end_of, span_of};
 use crate::state::ManifestName;
@@ -110,13 +110,15 @@ impl<P: Payload> Replica<P> {
             Request::Seal { start, generation, early } => Reply::Seal(self.seal_reply(start, generation, early)),
             Request::Read { generation, mint, maxt } => Reply::Read(self.read_reply(generation, mint, maxt)),
             Request::Vouch { generation, mint, maxt, after } => {
-                let holds = match self.list_from(after) {
-                    ListReply::Listed { to, items } if to >= self.durable.data_position => {
-                        Some(items.into_iter().map(|(_, listed)| listed).collect())
-                    }
-                    ListReply::Listed { .. } | ListReply::Truncated => None,
-                };
-                Reply::Vouch(Voucher { reply: self.read_reply(generation, mint, maxt), holds })
+                let reply = self.read_reply(generation, mint, maxt);
+                Reply::Vouch(match self.list_from(after) {
+                    ListReply::Listed { to, items } => Voucher {
+                        reply,
+                        holds: Some(items.into_iter().map(|(_, listed)| listed).collect()),
+                        page: Some(Page { to, end: self.durable.data_position }),
+                    },
+                    ListReply::Truncated => Voucher { reply, holds: None, page: None },
+                })
             }
             Request::List { from } => Reply::List(self.list_from(from)),
             Request::Snapshot { generation } => {
