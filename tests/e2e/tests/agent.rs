@@ -75,6 +75,7 @@ fn an_agent_sends_what_it_scrapes_and_refuses_queries_and_rules() -> Result<()> 
 
 #[test]
 fn scraped_series_with_types_and_zeros_are_those_of_prometheus() -> Result<()> {
+    harness::use_real_clock();
     let folder = tempfile::tempdir()?;
     let job = job()?;
     let Some(prometheus) = Setup::prometheus_3(&folder.path().join("prometheus"))? else { return Ok(()) };

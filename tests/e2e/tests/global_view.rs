@@ -196,6 +196,7 @@ fn a_cluster_and_a_single_process_read_each_other_and_rules_read_endpoints() -> 
 
 #[test]
 fn prometheus_and_narthex_read_each_other_by_remote_read() -> Result<()> {
+    harness::use_real_clock();
     let folder = tempfile::tempdir()?;
     let now = now_ms();
     let Some(prometheus) = Setup::prometheus_3(&folder.path().join("prometheus"))? else { return Ok(()) };
@@ -284,6 +285,7 @@ fn a_thanos_querier_reads_narthex_by_store_api_and_through_a_sidecar() -> Result
 
 #[test]
 fn narthex_over_a_pair_with_sidecars_equals_one_prometheus_with_all_data() -> Result<()> {
+    harness::use_real_clock();
     let folder = tempfile::tempdir()?;
     let now = now_ms();
     let Some(whole) = Setup::prometheus_3(&folder.path().join("whole"))?.filter(|_| Thanos::is_there()) else {

@@ -19,6 +19,7 @@ fn run(command: &mut Command) -> Result<String> {
 
 /// Starts an installed program with a command line of Prometheus. It scrapes itself and answers.
 fn check_program(program: &Path, folder: &Path) -> Result<()> {
+    harness::use_real_clock();
     let address = harness::free_address()?;
     let job = format!("scrape_configs: [{{job_name: own, static_configs: [{{targets: ['{address}']}}]}}]");
     std::fs::write(

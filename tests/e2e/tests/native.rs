@@ -146,6 +146,7 @@ fn is_in_a_block(data: &Path, from_ms: i64, until_ms: i64) -> Result<bool> {
 
 #[test]
 fn queries_of_scraped_native_histograms_return_the_same_after_kills_and_from_a_block() -> Result<()> {
+    harness::use_real_clock();
     let folder = tempfile::tempdir()?;
     // A day ago, within the two hours of one block. Pages have timestamps.
     let base_ms = (now_ms() / BLOCK_MS - 12) * BLOCK_MS + 600_000;

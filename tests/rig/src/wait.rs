@@ -4,6 +4,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+
 /// Calls `ask` until it returns a value. An error ends the wait at once.
 pub fn until<T>(what: &str, most: Duration, mut ask: impl FnMut() -> Result<Option<T>>) -> Result<T> {
     let began = Instant::now();
@@ -14,7 +16,7 @@ pub fn until<T>(what: &str, most: Duration, mut ask: impl FnMut() -> Result<Opti
         if began.elapsed() >= most {
             bail!("{what}: not within {most:?}");
         }
-        pause(began);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -25,12 +27,8 @@ pub fn until_ok<T>(what: &str, most: Duration, mut ask: impl FnMut() -> Result<T
         match ask() {
             Ok(answer) => return Ok(answer),
             Err(e) if began.elapsed() >= most => return Err(e.context(format!("{what}: not within {most:?}"))),
-            Err(_) => pause(began),
+            // A long wait polls less often, which leaves the CPU to the processes that it waits for.
+            Err(_) => std::thread::sleep((began.elapsed() / 20).clamp(POLL_INTERVAL, 8 * POLL_INTERVAL)),
         }
     }
-}
-
-/// A long wait polls less often, which leaves the CPU to the processes that it waits for.
-fn pause(began: Instant) {
-    std::thread::sleep((began.elapsed() / 20).clamp(Duration::from_millis(25), Duration::from_millis(200)));
 }
