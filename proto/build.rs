@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-const FILES: [&str; 12] = [
+const FILES: [&str; 13] = [
     "narthex/v1/frame.proto",
     "narthex/v1/raft.proto",
     "narthex/v1/control_plane.proto",
@@ -15,6 +15,7 @@ const FILES: [&str; 12] = [
     "narthex/v1/rules.proto",
     "narthex/v1/usage.proto",
     "narthex/v1/reloads.proto",
+    "narthex/v1/receiver.proto",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

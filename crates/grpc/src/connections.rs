@@ -86,6 +86,14 @@ impl Connections {
         change(&mut self.pool.lock().own.get_or_insert_with(|| (replica.clone(), OwnRoles::default())).1);
     }
 
+    /// The connection to a node, for a service whose client is in another crate.
+    pub fn channel(&self, node: &NodeId) -> Option<Channel> {
+        let map = self.map.borrow().clone();
+        let mut pool = self.pool.lock();
+        pool.follow(&map);
+        Some(pool.connect(self, &map, node)?.channel.clone())
+    }
+
     fn link(&self, replica: &Replica, connected: &NodeConnection) -> Arc<Link> {
         let address = &connected.address;
         let channel = connected.channel.clone();

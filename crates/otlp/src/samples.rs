@@ -134,6 +134,11 @@ impl Row {
 }
 
 impl<'a> Samples<'a> {
+    /// The time of each sample.
+    pub fn timestamps(&self) -> impl Iterator<Item = model::TimestampMs> {
+        self.rows.iter().filter(|row| row.value.is_some()).map(|row| model::TimestampMs(row.at_ms))
+    }
+
     /// Keeps the metadata for which `is_new` is true.
     pub fn retain_families(&mut self, mut is_new: impl FnMut(Family<'_>) -> bool) {
         self.families.retain(|parts| is_new(parts.resolve(&self.text)));

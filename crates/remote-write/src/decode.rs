@@ -1,6 +1,6 @@
 //! Decodes `prometheus.WriteRequest` into samples.
 
-use model::{Labels, METRIC_NAME, Metadata, MetricType, PackedLabels, SeriesId};
+use model::{Labels, METRIC_NAME, Metadata, MetricType, PackedLabels, SeriesId, TimestampMs};
 use protowire::{Content, Fields, Malformed};
 use storage::{Appender, RejectReason, SampleSource};
 
@@ -41,6 +41,11 @@ impl<'a> WriteRequest<'a> {
     /// Estimates the memory that decoding and writing the request takes, beside its own bytes.
     pub fn memory_bytes(&self) -> usize {
         crate::size::of_v1(self.bytes)
+    }
+
+    /// The time of the first sample. Decodes nothing after it.
+    pub fn first_timestamp(&self) -> Option<TimestampMs> {
+        first_timestamp(self.bytes, 1, 4)
     }
 
     /// Decodes everything and returns the numbers of items.
@@ -154,6 +159,26 @@ impl SampleSource for WriteRequest<'_> {
             appender.metadata(&name, &metadata);
         }
         Ok(())
+    }
+}
+
+/// Versions 1.0 and 2.0 differ only in the numbers of these fields.
+pub(crate) fn first_timestamp(request: &[u8], series_field: u64, histogram_field: u64) -> Option<TimestampMs> {
+    let mut request = Fields::new(request);
+    loop {
+        let mut series = match request.next().ok()?? {
+            (number, Content::Bytes(series)) if number == series_field => Fields::new(series),
+            _ => continue,
+        };
+        while let Some(field) = series.next().ok()? {
+            match field {
+                (2, Content::Bytes(bytes)) => return read_sample(bytes).ok().map(|(t, _)| TimestampMs(t)),
+                (number, Content::Bytes(bytes)) if number == histogram_field => {
+                    return histogram::read(bytes).ok().map(|(t, _)| TimestampMs(t));
+                }
+                _ => {}
+            }
+        }
     }
 }
 

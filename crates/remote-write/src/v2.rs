@@ -90,6 +90,11 @@ impl<'a> Request<'a> {
         crate::size::of_v2(self.bytes, &self.symbols, self.type_and_unit_labels)
     }
 
+    /// The time of the first sample. Decodes nothing after it.
+    pub fn first_timestamp(&self) -> Option<TimestampMs> {
+        crate::decode::first_timestamp(self.bytes, 5, 3)
+    }
+
     /// Decodes everything and returns the numbers of items, without rejected series.
     pub fn validate(&self) -> Result<Counts, String> {
         let mut counts = Counts::default();

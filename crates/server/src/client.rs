@@ -10,29 +10,38 @@ use axum::http::{Extensions, HeaderMap, header};
 const HEADER_CHARS_MAX: usize = 128;
 
 /// The other end of a request. Behind a proxy, the address is the proxy's.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Client {
     pub address: Option<IpAddr>,
     pub user_agent: Option<String>,
+    /// The name of the token with which it writes.
+    pub token: Option<String>,
 }
+
+/// An extension of a request, for [`Client::token`].
+#[derive(Clone)]
+pub struct TokenName(pub String);
 
 impl Client {
     pub fn of(headers: &HeaderMap, extensions: &Extensions) -> Client {
         Client {
             address: extensions.get::<ConnectInfo<SocketAddr>>().map(|ConnectInfo(peer)| peer.ip()),
             user_agent: short_header(headers, header::USER_AGENT.as_str()),
+            token: extensions.get::<TokenName>().map(|TokenName(name)| name.clone()),
         }
     }
 }
 
-/// `10.0.0.7 (Prometheus/3.14.0)`
+/// `10.0.0.7 (Prometheus/3.14.0) with the token eu`
 impl fmt::Display for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.address {
             Some(address) => write!(f, "{address}")?,
             None => f.write_str("an unknown address")?,
         }
-        self.user_agent.as_ref().map_or(Ok(()), |agent| write!(f, " ({agent})"))
+        self.user_agent.as_ref().map_or(Ok(()), |agent| write!(f, " ({agent})"))?;
+        let token = self.token.as_ref().filter(|name| !name.is_empty());
+        token.map_or(Ok(()), |name| write!(f, " with the token {name}"))
     }
 }
 

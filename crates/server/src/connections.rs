@@ -29,6 +29,16 @@ const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a full listener is logged and reported.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
+/// The default of `--web.max-connections`, for a process with these limits.
+pub fn default_connections_max(open_files_max: u64, memory_limit_bytes: Option<usize>) -> usize {
+    // Blocks, scrapes and other listeners need files, too.
+    let by_files = usize::try_from(open_files_max / 2).unwrap_or(usize::MAX);
+    // No budget counts the buffers of a connection, which can grow to 400 KiB.
+    let by_memory = memory_limit_bytes.map_or(usize::MAX, |bytes| bytes >> 20);
+    // The least is the default of Prometheus. The most bounds the search for an idle connection.
+    by_files.min(by_memory).clamp(512, 16_384)
+}
+
 /// Where the listeners of a process report. Clones share the counters.
 #[derive(Clone, Default)]
 pub struct ListenerMetrics {
@@ -54,8 +64,8 @@ impl ListenerMetrics {
 /// The connections of a listener.
 pub(crate) struct Connections {
     shared: Arc<Shared>,
-    /// Dropping one closes its connection, unless that has got a permit meanwhile. Oldest first.
-    extra: VecDeque<oneshot::Sender<()>>,
+    /// Dropping a sender closes its connection, unless that has got a permit meanwhile. Oldest first.
+    extra: VecDeque<(Weak<Slot>, oneshot::Sender<()>)>,
 }
 
 struct Shared {
@@ -102,13 +112,11 @@ impl Connections {
 
     /// Returns the slot of a new connection, and a future that resolves when the connection must be closed.
     pub(crate) fn admit(&mut self) -> (Arc<Slot>, impl Future<Output = ()> + use<>) {
-        let (permit, evicted) = match self.shared.permits.clone().try_acquire_owned() {
-            Ok(permit) => (OnceLock::from(permit), None),
-            Err(_) => (OnceLock::new(), Some(self.add_extra())),
-        };
+        let permit = self.shared.permits.clone().try_acquire_owned().map(OnceLock::from).unwrap_or_default();
         let activity =
             Mutex::new(Activity { requests: 0, since: Instant::now(), has_had_request: false, is_closing: false });
         let slot = Arc::new(Slot { permit, activity, close: Notify::new(), shared: self.shared.clone() });
+        let evicted = (!slot.is_regular()).then(|| self.add_extra(&slot));
         let mut slots = self.shared.slots.lock();
         if slots.len() == slots.capacity() {
             slots.retain(|slot| slot.strong_count() > 0);
@@ -126,18 +134,21 @@ impl Connections {
             if watched.is_regular() {
                 std::future::pending::<()>().await;
             }
+            let cuts_request = watched.activity.lock().requests > 0;
+            if cuts_request {
+                watched.shared.report();
+            }
         })
     }
 
-    fn add_extra(&mut self) -> oneshot::Receiver<()> {
+    fn add_extra(&mut self, slot: &Arc<Slot>) -> oneshot::Receiver<()> {
         self.shared.metrics.over_limit.inc();
-        self.extra.retain(|evict| !evict.is_closed());
+        self.extra.retain(|(slot, _)| slot.upgrade().is_some_and(|slot| !slot.is_regular()));
         if self.extra.len() >= EXTRA_MAX {
             self.extra.pop_front();
-            self.shared.report();
         }
         let (evict, evicted) = oneshot::channel();
-        self.extra.push_back(evict);
+        self.extra.push_back((Arc::downgrade(slot), evict));
         evicted
     }
 }
@@ -240,5 +251,42 @@ impl Drop for OpenRequest {
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn the_default_limit_follows_files_and_memory() {
+        assert_eq!(default_connections_max(1024, None), 512);
+        assert_eq!(default_connections_max(10_240, Some(8 << 30)), 5120);
+        assert_eq!(default_connections_max(1 << 20, Some(2 << 30)), 2048);
+        assert_eq!(default_connections_max(1 << 20, Some(256 << 20)), 512);
+        assert_eq!(default_connections_max(u64::MAX, None), 16_384);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_connections_without_a_place_are_extra_and_only_a_cut_request_is_a_problem() {
+        let process = Process::default();
+        let mut connections = Connections::new(String::new(), 100, ListenerMetrics::register(&process));
+        let mut open = VecDeque::from_iter((0..100).map(|_| connections.admit()));
+        let (waiting, evicted) = connections.admit();
+        let mut evicted = Box::pin(evicted);
+        let _request = waiting.open_request();
+        for _ in 0..200 {
+            let (slot, closed) = connections.admit();
+            open.pop_front();
+            assert!(slot.make_regular().await);
+            open.push_back((slot, closed));
+        }
+        assert_eq!(tokio::task::unconstrained(&mut evicted).now_or_never(), None);
+        assert_eq!(process.health.all(clock::now()), []);
+        open.extend((0..EXTRA_MAX).map(|_| connections.admit()));
+        assert_eq!(tokio::task::unconstrained(evicted).now_or_never(), Some(()));
+        assert_eq!(process.health.all(clock::now()).len(), 1);
     }
 }

@@ -22,12 +22,13 @@ mod unknown_routes;
 mod web;
 
 pub use body::{BodyError, BodyReader, ReadTimeout, read_body, reserved_body};
-pub use client::{Client, short_header};
-pub use connections::ListenerMetrics;
+pub use client::{Client, TokenName, short_header};
+pub use connections::{ListenerMetrics, default_connections_max};
 pub use foreign_pages::{refuse_foreign_pages, refuse_foreign_writes};
 pub use host::{host_name, reachable_address};
 pub use listen::{Limits, ListenError, Probes, Server, status_only};
 pub use login::{Login, Tokens};
 pub use metrics_page::metrics_page;
 pub use route_prefix::RoutePrefix;
+pub use throttle::Throttle;
 pub use web::{Web, WebError};

@@ -32,7 +32,7 @@ use crate::connections::{Connections, ListenerMetrics, OpenRequest, Slot};
 use crate::raw_target::EscapedStream;
 use crate::stall::Stall;
 use crate::throttle::Throttle;
-use crate::{Login, Tokens, Web, bind};
+use crate::{Client, Login, Tokens, Web, bind};
 
 /// Largest accepted HTTP/2 frame. A batch of samples takes one or two of them, instead of a dozen of the default 16
 /// KiB.
@@ -114,6 +114,7 @@ struct Settings {
     probes: Probes,
     metrics: ListenerMetrics,
     refused_certificates: Throttle,
+    refused_passwords: Throttle,
 }
 
 impl Server {
@@ -141,6 +142,7 @@ impl Server {
                     probes,
                     metrics,
                     refused_certificates: Throttle::default(),
+                    refused_passwords: Throttle::default(),
                 },
             })
         })
@@ -348,7 +350,7 @@ impl Connection {
 
     async fn admit(&self, mut request: hyper::Request<Incoming>) -> Result<Response, Infallible> {
         let router = self.router.clone();
-        let Settings { web, tokens, probes, .. } = &*self.settings;
+        let Settings { web, tokens, probes, refused_passwords, .. } = &*self.settings;
         let is_probe = probes.contains(&request);
         if !is_probe && !self.slot.make_regular().await {
             let text = "all connections are taken (--web.max-connections)\n";
@@ -362,7 +364,16 @@ impl Connection {
                 return router.oneshot(request).await.map(status_only);
             }
             Ok(admitted) => admitted,
-            Err(refusal) => return Ok(*refusal),
+            Err(refusal) => {
+                // Browsers send their first request without credentials.
+                let is_first = request.method().is_safe() && !request.headers().contains_key(header::AUTHORIZATION);
+                if refusal.status() == StatusCode::UNAUTHORIZED && !is_first && refused_passwords.admit(Instant::now())
+                {
+                    let client = Client::of(request.headers(), request.extensions()).to_string();
+                    warn!(reason = "the password is wrong or missing", client, "request denied");
+                }
+                return Ok(*refusal);
+            }
         };
         request.extensions_mut().insert(login);
         let mut response = router.oneshot(request).await?;

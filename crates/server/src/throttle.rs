@@ -8,10 +8,10 @@ const INTERVAL: Duration = Duration::from_secs(10);
 
 /// The time of the last line.
 #[derive(Default)]
-pub(crate) struct Throttle(Mutex<Option<Instant>>);
+pub struct Throttle(Mutex<Option<Instant>>);
 
 impl Throttle {
-    pub(crate) fn admit(&self, now: Instant) -> bool {
+    pub fn admit(&self, now: Instant) -> bool {
         let mut last = self.0.lock();
         let is_due = last.is_none_or(|last| now.saturating_duration_since(last) >= INTERVAL);
         if is_due {

@@ -96,8 +96,9 @@ async fn probes_are_answered_when_all_connections_are_taken() {
         idle.push(TcpStream::connect(address).await.unwrap());
     }
     assert_eq!(status(address, "/-/healthy").await, "200");
-    assert_eq!(process.health.all(process::clock::now())[0].problem.name, "NarthexConnectionsExhausted");
+    assert_eq!(process.health.all(process::clock::now()), [], "no request was cut");
     assert_eq!(status(address, "/large").await, "503");
+    assert_eq!(process.health.all(process::clock::now())[0].problem.name, "NarthexConnectionsExhausted");
     drop(idle);
     assert_eq!(status(address, "/large").await, "200");
     assert!(process.metrics.encode().contains("narthex_http_connections_over_limit_total 10"));

@@ -7,15 +7,18 @@ use std::time::Instant;
 use axum::http::HeaderMap;
 use cluster::{ClusterMap, Feature, Features, TenantsNews, TenantsReport, TenantsReporter};
 use parking_lot::{Mutex, RwLock};
+use receivers::WriteTable;
 use server::Login;
 use tenants::{Pause, Right, Tenants, TenantsFile};
 use tokio::sync::watch;
 use tracing::{error, info};
 
+use crate::denials::DenialLog;
 use crate::file::LoadedFile;
 use crate::identity::{self, Identity};
 use crate::metrics::AccessMetrics;
 use crate::reload::Source;
+use crate::removed_tokens::RemovedTokens;
 use crate::{Caller, Denial};
 
 /// What a route requires of its callers.
@@ -45,6 +48,10 @@ pub(crate) struct Shared {
     pub(crate) news: Mutex<TenantsNews>,
     /// When a write last had a `THANOS-TENANT` that did not count.
     pub(crate) header_ignored_at: Mutex<Option<Instant>>,
+    /// Locked last.
+    pub(crate) removed_tokens: Mutex<RemovedTokens>,
+    pub(crate) denial_log: DenialLog,
+    writes: WriteTable,
     pub(crate) source: Option<Source>,
     pub(crate) metrics: AccessMetrics,
 }
@@ -91,6 +98,11 @@ impl Access {
         &self.0.tenants
     }
 
+    /// Who writes to this process. The guard records denied writes, and the distributor all others.
+    pub fn writes(&self) -> &WriteTable {
+        &self.0.writes
+    }
+
     /// For listeners that are not behind the guard. They know no operators, so a header needs a token or
     /// `trust_header`.
     pub fn identify(&self, headers: &HeaderMap, need: Need) -> Result<Caller, Denial> {
@@ -132,6 +144,7 @@ impl Access {
         }
         let waits = in_force.newest.file.switched_off && before == Mode::On && !self.may_switch_off();
         if !waits && !Arc::ptr_eq(&in_force.loaded, &in_force.newest) {
+            self.0.removed_tokens.lock().on_reload(&in_force.loaded, &in_force.newest);
             in_force.loaded = in_force.newest.clone();
             is_new = true;
         }

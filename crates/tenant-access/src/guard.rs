@@ -9,10 +9,9 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, Ve
 use axum::response::{IntoResponse, Response};
 use model::TenantId;
 use serde_json::{Value, json};
-use server::Login;
+use server::{Login, TokenName};
 use tenants::{FairSemaphore, Pause, Right};
 use tower::ServiceExt;
-use tracing::debug;
 
 use crate::access::{InForce, Mode};
 use crate::audit::Record;
@@ -63,6 +62,9 @@ impl Guard {
         let route = routes::route(request.method(), request.uri().path());
         if route == Some(Route::Needs(Need::Right(Right::Write))) {
             self.apply_thanos_header(in_force, request.headers_mut(), login);
+            if let Ok(Some((_, token))) = identity::token(&in_force.loaded, request.headers()) {
+                request.extensions_mut().insert(TokenName(token.name.clone()));
+            }
         }
         let method = request.method();
         let path = request.uri().path();
@@ -70,7 +72,7 @@ impl Guard {
         if route == Some(Route::Tenants) && matches!(*method, Method::GET | Method::HEAD) {
             let response = match list_tenants(in_force, request.headers(), login) {
                 Ok(data) => as_json(StatusCode::OK, &json!({ "status": "success", "data": data })),
-                Err(denied) => self.refusal(denied, request.headers(), login),
+                Err(denied) => self.refusal(denied, &request, login),
             };
             return self.with_cors(response, origin).await;
         }
@@ -102,7 +104,7 @@ impl Guard {
                     let query = request.uri().query().map_or_else(String::new, |query| format!("?{query}"));
                     return (StatusCode::TEMPORARY_REDIRECT, [(header::LOCATION, to + &query)]).into_response();
                 }
-                let response = self.refusal(denied, request.headers(), login);
+                let response = self.refusal(denied, &request, login);
                 self.with_cors(response, origin).await
             }
         }
@@ -156,17 +158,16 @@ impl Guard {
         response
     }
 
-    fn refusal(&self, denied: Denial, headers: &HeaderMap, login: Login) -> Response {
+    fn refusal(&self, denied: Denial, request: &Request, login: Login) -> Response {
         let denied = &self.access.unless_files_differ(denied);
-        debug!(reason = %denied, "request denied");
-        self.access.0.metrics.count(denied);
+        self.access.record_denial(denied, request);
         let body = json!({ "status": "error", "errorType": denied.error_type(), "error": denied.to_string() });
         let mut response = as_json(denied.status(), &body);
         let mut add = |name, value| response.headers_mut().append(name, HeaderValue::from_static(value));
         if denied.status() == StatusCode::SERVICE_UNAVAILABLE {
             add(header::RETRY_AFTER, "1");
         } else if denied.status() == StatusCode::UNAUTHORIZED {
-            let scheme = headers.get(header::AUTHORIZATION).and_then(|value| value.as_bytes().get(..6));
+            let scheme = request.headers().get(header::AUTHORIZATION).and_then(|value| value.as_bytes().get(..6));
             // `Basic` makes a browser ask for a password, which helps neither a page with a token nor a known user.
             if login != Login::User && !scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"bearer")) {
                 add(header::WWW_AUTHENTICATE, "Basic realm=\"Narthex\"");

@@ -118,16 +118,20 @@ pub(crate) fn thanos_names(file: &TenantsFile, headers: &HeaderMap) -> Vec<Heade
     values.filter(|name| !name.is_empty() && (*name != THANOS_DEFAULT_TENANT || is_default_listed())).cloned().collect()
 }
 
-/// The token of a request, sent as bearer token or as password. The user name does not matter.
 pub(crate) fn token<'a>(loaded: &'a LoadedFile, headers: &HeaderMap) -> Result<Option<&'a (TenantId, Token)>, Denial> {
+    sent_hash(headers)?.map(|hash| loaded.tokens.get(&hash).ok_or(Denial::WrongCredentials)).transpose()
+}
+
+/// The hash of a request's token, sent as bearer token or as password. The user name does not matter.
+pub(crate) fn sent_hash(headers: &HeaderMap) -> Result<Option<[u8; 32]>, Denial> {
     let Some(value) = one_value(headers, AUTHORIZATION)? else { return Ok(None) };
-    let find = |token: &[u8]| loaded.tokens.get(&token_hash(token)).filter(|_| !token.is_empty());
+    let hash = |token: &[u8]| (!token.is_empty()).then(|| token_hash(token));
     let found = value.to_str().ok().and_then(|value| value.split_once(' ')).and_then(|(scheme, rest)| {
         if scheme.eq_ignore_ascii_case("bearer") {
-            return find(rest.trim().as_bytes());
+            return hash(rest.trim().as_bytes());
         }
         let pair = BASE64_STANDARD.decode(rest.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
-        find(pair.splitn(2, |byte| *byte == b':').nth(1)?)
+        hash(pair.splitn(2, |byte| *byte == b':').nth(1)?)
     });
     found.map(Some).ok_or(Denial::WrongCredentials)
 }

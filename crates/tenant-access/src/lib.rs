@@ -8,6 +8,7 @@
 mod access;
 mod audit;
 mod caller;
+mod denials;
 mod denied;
 mod file;
 mod guard;
@@ -15,6 +16,7 @@ mod identity;
 mod metrics;
 mod problems;
 mod reload;
+mod removed_tokens;
 mod routes;
 #[cfg(test)]
 mod tests;

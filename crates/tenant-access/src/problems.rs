@@ -100,10 +100,12 @@ fn problems(access: &Access) -> Vec<Problem> {
         let advice = "Set --storage.tsdb.retention.time instead, or enable tenants.";
         Problem::warning("NarthexSettingWithoutEffect", "retention in the tenants file", description, advice)
     });
+    let removed_tokens = access.0.removed_tokens.lock().problems(file);
     [rejected, missing, waiting, still_on, ignored, retention]
         .into_iter()
         .flatten()
         .chain(misplaced)
         .chain(hidden)
+        .chain(removed_tokens)
         .collect()
 }

@@ -480,3 +480,21 @@ async fn the_requests_of_one_tenant_leave_connections_to_others() {
     let answered = requests.iter_mut().map(|request| Some(request.now_or_never()?.unwrap().status().as_u16()));
     assert_eq!(Vec::from_iter(answered), [None, None, None, Some(503), None]);
 }
+
+#[tokio::test]
+async fn a_write_with_a_removed_token_is_a_problem_until_the_token_is_back() {
+    const WRITE: &str = "POST /api/v1/write";
+    let node = Node::on("");
+    node.check(NotNeeded, &[(WRITE, &[READER], 403, "")]).await;
+    node.reload("enabled: true\ntenants: {a: , b: }").await.unwrap();
+    node.check(NotNeeded, &[(WRITE, &[(AUTH, "Bearer guessed")], 401, ""), (QUERY, &[WRITER], 401, "")]).await;
+    assert!(node.problems().is_empty());
+    node.check(NotNeeded, &[(WRITE, &[WRITER], 401, "the token or password is wrong")]).await;
+    assert_eq!(node.problems(), ["NarthexRemovedTokenInUse"]);
+    let connections = node.access.writes().connections(&model::TenantId::new("a").unwrap());
+    let mut refusals = Vec::from_iter(connections.into_iter().flat_map(|connection| connection.refusals));
+    refusals.sort();
+    assert_eq!(refusals, [("forbidden".to_owned(), 1), ("removed_token".to_owned(), 1)]);
+    node.reload(&file("")).await.unwrap();
+    assert!(node.problems().is_empty());
+}

@@ -9,7 +9,7 @@ use std::sync::Arc;
 pub use config::tenants::{AskedQuery, PairLabels, Pause, Right, Tenant, TenantLimits, TenantsFile, Token};
 pub use limits::{FairSemaphore, Permit};
 use model::TenantId;
-pub use rate::Rates;
+pub use rate::{Backlog, Rates};
 use tokio::sync::watch;
 
 /// A handle to the settings in force. The default has tenants off.

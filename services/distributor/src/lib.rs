@@ -5,6 +5,7 @@
 //! timestamp gets a second value, a fixed order decides which one is kept.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
+mod connections;
 mod content;
 mod import_route;
 mod otlp_route;

@@ -130,6 +130,9 @@ impl OtlpReceiver {
             }
         };
         self.count(&distributor, &tenant.id, &outcome, &report);
+        if let Some(error) = report.errors.first() {
+            distributor.tenancy.writes.record_refused(&tenant.id, &client, "untranslatable", error);
+        }
         let mut lines = report.errors;
         let status = match rejections_text(Message::V2, &outcome) {
             Some(rejections) => {
@@ -235,6 +238,8 @@ impl OtlpReceiver {
         });
         let malformed = |error: RequestError| AppendError::Malformed(error.to_string()).into();
         let mut samples = translated.map_err(|error| refusal.unwrap_or_else(|| malformed(error)))?;
+        let lag = samples.timestamps().next().map(|first| now - first);
+        let _backlog = distributor.states.admit_backlog(tenant, lag, || samples.timestamps().count() as u64)?;
 
         if let Some(zeros) = &zeros {
             samples.add_zeros(zeros);
@@ -249,6 +254,7 @@ impl OtlpReceiver {
         let Stored { mut outcome, dropped_samples } =
             runtime.block_on(distributor.store(tenant, client, &samples, now))?;
         distributor.states.count_dropped(&tenant.id, dropped_samples);
+        distributor.states.record_lag(tenant, lag, &outcome);
         known.remember(new_families);
         zeros.iter().for_each(|zeros| zeros.finish(&mut outcome));
         Ok((outcome, samples.report))

@@ -2,18 +2,23 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
-use model::TenantId;
+use model::{DurationMs, TenantId};
 use parking_lot::RwLock;
 use process::Process;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
+use receivers::WriteTable;
 use remote_write::v2::KnownFamilies;
 use storage::AppendOutcome;
-use tenants::Tenants;
+use tenants::{Backlog, Tenants};
 
 use crate::write::Refusal;
+
+/// A request whose first sample is so old is part of a backlog.
+const BACKLOG_AGE: DurationMs = DurationMs::mins(5);
 
 /// What the distributor needs to know about tenants. The default has them off.
 #[derive(Clone)]
@@ -21,12 +26,14 @@ pub struct Tenancy {
     pub tenants: Tenants,
     /// The number of nodes that share each tenant's rate, this one included.
     pub receivers: Arc<dyn Fn() -> usize + Send + Sync>,
+    /// Records who writes.
+    pub writes: WriteTable,
 }
 
 impl Tenancy {
     /// For a process that receives all writes.
     pub fn alone(tenants: Tenants) -> Tenancy {
-        Tenancy { tenants, receivers: Arc::new(|| 1) }
+        Tenancy { tenants, receivers: Arc::new(|| 1), writes: WriteTable::default() }
     }
 }
 
@@ -102,10 +109,34 @@ impl TenantStates {
     pub(crate) fn check_rate(&self, tenant: &TenantState) -> Result<(), Refusal> {
         let Some((max, share)) = self.rate(tenant) else { return Ok(()) };
         let checked = self.tenancy.tenants.rates().check(&tenant.id, share);
-        checked.map_err(|wait| {
-            let tenant = self.tenancy.tenants.current().name(&tenant.id).to_owned();
-            Refusal::Rate { tenant, max, share, wait }
-        })
+        checked.map_err(|wait| self.rate_refusal(tenant, max, share, wait))
+    }
+
+    /// Fails if a request has to leave the rate to current samples. `lag` is the age of its first sample. Keep the result
+    /// until the request is stored.
+    pub(crate) fn admit_backlog<'a>(
+        &'a self,
+        tenant: &'a TenantState,
+        lag: Option<DurationMs>,
+        count_samples: impl FnOnce() -> u64,
+    ) -> Result<Option<Backlog<'a>>, Refusal> {
+        let rate = lag.filter(|lag| *lag >= BACKLOG_AGE).and_then(|_| self.rate(tenant));
+        let Some((max, share)) = rate else { return Ok(None) };
+        let admitted = self.tenancy.tenants.rates().admit_backlog(&tenant.id, count_samples(), share);
+        admitted.map(Some).map_err(|wait| self.rate_refusal(tenant, max, share, wait))
+    }
+
+    fn rate_refusal(&self, tenant: &TenantState, max: u64, share: f64, wait: Duration) -> Refusal {
+        let tenants = &self.tenancy.tenants;
+        let share = tenants.rates().admitted(&tenant.id, share);
+        Refusal::Rate { tenant: tenants.current().name(&tenant.id).to_owned(), max, share, wait }
+    }
+
+    /// Records the age of a request's first sample, unless nothing was stored.
+    pub(crate) fn record_lag(&self, tenant: &TenantState, lag: Option<DurationMs>, outcome: &AppendOutcome) {
+        if let Some(lag) = lag.filter(|_| outcome.stored_samples > 0) {
+            self.tenancy.writes.record_lag(&tenant.id, lag);
+        }
     }
 
     /// Takes stored samples out of the tenant's bucket.

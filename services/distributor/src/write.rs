@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
+use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use health::Problem;
@@ -15,7 +16,7 @@ use process::{Process, clock};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use remote_write::{WriteRequest, v2};
+use remote_write::{Counts, WriteRequest, v2};
 use server::{BodyError, BodyReader, Client};
 use storage::start_zeros::{NewestSamples, StartZeros};
 use storage::{AppendError, AppendOutcome, ErrorClass, RejectReason, Rejection, SampleSource};
@@ -25,6 +26,7 @@ use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 use writer::Writer;
 
+use crate::connections::{record_refusals, refused};
 use crate::content::{self, Message};
 use crate::import_route;
 use crate::otlp_route::{OtlpOptions, OtlpReceiver};
@@ -135,6 +137,22 @@ pub(crate) enum Refusal {
     Panicked,
 }
 
+impl Refusal {
+    /// The name in metrics and in the table of connections.
+    fn reason(&self) -> &'static str {
+        match self {
+            Refusal::TooLong { .. } | Refusal::TooLarge { .. } => "too_large",
+            Refusal::Late | Refusal::CutOff => "incomplete",
+            Refusal::Memory | Refusal::Slow => "memory",
+            Refusal::Busy => "requests",
+            Refusal::Rate { .. } => receivers::THROTTLED,
+            Refusal::Pair(_) => "ha_pair_waiting",
+            Refusal::Append(AppendError::Malformed(_)) => "malformed",
+            Refusal::Append(_) | Refusal::Panicked => "unavailable",
+        }
+    }
+}
+
 fn share_text(max: u64, share: f64) -> String {
     if share < max as f64 { format!(", of which this node admits {share:.1}") } else { String::new() }
 }
@@ -192,6 +210,8 @@ impl Distributor {
         });
         let running = FairSemaphore::new(limits.requests_max, tenancy.tenants.clone());
         let budget = FairBudget::new(process.memory.budget(Purpose::Writes), tenancy.tenants.clone());
+        let listed = tenancy.clone();
+        process.health.add_source(move || listed.writes.problems(&listed.tenants.current()));
         Arc::new(Distributor {
             writer,
             limits,
@@ -214,7 +234,8 @@ impl Distributor {
     pub fn router(self: &Arc<Distributor>) -> Router {
         let router = Router::new().route("/api/v1/write", post(write)).merge(import_route::router());
         let router = router.with_state(self.clone());
-        router.merge(self.otlp.as_ref().map_or_else(Router::new, |otlp| otlp.router(self)))
+        let router = router.merge(self.otlp.as_ref().map_or_else(Router::new, |otlp| otlp.router(self)));
+        router.route_layer(from_fn_with_state(self.tenancy.writes.clone(), record_refusals))
     }
 
     /// Applies the `otlp` block to the requests that follow.
@@ -336,12 +357,18 @@ impl Distributor {
             self.reserve(share, decompressed.len() + bytes).await
         };
         let now = clock::now();
+        // The write reports a malformed request.
+        let sample_count =
+            |counts: Result<Counts, String>| counts.map_or(0, |counts| counts.samples + counts.histograms);
         let received = match message {
             Message::V1 => {
                 let request = WriteRequest::new(&decompressed);
                 reserve(request.memory_bytes()).await?;
+                let lag = request.first_timestamp().map(|first| now - first);
+                let _backlog = self.states.admit_backlog(tenant, lag, || sample_count(request.validate()))?;
                 pairs.admit(self, &request, now).await?;
                 let stored = self.store(tenant, client, &pairs.filter(&request), now).await?;
+                self.states.record_lag(tenant, lag, &stored.outcome);
                 pairs.finish(self, stored)
             }
             Message::V2 => {
@@ -351,6 +378,8 @@ impl Distributor {
                     request.add_type_and_unit_labels();
                 }
                 reserve(request.memory_bytes()).await?;
+                let lag = request.first_timestamp().map(|first| now - first);
+                let _backlog = self.states.admit_backlog(tenant, lag, || sample_count(request.validate()))?;
                 pairs.admit(self, &request, now).await?;
                 if let Some(zeros) = &zeros {
                     request.add_zeros(zeros);
@@ -358,6 +387,7 @@ impl Distributor {
                 let request = request.leaving_out(&tenant.known_families, now);
                 let mut stored = self.store(tenant, client, &pairs.filter(&request), now).await?;
                 request.is_stored();
+                self.states.record_lag(tenant, lag, &stored.outcome);
                 zeros.iter().for_each(|zeros| zeros.finish(&mut stored.outcome));
                 let mut received = pairs.finish(self, stored);
                 received.count_dropped_as_written(request.walked());
@@ -368,7 +398,7 @@ impl Distributor {
         Ok(received)
     }
 
-    /// Relabels and writes samples, and counts those that are stored for the tenant's rate.
+    /// Relabels and writes samples, and counts them for the tenant's rate and for their connection.
     pub(crate) async fn store(
         &self,
         tenant: &TenantState,
@@ -392,6 +422,11 @@ impl Distributor {
             }
         };
         self.states.charge(tenant, stored.outcome.stored_samples);
+        let writes = &self.tenancy.writes;
+        writes.record_stored(&tenant.id, client, stored.outcome.stored_samples);
+        for rejection in stored.outcome.rejections.iter().filter(|rejection| rejection.sample_count > 0) {
+            writes.record_refused(&tenant.id, client, rejection.reason.as_str(), &rejection.example);
+        }
         Ok(stored)
     }
 
@@ -407,11 +442,8 @@ impl Distributor {
 
     pub(crate) fn refuse(&self, tenant: &TenantId, refusal: &Refusal) -> Response {
         let why = refusal.to_string();
-        match refusal {
-            Refusal::Rate { .. } => self.states.count_refused(tenant, "max_samples_per_second"),
-            Refusal::Memory | Refusal::Slow => self.states.count_refused(tenant, "memory"),
-            Refusal::Busy => self.states.count_refused(tenant, "requests"),
-            _ => {}
+        if matches!(refusal, Refusal::Rate { .. } | Refusal::Memory | Refusal::Slow | Refusal::Busy) {
+            self.states.count_refused(tenant, refusal.reason());
         }
         if matches!(refusal, Refusal::Memory | Refusal::Busy | Refusal::Slow) {
             let advice =
@@ -420,7 +452,7 @@ impl Distributor {
                 Problem::warning("NarthexWritesOverloaded", "", format!("Writes are refused: {why}."), advice);
             self.process.health.report(problem, clock::now(), DurationMs::mins(1));
         }
-        match refusal {
+        let response = match refusal {
             Refusal::TooLong { .. } | Refusal::TooLarge { .. } => text(StatusCode::PAYLOAD_TOO_LARGE, &why),
             // Prometheus retries after a 5xx and drops the samples after any other error.
             Refusal::Late | Refusal::CutOff | Refusal::Slow | Refusal::Memory | Refusal::Busy => unavailable(&why),
@@ -437,7 +469,8 @@ impl Distributor {
                 ErrorClass::Overload | ErrorClass::Unavailable | ErrorClass::Corrupt => unavailable(&why),
             },
             Refusal::Panicked => text(StatusCode::INTERNAL_SERVER_ERROR, &why),
-        }
+        };
+        refused(response, refusal.reason(), why)
     }
 
     pub(crate) fn count(&self, tenant: &TenantId, outcome: &AppendOutcome) {
@@ -469,7 +502,7 @@ async fn write(State(distributor): State<Arc<Distributor>>, request: Request) ->
 async fn answer_write(distributor: &Arc<Distributor>, request: Request) -> Response {
     let message = match content::check(request.headers()) {
         Ok(message) => message,
-        Err(why) => return text(StatusCode::UNSUPPORTED_MEDIA_TYPE, &why),
+        Err(why) => return refused(text(StatusCode::UNSUPPORTED_MEDIA_TYPE, &why), "malformed", why),
     };
     let tenant = match distributor.tenant_of(&request) {
         Ok(tenant) => tenant,

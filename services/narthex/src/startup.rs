@@ -104,7 +104,7 @@ pub(crate) struct HttpListeners {
 pub(crate) async fn listen_http(flags: &WebFlags, access: &Access, process: &Process) -> anyhow::Result<HttpListeners> {
     let prefix = RoutePrefix::new(flags.route_prefix.as_deref(), flags.external_url.as_deref());
     let prefix = prefix.context("use --web.external-url")?;
-    let limits = listener_limits(flags);
+    let limits = listener_limits(flags, process);
     let probes = Probes { paths: prefix.probe_paths(), are_public: flags.public_probes };
     let web = open_web(flags)?;
     let users = web.clone();
@@ -136,27 +136,31 @@ pub(crate) async fn listen_otlp(
     flags: &WebFlags,
     access: &Access,
     distributor: &Arc<Distributor>,
+    process: &Process,
 ) -> anyhow::Result<Option<(Server, Router)>> {
     let Some(address) = &receiver.otlp_listen_address else { return Ok(None) };
     let web = open_web(flags)?;
-    let mut listener =
-        Server::bind(address, None, listener_limits(flags)).await.context("use --otlp.listen-address")?;
+    let limits = listener_limits(flags, process);
+    let mut listener = Server::bind(address, None, limits).await.context("use --otlp.listen-address")?;
     info!(address = %listener.address()?, tls = web.as_deref().is_some_and(Web::has_tls), "serving OTLP over gRPC");
     if let Some(web) = web {
         listener = listener.with_web(web).with_tokens(Arc::new(access.clone()));
     }
     Ok(Some((
         listener,
-        distributor::otlp_over_grpc(access.guard(distributor.router(), |_| false, flags.max_connections)),
+        distributor::otlp_over_grpc(access.guard(distributor.router(), |_| false, limits.connections_max)),
     )))
 }
 
-fn listener_limits(flags: &WebFlags) -> server::Limits {
-    server::Limits {
-        connections_max: flags.max_connections,
-        read_timeout: flags.read_timeout,
-        ..server::Limits::default()
-    }
+fn listener_limits(flags: &WebFlags, process: &Process) -> server::Limits {
+    let connections_max = match flags.max_connections {
+        0 => server::default_connections_max(
+            process::ProcessStats::read().open_fds_max,
+            process.memory.plan().limit_bytes(),
+        ),
+        given => given,
+    };
+    server::Limits { connections_max, read_timeout: flags.read_timeout, ..server::Limits::default() }
 }
 
 fn open_web(flags: &WebFlags) -> anyhow::Result<Option<Arc<Web>>> {

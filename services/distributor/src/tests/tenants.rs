@@ -46,7 +46,8 @@ async fn post_as(distributor: Arc<Distributor>, tenants: &[&str], samples: i64) 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tenant_above_its_share_of_the_rate_is_refused_until_the_limit_is_raised() {
     let tenants = two_tenants(Some(1));
-    let (distributor, seen, _) = recording(Tenancy { tenants: tenants.clone(), receivers: Arc::new(|| 10) }, 1);
+    let (distributor, seen, _) =
+        recording(Tenancy { receivers: Arc::new(|| 10), ..Tenancy::alone(tenants.clone()) }, 1);
     for _ in 0..2 {
         assert_eq!(post_as(distributor.clone(), &["a"], 5).await.0, 204);
     }
@@ -59,6 +60,34 @@ async fn a_tenant_above_its_share_of_the_rate_is_refused_until_the_limit_is_rais
     tenants.set(two_tenants(Some(100)).current());
     assert_eq!(post_as(distributor, &["a"], 5).await.0, 204);
     assert_eq!(*seen.lock(), ["a", "a", "b", "a"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backlog_leaves_half_of_the_bucket_to_current_samples() {
+    let v1: fn(i64) -> Vec<u8> = |offset| request(&[offset]);
+    let v2: fn(i64) -> Vec<u8> = |offset| request_2(&["", "__name__", "m"], &[(&[1, 2], &[offset])]);
+    for (message, body) in [("prometheus.WriteRequest", v1), ("io.prometheus.write.v2.Request", v2)] {
+        // The bucket holds 7.5 samples.
+        let tenancy = Tenancy { receivers: Arc::new(|| 8), ..Tenancy::alone(two_tenants(Some(1))) };
+        let (distributor, _, _) = recording(tenancy.clone(), 1);
+        let mut statuses = Vec::new();
+        for (agent, offset) in [("late", -600_000); 8].into_iter().chain([("current", 0)]) {
+            let request = Request::post("/api/v1/write")
+                .header(header::CONTENT_TYPE, format!("application/x-protobuf;proto={message}"))
+                .header(header::USER_AGENT, agent)
+                .extension(Caller::for_tests(&["a"], false));
+            let response = distributor.router().oneshot(request.body(Body::from(body(offset))).unwrap()).await;
+            statuses.push(response.unwrap().status().as_u16());
+        }
+        assert_eq!((&statuses[..5], &statuses[7..]), (&[204; 5][..], &[503, 204][..]), "{message}");
+        let tenant = TenantId::new("a").unwrap();
+        let connections = tenancy.writes.connections(&tenant).into_iter();
+        let mut reasons =
+            Vec::from_iter(connections.map(|c| c.user_agent + " " + &c.last_refusal.unwrap_or_default().reason));
+        reasons.sort();
+        assert_eq!(reasons, ["current ", "late max_samples_per_second"]);
+        assert!(tenancy.writes.report()[&tenant].lag >= Some(model::DurationMs::mins(10)));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

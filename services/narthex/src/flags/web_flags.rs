@@ -23,8 +23,8 @@ pub(crate) struct WebFlags {
     /// How long a client may take to send the head of a request, and as long again for its body.
     #[arg(long = "web.read-timeout", value_name = "DURATION", default_value = "5m", value_parser = duration)]
     pub(crate) read_timeout: Duration,
-    /// Simultaneous connections of each address.
-    #[arg(long = "web.max-connections", value_name = "N", default_value_t = 512)]
+    /// Simultaneous connections of each address; 0 follows the limits on open files and memory.
+    #[arg(long = "web.max-connections", value_name = "N", default_value_t = 0)]
     pub(crate) max_connections: usize,
     /// The URL under which users reach this server, for links. If it has a path, everything is also served below that path.
     #[arg(long = "web.external-url", value_name = "URL")]

@@ -12,6 +12,7 @@ use limits::Purpose;
 use process::clock::SettledClock;
 use process::task;
 use querier::UsageKeeper;
+use receivers::{Peers, Receivers};
 use role_api::TaskNode;
 use scraper::ProcessSettings;
 use task_runner::{Runner, Runners, Source};
@@ -153,6 +154,20 @@ impl Node {
     pub(crate) fn cluster_reader(&self, timing: Timing, metrics: fanout::Metrics) -> Cluster {
         let nodes = self.member().connections.clone();
         Cluster::new(self.map.clone(), nodes.clone(), nodes, timing, self.process.clock.clone(), metrics)
+    }
+
+    /// The nodes that receive writes.
+    pub(crate) fn receivers(&self) -> Receivers {
+        let peers = self.mode.member().map(|member| {
+            let connections = member.connections.clone();
+            Arc::new(Peers {
+                cluster: member.own.cluster.clone(),
+                own: member.own.replica.node.clone(),
+                map: self.map.clone(),
+                channel: Box::new(move |node| connections.channel(node)),
+            })
+        });
+        Receivers { table: self.access.writes().clone(), peers }
     }
 
     /// What the discovery of targets and Alertmanagers needs. Follows the monitoring objects of Kubernetes.

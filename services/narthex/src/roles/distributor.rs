@@ -9,6 +9,8 @@ use control_plane::LocalElection;
 use distributor::{Distributor, PairsLeader, Tenancy};
 use futures::FutureExt;
 use model::DurationMs;
+use process::task;
+use receivers::ReceiverService;
 
 use crate::flags::{ConfigFlags, FeatureFlags, FlagValues, MemoryFlags, NodeFlags, ReceiverFlags};
 use crate::node::{self, Mode, Node, Setup};
@@ -47,9 +49,10 @@ pub(super) async fn add(
     features: &[String],
     lookback: DurationMs,
 ) -> anyhow::Result<()> {
+    let alone = Tenancy { writes: node.access.writes().clone(), ..Tenancy::alone(node.access.tenants().clone()) };
     let (options, tenancy) = match &node.mode {
-        Mode::Single(_) => (flags.options(features, lookback)?, Tenancy::alone(node.access.tenants().clone())),
-        Mode::Cluster(_) => (flags.of_node(features, lookback)?, shared_rates(node)),
+        Mode::Single(_) => (flags.options(features, lookback)?, alone),
+        Mode::Cluster(_) => (flags.of_node(features, lookback)?, share_rates(node, alone)),
     };
     let limits = distributor::Limits::within(node.process.memory.plan());
     let distributor = Distributor::with_options(node.writer(), limits, options, tenancy, &node.process);
@@ -62,17 +65,20 @@ pub(super) async fn add(
         None => distributor.router(),
     };
     node.route(router.merge(pairs));
-    node.parts.otlp = listen_otlp(flags, &node.flags.web, &node.access, &distributor).await?;
+    node.parts.otlp = listen_otlp(flags, &node.flags.web, &node.access, &distributor, &node.process).await?;
     Ok(())
 }
 
 /// Senders write to distributors or to queriers, so the nodes of one role share the rate of a tenant.
-fn shared_rates(node: &Node) -> Tenancy {
+fn share_rates(node: &mut Node, alone: Tenancy) -> Tenancy {
     let role = if node.has(Role::Querier) { Role::Querier } else { Role::Distributor };
+    let service = ReceiverService::server(node.member().own.cluster.clone(), alone.writes.clone());
+    node.parts.services.add_service(service);
+    task::spawn("rates of tenants", node.receivers().share_rates(role, alone.tenants.clone()));
     let map = node.map.clone();
     let receives = move |node: &cluster::Node| node.state == NodeState::Up && node.roles.contains(role);
     let receivers = move || map.borrow().nodes().filter(|(_, node)| receives(node)).count();
-    Tenancy { tenants: node.access.tenants().clone(), receivers: Arc::new(receivers) }
+    Tenancy { receivers: Arc::new(receivers), ..alone }
 }
 
 /// The leader chooses the owners of HA pairs.

@@ -1,0 +1,112 @@
+//! Merges the connections of several nodes. Behind a load balancer, each sender reaches all of them.
+
+use std::collections::BTreeMap;
+
+use cluster::NodeId;
+use model::DurationMs;
+use proto::v1::{LastRefusal, SenderConnection};
+
+use crate::NoAnswer;
+use crate::table::ROWS_MAX;
+
+/// A connection counts as refused for so long after a refusal. Senders wait for up to a minute.
+const REFUSED_FOR: DurationMs = DurationMs::mins(2);
+
+/// The connections of one tenant.
+#[derive(Default)]
+pub struct Connections {
+    /// By token, address and user agent.
+    merged: BTreeMap<[String; 3], Connection>,
+    /// One for each node that has not answered.
+    pub warnings: Vec<String>,
+}
+
+/// All requests with one token, address and user agent. These three are empty for the sum of those that found no room.
+#[derive(Debug, Default)]
+pub struct Connection {
+    pub token: String,
+    pub address: String,
+    pub user_agent: String,
+    pub idle: DurationMs,
+    pub samples_per_second: f64,
+    /// Requests by reason.
+    pub refusals: BTreeMap<String, u64>,
+    pub last_refusal: Option<LastRefusal>,
+    pub nodes: Vec<NodeId>,
+}
+
+impl Connections {
+    /// Refused connections first, then by their rate.
+    pub fn worst_first(&self) -> Vec<&Connection> {
+        let mut all = Vec::from_iter(self.merged.values());
+        all.sort_by(|a, b| {
+            b.is_refused().cmp(&a.is_refused()).then(b.samples_per_second.total_cmp(&a.samples_per_second))
+        });
+        all
+    }
+
+    pub(crate) fn add(&mut self, node: &NodeId, list: Result<Vec<SenderConnection>, NoAnswer>) {
+        let rows = match list {
+            Ok(rows) => rows,
+            Err(why) => return self.warnings.push(format!("the connections of {node} are missing: {why}")),
+        };
+        for row in rows {
+            let mut key = [row.token, row.address, row.user_agent];
+            if self.merged.len() > ROWS_MAX && !self.merged.contains_key(&key) {
+                key = Default::default();
+            }
+            let idle = DurationMs(row.idle_ms);
+            let sum = self.merged.entry(key).or_insert_with_key(|key| {
+                let [token, address, user_agent] = key.clone();
+                Connection { token, address, user_agent, idle, ..Connection::default() }
+            });
+            sum.idle = sum.idle.min(idle);
+            sum.samples_per_second += row.samples_per_second;
+            for (reason, count) in row.refusals {
+                *sum.refusals.entry(reason).or_default() += count;
+            }
+            let refusals = [sum.last_refusal.take(), row.last_refusal];
+            sum.last_refusal = refusals.into_iter().flatten().min_by_key(|refusal| refusal.age_ms);
+            if sum.nodes.last() != Some(node) {
+                sum.nodes.push(node.clone());
+            }
+        }
+    }
+}
+
+impl Connection {
+    /// Whether a request was refused lately, in whole or in part.
+    pub fn is_refused(&self) -> bool {
+        self.last_refusal.as_ref().is_some_and(|refusal| refusal.age_ms < REFUSED_FOR.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn row(address: &str, samples_per_second: f64, age_ms: i64) -> SenderConnection {
+        SenderConnection {
+            address: address.to_owned(),
+            idle_ms: age_ms,
+            samples_per_second,
+            refusals: [("memory".to_owned(), 2)].into(),
+            last_refusal: Some(LastRefusal { age_ms, ..LastRefusal::default() }),
+            ..SenderConnection::default()
+        }
+    }
+
+    #[test]
+    fn the_rows_of_a_sender_are_summed_and_missing_nodes_are_named() {
+        let [a, b, c] = ["a", "b", "c"].map(|name| NodeId::new(name).unwrap());
+        let mut all = Connections::default();
+        all.add(&a, Ok(vec![row("x", 10.0, 500_000), row("z", 1.0, 7)]));
+        all.add(&b, Err(NoAnswer::OldVersion));
+        all.add(&c, Ok(vec![row("y", 20.0, 500_000), row("z", 2.0, 500_000)]));
+        let sorted = all.worst_first();
+        let found = sorted.iter().map(|c| (&*c.address, c.samples_per_second, c.refusals["memory"], c.nodes.len()));
+        assert_eq!(Vec::from_iter(found), [("z", 3.0, 4, 2), ("y", 20.0, 2, 1), ("x", 10.0, 2, 1)]);
+        assert_eq!(sorted[0].idle, DurationMs(7));
+        assert_eq!(all.warnings, ["the connections of b are missing: it runs an older version"]);
+    }
+}

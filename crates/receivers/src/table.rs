@@ -1,0 +1,245 @@
+//! The writes that one process has received, by tenant and connection.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use health::{Problem, Severity};
+use model::{DurationMs, TenantId};
+use parking_lot::{Mutex, MutexGuard};
+use proto::v1::{LastRefusal, SenderConnection};
+use server::Client;
+use tenants::TenantsFile;
+use tokio::time::Instant;
+
+use crate::window::Window;
+
+/// The reason of a refusal at the rate of a tenant.
+pub const THROTTLED: &str = "max_samples_per_second";
+
+/// Protects memory, because clients choose their user agent. Further connections of a tenant share one row.
+pub(crate) const ROWS_MAX: usize = 10_000;
+/// Each tenant gets these even if others have filled the table.
+const ROWS_PER_TENANT_MIN: usize = 20;
+const MESSAGE_BYTES_MAX: usize = 400;
+const IDLE_MAX: Duration = Duration::from_secs(3600);
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
+/// Throttling ends after so long without a refusal. Senders are asked to wait for up to a minute.
+const THROTTLING_PAUSE_MAX: Duration = Duration::from_secs(75);
+const THROTTLING_LISTED_AFTER: Duration = Duration::from_secs(60);
+/// Shorter throttling is usual when a sender catches up. The alert of the mixin waits as long.
+const THROTTLING_WARNS_AFTER: Duration = Duration::from_secs(15 * 60);
+/// Limit of the connections that a problem names.
+const NAMED_MAX: usize = 3;
+
+/// The tenants that have written to a process in the last hour.
+pub type Report = BTreeMap<TenantId, TenantWrites>;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct TenantWrites {
+    /// The time since a request was stored or throttled.
+    pub idle: DurationMs,
+    /// The largest age of a first sample, among the requests that were stored in the last 5 to 10 seconds.
+    pub lag: Option<DurationMs>,
+    pub is_throttled: bool,
+    pub samples_per_second: f64,
+}
+
+/// Clones share the table. No other lock is taken while its lock is held.
+#[derive(Clone, Default)]
+pub struct WriteTable(Arc<Mutex<Table>>);
+
+#[derive(Default)]
+struct Table {
+    tenants: HashMap<TenantId, Tenant>,
+    row_count: usize,
+    expired_at: Option<Instant>,
+}
+
+struct Tenant {
+    rows: HashMap<Client, Row>,
+    /// The last request that was stored or throttled.
+    active_at: Option<Instant>,
+    samples: Window<u64, 15>,
+    lag: Window<Option<DurationMs>, 5>,
+    throttling: Option<Throttling>,
+}
+
+/// A run of refusals.
+#[derive(Clone, Copy)]
+struct Throttling {
+    first: Instant,
+    last: Instant,
+}
+
+struct Row {
+    requested_at: Instant,
+    samples: Window<u64, 120>,
+    /// Requests by reason.
+    refusals: BTreeMap<&'static str, u64>,
+    last_refusal: Option<Refusal>,
+}
+
+struct Refusal {
+    at: Instant,
+    reason: &'static str,
+    message: String,
+}
+
+impl WriteTable {
+    pub fn record_stored(&self, tenant: &TenantId, client: &Client, samples: u64) {
+        let now = Instant::now();
+        let mut table = self.lock(now);
+        let tenant = table.update_row(tenant, client, now, |row| *row.samples.current(now) += samples);
+        tenant.active_at = Some(now);
+        *tenant.samples.current(now) += samples;
+    }
+
+    /// Records the age of the first sample of a request, after [`WriteTable::record_stored`].
+    pub fn record_lag(&self, tenant: &TenantId, lag: DurationMs) {
+        if let Some(tenant) = self.0.lock().tenants.get_mut(tenant) {
+            let largest = tenant.lag.current(Instant::now());
+            *largest = Some(lag).max(*largest);
+        }
+    }
+
+    /// Records a request that was refused in whole or in part.
+    pub fn record_refused(&self, tenant: &TenantId, client: &Client, reason: &'static str, message: &str) {
+        let now = Instant::now();
+        let message = message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)].to_owned();
+        let mut table = self.lock(now);
+        let tenant = table.update_row(tenant, client, now, |row| {
+            *row.refusals.entry(reason).or_default() += 1;
+            row.last_refusal = Some(Refusal { at: now, reason, message });
+        });
+        if reason == THROTTLED {
+            let first = tenant.throttling(now).map_or(now, |throttling| throttling.first);
+            tenant.throttling = Some(Throttling { first, last: now });
+            tenant.active_at = Some(now);
+        }
+    }
+
+    pub fn report(&self) -> Report {
+        let now = Instant::now();
+        let summary = |(id, tenant): (&TenantId, &Tenant)| {
+            let writes = TenantWrites {
+                idle: DurationMs(age_ms(tenant.active_at?, now)),
+                lag: tenant.lag.values(now).into_iter().flatten().max(),
+                is_throttled: tenant.throttling(now).is_some(),
+                samples_per_second: tenant.samples.per_second(now),
+            };
+            Some((id.clone(), writes))
+        };
+        self.lock(now).tenants.iter().filter_map(summary).collect()
+    }
+
+    /// In no order.
+    pub fn connections(&self, tenant: &TenantId) -> Vec<SenderConnection> {
+        let now = Instant::now();
+        let table = self.lock(now);
+        let rows = table.tenants.get(tenant).into_iter().flat_map(|tenant| &tenant.rows);
+        rows.map(|(client, row)| row.encode(client, now)).collect()
+    }
+
+    /// A problem for each tenant whose throttling lasts.
+    pub fn problems(&self, file: &TenantsFile) -> Vec<Problem> {
+        let now = Instant::now();
+        self.lock(now).tenants.iter().filter_map(|(id, tenant)| tenant.problem(file.name(id), now)).collect()
+    }
+
+    /// Also removes idle rows.
+    fn lock(&self, now: Instant) -> MutexGuard<'_, Table> {
+        let mut table = self.0.lock();
+        if table.expired_at.is_none_or(|at| now - at >= EXPIRY_INTERVAL) {
+            table.tenants.retain(|_, tenant| {
+                tenant.rows.retain(|_, row| now - row.requested_at < IDLE_MAX);
+                tenant.rows.shrink_to(2 * tenant.rows.len());
+                !tenant.rows.is_empty()
+            });
+            table.row_count = table.tenants.values().map(|tenant| tenant.rows.len()).sum();
+            table.expired_at = Some(now);
+        }
+        table
+    }
+}
+
+impl Table {
+    fn update_row(
+        &mut self,
+        id: &TenantId,
+        client: &Client,
+        now: Instant,
+        update: impl FnOnce(&mut Row),
+    ) -> &mut Tenant {
+        let tenant = self.tenants.entry(id.clone()).or_insert_with(|| Tenant {
+            rows: HashMap::new(),
+            active_at: None,
+            samples: Window::new(now),
+            lag: Window::new(now),
+            throttling: None,
+        });
+        let has_room = self.row_count < ROWS_MAX || tenant.rows.len() < ROWS_PER_TENANT_MIN;
+        let key = if has_room || tenant.rows.contains_key(client) { client.clone() } else { Client::default() };
+        let row = tenant.rows.entry(key).or_insert_with(|| {
+            self.row_count += 1;
+            Row { requested_at: now, samples: Window::new(now), refusals: BTreeMap::new(), last_refusal: None }
+        });
+        row.requested_at = now;
+        update(row);
+        tenant
+    }
+}
+
+impl Tenant {
+    fn throttling(&self, now: Instant) -> Option<Throttling> {
+        self.throttling.filter(|throttling| now - throttling.last < THROTTLING_PAUSE_MAX)
+    }
+
+    fn problem(&self, name: &str, now: Instant) -> Option<Problem> {
+        let Throttling { first, last } = self.throttling(now)?;
+        if last - first < THROTTLING_LISTED_AFTER {
+            return None;
+        }
+        let is_throttled = |row: &Row| {
+            row.refusals.contains_key(THROTTLED) && row.last_refusal.as_ref().is_some_and(|refusal| refusal.at >= first)
+        };
+        let throttled = self.rows.iter().filter(|(_, row)| is_throttled(row));
+        let mut rates = Vec::from_iter(throttled.map(|(client, row)| (client, row.samples.per_second(now))));
+        rates.sort_by(|(_, a), (_, b)| b.total_cmp(a));
+        let mut named = Vec::from_iter(rates.iter().take(NAMED_MAX).map(|(client, _)| client.to_string())).join(", ");
+        if rates.len() > NAMED_MAX {
+            named += &format!(" and {} more", rates.len() - NAMED_MAX);
+        }
+        let description = format!(
+            "The tenant {name} is at its max_samples_per_second. These senders have to wait, the largest first: {named}."
+        );
+        let advice = "A sender with a backlog catches up by itself. Otherwise raise the limit, or send less.";
+        let severity = if last - first < THROTTLING_WARNS_AFTER { Severity::Info } else { Severity::Warning };
+        Some(Problem { severity, ..Problem::info("NarthexTenantRateLimited", name, description, advice) })
+    }
+}
+
+impl Row {
+    fn encode(&self, client: &Client, now: Instant) -> SenderConnection {
+        SenderConnection {
+            token: client.token.clone().unwrap_or_default(),
+            address: client.address.map(|address| address.to_string()).unwrap_or_default(),
+            user_agent: client.user_agent.clone().unwrap_or_default(),
+            idle_ms: age_ms(self.requested_at, now),
+            samples_per_second: self.samples.per_second(now),
+            refusals: self.refusals.iter().map(|(reason, count)| ((*reason).to_owned(), *count)).collect(),
+            last_refusal: self.last_refusal.as_ref().map(|refusal| LastRefusal {
+                age_ms: age_ms(refusal.at, now),
+                reason: refusal.reason.to_owned(),
+                message: refusal.message.clone(),
+            }),
+        }
+    }
+}
+
+fn age_ms(at: Instant, now: Instant) -> i64 {
+    i64::try_from((now - at).as_millis()).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests;

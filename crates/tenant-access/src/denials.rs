@@ -1,0 +1,51 @@
+//! Makes denied requests visible: in the log, and denied writes among the connections of their tenant.
+
+use std::time::Instant;
+
+use axum::extract::Request;
+use server::{Client, Throttle};
+use tenants::Right;
+use tracing::{debug, warn};
+
+use crate::routes::{self, Route};
+use crate::{Access, Denial, Need, identity};
+
+/// Denied writes lose samples, so other denials must not crowd them out of the log.
+#[derive(Default)]
+pub(crate) struct DenialLog {
+    writes: Throttle,
+    others: Throttle,
+}
+
+impl Access {
+    pub(crate) fn record_denial(&self, denied: &Denial, request: &Request) {
+        self.0.metrics.count(denied);
+        let mut client = Client::of(request.headers(), request.extensions());
+        let route = routes::route(request.method(), request.uri().path());
+        let is_write = route == Some(Route::Needs(Need::Right(Right::Write)));
+        let log = &self.0.denial_log;
+        if is_write {
+            self.record_denied_write(denied, request, &mut client);
+            if log.writes.admit(Instant::now()) {
+                return warn!(reason = %denied, client = client.to_string(), "write denied");
+            }
+        // Browsers send their first request without credentials.
+        } else if *denied != Denial::NoCredentials && log.others.admit(Instant::now()) {
+            return warn!(reason = %denied, client = client.to_string(), "request denied");
+        }
+        debug!(reason = %denied, "request denied");
+    }
+
+    /// Only a token shows whose write it is. Adds its name to `client`.
+    fn record_denied_write(&self, denied: &Denial, request: &Request, client: &mut Client) {
+        let Ok(Some(hash)) = identity::sent_hash(request.headers()) else { return };
+        let (known, reason) = match denied {
+            Denial::WrongCredentials => (self.0.removed_tokens.lock().record_write(&hash, client), "removed_token"),
+            _ => (self.in_force().loaded.tokens.get(&hash).cloned(), denied.error_type()),
+        };
+        if let Some((tenant, token)) = known {
+            client.token = Some(token.name);
+            self.writes().record_refused(&tenant, client, reason, &denied.to_string());
+        }
+    }
+}
