@@ -6,11 +6,13 @@ use cluster::NodeId;
 use model::DurationMs;
 use proto::v1::{LastRefusal, SenderConnection};
 
-use crate::NoAnswer;
 use crate::table::ROWS_MAX;
+use crate::{NoAnswer, THROTTLED};
 
-/// A connection counts as refused for so long after a refusal. Senders wait for up to a minute.
-const REFUSED_FOR: DurationMs = DurationMs::mins(2);
+/// Older requests do not decide the state of a connection. Senders often pause for a minute.
+const RECENT: DurationMs = DurationMs::mins(2);
+/// The reasons of refusals with 503.
+const RETRIED: [&str; 6] = [THROTTLED, "memory", "requests", "incomplete", "ha_pair_waiting", "unavailable"];
 
 /// The connections of one tenant.
 #[derive(Default)]
@@ -35,13 +37,22 @@ pub struct Connection {
     pub nodes: Vec<NodeId>,
 }
 
+/// The worst sorts first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ConnectionState {
+    /// Samples are lost.
+    Refused,
+    /// The sender has to retry.
+    Delayed,
+    Writing,
+    Idle,
+}
+
 impl Connections {
-    /// Refused connections first, then by their rate.
+    /// By state, then by rate.
     pub fn worst_first(&self) -> Vec<&Connection> {
         let mut all = Vec::from_iter(self.merged.values());
-        all.sort_by(|a, b| {
-            b.is_refused().cmp(&a.is_refused()).then(b.samples_per_second.total_cmp(&a.samples_per_second))
-        });
+        all.sort_by(|a, b| a.state().cmp(&b.state()).then(b.samples_per_second.total_cmp(&a.samples_per_second)));
         all
     }
 
@@ -75,9 +86,24 @@ impl Connections {
 }
 
 impl Connection {
-    /// Whether a request was refused lately, in whole or in part.
-    pub fn is_refused(&self) -> bool {
-        self.last_refusal.as_ref().is_some_and(|refusal| refusal.age_ms < REFUSED_FOR.0)
+    pub fn state(&self) -> ConnectionState {
+        match self.last_refusal.as_ref().filter(|refusal| refusal.age_ms < RECENT.0) {
+            Some(refusal) if RETRIED.contains(&refusal.reason.as_str()) => ConnectionState::Delayed,
+            Some(_) => ConnectionState::Refused,
+            None if self.idle < RECENT => ConnectionState::Writing,
+            None => ConnectionState::Idle,
+        }
+    }
+}
+
+impl ConnectionState {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            ConnectionState::Refused => "refused",
+            ConnectionState::Delayed => "delayed",
+            ConnectionState::Writing => "writing",
+            ConnectionState::Idle => "idle",
+        }
     }
 }
 

@@ -39,13 +39,16 @@ impl Access {
     /// Only a token shows whose write it is. Adds its name to `client`.
     fn record_denied_write(&self, denied: &Denial, request: &Request, client: &mut Client) {
         let Ok(Some(hash)) = identity::sent_hash(request.headers()) else { return };
-        let (known, reason) = match denied {
-            Denial::WrongCredentials => (self.0.removed_tokens.lock().record_write(&hash, client), "removed_token"),
-            _ => (self.in_force().loaded.tokens.get(&hash).cloned(), denied.error_type()),
+        let (known, reason, message) = match denied {
+            Denial::WrongCredentials => {
+                let removed = self.0.removed_tokens.lock().record_write(&hash, client);
+                (removed, "removed_token", "the token was removed from the tenants file".to_owned())
+            }
+            _ => (self.in_force().loaded.tokens.get(&hash).cloned(), denied.error_type(), denied.to_string()),
         };
         if let Some((tenant, token)) = known {
             client.token = Some(token.name);
-            self.writes().record_refused(&tenant, client, reason, &denied.to_string());
+            self.writes().record_refused(&tenant, client, reason, &message);
         }
     }
 }

@@ -52,7 +52,7 @@ fn below_api(path: &str) -> Option<Route> {
         "search/metric_names" | "search/label_names" | "search/label_values" => Read,
         "targets" | "targets/metadata" | "targets/relabel_steps" | "scrape_pools" => Read,
         "rules" | "rules/preview" | "alerts" | "alerts/episodes" | "alertmanagers" => Read,
-        "preview" | "episodes" | "changes" => Read,
+        "preview" | "episodes" | "changes" | "status/senders" => Read,
         "admin/tsdb/delete_series" | "admin/tsdb/clean_tombstones" => Admin,
         _ if path.starts_with("import/prometheus/metrics/") => Write,
         _ if path.starts_with("upload/") => Upload,

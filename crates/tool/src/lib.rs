@@ -24,6 +24,7 @@ pub mod push;
 pub mod query;
 mod reasons;
 pub mod removals;
+pub mod senders;
 pub mod test_rules;
 mod text;
 pub mod token;

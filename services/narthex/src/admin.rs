@@ -11,6 +11,7 @@ use proto::Dialer;
 
 use crate::flags::{duration, node_id};
 use crate::startup;
+use crate::tool::senders::SendersFlags;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// A person who has mistyped an address should not wait for the whole timeout.
@@ -24,6 +25,15 @@ pub(crate) struct Admin {
 
 #[derive(Subcommand, Debug, Clone)]
 enum Task {
+    #[command(flatten)]
+    Cluster(ClusterTask),
+    /// Prints the sites and connections that write to Narthex, the worst first.
+    Senders(SendersFlags),
+}
+
+/// The commands that call the control plane.
+#[derive(Subcommand, Debug, Clone)]
+enum ClusterTask {
     /// Prints the groups of ingesters: what each member holds, and replacements under way. Then all other nodes.
     Status(Status),
     /// Gives another equal node the samples and the vote of one, whether that still runs or not.
@@ -160,29 +170,35 @@ struct RestoreMap {
 }
 
 pub(crate) fn run(admin: Admin) -> anyhow::Result<()> {
+    let task = match admin.task {
+        Task::Cluster(task) => task,
+        Task::Senders(flags) => return flags.run(),
+    };
     let safety = |force| if force { Safety::Force } else { Safety::Check };
     startup::block_on(async move {
-        match admin.task {
-            Task::Status(Status { flags, json: true }) => flags.connect().await?.print_status_as_json().await?,
-            Task::Status(Status { flags, json: false }) => flags.connect().await?.print_status().await?,
-            Task::Replace(Replace { flags, old, new }) => flags.connect().await?.replace(&old, &new).await?,
-            Task::Recover(Recover { flags, survivor, force }) => {
+        match task {
+            ClusterTask::Status(Status { flags, json: true }) => flags.connect().await?.print_status_as_json().await?,
+            ClusterTask::Status(Status { flags, json: false }) => flags.connect().await?.print_status().await?,
+            ClusterTask::Replace(Replace { flags, old, new }) => flags.connect().await?.replace(&old, &new).await?,
+            ClusterTask::Recover(Recover { flags, survivor, force }) => {
                 flags.connect().await?.recover(&survivor, safety(force)).await?
             }
-            Task::Drain(DrainNode { flags, node, group, cancel, force }) => match (node, group.map(GroupId)) {
+            ClusterTask::Drain(DrainNode { flags, node, group, cancel, force }) => match (node, group.map(GroupId)) {
                 (Some(node), _) if cancel => flags.connect().await?.cancel_node_drain(&node).await?,
                 (Some(node), _) => flags.connect().await?.drain_node(&node, None, safety(force)).await?,
                 (None, Some(group)) if cancel => flags.connect().await?.cancel_group_drain(group).await?,
                 (None, Some(group)) => flags.connect().await?.drain_group(group).await?,
                 (None, None) => bail!("name an ingester or a group"),
             },
-            Task::RecoverGroup(RecoverGroup { flags, survivor, force }) => {
+            ClusterTask::RecoverGroup(RecoverGroup { flags, survivor, force }) => {
                 flags.connect().await?.recover_group(&survivor, safety(force)).await?;
             }
-            Task::RestoreMap(RestoreMap { flags, force }) => flags.connect().await?.restore_map(safety(force)).await?,
-            Task::Voters(flags) => flags.connect().await?.print_voters().await?,
-            Task::AddVoter(AddVoter { flags, address }) => flags.connect().await?.add_voter(&address).await?,
-            Task::RemoveVoter(RemoveVoter { flags, voter, force }) => {
+            ClusterTask::RestoreMap(RestoreMap { flags, force }) => {
+                flags.connect().await?.restore_map(safety(force)).await?
+            }
+            ClusterTask::Voters(flags) => flags.connect().await?.print_voters().await?,
+            ClusterTask::AddVoter(AddVoter { flags, address }) => flags.connect().await?.add_voter(&address).await?,
+            ClusterTask::RemoveVoter(RemoveVoter { flags, voter, force }) => {
                 flags.connect().await?.remove_voter(&voter, safety(force)).await?;
             }
         }

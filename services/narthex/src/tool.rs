@@ -16,6 +16,7 @@ mod probes;
 mod push;
 mod query;
 mod removals;
+pub(crate) mod senders;
 mod sql_view;
 mod token;
 mod tsdb;

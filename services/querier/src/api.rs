@@ -34,6 +34,7 @@ mod reasons;
 mod result;
 mod rules;
 mod self_metrics;
+mod senders;
 mod series;
 mod status;
 mod status_routes;
@@ -118,6 +119,8 @@ pub struct ApiOptions {
     pub remote_read: RemoteReadLimits,
     /// Records what requests read.
     pub usage: Arc<UsageKeeper>,
+    /// The nodes that know the connections of senders.
+    pub receivers: receivers::Receivers,
     /// Maximum size of a form in a request body, in bytes. Prometheus allows 10 MiB.
     pub body_bytes_max: usize,
 }
@@ -142,6 +145,7 @@ impl Default for ApiOptions {
             external: Arc::default(),
             remote_read: RemoteReadLimits::default(),
             usage: Arc::default(),
+            receivers: receivers::Receivers::default(),
             body_bytes_max: 10 << 20,
         }
     }
@@ -332,6 +336,7 @@ impl Api {
             .route("/api/v1/status/tsdb", self.get(query_endpoint!(status::tsdb)))
             .route("/api/v1/status/tsdb/blocks", self.get(lookup_endpoint!(status::blocks)))
             .route("/api/v1/status/self_metrics", self.get(query_endpoint!(self_metrics::self_metrics)))
+            .route("/api/v1/status/senders", self.get(lookup_endpoint!(senders::senders)))
             .route("/api/v1/status/usage", self.get(lookup_endpoint!(usage::usage)))
             .route("/api/v1/status/walreplay", early(sync_endpoint!(|api, _form| status::wal_replay(api))))
             .route("/api/v1/notifications", early(process_endpoint!(status::notifications)))

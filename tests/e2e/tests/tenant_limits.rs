@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use e2e::cluster::{Cluster, PATIENCE};
-use e2e::narthex::Setup;
+use e2e::narthex::{Setup, binary};
 use e2e::write::Series;
-use e2e::{wait, write};
+use e2e::{process, wait, write};
 use harness::{Client, now_ms};
 use serde_json::{Value, json};
 
@@ -110,6 +110,7 @@ fn groups_share_the_series_of_a_tenant_and_distributors_its_rate() -> Result<()>
             ensure_metrics(&mut client(name), &[r#"narthex_ingester_tenant_series{tenant="a"} 0"#])?;
         }
         limits(&mut querier, Some("a"))?;
+        ensure!(post(&mut client("distributor-2"), "b", "api", 0..1)?.0 == 204);
         ensure!(post(&mut distributor, "b", "api", 0..3000)?.0 == 204);
         Ok(())
     })?;
@@ -119,8 +120,27 @@ fn groups_share_the_series_of_a_tenant_and_distributors_its_rate() -> Result<()>
     let series = own["tenants"][0]["series"].as_u64().unwrap_or(0);
     let refused = &own["tenants"][0]["refused"];
     ensure!((1000..1005).contains(&series) && refused[0]["series"] == series && refused[1].is_null(), "{own}");
-    ensure!(post(&mut distributor, "slow", "j", 0..50)?.0 == 204);
-    let (status, why) = post(&mut distributor, "slow", "j", 0..1)?;
-    ensure!(status == 503 && why.ends_with("of which this node admits 0.5"), "{why}");
+    ensure!(post(&mut distributor, "slow", "j", 0..500)?.0 == 204);
+    let mut until_refused_with = |end: &str| {
+        wait::until_ok(end, PATIENCE, || {
+            let (status, why) = post(&mut distributor, "slow", "j", 0..1)?;
+            ensure!(status == 503 && why.ends_with(end), "{why}");
+            Ok(())
+        })
+    };
+    until_refused_with("max_samples_per_second of 1")?;
+    ensure!(post(&mut client("distributor-2"), "slow", "j", 0..500)?.0 == 204);
+    until_refused_with("of which this node admits 0.5")?;
+
+    cluster.kill("distributor-2")?;
+    let url = format!("--url=http://{}", cluster.http("querier-1"));
+    for (tenant, own, foreign) in
+        [("slow", "\ndelayed ", "series_limit"), ("a", "\nrefused ", "max_samples_per_second")]
+    {
+        let output = process::command(&binary()?).args(["admin", "senders", &url, "--tenant", tenant]).output()?;
+        let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+        ensure!(text.contains(own) && !text.contains(foreign), "{text}");
+        ensure!(text.contains("warning: the connections of distributor-2 are missing"), "{text}");
+    }
     Ok(())
 }

@@ -100,6 +100,7 @@ pub(super) async fn add(node: &mut Node, flags: &QuerierFlags) -> anyhow::Result
         external,
         remote_read: flags.api.raw_reads.remote_read(),
         usage: node.usage(),
+        receivers: node.receivers(),
         ..flags.query.api_options(&active_config)
     };
     let api = Arc::new(Api::new(evaluator, sources, options));

@@ -36,12 +36,16 @@ impl UsageFlags {
         let since = since.context("--since")?;
         let request = Request { metric: self.metric.as_deref(), labels: &self.labels, limit: self.limit, since };
         let (text, warnings) = request.run(&self.connection.connect(&self.url)?)?;
-        for warning in warnings {
-            writeln!(io::stderr(), "warning: {warning}")?;
-        }
-        match io::stdout().write_all(text.as_bytes()) {
-            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-            written => Ok(written?),
-        }
+        print_answer(&text, &warnings)
+    }
+}
+
+pub(super) fn print_answer(text: &str, warnings: &[String]) -> anyhow::Result<()> {
+    for warning in warnings {
+        writeln!(io::stderr(), "warning: {warning}")?;
+    }
+    match io::stdout().write_all(text.as_bytes()) {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        written => Ok(written?),
     }
 }

@@ -566,6 +566,7 @@ paths:
       parameters:
         - {name: state, in: query, description: Which targets to list., schema: {enum: [active, dropped, any]}}
         - {name: scrapePool, in: query, description: Only the targets of this job., schema: {type: string}}
+        - {name: health, in: query, description: Only such active targets., schema: {enum: [up, down, unknown]}}
         - name: discoveredLabels
           in: query
           description: With false, active targets lack their discovered labels.
@@ -1817,6 +1818,58 @@ paths:
                             replica: {type: string}
                             since: {type: string, format: date-time}
                             standbyInSync: {type: boolean}
+        default: {$ref: "#/components/responses/Error"}
+  /api/v1/status/senders:
+    parameters: [{$ref: "#/components/parameters/tenant"}]
+    get:
+      operationId: senders
+      tags: [status]
+      summary: Lists the sites and connections that write for a tenant, the worst first
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf: [{$ref: "#/components/schemas/Success"}]
+                required: [data]
+                properties:
+                  data:
+                    type: object
+                    required: [siteLabels, sites, connections]
+                    properties:
+                      siteLabels: {type: array, items: {type: string}}
+                      sites:
+                        type: array
+                        items:
+                          type: object
+                          required: [labels, selector, state, newest, lagSeconds, targets]
+                          properties:
+                            labels: {type: object, additionalProperties: {type: string}}
+                            selector: {type: string}
+                            state: {enum: [silent, late, current, ended]}
+                            newest: {type: number}
+                            lagSeconds: {type: number}
+                            intervalSeconds: {type: number}
+                            targets: {type: integer}
+                            hint: {type: [string, "null"]}
+                      connections:
+                        type: array
+                        items:
+                          type: object
+                          required: [state, address, userAgent, token, idleSeconds, samplesPerSecond, refusals, nodes]
+                          properties:
+                            state: {enum: [refused, delayed, writing, idle]}
+                            address: {type: string}
+                            userAgent: {type: string}
+                            token: {type: string}
+                            idleSeconds: {type: number}
+                            samplesPerSecond: {type: number}
+                            refusals: {type: object, additionalProperties: {type: integer}}
+                            lastRefusal:
+                              type: [object, "null"]
+                              properties: {reason: {type: string}, message: {type: string}, ageSeconds: {type: number}}
+                            nodes: {type: array, items: {type: string}}
         default: {$ref: "#/components/responses/Error"}
   /api/v1/status/removals:
     get:

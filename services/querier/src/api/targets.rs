@@ -52,13 +52,15 @@ pub(crate) async fn scrape_pools(api: &Api, form: &Form) -> ApiResult {
 
 /// The endpoint `targets`. With `discoveredLabels=false`, an addition to Prometheus, the targets come without their
 /// discovered labels, which are most of the response. The counts of dropped targets are then always included.
-/// `details=true` and the parameters of [`DroppedPage`] are additions as well.
+/// `details=true`, `health` and the parameters of [`DroppedPage`] are additions as well.
 pub(crate) async fn targets(api: &Api, form: &Form) -> ApiResult {
     let page = DroppedPage::of(form)?;
     let wanted = TargetFilter::of(text(form.url_get("scrapePool")), &text(form.url_get("state")));
     let WithWarnings { value: mut snapshot, warnings } =
         source(api)?.targets(form.caller.tenants(), wanted.clone()).await;
     snapshot.active.retain(|t| wanted.active && wanted.takes_pool(&t.scrape_pool));
+    let health = form.url_get("health");
+    snapshot.active.retain(|t| health.is_empty() || t.health.as_str().as_bytes() == health);
     snapshot.dropped.retain(|t| wanted.dropped && wanted.takes_pool(&t.scrape_pool));
     // The sort is stable, so the order within a pool does not change.
     snapshot.active.sort_by(|a, b| a.scrape_pool.cmp(&b.scrape_pool));

@@ -43,7 +43,7 @@ const ROUTES: &[(&str, &[Inputs])] = &[
 /// Routes that read no body and only short parameters, or that are another path to one of [`ROUTES`].
 const PLAIN_ROUTES: &str = "
     / /alertmanager-discovery /alerts /assets/{name} /cardinality /cluster /config /flags /graph /query /rules
-    /runtimeinfo /series /service-discovery /status /targets /tsdb-status
+    /runtimeinfo /senders /series /service-discovery /status /targets /tsdb-status
     /-/healthy /-/quit /-/ready /-/reload /metrics /version /thanos.info.Info/Info /otlp/v1/metrics
     /config/v1/rules /config/v1/rules/{namespace}/{group} /prometheus/config/v1/rules
     /prometheus/config/v1/rules/{namespace} /prometheus/config/v1/rules/{namespace}/{group}
@@ -56,7 +56,7 @@ const PLAIN_ROUTES: &str = "
     /api/v1/status/queries /api/v1/status/queries/{id}/cancel /api/v1/status/runtimeinfo /api/v1/status/self_metrics
     /api/v1/status/tenants /api/v1/status/tsdb /api/v1/status/tsdb/blocks /api/v1/status/walreplay
     /api/v1/alerts/episodes /api/v1/rules/preview /api/v1/status/removals /api/v1/admin/removals/now
-    /api/v1/status/usage /api/v1/upload/limits /api/v1/upload/block/{block}/check
+    /api/v1/status/senders /api/v1/status/usage /api/v1/upload/limits /api/v1/upload/block/{block}/check
     /api/v1/backup /api/v1/backup/blocks/{block} /api/v1/backup/blocks/{block}/{*path}
     /api/v1/import/prometheus/metrics/{*labels}
     /api/v1/next_scrape /api/v1/backup/complete /api/v1/backup/emptied/{block} /api/v1/status/tenants/unlisted

@@ -42,7 +42,7 @@ pub(super) struct Read {
 }
 
 /// The addresses of the web page, which are all answered with the same file.
-pub(crate) const PAGE: [&str; 16] = [
+pub(crate) const PAGE: [&str; 17] = [
     "/",
     "/alertmanager-discovery",
     "/alerts",
@@ -54,6 +54,7 @@ pub(crate) const PAGE: [&str; 16] = [
     "/query",
     "/rules",
     "/runtimeinfo",
+    "/senders",
     "/series",
     "/service-discovery",
     "/status",
@@ -165,6 +166,7 @@ fn reads_of(route: &str) -> Option<Vec<Read>> {
         "status/tsdb" => vec![get("limit=1000", &["only_WORD", "label_WORD", "value-WORD"])],
         "status/tsdb/blocks" => vec![get("", &["blocks"])],
         "status/usage" => vec![get("limit=1000", &["only_WORD"])],
+        "status/senders" => vec![get("", &["samplesPerSecond"])],
         "status/queries" => vec![get("", &["running"])],
         "status/limits" | "status/tenants" => vec![get("", &["\"TENANT\""])],
         "status/pairs" => vec![get("", &["pair-WORD"])],

@@ -79,7 +79,8 @@ impl Tenant {
         let entry = |name: &str, lacking: &str| {
             let rights = Vec::from_iter(RIGHTS.into_iter().filter(|right| *right != lacking)).join(", ");
             format!(
-                "{{name: {name}, sha256: '{}', rights: [{rights}]}}",
+                "{{name: {name}-of-{}, sha256: '{}', rights: [{rights}]}}",
+                self.word,
                 harness::hex(&Sha256::digest(self.token(name)))
             )
         };
