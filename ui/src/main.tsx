@@ -5,6 +5,7 @@ import { App } from './app/app';
 import { ClusterPage } from './cluster/cluster-page';
 import { addressOfFragment } from './query/panel-address';
 import { QueryPage } from './query/query-page';
+import { SendersPage } from './senders/senders-page';
 import { SeriesPage } from './series/series-page';
 import { StatusPage } from './status/status-page';
 import { TargetsPage } from './targets/targets-page';
@@ -12,6 +13,7 @@ import { TargetsPage } from './targets/targets-page';
 const pages = {
   query: QueryPage,
   targets: TargetsPage,
+  senders: SendersPage,
   alerts: AlertsPage,
   cluster: ClusterPage,
   series: SeriesPage,

@@ -17,12 +17,13 @@ use tower::ServiceExt;
 include!(concat!(env!("OUT_DIR"), "/files.rs"));
 
 /// Addresses of the page, those of Prometheus' pages among them. `/cluster` is also an address of the API.
-const ADDRESSES: [&str; 15] = [
+const ADDRESSES: [&str; 16] = [
     "/",
     "/query",
     "/graph",
     "/targets",
     "/service-discovery",
+    "/senders",
     "/alerts",
     "/rules",
     "/alertmanager-discovery",

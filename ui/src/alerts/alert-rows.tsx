@@ -3,6 +3,7 @@ import { AlertChangesLinks } from '../changes/changes-link';
 import { LinkedText } from '../components/external-link';
 import { LabelList } from '../components/label-list';
 import { useNarrowScreen } from '../components/narrow-screen';
+import { Note } from '../components/note';
 import { Rows, type Column } from '../components/rows';
 import { State } from '../components/state';
 import { formatValue } from '../format/number';
@@ -47,6 +48,11 @@ export function AlertDetails({ alert }: { alert: Omit<Alert, 'state'> }) {
   };
   return (
     <>
+      {alert.heldBecause && (
+        <Note tone="wait">
+          <bdi>{alert.heldBecause}</bdi>
+        </Note>
+      )}
       <DeliveryDetails delivery={alert.delivery} />
       <AlertChangesLinks labels={alert.labels} activeMs={Date.parse(alert.activeAt)} />
       <dl class="pairs">
@@ -67,7 +73,12 @@ const STATE: Column<Alert> = {
   id: 'state',
   head: 'state',
   width: '84px',
-  cell: ({ state }) => (state === 'firing' ? <State tone="bad">Firing</State> : <State tone="wait">Pending</State>),
+  cell: ({ state, heldBecause }) =>
+    state === 'firing' ? (
+      <State tone="bad">{heldBecause ? 'Kept' : 'Firing'}</State>
+    ) : (
+      <State tone="wait">Pending</State>
+    ),
 };
 
 const DELIVERY: Column<Alert> = {
@@ -92,9 +103,10 @@ const SUMMARY: Column<Alert> = {
   id: 'summary',
   head: 'summary',
   width: 'minmax(100px, 4fr)',
-  cell: ({ annotations: { summary, description = '' } }) => (
-    <bdi title={summary ?? description}>{summary ?? description}</bdi>
-  ),
+  cell: ({ heldBecause, annotations: { summary, description } }) => {
+    const text = heldBecause ?? summary ?? description;
+    return <bdi title={text}>{text}</bdi>;
+  },
 };
 
 const VALUE: Column<Alert> = {

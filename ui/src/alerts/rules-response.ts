@@ -10,6 +10,8 @@ export interface Alert {
   value: string;
   /** Absent until the first notification has ended. Prometheus does not have it. */
   delivery?: Delivery;
+  /** Why missing data keeps it firing or pending. Prometheus does not have it. */
+  heldBecause?: string;
 }
 
 /** The result of the last notification of an alert. */

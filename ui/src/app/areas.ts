@@ -1,6 +1,6 @@
 import type { IconName } from '../components/icon';
 
-export type AreaId = 'query' | 'targets' | 'alerts' | 'cluster' | 'series' | 'status';
+export type AreaId = 'query' | 'targets' | 'senders' | 'alerts' | 'cluster' | 'series' | 'status';
 
 export interface Area {
   /** Also its address. */
@@ -33,6 +33,15 @@ export const AREAS: Area[] = [
     icon: 'targets',
     aliases: ['service-discovery'],
     shortcut: 't',
+    onEveryNode: false,
+    scope: 'tenant',
+  },
+  {
+    id: 'senders',
+    title: 'Senders',
+    icon: 'senders',
+    aliases: [],
+    shortcut: 'w',
     onEveryNode: false,
     scope: 'tenant',
   },

@@ -2,6 +2,7 @@
 import { countSeries } from '../api/instant';
 import { ApiError, request } from '../api/request';
 import type { ClusterStatus } from '../cluster/cluster-status';
+import { isDown, type TargetsResponse } from '../targets/targets-response';
 import type { Session } from '../tenants/session';
 import { Observable } from './observable';
 
@@ -69,13 +70,21 @@ async function readHealth({ isOperator, refusal }: Session): Promise<ServerHealt
   }
 }
 
-/** Two queries that cost next to nothing, not the list of thousands of targets. */
 async function countTrouble() {
   const [targetsDown, alertsFiring] = await Promise.all([
-    countSeries('up == 0'),
+    countTargetsDown(),
     countSeries('ALERTS{alertstate="firing"}'),
   ]);
   return { targetsDown, alertsFiring };
+}
+
+/** The query costs next to nothing, but also finds the targets of senders. */
+async function countTargetsDown(): Promise<number> {
+  if (!(await countSeries('up == 0'))) return 0;
+  const params = { state: 'active', health: 'down', discoveredLabels: 'false' };
+  const response = await orWithout(request<TargetsResponse>('targets', params));
+  // Older queriers ignore `health`.
+  return response?.data.activeTargets.filter(isDown).length ?? 0;
 }
 
 /** Undefined where the server does not have this part of the API. */
