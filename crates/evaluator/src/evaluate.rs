@@ -16,6 +16,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use promql::ast::Expr;
 use promql_engine::Reservation;
 use promql_engine::{self as engine, Interrupt, Plan, QueryError, QueryParams, QueryResult, Severity};
+use sites::Sites;
 use storage::{Queryable, SelectError};
 use tenants::{FairSemaphore, Tenants};
 use tokio::time::Instant;
@@ -100,6 +101,7 @@ pub struct Evaluator {
     pushdown: Pushdown,
     trace: Option<Trace>,
     rule_usage: Option<usage::Table>,
+    sites: Option<Arc<Sites>>,
     summaries: Option<Arc<SummaryCache>>,
     /// A query that decodes fewer samples gets no summaries. With 0, all get them.
     summary_samples_min: u64,
@@ -205,6 +207,7 @@ impl Evaluator {
             pushdown: Pushdown::default(),
             trace: None,
             rule_usage: None,
+            sites: None,
             summaries: None,
             summary_samples_min: crate::result_cache::Options::default().samples_min,
         }
@@ -300,6 +303,16 @@ impl Evaluator {
         self.rule_usage.as_ref()
     }
 
+    /// Lets explanations name the sites that write to the store.
+    pub fn with_sites(self, sites: Arc<Sites>) -> Evaluator {
+        Evaluator { sites: Some(sites), ..self }
+    }
+
+    /// `None` for a query across tenants, because sites are those of one.
+    pub fn sites(&self) -> Option<&Arc<Sites>> {
+        self.sites.as_ref().filter(|_| self.across.is_none())
+    }
+
     pub fn with_query_log(self, log: QueryLog) -> Evaluator {
         Evaluator { log: Some(Arc::new(log)), ..self }
     }
@@ -319,12 +332,18 @@ impl Evaluator {
         &self.memory
     }
 
-    /// Counts and logs queries together with those of `other`, whose metrics are registered. Shares its memory and
-    /// its summaries.
+    /// Counts and logs queries together with those of `other`, whose metrics are registered. Shares its memory,
+    /// summaries and sites.
     pub fn with_metrics_of(self, other: &Evaluator) -> Evaluator {
         let summaries = other.summaries.clone();
-        Evaluator { metrics: other.metrics.clone(), log: other.log.clone(), summaries, ..self }
-            .with_memory(other.memory().clone())
+        Evaluator {
+            metrics: other.metrics.clone(),
+            log: other.log.clone(),
+            summaries,
+            sites: other.sites.clone(),
+            ..self
+        }
+        .with_memory(other.memory().clone())
     }
 
     /// The compute pool.

@@ -38,6 +38,8 @@ const SHARED: &[&str] = &[
     "NarthexSeriesMixed",
     "NarthexSeriesRefused",
     "NarthexSettingWithoutEffect",
+    "NarthexSiteOverdue",
+    "NarthexSitesNotWatched",
     "NarthexTenantHeaderIgnored",
     "NarthexTenantJobMissing",
     "NarthexTenantNearLimit",
@@ -45,6 +47,7 @@ const SHARED: &[&str] = &[
     "NarthexTenantsFileMissing",
     "NarthexTenantsFileRejected",
     "NarthexTenantsFileWaiting",
+    "NarthexWindowLong",
 ];
 /// Limit of the reporters of one problem. Keeps heartbeats small.
 const REPORTERS_MAX: usize = 32;

@@ -9,6 +9,7 @@ mod member;
 mod metrics;
 mod mode;
 mod shared;
+mod site_watch;
 mod status_routes;
 
 use std::sync::Arc;
@@ -265,6 +266,7 @@ impl Node {
 
 /// Gives the configuration to the roles. Adds the routes about the process, unless a querier has them.
 pub(crate) async fn configure(node: &mut Node, setup: &Setup) -> anyhow::Result<()> {
+    node.watch_sites();
     if let Some(config) = &node.config {
         config.start(std::mem::take(&mut node.parts.reloaders), node.stopped.clone()).await?;
     }

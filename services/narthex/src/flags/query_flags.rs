@@ -112,6 +112,9 @@ pub(crate) struct QueryFlags {
     /// Samples that a query may hold in memory.
     #[arg(long = "query.max-samples", value_name = "N", default_value_t = 50_000_000)]
     pub(crate) query_max_samples: u64,
+    /// Labels that tell the senders of remote write apart, comma separated. Empty to watch no sites.
+    #[arg(long = "query.site-labels", value_name = "NAMES", default_value = sites::DEFAULT_LABELS)]
+    pub(crate) site_labels: String,
     /// Experimental features, comma separated, by Prometheus' names.
     #[arg(long = "enable-feature", value_name = "NAMES", value_delimiter = ',')]
     pub(crate) enable_feature: Vec<String>,

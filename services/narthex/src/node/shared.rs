@@ -30,7 +30,7 @@ pub(super) struct Shared {
     time: Option<SettledTime>,
     page_cache: Option<PageCache>,
     pub(super) writer: Option<Arc<Writer>>,
-    reads: Option<(RecentSamples, ReadPath)>,
+    pub(super) reads: Option<(RecentSamples, ReadPath)>,
     settings: Option<ProcessSettings>,
     usage: Option<Arc<UsageKeeper>>,
     task_metrics: task_runner::Metrics,
@@ -142,7 +142,11 @@ impl Node {
             tenants: self.access.tenants(),
             process: &self.process,
         };
-        let reads = ReadPath::open(inputs).await?;
+        let mut reads = ReadPath::open(inputs).await?;
+        if !self.is_agent() {
+            let sites = self.open_sites(flags, reads.evaluator.store().clone());
+            reads.evaluator = reads.evaluator.with_sites(sites);
+        }
         if !self.has(Role::Compactor) {
             let external = reads.external.clone();
             self.process.health.add_source(move || external.deletions_problem());

@@ -40,6 +40,7 @@ struct Use<'e> {
 
 /// The series of a selector that has the newest sample.
 struct Newest {
+    labels: Labels,
     at: TimestampMs,
     /// `None` if it has only one sample.
     interval: Option<DurationMs>,
@@ -167,7 +168,7 @@ impl Search<'_> {
                 interval = sample_interval(&samples.result.value);
             }
         }
-        Ok(Some(Newest { at, interval }))
+        Ok(Some(Newest { labels: sample.labels.clone(), at, interval }))
     }
 
     /// The selector has samples, but its window has too few or none.
@@ -204,9 +205,10 @@ impl Search<'_> {
             return Finding::new("tooFewSamples", Verdict::Fault, part, text);
         }
         let text = format!(
-            "{name} has ended. Its newest sample is from {}, {} earlier.",
+            "{name} has ended. Its newest sample is from {}, {} earlier.{}",
             date::format(newest.at - DurationMs(newest.at.0.rem_euclid(1000))),
-            whole_seconds(age)
+            whole_seconds(age),
+            self.overdue_site(&newest.labels).unwrap_or_default()
         );
         let mut finding = Finding::new("ended", self.absent(), part, text);
         if used.selector.at.is_none() && self.has_series(part, at - age).await.unwrap_or(false) {
@@ -221,6 +223,14 @@ impl Search<'_> {
             finding.fixes.extend(self.using_metrics(used, &names).await);
         }
         finding
+    }
+
+    /// A sentence about the site of a series, with a space before it.
+    fn overdue_site(&self, series: &Labels) -> Option<String> {
+        let survey = self.inquiry.evaluator.sites()?.last_survey(&self.inquiry.tenant);
+        let at = survey.at.min(self.query.at);
+        let site = survey.sites_of(series).into_iter().find(|site| site.state(at).is_overdue())?;
+        Some(format!(" {}", site.describe(at)))
     }
 
     async fn of_metric(&mut self, used: Use<'_>) -> Finding {

@@ -1,0 +1,25 @@
+//! The sites that write to Narthex. A site is one combination of the *site labels* on the `up` series that are not those of
+//! Narthex' own targets.
+//!
+//! Sites are read from stored data, so they survive restarts and need nothing in Raft. [`Sites`] reads them when that is due.
+//! `jobs.rs` condenses the series, `own_targets.rs` tells which are ours, and the result is a [`Survey`].
+
+mod jobs;
+mod metrics;
+mod own_targets;
+mod site;
+mod status;
+mod survey;
+mod watch;
+
+pub use own_targets::Scrapers;
+pub use site::{SILENCE_MAX, Site, State};
+pub use status::Status;
+pub use survey::Survey;
+pub use watch::{Freshness, Options, Sites};
+
+/// The default of `--query.site-labels`.
+pub const DEFAULT_LABELS: &str = "cluster,site,region,datacenter,prometheus,monitor";
+
+#[cfg(test)]
+mod tests;

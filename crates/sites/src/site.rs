@@ -1,0 +1,119 @@
+//! A site and its state.
+
+use model::{DurationMs, Labels, TimeRange, TimestampMs, date};
+
+use crate::jobs::Job;
+
+/// A site that is silent for this long has ended, and is no longer listed.
+pub const SILENCE_MAX: DurationMs = DurationMs::hours(1);
+/// Covers the batches and retries of a healthy sender.
+const OVERDUE_AFTER_MIN: DurationMs = DurationMs::secs(30);
+/// Prometheus' default, for a site that has sent only one scrape.
+const DEFAULT_INTERVAL: DurationMs = DurationMs::mins(1);
+
+/// The worst sorts first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum State {
+    /// Overdue, and its newest `up` does not advance.
+    Silent,
+    /// Overdue, but its newest `up` advances.
+    Late,
+    Current,
+    Ended,
+}
+
+impl State {
+    pub fn is_overdue(self) -> bool {
+        matches!(self, State::Silent | State::Late)
+    }
+
+    pub fn as_str(self) -> &'static str {
+        match self {
+            State::Silent => "silent",
+            State::Late => "late",
+            State::Current => "current",
+            State::Ended => "ended",
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Site {
+    pub labels: Labels,
+    /// The timestamp of its newest `up`.
+    pub newest: TimestampMs,
+    /// The shortest scrape interval of its jobs.
+    pub interval: DurationMs,
+    /// Its `up` series of the last hour.
+    pub series: usize,
+    /// Whether all of them end in a staleness marker.
+    pub is_stale: bool,
+    /// The last time without scrapes after which it went on.
+    pub hole: Option<TimeRange>,
+    /// The last time in which it was overdue: from its newest `up` then, to the survey that found it current again.
+    pub delay: Option<TimeRange>,
+    /// Its newest `up` when it became overdue. `None` while it is not.
+    pub overdue_from: Option<TimestampMs>,
+    /// When `newest` last advanced although the site was overdue.
+    pub advanced_at: Option<TimestampMs>,
+    /// A label in which copies of its targets differ.
+    pub replica_label: Option<&'static str>,
+}
+
+impl Site {
+    /// `before` is the same site in the previous survey.
+    pub(crate) fn new(labels: Labels, jobs: &[Job], before: Option<&Site>, now: TimestampMs) -> Site {
+        let newest = jobs.iter().map(|job| job.newest).max().unwrap_or_default();
+        // A job that was removed without staleness markers must not set the pace.
+        let intervals = jobs
+            .iter()
+            .filter_map(|job| job.interval.filter(|interval| newest - job.newest < overdue_after(*interval)));
+        let mut site = Site {
+            labels,
+            newest,
+            interval: intervals.min().unwrap_or(DEFAULT_INTERVAL),
+            series: jobs.iter().map(|job| job.series).sum(),
+            is_stale: jobs.iter().all(|job| job.live_at.is_none()),
+            hole: jobs.iter().filter_map(|job| job.hole).max_by_key(|hole| hole.maxt),
+            delay: before.and_then(|before| before.delay),
+            overdue_from: None,
+            advanced_at: None,
+            replica_label: jobs.iter().find_map(|job| job.replica_label),
+        };
+        let overdue_from = before.and_then(|before| before.overdue_from);
+        if site.state(now).is_overdue() {
+            site.overdue_from = overdue_from.or(Some(newest));
+            site.advanced_at = before.and_then(|old| if newest > old.newest { Some(now) } else { old.advanced_at });
+        } else if let Some(from) = overdue_from {
+            site.delay = Some(TimeRange::new(from.min(now), now));
+        }
+        site
+    }
+
+    pub fn state(&self, now: TimestampMs) -> State {
+        if self.is_stale || now - self.newest >= SILENCE_MAX {
+            State::Ended
+        } else if now < self.due_at() {
+            State::Current
+        } else if self.advanced_at.is_some_and(|at| now - at < overdue_after(self.interval)) {
+            State::Late
+        } else {
+            State::Silent
+        }
+    }
+
+    /// The site is overdue from then on, unless it sends more.
+    pub(crate) fn due_at(&self) -> TimestampMs {
+        self.newest + overdue_after(self.interval)
+    }
+
+    /// A sentence about its state.
+    pub fn describe(&self, now: TimestampMs) -> String {
+        let newest = date::format(TimestampMs(self.newest.0 / 1000 * 1000));
+        format!("Site {} is {}: its newest scrape is from {newest}.", self.labels, self.state(now).as_str())
+    }
+}
+
+fn overdue_after(interval: DurationMs) -> DurationMs {
+    DurationMs(interval.0.saturating_mul(2)).max(OVERDUE_AFTER_MIN)
+}

@@ -1,0 +1,239 @@
+//! Sites over a store in memory. Time is simulated, and given in seconds.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use futures::future::{BoxFuture, pending, ready};
+use futures::{FutureExt, StreamExt, stream};
+use model::{Labels, SampleValue, SeriesId, TenantId, TimeRange, TimestampMs, stale_nan};
+use parking_lot::Mutex;
+use process::Process;
+use role_api::{Answer, ScrapingNode};
+use storage::{LabelQuery, LabelQueryAnswer, Queryable, SelectError, SelectRequest, Selection, Series};
+use target_status::{ActiveTarget, NextScrape, NextScrapeRequest, TargetFilter, TargetMetadata, TargetsSnapshot};
+use tokio::time::{Instant, timeout_at};
+
+use crate::{DEFAULT_LABELS, Options, Sites, Survey};
+
+/// The storage and a scraper.
+#[derive(Default)]
+struct Outside {
+    up: Mutex<BTreeMap<Labels, Vec<(i64, SampleValue)>>>,
+    missing: Mutex<Vec<&'static str>>,
+    selections: AtomicUsize,
+    targets: Mutex<Vec<Labels>>,
+}
+
+impl Queryable for Outside {
+    fn select(&self, request: SelectRequest) -> Selection {
+        self.selections.fetch_add(1, Ordering::Relaxed);
+        let series = self.up.lock().clone().into_iter().map(|(labels, mut samples)| {
+            samples.retain(|(at, _)| request.range.contains(TimestampMs(*at)));
+            Series { id: SeriesId::of_packed(labels.as_packed()), labels, chunks: storage::chunks::encode(samples) }
+        });
+        Selection::new(
+            stream::iter([Ok(Vec::from_iter(series))]).boxed(),
+            self.missing.lock().iter().copied().collect(),
+        )
+    }
+
+    fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+        pending().boxed()
+    }
+
+    fn label_values(&self, _: &str, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+        pending().boxed()
+    }
+}
+
+impl ScrapingNode for Outside {
+    fn targets(&self, _: &[TenantId], _: TargetFilter) -> Answer<TargetsSnapshot> {
+        let active =
+            self.targets.lock().clone().into_iter().map(|labels| ActiveTarget { labels, ..Default::default() });
+        ready(Ok(TargetsSnapshot { active: active.collect(), ..Default::default() })).boxed()
+    }
+
+    fn scrape_pools(&self, _: &[TenantId]) -> Answer<Vec<String>> {
+        pending().boxed()
+    }
+
+    fn relabel_rules(&self, _: &[TenantId], _: String) -> Answer<Option<Vec<relabel::Rule>>> {
+        pending().boxed()
+    }
+
+    fn metadata(&self, _: &[TenantId], _: Option<String>) -> Answer<Vec<TargetMetadata>> {
+        pending().boxed()
+    }
+
+    fn next_scrape(&self, _: &[TenantId], _: NextScrapeRequest) -> Answer<Option<NextScrape>> {
+        pending().boxed()
+    }
+}
+
+struct Centre {
+    outside: Arc<Outside>,
+    sites: Sites,
+    process: Process,
+    began: Instant,
+    pushing: Vec<TenantId>,
+}
+
+/// `a=b c=d`
+fn labels(text: &str) -> Labels {
+    Labels::from_pairs(text.split(' ').filter_map(|pair| pair.split_once('='))).unwrap()
+}
+
+impl Centre {
+    fn new() -> Centre {
+        let began = Instant::now();
+        let clock = Arc::new(move || TimestampMs(i64::try_from(began.elapsed().as_millis()).unwrap()));
+        let process = Process { clock, ..Process::default() };
+        let outside = Arc::new(Outside::default());
+        let site_labels = DEFAULT_LABELS.split(',').map(str::to_owned).collect();
+        let options = Options { site_labels, replica_labels: vec!["prometheus_replica".to_owned()] };
+        let sites = Sites::new(options, outside.clone(), tenants::Tenants::default(), &process);
+        let scraper: Arc<dyn ScrapingNode> = outside.clone();
+        sites.set_scrapers(Box::new(move || vec![scraper.clone()]));
+        Centre { outside, sites, process, began, pushing: vec![TenantId::anonymous()] }
+    }
+
+    fn store(&self, series: &str, seconds: &[i64], value: f64) {
+        let samples = seconds.iter().map(|second| (second * 1000, SampleValue::Float(value)));
+        self.outside.up.lock().entry(labels(series)).or_default().extend(samples);
+    }
+
+    async fn run_until(&self, second: u64) -> Arc<Survey> {
+        let run = self.sites.run(|| ready(self.pushing.clone()));
+        timeout_at(self.began + Duration::from_secs(second), run).await.unwrap_err();
+        self.sites.last_survey(&TenantId::anonymous())
+    }
+
+    /// The cluster and the state of each site, as the API lists them.
+    async fn states_at(&self, second: u64) -> String {
+        self.run_until(second).await;
+        let sites = self.sites.status(&TenantId::anonymous()).await.sites;
+        let states = sites.iter().map(|site| format!("{} {}", site["labels"]["cluster"], site["state"]));
+        Vec::from_iter(states).join(", ").replace('"', "")
+    }
+
+    fn problems(&self) -> Vec<String> {
+        self.process.health.own(TimestampMs(0)).iter().map(ToString::to_string).collect()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_site_is_overdue_after_two_intervals_and_at_least_thirty_seconds() {
+    let centre = Centre::new();
+    centre.store("cluster=fast job=a", &[110, 115, 120], 1.0);
+    centre.store("cluster=fast job=slow", &[0, 60, 120], 1.0);
+    centre.store("cluster=slow job=a", &[0, 60, 120], 0.0);
+    centre.store("cluster=slow job=removed", &[0, 5, 10], 1.0);
+    centre.store("job=unlabelled", &[0, 5, 10], 1.0);
+    assert_eq!(centre.states_at(149).await, "fast current, slow current");
+    assert_eq!(centre.states_at(151).await, "fast silent, slow current");
+    centre.store("cluster=fast job=a", &[121], 1.0);
+    assert_eq!(centre.states_at(170).await, "fast late, slow current");
+    assert_eq!(centre.states_at(239).await, "fast silent, slow current");
+    assert_eq!(centre.states_at(241).await, "slow silent, fast silent");
+    assert_eq!(centre.states_at(3722).await, "");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_site_ends_when_all_its_series_end_in_markers() {
+    let centre = Centre::new();
+    centre.store("cluster=eu instance=1", &[0, 5], 1.0);
+    centre.store("cluster=eu instance=2", &[0, 5], 1.0);
+    centre.store("cluster=eu instance=1", &[10], stale_nan());
+    assert_eq!(centre.states_at(11).await, "eu current");
+    centre.store("cluster=eu instance=2", &[10], stale_nan());
+    assert_eq!(centre.states_at(600).await, "eu ended");
+    assert_eq!(centre.problems(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_site_is_an_info_and_a_metric_until_it_returns() {
+    // As after a restart: only stored data shows the site.
+    let centre = Centre { pushing: Vec::new(), ..Centre::new() };
+    centre.store("cluster=e\"u", &[0, 5, 10], 1.0);
+    centre.run_until(159).await;
+    assert_eq!(centre.problems(), [""; 0]);
+    centre.run_until(180).await;
+    let problems = centre.problems().concat();
+    assert!(
+        problems.starts_with("info: NarthexSiteOverdue") && problems.contains(r#""e\"u"} is silent"#),
+        "{problems}"
+    );
+    let page = centre.process.metrics.encode();
+    assert!(page.contains(r#"narthex_site_overdue_seconds{tenant="anonymous",sender="cluster=e\"u"} 1"#), "{page}");
+
+    centre.store("cluster=e\"u", &[180, 185], 1.0);
+    let survey = centre.run_until(199).await;
+    assert_eq!(survey.sites()[0].hole, Some(TimeRange::new(TimestampMs(10_000), TimestampMs(180_000))));
+    assert_eq!(survey.sites()[0].delay, Some(TimeRange::new(TimestampMs(10_000), survey.at)));
+    assert_eq!(centre.problems(), [""; 0]);
+    assert!(!centre.process.metrics.encode().contains("sender="));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_incomplete_reading_changes_no_site() {
+    let centre = Centre::new();
+    centre.store("cluster=eu", &[0, 5], 1.0);
+    centre.run_until(6).await;
+    centre.outside.missing.lock().push("group 0");
+    assert_eq!(centre.states_at(600).await, "eu current");
+    assert!(centre.sites.status(&TenantId::anonymous()).await.warning.unwrap().contains("group 0"));
+    assert_eq!(centre.problems(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tenant_that_only_scrapes_has_no_sites_and_is_read_once() {
+    let centre = Centre { pushing: Vec::new(), ..Centre::new() };
+    centre.outside.targets.lock().push(labels("cluster=new job=a instance=1"));
+    centre.store("cluster=old job=a instance=1", &[0, 5], 1.0);
+    centre.store("cluster=new job=a instance=1", &[10, 15], 1.0);
+    assert!(centre.run_until(600).await.sites().is_empty());
+    assert_eq!(centre.outside.selections.load(Ordering::Relaxed), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn labels_belong_to_the_sites_that_agree_with_most_of_them() {
+    let centre = Centre::new();
+    centre.outside.targets.lock().push(labels("cluster=a job=own instance=1"));
+    for series in ["cluster=a region=x", "cluster=b region=x", "region=x", "cluster=a job=own instance=gone"] {
+        centre.store(series, &[0], 1.0);
+    }
+    let survey = centre.run_until(1).await;
+    let check = |alert: &str, expected: &[&str]| {
+        let found = Vec::from_iter(survey.sites_of(&labels(alert)).iter().map(|site| site.labels.clone()));
+        assert_eq!(found, Vec::from_iter(expected.iter().copied().map(labels)), "{alert}");
+    };
+    check("cluster=a job=db", &["cluster=a region=x"]);
+    check("cluster=a region=x site=shop", &["cluster=a region=x"]);
+    check("region=x", &["cluster=a region=x", "cluster=b region=x", "region=x"]);
+    check("cluster=a region=y", &[]);
+    check("cluster=a job=own", &[]);
+    check("job=db", &[]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn copies_of_a_target_get_a_hint_unless_queries_merge_them() {
+    let centre = Centre::new();
+    for n in 0..2 {
+        centre.store(&format!("cluster=a instance=1 replica={n}"), &[0], 1.0);
+        centre.store(&format!("cluster=b instance={n} replica={n}"), &[0], 1.0);
+        centre.store(&format!("cluster=c instance=1 prometheus_replica={n}"), &[0], 1.0);
+    }
+    let sites = centre.sites.status(&TenantId::anonymous()).await.sites;
+    assert_eq!(Vec::from_iter(sites.iter().map(|site| site["hint"].is_string())), [true, false, false]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn too_many_sites_are_not_watched_and_that_is_listed() {
+    let centre = Centre::new();
+    (0..=10_000).for_each(|n| centre.store(&format!("site={n}"), &[0], 1.0));
+    assert!(centre.run_until(60).await.sites().is_empty());
+    assert!(centre.problems().concat().contains("more than 10000 sites"));
+    assert_eq!(centre.outside.selections.load(Ordering::Relaxed), 1);
+}
