@@ -213,16 +213,17 @@ impl Link {
     /// Returns the head of a response and the rest.
     async fn read_head<H: Record>(self: Arc<Link>, mut messages: Messages) -> Result<(H, ResponseReader), Unanswered> {
         let opened = async {
-            let (head, fields) = messages.next_with_fields().await?;
+            let (head, mut fields) = messages.next_with_fields().await?;
+            let held_alerts = fields.as_mut().map(|fields| std::mem::take(&mut fields.held_alerts)).unwrap_or_default();
             self.newest_map.record_fields(fields);
             match message_stream::read(&head)? {
-                Message::Head(from) => Ok((message_stream::finished(from)?, messages)),
+                Message::Head(from) => Ok((message_stream::finished(from)?, messages, held_alerts)),
                 Message::Fragment(_) | Message::Series(_) | Message::End(_) => Err(ReadError::Unexpected),
                 Message::Failed(error) => Err(ReadError::Failed(error)),
             }
         };
         match opened.await {
-            Ok((head, messages)) => Ok((head, ResponseReader { link: self, messages })),
+            Ok((head, messages, held_alerts)) => Ok((head, ResponseReader { link: self, messages, held_alerts })),
             Err(error) => Err(self.unanswered(&error)),
         }
     }
@@ -254,6 +255,8 @@ impl Messages {
 pub(crate) struct ResponseReader {
     link: Arc<Link>,
     messages: Messages,
+    /// Of the fields of the head.
+    held_alerts: Vec<proto::v1::HeldAlerts>,
 }
 
 impl ResponseReader {

@@ -73,7 +73,7 @@ pub(crate) fn set(status: &[RulerStatus], deliveries: Deliveries) {
     }
 }
 
-fn alerts(status: &[RulerStatus]) -> impl Iterator<Item = &Alert> {
+pub(crate) fn alerts(status: &[RulerStatus]) -> impl Iterator<Item = &Alert> {
     let rules = status.iter().flat_map(|status| &status.groups).flat_map(|group| &group.rules);
     rules.filter_map(|rule| rule.alerting.as_ref()).flat_map(|alerting| &alerting.alerts)
 }

@@ -16,6 +16,7 @@ mod empty_selectors;
 mod entries;
 #[doc(hidden)]
 pub mod fuzzing;
+mod held_alerts;
 mod map_header;
 mod message_stream;
 mod metrics;

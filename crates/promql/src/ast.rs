@@ -67,7 +67,7 @@ impl Expr {
     }
 
     /// This node and all below it, in the order of the text.
-    fn nodes(&self) -> impl Iterator<Item = &Expr> {
+    pub fn nodes(&self) -> impl Iterator<Item = &Expr> {
         let mut rest = vec![self];
         std::iter::from_fn(move || {
             let expr = rest.pop()?;

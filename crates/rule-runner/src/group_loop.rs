@@ -19,8 +19,8 @@ use promql::{parse_expr, quoted};
 use promql_engine::Value;
 use role_api::{ReadScope, Reads};
 use rules::{
-    AlertChange, EVALUATION_STEPS_MAX, ForState, Group, GroupDefinition, GroupStatus, RuleDefinition, RuleResult,
-    Schedule, SharedSelector, Slot, TimeNs, Timing, Write,
+    AlertChange, EVALUATION_STEPS_MAX, ForState, Group, GroupDefinition, GroupStatus, Holds, RuleDefinition,
+    RuleResult, Schedule, SharedSelector, Slot, TimeNs, Timing, Write,
 };
 use template::ExternalUrl;
 use tokio::sync::watch;
@@ -133,6 +133,8 @@ pub(crate) struct GroupLoop {
     pace: Pace,
     blind: BlindGroup,
     gaps: GroupGaps,
+    /// Those of the current evaluation.
+    holds: Option<Arc<dyn Holds>>,
     keep_firing: KeepFiring,
 }
 
@@ -201,6 +203,7 @@ impl GroupLoop {
             term,
             stop,
             delay: 0,
+            holds: None,
             template_steps_left: 0,
             is_repeating: false,
         }
@@ -438,6 +441,12 @@ impl GroupLoop {
 
     /// Evaluates the rules in `scope`. Returns false if another ruler evaluates the group.
     async fn evaluate(&mut self, slot: Slot, scope: Scope) -> bool {
+        if scope.alerts {
+            let began = self.shared.now();
+            let query_offset = self.query_offset(slot.at);
+            self.holds = self.shared.holds(&self.group, slot.at, query_offset).await;
+            self.add_delay(began);
+        }
         ReadScope::run(Reads::OfRuleGroup, self.evaluate_rules(slot, scope)).await
     }
 
@@ -691,7 +700,8 @@ impl GroupLoop {
     /// Processes the result of a query: stores changes of alerts, adds samples to the pending writes, and sends alerts.
     /// In a cluster, alerts are sent at the end of the evaluation.
     async fn act_on(&mut self, rule: usize, at: TimeNs, result: Result<Value, StorageError>, has_queries: bool) {
-        let result = RuleResult::new(Arc::clone(self.group.definition()), rule, at, result);
+        let result =
+            RuleResult::new(Arc::clone(self.group.definition()), rule, at, result).with_holds(self.holds.clone());
         let result = result.within(&self.shared.alerts_budget.of_tenant(&self.tenant), &self.group);
         let decision = self.decide(result, at, has_queries).await;
         let has_changes = !decision.changes.is_empty();
@@ -749,6 +759,9 @@ impl GroupLoop {
                     error = error.to_string(),
                     "writing the results of rules failed"
                 );
+                if matches!(error, StorageError::Unavailable(_)) {
+                    self.shared.senders.backlogs.lock().record_failed_write(&self.tenant, self.shared.now());
+                }
                 for write in writes {
                     self.metrics.failures.inc();
                     // The storage probably takes no scraped samples either.

@@ -5,6 +5,7 @@
 //! (`alert_log.rs`), so that they continue after a restart. In a cluster, the control plane decides which ruler
 //! evaluates a group (`assignment.rs`), and has the state (`commits.rs`), so that another ruler can continue.
 //! No failure of the storage ends an alert (`gaps.rs`, `outages.rs`, `keep_firing.rs`), nor one of other rulers (`stand_in.rs`).
+//! Nor do samples that their senders have not delivered yet (`senders.rs`).
 //! Each group belongs to a tenant, whose series it reads and writes (`rule_files.rs` decides whose a file is).
 //! [`Manager`] connects all of this with the sources of rules (`sources.rs`) and the Alertmanagers.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
@@ -26,12 +27,12 @@ mod manager;
 mod metrics;
 mod outages;
 mod pace;
-mod pairs;
 mod problem_alerts;
 mod problems;
 mod retries;
 mod rule_files;
 mod runner;
+mod senders;
 mod sources;
 mod stand_in;
 mod storage;

@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use process::{ComputePool, Priority, Process, clock, task};
 use promql::ParseOptions;
 use proto::v1::NodeSummary;
+use receivers::Receivers;
 use role_api::{AlertmanagerUrls, RulerStatus};
 use rules::{LoadOptions, TimeNs};
 use tenants::{Pause, Tenants};
@@ -55,6 +56,7 @@ pub struct Manager {
     stored: watch::Receiver<Arc<StoredRules>>,
     stored_groups: Arc<StoredGroups>,
     tenants: Tenants,
+    receivers: Receivers,
     /// Rules and Alertmanagers of tenants that are not in force.
     not_loaded: Mutex<Vec<Problem>>,
     /// `None` before the first configuration. Held while groups are replaced, also across awaits.
@@ -101,6 +103,7 @@ pub struct Components<'a> {
     /// The groups that users have created over the API.
     pub stored: watch::Receiver<Arc<StoredRules>>,
     pub tenants: Tenants,
+    pub receivers: Receivers,
     /// The same as that of the scraper, so that they share watches.
     pub discovery: discovery::Dependencies,
     pub process: &'a Process,
@@ -110,7 +113,8 @@ impl Manager {
     /// Opens the state of alerts. The first configuration starts the evaluation.
     pub fn open(options: Options, components: Components<'_>) -> Result<Arc<Manager>, OpenError> {
         let Options { settings, notifier, queries, sends_problems } = options;
-        let Components { state, active_config, evaluator, writer, stored, tenants, discovery, process } = components;
+        let Components { state, active_config, evaluator, writer, stored, tenants, receivers, discovery, process } =
+            components;
         let clock = match &state {
             AlertState::Folder(_) => ClusterClock::new(clock::now),
             AlertState::Cluster(ruler) => ruler.clock.clone(),
@@ -138,6 +142,7 @@ impl Manager {
             external_url: settings.external_url.clone(),
         };
         let pool = evaluator.pool().with_priority(Priority::Parsing);
+        let sites = evaluator.sites().cloned();
         let evaluator = evaluator.with_priority(Priority::Rules);
         let now = Arc::new(move || clock.now());
         let now_of_storage = now.clone();
@@ -159,6 +164,9 @@ impl Manager {
         };
         let parse = settings.parse;
         let runner = Runner::new(settings, dependencies, saved, process);
+        if let Some(sites) = sites {
+            runner.shared.senders.sites.get_or_init(|| sites);
+        }
         let not_loaded = Mutex::default();
         let configured = tokio::sync::Mutex::default();
         let stored_groups = Arc::new(StoredGroups::new(process.memory.budget(Purpose::StoredRules)));
@@ -173,6 +181,7 @@ impl Manager {
             stored,
             stored_groups,
             tenants,
+            receivers,
             not_loaded,
             configured,
         };
@@ -344,6 +353,13 @@ impl Manager {
                         () = stand_in.run() => {}
                     }
                 }
+            }
+        };
+        let evaluate = async {
+            tokio::select! {
+                () = evaluate => {}
+                // Cancel-safe because it only reads. It never ends.
+                () = self.runner.shared.watch_receivers(&self.receivers) => {}
             }
         };
         let problems = self.problems.clone().run(Handle::current(), stopped.clone());

@@ -26,6 +26,7 @@ use crate::group_loop::{GroupLoop, MISSED_ALERTS_MAX, StoppedGroup, Term, extern
 use crate::metrics::AlerterMetrics;
 use crate::pace::LateGroups;
 use crate::problems::{self, named};
+use crate::senders::Senders;
 use crate::storage::Storage;
 
 /// How often the log records that groups are being evaluated. After a restart, the time without evaluations is
@@ -33,6 +34,8 @@ use crate::storage::Storage;
 const ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// Maximum time for current evaluations when the process stops.
 const STOP_TIME_MAX: Duration = Duration::from_secs(10);
+/// A shorter stop of a single process delays pushed samples no more than a slow batch does.
+const UNNOTICED_STOP: DurationMs = DurationMs::secs(10);
 /// Rules whose templates may wait for queries at the same time. Each blocks one of Tokio's 512 blocking threads.
 const TEMPLATE_THREADS_MAX: usize = 256;
 
@@ -103,6 +106,7 @@ pub(crate) struct Shared {
     pub(crate) late: LateGroups,
     pub(crate) diagnosis_budget: DiagnosisBudget,
     pub(crate) gaps: Arc<Gaps>,
+    pub(crate) senders: Senders,
     /// This process knows no outage before this time.
     pub(crate) started_at: TimeNs,
     /// True while the ruler has no majority. Another one may then have resolved its alerts, so it repeats none that it
@@ -231,6 +235,7 @@ impl Runner {
             late,
             diagnosis_budget: DiagnosisBudget::default(),
             gaps: Arc::default(),
+            senders: Senders::default(),
             started_at: (dependencies.now)(),
             is_alone: AtomicBool::new(false),
             external_url: external_url(&settings.external_url),
@@ -392,6 +397,9 @@ impl Runner {
     fn first(&self, definition: &Arc<GroupDefinition>, saved: &SavedStates) -> Group {
         let now = self.shared.now();
         let Settings { for_outage_tolerance, for_grace_period, .. } = self.shared.settings;
+        if saved.alive_at.is_some_and(|alive_at| now.is_past(alive_at, UNNOTICED_STOP)) {
+            self.shared.senders.backlogs.lock().record_stop(&definition.tenant, now);
+        }
         match saved.alive_at {
             Some(alive_at) if !now.is_past(alive_at, for_outage_tolerance) => {
                 let gap = now.to_ms() - alive_at.to_ms();

@@ -102,7 +102,6 @@ impl Sources {
         groups.extend(loaded.load(keys, stored, &self.options, &self.tenants));
         groups.retain(|group| self.tenants.runs(&group.tenant));
         remove_forged(&mut groups);
-        crate::pairs::outlast_failovers(&mut groups, &self.tenants);
         (groups, refused)
     }
 }

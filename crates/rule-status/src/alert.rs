@@ -32,6 +32,8 @@ pub struct Alert {
     pub last_sent_at: Option<TimeNs>,
     /// The notifier sets it. It is not stored either.
     pub delivery: DeliverySlot,
+    /// Why the last evaluation has left the state as it was, against the result of its query. Not stored.
+    pub held_because: Option<Arc<str>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -90,6 +92,7 @@ impl Alert {
             resolved_at: None,
             last_sent_at: None,
             delivery: DeliverySlot::default(),
+            held_because: None,
         }
     }
 

@@ -10,6 +10,7 @@ use template::{ExternalUrl, Query, Sample};
 use crate::definition::{AlertingDefinition, RuleDefinition};
 use crate::error::RuleError;
 use crate::group::{RuleSample, elements_of, value_of};
+use crate::holds::{self, Holds};
 
 /// Name of the series with active alerts.
 pub(crate) const ALERTS: &str = "ALERTS";
@@ -17,6 +18,8 @@ pub(crate) const ALERTS: &str = "ALERTS";
 pub(crate) const ALERTS_FOR_STATE: &str = "ALERTS_FOR_STATE";
 pub(crate) const ALERT_NAME: &str = "alertname";
 const ALERT_STATE: &str = "alertstate";
+
+const KEPT_BY_GAP: &str = "Data may be missing after an outage of Narthex.";
 
 /// Alerts of a rule by their labels.
 pub(crate) type Alerts = BTreeMap<Labels, Alert>;
@@ -58,6 +61,7 @@ impl Evaluation<'_> {
         &self,
         alerts: &Alerts,
         is_kept: impl Fn(&Alert) -> bool,
+        holds: Option<&dyn Holds>,
         elements: &[VectorSample],
         texts: Vec<String>,
     ) -> Result<Alerts, RuleError> {
@@ -65,21 +69,32 @@ impl Evaluation<'_> {
         let delays = self.alerting.delays();
         let mut seen: HashSet<Labels> = HashSet::with_capacity(elements.len());
         let mut next = Alerts::new();
+        let unless_held = |old: Option<&Alert>, mut new: Alert| {
+            new.held_because = None;
+            if let Some(holds) = holds {
+                holds::apply(holds, &self.rule.expr, old, &mut new, self.at);
+            }
+            new
+        };
         for element in elements {
             let new = self.alert_of(element, &mut texts);
             if !seen.insert(new.labels.clone()) {
                 return Err(RuleError::DuplicateAlerts);
             }
-            let alert = match alerts.get(&new.labels) {
+            let old = alerts.get(&new.labels);
+            let alert = match old {
                 Some(old) => old.seen(new, delays, self.at),
                 None => new.held(delays, self.at),
             };
-            next.insert(alert.labels.clone(), alert);
+            next.insert(alert.labels.clone(), unless_held(old, alert));
         }
         let unseen = alerts.values().filter(|alert| !seen.contains(&alert.labels));
         next.extend(unseen.filter_map(|alert| {
-            let alert =
-                if alert.is_active() && is_kept(alert) { alert.clone() } else { alert.unseen(delays, self.at)? };
+            let alert = if alert.is_active() && is_kept(alert) {
+                Alert { held_because: Some(KEPT_BY_GAP.into()), ..alert.clone() }
+            } else {
+                unless_held(Some(alert), alert.unseen(delays, self.at)?)
+            };
             Some((alert.labels.clone(), alert))
         }));
         Ok(next)

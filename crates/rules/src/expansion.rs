@@ -13,6 +13,7 @@ use crate::alerting::TemplateContext;
 use crate::definition::{GroupDefinition, NamedTemplate};
 use crate::error::RuleError;
 use crate::group::{Group, elements_of, value_of};
+use crate::holds::Holds;
 use crate::memory::{self, ANNOTATION_COPIES, LABEL_COPIES};
 
 /// The steps of all templates in one evaluation of a group, about ten seconds. A usual template takes 50.
@@ -35,6 +36,7 @@ pub struct RuleResult {
     pub(crate) texts: Vec<String>,
     /// For what becomes of the elements, beyond `held_bytes`. `None` without a limit.
     pub(crate) growth: Option<Reservation>,
+    pub(crate) holds: Option<Arc<dyn Holds>>,
     /// What the rule holds already.
     held_bytes: usize,
     needed_bytes: usize,
@@ -45,7 +47,21 @@ impl RuleResult {
     /// and none of its series ends.
     pub fn new(group: Arc<GroupDefinition>, rule: usize, at: TimeNs, result: Result<Value, impl Error>) -> RuleResult {
         let elements = result.map_err(|error| RuleError::Query(error.to_string())).and_then(elements_of);
-        RuleResult { group, rule, at, elements, texts: Vec::new(), growth: None, held_bytes: 0, needed_bytes: 0 }
+        RuleResult {
+            group,
+            rule,
+            at,
+            elements,
+            texts: Vec::new(),
+            growth: None,
+            holds: None,
+            held_bytes: 0,
+            needed_bytes: 0,
+        }
+    }
+
+    pub fn with_holds(self, holds: Option<Arc<dyn Holds>>) -> RuleResult {
+        RuleResult { holds, ..self }
     }
 
     /// Reserves the alerts or series of the result from `budget`. The rule fails if they do not fit. Only growth counts,

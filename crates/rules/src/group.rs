@@ -9,7 +9,7 @@ use std::sync::Arc;
 use limits::Reservation;
 use model::{DurationMs, Labels, SampleValue, TimestampMs};
 use promql_engine::{Value, VectorSample};
-use rule_status::{Alert, Notification, TimeNs, Timing};
+use rule_status::{Alert, AlertState, Notification, TimeNs, Timing};
 
 use crate::alerting::{Alerts, Evaluation};
 use crate::collisions::Collisions;
@@ -18,6 +18,7 @@ use crate::empty_selectors::SelectorStates;
 use crate::error::RuleError;
 use crate::expansion::RuleResult;
 use crate::gap::GapState;
+use crate::holds::Holds;
 use crate::memory::{self, alert_bytes, series_bytes};
 use crate::recording;
 use crate::sending::SendSettings;
@@ -161,6 +162,10 @@ impl Group {
         &self.definition
     }
 
+    pub fn firing_alerts(&self) -> impl Iterator<Item = &Alert> {
+        self.rules.iter().flat_map(|rule| rule.alerts.values()).filter(|alert| alert.state == AlertState::Firing)
+    }
+
     /// The time at which queries of an evaluation at `at` are evaluated, and the timestamp of the resulting samples.
     /// `default_offset` is `rule_query_offset` of the configuration.
     pub fn query_time(&self, at: TimeNs, default_offset: DurationMs) -> TimestampMs {
@@ -170,7 +175,7 @@ impl Group {
     /// Determines the consequences of the query result of a rule.
     pub fn decide(&self, result: RuleResult) -> Decision {
         assert!(result.is_expanded(), "templates are expanded first");
-        let RuleResult { rule, at, elements, texts, growth, .. } = result;
+        let RuleResult { rule, at, elements, texts, growth, holds, .. } = result;
         let definition = &self.definition.rules[rule];
         let unchanged = |samples| Decision { rule, at, changes: Vec::new(), alerts: None, samples, memory: None };
         let elements = match elements {
@@ -185,7 +190,7 @@ impl Group {
             }
             Some(alerting) => {
                 let evaluation = Evaluation { rule: definition, alerting, at };
-                self.decide_alerts(&evaluation, &elements, texts, &mut decision);
+                self.decide_alerts(&evaluation, holds.as_deref(), &elements, texts, &mut decision);
             }
         }
         if let Some(mut growth) = growth
@@ -213,6 +218,7 @@ impl Group {
     fn decide_alerts(
         &self,
         evaluation: &Evaluation<'_>,
+        holds: Option<&dyn Holds>,
         elements: &[VectorSample],
         texts: Vec<String>,
         decision: &mut Decision,
@@ -220,7 +226,7 @@ impl Group {
         let state = &self.rules[decision.rule];
         let is_kept =
             |alert: &Alert| state.settling > 0 || state.gap.current.is_some_and(|gap| gap.keeps(alert, evaluation.at));
-        let mut next = match evaluation.next_alerts(&state.alerts, is_kept, elements, texts) {
+        let mut next = match evaluation.next_alerts(&state.alerts, is_kept, holds, elements, texts) {
             Ok(next) => next,
             Err(error) => {
                 decision.samples = Err(error);

@@ -180,6 +180,7 @@ impl AlertChange {
             resolved_at,
             last_sent_at: None,
             delivery: Default::default(),
+            held_because: None,
         };
         Some(AlertChange { rule, labels, alert: Some(alert) })
     }

@@ -86,6 +86,7 @@ fn alert_changes() -> anyhow::Result<()> {
         resolved_at: None,
         last_sent_at: None,
         delivery: Default::default(),
+        held_because: None,
     };
     let rule = RuleKey(7);
     let changes =

@@ -10,9 +10,9 @@ use role_api::{Answer, EvaluatingNode, RulerStatus, RulesApiRequest, RulesApiRes
 
 use super::Link;
 use crate::MESSAGE_BYTES_MAX;
-use crate::deliveries;
 use crate::empty_selectors::{asking, decode_extended};
 use crate::record::{Record, decode};
+use crate::{deliveries, held_alerts};
 
 /// Calls the service `Rules` of one node.
 pub(crate) struct RemoteRuler(pub(crate) Arc<Link>);
@@ -29,7 +29,7 @@ impl EvaluatingNode for RemoteRuler {
             let timeout = link.limits.stream_timeout;
             let mut client = client(&link);
             let is_anonymous = tenants == [TenantId::anonymous()];
-            let (is_plain, reading) = if is_anonymous {
+            let (is_plain, mut reading) = if is_anonymous {
                 link.clone()
                     .stream::<bool>(timeout, client.status(asking(deliveries::asking(link.framed(&true, timeout)))))
                     .await?
@@ -37,15 +37,18 @@ impl EvaluatingNode for RemoteRuler {
                 let call = client.status_of_tenants(asking(deliveries::asking(link.framed(&tenants, timeout))));
                 link.clone().stream::<bool>(timeout, call).await?
             };
+            let held = std::mem::take(&mut reading.held_alerts);
             let (sent, reply) =
                 deliveries::unwrap(&reading.collect().await?).map_err(|error| link.unanswered(&error))?;
             let pieces = [reply];
-            let status = match (is_plain, is_anonymous) {
+            let mut status: Vec<RulerStatus> = match (is_plain, is_anonymous) {
                 (false, _) => decode_extended(&pieces[0]).map_err(|error| link.unanswered(&error)),
                 (true, true) => Ok(vec![decode_pieces(&link, &pieces)?]),
                 (true, false) => decode_pieces(&link, &pieces),
-            };
-            status.inspect(|status| deliveries::set(status, sent))
+            }?;
+            deliveries::set(&status, sent);
+            held_alerts::set(&mut status, held);
+            Ok(status)
         })
     }
 

@@ -60,7 +60,7 @@ fields! {
     Alert {
         labels: Labels, annotations: Arc<BTreeMap<String, String>>, value: f64, state: AlertState, active_at: TimeNs,
         fired_at: Option<TimeNs>, keep_firing_since: Option<TimeNs>, resolved_at: Option<TimeNs>,
-        last_sent_at: Option<TimeNs>; delivery
+        last_sent_at: Option<TimeNs>; delivery, held_because
     }
     Timing { started: TimestampMs, seconds: f64 }
 }
@@ -178,6 +178,7 @@ mod tests {
             resolved_at: None,
             last_sent_at: Some(TimeNs(3)),
             delivery: Default::default(),
+            held_because: None,
         };
         let timing = Some(Timing { started: TimestampMs(4), seconds: 0.5 });
         let hold = DurationMs(5);
@@ -219,6 +220,14 @@ mod tests {
             assert_eq!(delivery_of(&read[0]).get(), Some(delivery));
         }
         assert_eq!(deliveries::unwrap(std::slice::from_ref(&bytes)).unwrap(), (Vec::new(), bytes.clone()));
+
+        let mut held = [status.clone(), status.clone()];
+        let mut read = held.clone();
+        Arc::make_mut(&mut held[1].groups[0]).rules[0].alerting.as_mut().unwrap().alerts[0].held_because =
+            Some("Late.".into());
+        assert_eq!(encode(&held[1]), bytes, "released versions read this record");
+        crate::held_alerts::set(&mut read, crate::held_alerts::collect(&held));
+        assert_eq!(read, held);
 
         let mut hinted = status.clone();
         let empty = EmptySelector { selector: "up".into(), since: TimestampMs(8), has_matched: true };

@@ -13,6 +13,7 @@ use super::{AdmittedCall, Gate, Own, ReplyStream, pieces};
 use crate::MESSAGE_BYTES_MAX;
 use crate::deliveries::{self, Deliveries};
 use crate::empty_selectors::Extras;
+use crate::held_alerts;
 use crate::message_stream::messages;
 use crate::record::encode;
 
@@ -41,8 +42,9 @@ impl Rules for RulesService {
     async fn status(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
         let extras = Extras::of(&request);
         let with_deliveries = deliveries::are_wanted(&request);
-        let (call, _) = self.gate.admit::<bool>(request)?;
+        let (mut call, _) = self.gate.admit::<bool>(request)?;
         let mut status = call.wait(self.ruler.status(&[TenantId::anonymous()])).await?;
+        call.reply_fields.get_or_insert_default().held_alerts = held_alerts::collect(&status);
         let sent = with_deliveries.then(|| deliveries::of(&status));
         reply_status(call, extras.is_none(), sent, move || match extras {
             None => encode(&status.pop().unwrap_or_default()),
@@ -54,8 +56,9 @@ impl Rules for RulesService {
     async fn status_of_tenants(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
         let extras = Extras::of(&request);
         let with_deliveries = deliveries::are_wanted(&request);
-        let (call, tenants) = self.gate.admit::<Vec<TenantId>>(request)?;
+        let (mut call, tenants) = self.gate.admit::<Vec<TenantId>>(request)?;
         let status = call.wait(self.ruler.status(&tenants)).await?;
+        call.reply_fields.get_or_insert_default().held_alerts = held_alerts::collect(&status);
         let sent = with_deliveries.then(|| deliveries::of(&status));
         reply_status(call, extras.is_none(), sent, move || match extras {
             None => encode(&status),

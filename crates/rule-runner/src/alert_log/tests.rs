@@ -24,6 +24,7 @@ fn change(rule: u128, instance: &str, state: Option<AlertState>) -> AlertChange 
         resolved_at: None,
         last_sent_at: None,
         delivery: Default::default(),
+        held_because: None,
     });
     AlertChange { rule: RuleKey(rule), labels, alert }
 }

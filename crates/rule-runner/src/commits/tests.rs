@@ -58,6 +58,7 @@ fn changes(count: usize) -> Vec<AlertChange> {
             resolved_at: None,
             last_sent_at: None,
             delivery: Default::default(),
+            held_because: None,
         };
         AlertChange { rule: RuleKey(1), labels, alert: Some(alert) }
     };

@@ -17,7 +17,7 @@ impl GroupLoop {
     pub(super) fn suspect_outage_since(&self, last: TimeNs) {
         if self.was_unscraped() || self.shared.started_at.is_past(last + self.group.definition().interval, FAILOVER_MAX)
         {
-            self.shared.gaps.add_outage(Gap::closed(last, self.shared.now()));
+            self.record_stop(last, self.shared.now());
         }
     }
 
@@ -25,7 +25,7 @@ impl GroupLoop {
     pub(super) fn woke_up(&self, due: TimeNs) {
         let now = self.shared.now();
         if self.term.is_none() && now.is_past(due, OVERSLEEP_MAX) {
-            self.shared.gaps.add_outage(Gap::closed(due - self.group.definition().interval, now));
+            self.record_stop(due - self.group.definition().interval, now);
         }
     }
 
@@ -101,6 +101,12 @@ impl GroupLoop {
         }
     }
 
+    /// Nothing was scraped or received in this time.
+    fn record_stop(&self, since: TimeNs, now: TimeNs) {
+        self.shared.gaps.add_outage(Gap::closed(since, now));
+        self.shared.senders.backlogs.lock().record_stop(&self.tenant, now);
+    }
+
     fn lacks_data(&mut self, rule: usize, at: TimeNs, gap: Gap) {
         self.group.lacks_data(rule, at, gap);
         self.show_gap(rule);
@@ -121,7 +127,7 @@ impl GroupLoop {
         Gap { until: gap.until.map(|until| until + self.query_offset(at)), ..gap }
     }
 
-    fn query_offset(&self, at: TimeNs) -> DurationMs {
+    pub(super) fn query_offset(&self, at: TimeNs) -> DurationMs {
         (at.to_ms() - self.group.query_time(at, self.shared.query_offset())).max(DurationMs::ZERO)
     }
 }

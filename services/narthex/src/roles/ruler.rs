@@ -76,6 +76,7 @@ async fn add_rules(node: &mut Node, flags: &RulerFlags) -> anyhow::Result<()> {
     let active_config = node.config();
     let writer = node.writer();
     let usage = node.usage();
+    let receivers = node.receivers();
     // A ruler opens no page cache: it could fill the disk of the Raft log.
     let (_, reads) = node.reads(&flags.query, &flags.foreign).await?;
     let settings = node.scraper_settings(&flags.kubernetes).await?;
@@ -109,6 +110,7 @@ async fn add_rules(node: &mut Node, flags: &RulerFlags) -> anyhow::Result<()> {
         writer,
         stored,
         tenants: settings.tenants,
+        receivers,
         discovery: settings.discovery,
         process: &node.process,
     };

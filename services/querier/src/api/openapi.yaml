@@ -2368,6 +2368,7 @@ components:
         state: {enum: [pending, firing]}
         activeAt: {type: string, format: date-time}
         keepFiringSince: {type: string, format: date-time}
+        heldBecause: {type: string, description: Why the alert does not end or fire although its query says so.}
         value: {type: string}
         delivery:
           type: object

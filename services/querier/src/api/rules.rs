@@ -329,6 +329,9 @@ fn put_alert(out: &mut Vec<u8>, tenant: Option<&str>, alert: &Alert) {
     if let Some(since) = alert.keep_firing_since {
         put_member(out, "keepFiringSince", &model::date::format_ns(since.0));
     }
+    if let Some(reason) = &alert.held_because {
+        put_member(out, "heldBecause", reason);
+    }
     put_member(out, "value", &format_e(alert.value));
     super::delivery::put(out, alert);
     if let Some(tenant) = tenant {

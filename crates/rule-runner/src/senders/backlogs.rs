@@ -1,0 +1,211 @@
+//! Notices when Narthex has held up the senders of a tenant, and when they have delivered their backlog.
+
+use std::collections::{BTreeSet, HashMap};
+
+use cluster::NodeId;
+use model::{DurationMs, TenantId};
+use receivers::{NoAnswer, Report, TenantWrites};
+use rules::TimeNs;
+
+/// The loss of a node concerns the tenants that have written to it within this time.
+const RECENT: DurationMs = DurationMs::mins(2);
+const OUTAGE_MAX: DurationMs = DurationMs::mins(30);
+/// How long receivers that are up wait for the first write. Senders retry more often.
+const QUIET_MAX: DurationMs = DurationMs::mins(1);
+/// Healthy senders lag by less.
+const USUAL_LAG: DurationMs = DurationMs::secs(10);
+/// The lag has to shrink by this much within `PROGRESS_TIMEOUT`.
+const PROGRESS_MIN: DurationMs = DurationMs::secs(2);
+const PROGRESS_TIMEOUT: DurationMs = DurationMs::secs(30);
+
+type Reports = [(NodeId, Result<Report, NoAnswer>)];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Backlog {
+    /// Narthex was off, and does not know whether the tenant has senders.
+    Possible,
+    Expected,
+}
+
+/// Its size is bounded by the numbers of tenants and nodes.
+#[derive(Default)]
+pub(crate) struct Backlogs {
+    /// The tenants in the last reports, each with the nodes that have recently received its writes.
+    receivers: HashMap<TenantId, BTreeSet<NodeId>>,
+    outages: HashMap<TenantId, Outage>,
+}
+
+struct Outage {
+    /// When senders were last known to be held up.
+    since: TimeNs,
+    backlog: Backlog,
+    lost_nodes: BTreeSet<NodeId>,
+    /// When a receiver was last down, the first write arrived, or the lag last shrank.
+    changed_at: TimeNs,
+    /// `None` before the first write.
+    lags: Option<Lags>,
+}
+
+/// Only a new low is progress, so a lag that goes up and down prolongs no outage.
+#[derive(Clone, Copy)]
+struct Lags {
+    peak: DurationMs,
+    low_since_peak: DurationMs,
+}
+
+impl Backlogs {
+    pub(crate) fn of(&self, tenant: &TenantId) -> Option<Backlog> {
+        self.outages.get(tenant).map(|outage| outage.backlog)
+    }
+
+    /// Records that Narthex was off until `now`.
+    pub(crate) fn record_stop(&mut self, tenant: &TenantId, now: TimeNs) {
+        self.begin(tenant, now);
+    }
+
+    /// Records that the storage takes no samples of a tenant.
+    pub(crate) fn record_failed_write(&mut self, tenant: &TenantId, now: TimeNs) {
+        if self.receivers.contains_key(tenant) {
+            self.begin(tenant, now);
+        }
+    }
+
+    pub(crate) fn record_lost_quorum(&mut self, now: TimeNs) {
+        for tenant in Vec::from_iter(self.receivers.keys().cloned()) {
+            self.begin(&tenant, now);
+        }
+    }
+
+    /// `reports` are those of all receivers, and were requested at `now`.
+    pub(crate) fn observe(&mut self, reports: &Reports, now: TimeNs) {
+        // A node that has restarted no longer lists the tenant.
+        let lists = |node: &NodeId, tenant: &TenantId| writes_of(reports, tenant).any(|(id, _)| id == node);
+        for (tenant, nodes) in self.receivers.clone() {
+            for node in nodes.into_iter().filter(|node| !lists(node, &tenant)) {
+                self.begin(&tenant, now).lost_nodes.insert(node);
+            }
+        }
+        self.receivers.clear();
+        for (node, report) in reports {
+            for (tenant, writes) in report.iter().flatten() {
+                let nodes = self.receivers.entry(tenant.clone()).or_default();
+                if writes.idle < RECENT {
+                    nodes.insert(node.clone());
+                }
+            }
+        }
+        self.outages.retain(|tenant, outage| outage.goes_on(tenant, reports, now));
+    }
+
+    fn begin(&mut self, tenant: &TenantId, now: TimeNs) -> &mut Outage {
+        let is_known = self.receivers.contains_key(tenant) || self.of(tenant) == Some(Backlog::Expected);
+        let backlog = if is_known { Backlog::Expected } else { Backlog::Possible };
+        let lost_nodes = self.outages.remove(tenant).map(|outage| outage.lost_nodes).unwrap_or_default();
+        let outage = Outage { since: now, backlog, lost_nodes, changed_at: now, lags: None };
+        self.outages.entry(tenant.clone()).or_insert(outage)
+    }
+}
+
+impl Outage {
+    fn goes_on(&mut self, tenant: &TenantId, reports: &Reports, now: TimeNs) -> bool {
+        // The clock may have been set back.
+        self.since = self.since.min(now);
+        self.changed_at = self.changed_at.min(now);
+        let arrived = writes_of(reports, tenant).filter(|(_, writes)| now - writes.idle > self.since);
+        match arrived.map(|(_, writes)| writes.lag.unwrap_or_default()).max() {
+            Some(lag) => self.record_lag(lag, now),
+            None if self.lacks_receivers(reports) => self.changed_at = now,
+            None => {}
+        }
+        let timeout = match self.lags {
+            None => QUIET_MAX,
+            // The first write may be that of a sender that was not held up.
+            Some(lags) if lags.peak <= USUAL_LAG => USUAL_LAG,
+            Some(_) => PROGRESS_TIMEOUT,
+        };
+        !now.is_past(self.changed_at, timeout) && !now.is_past(self.since, OUTAGE_MAX)
+    }
+
+    fn record_lag(&mut self, lag: DurationMs, now: TimeNs) {
+        self.backlog = Backlog::Expected;
+        let lag = lag.max(USUAL_LAG);
+        if self.lags.is_none_or(|lags| lags.low_since_peak.0 - lag.0 >= PROGRESS_MIN.0) {
+            self.changed_at = now;
+            self.lags = Some(Lags { peak: self.lags.map_or(lag, |lags| lags.peak), low_since_peak: lag });
+        } else if self.lags.is_some_and(|lags| lag > lags.peak) {
+            self.lags = Some(Lags { peak: lag, low_since_peak: lag });
+        }
+    }
+
+    fn lacks_receivers(&self, reports: &Reports) -> bool {
+        let up = reports.iter().filter(|(_, report)| matches!(report, Ok(_) | Err(NoAnswer::OldVersion)));
+        let up = BTreeSet::from_iter(up.map(|(node, _)| node));
+        up.is_empty() || self.lost_nodes.iter().any(|node| !up.contains(node))
+    }
+}
+
+fn writes_of<'a>(reports: &'a Reports, tenant: &'a TenantId) -> impl Iterator<Item = (&'a NodeId, &'a TenantWrites)> {
+    reports.iter().filter_map(|(node, report)| Some((node, report.as_ref().ok()?.get(tenant)?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    type Answer = Result<Report, NoAnswer>;
+
+    fn writing(idle: i64, lag: i64) -> Answer {
+        let writes =
+            TenantWrites { idle: DurationMs::secs(idle), lag: Some(DurationMs::secs(lag)), ..Default::default() };
+        Ok([(TenantId::anonymous(), writes)].into())
+    }
+
+    fn unused() -> Answer {
+        Ok(Report::new())
+    }
+
+    /// The first second without an outage, if two nodes give these answers from second 1 on. Before, the first got writes.
+    fn end(cause: impl Fn(&mut Backlogs), answers: impl Fn(i64) -> [Answer; 2]) -> i64 {
+        let named = |answers: [Answer; 2]| {
+            Vec::from_iter(["a", "b"].map(|name| NodeId::new(name).unwrap()).into_iter().zip(answers))
+        };
+        let mut backlogs = Backlogs::default();
+        backlogs.observe(&named([writing(0, 1), unused()]), TimeNs(0));
+        cause(&mut backlogs);
+        let has_ended = |second: &i64| {
+            backlogs.observe(&named(answers(*second)), TimeNs(0) + DurationMs::secs(*second));
+            assert_eq!(backlogs.of(&TenantId::new("other").unwrap()), None);
+            backlogs.of(&TenantId::anonymous()).is_none()
+        };
+        (1..4000).find(has_ended).unwrap()
+    }
+
+    #[test]
+    fn the_loss_of_a_receiver_is_an_outage_until_writes_arrive_anywhere() {
+        let down = || Err(NoAnswer::Down);
+        assert_eq!(end(|_| (), |_| [down(), unused()]), 1801);
+        assert_eq!(end(|_| (), |s| [down(), if s < 100 { unused() } else { writing(0, 1) }]), 110);
+        assert_eq!(end(|_| (), |s| [if s <= 100 { down() } else { unused() }, unused()]), 160, "nobody writes");
+        assert_eq!(end(|_| (), |_| [writing(0, 1), down()]), 1, "the tenant did not use that node");
+        assert_eq!(end(|_| (), |s| [writing(0, 600 + s), unused()]), 1, "throttling is no outage");
+    }
+
+    #[test]
+    fn an_outage_lasts_while_the_lag_shrinks() {
+        let check = |lag: fn(i64) -> i64, expected: i64| {
+            let stop = |backlogs: &mut Backlogs| backlogs.record_stop(&TenantId::anonymous(), TimeNs(0));
+            assert_eq!(end(stop, |s| [writing(0, lag(s)), unused()]), expected);
+        };
+        check(|s| (1210 - 10 * s).max(s % 7), 150);
+        check(|s| if s < 5 { 1 } else { (1210 - 10 * s).max(1) }, 150);
+        check(|s| 10_000 - s, 1800);
+        check(|_| 600, 31);
+        check(|s| 600 + s, 31);
+        check(|s| 600 * (s % 2), 32);
+    }
+
+    #[test]
+    fn writes_from_before_the_loss_of_a_quorum_end_no_outage() {
+        assert_eq!(end(|backlogs| backlogs.record_lost_quorum(TimeNs(0)), |s| [writing(s, 1), unused()]), 60);
+    }
+}

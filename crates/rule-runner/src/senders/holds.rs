@@ -1,0 +1,181 @@
+//! Decides which alerts wait for their senders.
+
+use std::sync::Arc;
+
+use model::{DurationMs, Labels, LabelsBuilder, MatchOp};
+use promql::ast::{Expr, ExprKind, VectorSelector};
+use rules::{Gap, Holds, TimeNs};
+use sites::{SILENCE_MAX, Site, State, Survey};
+
+/// Beside its timeout, a failover takes a scrape and a batch of the standby, and the pause. A timeout covers the first
+/// two, unless it is very short.
+const FAILOVER_EXTRA_MIN: DurationMs = DurationMs::secs(15);
+/// The queues of a sender end their backoff at different times, by default within this.
+const BACKOFF: DurationMs = DurationMs::secs(5);
+
+const BACKLOG: &str = "Narthex did not take writes for a while, and senders may still have a backlog.";
+
+/// What one evaluation of a group knows about the senders of its tenant.
+#[derive(Debug, Default)]
+pub(super) struct SenderHolds {
+    pub(super) survey: Arc<Survey>,
+    pub(super) at: TimeNs,
+    pub(super) query_offset: DurationMs,
+    pub(super) interval: DurationMs,
+    pub(super) has_backlog: bool,
+    /// `None` without HA pairs.
+    pub(super) failover_timeout: Option<DurationMs>,
+}
+
+impl Holds for SenderHolds {
+    fn keeps_firing(&self, alert: &Labels, missed_at: TimeNs) -> Option<Arc<str>> {
+        // A site that is always late must not keep its alerts for ever.
+        if self.survey.is_own(alert) || self.at.is_past(missed_at, SILENCE_MAX) {
+            return None;
+        }
+        let mut sites = self.survey.sites_of(alert);
+        if sites.is_empty() {
+            return self.without_site(missed_at).map(Arc::from);
+        }
+        let query_time = (self.at - self.query_offset).to_ms();
+        sites.retain(|site| site.state(query_time) != State::Ended);
+        if sites.iter().any(|site| self.confirms_end(site, missed_at)) {
+            return None;
+        }
+        let state = sites.first()?.describe(query_time);
+        Some(format!("{state} The alert ends when newer samples of the site confirm that.").into())
+    }
+
+    fn keeps_pending(&self, expr: &Expr) -> Option<Arc<str>> {
+        let is_absent = |node: &&Expr| matches!(&node.kind, ExprKind::Call(call) if matches!(call.function, "absent" | "absent_over_time"));
+        let mut selectors = expr.nodes().filter(is_absent).flat_map(Expr::selectors);
+        (self.has_backlog && selectors.any(|selector| !self.survey.is_own(&equalities(selector))))
+            .then(|| BACKLOG.into())
+    }
+}
+
+impl SenderHolds {
+    fn confirms_end(&self, site: &Site, missed_at: TimeNs) -> bool {
+        let query_time = self.at - self.query_offset;
+        let missed = (missed_at - self.query_offset).to_ms();
+        let hole = site.hole.filter(|hole| hole.mint <= missed);
+        let delay = site.delay.filter(|delay| delay.contains(missed));
+        site.state(query_time.to_ms()) == State::Current
+            && site.newest > missed
+            && hole.is_none_or(|hole| Gap::closed(hole.mint.into(), hole.maxt.into()).is_settled(query_time))
+            // Other series may arrive after `up`, and recording rules need an evaluation.
+            && delay.is_none_or(|delay| self.at.is_past((delay.maxt + BACKOFF).into(), self.interval))
+    }
+
+    /// Any sender may have the samples of an alert that belongs to no site.
+    fn without_site(&self, missed_at: TimeNs) -> Option<&'static str> {
+        if self.has_backlog {
+            return Some(BACKLOG);
+        }
+        // No node knows of a failover before its timeout.
+        let timeout = self.failover_timeout?;
+        let is_over = self.at.is_past(missed_at + timeout, timeout.max(FAILOVER_EXTRA_MIN));
+        (!is_over)
+            .then_some("The alert belongs to no site, so it waits for as long as the failover of an HA pair takes.")
+    }
+}
+
+fn equalities(selector: &VectorSelector) -> Labels {
+    let mut labels = LabelsBuilder::default();
+    for matcher in selector.matchers.iter().filter(|matcher| matcher.op() == MatchOp::Equal) {
+        labels.set(matcher.name(), matcher.value());
+    }
+    labels.build()
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{TimeRange, TimestampMs};
+    use promql::{ParseOptions, parse_expr};
+
+    use super::*;
+
+    fn labels(text: &str) -> Labels {
+        Labels::from_pairs(text.split(' ').filter_map(|pair| pair.split_once('='))).unwrap()
+    }
+
+    fn time(second: i64) -> TimestampMs {
+        TimestampMs(second * 1000)
+    }
+
+    fn site(name: &str, newest: i64) -> Site {
+        Site { labels: labels(name), newest: time(newest), interval: DurationMs::secs(15), ..Site::default() }
+    }
+
+    fn holds(second: i64, sites: Vec<Site>) -> SenderHolds {
+        let names = vec!["cluster".to_owned(), "region".to_owned()];
+        let survey = Arc::new(Survey::new(time(second), names, sites, [labels("job=own region=x")].into()));
+        SenderHolds { survey, at: time(second).into(), interval: DurationMs::secs(15), ..SenderHolds::default() }
+    }
+
+    /// The alert was first missed at second 1000.
+    fn keeps(holds: &SenderHolds, alert: &str) -> bool {
+        holds.keeps_firing(&labels(alert), time(1000).into()).is_some()
+    }
+
+    #[test]
+    fn an_alert_of_a_site_ends_on_the_word_of_that_site() {
+        let eu = |newest| site("cluster=eu", newest);
+        let range = |from, to| Some(TimeRange::new(time(from), time(to)));
+        for (case, second, site, is_kept) in [
+            ("nothing newer", 1015, eu(995), true),
+            ("a newer scrape", 1015, eu(1001), false),
+            ("silent", 4500, eu(950), true),
+            ("silent for an hour", 4550, eu(950), false),
+            ("late", 2000, eu(1900), true),
+            ("late for an hour", 4600, eu(4500), false),
+            ("ended", 1000, Site { is_stale: true, ..eu(995) }, false),
+            ("back with a hole", 1320, Site { hole: range(950, 1200), ..eu(1319) }, true),
+            ("the hole has settled", 1321, Site { hole: range(950, 1200), ..eu(1319) }, false),
+            ("a later hole", 1210, Site { hole: range(1100, 1200), ..eu(1200) }, false),
+            ("just caught up", 1215, Site { delay: range(950, 1200), ..eu(1210) }, true),
+            ("caught up", 1220, Site { delay: range(950, 1200), ..eu(1210) }, false),
+        ] {
+            // The backlog of other senders delays nothing.
+            let holds = SenderHolds { has_backlog: true, ..holds(second, vec![site]) };
+            assert_eq!(keeps(&holds, "cluster=eu job=db"), is_kept, "{case}");
+        }
+        let with_offset = SenderHolds { query_offset: DurationMs::mins(2), ..holds(1000, vec![eu(900)]) };
+        assert!(!keeps(&with_offset, "cluster=eu"));
+    }
+
+    #[test]
+    fn one_current_site_ends_an_alert_of_several() {
+        let holds = holds(1015, vec![site("cluster=a region=x", 900), site("cluster=b region=x", 1010)]);
+        assert_eq!(
+            ["cluster=a", "cluster=b", "region=x", ""].map(|alert| keeps(&holds, alert)),
+            [true, false, false, false]
+        );
+    }
+
+    #[test]
+    fn a_backlog_holds_all_alerts_but_those_of_own_targets() {
+        let holds = SenderHolds { has_backlog: true, ..holds(1000, vec![site("region=x", 900)]) };
+        let alerts = ["", "job=db", "job=own cluster=eu", "job=own", "job=own region=x"];
+        assert_eq!(alerts.map(|alert| keeps(&holds, alert)), [true, true, true, false, false]);
+        for (text, is_held) in [
+            ("absent(m)", true),
+            ("x or absent_over_time(m{job='own', cluster='eu'}[5m])", true),
+            ("absent(m{job='own'}) and x", false),
+            ("up == 0", false),
+        ] {
+            let expr = parse_expr(text, &ParseOptions::STABLE).unwrap();
+            assert_eq!(holds.keeps_pending(&expr).is_some(), is_held, "{text}");
+            assert_eq!(SenderHolds::default().keeps_pending(&expr), None);
+        }
+    }
+
+    #[test]
+    fn only_alerts_without_a_site_wait_for_the_failover_of_a_pair() {
+        for (timeout, second, is_kept) in [(2, 1016, true), (2, 1017, false), (30, 1059, true), (30, 1060, false)] {
+            let failover_timeout = Some(DurationMs::secs(timeout));
+            let holds = SenderHolds { failover_timeout, ..holds(second, vec![site("cluster=eu", second)]) };
+            assert_eq!(["", "cluster=eu", "job=own"].map(|alert| keeps(&holds, alert)), [is_kept, false, false]);
+        }
+    }
+}
