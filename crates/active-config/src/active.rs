@@ -20,7 +20,7 @@ use tracing::{debug, error, info, warn};
 use crate::digests::{Digests, Scope};
 use crate::metrics::{Block, ReloadMetrics};
 use crate::objects::Refusals;
-use crate::problems::{RELOAD_FAILED, problems};
+use crate::problems::{RELOAD_FAILED, long_window, problems};
 use crate::support::unsupported;
 use crate::triggers::Fingerprint;
 use crate::{Cause, Peers, Reloaders, Source, SupportedParts};
@@ -122,6 +122,8 @@ impl ActiveConfig {
         process
             .health
             .add_source(move || weak.upgrade().map(|active| problems(active.last_reload())).unwrap_or_default());
+        let weak = Arc::downgrade(&active);
+        process.health.add_source(move || long_window(weak.upgrade()?.window()));
         Ok(active)
     }
 

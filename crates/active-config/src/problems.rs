@@ -1,6 +1,7 @@
 //! What does not work of the configuration.
 
 use health::{Problem, Severity};
+use model::DurationMs;
 
 use crate::{LastReload, Notice};
 
@@ -23,4 +24,15 @@ pub(crate) fn problems(LastReload { error, notices, .. }: LastReload) -> Vec<Pro
         Problem { severity, ..Problem::info("NarthexSettingWithoutEffect", text, description, advice) }
     });
     rejected.into_iter().chain(ignored).collect()
+}
+
+pub(crate) fn long_window(window: DurationMs) -> Option<Problem> {
+    (window > DurationMs::hours(24)).then(|| {
+        let description = format!(
+            "storage.tsdb.out_of_order_time_window is {window}. Every series stays in memory and counts for the limits \
+             for that long, also after its end, and samples reach the bucket that much later."
+        );
+        let advice = "If senders are rarely that late, shorten it, and fill their gaps with `narthex tool import`.";
+        Problem::info("NarthexWindowLong", "", description, advice)
+    })
 }

@@ -12,11 +12,20 @@ use storage::{Appender, RejectReason, Rejection, SampleSource};
 const LISTED_FOR: DurationMs = DurationMs::mins(2);
 /// A report reads the request again, so each reason gets at most one in this time.
 const REPORT_INTERVAL: DurationMs = DurationMs::secs(10);
+/// Other requests of a backlog, also at other nodes, may have begun earlier. An import stores nothing twice.
+const IMPORT_MARGIN: DurationMs = DurationMs::hours(1);
 
 #[derive(Default)]
 pub(crate) struct RejectionReports {
     pub(crate) health: Registry,
     reported: Mutex<BTreeMap<RejectReason, TimestampMs>>,
+    /// Bounded by the number of reports within [`LISTED_FOR`].
+    gaps: Mutex<BTreeMap<TenantId, RefusedGap>>,
+}
+
+struct RefusedGap {
+    start: TimestampMs,
+    reported_at: TimestampMs,
 }
 
 /// The request that has rejected samples.
@@ -33,21 +42,47 @@ impl RejectionReports {
         origin: &Origin<'_, S>,
         now: TimestampMs,
     ) {
-        let late = "Correct the clock of the sender. For late senders, raise storage.tsdb.out_of_order_time_window.";
         for Rejection { reason, example, .. } in rejections {
-            let (why, advice) = match reason {
-                RejectReason::TooOld => ("are too old", late),
-                RejectReason::Closed => ("belong to a time whose block is written", late),
-                RejectReason::TooFarInFuture => ("are in the future", "Correct the clock of the sender, or this one."),
+            let why = match reason {
+                RejectReason::TooOld => "are too old",
+                RejectReason::Closed => "belong to a time whose block is written",
+                RejectReason::TooFarInFuture => "are in the future",
                 _ => continue,
             };
             if self.is_due(*reason, now) {
-                let description =
-                    format!("Samples are refused and lost because they {why}: {example}.{}", origin.describe(*reason));
+                let outlier = origin.outlier(*reason);
+                let named = origin.describe(outlier.as_ref().map(|(_, labels)| labels));
+                let description = format!("Samples are refused and lost because they {why}: {example}.{named}");
+                let advice =
+                    match outlier.filter(|_| *reason != RejectReason::TooFarInFuture && origin.sender.is_some()) {
+                        Some((oldest, _)) => self.advise_import(origin.tenant, TimestampMs(oldest), now),
+                        None => "Correct the clock of the sender, or this one.".to_owned(),
+                    };
                 let problem = Problem::warning("NarthexSamplesRejected", reason.as_str(), description, advice);
                 self.health.report(problem, now, LISTED_FOR);
             }
         }
+    }
+
+    /// A backlog advances while it is refused, so the command starts at the oldest sample of all recent reports.
+    fn advise_import(&self, tenant: &TenantId, oldest: TimestampMs, now: TimestampMs) -> String {
+        let mut gaps = self.gaps.lock();
+        gaps.retain(|_, gap| now < gap.reported_at + LISTED_FOR);
+        let known = gaps.get(tenant).map(|gap| gap.start).filter(|start| *start <= oldest);
+        let start = known.unwrap_or((oldest - IMPORT_MARGIN).max(TimestampMs(0)));
+        gaps.insert(tenant.clone(), RefusedGap { start, reported_at: now });
+        let tenant_flag = if tenant.is_anonymous() { String::new() } else { format!(" --tenant={tenant}") };
+        let start = model::date::format(TimestampMs(start.0 / 1000 * 1000));
+        let command =
+            format!("narthex tool import --url=NARTHEX_URL --from=SENDER_URL --start={start} --fill-gaps{tenant_flag}");
+        if known.is_none() {
+            // The problem ends two minutes after the backlog.
+            tracing::warn!(command, "a sender's samples are too old; an import can fill their gap");
+        }
+        format!(
+            "If the sender was away, fill the gap from its storage with `{command}`, which needs --web.enable-block-upload. \
+             Otherwise correct its clock, or raise storage.tsdb.out_of_order_time_window, which costs memory."
+        )
     }
 
     fn is_due(&self, reason: RejectReason, now: TimestampMs) -> bool {
@@ -61,11 +96,15 @@ impl RejectionReports {
 }
 
 impl<S: SampleSource + ?Sized> Origin<'_, S> {
-    /// Sentences that name the sender, the tenant, the job and a series, as far as they are known.
-    fn describe(&self, reason: RejectReason) -> String {
+    /// The time and the series of the sample that is furthest out.
+    fn outlier(&self, reason: RejectReason) -> Option<(i64, Labels)> {
         let mut finder =
             OutlierFinder { seeks_newest: reason == RejectReason::TooFarInFuture, current: None, found: None };
-        let series = self.source.walk(&mut finder).ok().and(finder.found);
+        self.source.walk(&mut finder).ok().and(finder.found)
+    }
+
+    /// Sentences that name the sender, the tenant, the job and a series, as far as they are known.
+    fn describe(&self, series: Option<&Labels>) -> String {
         let mut text = String::new();
         if let Some(sender) = self.sender {
             write!(text, " The sender is {sender}.").unwrap_or_default();
@@ -73,7 +112,7 @@ impl<S: SampleSource + ?Sized> Origin<'_, S> {
         if *self.tenant != TenantId::anonymous() {
             write!(text, " The tenant is {}.", self.tenant).unwrap_or_default();
         }
-        if let Some((_, labels)) = series {
+        if let Some(labels) = series {
             let job = labels.get("job").map(|job| format!(" of job {job:?}")).unwrap_or_default();
             write!(text, " One series{job} is {labels}.").unwrap_or_default();
         }
@@ -140,4 +179,28 @@ impl Appender for OutlierFinder {
     fn metadata(&mut self, _: &str, _: &Metadata) {}
 
     fn reject(&mut self, _: RejectReason, _: u64, _: impl FnOnce() -> String) {}
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_advised_import_starts_before_the_whole_backlog() {
+        let reports = RejectionReports::default();
+        let check = |tenant: &str, oldest_hour: i64, minute: i64, expected: &str| {
+            let oldest = TimestampMs(0) + DurationMs::hours(oldest_hour);
+            let now = TimestampMs(0) + DurationMs::hours(20) + DurationMs::mins(minute);
+            let advice = reports.advise_import(&TenantId::new(tenant).unwrap(), oldest, now);
+            assert!(
+                advice.contains(&format!("--start=1970-01-01T{expected}:00:00Z --fill-gaps --tenant={tenant}`")),
+                "{advice}"
+            );
+        };
+        check("a", 3, 0, "02");
+        check("a", 6, 1, "02");
+        check("b", 6, 1, "05");
+        check("a", 8, 2, "02");
+        check("a", 8, 5, "07");
+    }
 }
