@@ -148,7 +148,7 @@ chaos: setup ## make it fail under load, and check its promises: SEEDS=1-4 ROUND
 	$(if $(RELEASED),NARTHEX_RELEASED=$(RELEASED)) $(TARGET)/debug/chaos-run chaos/scenarios
 	$(TARGET)/debug/chaos-random --links --slow --seeds $(SEEDS) --rounds $(ROUNDS) --jobs $(JOBS)
 	for nodes in 3 6; do $(TARGET)/debug/chaos-random --equal-nodes $$nodes --links --slow --seeds $(SEEDS) --rounds $(ROUNDS) --jobs $(JOBS) || exit; done
-	for layout in one three; do $(TEST_DATA) $(TARGET)/debug/chaos-ordinary --layout $$layout --seeds $(LIVES) --jobs 1 || exit; done
+	for layout in one three centre; do $(TEST_DATA) $(TARGET)/debug/chaos-ordinary --layout $$layout --seeds $(LIVES) --jobs 1 || exit; done
 
 fmt: ## format the code
 	cargo fmt --all

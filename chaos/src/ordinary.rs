@@ -4,6 +4,7 @@
 //! own `surroundings`, and `probes` send requests and measure the machine. All of them record a [`history`], which
 //! [`check`] judges.
 
+pub mod centre;
 pub mod check;
 pub mod events;
 mod files;

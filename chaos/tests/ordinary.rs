@@ -1,20 +1,24 @@
 //! A short ordinary life in each layout, and the load balancer of the guide.
 
 use anyhow::{Result, ensure};
-use chaos::ordinary::Run;
 use chaos::ordinary::check::{Verdict, judge};
 use chaos::ordinary::events::{Kind, Reloads, Step};
 use chaos::ordinary::site::{Balancer, Layout};
+use chaos::ordinary::{Run, centre};
 use harness::{Client, now_ms, peer};
 use rig::cluster::{Cluster, PATIENCE};
 use rig::write::Series;
 use rig::{api, process, wait};
 
 fn check_life(layout: Layout, kinds: &[Kind]) -> Result<()> {
-    let mut verdict = play(layout, kinds)?;
+    check_verdict(|| play(layout, kinds))
+}
+
+fn check_verdict(play: impl Fn() -> Result<Verdict>) -> Result<()> {
+    let mut verdict = play()?;
     if matches!(verdict, Verdict::None { .. }) && harness::variable("NARTHEX_REPEAT_WITHOUT_VERDICT").is_some() {
         eprintln!("{verdict}");
-        verdict = play(layout, kinds)?;
+        verdict = play()?;
     }
     ensure!(verdict == Verdict::Passed, "{verdict}");
     Ok(())
@@ -49,6 +53,21 @@ fn an_ordinary_life_costs_three_nodes_no_more_than_a_pair() -> Result<()> {
         return Ok(());
     }
     check_life(Layout::Three, &[Kind::AddJob, Kind::Timeout, Kind::Reboot, Kind::DiscoveryLag, Kind::PowerCut])
+}
+
+#[test]
+fn an_ordinary_life_of_a_centre_ends_alerts_when_its_sites_do() -> Result<()> {
+    use centre::Kind::{CutLink, KillReceivers, Rename, Retire};
+    if peer::find("PROMETHEUS")?.is_none() {
+        return Ok(());
+    }
+    check_verdict(|| {
+        let folder = tempfile::tempdir()?;
+        let program = std::path::absolute(process::binary()?)?;
+        let history = centre::perform(&[Retire, Rename, CutLink, KillReceivers], &program, folder.path())?;
+        eprintln!("{}", centre::check::summarize(&history));
+        Ok(centre::check::judge(&history, 10))
+    })
 }
 
 #[test]

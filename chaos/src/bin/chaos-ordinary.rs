@@ -7,15 +7,15 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use benches::machine;
-use chaos::ordinary::Run;
 use chaos::ordinary::check::{Verdict, judge};
 use chaos::ordinary::events::{self, Kind};
 use chaos::ordinary::history::History;
 use chaos::ordinary::site::Layout;
+use chaos::ordinary::{Run, centre};
 use chaos::seeds;
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 
 /// The verdict shows this many violations of each check; `--check` shows all.
 const SHOWN_MAX: usize = 3;
@@ -31,7 +31,7 @@ struct Arguments {
     #[arg(long, default_value_t = 1)]
     jobs: usize,
     #[arg(long, default_value = "three")]
-    layout: Layout,
+    layout: AnyLayout,
     /// These events in this order, comma separated, in the place of those of the seed.
     #[arg(long, value_delimiter = ',')]
     events: Vec<Kind>,
@@ -47,6 +47,16 @@ struct Arguments {
     /// Runs nothing, and checks the `history.json` of an earlier run.
     #[arg(long)]
     check: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum AnyLayout {
+    /// One process.
+    One,
+    /// Three equal nodes behind HAProxy.
+    Three,
+    /// Separate roles, to which Prometheus servers write. It has events of its own.
+    Centre,
 }
 
 fn main() -> Result<ExitCode> {
@@ -68,18 +78,42 @@ fn main() -> Result<ExitCode> {
 /// Prints the verdict, and returns whether the run has passed.
 fn run_seed(arguments: &Arguments, program: &Path, work: &Path, seed: u64) -> Result<bool> {
     let folder = seeds::empty_folder(work, seed)?;
-    let steps = if arguments.events.is_empty() { events::life(seed) } else { events::steps(seed, &arguments.events) };
-    let run = Run { layout: arguments.layout, steps, program: program.to_owned(), folder: folder.clone() };
-    let history = run.perform().with_context(|| format!("logs: {}", folder.display()))?;
-    let verdict = judge(&history, SHOWN_MAX);
-    println!("seed {seed}: {verdict}\n  {}", summarize(&run, &history));
+    let outcome = match arguments.layout {
+        AnyLayout::One => play(arguments, Layout::One, program, &folder, seed),
+        AnyLayout::Three => play(arguments, Layout::Three, program, &folder, seed),
+        AnyLayout::Centre => play_centre(arguments, program, &folder, seed),
+    };
+    let Outcome { verdict, summary, history } = outcome.with_context(|| format!("logs: {}", folder.display()))?;
+    println!("seed {seed}: {verdict}\n  {summary}");
     if verdict == Verdict::Passed && !arguments.keep {
         std::fs::remove_dir_all(&folder).with_context(|| format!("delete {}", folder.display()))?;
     } else {
-        std::fs::write(folder.join("history.json"), serde_json::to_vec(&history)?)?;
+        std::fs::write(folder.join("history.json"), history)?;
         println!("  logs: {}", folder.display());
     }
     Ok(verdict == Verdict::Passed)
+}
+
+struct Outcome {
+    verdict: Verdict,
+    summary: String,
+    /// As JSON.
+    history: Vec<u8>,
+}
+
+fn play(arguments: &Arguments, layout: Layout, program: &Path, folder: &Path, seed: u64) -> Result<Outcome> {
+    let steps = if arguments.events.is_empty() { events::life(seed) } else { events::steps(seed, &arguments.events) };
+    let run = Run { layout, steps, program: program.to_owned(), folder: folder.to_owned() };
+    let history = run.perform()?;
+    let verdict = judge(&history, SHOWN_MAX);
+    Ok(Outcome { verdict, summary: summarize(&run, &history), history: serde_json::to_vec(&history)? })
+}
+
+fn play_centre(arguments: &Arguments, program: &Path, folder: &Path, seed: u64) -> Result<Outcome> {
+    ensure!(arguments.events.is_empty(), "the layout centre takes no --events");
+    let history = centre::perform(&centre::life(seed), program, folder)?;
+    let verdict = centre::check::judge(&history, SHOWN_MAX);
+    Ok(Outcome { verdict, summary: centre::check::summarize(&history), history: serde_json::to_vec(&history)? })
 }
 
 fn summarize(run: &Run, history: &History) -> String {

@@ -1,0 +1,169 @@
+//! Compares the alerts of the centre with those of its sites.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+
+use super::fleet::{FAULT_MS, INTERVAL_MS, PAIR, RENAMED, RETIRED, SEND_DEADLINE_MS, STEADY, site_of};
+use super::{Event, History, Kind, LISTED_AFTER_MS};
+use crate::ordinary::check::Verdict;
+use crate::ordinary::history::Notification;
+
+/// Servers scrape and evaluate at different times, and the machine adds delays.
+const MARGIN_MS: i64 = 2500;
+/// A scrape, the sender's deadline and two evaluations.
+const RESOLUTION_MS: i64 = INTERVAL_MS + SEND_DEADLINE_MS + 2 * INTERVAL_MS;
+
+/// The end of an alert.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct End {
+    at_ms: i64,
+    started_ms: i64,
+    name: String,
+    /// Empty without the label.
+    site: String,
+}
+
+/// Shows at most `shown_max` violations of each check.
+pub fn judge(history: &History, shown_max: usize) -> Verdict {
+    let checks = [
+        ("false ends", false_ends(history)),
+        ("false starts", false_starts(history)),
+        ("late ends", late_ends(history)),
+        ("problems", problems(history)),
+    ];
+    let mut violations = String::new();
+    for (name, found) in checks {
+        for (index, violation) in found.iter().take(shown_max).enumerate() {
+            violations += &format!("  {name} ({} of {}): {violation}\n", index + 1, found.len());
+        }
+    }
+    if !violations.is_empty() {
+        Verdict::Failed { violations }
+    } else if healthy_ends(history).is_empty() {
+        Verdict::None { excused_percent: 100 }
+    } else {
+        Verdict::Passed
+    }
+}
+
+pub fn summarize(history: &History) -> String {
+    let events = Vec::from_iter(history.events.iter().map(|event| (event.kind, history.second(event.began_ms))));
+    let delays = healthy_ends(history);
+    let delay_max = delays.iter().filter_map(|(_, delay)| *delay).max().unwrap_or(0);
+    let seconds = history.second(history.ended_ms);
+    format!(
+        "{events:?} in {seconds} s; {} alerts ended at healthy sites, at most {delay_max} ms before the centre",
+        delays.len()
+    )
+}
+
+/// No alert ends at the centre while it fires at its site. `Gone` ends when the first samples arrive.
+fn false_ends(history: &History) -> Vec<String> {
+    let of_sites = ends(&history.of_sites);
+    let is_true = |end: &End| {
+        let during = end.started_ms - MARGIN_MS..=end.at_ms + MARGIN_MS;
+        of_sites.iter().any(|other| other.name == end.name && other.site == end.site && during.contains(&other.at_ms))
+    };
+    let judged = ends(&history.of_centre)
+        .into_iter()
+        .filter(|end| end.started_ms > history.began_ms || matches!(&*end.name, "Errors" | "Total"));
+    judged.filter(|end| end.name != "Gone" && !is_true(end)).map(|end| history.describe(&end)).collect()
+}
+
+/// Some site always has samples, so `Gone` never fires, and `Total` keeps its start.
+fn false_starts(history: &History) -> Vec<String> {
+    let alerts = history.of_centre.iter().filter(|alert| matches!(&*alert.name, "Gone" | "Total"));
+    let starts = alerts.filter(|alert| alert.starts_ms > history.began_ms + MARGIN_MS);
+    let starts = BTreeSet::from_iter(starts.map(|alert| (history.second(alert.starts_ms), &alert.name)));
+    starts.iter().map(|(second, name)| format!("{name} starts at {second} s")).collect()
+}
+
+fn late_ends(history: &History) -> Vec<String> {
+    let late =
+        healthy_ends(history).into_iter().filter(|(_, delay)| delay.is_none_or(|ms| ms > RESOLUTION_MS + MARGIN_MS));
+    late.map(|(end, delay)| format!("{}, and at the centre after {delay:?} ms", history.describe(&end))).collect()
+}
+
+/// Only failures of the centre itself are warnings. A retired site is an info.
+fn problems(history: &History) -> Vec<String> {
+    let is_explained = |at_ms: i64| {
+        let is_of_centre = |event: &&Event| matches!(event.kind, Kind::KillReceivers | Kind::StopCentre | Kind::Stall);
+        history.events.iter().filter(is_of_centre).any(|event| event.overlaps(at_ms, at_ms))
+    };
+    let unexplained = history.problems.iter().rev().filter(|problem| !is_explained(problem.listed_ms));
+    let firsts = BTreeMap::from_iter(unexplained.map(|problem| (&problem.name, problem)));
+    let mut found = Vec::from_iter(
+        firsts
+            .values()
+            .map(|first| format!("{} at {} s: {}", first.name, history.second(first.listed_ms), first.description)),
+    );
+    let is_due = |event: &Event| event.kind == Kind::Retire && event.ended_ms + LISTED_AFTER_MS < history.ended_ms;
+    let is_listed =
+        history.last_status.lines().any(|line| line.starts_with("info:") && line.contains(&format!("{RETIRED:?}")));
+    if history.events.iter().any(is_due) && !is_listed {
+        found.push("no info names the retired site".to_owned());
+    }
+    found
+}
+
+/// The ends of `Fault` at undisturbed sites, each with the time until the centre's end.
+fn healthy_ends(history: &History) -> Vec<(End, Option<i64>)> {
+    let of_centre = ends(&history.of_centre);
+    let is_healthy = |end: &End| {
+        let from_ms = end.at_ms - FAULT_MS;
+        let to_ms = end.at_ms + RESOLUTION_MS + MARGIN_MS;
+        let is_disturbed =
+            history.events.iter().any(|event| event.concerns(&end.site) && event.overlaps(from_ms, to_ms));
+        end.name == "Fault" && history.began_ms < from_ms && to_ms < history.ended_ms && !is_disturbed
+    };
+    let with_delay = |end: End| {
+        let same = of_centre.iter().filter(|other| other.name == end.name && other.site == end.site);
+        let delay = same.map(|other| other.at_ms - end.at_ms).find(|delay| *delay >= -MARGIN_MS);
+        (end, delay)
+    };
+    ends(&history.of_sites).into_iter().filter(is_healthy).map(with_delay).collect()
+}
+
+fn ends(notifications: &[Notification]) -> BTreeSet<End> {
+    let end = |alert: &Notification| {
+        let labels: Value = serde_json::from_str(&alert.labels).unwrap_or_default();
+        let site = labels["cluster"].as_str().unwrap_or_default().to_owned();
+        End { at_ms: alert.ends_ms, started_ms: alert.starts_ms, name: alert.name.clone(), site }
+    };
+    notifications.iter().filter(|alert| alert.ends_ms <= alert.received_ms).map(end).collect()
+}
+
+impl History {
+    fn second(&self, at_ms: i64) -> i64 {
+        (at_ms - self.began_ms) / 1000
+    }
+
+    fn describe(&self, end: &End) -> String {
+        format!("{} of site {:?} ends at {} s", end.name, end.site, self.second(end.at_ms))
+    }
+}
+
+impl Event {
+    fn concerns(&self, site: &str) -> bool {
+        match self.kind {
+            Kind::Retire => site == RETIRED,
+            Kind::Rename => site.starts_with(RENAMED),
+            Kind::CutLink => site == STEADY,
+            Kind::CutPair | Kind::FailOver => site == site_of(PAIR[0]),
+            Kind::KillReceivers | Kind::StopCentre | Kind::Stall => true,
+        }
+    }
+
+    /// Includes the time that the centre may take to settle.
+    fn overlaps(&self, from_ms: i64, to_ms: i64) -> bool {
+        let settling_ms = match self.kind {
+            Kind::Retire | Kind::Rename | Kind::CutLink => 10_000,
+            // A failover can leave a hole.
+            Kind::CutPair | Kind::FailOver | Kind::KillReceivers => 30_000,
+            Kind::StopCentre => 130_000,
+            Kind::Stall => 6 * (self.ended_ms - self.began_ms),
+        };
+        self.began_ms <= to_ms && from_ms <= self.ended_ms + settling_ms
+    }
+}
