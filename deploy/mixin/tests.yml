@@ -172,6 +172,18 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="NarthexLogFailing", alertstate="firing", job="any", instance="a", severity="critical"}', value: 1}
 
+  - name: a silent site, as two nodes see it
+    interval: 1m
+    input_series:
+      - {series: 'narthex_site_overdue_seconds{job="any", instance="a", tenant="t", sender="site=eu"}', values: '0+60x5'}
+      - {series: 'narthex_site_overdue_seconds{job="any", instance="b", tenant="t", sender="site=eu"}', values: '0+60x5'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 1m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 2m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="NarthexSiteOverdue", alertstate="firing", sender="site=eu", severity="info", tenant="t"}', value: 1}
+
   - name: remote write without a quorum, and samples that are too old
     interval: 1m
     input_series:

@@ -36,3 +36,15 @@ pub(crate) fn long_window(window: DurationMs) -> Option<Problem> {
         Problem::info("NarthexWindowLong", "", description, advice)
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_window_above_a_day_gets_a_note() {
+        assert_eq!(long_window(DurationMs::hours(24)), None);
+        let note = long_window(DurationMs::hours(48)).unwrap();
+        assert!(note.severity == Severity::Info && note.description.contains("is 2d."), "{note:?}");
+    }
+}

@@ -328,3 +328,48 @@ fn recorded_labels_and_the_patterns_of_templates_are_reserved() {
     let template = &group.definition().rules[0].alerting().unwrap().annotation_templates[0].template;
     assert_eq!(template.as_ref().unwrap().regexp_bytes(), 0);
 }
+
+/// Holds every alert, and gives the minute of the first miss as the reason.
+#[derive(Debug)]
+struct HoldsAll;
+
+impl crate::Holds for HoldsAll {
+    fn keeps_firing(&self, _: &Labels, missed_at: TimeNs) -> Option<Arc<str>> {
+        Some((missed_at.to_secs() / 60).to_string().into())
+    }
+
+    fn keeps_pending(&self, _: &promql::ast::Expr) -> Option<Arc<str>> {
+        Some("backlog".into())
+    }
+}
+
+#[test]
+fn a_held_alert_neither_fires_nor_ends_and_its_first_miss_survives_a_restart() {
+    use promql_engine::Value;
+    let mut fixture = Fixture::new("groups: [{name: g, rules: [{alert: A, expr: m}]}]", "m 1");
+    for (minute, has_element, is_held, expected) in [
+        (0, true, true, "pending backlog"),
+        (1, false, true, ""),
+        (2, true, false, "firing "),
+        (3, false, true, "firing 3"),
+        (4, true, true, "firing "),
+        (5, false, true, "firing 5"),
+        (6, false, true, "firing 5"),
+        (7, false, false, ""),
+    ] {
+        if minute == 6 {
+            fixture.restart(1);
+        }
+        let value = match has_element {
+            true => Value::Scalar { at: at(minute).to_ms(), value: 1.0 },
+            false => Value::Vector { at: at(minute).to_ms(), samples: Vec::new() },
+        };
+        let result =
+            RuleResult::new(Arc::clone(fixture.group.definition()), 0, at(minute), Ok::<_, std::fmt::Error>(value));
+        let decision = fixture.group.decide(result.with_holds(is_held.then(|| Arc::new(HoldsAll) as _)));
+        decision.changes.iter().for_each(|change| fixture.committed.apply(change.clone()));
+        fixture.group.apply(decision, DurationMs::ZERO);
+        let shown = |alert: Alert| format!("{} {}", alert.state.as_str(), alert.held_because.unwrap_or_default());
+        assert_eq!(fixture.alerts().pop().map(shown).unwrap_or_default(), expected, "minute {minute}");
+    }
+}

@@ -113,6 +113,15 @@ groups:
           runbook: docs/runbooks.md#narthexwritesfailing
           may_be_empty: "true"
 
+      - alert: NarthexSiteOverdue
+        expr: max by (cluster, namespace, tenant, sender) (narthex_site_overdue_seconds) >= 120
+        labels: {severity: info}
+        annotations:
+          summary: "Site {{ $labels.sender }} is overdue"
+          description: "The samples of site {{ $labels.sender }} have been overdue for {{ $value | humanizeDuration }}. Its alerts do not end meanwhile."
+          runbook: docs/runbooks.md#narthexsiteoverdue
+          may_be_empty: "true"
+
       - alert: NarthexSamplesRejected
         expr: sum by (cluster, namespace, job, reason) (rate(narthex_distributor_rejected_samples_total[5m])) > 0
         # A sender that was cut off for hours sends its old samples within minutes.

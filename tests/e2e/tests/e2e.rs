@@ -82,6 +82,7 @@ mod scrape;
 mod series_limits;
 mod series_retention;
 mod sighup;
+mod sites;
 mod skeletons;
 mod slow_bucket;
 mod small_machine;

@@ -42,7 +42,7 @@ impl Holds for SenderHolds {
         if sites.iter().any(|site| self.confirms_end(site, missed_at)) {
             return None;
         }
-        let state = sites.first()?.describe(query_time);
+        let state = sites.first()?.describe(query_time.min(self.survey.at));
         Some(format!("{state} The alert ends when newer samples of the site confirm that.").into())
     }
 
@@ -60,7 +60,7 @@ impl SenderHolds {
         let missed = (missed_at - self.query_offset).to_ms();
         let hole = site.hole.filter(|hole| hole.mint <= missed);
         let delay = site.delay.filter(|delay| delay.contains(missed));
-        site.state(query_time.to_ms()) == State::Current
+        site.state(query_time.to_ms().min(self.survey.at)) == State::Current
             && site.newest > missed
             && hole.is_none_or(|hole| Gap::closed(hole.mint.into(), hole.maxt.into()).is_settled(query_time))
             // Other series may arrive after `up`, and recording rules need an evaluation.
