@@ -139,14 +139,22 @@ impl Link {
         timeout: Duration,
         call: impl Future<Output = Result<Response<PeerReply>, Status>>,
     ) -> Result<R, Unanswered> {
+        Ok(self.unary_with_fields(timeout, call).await?.0)
+    }
+
+    async fn unary_with_fields<R: Record>(
+        &self,
+        timeout: Duration,
+        call: impl Future<Output = Result<Response<PeerReply>, Status>>,
+    ) -> Result<(R, ReplyFields), Unanswered> {
         let read = async {
             let called = tokio::time::timeout(timeout, call).await.map_err(|_| ReadError::Late)?;
             let response = called?;
             self.newest_map.record_header(response.metadata());
             let PeerReply { frame, fields } = response.into_inner();
-            self.newest_map.record_fields(fields);
+            self.newest_map.record_fields(fields.as_ref());
             let payload = proto::open(frame, MESSAGE_BYTES_MAX)?;
-            Ok::<R, ReadError>(decode(&payload)?)
+            Ok::<_, ReadError>((decode::<R>(&payload)?, fields.unwrap_or_default()))
         };
         read.await.map_err(|error| self.unanswered(&error))
     }
@@ -215,7 +223,7 @@ impl Link {
         let opened = async {
             let (head, mut fields) = messages.next_with_fields().await?;
             let held_alerts = fields.as_mut().map(|fields| std::mem::take(&mut fields.held_alerts)).unwrap_or_default();
-            self.newest_map.record_fields(fields);
+            self.newest_map.record_fields(fields.as_ref());
             match message_stream::read(&head)? {
                 Message::Head(from) => Ok((message_stream::finished(from)?, messages, held_alerts)),
                 Message::Fragment(_) | Message::Series(_) | Message::End(_) => Err(ReadError::Unexpected),
