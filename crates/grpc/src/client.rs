@@ -139,14 +139,22 @@ impl Link {
         timeout: Duration,
         call: impl Future<Output = Result<Response<PeerReply>, Status>>,
     ) -> Result<R, Unanswered> {
+        Ok(self.unary_with_fields(timeout, call).await?.0)
+    }
+
+    async fn unary_with_fields<R: Record>(
+        &self,
+        timeout: Duration,
+        call: impl Future<Output = Result<Response<PeerReply>, Status>>,
+    ) -> Result<(R, ReplyFields), Unanswered> {
         let read = async {
             let called = tokio::time::timeout(timeout, call).await.map_err(|_| ReadError::Late)?;
             let response = called?;
             self.newest_map.record_header(response.metadata());
             let PeerReply { frame, fields } = response.into_inner();
-            self.newest_map.record_fields(fields);
+            self.newest_map.record_fields(fields.as_ref());
             let payload = proto::open(frame, MESSAGE_BYTES_MAX)?;
-            Ok::<R, ReadError>(decode(&payload)?)
+            Ok::<_, ReadError>((decode::<R>(&payload)?, fields.unwrap_or_default()))
         };
         read.await.map_err(|error| self.unanswered(&error))
     }
@@ -213,16 +221,17 @@ impl Link {
     /// Returns the head of a response and the rest.
     async fn read_head<H: Record>(self: Arc<Link>, mut messages: Messages) -> Result<(H, ResponseReader), Unanswered> {
         let opened = async {
-            let (head, fields) = messages.next_with_fields().await?;
-            self.newest_map.record_fields(fields);
+            let (head, mut fields) = messages.next_with_fields().await?;
+            let held_alerts = fields.as_mut().map(|fields| std::mem::take(&mut fields.held_alerts)).unwrap_or_default();
+            self.newest_map.record_fields(fields.as_ref());
             match message_stream::read(&head)? {
-                Message::Head(from) => Ok((message_stream::finished(from)?, messages)),
+                Message::Head(from) => Ok((message_stream::finished(from)?, messages, held_alerts)),
                 Message::Fragment(_) | Message::Series(_) | Message::End(_) => Err(ReadError::Unexpected),
                 Message::Failed(error) => Err(ReadError::Failed(error)),
             }
         };
         match opened.await {
-            Ok((head, messages)) => Ok((head, ResponseReader { link: self, messages })),
+            Ok((head, messages, held_alerts)) => Ok((head, ResponseReader { link: self, messages, held_alerts })),
             Err(error) => Err(self.unanswered(&error)),
         }
     }
@@ -254,6 +263,8 @@ impl Messages {
 pub(crate) struct ResponseReader {
     link: Arc<Link>,
     messages: Messages,
+    /// Of the fields of the head.
+    held_alerts: Vec<proto::v1::HeldAlerts>,
 }
 
 impl ResponseReader {
