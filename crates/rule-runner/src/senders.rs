@@ -48,13 +48,16 @@ impl Shared {
         let sites = self.senders.sites.get().filter(|_| has_alerts)?;
         let backlog = self.senders.backlogs.lock().of(tenant);
         let site_labels = sites.labels(tenant);
-        let has_site_label = |alert: &&Alert| site_labels.iter().any(|name| alert.labels.get(name).is_some());
+        let has_site_label = |alert: &Alert| site_labels.iter().any(|name| alert.labels.get(name).is_some());
         let is_waiting = |alert: &Alert| alert.keep_firing_since.is_some() && alert.held_because.is_some();
-        let waits = group.firing_alerts().filter(has_site_label).map(is_waiting).max();
-        let survey = match (waits, backlog) {
-            (Some(true), _) | (_, Some(Backlog::Possible)) => sites.survey(tenant, Freshness::Newest).await,
-            (Some(false), _) => sites.survey(tenant, Freshness::Usual).await,
-            (None, _) => sites.last_survey(tenant),
+        let has_site_alerts = group.firing_alerts().any(has_site_label);
+        let has_waiting = group.firing_alerts().any(|alert| is_waiting(alert) && has_site_label(alert));
+        let survey = if has_waiting || backlog == Some(Backlog::Possible) {
+            sites.survey(tenant, Freshness::Newest).await
+        } else if has_site_alerts {
+            sites.survey(tenant, Freshness::Usual).await
+        } else {
+            sites.last_survey(tenant)
         };
         let only_scrapes = survey.has_own_targets() && survey.sites().is_empty();
         let file = self.tenants.current();

@@ -33,12 +33,14 @@ impl Holds for SenderHolds {
         if self.survey.is_own(alert) || self.at.is_past(missed_at, SILENCE_MAX) {
             return None;
         }
+        let query_time = (self.at - self.query_offset).to_ms();
         let mut sites = self.survey.sites_of(alert);
+        // A newer survey would not list the others.
+        sites.retain(|site| query_time - site.newest < SILENCE_MAX);
         if sites.is_empty() {
             return self.without_site(missed_at).map(Arc::from);
         }
-        let query_time = (self.at - self.query_offset).to_ms();
-        sites.retain(|site| site.state(query_time) != State::Ended);
+        sites.retain(|site| !site.is_stale);
         if sites.iter().any(|site| self.confirms_end(site, missed_at)) {
             return None;
         }
@@ -126,7 +128,7 @@ mod tests {
             ("nothing newer", 1015, eu(995), true),
             ("a newer scrape", 1015, eu(1001), false),
             ("silent", 4500, eu(950), true),
-            ("silent for an hour", 4550, eu(950), false),
+            ("silent for an hour, but Narthex has held it up", 4550, eu(950), true),
             ("late", 2000, eu(1900), true),
             ("late for an hour", 4600, eu(4500), false),
             ("ended", 1000, Site { is_stale: true, ..eu(995) }, false),
@@ -140,6 +142,7 @@ mod tests {
             let holds = SenderHolds { has_backlog: true, ..holds(second, vec![site]) };
             assert_eq!(keeps(&holds, "cluster=eu job=db"), is_kept, "{case}");
         }
+        assert!(!keeps(&holds(4550, vec![eu(950)]), "cluster=eu"), "silent for an hour");
         let with_offset = SenderHolds { query_offset: DurationMs::mins(2), ..holds(1000, vec![eu(900)]) };
         assert!(!keeps(&with_offset, "cluster=eu"));
     }
