@@ -30,7 +30,7 @@ const LASTING_MS: i64 = 180_000;
 const NOTIFICATION_MARGIN_MS: i64 = 3 * INTERVAL_MS;
 
 /// Stalls of the test machine may excuse this share of a run.
-const EXCUSED_PERCENT_MAX: usize = 10;
+pub(super) const EXCUSED_PERCENT_MAX: usize = 10;
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {

@@ -23,6 +23,7 @@ struct Outside {
     up: Mutex<BTreeMap<Labels, Vec<(i64, SampleValue)>>>,
     missing: Mutex<Vec<&'static str>>,
     selections: AtomicUsize,
+    delay: Mutex<Duration>,
     targets: Mutex<Vec<Labels>>,
 }
 
@@ -33,8 +34,9 @@ impl Queryable for Outside {
             samples.retain(|(at, _)| request.range.contains(TimestampMs(*at)));
             Series { id: SeriesId::of_packed(labels.as_packed()), labels, chunks: storage::chunks::encode(samples) }
         });
+        let batch = Vec::from_iter(series);
         Selection::new(
-            stream::iter([Ok(Vec::from_iter(series))]).boxed(),
+            stream::once(tokio::time::sleep(*self.delay.lock()).map(|()| Ok(batch))).boxed(),
             self.missing.lock().iter().copied().collect(),
         )
     }
@@ -236,4 +238,19 @@ async fn too_many_sites_are_not_watched_and_that_is_listed() {
     assert!(centre.run_until(60).await.sites().is_empty());
     assert!(centre.problems().concat().contains("more than 10000 sites"));
     assert_eq!(centre.outside.selections.load(Ordering::Relaxed), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_reading_delays_only_one_evaluation() {
+    let centre = Centre::new();
+    centre.store("cluster=eu", &[0], 1.0);
+    *centre.outside.delay.lock() = Duration::from_secs(5);
+    for _ in 0..3 {
+        centre.sites.survey(&TenantId::anonymous(), crate::Freshness::Newest).await;
+    }
+    assert_eq!(centre.began.elapsed().as_secs(), 2);
+    assert_eq!(centre.run_until(10).await.sites().len(), 1);
+    *centre.outside.delay.lock() = Duration::ZERO;
+    centre.run_until(30).await;
+    assert_eq!(centre.sites.status(&TenantId::anonymous()).await.warning, None);
 }

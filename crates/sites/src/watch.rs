@@ -23,7 +23,7 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(5);
 const INTERVAL: Duration = Duration::from_secs(15);
 /// The least time between two readings, and what each `up` series adds to it. That bounds their share of a core.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
-const PAUSE_PER_SERIES: Duration = Duration::from_micros(250);
+const PAUSE_PER_SERIES: Duration = Duration::from_micros(400);
 /// How long a rule or a request waits for a reading. Then it gets the previous one.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 const READ_TIMEOUT: Duration = Duration::from_secs(20);
@@ -77,6 +77,8 @@ struct Reading {
     series: usize,
     /// Why the last reading has not replaced `survey`.
     error: Option<SelectError>,
+    /// Whether a reading has exceeded `WAIT_MAX`. Only [`Sites::run`] reads then, until it finds one quick again.
+    is_slow: bool,
     /// Whether the tenant has pushed since this process started.
     has_pushed: bool,
 }
@@ -85,7 +87,7 @@ impl Reading {
     fn is_due(&self, freshness: Freshness) -> bool {
         let Some(began) = self.began else { return true };
         let pause = PAUSE_MIN + PAUSE_PER_SERIES * u32::try_from(self.series).unwrap_or(u32::MAX);
-        let is_watched = self.has_pushed || self.error.is_some() || !self.survey.sites().is_empty();
+        let is_watched = self.has_pushed || self.is_slow || self.error.is_some() || !self.survey.sites().is_empty();
         match freshness {
             Freshness::Usual => is_watched && began.elapsed() >= pause.max(INTERVAL),
             Freshness::Newest => began.elapsed() >= pause,
@@ -125,8 +127,7 @@ impl Sites {
 
     /// Returns the previous survey if the storage fails or is slow.
     pub async fn survey(&self, tenant: &TenantId, freshness: Freshness) -> Arc<Survey> {
-        // Cancel-safe because a reading is published as a whole.
-        drop(timeout(WAIT_MAX, self.refresh(tenant, freshness)).await);
+        self.refresh_unless_slow(tenant, freshness).await;
         self.last_survey(tenant)
     }
 
@@ -136,9 +137,8 @@ impl Sites {
     }
 
     pub async fn status(&self, tenant: &TenantId) -> Status {
-        // Cancel-safe because a reading is published as a whole.
-        let is_slow = timeout(WAIT_MAX, self.refresh(tenant, Freshness::Newest)).await.is_err();
-        let Reading { survey, error, .. } = self.watch(tenant).last.lock().clone();
+        self.refresh_unless_slow(tenant, Freshness::Newest).await;
+        let Reading { survey, error, is_slow, .. } = self.watch(tenant).last.lock().clone();
         let why = if is_slow { Some("reading it takes long".to_owned()) } else { error.map(|error| error.to_string()) };
         let warning = why.map(|why| format!("the list of sites may be outdated: {why}"));
         Status { sites: status::as_json(&survey), labels: self.labels(tenant), warning }
@@ -180,6 +180,15 @@ impl Sites {
         Arc::clone(self.watches.lock().entry(tenant.clone()).or_default())
     }
 
+    async fn refresh_unless_slow(&self, tenant: &TenantId, freshness: Freshness) {
+        let watch = self.watch(tenant);
+        let is_slow = watch.last.lock().is_slow;
+        // Cancel-safe because a reading is published as a whole.
+        if !is_slow && timeout(WAIT_MAX, self.refresh(tenant, freshness)).await.is_err() {
+            watch.last.lock().is_slow = true;
+        }
+    }
+
     async fn refresh(&self, tenant: &TenantId, freshness: Freshness) {
         let watch = self.watch(tenant);
         if !watch.last.lock().is_due(freshness) {
@@ -196,6 +205,7 @@ impl Sites {
         let read = read.unwrap_or_else(|_| Err(SelectError::Unavailable("the storage".to_owned())));
         let mut last = watch.last.lock();
         last.began = Some(began);
+        last.is_slow = began.elapsed() > WAIT_MAX;
         last.error = read.as_ref().err().cloned();
         match read {
             Ok((survey, series)) => {

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::fleet::{FAULT_MS, INTERVAL_MS, PAIR, RENAMED, RETIRED, SEND_DEADLINE_MS, STEADY, site_of};
 use super::{Event, History, Kind, LISTED_AFTER_MS};
-use crate::ordinary::check::Verdict;
+use crate::ordinary::check::{EXCUSED_PERCENT_MAX, Verdict};
 use crate::ordinary::history::Notification;
 
 /// Servers scrape and evaluate at different times, and the machine adds delays.
@@ -26,6 +26,22 @@ struct End {
 
 /// Shows at most `shown_max` violations of each check.
 pub fn judge(history: &History, shown_max: usize) -> Verdict {
+    let violations = describe_violations(history, shown_max);
+    if !violations.is_empty() {
+        return Verdict::Failed { violations };
+    }
+    let (stalls, events): (Vec<Event>, _) = history.events.iter().copied().partition(|event| event.kind == Kind::Stall);
+    let seconds = (history.began_ms..=history.ended_ms).step_by(1000);
+    let stalled = seconds.clone().filter(|at_ms| stalls.iter().any(|stall| stall.overlaps(*at_ms, *at_ms)));
+    let excused_percent = (100 * stalled.count()).div_ceil(seconds.count());
+    let needs_excuse = !describe_violations(&History { events, ..history.clone() }, 1).is_empty();
+    if excused_percent > EXCUSED_PERCENT_MAX && needs_excuse || healthy_ends(history).is_empty() {
+        return Verdict::None { excused_percent };
+    }
+    Verdict::Passed
+}
+
+fn describe_violations(history: &History, shown_max: usize) -> String {
     let checks = [
         ("false ends", false_ends(history)),
         ("false starts", false_starts(history)),
@@ -38,13 +54,7 @@ pub fn judge(history: &History, shown_max: usize) -> Verdict {
             violations += &format!("  {name} ({} of {}): {violation}\n", index + 1, found.len());
         }
     }
-    if !violations.is_empty() {
-        Verdict::Failed { violations }
-    } else if healthy_ends(history).is_empty() {
-        Verdict::None { excused_percent: 100 }
-    } else {
-        Verdict::Passed
-    }
+    violations
 }
 
 pub fn summarize(history: &History) -> String {
