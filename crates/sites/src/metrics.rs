@@ -44,8 +44,7 @@ impl Metrics {
 pub(crate) fn values(tenant: &str, survey: &Survey) -> Vec<(Sender, i64)> {
     let values = status::overdue(survey).map(|site| {
         let pairs = Vec::from_iter(site.labels.iter().map(|label| format!("{}={}", label.name, label.value)));
-        // The encoder escapes nothing.
-        let sender = pairs.join(",").replace('\\', r"\\").replace('"', r#"\""#).replace('\n', r"\n");
+        let sender = pairs.join(",");
         (Sender { tenant: tenant.to_owned(), sender }, (survey.at - site.due_at()).0 / 1000)
     });
     values.collect()

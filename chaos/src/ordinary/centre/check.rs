@@ -75,10 +75,18 @@ fn false_ends(history: &History) -> Vec<String> {
         let during = end.started_ms - MARGIN_MS..=end.at_ms + MARGIN_MS;
         of_sites.iter().any(|other| other.name == end.name && other.site == end.site && during.contains(&other.at_ms))
     };
+    // Prometheus drops notifications for some seconds after a reload.
+    let lacks_reference = |end: &End| {
+        let mut reloads = history.events.iter().filter(|event| event.kind == Kind::Rename && event.concerns(&end.site));
+        end.name == "Fault" && reloads.any(|event| event.overlaps(end.at_ms, end.at_ms))
+    };
     let judged = ends(&history.of_centre)
         .into_iter()
         .filter(|end| end.started_ms > history.began_ms || matches!(&*end.name, "Errors" | "Total"));
-    judged.filter(|end| end.name != "Gone" && !is_true(end)).map(|end| history.describe(&end)).collect()
+    judged
+        .filter(|end| end.name != "Gone" && !is_true(end) && !lacks_reference(end))
+        .map(|end| history.describe(&end))
+        .collect()
 }
 
 /// Some site always has samples, so `Gone` never fires, and `Total` keeps its start.
