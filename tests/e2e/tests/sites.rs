@@ -26,6 +26,7 @@ fn a_silent_site_is_named_and_its_alert_ends_only_on_its_word() -> Result<()> {
             Ok(())
         })
     };
+    write("up", now_ms() - 615_000, 1.0)?;
     write("up", now_ms() - 600_000, 1.0)?;
     write("m", now_ms(), 1.0)?;
     cluster.until_says("querier-1", "info: NarthexSiteOverdue on querier-1, ruler-1")?;

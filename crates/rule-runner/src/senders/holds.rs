@@ -62,8 +62,11 @@ impl SenderHolds {
         let missed = (missed_at - self.query_offset).to_ms();
         let hole = site.hole.filter(|hole| hole.mint <= missed);
         let delay = site.delay.filter(|delay| delay.contains(missed));
+        // A standby that takes over delivers in steps, and may never be overdue.
+        let is_behind = (query_time.to_ms() - site.newest).0 / 3 > site.interval.0 / 2;
         site.state(query_time.to_ms().min(self.survey.at)) == State::Current
             && site.newest > missed
+            && !(is_behind && self.may_fail_over(missed_at))
             && hole.is_none_or(|hole| Gap::closed(hole.mint.into(), hole.maxt.into()).is_settled(query_time))
             // Other series may arrive after `up`, and recording rules need an evaluation.
             && delay.is_none_or(|delay| self.at.is_past((delay.maxt + BACKOFF).into(), self.interval))
@@ -74,11 +77,14 @@ impl SenderHolds {
         if self.has_backlog {
             return Some(BACKLOG);
         }
-        // No node knows of a failover before its timeout.
-        let timeout = self.failover_timeout?;
-        let is_over = self.at.is_past(missed_at + timeout, timeout.max(FAILOVER_EXTRA_MIN));
-        (!is_over)
+        self.may_fail_over(missed_at)
             .then_some("The alert belongs to no site, so it waits for as long as the failover of an HA pair takes.")
+    }
+
+    /// No node knows of a failover before its timeout.
+    fn may_fail_over(&self, missed_at: TimeNs) -> bool {
+        self.failover_timeout
+            .is_some_and(|timeout| !self.at.is_past(missed_at + timeout, timeout.max(FAILOVER_EXTRA_MIN)))
     }
 }
 
@@ -170,6 +176,15 @@ mod tests {
             let expr = parse_expr(text, &ParseOptions::STABLE).unwrap();
             assert_eq!(holds.keeps_pending(&expr).is_some(), is_held, "{text}");
             assert_eq!(SenderHolds::default().keeps_pending(&expr), None);
+        }
+    }
+
+    #[test]
+    fn a_standby_that_has_delivered_half_of_its_backlog_ends_no_alert() {
+        for (second, newest, is_kept) in [(1035, 1010, true), (1035, 1015, false), (1060, 1035, false)] {
+            let failover_timeout = Some(DurationMs::secs(30));
+            let holds = SenderHolds { failover_timeout, ..holds(second, vec![site("cluster=eu", newest)]) };
+            assert_eq!(keeps(&holds, "cluster=eu"), is_kept, "{second} {newest}");
         }
     }
 
