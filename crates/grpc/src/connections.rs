@@ -88,6 +88,14 @@ impl Connections {
         change(&mut self.pool.lock().own.get_or_insert_with(|| (replica.clone(), OwnRoles::default())).1);
     }
 
+    /// The connection to a node, for a service whose client is in another crate.
+    pub fn channel(&self, node: &NodeId) -> Option<Channel> {
+        let map = self.map.borrow().clone();
+        let mut pool = self.pool.lock();
+        pool.follow(&map);
+        Some(pool.connect(self, &map, node)?.channel.clone())
+    }
+
     fn link(&self, replica: &Replica, address: &Address, channel: Channel) -> Arc<Link> {
         Arc::new(Link::new(&self.cluster, replica, address, channel, self.limits, self.newest_map.clone()))
     }

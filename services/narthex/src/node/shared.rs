@@ -12,6 +12,7 @@ use limits::Purpose;
 use process::clock::SettledClock;
 use process::task;
 use querier::UsageKeeper;
+use receivers::{Peers, Receivers};
 use role_api::TaskNode;
 use scraper::ProcessSettings;
 use task_runner::{Runner, Runners, Source};
@@ -29,7 +30,7 @@ pub(super) struct Shared {
     time: Option<SettledTime>,
     page_cache: Option<PageCache>,
     pub(super) writer: Option<Arc<Writer>>,
-    reads: Option<(RecentSamples, ReadPath)>,
+    pub(super) reads: Option<(RecentSamples, ReadPath)>,
     settings: Option<ProcessSettings>,
     usage: Option<Arc<UsageKeeper>>,
     task_metrics: task_runner::Metrics,
@@ -141,7 +142,11 @@ impl Node {
             tenants: self.access.tenants(),
             process: &self.process,
         };
-        let reads = ReadPath::open(inputs).await?;
+        let mut reads = ReadPath::open(inputs).await?;
+        if !self.is_agent() {
+            let sites = self.open_sites(flags, reads.evaluator.store().clone());
+            reads.evaluator = reads.evaluator.with_sites(sites);
+        }
         if !self.has(Role::Compactor) {
             let external = reads.external.clone();
             self.process.health.add_source(move || external.deletions_problem());
@@ -153,6 +158,20 @@ impl Node {
     pub(crate) fn cluster_reader(&self, timing: Timing, metrics: fanout::Metrics) -> Cluster {
         let nodes = self.member().connections.clone();
         Cluster::new(self.map.clone(), nodes.clone(), nodes, timing, self.process.clock.clone(), metrics)
+    }
+
+    /// The nodes that receive writes.
+    pub(crate) fn receivers(&self) -> Receivers {
+        let peers = self.mode.member().map(|member| {
+            let connections = member.connections.clone();
+            Arc::new(Peers {
+                cluster: member.own.cluster.clone(),
+                own: member.own.replica.node.clone(),
+                map: self.map.clone(),
+                channel: Box::new(move |node| connections.channel(node)),
+            })
+        });
+        Receivers { table: self.access.writes().clone(), peers }
     }
 
     /// What the discovery of targets and Alertmanagers needs. Follows the monitoring objects of Kubernetes.
