@@ -322,6 +322,8 @@ impl Queue {
     fn settle(&mut self, now: Duration, n: usize, open: OpenRequest, response: &Response, outcome: Outcome) {
         let all = Counts::of_all(&open.items);
         let written = match (open.written, self.message) {
+            // The status wins over the headers: Mimir counts samples before it validates them.
+            (Some(written), _) if outcome == Outcome::Rejected && (all - written).total() == 0 => Counts::default(),
             (Some(written), _) => written,
             // Receivers of 1.0 need not say what they have written.
             (None, RemoteWriteMessage::V1) if outcome == Outcome::Delivered => all,

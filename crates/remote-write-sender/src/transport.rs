@@ -12,8 +12,10 @@ use httpclient::{Client, EnvironmentProxy, HeaderMap, HeaderName, HeaderValue, U
 use hyper::Method;
 use remote_write_queue::Response;
 
-/// Maximum length of a response that is read. Only errors have a text.
-const RESPONSE_BYTES_MAX: usize = 64 << 10;
+/// Maximum length of a response that is read. Prometheus answers remote write 2.0 with a line for each refused sample.
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
+/// Maximum length of the part that is kept.
+const MESSAGE_BYTES_MAX: usize = 64 << 10;
 /// Maximum length of an error text in the log. Source: `maxErrMsgLen` of `storage/remote/client.go`.
 const ERROR_CHARS_MAX: usize = 1024;
 
@@ -92,7 +94,7 @@ impl Post for HttpPost {
                 all = login.authorize(&self.url, all, &body).await.map_err(|e| PostError(e.to_string()))?;
             }
             let sent = self.client.send(Method::POST, &self.url, &all, body).await;
-            let response = sent.map_err(|e| PostError(e.to_string()))?;
+            let mut response = sent.map_err(|e| PostError(e.to_string()))?;
             if let Some(login) = &self.login {
                 login.record_status(response.status().as_u16());
             }
@@ -107,7 +109,14 @@ impl Post for HttpPost {
             };
             let status = response.status_text();
             // Reading to the end keeps the connection open.
-            let body = response.read(RESPONSE_BYTES_MAX, 0).await.unwrap_or_default();
+            let mut body = Vec::new();
+            let mut read_bytes = 0;
+            while read_bytes < RESPONSE_BYTES_MAX
+                && let Ok(Some(chunk)) = response.chunk().await
+            {
+                read_bytes += chunk.len();
+                body.extend_from_slice(&chunk[..chunk.len().min(MESSAGE_BYTES_MAX - body.len())]);
+            }
             let body = String::from_utf8_lossy(&body);
             body.lines().next().unwrap_or("").clone_into(&mut found.message);
             let line: String = found.message.chars().take(ERROR_CHARS_MAX).collect();
@@ -125,7 +134,7 @@ mod tests {
 
     use super::*;
 
-    /// Issues numbered tokens, and is a store that refuses the first.
+    /// Issues numbered tokens, and is a store that refuses the first with a long text.
     async fn serve(listener: TcpListener) {
         let mut tokens = 0;
         while let Ok((stream, _)) = listener.accept().await {
@@ -138,13 +147,14 @@ mod tests {
             tokens += usize::from(!head.starts_with("post /write "));
             let status = if head.contains("bearer t1") { 401 } else { 200 };
             let body = format!(r#"{{"access_token": "t{tokens}", "expires_in": 86400}}"#);
+            let body = if status == 401 { "expired\n".repeat(10_000) } else { body };
             let response = format!("HTTP/1.1 {status} X\r\nConnection: close\r\n\r\n{body}");
             stream.write_all(response.as_bytes()).await.unwrap();
         }
     }
 
     #[tokio::test]
-    async fn a_token_of_a_cloud_that_gets_401_is_renewed() {
+    async fn a_token_of_a_cloud_that_gets_401_is_renewed_and_a_long_response_is_cut() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/", listener.local_addr().unwrap());
         let oauth = "client_id: 00000000-0000-0000-0000-000000000001, tenant_id: t, client_secret: s";
@@ -153,9 +163,12 @@ mod tests {
         let logins =
             cloud_login::Environment::read(&|name: &str| (name == "AZURE_AUTHORITY_HOST").then(|| url.clone()));
         let store = HttpTransport { logins, ..HttpTransport::default() }.open(&config.remote_write[0]).unwrap();
-        let status = async || store.post(BTreeMap::new(), Bytes::new()).await.unwrap().response.status;
+        let post = async || store.post(BTreeMap::new(), Bytes::new()).await.unwrap().response;
         tokio::select! {
-            statuses = async { [status().await, status().await] } => assert_eq!(statuses, [401, 200]),
+            [first, second] = async { [post().await, post().await] } => {
+                assert_eq!([first.status, second.status], [401, 200]);
+                assert!(first.message.starts_with("expired") && first.message.len() <= MESSAGE_BYTES_MAX);
+            }
             () = serve(listener) => panic!("the listener has failed"),
         }
     }

@@ -92,6 +92,8 @@ fn the_store_says_what_it_has_written() {
         (RemoteWriteMessage::V2, written("1"), 1),
         (RemoteWriteMessage::V2, written("2"), 0),
         (RemoteWriteMessage::V2, Response { status: 400, ..written("1") }, 1),
+        (RemoteWriteMessage::V2, Response { status: 400, ..written("2") }, 2),
+        (RemoteWriteMessage::V2, Response { status: 429, ..written("2") }, 2),
     ] {
         let mut queue = Queue::new(config(""), message, 1, at(0));
         push(&mut queue, at(0), 1, vec![item(0, 1), item(0, 2)]);
