@@ -263,6 +263,9 @@ tests:
       - {series: 'prometheus_remote_storage_queue_highest_timestamp_seconds{job="any", instance="a", remote_name="slow", url="s"}', values: '1000+60x30'}
       - {series: 'prometheus_remote_storage_queue_highest_sent_timestamp_seconds{job="any", instance="a", remote_name="slow", url="s"}', values: '700+60x30'}
       - {series: 'prometheus_remote_storage_samples_failed_total{job="any", instance="a", remote_name="refusing", url="r"}', values: '0+6x30'}
+      - {series: 'prometheus_remote_storage_samples_failed_total{job="any", instance="a", remote_name="unsure", url="r"}', values: '0x30'}
+      - {series: 'narthex_remote_write_unconfirmed_samples_total{job="any", instance="a", remote_name="unsure", url="r"}', values: '0+6x30'}
+      - {series: 'narthex_remote_write_unconfirmed_samples_total{job="any", instance="a", remote_name="repeating", url="r"}', values: '0x8 900x3 1800x3 2700x14'}
       - {series: 'prometheus_remote_storage_samples_dropped_total{job="any", instance="a", remote_name="slow", url="s", reason="backlog_limit"}', values: '0+6x30'}
       - {series: 'prometheus_remote_storage_samples_dropped_total{job="any", instance="a", remote_name="picky", url="p", reason="dropped_series"}', values: '0+6x30'}
     alert_rule_test:
@@ -280,6 +283,7 @@ tests:
         eval_time: 20m
         exp_samples:
           - {labels: 'ALERTS{alertname="NarthexRemoteWriteLosesSamples", alertstate="firing", job="any", instance="a", remote_name="refusing", url="r", severity="critical"}', value: 1}
+          - {labels: 'ALERTS{alertname="NarthexRemoteWriteLosesSamples", alertstate="firing", job="any", instance="a", remote_name="unsure", url="r", severity="critical"}', value: 1}
           - {labels: 'ALERTS{alertname="NarthexRemoteWriteLosesSamples", alertstate="firing", job="any", instance="a", remote_name="slow", url="s", severity="critical"}', value: 1}
 
   - name: a bucket that is away for hours, so that no range is closed

@@ -34,7 +34,6 @@ pub fn fuzz_questions(bytes: &[u8]) {
     one_encoding::<(Entry, TimestampMs)>(bytes);
     one_encoding::<FetchRequest>(bytes);
     one_encoding::<SendingStatus>(bytes);
-    one_encoding::<crate::record::WithCheckpoints>(bytes);
     one_encoding::<Entry>(bytes);
     one_encoding::<(Entry, SelectRequest)>(bytes);
     one_encoding::<(Entry, Vec<SelectRequest>)>(bytes);

@@ -12,7 +12,7 @@ mod series;
 mod tasks;
 
 pub(crate) use replies::{PushResponse, ReadReplies, merge_neighbours, split_large};
-pub(crate) use sending::WithCheckpoints;
+pub(crate) use sending::{shards_of, with_shards};
 pub(crate) use series::put_part;
 
 use std::collections::BTreeMap;

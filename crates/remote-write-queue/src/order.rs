@@ -8,9 +8,8 @@ use std::time::Duration;
 
 use foldhash::fast::FixedState;
 
-use crate::batches::BatchNumber;
-use crate::finished::Place;
-use crate::shard::{Origin, QueueEntry, QueuedItem, Tag};
+use crate::Position;
+use crate::shard::{QueueEntry, QueuedItem, Tag};
 
 /// Maximum number of samples that are held back. It bounds the memory, and how far a backlog is searched for older
 /// samples.
@@ -25,10 +24,6 @@ pub(crate) struct Sorter {
     series: HashMap<u64, Series, FixedState>,
     /// Keys of series whose held samples are not sorted.
     unsorted: HashSet<u64, FixedState>,
-    /// Number of held samples, from the first on, that a sort may have moved.
-    moved: usize,
-    /// The first batch behind those of the earlier sender's checkpoint.
-    pub(crate) unlisted_from: BatchNumber,
     /// Everything that the log held at this time was read.
     complete_at: Duration,
     /// When series were last forgotten.
@@ -59,8 +54,6 @@ impl Sorter {
             held: VecDeque::new(),
             series: HashMap::default(),
             unsorted: HashSet::default(),
-            moved: 0,
-            unlisted_from: 0,
             complete_at: Duration::ZERO,
             forgot_at: Duration::ZERO,
         }
@@ -70,34 +63,19 @@ impl Sorter {
         self.held.len()
     }
 
-    /// The held sample that was read first.
-    pub(crate) fn first_origin(&self) -> Option<Origin> {
-        self.held.iter().take(self.moved + 1).map(|(_, waiting)| waiting.tag.origin()).min()
-    }
-
     /// The number of samples that [`Sorter::pop`] may keep.
     pub(crate) fn capacity(&self) -> usize {
         if self.delay.is_zero() { 0 } else { HELD_MAX }
     }
 
-    pub(crate) fn push(&mut self, now: Duration, batch: BatchNumber, place: Place, queued: QueuedItem) {
+    pub(crate) fn push(&mut self, now: Duration, position: Position, queued: QueuedItem) {
         if now.saturating_sub(self.forgot_at) >= FORGET_AFTER {
             self.forgot_at = now;
             self.series.retain(|_, series| std::mem::take(&mut series.is_active));
         }
         let QueuedItem { key, item } = queued;
-        let mut waiting = QueueEntry {
-            tag: Tag {
-                batch,
-                place,
-                key,
-                at: item.timestamp,
-                is_late: false,
-                is_duplicate: false,
-                is_misplaced: false,
-            },
-            item,
-        };
+        let tag = Tag { position, key, at: item.timestamp, is_late: false, is_duplicate: false };
+        let mut waiting = QueueEntry { tag, item };
         let series = self.series.entry(key).or_default();
         series.is_active = true;
         if !waiting.is_exemplar() {
@@ -133,7 +111,6 @@ impl Sorter {
             self.sort();
         }
         let (_, mut waiting) = self.held.pop_front()?;
-        self.moved = self.moved.saturating_sub(1);
         let series = self.series.entry(waiting.tag.key).or_default();
         if !waiting.is_exemplar() {
             series.was_late = waiting.tag.at <= series.released;
@@ -146,7 +123,6 @@ impl Sorter {
 
     /// Sorts the samples of each unsorted series among the slots that the series has.
     fn sort(&mut self) {
-        self.moved = self.held.len();
         let mut slots: HashMap<u64, Vec<usize>, FixedState> =
             self.unsorted.drain().map(|key| (key, Vec::new())).collect();
         for (slot, (_, waiting)) in self.held.iter().enumerate() {
@@ -161,9 +137,7 @@ impl Sorter {
             if let Some(newest) = sorted.last() {
                 self.series.entry(key).or_default().pushed = newest.tag.at;
             }
-            for (slot, mut waiting) in slots.into_iter().zip(sorted) {
-                let has_overtaken = waiting.tag.batch > self.held[slot].1.tag.batch;
-                waiting.tag.is_misplaced |= has_overtaken && waiting.tag.batch >= self.unlisted_from;
+            for (slot, waiting) in slots.into_iter().zip(sorted) {
                 self.held[slot].1 = waiting;
             }
         }

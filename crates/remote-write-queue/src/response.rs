@@ -24,7 +24,7 @@ pub struct Response {
     pub histograms_written: String,
     /// `X-Prometheus-Remote-Write-Exemplars-Written`
     pub exemplars_written: String,
-    /// The first line of the body.
+    /// The beginning of the body.
     pub message: String,
 }
 
@@ -39,9 +39,6 @@ pub enum Outcome {
 }
 
 impl Response {
-    /// The status of a gateway that has waited in vain. It also stands for a request whose own time is over.
-    pub const TIMEOUT: u16 = 504;
-
     /// `retries_429` says whether status 429 leads to a retry.
     pub fn outcome(&self, retries_429: bool, now: TimestampMs) -> Outcome {
         match self.status {
@@ -64,15 +61,8 @@ impl Response {
     }
 
     /// Whether the message says that samples are too old. Prometheus says "out of bounds".
-    pub(crate) fn is_about_age(&self) -> bool {
+    pub fn is_about_age(&self) -> bool {
         self.message.contains("out of bounds") || self.message.contains("too old")
-    }
-
-    /// Whether the store may have refused samples because it has them, or newer ones. Thanos says so with 409.
-    pub(crate) fn may_be_about_order(&self) -> bool {
-        let message = self.message.trim();
-        let says_so = ["out of order", "out-of-order", "duplicate"].iter().any(|words| message.contains(words));
-        self.status == 409 || self.status == 400 && (says_so || message.is_empty())
     }
 
     /// What the store says it has written; `None` if it does not say.

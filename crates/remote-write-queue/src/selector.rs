@@ -239,8 +239,8 @@ impl Selector {
     }
 }
 
-/// The samples of a batch are sent in this order. It is the same for all senders, which checkpoints rely on. Series whose
-/// first labels are equal are next to each other, which compresses better.
+/// The samples of a batch are sent in this order. Series whose first labels are equal are
+/// next to each other, which compresses better.
 fn rank_of(id: SeriesId, labels: &Labels) -> u128 {
     let hash = |text: &str| {
         text.bytes().fold(0_u16, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into())).to_be_bytes()

@@ -1,12 +1,16 @@
 //! Logs what fails for an entry, but not each time: a store that is away fails several times per second.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use health::{Problem, Severity};
 use parking_lot::Mutex;
+use remote_write_queue::Refusal;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
+
+use crate::transport::describe_response;
 
 /// How often the same error, and drops for the same reason, are logged.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
@@ -14,6 +18,8 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 const FAILING_AFTER: Duration = Duration::from_secs(30);
 /// How long dropped samples stay a problem. Too short for a warning to become an alert after a single refusal.
 const DROP_SHOWN_FOR: Duration = Duration::from_secs(120);
+/// Unconfirmed samples that keep arising for this long are no repeats. A pause of [`DROP_SHOWN_FOR`] resets the time.
+const UNCONFIRMED_FOR_MAX: Duration = Duration::from_secs(300);
 
 /// Why samples do not reach the store, although the configuration asks for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,6 +33,10 @@ pub(crate) enum Loss {
     Refused,
     TooOld,
     CustomBuckets,
+    /// Refused samples that may be repeats, but whose age or duration speaks against that.
+    Unconfirmed,
+    /// Other refused samples that may be repeats. They are no problem.
+    Repeated,
 }
 
 impl Loss {
@@ -39,14 +49,16 @@ impl Loss {
             Loss::Refused => "the destination refuses them",
             Loss::TooOld => "they are older than sample_age_limit",
             Loss::CustomBuckets => "remote write 1.0 cannot express histograms with custom buckets",
+            Loss::Unconfirmed => "the destination refuses them, and may not have them from an earlier request",
+            Loss::Repeated => "the destination refuses them, and probably has them from an earlier request",
         }
     }
 
     fn severity(self) -> Severity {
         match self {
             Loss::Backlog | Loss::Unreadable | Loss::UnknownPosition | Loss::UnknownSeries => Severity::Critical,
-            // Without a checkpoint, samples that the store has already count as refused.
-            Loss::Refused | Loss::TooOld | Loss::CustomBuckets => Severity::Warning,
+            Loss::Refused | Loss::TooOld | Loss::CustomBuckets | Loss::Unconfirmed => Severity::Warning,
+            Loss::Repeated => Severity::Info,
         }
     }
 }
@@ -61,11 +73,9 @@ pub(crate) struct FailureLog {
 #[derive(Default)]
 struct State {
     failing: Option<OngoingFailure>,
-    /// The last response with which the store refused something.
-    refusal: String,
     drops: BTreeMap<Loss, Drops>,
-    /// Number of samples since the last tick that the store had already.
-    repeated: u64,
+    /// When unconfirmed samples began to arise, and when they last did.
+    unconfirmed: Option<Range<Instant>>,
 }
 
 struct OngoingFailure {
@@ -78,6 +88,7 @@ struct Drops {
     last: Instant,
     unlogged: u64,
     next_log: Instant,
+    refusal: Option<Refusal>,
 }
 
 impl FailureLog {
@@ -105,11 +116,20 @@ impl FailureLog {
         }
     }
 
-    /// The store has refused a request. [`FailureLog::dropped`] follows if that costs samples.
-    pub(crate) fn refused(&self, response: String) {
+    pub(crate) fn refused(&self, refusal: Refusal) {
         let mut state = self.state.lock();
         state.failing = None;
-        state.refusal = response;
+        let loss = if refusal.is_unconfirmed {
+            let now = Instant::now();
+            let ongoing = state.unconfirmed.take().filter(|times| now - times.end < DROP_SHOWN_FOR);
+            let since = ongoing.map_or(now, |times| times.start);
+            state.unconfirmed = Some(since..now);
+            let is_problem = now - since >= UNCONFIRMED_FOR_MAX || refusal.response.is_about_age();
+            if is_problem { Loss::Unconfirmed } else { Loss::Repeated }
+        } else {
+            Loss::Refused
+        };
+        self.record(&mut state, loss, refusal.counts.total(), Some(refusal));
     }
 
     /// The store has refused a request with metadata.
@@ -118,20 +138,10 @@ impl FailureLog {
         warn!(remote_name = self.remote_name, url = self.url, error, "the destination refused metadata");
     }
 
-    pub(crate) fn repeated(&self, count: u64) {
-        self.state.lock().repeated += count;
-    }
-
     pub(crate) fn dropped(&self, loss: Loss, count: u64) {
-        if count == 0 {
-            return;
+        if count > 0 {
+            self.record(&mut self.state.lock(), loss, count, None);
         }
-        let mut state = self.state.lock();
-        let now = Instant::now();
-        let drops = state.drops.entry(loss).or_insert(Drops { last: now, unlogged: 0, next_log: now });
-        drops.last = now;
-        drops.unlogged += count;
-        self.log_drops(&mut state, now);
     }
 
     /// Logs drops that came too soon after the last line. To be called regularly.
@@ -158,31 +168,47 @@ impl FailureLog {
             advice: "Bring the destination back, or correct its entry in remote_write.".to_owned(),
         });
         let worst = state.drops.iter().find(|(_, drops)| drops.last.elapsed() < DROP_SHOWN_FOR);
-        let dropping = worst.map(|(loss, _)| {
-            let response = if *loss == Loss::Refused { format!(": {}", state.refusal) } else { ".".to_owned() };
+        let dropping = worst.filter(|(loss, _)| **loss != Loss::Repeated).map(|(loss, drops)| {
+            let refusal = drops.refusal.as_ref();
+            let response = refusal.map_or(".".to_owned(), |one| format!(": {}", describe_response(&one.response)));
+            let advice = if refusal.is_some_and(|one| one.lacks_version_2) {
+                "The destination has no remote write 2.0, so one bad sample can cost others. If it is a Prometheus, \
+                 set out_of_order_time_window there, or upgrade it."
+            } else {
+                "Remove that cause; the log and the metrics say how many samples were dropped."
+            };
             Problem {
                 name: "NarthexRemoteWriteLosesSamples".to_owned(),
                 severity: loss.severity(),
                 subject: self.remote_name.clone(),
                 description: format!("Samples are not sent to {url}, because {}{response}", loss.reason()),
-                advice: "Remove that cause; the log and the metrics say how many samples were dropped.".to_owned(),
+                advice: advice.to_owned(),
             }
         });
         failing.into_iter().chain(dropping).collect()
     }
 
+    fn record(&self, state: &mut State, loss: Loss, count: u64, refusal: Option<Refusal>) {
+        let now = Instant::now();
+        let drops = state.drops.entry(loss).or_insert(Drops { last: now, unlogged: 0, next_log: now, refusal: None });
+        drops.last = now;
+        drops.unlogged += count;
+        drops.refusal = refusal;
+        self.log_drops(state, now);
+    }
+
     fn log_drops(&self, state: &mut State, due: Instant) {
         let FailureLog { remote_name, url, .. } = self;
-        if state.repeated > 0 {
-            let count = std::mem::take(&mut state.repeated);
-            info!(remote_name, url, count, "remote write skipped samples that the destination has already");
-        }
         for (loss, drops) in state.drops.iter_mut().filter(|(_, drops)| drops.unlogged > 0 && drops.next_log <= due) {
             let count = std::mem::take(&mut drops.unlogged);
             let reason = loss.reason();
             drops.next_log = Instant::now() + REPEAT_INTERVAL;
-            let error = (*loss == Loss::Refused).then_some(state.refusal.as_str());
-            error!(remote_name, url, count, reason, error, "remote write dropped samples; they are not sent again");
+            let error = drops.refusal.as_ref().map(|refusal| describe_response(&refusal.response));
+            if *loss == Loss::Repeated {
+                info!(remote_name, url, count, reason, error, "samples of remote write are unconfirmed");
+            } else {
+                error!(remote_name, url, count, reason, error, "remote write dropped samples; they are not sent again");
+            }
         }
     }
 }

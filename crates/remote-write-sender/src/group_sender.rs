@@ -276,18 +276,18 @@ impl State {
         self.marks.forget_before(needed_from);
         self.pulled.forget_before(needed_from);
         let entries = positions.into_iter().map(|saved| {
+            let shards = if self.sending.contains(&saved.id) { saved.shards } else { 0 };
             let EntryId { name, url, index } = saved.id;
             let mut sent = self.marks.sent(saved.next);
             merge_sent(&mut sent, &saved.sent);
             sent.insert(self.member.replica.clone(), saved.next.saturating_sub(1));
             let since = TimestampMs(saved.since);
-            SentProgress { name, url, index, since, is_in_copy: saved.is_in_copy, sent, checkpoint: saved.checkpoint }
+            SentProgress { name, url, index, since, is_in_copy: saved.is_in_copy, sent, shards }
         });
         let own = SendingStatus {
             member: self.member.replica.clone(),
             steady_since: membership.is_receiving.then_some(self.steady_since),
             abstains,
-            has_checkpoints: true,
             entries: entries.collect(),
         };
         *self.member.statuses.own.lock() = Some(own.clone());
@@ -302,7 +302,6 @@ impl State {
             turn.has_peers = !membership.peers.is_empty();
             turn.gained_at = membership.gained_at;
             turn.copy_end = self.copy_end;
-            turn.has_older_peer |= !self.earlier_versions.is_empty();
             let is_in_copy = positions.iter().any(|saved| saved.id == id && saved.is_in_copy);
             let may_come_back = self.incomplete_since.is_some_and(|since| since.elapsed() < ABSENCE_MAX);
             turn.sends &= !(is_in_copy && may_come_back) || self.sending.contains(&id);

@@ -10,7 +10,6 @@ mod group_sender;
 mod metadata;
 mod metrics;
 mod positions;
-mod progress;
 mod queue_task;
 mod reader;
 mod sample_log;
@@ -21,8 +20,7 @@ mod turn;
 
 pub use group_sender::{Group, GroupMember, Membership, Statuses, first_member_up, send_for_group};
 pub use metrics::SenderMetrics;
-pub use remote_write_queue::BatchName;
-pub use sample_log::{Batches, PeerPosition, SampleLog};
+pub use sample_log::{BatchName, Batches, PeerPosition, SampleLog};
 pub use sender::{Dependencies, Options, RefusedEntry, Sender};
-pub use transport::{HttpTransport, Post, PostError, PostOutcome, Transport};
+pub use transport::{HttpTransport, Post, PostError, Transport};
 pub use turn::Coverage;

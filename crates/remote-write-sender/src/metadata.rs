@@ -10,7 +10,8 @@ use remote_write::{compress, encode_metadata};
 use remote_write_queue::{Backoff, Outcome};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::queue_task::{Entry, describe};
+use crate::queue_task::Entry;
+use crate::transport::describe;
 
 /// Minimum of `send_interval`, for which the configuration allows zero.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -47,7 +48,7 @@ async fn send(entry: &Entry, families: u64, body: Bytes) {
         let posted = entry.post(RemoteWriteMessage::V1, attempt, body.clone()).await;
         let outcome = posted
             .as_ref()
-            .map_or(Outcome::Retry(None), |posted| posted.response.outcome(queue.retry_on_http_429, (entry.clock)()));
+            .map_or(Outcome::Retry(None), |response| response.outcome(queue.retry_on_http_429, (entry.clock)()));
         match outcome {
             Outcome::Retry(requested) => {
                 entry.failures.retried(&describe(&posted));

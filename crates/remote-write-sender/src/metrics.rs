@@ -131,6 +131,7 @@ entry_metrics! {
         enqueue_retries = "prometheus_remote_storage_enqueue_retries", "Total number of times enqueue has failed because a shards queue was full";
         bytes = "prometheus_remote_storage_bytes", "The total number of bytes of data (not metadata) sent by the queue after compression";
         metadata_bytes = "prometheus_remote_storage_metadata_bytes", "The total number of bytes of metadata sent by the queue after compression";
+        unconfirmed = "narthex_remote_write_unconfirmed_samples", "Samples, histograms and exemplars that the destination has refused, and may have from an earlier request";
         lost_records = "narthex_forwarder_lost_records", "Records of the log that were damaged or deleted before an entry of remote_write has read them";
     }
     gauges {
@@ -239,6 +240,7 @@ impl EntryMetrics {
         self.samples_failed.inc_by(report.failed.samples);
         self.exemplars_failed.inc_by(report.failed.exemplars);
         self.histograms_failed.inc_by(report.failed.histograms);
+        self.unconfirmed.inc_by(report.unconfirmed.total());
         self.dropped(Reason::TooOld, report.too_old);
         if let Some(newest) = report.newest_sent {
             let seconds = (newest / 1000) as f64;

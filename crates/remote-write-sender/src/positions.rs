@@ -8,9 +8,9 @@ use cluster::Replica;
 use disk::Disk;
 use parking_lot::Mutex;
 use remote_write_queue::Position;
-use role_api::{SentCheckpoint, SentProgress};
-use serde::{Deserialize, Serialize};
-use tokio::sync::Notify;
+use role_api::SentProgress;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
 
 /// Identifies an entry of `remote_write` through reloads and restarts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -58,9 +58,9 @@ pub(crate) struct SavedPosition {
     /// Whether the log may have samples from `next` on that this member has copied when it joined its group.
     #[serde(default)]
     pub(crate) is_in_copy: bool,
-    /// What was sent from `next` on.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) checkpoint: Option<SentCheckpoint>,
+    /// The number of shards of the last sender; 0 if it is unknown.
+    #[serde(default, alias = "checkpoint", deserialize_with = "read_shards")]
+    pub(crate) shards: u32,
     /// Up to these positions, the logs of other members were delivered or dropped.
     #[serde(skip)]
     pub(crate) sent: BTreeMap<Replica, Position>,
@@ -71,15 +71,7 @@ pub(crate) struct SavedPosition {
 
 impl SavedPosition {
     pub(crate) fn new(id: EntryId, next: Position, since: i64, is_in_copy: bool) -> SavedPosition {
-        SavedPosition {
-            id,
-            next,
-            since,
-            is_in_copy,
-            checkpoint: None,
-            sent: BTreeMap::new(),
-            reported: BTreeMap::new(),
-        }
+        SavedPosition { id, next, since, is_in_copy, shards: 0, sent: BTreeMap::new(), reported: BTreeMap::new() }
     }
 }
 
@@ -94,8 +86,6 @@ pub(crate) struct Positions {
     state: Mutex<State>,
     /// Held while the file is written.
     writing: Mutex<()>,
-    /// Asks for a save before the next interval.
-    pub(crate) is_due: Notify,
 }
 
 #[derive(Default)]
@@ -128,7 +118,7 @@ impl Positions {
 
     fn new(disk: Arc<dyn Disk>, folder: &Path, entries: Vec<SavedPosition>) -> Positions {
         let state = Mutex::new(State { entries, ..State::default() });
-        Positions { disk, folder: folder.to_owned(), state, writing: Mutex::default(), is_due: Notify::new() }
+        Positions { disk, folder: folder.to_owned(), state, writing: Mutex::default() }
     }
 
     pub(crate) fn all(&self) -> Vec<SavedPosition> {
@@ -180,6 +170,16 @@ impl Positions {
     }
 }
 
+/// Version 0.6 saved a checkpoint with a list of shards. The rest of it is not needed: `next` is before every unfinished sample.
+fn read_shards<'de, D: Deserializer<'de>>(from: D) -> Result<u32, D::Error> {
+    let saved = Value::deserialize(from)?;
+    let listed = || {
+        let checkpoint: Value = serde_json::from_str(saved["text"].as_str()?).ok()?;
+        Some(checkpoint["shards"].as_array()?.len() as u64)
+    };
+    Ok(saved.as_u64().or_else(listed).and_then(|count| u32::try_from(count).ok()).unwrap_or(0))
+}
+
 /// Earlier versions saved URLs with their tokens. Entries that differed only by these are identified by their index.
 fn without_tokens(mut entries: Vec<SavedPosition>) -> Vec<SavedPosition> {
     for at in 0..entries.len() {
@@ -199,8 +199,17 @@ mod tests {
 
     fn remembered(name: &str, next: Position) -> SavedPosition {
         let id = EntryId { name: name.into(), url: "http://h".into(), index: 0 };
-        let checkpoint = (next > 1).then(|| SentCheckpoint { at_ms: 7, text: r#"{"a":1}"#.into() });
-        SavedPosition { checkpoint, ..SavedPosition::new(id, next, 5, next > 2) }
+        SavedPosition { shards: 2, ..SavedPosition::new(id, next, 5, next > 2) }
+    }
+
+    #[test]
+    fn only_the_number_of_shards_is_read_of_a_released_checkpoint() {
+        for (text, shards) in [(r#"{"batches":[[0,1]],"shards":[{"batches":1},{"batches":0}]}"#, 2), ("damaged", 0)] {
+            let checkpoint = serde_json::json!({ "at_ms": 7, "text": text });
+            let saved = format!(r#"{{"name":"a","url":"http://h","next":1,"since":5,"checkpoint":{checkpoint}}}"#);
+            let read: SavedPosition = serde_json::from_str(&saved).unwrap();
+            assert_eq!(read, SavedPosition { shards, ..remembered("a", 1) });
+        }
     }
 
     #[test]

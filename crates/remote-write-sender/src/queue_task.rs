@@ -1,6 +1,6 @@
 //! The task of an entry of `remote_write`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,9 +11,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use model::{Clock, DurationMs, Labels, TimestampMs};
 use remote_write::{compress, encode_v1, encode_v2};
-use remote_write_queue::{
-    Checkpoint, Counts, Now, Outcome, Position, Queue, ReadBatch, Report, Request, Response, Selection, Selector,
-};
+use remote_write_queue::{Counts, Now, Position, Queue, Report, Request, Response, Selection, Selector, Verdict};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -23,12 +21,11 @@ use crate::failure_log::{FailureLog, Loss};
 use crate::metadata::send_metadata;
 use crate::metrics::{EntryMetrics, Reason, SenderMetrics};
 use crate::positions::{EntryId, Positions, SavedPosition};
-use crate::progress::Recorder;
 use crate::reader::{Read, Reader, limit};
-use crate::sample_log::SampleLog;
+use crate::sample_log::{PeerPosition, SampleLog};
 use crate::sender::Options;
 use crate::standby::{SkippedSamples, stand_by};
-use crate::transport::{Post, PostError, PostOutcome};
+use crate::transport::{Post, PostError, describe};
 use crate::turn::Turn;
 
 /// Minimum time between two reads of the log, so that many small batches are read together.
@@ -148,13 +145,6 @@ pub(crate) fn holder(id: &EntryId) -> String {
     format!("remote_write {} {} {}", id.index, id.name, id.url)
 }
 
-pub(crate) fn describe(posted: &Result<PostOutcome, PostError>) -> String {
-    match posted {
-        Ok(posted) => posted.text.clone(),
-        Err(e) => e.to_string(),
-    }
-}
-
 impl Entry {
     /// `None` if metadata is not sent. Remote write 2.0 has no requests for it.
     pub(crate) fn metadata_config(&self) -> Option<&MetadataConfig> {
@@ -163,8 +153,6 @@ impl Entry {
 
     fn report(&self, report: Report) {
         self.metrics.report(report);
-        self.failures.dropped(Loss::Refused, report.failed.total());
-        self.failures.repeated(report.repeated.total());
         self.failures.dropped(Loss::TooOld, report.too_old.total());
     }
 
@@ -179,7 +167,7 @@ impl Entry {
         message: RemoteWriteMessage,
         attempt: u32,
         body: Bytes,
-    ) -> Result<PostOutcome, PostError> {
+    ) -> Result<Response, PostError> {
         let (version, content_type) = match message {
             RemoteWriteMessage::V1 => ("0.1.0", "application/x-protobuf"),
             RemoteWriteMessage::V2 => ("2.0.0", "application/x-protobuf;proto=io.prometheus.write.v2.Request"),
@@ -196,17 +184,16 @@ impl Entry {
         let limit = self.config.timeout.to_std();
         let posted = timeout(limit, self.post.post(headers, body)).await;
         self.metrics.sent_batch_duration.observe(started.elapsed().as_secs_f64());
-        posted.unwrap_or_else(|_| {
-            let response = Response { status: Response::TIMEOUT, ..Response::default() };
-            Ok(PostOutcome { response, text: format!("no response within {limit:?}") })
-        })
+        posted.unwrap_or_else(|_| Err(PostError(format!("no response within {limit:?}"))))
     }
 
     /// Encodes the samples of a request and sends them once.
-    async fn send(&self, request: &Request) -> Result<PostOutcome, PostError> {
+    async fn send(&self, request: &Request) -> Result<Response, PostError> {
         let items = Arc::clone(&request.items);
-        let message = self.config.message;
-        let log = self.config.metadata.is_some().then(|| self.log.clone());
+        let message = request.message;
+        // Under 2.0, Prometheus can turn metadata into labels, which the same series would lack under 1.0.
+        let has_metadata = self.config.metadata.is_some() && message == self.config.message;
+        let log = has_metadata.then(|| self.log.clone());
         let encode = move || {
             compress(&match message {
                 RemoteWriteMessage::V1 => encode_v1(&items),
@@ -224,7 +211,7 @@ impl Entry {
 /// A read in progress. The reader comes back with the result.
 type ReadHandle = JoinHandle<(Reader, Option<u64>, Option<Read>)>;
 /// Requests in progress, with their shard.
-type Requests = FuturesUnordered<BoxFuture<'static, (usize, Result<PostOutcome, PostError>)>>;
+type Requests = FuturesUnordered<BoxFuture<'static, (usize, Result<Response, PostError>)>>;
 
 /// The state of an entry while its settings stay the same.
 struct SendState {
@@ -232,7 +219,8 @@ struct SendState {
     entry: Arc<Entry>,
     remembered: SavedPosition,
     queue: Queue,
-    recorder: Recorder,
+    /// Covers that were read, and that the queue has not passed.
+    covers: VecDeque<(Position, PeerPosition)>,
     started: Instant,
     /// `None` while a read is in progress.
     reader: Option<Reader>,
@@ -282,16 +270,10 @@ impl SendState {
             );
         }
         let first_end = *shared.log.end().borrow();
-        // A copy has the samples of the earlier sender in another order.
-        let encoded = remembered.checkpoint.as_ref().filter(|_| !remembered.is_in_copy);
-        let checkpoint = encoded.and_then(|checkpoint| Checkpoint::decode(&checkpoint.text));
-        if checkpoint.is_none() && encoded.is_some() {
-            warn!(remote_name, url, "the checkpoint of remote write is damaged: some samples may be sent again");
-        }
         let queue = Queue::new(config.queue.clone(), config.message, remembered.next, now);
         SendState {
-            queue: queue.with_sorting_delay(delay).resuming(checkpoint, first_end),
-            recorder: Recorder::default(),
+            queue: queue.with_sorting_delay(delay).resuming(remembered.shards as usize, first_end),
+            covers: VecDeque::new(),
             reader: Some(Reader { log: shared.log.clone(), selector, sent: remembered.reported.clone() }),
             shared: shared.clone(),
             entry: Arc::new(entry),
@@ -320,7 +302,6 @@ impl SendState {
             true = async { turns.wait_for(|turn| !turn.sends).await.is_ok() } => {}
         }
         entry.failures.pause();
-        self.recorder.expire();
         self.remember();
         self.remembered
     }
@@ -332,18 +313,12 @@ impl SendState {
         loop {
             let now = self.now();
             let last = *end.borrow_and_update();
-            if self.queue.next() > last {
-                self.queue.read_all(now.elapsed);
-            }
-            let open = requests.len();
+            self.queue.observe_end(now, last);
             while let Some(request) = self.queue.next_request(now) {
                 let entry = self.entry.clone();
                 requests.push(Box::pin(async move { (request.shard, entry.send(&request).await) }));
             }
             self.entry.report(self.queue.take_report());
-            if requests.len() > open || self.recorder.is_outdated(&self.queue) {
-                self.remember();
-            }
             self.wait_for_earlier_owner(turns.borrow().gained_at, now.wall);
             self.start_read(last);
             if self.flush_until.is_some() && self.reading.is_none() && self.queue.is_empty() {
@@ -442,10 +417,10 @@ impl SendState {
         match read {
             None => {}
             Some(Read::Samples { batches, covers, next, lost_records }) => {
-                self.recorder.add_covers(covers);
+                self.covers.extend(covers);
                 metrics.lost_records.inc_by(lost_records);
                 failures.dropped(Loss::Unreadable, lost_records);
-                for (position, name, selected) in batches {
+                for (position, selected) in batches {
                     self.shared.metrics.read(position, selected.read);
                     metrics.selected(selected.dropped);
                     failures.dropped(Loss::UnknownSeries, selected.dropped.unknown_series.total());
@@ -455,7 +430,7 @@ impl SendState {
                         let seconds = (newest / 1000) as f64;
                         metrics.highest_timestamp.set(seconds.max(metrics.highest_timestamp.get()));
                     }
-                    self.queue.push(now, ReadBatch { position, name, items: selected.items });
+                    self.queue.push(now, position, selected.items);
                 }
                 self.queue.read_to(next);
                 let (began, last) = self.read_began;
@@ -478,21 +453,15 @@ impl SendState {
         }
     }
 
-    fn answered(&mut self, shard: usize, posted: &Result<PostOutcome, PostError>) {
+    fn answered(&mut self, shard: usize, posted: &Result<Response, PostError>) {
         let now = self.now();
-        let outcome = self.queue.answered(now, shard, posted.as_ref().ok().map(|posted| &posted.response));
-        let report = self.queue.take_report();
         let failures = &self.entry.failures;
-        match outcome {
-            Outcome::Retry(_) => failures.retried(&describe(posted)),
-            Outcome::Rejected => failures.refused(describe(posted)),
-            Outcome::Delivered if report.failed.total() > 0 => {
-                failures.refused("the destination accepted the request, but did not confirm all samples".to_owned());
-            }
-            Outcome::Delivered => failures.succeeded(),
+        match self.queue.answered(now, shard, posted.as_ref().ok()) {
+            Verdict::Delivered => failures.succeeded(),
+            Verdict::Retried => failures.retried(&describe(posted)),
+            Verdict::Pending => {}
+            Verdict::Refused(refusal) => failures.refused(refusal),
         }
-        self.entry.report(report);
-        self.recorder.count_response();
         // Another member would send everything after the remembered position again.
         self.remember();
     }
@@ -512,10 +481,7 @@ impl SendState {
         let is_known = metrics.highest_sent_timestamp.get() > 0.0;
         let delay = if is_known { Duration::try_from_secs_f64(delay).unwrap_or_default() } else { Duration::ZERO };
         let now = self.now();
-        // The next sender must learn the number of shards.
-        if self.shared.positions.failures_in_a_row() == 0 {
-            self.queue.adapt(now, delay);
-        }
+        self.queue.adapt(now, delay);
         metrics.pending(self.queue.pending());
         metrics.shards.set(i64::try_from(self.queue.shard_count()).unwrap_or(i64::MAX));
         metrics.shards_desired.set(self.queue.shards_desired());
@@ -526,11 +492,11 @@ impl SendState {
     fn remember(&mut self) {
         self.remembered.next = self.queue.needed_from().max(self.skipped_to);
         self.remembered.is_in_copy &= self.remembered.next <= self.first_end;
-        let now = self.now();
-        let is_due = self.recorder.record(&mut self.queue, now, &mut self.remembered);
-        self.shared.remember(&self.remembered);
-        if is_due {
-            self.shared.positions.is_due.notify_one();
+        self.remembered.shards = u32::try_from(self.queue.shard_count()).unwrap_or(u32::MAX);
+        while let Some((_, cover)) = self.covers.pop_front_if(|(at, _)| *at < self.queue.needed_from()) {
+            let sent = self.remembered.sent.entry(cover.peer).or_default();
+            *sent = cover.position.max(*sent);
         }
+        self.shared.remember(&self.remembered);
     }
 }

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cluster::Replica;
-use remote_write_queue::{BatchName, Counts, Position, SelectedItems, Selector};
+use remote_write_queue::{Counts, Position, SelectedItems, Selector};
 
-use crate::sample_log::{PeerPosition, SampleLog};
+use crate::sample_log::{BatchName, PeerPosition, SampleLog};
 
 /// Maximum size of the batches that are read at once. A single batch is no longer than that.
 const READ_BYTES_MAX: usize = 1 << 20;
@@ -24,7 +24,7 @@ pub(crate) struct Reader {
 pub(crate) enum Read {
     Samples {
         /// The samples of each batch.
-        batches: Vec<(Position, BatchName, SelectedItems)>,
+        batches: Vec<(Position, SelectedItems)>,
         covers: Vec<(Position, PeerPosition)>,
         next: Position,
         /// Number of records that are damaged or were deleted.
@@ -50,7 +50,7 @@ impl Reader {
             let name = BatchName::of(&batch);
             let is_sent = |from: PeerPosition| self.sent.get(&from.peer).is_some_and(|sent| *sent >= from.position);
             if !self.log.pulled_from(name).is_some_and(is_sent) {
-                batches.push((position, name, self.selector.select(&batch, |ids| self.log.definitions(ids))));
+                batches.push((position, self.selector.select(&batch, |ids| self.log.definitions(ids))));
             }
         }
         Read::Samples { batches, covers: read.covers, next: read.next, lost_records: read.lost_records }

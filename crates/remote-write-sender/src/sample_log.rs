@@ -6,8 +6,22 @@ use std::sync::Arc;
 use batch::Batch;
 use cluster::Replica;
 use model::{Labels, Metadata, SeriesId, TimestampMs};
-use remote_write_queue::{BatchName, Position};
+use remote_write_queue::Position;
 use tokio::sync::watch;
+
+/// The name that a batch has in the logs of all members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct BatchName {
+    writer: u64,
+    seq: u64,
+}
+
+impl BatchName {
+    pub fn of(batch: &Batch) -> BatchName {
+        let header = batch.header();
+        BatchName { writer: header.writer, seq: header.seq }
+    }
+}
 
 /// A position in the log of another member.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -34,7 +34,7 @@ pub struct Options {
     pub flush_deadline: Duration,
     /// Maximum size of the log that waits for one entry. The oldest samples above it are not sent.
     pub backlog_bytes_max: u64,
-    /// How often changed positions are written to the disk. A sender with a backlog writes them more often.
+    /// How often changed positions are written to the disk.
     pub save_interval: Duration,
 }
 
@@ -319,7 +319,7 @@ impl Task {
 
 async fn save_positions(positions: Arc<Positions>, interval: Duration) {
     loop {
-        tokio::time::timeout(interval, positions.is_due.notified()).await.ok();
+        tokio::time::sleep(interval).await;
         if positions.have_changed() {
             save_in_background(&positions).await;
         }

@@ -9,7 +9,7 @@ use config::RemoteWriteConfig;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use httpclient::{Client, EnvironmentProxy, HeaderMap, HeaderName, HeaderValue, UnsupportedOption};
-use hyper::Method;
+use hyper::{Method, StatusCode};
 use remote_write_queue::Response;
 
 /// Maximum length of a response that is read. Prometheus answers remote write 2.0 with a line for each refused sample.
@@ -25,13 +25,6 @@ pub trait Transport: Send + Sync + 'static {
     fn open(&self, config: &RemoteWriteConfig) -> Result<Arc<dyn Post>, UnsupportedOption>;
 }
 
-/// A response, and its status with the first line of its text for the log.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PostOutcome {
-    pub response: Response,
-    pub text: String,
-}
-
 /// There was no response. The request may have arrived.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
@@ -39,11 +32,22 @@ pub struct PostError(pub String);
 
 pub trait Post: Send + Sync + 'static {
     /// Sends a compressed body with these headers, in addition to those of the configuration.
-    fn post(
-        &self,
-        headers: BTreeMap<&'static str, String>,
-        body: Bytes,
-    ) -> BoxFuture<'_, Result<PostOutcome, PostError>>;
+    fn post(&self, headers: BTreeMap<&'static str, String>, body: Bytes) -> BoxFuture<'_, Result<Response, PostError>>;
+}
+
+/// The status and the first line of a response, for the log.
+pub(crate) fn describe_response(response: &Response) -> String {
+    let status = response.status;
+    if (200..300).contains(&status) {
+        return "the destination accepted the request, but did not confirm all samples".to_owned();
+    }
+    let status = StatusCode::from_u16(status).map_or(status.to_string(), |known| known.to_string());
+    let line: String = response.message.lines().next().unwrap_or("").chars().take(ERROR_CHARS_MAX).collect();
+    format!("server returned HTTP status {status}: {line}")
+}
+
+pub(crate) fn describe(posted: &Result<Response, PostError>) -> String {
+    posted.as_ref().map_or_else(PostError::to_string, describe_response)
 }
 
 /// Sends requests over HTTP.
@@ -79,11 +83,7 @@ impl Transport for HttpTransport {
 }
 
 impl Post for HttpPost {
-    fn post(
-        &self,
-        headers: BTreeMap<&'static str, String>,
-        body: Bytes,
-    ) -> BoxFuture<'_, Result<PostOutcome, PostError>> {
+    fn post(&self, headers: BTreeMap<&'static str, String>, body: Bytes) -> BoxFuture<'_, Result<Response, PostError>> {
         async move {
             let mut all = self.headers.clone();
             for (name, value) in headers {
@@ -107,7 +107,6 @@ impl Post for HttpPost {
                 exemplars_written: header("x-prometheus-remote-write-exemplars-written"),
                 message: String::new(),
             };
-            let status = response.status_text();
             // Reading to the end keeps the connection open.
             let mut body = Vec::new();
             let mut read_bytes = 0;
@@ -117,11 +116,8 @@ impl Post for HttpPost {
                 read_bytes += chunk.len();
                 body.extend_from_slice(&chunk[..chunk.len().min(MESSAGE_BYTES_MAX - body.len())]);
             }
-            let body = String::from_utf8_lossy(&body);
-            body.lines().next().unwrap_or("").clone_into(&mut found.message);
-            let line: String = found.message.chars().take(ERROR_CHARS_MAX).collect();
-            let text = format!("server returned HTTP status {status}: {line}");
-            Ok(PostOutcome { response: found, text })
+            found.message = String::from_utf8_lossy(&body).into_owned();
+            Ok(found)
         }
         .boxed()
     }
@@ -163,7 +159,7 @@ mod tests {
         let logins =
             cloud_login::Environment::read(&|name: &str| (name == "AZURE_AUTHORITY_HOST").then(|| url.clone()));
         let store = HttpTransport { logins, ..HttpTransport::default() }.open(&config.remote_write[0]).unwrap();
-        let post = async || store.post(BTreeMap::new(), Bytes::new()).await.unwrap().response;
+        let post = async || store.post(BTreeMap::new(), Bytes::new()).await.unwrap();
         tokio::select! {
             [first, second] = async { [post().await, post().await] } => {
                 assert_eq!([first.status, second.status], [401, 200]);

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 use cluster::Replica;
 use model::TimestampMs;
 use remote_write_queue::Position;
-use role_api::{SendingStatus, SentCheckpoint, SentProgress};
+use role_api::{SendingStatus, SentProgress};
 
 use crate::positions::{EntryId, SavedPosition, continued};
 
@@ -34,10 +34,8 @@ pub(crate) struct Turn {
     pub(crate) assumed: Option<Progress>,
     /// If this member's log has a copy, it ends here at the latest.
     pub(crate) copy_end: Position,
-    /// The newest checkpoint of the other members.
-    pub(crate) checkpoint: Option<SentCheckpoint>,
-    /// Whether a member's version has no checkpoints. If it sends, all checkpoints become outdated.
-    pub(crate) has_older_peer: bool,
+    /// The number of shards of another member that sends, or 0.
+    pub(crate) shards: u32,
     /// How far other members say that the logs of all are done.
     pub(crate) sent: BTreeMap<Replica, Position>,
 }
@@ -66,10 +64,8 @@ impl Turn {
     /// Moves the position of a member that does not send.
     pub(crate) fn follow(&self, own: &mut SavedPosition) {
         merge_sent(&mut own.reported, &self.sent);
-        if self.has_older_peer {
-            own.checkpoint = None;
-        } else if time_of(self.checkpoint.as_ref()) > time_of(own.checkpoint.as_ref()) {
-            own.checkpoint.clone_from(&self.checkpoint);
+        if self.shards > 0 {
+            own.shards = self.shards;
         }
         for report in &self.reports {
             // A member that got the entry later has skipped samples for which this one is responsible.
@@ -99,8 +95,7 @@ pub(crate) fn turns(own: &SendingStatus, heard: &[SendingStatus], pulled: &Marks
         (status.steady_since.is_none(), entry.since, entry.is_in_copy, status.steady_since, status.member.clone())
     };
     let own_ids = ids(own);
-    let has_older_peer = heard.iter().any(|peer| !peer.has_checkpoints);
-    let mut turns = vec![Turn { sends: !own.abstains, has_older_peer, ..Turn::default() }; own_ids.len()];
+    let mut turns = vec![Turn { sends: !own.abstains, ..Turn::default() }; own_ids.len()];
     for peer in heard {
         for (at, same) in continued(&ids(peer), &own_ids).into_iter().enumerate() {
             let Some(theirs) = same.map(|same| &peer.entries[same]) else { continue };
@@ -111,9 +106,7 @@ pub(crate) fn turns(own: &SendingStatus, heard: &[SendingStatus], pulled: &Marks
             // A member that got the entry later has skipped samples for which this one is responsible.
             if theirs.since <= own.entries[at].since {
                 merge_sent(&mut turns[at].sent, &theirs.sent);
-                if time_of(theirs.checkpoint.as_ref()) > time_of(turns[at].checkpoint.as_ref()) {
-                    turns[at].checkpoint.clone_from(&theirs.checkpoint);
-                }
+                turns[at].shards = theirs.shards.max(turns[at].shards);
             }
         }
     }
@@ -143,10 +136,6 @@ pub(crate) fn awaited_store(
         is_needed && !can_send(entry) && staying.len() < member_count.div_ceil(2)
     };
     own.entries.iter().enumerate().find(is_awaited).map(|(_, entry)| entry.url.clone())
-}
-
-fn time_of(checkpoint: Option<&SentCheckpoint>) -> Option<i64> {
-    checkpoint.map(|checkpoint| checkpoint.at_ms)
 }
 
 fn ids(status: &SendingStatus) -> Vec<EntryId> {
@@ -215,7 +204,6 @@ mod tests {
             member: replica(name),
             steady_since: steady_since.map(TimestampMs),
             abstains: false,
-            has_checkpoints: true,
             entries: vec![SentProgress {
                 name: String::new(),
                 url,
@@ -223,7 +211,7 @@ mod tests {
                 since,
                 is_in_copy: false,
                 sent,
-                checkpoint: None,
+                shards: 0,
             }],
         }
     }
@@ -284,17 +272,14 @@ mod tests {
     }
 
     #[test]
-    fn a_member_takes_the_newest_checkpoint_unless_an_older_version_may_send() {
-        let checkpoint = |at_ms| Some(SentCheckpoint { at_ms, text: "".into() });
-        for (since, at_ms, has_checkpoints, expected) in
-            [(5, 8, true, Some(8)), (5, 6, true, Some(7)), (6, 8, true, Some(7)), (5, 8, false, None)]
-        {
-            let mut peer = SendingStatus { has_checkpoints, ..status("b", since, None) };
-            peer.entries[0].checkpoint = checkpoint(at_ms);
-            let (id, turn) = turns(&status("a", 5, None), &[peer], &Marks::default()).remove(0);
-            let mut own = SavedPosition { checkpoint: checkpoint(7), ..SavedPosition::new(id, 1, 5, false) };
+    fn a_member_takes_the_number_of_shards_from_the_sender() {
+        for (shards, expected) in [(3, 3), (0, 7)] {
+            let mut heard = [status("b", 5, None), status("c", 5, None)];
+            heard[0].entries[0].shards = shards;
+            let (id, turn) = turns(&status("a", 5, None), &heard, &Marks::default()).remove(0);
+            let mut own = SavedPosition { shards: 7, ..SavedPosition::new(id, 1, 5, false) };
             turn.follow(&mut own);
-            assert_eq!(time_of(own.checkpoint.as_ref()), expected, "{since} {at_ms} {has_checkpoints}");
+            assert_eq!(own.shards, expected);
         }
     }
 

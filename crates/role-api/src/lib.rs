@@ -28,7 +28,7 @@ pub use member::{
 pub use member::{ChangesReply, ChangesRequest};
 pub use read_scope::{Barrier, Barriers, ReadScope, Reads, Vouched};
 pub use scraping::{ScrapingNode, ScrapingNodes};
-pub use sending::{SendingStatus, SentCheckpoint, SentProgress};
+pub use sending::{SendingStatus, SentProgress};
 pub use store::{BlockOutline, Index, IndexEntry, ManifestReply, Store, StoreLabels, StoreSeries, Stores};
 pub use task::{HeadInput, TaskInput, TaskMessage, TaskNode, TaskRequest};
 pub use usage::{UsageNode, UsageNodes};

@@ -1,12 +1,10 @@
 //! What the members of a group tell each other about `remote_write`.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use cluster::Replica;
 use model::TimestampMs;
 use replication::Position;
-use serde::{Deserialize, Serialize};
 
 /// Whether a member can send, and how far the samples of its log are sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,8 +16,6 @@ pub struct SendingStatus {
     pub steady_since: Option<TimestampMs>,
     /// Whether it sends nothing in any case: it is being filled, or it stops.
     pub abstains: bool,
-    /// Whether its version has checkpoints.
-    pub has_checkpoints: bool,
     /// Its entries of `remote_write`.
     pub entries: Vec<SentProgress>,
 }
@@ -40,15 +36,6 @@ pub struct SentProgress {
     pub is_in_copy: bool,
     /// For this member and others: up to this position of their logs, everything was delivered or dropped.
     pub sent: BTreeMap<Replica, Position>,
-    /// The newest checkpoint that the member knows.
-    pub checkpoint: Option<SentCheckpoint>,
-}
-
-/// How far each shard of a sender has come.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SentCheckpoint {
-    /// The sender's time, or later if an earlier checkpoint of the entry has that.
-    pub at_ms: i64,
-    /// An encoded `remote_write_queue::Checkpoint`.
-    pub text: Arc<str>,
+    /// The number of shards if the member sends the entry, else 0. The next sender begins with as many.
+    pub shards: u32,
 }

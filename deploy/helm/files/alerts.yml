@@ -232,11 +232,12 @@ groups:
       - alert: NarthexRemoteWriteLosesSamples
         expr: |
           sum by (cluster, namespace, job, instance, remote_name, url) (
-            rate(prometheus_remote_storage_samples_failed_total[5m])
+            rate(prometheus_remote_storage_samples_failed_total[5m]) > 0
+            or rate(narthex_remote_write_unconfirmed_samples_total[3m])
             or rate(prometheus_remote_storage_samples_dropped_total{reason=~"backlog_limit|unintentionally_dropped_series"}[5m])
           ) > 0
           and on (job, instance) prometheus_build_info{revision=~"narthex-.+"}
-        # In a cluster, an ingester that takes over sends two minutes of samples again. Some stores refuse them.
+        # After a restart or a takeover, the sender repeats samples. Some stores refuse them.
         for: 10m
         labels: {severity: critical}
         annotations:

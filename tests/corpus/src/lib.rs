@@ -86,7 +86,6 @@ pub const TARGETS: &[(&str, Run)] = &[
     ("regexp", regexp::fuzzing::fuzz_regexp),
     ("relabel", relabel::fuzzing::fuzz_relabel),
     ("remotewrite_body", remote_write::fuzzing::fuzz_body),
-    ("remotewrite_checkpoint", remote_write_queue::fuzzing::fuzz_checkpoint),
     ("remotewrite_request", remote_write::fuzzing::fuzz_write_request),
     ("remotewrite_v2_request", remote_write::fuzzing::fuzz_v2_request),
     ("rules_changes", rules::fuzzing::fuzz_alert_changes),

@@ -24,8 +24,8 @@ use tokio::sync::watch;
 use super::small_selects::SmallSelects;
 use super::{Link, Messages, ReadError};
 use crate::entries::{NamedEntry, SentEntry};
-use crate::record::WithCheckpoints;
 use crate::record::{PushResponse, ReadReplies, merge_neighbours};
+use crate::record::{shards_of, with_shards};
 use crate::short_ids::{self, PushedIdBytes};
 use crate::{MESSAGE_BYTES_MAX, Traffic};
 
@@ -151,7 +151,7 @@ impl Remote {
         let timeout = link.limits.stream_timeout;
         let id_bytes = if known.is_some() { short_ids::FETCHED } else { ShortIdBytes::FULL };
         let short_id_bytes = self.is_compact().then_some(id_bytes.get() as u32);
-        let request = link.framed_with(fetch, RequestFields { short_id_bytes }, timeout);
+        let request = link.framed_with(fetch, RequestFields { short_id_bytes, ..Default::default() }, timeout);
         let mut client = client(link);
         let (batch_count, reading) = link.clone().stream::<Option<usize>>(timeout, client.fetch(request)).await?;
         let messages: Vec<Bytes> = reading.collect().await?;
@@ -278,17 +278,19 @@ impl Member for RemoteMember {
     }
 
     fn sending(&self, status: SendingStatus) -> Answer<Option<SendingStatus>> {
-        let link = self.link();
+        let link = self.0.replication_link.clone();
         Box::pin(async move {
             let timeout = link.limits.short_timeout;
             let mut client = client(&link);
-            let request = link.framed(&WithCheckpoints(status.clone()), timeout);
-            let call = client.sending_with_checkpoints(request);
-            if let Some(reply) = link.unary_if_known::<Option<WithCheckpoints>>(timeout, call).await? {
-                return Ok(reply.map(|reply| reply.0));
-            }
-            let call = client.sending(link.framed(&status, timeout));
-            Ok(link.unary_if_known::<Option<SendingStatus>>(timeout, call).await?.flatten())
+            let fields = RequestFields { sending_shards: shards_of(&status), ..Default::default() };
+            let mut shards = Vec::new();
+            let call = async {
+                let mut response = client.sending(link.framed_with(&status, fields, timeout)).await?;
+                shards = response.get_mut().fields.take().unwrap_or_default().sending_shards;
+                Ok(response)
+            };
+            let reply = link.unary_if_known::<Option<SendingStatus>>(timeout, call).await?;
+            Ok(reply.flatten().map(|theirs| with_shards(theirs, &shards)))
         })
     }
 

@@ -2,31 +2,20 @@
 
 use cluster::DecodeError;
 use cluster::codec::Encoder;
-use role_api::{SendingStatus, SentCheckpoint, SentProgress};
+use role_api::{SendingStatus, SentProgress};
 
 use super::{Record, Source};
 
-/// The encoding of [`SendingStatus`] itself has no checkpoints, because older versions read it.
-#[derive(Debug)]
-pub(crate) struct WithCheckpoints(pub(crate) SendingStatus);
+/// The numbers of shards travel beside the frame, whose layout is released.
+pub(crate) fn shards_of(status: &SendingStatus) -> Vec<u32> {
+    status.entries.iter().map(|entry| entry.shards).collect()
+}
 
-impl Record for WithCheckpoints {
-    const BYTES_MIN: usize = SendingStatus::BYTES_MIN;
-
-    fn put(&self, out: &mut Encoder) {
-        self.0.put(out);
-        for entry in &self.0.entries {
-            entry.checkpoint.as_ref().map(|checkpoint| (checkpoint.at_ms, checkpoint.text.clone())).put(out);
-        }
+pub(crate) fn with_shards(mut status: SendingStatus, shards: &[u32]) -> SendingStatus {
+    for (entry, count) in status.entries.iter_mut().zip(shards) {
+        entry.shards = *count;
     }
-
-    fn get(from: &mut Source<'_>) -> Result<WithCheckpoints, DecodeError> {
-        let mut status = SendingStatus { has_checkpoints: true, ..Record::get(from)? };
-        for entry in &mut status.entries {
-            entry.checkpoint = Option::get(from)?.map(|(at_ms, text)| SentCheckpoint { at_ms, text });
-        }
-        Ok(WithCheckpoints(status))
-    }
+    status
 }
 
 impl Record for SendingStatus {
@@ -44,7 +33,6 @@ impl Record for SendingStatus {
             member: Record::get(from)?,
             steady_since: Record::get(from)?,
             abstains: Record::get(from)?,
-            has_checkpoints: false,
             entries: Record::get(from)?,
         })
     }
@@ -70,7 +58,7 @@ impl Record for SentProgress {
             since: Record::get(from)?,
             is_in_copy: Record::get(from)?,
             sent: Record::get(from)?,
-            checkpoint: None,
+            shards: 0,
         })
     }
 }

@@ -21,8 +21,8 @@ use tonic::{Request, Response, Status};
 use super::{AdmittedCall, Gate, OVERHEAD_BYTES, Own, ReplyStream, deadline, reply, within};
 use crate::entries::{EntryName, ReceivedEntries};
 use crate::message_stream::{messages, series_messages};
-use crate::record::WithCheckpoints;
 use crate::record::{PushResponse, ReadReplies, encode, split_large};
+use crate::record::{shards_of, with_shards};
 use crate::{MESSAGE_BYTES_MAX, SELECTIONS_MAX, map_header, short_ids};
 
 /// Maximum length of all batches that the member is processing. Further pushes are rejected as overload.
@@ -248,14 +248,11 @@ impl Ingester for IngesterService {
     }
 
     async fn sending(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
-        let (call, status) = self.gate.admit::<SendingStatus>(request)?;
-        call.unary(self.member.sending(status)).await
-    }
-
-    async fn sending_with_checkpoints(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
-        let (call, WithCheckpoints(status)) = self.gate.admit(request)?;
-        let reply = self.member.sending(status);
-        call.unary(Box::pin(async { Ok(reply.await?.map(WithCheckpoints)) })).await
+        let (mut call, status) = self.replication_gate.admit::<SendingStatus>(request)?;
+        let shards = call.request_fields.take().unwrap_or_default().sending_shards;
+        let own = call.wait(self.member.sending(with_shards(status, &shards))).await?;
+        call.reply_fields.get_or_insert_default().sending_shards = own.as_ref().map(shards_of).unwrap_or_default();
+        call.respond(&own)
     }
 
     async fn labels(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {

@@ -222,17 +222,12 @@ async fn the_status_of_remote_write_arrives_unchanged() {
     let name = "name".to_owned();
     let url = "http://store".to_owned();
     let sent = [(own.clone(), 7)].into();
-    let checkpoint = Some(role_api::SentCheckpoint { at_ms: 4, text: "shards".into() });
     let since = TimestampMs(2);
-    let entries = vec![role_api::SentProgress { name, url, index: 1, since, is_in_copy: true, sent, checkpoint }];
+    let entries = vec![role_api::SentProgress { name, url, index: 1, since, is_in_copy: true, sent, shards: 4 }];
     let steady_since = Some(TimestampMs(3));
-    let status = role_api::SendingStatus { member: own, steady_since, abstains: true, has_checkpoints: true, entries };
+    let status = role_api::SendingStatus { member: own, steady_since, abstains: true, entries };
     assert_eq!(member.sending(status.clone()).await, Ok(Some(status.clone())));
 
-    node.unknown.lock().push("SendingWithCheckpoints");
-    let mut of_older_version = role_api::SendingStatus { has_checkpoints: false, ..status.clone() };
-    of_older_version.entries[0].checkpoint = None;
-    assert_eq!(member.sending(status.clone()).await, Ok(Some(of_older_version)));
     node.unknown.lock().push("Sending");
     assert_eq!(member.sending(status).await, Ok(None));
 }

@@ -27,15 +27,14 @@ const START: TimestampMs = TimestampMs(1_700_000_000_000);
 const REDIRECTS: [&str; 3] = ["answer-301", "answer-302", "answer-308"];
 
 /// Where Narthex intentionally sends something else, as [`shown`] prints it. It sends what Prometheus loses at a restart,
-/// samples from before its start, the parts of a refused request, and no empty requests when all samples are too old.
+/// samples from before its start, a refused request again as 2.0, and no empty requests when all samples are too old.
 const DIFFERENCES: [(&str, &[&str]); 5] = [
     ("old-samples", &[r#": {__name__="a"} 1 @w0, {__name__="b"} 1 @w1"#]),
     (
         "answer-400",
         &[
             r#": {__name__="a"} 1 @w0, {__name__="b"} 1 @w0"#,
-            r#": {__name__="a"} 1 @w0"#,
-            r#": {__name__="b"} 1 @w0"#,
+            r#": {__name__="a"} 1 @w0, {__name__="b"} 1 @w0"#,
             r#": {__name__="c"} 1 @w1"#,
         ],
     ),

@@ -309,7 +309,7 @@ impl Cluster {
     }
 
     /// The store has every sample, and the members have released their logs. Returns how many samples were sent
-    /// more than once. Each counts once: how often a refused request is halved depends on how timers have cut it.
+    /// more than once.
     async fn check(&mut self, case: &str) -> usize {
         self.open_store(true);
         self.run(20).await;

@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use disk::{Disk, SimDisk};
 use model::{Labels, Metadata, SampleValue, TimestampMs};
+use remote_write_queue::Response;
 use remote_write_sender::{Dependencies, Options, Sender, SenderMetrics};
 use tokio::time::{Instant, sleep};
 
 use crate::fake_log::FakeLog;
-use crate::store::{FakeTransport, Store};
+use crate::store::{Answer, FakeTransport, Store};
 
 const START: i64 = 1_700_000_000_000;
 
@@ -207,4 +208,28 @@ async fn metadata_is_sent_at_intervals_until_it_arrives() {
         process.store.seen.lock().unwrap().iter().map(|seen| seen.families.clone()).collect();
     assert_eq!(families, [vec!["a", "b"], vec!["c"], vec!["a", "b"], vec!["c"]]);
     sender.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn unconfirmed_samples_are_a_problem_if_they_are_too_old_or_keep_arising() {
+    for (message, quiet_minutes) in [("out of order sample", 5), ("out of bounds", 0)] {
+        let answer = |status| {
+            let response = Response { status, message: message.to_owned(), ..Response::default() };
+            Answer { response: Some(response), ..Answer::default() }
+        };
+        let mut process = Process::new(FakeLog::new());
+        process.store = Arc::new(Store::new([502, 400, 415].repeat(6).into_iter().map(answer).collect()));
+        let sender = process.start("{url: 'http://store', metadata_config: {send: false}}");
+        seconds(1).await;
+        for minute in 0..=quiet_minutes {
+            assert!(sender.problems().is_empty(), "{message}, minute {minute}");
+            process.write("a", minute);
+            seconds(65).await;
+        }
+        let problem = sender.problems().remove(0);
+        assert!(problem.description.ends_with(&format!("400 Bad Request: {message}")), "{problem:?}");
+        assert!(problem.advice.contains("out_of_order_time_window"), "{problem:?}");
+        seconds(120).await;
+        assert!(sender.problems().is_empty());
+    }
 }

@@ -11,7 +11,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use httpclient::UnsupportedOption;
 use remote_write_queue::Response;
-use remote_write_sender::{Post, PostError, PostOutcome, Transport};
+use remote_write_sender::{Post, PostError, Transport};
 use tokio::time::Instant;
 
 use crate::decode::{Sample, decode};
@@ -42,7 +42,7 @@ pub(crate) struct Store {
     /// How long it takes to respond, if there are no `answers`. It stores the samples first.
     pub(crate) delay: Duration,
     pub(crate) seen: Mutex<Vec<Seen>>,
-    /// If set, the timestamps of each series, and the store refuses a whole request for an older one, like Prometheus.
+    /// If set, the timestamps of each series, and the store refuses older ones, like Prometheus.
     pub(crate) in_order: Option<Mutex<BTreeMap<String, Vec<i64>>>>,
 }
 
@@ -59,21 +59,22 @@ impl Store {
         Store { answers, is_open: AtomicBool::new(true), delay: Duration::ZERO, seen: Mutex::default(), in_order: None }
     }
 
-    /// Stores the samples, unless one of them is out of order.
-    fn takes(&self, samples: &[Sample]) -> bool {
-        let Some(in_order) = &self.in_order else { return true };
+    /// Returns the number of stored samples. Under 1.0, one that is out of order costs the whole request.
+    fn take(&self, samples: &[Sample], is_second: bool) -> usize {
+        let Some(in_order) = &self.in_order else { return samples.len() };
         let mut stored = in_order.lock().unwrap();
-        let mut newest = BTreeMap::new();
-        let is_in_order = samples.iter().all(|Sample { series, at, .. }| {
-            let last = newest.insert(series, *at).or_else(|| stored.get(series)?.last().copied());
-            last.is_none_or(|last| last <= *at)
-        });
-        for sample in samples.iter().filter(|_| is_in_order) {
-            let times = stored.entry(sample.series.clone()).or_default();
-            times.push(sample.at);
-            times.dedup();
+        let is_valid = |sample: &&Sample| stored.get(&sample.series).and_then(|times| times.last()) <= Some(&sample.at);
+        let valid: Vec<&Sample> = samples.iter().filter(is_valid).collect();
+        if valid.len() < samples.len() && !is_second {
+            return 0;
         }
-        is_in_order
+        for sample in &valid {
+            let times = stored.entry(sample.series.clone()).or_default();
+            if times.last() < Some(&sample.at) {
+                times.push(sample.at);
+            }
+        }
+        valid.len()
     }
 
     /// The values of all samples that have arrived.
@@ -84,11 +85,7 @@ impl Store {
 }
 
 impl Post for Store {
-    fn post(
-        &self,
-        headers: BTreeMap<&'static str, String>,
-        body: Bytes,
-    ) -> BoxFuture<'_, Result<PostOutcome, PostError>> {
+    fn post(&self, headers: BTreeMap<&'static str, String>, body: Bytes) -> BoxFuture<'_, Result<Response, PostError>> {
         async move {
             if !self.is_open.load(Ordering::Relaxed) {
                 return Err(PostError("connection refused".to_owned()));
@@ -102,7 +99,12 @@ impl Post for Store {
                 seen.push(Seen { at: Instant::now(), headers, samples: samples.clone(), families });
                 answer
             };
-            let accepted = Response { status: if self.takes(&samples) { 204 } else { 400 }, ..Response::default() };
+            let written = self.take(&samples, is_second);
+            let accepted = Response {
+                status: if written == samples.len() { 204 } else { 400 },
+                samples_written: if is_second { written.to_string() } else { String::new() },
+                ..Response::default()
+            };
             let answer = answer.unwrap_or(Answer { response: Some(accepted), confirms: true, delay: self.delay });
             tokio::time::sleep(answer.delay).await;
             let mut response = answer.response.ok_or_else(|| PostError("connection reset".to_owned()))?;
@@ -111,7 +113,7 @@ impl Post for Store {
                 response.samples_written = (samples.len() - histograms).to_string();
                 response.histograms_written = histograms.to_string();
             }
-            Ok(PostOutcome { text: format!("status {}", response.status), response })
+            Ok(response)
         }
         .boxed()
     }

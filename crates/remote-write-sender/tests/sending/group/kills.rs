@@ -1,7 +1,5 @@
 //! Seeded kills of the sender, while the logs of members differ in order and the store takes 100 ms for a request.
 
-use std::collections::BTreeSet;
-
 use harness::Random;
 
 use super::*;
@@ -93,18 +91,10 @@ impl Model {
         self.cluster.store.in_order.as_ref().unwrap().lock().unwrap().values().map(Vec::len).sum()
     }
 
-    /// The samples that were in requests of this time.
-    fn sent(&self, time: impl std::ops::RangeBounds<Instant>) -> BTreeSet<(String, i64)> {
-        let seen = self.cluster.store.seen.lock().unwrap();
-        let samples = seen.iter().filter(|seen| time.contains(&seen.at)).flat_map(|seen| &seen.samples);
-        samples.map(|sample| (sample.series.clone(), sample.at)).collect()
-    }
-
     /// Runs until the store gets samples that it lacks, which may take 10 seconds beyond the takeover.
     async fn await_new_samples(&mut self, case: &str) {
         let began = Instant::now();
         let stored = self.stored_count();
-        // Probes alone are not enough.
         while self.stored_count() < stored + SERIES_PER_JOB {
             assert!(began.elapsed() <= TAKEOVER + Duration::from_secs(10), "{case}: nothing new arrives");
             self.run(1).await;
@@ -170,17 +160,14 @@ async fn check(story: Story, seed: u64) {
     }
     sleep(Duration::from_millis(model.random.below(1000))).await;
     model.cluster.kill(0).await;
-    let killed = Instant::now();
     if matches!(story, Story::Alone) {
         model.cluster.start(0);
     }
     model.await_new_samples(case).await;
-    let mut allowed = model.sent(killed - Duration::from_millis(2100)..=killed).len() + 3 * SERIES_PER_JOB;
     if matches!(story, Story::TwoKills) {
         model.assert_no_loss_is_reported(case);
         model.cluster.kill(1).await;
         model.await_new_samples(case).await;
-        allowed *= 2;
     }
     let _old_group = if matches!(story, Story::Move) { Some(model.move_series(case).await) } else { None };
     model.run(20).await;
@@ -194,8 +181,6 @@ async fn check(story: Story, seed: u64) {
         let missing: Vec<_> = times.iter().filter(|at| !stored[series].contains(at)).collect();
         assert!(missing.is_empty(), "{case}: {series} lacks {missing:?}");
     }
-    let repeated = model.sent(..=killed).intersection(&model.sent(killed + Duration::from_millis(1)..)).count();
-    assert!(repeated <= allowed, "{case}: {repeated} samples were sent twice, of {allowed} that are in doubt");
 }
 
 #[tokio::test(start_paused = true)]

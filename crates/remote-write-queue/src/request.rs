@@ -1,0 +1,167 @@
+//! A request, from its first attempt to its final response.
+//!
+//! Prometheus refuses a whole request of remote write 1.0 for one bad sample. Under 2.0, the same URL stores the rest. So
+//! a 400 to 1.0 is followed by the same samples as 2.0. The two are a *pair*, and count as one attempt.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use config::{QueueConfig, RemoteWriteMessage};
+use remote_write::SentItem;
+
+use crate::response::{Backoff, Outcome, Response};
+use crate::shard::{QueueEntry, Tag};
+use crate::{Counts, Now, Position};
+
+/// After this many pairs whose second request has failed, the 400 is final. A store may answer all of 2.0 with 5xx.
+const PAIRS_MAX: u32 = 10;
+
+/// Samples that the store has not written, or not confirmed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    pub response: Response,
+    pub counts: Counts,
+    /// Whether the store may have refused them because it has them already.
+    pub is_unconfirmed: bool,
+    /// Whether the store has no remote write 2.0, and may have refused valid samples because of others.
+    pub lacks_version_2: bool,
+}
+
+/// What follows a response.
+pub(crate) enum Step {
+    Retry,
+    SendAsVersion2,
+    Delivered,
+    Refused(Refusal),
+}
+
+pub(crate) struct OpenRequest {
+    pub(crate) items: Arc<Vec<SentItem>>,
+    /// The tag of each item.
+    pub(crate) tags: Vec<Tag>,
+    /// Number of failed attempts.
+    pub(crate) attempt: u32,
+    /// `None` while a response is awaited.
+    pub(crate) send_at: Option<Duration>,
+    configured: RemoteWriteMessage,
+    backoff: Backoff,
+    /// The 400 with which the current pair began.
+    first_response: Option<Response>,
+    pairs: u32,
+    /// Whether it is a [part](crate::parts) of a refused request.
+    is_part: bool,
+    /// Whether an attempt with its samples has failed. It may have arrived.
+    has_failed: bool,
+}
+
+impl OpenRequest {
+    pub(crate) fn new(samples: Vec<QueueEntry>, config: &QueueConfig, configured: RemoteWriteMessage) -> OpenRequest {
+        let (tags, items) = samples.into_iter().map(|sample| (sample.tag, sample.item)).unzip();
+        OpenRequest {
+            items: Arc::new(items),
+            tags,
+            attempt: 0,
+            send_at: Some(Duration::ZERO),
+            configured,
+            backoff: Backoff::new(config.backoff_min.to_std(), config.backoff_max.to_std()),
+            first_response: None,
+            pairs: 0,
+            is_part: false,
+            has_failed: false,
+        }
+    }
+
+    pub(crate) fn part(&self, samples: Vec<QueueEntry>, config: &QueueConfig) -> OpenRequest {
+        OpenRequest { is_part: true, has_failed: self.has_failed, ..OpenRequest::new(samples, config, self.configured) }
+    }
+
+    pub(crate) fn message(&self) -> RemoteWriteMessage {
+        if self.first_response.is_some() { RemoteWriteMessage::V2 } else { self.configured }
+    }
+
+    /// Whether this queue has sent its samples before.
+    pub(crate) fn is_retry(&self) -> bool {
+        self.has_failed || self.is_part || self.first_response.is_some()
+    }
+
+    pub(crate) fn samples(&self) -> Vec<QueueEntry> {
+        let pairs = self.tags.iter().zip(self.items.iter());
+        pairs.map(|(tag, item)| QueueEntry { tag: *tag, item: item.clone() }).collect()
+    }
+
+    /// Removes and returns the samples before a timestamp.
+    pub(crate) fn remove_before(&mut self, oldest: i64) -> Vec<QueueEntry> {
+        if self.items.iter().all(|item| item.timestamp >= oldest) {
+            return Vec::new();
+        }
+        let (kept, removed): (Vec<_>, _) = self.samples().into_iter().partition(|one| one.item.timestamp >= oldest);
+        let (tags, items) = kept.into_iter().map(|sample| (sample.tag, sample.item)).unzip();
+        self.tags = tags;
+        self.items = Arc::new(items);
+        removed
+    }
+
+    /// An earlier sender may have sent the log up to `inherited_until`.
+    pub(crate) fn answered(
+        &mut self,
+        now: Now,
+        response: Option<&Response>,
+        config: &QueueConfig,
+        inherited_until: Position,
+    ) -> Step {
+        let message = self.message();
+        let first = self.first_response.take();
+        let outcome = response.map_or(Outcome::Retry(None), |one| one.outcome(config.retry_on_http_429, now.wall));
+        if let Outcome::Retry(requested) = outcome {
+            self.has_failed = true;
+            self.attempt += 1;
+            self.send_at = Some(now.elapsed + self.backoff.pause(requested));
+            let last = first.filter(|_| self.pairs >= PAIRS_MAX);
+            return last.map_or(Step::Retry, |first| Step::Refused(self.refusal(first, inherited_until)));
+        }
+        let response = response.expect("a request without a response is retried");
+        let is_accepted = outcome == Outcome::Delivered;
+        // A store without 2.0 that ignores the content type reads an empty request.
+        if let Some(first) = first
+            && (response.status == 415 || is_accepted && response.written().is_none())
+        {
+            return Step::Refused(Refusal { lacks_version_2: true, ..self.refusal(first, inherited_until) });
+        }
+        if response.status == 400 && message == RemoteWriteMessage::V1 && !response.has_kept_valid_samples() {
+            if self.is_part {
+                let refusal = self.refusal(response.clone(), inherited_until);
+                return Step::Refused(Refusal { lacks_version_2: true, ..refusal });
+            }
+            self.first_response = Some(response.clone());
+            self.pairs += 1;
+            self.send_at = Some(now.elapsed);
+            return Step::SendAsVersion2;
+        }
+        // Receivers of 1.0 need not say what they have written.
+        let is_complete = self.unwritten(response).map_or(message == RemoteWriteMessage::V1, |left| left.total() == 0);
+        if is_accepted && is_complete {
+            Step::Delivered
+        } else {
+            Step::Refused(self.refusal(response.clone(), inherited_until))
+        }
+    }
+
+    fn refusal(&self, response: Response, inherited_until: Position) -> Refusal {
+        // The status wins over the headers: Mimir counts samples before it validates them.
+        let named = self.unwritten(&response).filter(|left| left.total() > 0);
+        let may_be_repeat = self.has_failed
+            || self.tags.iter().any(|tag| tag.position <= inherited_until)
+            || self.tags.iter().all(|tag| tag.is_duplicate);
+        Refusal {
+            counts: named.unwrap_or_else(|| Counts::of_all(&self.items)),
+            // Thanos refuses repeats with 409.
+            is_unconfirmed: may_be_repeat && matches!(response.status, 400 | 409),
+            lacks_version_2: false,
+            response,
+        }
+    }
+
+    fn unwritten(&self, response: &Response) -> Option<Counts> {
+        response.written().map(|written| Counts::of_all(&self.items) - written)
+    }
+}
