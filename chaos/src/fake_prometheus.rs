@@ -78,7 +78,7 @@ fn write(state: &mut State, body: &[u8]) -> Result<Reply> {
         let samples = state.series.entry(series.labels.into_iter().collect()).or_default();
         samples.extend(series.samples);
     }
-    Ok(Reply { status: 204, body: Vec::new() })
+    Ok(Reply::text(204, ""))
 }
 
 fn query(state: &State, form: &[u8]) -> Result<Reply> {

@@ -106,7 +106,7 @@ impl State {
             idle.push(client);
         }
         drop(idle);
-        let mut reply = Reply { status: response.status, body: response.body };
+        let mut reply = Reply { status: response.status, headers: Vec::new(), body: response.body };
         if self.fault == Fault::StripWarnings && request.path == "/api/v1/query" {
             self.strip_warnings(&mut reply)?;
         }

@@ -95,7 +95,7 @@ fn has_scraped_since(site: &Site, since_ms: i64) -> Result<()> {
 /// The samples that a site has stored in the range, and its [`SUMS`].
 fn read(site: &Site, range: &Range) -> Result<(Vec<Series>, Vec<Series>)> {
     let mut client = site.client();
-    let selector = format!("{{__name__=~\"weight|pushed\"}}[{}ms]", range.end_ms - range.start_ms);
+    let selector = format!("{{__name__=~\".+\"}}[{}ms]", range.end_ms - range.start_ms);
     let answer = complete(api::query(&mut client, &selector, range.end_ms)?)?;
     let stored = answer.series().iter().map(|one| Series { labels: one.labels.clone(), samples: one.samples.clone() });
     let mut sums = Vec::new();

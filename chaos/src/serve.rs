@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
 use anyhow::{Context, Result, ensure};
+use harness::Client;
 
 const HEAD_LINE_BYTES_MAX: u64 = 64 << 10;
 const HEADERS_MAX: usize = 100;
@@ -26,12 +27,28 @@ pub struct Request {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
     pub status: u16,
+    pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
+}
+
+impl Request {
+    pub fn is_remote_write_2(&self) -> bool {
+        self.headers.iter().any(|(name, value)| name == "content-type" && value.contains("write.v2"))
+    }
+
+    /// Passes the request on. The reply has the headers of remote write.
+    pub fn relay(&self, client: &mut Client) -> Result<Reply> {
+        let headers = self.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let headers = Vec::from_iter(headers.filter(|(name, _)| !["host", "content-length"].contains(name)));
+        let mut response = client.request(&self.method, &self.path, &headers, &self.body)?;
+        response.headers.retain(|(name, _)| name.starts_with("x-prometheus"));
+        Ok(Reply { status: response.status, headers: response.headers, body: response.body })
+    }
 }
 
 impl Reply {
     pub fn text(status: u16, text: &str) -> Reply {
-        Reply { status, body: text.as_bytes().to_vec() }
+        Reply { status, headers: Vec::new(), body: text.as_bytes().to_vec() }
     }
 }
 
@@ -136,7 +153,9 @@ fn serve(stream: &TcpStream, handler: &Handler) -> Result<()> {
         // A response with status 204 has no length.
         let length =
             if reply.status == 204 { String::new() } else { format!("Content-Length: {}\r\n", reply.body.len()) };
-        write!(writer, "HTTP/1.1 {} .\r\n{length}\r\n", reply.status)?;
+        let headers: String =
+            reply.headers.iter().flat_map(|(name, value)| [name.as_str(), ": ", value, "\r\n"]).collect();
+        write!(writer, "HTTP/1.1 {} .\r\n{headers}{length}\r\n", reply.status)?;
         if reply.status != 204 {
             writer.write_all(&reply.body)?;
         }
@@ -187,16 +206,14 @@ fn read_line(reader: &mut impl BufRead) -> Result<String> {
 mod tests {
     use std::time::Duration;
 
-    use harness::Client;
-
     use super::*;
 
     #[test]
     fn requests_of_one_connection_are_answered_in_turn() {
         let handler = |request: &Request| match request.path.as_str() {
-            "/none" => Some(Reply { status: 204, body: Vec::new() }),
+            "/none" => Some(Reply::text(204, "")),
             "/close" => None,
-            _ => Some(Reply { status: 200, body: request.body.clone() }),
+            _ => Some(Reply { status: 200, headers: Vec::new(), body: request.body.clone() }),
         };
         let server = Server::start(Arc::new(handler)).unwrap();
         let mut client = Client::new(&server.address(), Duration::from_secs(10));

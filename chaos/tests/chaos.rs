@@ -5,6 +5,7 @@ mod faults;
 mod ordinary;
 mod rules;
 mod scenarios;
+mod sending;
 #[cfg(target_os = "linux")]
 mod slow_disks;
 mod slow_links;

@@ -118,7 +118,7 @@ fn summarize(history: &History) -> String {
     format!(
         "{} faults, {} samples, {} answers ({warned} warned), {} refreshes, {} deletions, {} notifications, \
          {} samples of named tenants, {} owners of the pair, {} refreshes from skeletons, {} reads of Parquet, \
-         {} switches of the format, {} samples kept by their series' retention",
+         {} switches of the format, {} samples kept by their series' retention; {}",
         history.faults.len(),
         history.acknowledged(i64::MAX).count(),
         history.reads.len(),
@@ -131,6 +131,7 @@ fn summarize(history: &History) -> String {
         history.parquet_reads,
         history.format_switches,
         history.kept_by_series(),
+        check::sending::summarize(history),
     )
 }
 

@@ -91,7 +91,7 @@ fn series(history: &History) -> Vec<String> {
             let ends_ms = [one.samples.first()?.0, one.samples.last()?.0];
             Some((series_name(&one.labels), (interval_ms(one.labels.get("job")?), ends_ms)))
         };
-        side.stored.iter().filter_map(span).collect()
+        weights(side).filter_map(span).collect()
     };
     let found = spans(&history.subject);
     let expected = spans(&history.reference);
@@ -255,9 +255,14 @@ fn problems(history: &History) -> Vec<String> {
     violations.into_values().collect()
 }
 
+/// One series of each target, with a sample for each successful scrape.
+fn weights(side: &Observations) -> impl Iterator<Item = &Series> {
+    side.stored.iter().filter(|one| one.labels.get("__name__").is_some_and(|name| name == "weight"))
+}
+
 fn scrapes_by_target(side: &Observations) -> BTreeMap<(&str, &str), BTreeSet<i64>> {
     let mut scrapes = BTreeMap::<_, BTreeSet<i64>>::new();
-    for one in &side.stored {
+    for one in weights(side) {
         if let (Some(job), Some(instance)) = (one.labels.get("job"), one.labels.get("instance")) {
             scrapes.entry((job.as_str(), instance.as_str())).or_default().extend(one.samples.iter().map(|one| one.0));
         }

@@ -111,9 +111,9 @@ const ALL_AWAY: &[&str] = &[
     "NarthexGroupWithoutQuorum",
     "NarthexRoleDown",
 ];
-/// The last release leaves no checkpoint, so the next sender of `remote_write` reports its repeated samples as a loss. The
-/// check of the destination shows that none is lost.
-const LATE_WORK_AND_REPEATS: &[&str] = &["NarthexRemoteWriteLosesSamples", "NarthexRulesMissed", "NarthexScrapesLost"];
+/// The last release gets no checkpoint from an upgraded node. If it takes `remote_write` over, it reports its repeated samples
+/// as a loss until it is upgraded too. The check of the destination shows that none is lost.
+const NODE_UPGRADED: &[&str] = &["NarthexNodeDown", "NarthexGroupNotRepaired", "NarthexRemoteWriteLosesSamples"];
 const LATE_WORK: &[&str] = &["NarthexRulesMissed", "NarthexScrapesLost"];
 
 impl Kind {
@@ -134,8 +134,7 @@ impl Kind {
             // A single Prometheus would be down as well.
             (Restart | Reboot | Upgrade | StopAll | Crash | PowerCut, Layout::One) => down,
             (Restart | Reboot, Layout::Three) => Allowance { problems: NODE_AWAY, ..NOTHING },
-            // The last release refuses requests as soon as it stops, and hands its targets over for two seconds only.
-            (Upgrade, Layout::Three) => Allowance { gap_ms: 5000, lasting_problems: LATE_WORK_AND_REPEATS, ..outage },
+            (Upgrade, Layout::Three) => Allowance { problems: NODE_UPGRADED, ..NOTHING },
             // The query and the write that are under way at the node fail.
             (Crash, Layout::Three) => Allowance { gap_ms: FAILOVER_MS, failed_requests: 2, ..outage },
             (StopAll | PowerCut, Layout::Three) => Allowance { problems: ALL_AWAY, ..outage },

@@ -93,7 +93,6 @@ impl Files {
                 "url": format!("http://{address}/api/v1/write"),
                 // Shorter than an interval, as with the defaults.
                 "queue_config": { "batch_send_deadline": "1s" },
-                "write_relabel_configs": [{ "source_labels": ["__name__"], "regex": "weight|pushed", "action": "keep" }],
             }],
         });
         let groups = Vec::from_iter((0..GROUPS).map(|number| self.group(number)));

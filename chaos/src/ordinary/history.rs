@@ -44,7 +44,7 @@ pub struct Event {
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Observations {
-    /// `weight`, which has a sample for each successful scrape, and `pushed`.
+    /// All series.
     pub stored: Vec<Series>,
     /// A value for each second.
     pub sums: Vec<Series>,

@@ -63,7 +63,7 @@ impl Routes {
             return Ok(Reply::text(200, &self.page(number.parse()?)));
         }
         match request.path.as_str() {
-            "/api/v1/write" => self.receive(&request.body),
+            "/api/v1/write" => self.receive(request),
             "/api/v2/alerts" => {
                 let mut history = self.recorder.lock();
                 history.side_mut(self.side).notifications.extend(parse_notifications(&request.body)?);
@@ -79,13 +79,13 @@ impl Routes {
         format!("weight {}\nfault {fault}\nbuild_info{{version=\"{version}\"}} 1\n", number + 1)
     }
 
-    /// Refuses the whole request if a sample is older than the newest one of its series, as Prometheus does.
-    fn receive(&self, body: &[u8]) -> Result<Reply> {
+    /// Like Prometheus, refuses a sample that is older than the newest of its series, and under 1.0 its whole request.
+    fn receive(&self, request: &Request) -> Result<Reply> {
         if self.is_destination_away.load(Ordering::SeqCst) {
             return Ok(Reply::text(503, "the destination is away"));
         }
         let mut samples = Vec::new();
-        for series in write::decode(body)? {
+        for series in write::decode(&request.body)? {
             let name = series_name(&series.labels.into_iter().collect());
             samples.extend(series.samples.iter().map(|sample| (name.clone(), sample.0)));
         }
@@ -93,9 +93,16 @@ impl Routes {
         // The nodes of a new cluster scrape the same targets for a moment, which is no part of the life.
         let needs_order = history.began_ms > 0;
         let forwarded = &mut history.side_mut(self.side).forwarded;
-        let is_late = |(name, at_ms): &&(String, i64)| forwarded.get(name).and_then(|times| times.last()) > Some(at_ms);
-        if let Some((name, at_ms)) = samples.iter().find(is_late).filter(|_| needs_order) {
-            return Ok(Reply::text(400, &format!("out of order sample: {name} at {at_ms}")));
+        let is_late = |(name, at_ms): &(String, i64)| forwarded.get(name).and_then(|times| times.last()) > Some(at_ms);
+        let (late, samples): (Vec<_>, Vec<_>) = samples.into_iter().partition(|one| needs_order && is_late(one));
+        let mut reply = match late.first() {
+            Some((name, at_ms)) => Reply::text(400, &format!("out of order sample: {name} at {at_ms}")),
+            None => Reply::text(204, ""),
+        };
+        if request.is_remote_write_2() {
+            reply.headers.push((write::SAMPLES_WRITTEN.to_owned(), samples.len().to_string()));
+        } else if !late.is_empty() {
+            return Ok(reply);
         }
         for (name, at_ms) in samples {
             let times = forwarded.entry(name).or_default();
@@ -104,6 +111,6 @@ impl Routes {
                 times.push(at_ms);
             }
         }
-        Ok(Reply::text(204, ""))
+        Ok(reply)
     }
 }

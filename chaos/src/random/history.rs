@@ -204,6 +204,9 @@ pub struct Page {
 pub struct Forwarded {
     pub samples: Vec<SampleId>,
     pub status: u16,
+    /// Under remote write 2.0, Prometheus stores the valid samples of a request that it refuses.
+    #[serde(default)]
+    pub is_version_2: bool,
     pub received_ms: i64,
 }
 
@@ -360,6 +363,12 @@ pub struct History {
     pub pages: Vec<Page>,
     /// In the order in which Prometheus got them.
     pub forwarded: Vec<Forwarded>,
+    /// Whether Prometheus has read a request of remote write 2.0 as an empty one.
+    #[serde(default)]
+    pub receiver_lacks_version_2: bool,
+    /// For each counter of refused samples, its last known value in each process.
+    #[serde(default)]
+    pub refusal_counters: BTreeMap<String, BTreeMap<u32, f64>>,
     pub excesses: Vec<Excess>,
     pub exits: Vec<Exit>,
     /// Lines of logs that report a panic.

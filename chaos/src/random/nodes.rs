@@ -17,7 +17,7 @@ use serde_json::Value;
 
 use super::check::answers::{CACHE_HITS, REMOTE_TASKS, SUMMARY_HITS};
 use super::check::overload::REJECTED_SAMPLES;
-use super::check::sending::FAILED_SAMPLES;
+use super::check::sending::{FAILED_SAMPLES, UNCONFIRMED_SAMPLES};
 use super::formats::Format;
 use super::history::{ALL_ROLES, Exit, Fault, Readiness, Recorder};
 use super::schedule::{Kind, Role};
@@ -28,7 +28,7 @@ use crate::owner::Owners;
 use crate::proxy::{Mode, TcpProxy};
 
 /// The counters that checkers read.
-const COUNTERS: [&str; 5] = [FAILED_SAMPLES, REJECTED_SAMPLES, CACHE_HITS, SUMMARY_HITS, REMOTE_TASKS];
+const COUNTERS: [&str; 4] = [REJECTED_SAMPLES, CACHE_HITS, SUMMARY_HITS, REMOTE_TASKS];
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 const RESTART_DELAY_MS: i64 = 1000;
@@ -499,8 +499,17 @@ impl Nodes<'_> {
 
     /// Records the counters of the nodes that answer.
     pub(super) fn record_counters(&self) {
-        for page in self.nodes.keys().filter_map(|name| self.client(name).get("/metrics").ok()) {
+        for (node_name, node) in &self.nodes {
+            let Some(process) = &node.process else { continue };
+            let Ok(page) = self.client(node_name).get("/metrics") else { continue };
             let page = String::from_utf8_lossy(&page.body);
+            for name in [FAILED_SAMPLES, UNCONFIRMED_SAMPLES] {
+                let sum: f64 = metric_values(&page, name).unwrap_or_default().iter().sum();
+                let mut history = self.recorder.lock();
+                let known =
+                    history.refusal_counters.entry(name.to_owned()).or_default().entry(process.id()).or_default();
+                *known = sum.max(*known);
+            }
             for name in COUNTERS {
                 let sum: f64 = metric_values(&page, name).unwrap_or_default().iter().sum();
                 let mut history = self.recorder.lock();

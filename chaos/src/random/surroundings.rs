@@ -126,7 +126,7 @@ impl Routes {
             return Ok(Reply::text(200, &format!("{} {i}\n", Stream::Scraped.metric())));
         }
         match request.path.as_str() {
-            "/api/v1/write" => return self.relay(&request.body),
+            "/api/v1/write" => return self.relay(request),
             "/api/v2/alerts" => self.recorder.lock().notifications.extend(parse_notifications(&request.body)?),
             "/webhook" => self.record_pages(&serde_json::from_slice(&request.body)?)?,
             _ => return Ok(Reply::text(404, "not found")),
@@ -134,19 +134,25 @@ impl Routes {
         Ok(Reply::text(200, ""))
     }
 
-    fn relay(&self, body: &[u8]) -> Result<Reply> {
+    fn relay(&self, request: &Request) -> Result<Reply> {
         if self.is_receiver_away.load(Ordering::SeqCst) {
             return Ok(Reply::text(503, "the receiver is away"));
         }
         let mut samples = Vec::new();
-        for series in write::decode(body)? {
+        for series in write::decode(&request.body)? {
             let label = |name| series.labels.iter().find(|label| label.0 == name).map_or("", |label| &label.1);
             samples.extend(series.samples.iter().filter_map(|one| SampleId::of(label("__name__"), label("i"), one.0)));
         }
         let mut prometheus = self.prometheus.lock().unwrap_or_else(PoisonError::into_inner);
-        let response = prometheus.request("POST", "/api/v1/write", &write::HEADERS, body)?;
-        self.recorder.lock().forwarded.push(Forwarded { samples, status: response.status, received_ms: now_ms() });
-        Ok(Reply { status: response.status, body: response.body })
+        let reply = request.relay(&mut prometheus)?;
+        let mut history = self.recorder.lock();
+        let is_version_2 = request.is_remote_write_2();
+        if is_version_2 && reply.status / 100 == 2 && reply.headers.is_empty() {
+            history.receiver_lacks_version_2 = true;
+        } else {
+            history.forwarded.push(Forwarded { samples, status: reply.status, is_version_2, received_ms: now_ms() });
+        }
+        Ok(reply)
     }
 
     fn record_pages(&self, message: &Value) -> Result<()> {

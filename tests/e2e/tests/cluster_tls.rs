@@ -94,7 +94,7 @@ fn http(address: &str, tls: &Tls, method: &str, path: &str, kind: &str, body: &[
     let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
     let body = answer.split_off(end + 4);
     ensure!(length.is_none_or(|length| length.parse() == Ok(body.len())), "{} bytes, not {length:?}", body.len());
-    Ok(Response { status, body })
+    Ok(Response { status, headers: Vec::new(), body })
 }
 
 fn get(address: &str, tls: &Tls, path: &str) -> Result<Response> {

@@ -31,7 +31,7 @@ struct Reply {
 
 fn send(server: &mut Server, headers: &[(&str, &str)], request: &str, body: &str) -> Result<Reply> {
     let (method, path) = request.split_once(' ').unwrap_or(("GET", request));
-    let Response { status, body } = server.client.request(method, path, headers, body.as_bytes())?;
+    let Response { status, body, .. } = server.client.request(method, path, headers, body.as_bytes())?;
     Ok(Reply { status, text: String::from_utf8_lossy(&body).into_owned() })
 }
 

@@ -27,6 +27,8 @@ pub struct Client {
 pub struct Response {
     /// The status code.
     pub status: u16,
+    /// Names are in lower case.
+    pub headers: Vec<(String, String)>,
     /// The body, with chunks joined.
     pub body: Vec<u8>,
 }
@@ -116,18 +118,21 @@ impl Client {
         let mut length = None;
         let mut chunked = false;
         let mut close = false;
+        let mut headers = Vec::new();
         loop {
             let line = read_line(stream)?;
             let Some((name, value)) = line.split_once(':') else {
                 ensure!(line.is_empty(), "not a header: {line:?}");
                 break;
             };
-            match name.to_ascii_lowercase().as_str() {
+            let name = name.to_ascii_lowercase();
+            match name.as_str() {
                 "content-length" => length = Some(value.trim().parse::<usize>().context("content-length")?),
                 "transfer-encoding" => chunked = value.trim().eq_ignore_ascii_case("chunked"),
                 "connection" => close = value.trim().eq_ignore_ascii_case("close"),
                 _ => (),
             }
+            headers.push((name, value.trim().to_owned()));
         }
         let mut body = Vec::new();
         if status == 204 || status == 304 {
@@ -143,7 +148,7 @@ impl Client {
         if close {
             self.stream = None;
         }
-        Ok(Response { status, body })
+        Ok(Response { status, headers, body })
     }
 }
 

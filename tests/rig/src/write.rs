@@ -17,6 +17,9 @@ pub const HEADERS: [(&str, &str); 3] = [
     ("X-Prometheus-Remote-Write-Version", "0.1.0"),
 ];
 
+/// The header with which a response to remote write 2.0 counts the stored samples.
+pub const SAMPLES_WRITTEN: &str = "x-prometheus-remote-write-samples-written";
+
 /// The staleness marker.
 pub const STALE: f64 = f64::from_bits(0x7ff0_0000_0000_0002);
 

@@ -6,7 +6,8 @@ use crate::ordinary::site::Layout;
 /// one fires from second 20 to 45.
 fn faultless(kind: Kind) -> History {
     let side = |offset_ms: i64| {
-        let labels = [("job", "app"), ("instance", "t0")].map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let labels = [("__name__", "weight"), ("job", "app"), ("instance", "t0")]
+            .map(|(name, value)| (name.to_owned(), value.to_owned()));
         let times = Vec::from_iter((offset_ms..120_000).step_by(2000));
         let weight = Series { labels: labels.into(), samples: times.iter().map(|at_ms| (*at_ms, 1.0)).collect() };
         let sum = Series { labels: BTreeMap::new(), samples: (0..=120).map(|second| (second * 1000, 1.0)).collect() };

@@ -7,11 +7,60 @@ use crate::random::history::{History, SampleId, Stream};
 
 /// Counts the samples that the receiver has refused.
 pub const FAILED_SAMPLES: &str = "prometheus_remote_storage_samples_failed_total";
+/// The same for samples that it may have had.
+pub const UNCONFIRMED_SAMPLES: &str = "narthex_remote_write_unconfirmed_samples_total";
 
-/// Prometheus holds every acknowledged, scraped and recorded sample, unless it has refused that very sample. Refused
-/// samples are counted.
+/// The acknowledged, scraped and recorded samples that Prometheus lacks.
+#[derive(Default)]
+struct Missing {
+    never_sent: BTreeSet<SampleId>,
+    /// Prometheus could have taken them, and has refused their request.
+    refused_with_others: BTreeSet<SampleId>,
+    /// They were too old, or behind a newer one.
+    refused: BTreeSet<SampleId>,
+}
+
+/// Prometheus holds every sample, unless it has refused that very sample. One without remote write 2.0 may also lack
+/// others of its request. Refused samples are counted.
 pub(super) fn check(history: &History) -> Vec<Violation> {
-    let Some(end) = &history.end else { return Vec::new() };
+    let missing = missing(history);
+    let counted = counted(history, FAILED_SAMPLES) + counted(history, UNCONFIRMED_SAMPLES);
+    let is_excused = history.receiver_lacks_version_2 && counted >= missing.refused_with_others.len();
+    let dropped = missing.refused_with_others.iter().filter(|_| !is_excused);
+    let is_uncounted = !missing.refused.is_empty() && counted == 0;
+    let found = [
+        count("were never sent", missing.never_sent.iter()),
+        count("were refused because of other samples, and not sent again", dropped),
+        is_uncounted.then(|| format!("Prometheus refused samples, and {FAILED_SAMPLES} is 0")),
+    ];
+    found.into_iter().flatten().map(Violation::pending).collect()
+}
+
+/// The numbers of missing and of counted samples. A sample is valid if it was written in order and in time.
+pub fn summarize(history: &History) -> String {
+    let Missing { never_sent, refused_with_others, refused } = missing(history);
+    let all = Vec::from_iter([never_sent, refused_with_others, refused].into_iter().flatten());
+    format!(
+        "the receiver lacks {} samples ({} valid) after {} requests, at least {} failed and {} unconfirmed",
+        all.len(),
+        all.iter().filter(|id| is_valid(id)).count(),
+        history.forwarded.len(),
+        counted(history, FAILED_SAMPLES),
+        counted(history, UNCONFIRMED_SAMPLES),
+    )
+}
+
+/// A lower bound, because a process may have counted more before it ended.
+fn counted(history: &History, metric: &str) -> usize {
+    history.refusal_counters.get(metric).map_or(0, |processes| processes.values().sum::<f64>() as usize)
+}
+
+fn is_valid(id: &SampleId) -> bool {
+    !matches!(id.stream, Stream::Old | Stream::Unordered)
+}
+
+fn missing(history: &History) -> Missing {
+    let Some(end) = &history.end else { return Missing::default() };
     let (offered, refused) = offers(history);
     let received: BTreeSet<SampleId> = end.received.iter().copied().collect();
     let stored = end.reads.iter().filter(|read| !read.stream.is_written()).flat_map(|read| &read.samples);
@@ -19,14 +68,11 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
     let is_missing =
         |id: &SampleId| id.stream != Stream::Dense && !received.contains(id) && !history.may_be_gone(*id, i64::MAX);
     let missing: BTreeSet<SampleId> = history.acknowledged(i64::MAX).chain(stored).filter(is_missing).collect();
-    let dropped = missing.iter().filter(|id| offered.contains(id) && !refused.contains(id));
-    let is_uncounted = !missing.is_disjoint(&refused) && history.counter(FAILED_SAMPLES) == 0.0;
-    let found = [
-        count("were never sent", missing.difference(&offered)),
-        count("were refused because of other samples, and not sent again", dropped),
-        is_uncounted.then(|| format!("Prometheus refused samples, and {FAILED_SAMPLES} is 0")),
-    ];
-    found.into_iter().flatten().map(Violation::pending).collect()
+    Missing {
+        never_sent: &missing - &offered,
+        refused_with_others: &(&missing & &offered) - &refused,
+        refused: &missing & &refused,
+    }
 }
 
 /// The samples that were sent, and those of them that Prometheus could not take: too old, or behind a newer one.
@@ -38,11 +84,12 @@ fn offers(history: &History) -> (BTreeSet<SampleId>, BTreeSet<SampleId>) {
         for id in &request.samples {
             offered.insert(*id);
             let is_behind = newest_ms.get(&(id.stream, id.series)).is_some_and(|newest_ms| id.at_ms < *newest_ms);
-            if is_behind || matches!(id.stream, Stream::Old | Stream::Unordered) {
+            if is_behind || !is_valid(id) {
                 refused.insert(*id);
             }
         }
-        for id in request.samples.iter().filter(|_| request.status / 100 == 2) {
+        let is_stored = request.status / 100 == 2 || request.status == 400 && request.is_version_2;
+        for id in request.samples.iter().filter(|_| is_stored) {
             let newest_ms = newest_ms.entry((id.stream, id.series)).or_insert(id.at_ms);
             *newest_ms = id.at_ms.max(*newest_ms);
         }

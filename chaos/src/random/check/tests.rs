@@ -65,7 +65,7 @@ fn correct() -> History {
         sent_ms,
         acknowledged_ms: Some(sent_ms + 10),
     };
-    let forwarded = |samples, status| Forwarded { samples, status, received_ms: 0 };
+    let forwarded = |samples, status| Forwarded { samples, status, is_version_2: false, received_ms: 0 };
     let live = [at(1), at(30)];
     let points = [("{}".to_owned(), vec![(at(30), 1.5)])];
     History {
@@ -112,6 +112,8 @@ fn correct() -> History {
         }],
         notifications: vec![notification(STEADY, at(2)), notification("NarthexNoQuorum", at(230))],
         pages: (0..SERIES).flat_map(|i| [page(STEADY, i, at(3)), page(PERIODIC, i, CALM + 1)]).collect(),
+        receiver_lacks_version_2: false,
+        refusal_counters: [(FAILED_SAMPLES.to_owned(), [(1, 12.0)].into())].into(),
         forwarded: vec![
             forwarded(ids(Stream::Old, &[EXPIRED, MERGED]), 400),
             forwarded(ids(Stream::Live, &live[..1]), 204),
@@ -127,15 +129,9 @@ fn correct() -> History {
             readiness("ingester-1", 220, "ready\n"),
             readiness("querier-1", 220, "ingester-2 and ingester-3 are down"),
         ],
-        counters: [
-            (FAILED_SAMPLES, 12.0),
-            (REJECTED_SAMPLES, 1.0),
-            (CACHE_HITS, 1.0),
-            (SUMMARY_HITS, 1.0),
-            (REMOTE_TASKS, 1.0),
-        ]
-        .map(|(name, count)| (name.to_owned(), count))
-        .into(),
+        counters: [(REJECTED_SAMPLES, 1.0), (CACHE_HITS, 1.0), (SUMMARY_HITS, 1.0), (REMOTE_TASKS, 1.0)]
+            .map(|(name, count)| (name.to_owned(), count))
+            .into(),
         tenants: [("red".to_owned(), correct_tenant())].into(),
         refusals: vec![Refusal { tenant: LIMITED.to_owned(), status: 400, message: "max_series is 100".to_owned() }],
         broken_reloads: 1,
@@ -323,13 +319,22 @@ fn samples_that_are_skipped_or_dropped_with_others_are_found() {
         h.forwarded[1].status = 400;
         lose_first(h);
     });
+    // Without remote write 2.0, they only have to be counted.
+    for (promise, text, counted) in [("", "", 6.0), ("sent on", "6 samples were refused because", 5.0)] {
+        check(promise, text, |h| {
+            h.receiver_lacks_version_2 = true;
+            h.refusal_counters.insert(FAILED_SAMPLES.to_owned(), [(1, counted)].into());
+            h.forwarded[1].status = 400;
+            lose_first(h);
+        });
+    }
     // Prometheus had newer samples of these series.
     check("", "", |h| {
         h.forwarded[1].status = 400;
         h.forwarded.swap(1, 2);
         lose_first(h);
     });
-    check("sent on", "is 0", |h| h.counters.retain(|name, _| name != FAILED_SAMPLES));
+    check("sent on", "is 0", |h| h.refusal_counters.clear());
     check("sent on", "never sent", |h| end(h).reads[2].samples.extend(samples(Stream::Scraped, &[at(30)])));
 }
 

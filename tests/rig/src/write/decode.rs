@@ -7,30 +7,44 @@ use super::Series;
 /// The largest request that is decoded.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
-/// Decodes a compressed request.
+/// Decodes a compressed request of remote write 1.0 or 2.0, which share no field. Symbols must come first.
 pub fn decode(body: &[u8]) -> Result<Vec<Series>> {
     let length = snap::raw::decompress_len(body).context("length of a request")?;
     ensure!(length <= MESSAGE_BYTES_MAX, "a request of {length} bytes");
     let message = snap::raw::Decoder::new().decompress_vec(body).context("decompress a request")?;
     let mut all = Vec::new();
+    let mut symbols = Vec::new();
     for field in Fields(&message) {
-        if let (1, Field::Bytes(series)) = field? {
-            all.push(decode_series(series)?);
+        match field? {
+            (1, Field::Bytes(series)) => all.push(decode_series(series, |label| Ok(vec![decode_label(label)?]))?),
+            (4, Field::Bytes(symbol)) => symbols.push(std::str::from_utf8(symbol).context("a symbol")?),
+            (5, Field::Bytes(series)) => all.push(decode_series(series, |refs| resolve_labels(refs, &symbols))?),
+            _ => {}
         }
     }
     Ok(all)
 }
 
-fn decode_series(message: &[u8]) -> Result<Series> {
+fn decode_series(message: &[u8], labels: impl Fn(&[u8]) -> Result<Vec<(String, String)>>) -> Result<Series> {
     let mut series = Series::default();
     for field in Fields(message) {
         match field? {
-            (1, Field::Bytes(label)) => series.labels.push(decode_label(label)?),
+            (1, Field::Bytes(encoded)) => series.labels.extend(labels(encoded)?),
             (2, Field::Bytes(sample)) => series.samples.push(decode_sample(sample)?),
             _ => {}
         }
     }
     Ok(series)
+}
+
+fn resolve_labels(packed: &[u8], symbols: &[&str]) -> Result<Vec<(String, String)>> {
+    let resolve = |index: u64| symbols.get(index as usize).map(ToString::to_string).context("an unknown symbol");
+    let mut refs = Fields(packed);
+    let mut labels = Vec::new();
+    while !refs.0.is_empty() {
+        labels.push((resolve(refs.varint()?)?, resolve(refs.varint()?)?));
+    }
+    Ok(labels)
 }
 
 fn decode_label(message: &[u8]) -> Result<(String, String)> {
