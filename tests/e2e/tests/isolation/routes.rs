@@ -166,7 +166,8 @@ fn reads_of(route: &str) -> Option<Vec<Read>> {
         "status/tsdb" => vec![get("limit=1000", &["only_WORD", "label_WORD", "value-WORD"])],
         "status/tsdb/blocks" => vec![get("", &["blocks"])],
         "status/usage" => vec![get("limit=1000", &["only_WORD"])],
-        "status/senders" => vec![get("", &["samplesPerSecond"])],
+        // A restart empties the list. Until then, the names of tokens would show a leak.
+        "status/senders" => vec![get("", &["connections"])],
         "status/queries" => vec![get("", &["running"])],
         "status/limits" | "status/tenants" => vec![get("", &["\"TENANT\""])],
         "status/pairs" => vec![get("", &["pair-WORD"])],
