@@ -30,6 +30,11 @@ with_examples() {
 listed() { grep '^[^#]' "tests/$1.txt"; }
 filter() { echo "test(/$(listed "$1" | paste -s -d '|' -)/)"; }
 
+# A renamed test must not leave `make test` unnoticed.
+for name in $(listed main-job); do
+  grep -q "fn ${name#*::}" "tests/e2e/tests/${name%::*}.rs" || { echo "FAILED: tests/main-job.txt has the unknown test $name"; exit 1; }
+done
+
 with_nextest() {
   local quick examples
   quick="(not (package(e2e) | package(chaos) | $(filter slow))) | $(filter main-job)"

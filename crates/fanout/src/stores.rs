@@ -128,8 +128,8 @@ impl StoreClients {
         }
     }
 
-    /// The manifests that one call to one store brings in the usual time. So a manifest that has to come from a slow
-    /// bucket delays the others only that long.
+    /// Reads manifests in one call. Returns none if the store is slow, so that the caller asks for each one, and a
+    /// manifest in a hanging bucket does not hide the cached ones.
     pub(crate) async fn manifests(
         &self,
         shared: &Shared,

@@ -100,7 +100,9 @@ fn meant_write_path(path: &str) -> Option<String> {
         return None;
     }
     let route: String = route.split('/').filter(|part| !part.is_empty()).flat_map(|part| ["/", part]).collect();
-    WRITES.iter().any(|write| route.ends_with(write)).then(|| route + key)
+    // A push to the path of a Pushgateway gets its error at once.
+    let is_push = !key.is_empty() && route.is_empty();
+    (is_push || WRITES.iter().any(|write| route.ends_with(write))).then(|| route + key)
 }
 
 /// The query of a URI with its question mark.
@@ -155,6 +157,7 @@ mod tests {
             ("/prom//api/v1/push/", Some("/prom/api/v1/push")),
             ("/api/v1/otlp//v1/metrics", Some("/api/v1/otlp/v1/metrics")),
             ("/api/v1/import/prometheus//metrics/job/a/b//c/", Some("/api/v1/import/prometheus/metrics/job/a/b//c/")),
+            ("//metrics/job/a", Some("/metrics/job/a")),
             ("/api/v1/write", None),
             ("//api/v1/admin/tsdb/delete_series", None),
         ] {

@@ -93,10 +93,10 @@ async fn receive(
         let bytes_max = distributor.limits.request_memory_bytes_max;
         let mut admit =
             |bytes| if bytes > bytes_max { Err(Refusal::TooLarge { bytes, bytes_max }) } else { reserve(bytes) };
-        let format = exposition::format_for(&content_type, None).ok().map(|choice| choice.format);
-        let decoding_bytes = Page::decoding_bytes(&body, format);
+        let announced = exposition::format_for(&content_type, None).ok().map(|choice| choice.format);
+        let decoding_bytes = Page::decoding_bytes(&body, announced);
         admit(decoding_bytes)?;
-        let page = Page::new(body, format, parameters.labels, parameters.timestamp.unwrap_or(now));
+        let page = Page::new(body, announced, parameters.labels, parameters.timestamp.unwrap_or(now));
         let page = page.map_err(AppendError::Malformed)?;
         let parsing_bytes = decoding_bytes + page.parsing_bytes();
         admit(parsing_bytes)?;
@@ -137,12 +137,12 @@ impl Parameters {
         Ok(parameters)
     }
 
-    /// Reads the grouping key of a Pushgateway: `job/backup/path@base64/L3Zhcg`. A value may be empty, and slashes may follow.
+    /// Reads the grouping key of a Pushgateway: `job/backup/path@base64/L3Zhcg`. A value may be empty, and needless slashes before a name are ignored.
     fn add_path(&mut self, path: &str) -> Result<(), String> {
         let mut parts = path.split('/').map(|part| utf8(percent::unescape(part.as_bytes())));
         while let Some(name) = parts.next().transpose()? {
-            if name.is_empty() && parts.clone().all(|part| part.is_ok_and(|part| part.is_empty())) {
-                break;
+            if name.is_empty() {
+                continue;
             }
             let value = parts
                 .next()

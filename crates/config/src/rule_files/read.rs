@@ -19,10 +19,9 @@ struct RawFile {
     groups: List<RawGroup>,
 }
 
-/// A rule file, a file of `mimirtool`, or an object or list of Kubernetes.
+/// A rule file, what `mimirtool` reads or prints, or an object or list of Kubernetes.
 #[derive(Default)]
 struct RawDocument {
-    is_wrapped: bool,
     files: Vec<RawFile>,
 }
 
@@ -69,8 +68,9 @@ pub(super) fn read(text: &str, unknown_keys: UnknownKeys) -> Result<(Vec<RawGrou
     Ok((file.groups.0, has_more))
 }
 
-/// Decodes the groups of each namespace or object. As in Prometheus, a plain rule file must be the first document.
+/// Decodes the groups of each document, namespace or object.
 pub(super) fn read_wrapped(text: &str, unknown_keys: UnknownKeys) -> Result<Vec<Vec<RawGroup>>, TextError> {
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let lines = Vec::from_iter(text.split_inclusive('\n'));
     let is_start = |line: &str| line.strip_prefix("---").is_some_and(|rest| rest.starts_with(char::is_whitespace));
     let mut files = Vec::new();
@@ -83,9 +83,7 @@ pub(super) fn read_wrapped(text: &str, unknown_keys: UnknownKeys) -> Result<Vec<
             continue;
         }
         let (document, _) = decode::<RawDocument>(&padded, unknown_keys, usize::MAX)?;
-        if document.is_wrapped || files.is_empty() {
-            files.extend(document.files.into_iter().map(|file| file.groups.0));
-        }
+        files.extend(document.files.into_iter().map(|file| file.groups.0));
     }
     Ok(files)
 }
@@ -133,27 +131,36 @@ impl Decode for RawDocument {
     fn type_name() -> String {
         RawFile::type_name()
     }
-    fn mapping(&mut self, d: &mut Decoder<'_>, _id: NodeId, pairs: &[(NodeId, NodeId)]) -> Result<bool, Fail> {
+    fn mapping(&mut self, d: &mut Decoder<'_>, id: NodeId, pairs: &[(NodeId, NodeId)]) -> Result<bool, Fail> {
         let entries = entries(d, pairs)?;
-        self.is_wrapped = entries.iter().any(|entry| entry.name == "kind" || entry.name == "namespace");
-        let mut kind = String::new();
-        if let Some(entry) = entries.iter().find(|entry| entry.name == "kind") {
-            d.fill(entry.value, &mut kind)?;
+        let has = |key: &str| entries.iter().any(|entry| entry.name == key);
+        if has("name") && has("rules") {
+            let mut group = RawGroup::default();
+            group.mapping(d, id, pairs)?;
+            self.files.push(RawFile { groups: List(vec![group]) });
+            return Ok(true);
         }
-        let mut file = RawFile::default();
-        let mut items = List::<RawDocument>::default();
-        for entry in entries {
-            match (kind.as_str(), entry.name.as_str()) {
-                ("", "groups") => d.fill(entry.value, &mut file.groups)?,
-                ("", name) if name != "namespace" => d.unknown_key(entry.key, name, &Self::type_name(), &["groups"]),
-                ("PrometheusRule", "spec") => d.fill(entry.value, &mut file)?,
-                ("List" | "PrometheusRuleList", "items") => d.fill(entry.value, &mut items)?,
-                _ => true,
+        let is_object = has("kind");
+        for entry in &entries {
+            let mut file = RawFile::default();
+            let mut items = List::<RawDocument>::default();
+            match entry.name.as_str() {
+                "spec" if is_object && has_groups(d.doc(), entry.value) => d.fill(entry.value, &mut file)?,
+                "items" if is_object => d.fill(entry.value, &mut items)?,
+                name if is_object || name == "namespace" => continue,
+                // The key is `groups`, or a namespace.
+                name if name == "groups" || !has("groups") => d.fill(entry.value, &mut file.groups)?,
+                name => d.unknown_key(entry.key, name, &Self::type_name(), &["groups"]),
             };
+            self.files.extend(items.0.into_iter().flat_map(|item| item.files).chain([file]));
         }
-        self.files = items.0.into_iter().flat_map(|item| item.files).chain([file]).collect();
         Ok(true)
     }
+}
+
+fn has_groups(doc: &Document, id: NodeId) -> bool {
+    let Kind::Mapping(pairs) = &doc.node(doc.resolve(id)).kind else { return false };
+    pairs.iter().any(|(key, _)| matches!(&doc.node(*key).kind, Kind::Scalar { value, .. } if value == "groups"))
 }
 
 const GROUP_KEYS: [&str; 6] = ["name", "interval", "query_offset", "limit", "labels", "rules"];

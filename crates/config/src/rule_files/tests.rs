@@ -179,13 +179,16 @@ fn groups_are_found_in_files_of_mimirtool_and_in_manifests() {
     };
     for (text, count) in [
         ("%YAML 1.1\n---\nGROUPS", 1),
-        ("# A comment.\n---\nGROUPS\n---\nGROUPS", 1),
+        ("# A comment.\r---\rGROUPS\r---\rGROUPS", 2),
+        ("a: [{name: g, rules: []}]\nb: [{name: g, rules: []}]", 2),
+        ("name: g\nrules: [{record: r, expr: up}]", 1),
+        ("kind: VMRule\nspec: {GROUPS}", 1),
         ("namespace: a\r\nGROUPS\r\n---\r\nnamespace: b\r\nGROUPS\r\n---\r\n", 2),
         ("kind: Service\nspec: {ports: []}\n--- # rules\nspec: {GROUPS}\nmetadata: {name: a}\nkind: PrometheusRule", 1),
         ("kind: List\nitems: [{kind: PrometheusRule, spec: {GROUPS}}, {kind: PrometheusRule, spec: {GROUPS}}]", 2),
     ] {
         assert_eq!(parse(text).unwrap().len(), count, "{text}");
     }
-    let errors = parse("namespace: a\nGROUPS\n---\nkind: PrometheusRule\nspec: {group: []}").unwrap_err();
+    let errors = parse("namespace: a\nGROUPS\n---\nkind: PrometheusRule\nspec: {groups: [], more: 1}").unwrap_err();
     assert_eq!(errors[0].at.line, 5);
 }

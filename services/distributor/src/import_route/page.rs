@@ -50,6 +50,10 @@ impl Page {
             return Page::from_protobuf(&body, labels, at);
         }
         let sent = config::text_of(body).map_err(|e| e.to_string())?;
+        if sent.trim_start().starts_with('#') && !sent.contains('\n') && sent.trim() != "# EOF" {
+            let advice = "lines must end with LF, and curl needs --data-binary, because -d joins them";
+            return Err(format!("the body is one comment: {advice}"));
+        }
         let mut text = String::with_capacity(sent.len() + 1);
         // The parser would take an indentation as a part of the name.
         for line in sent.lines().map(str::trim_start) {
@@ -57,7 +61,7 @@ impl Page {
             let has_text = line.starts_with("# HELP ") || line.starts_with("# UNIT ");
             text += if has_text { line } else { line.trim_end() };
             // Scripts write `Gauge`, which a Pushgateway takes.
-            if line.starts_with("# TYPE ")
+            if line.split_ascii_whitespace().take(2).eq(["#", "TYPE"])
                 && let Some(last_word) = text.rfind([' ', '\t'])
             {
                 text[last_word..].make_ascii_lowercase();
@@ -65,6 +69,7 @@ impl Page {
             text.push('\n');
         }
         text.truncate(text.trim_end().len());
+        let announced = announced.filter(|_| !text.is_empty());
         let format = announced.unwrap_or(if text.ends_with("\n# EOF") { Format::OpenMetrics } else { Format::Text });
         text.push('\n');
         Ok(Page { text, format, histograms: Vec::new(), exemplars: Vec::new(), labels, at })
@@ -144,10 +149,6 @@ impl Page {
             }
         }
         if samples.is_empty() {
-            let text = self.text.trim();
-            if self.format != Format::Protobuf && !text.contains('\n') && !["", "# EOF"].contains(&text) {
-                return Err("the body is one comment: lines must end with LF, and curl needs --data-binary, because -d joins them".to_owned());
-            }
             warning = Some("the body has no samples".to_owned());
         }
         Ok(Checked { write_bytes, warning })

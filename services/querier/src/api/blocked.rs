@@ -45,7 +45,7 @@ pub(crate) async fn check_selector(api: &Api, form: &Form, text: &[u8]) -> Resul
     Ok(())
 }
 
-/// The same for a query of remote read: as `{__name__="up",job="a"}`, like Mimir, and as `up{job="a"}`.
+/// Refuses a blocked query of remote read. It is compared as `{__name__="up",job="a"}`, like Mimir, and as `up{job="a"}`.
 pub(crate) async fn check_matchers(api: &Api, form: &Form, matchers: &[Matcher]) -> Result<(), ApiError> {
     let file = api.evaluator.tenants().current();
     if form.caller.tenants().iter().all(|tenant| file.blocked_queries(tenant).is_empty()) {

@@ -37,8 +37,8 @@ pub(super) fn check(site: &Site) -> Result<()> {
     let at = format!("?timestamp={ago_s}000");
     let has_time = |name: &str| format!("timestamp({name}) == bool {ago_s}");
     let good: [(&str, &[u8], u16, &str); 13] = [
-        ("", b"# TYPE Cased Gauge\nCased 1", 204, "Cased"),
-        ("//metrics/job/a", b"doubled 1", 200, "doubled{job='a'}"),
+        ("", b"#  TYPE\tCased Gauge\nCased 1", 204, "Cased"),
+        ("//metrics/job/a//b/c", b"doubled 1", 200, "doubled{job='a'}"),
         ("/metrics/job/a/instance/", b"unnamed{instance=\"x\"} 1", 200, "unnamed{job='a',instance=''}"),
         ("", b"# TYPE crlf gauge \r\n\r\ncrlf{a=\"b\"} 1 \r\ndropped 1", 204, "crlf{a='b'} unless on () dropped"),
         ("?extra_label=z=1", &zipped, 204, "zipped{z='1'}"),
@@ -59,6 +59,7 @@ pub(super) fn check(site: &Site) -> Result<()> {
     ensure!(push("?extra_label=z=2", &[("Content-Encoding", "gzip")], &zipped)?.0 == 204);
     site.until_number("zipped{z='2'}", 1.0)?;
 
+    ensure!(push("", &[("Content-Type", "application/openmetrics-text")], b"")?.0 == 204);
     let body = protobuf_body();
     ensure!(push("/metrics/job/go", &[PROTOBUF], &body)? == (200, String::new()));
     site.until_number("from_go{job='go'} + histogram_count(native_from_go)", 5.0)?;
@@ -82,7 +83,7 @@ pub(super) fn check(site: &Site) -> Result<()> {
         let (status, text) = push(target, &[], body.as_bytes())?;
         ensure!(status == 400 && text.contains(expected), "{target} {body:?}: {status} {text}");
     }
-    for empty in ["", "# EOF\n", "# HELP a b\n# TYPE a gauge\n"] {
+    for empty in ["", "# TYPE a gauge\n", "# EOF\n", "# HELP a b\n# TYPE a gauge\n"] {
         let answer = push("", &[], empty.as_bytes())?;
         ensure!(answer == (204, String::new()), "{empty:?}: {answer:?}");
     }
