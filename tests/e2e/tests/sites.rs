@@ -34,7 +34,8 @@ fn a_silent_site_is_named_and_its_alert_ends_only_on_its_word() -> Result<()> {
     until_has("/api/v1/alerts", "firing")?;
     write("m", now_ms(), 0.0)?;
     until_has("/api/v1/alerts", r#""heldBecause":"Site {site=\"eu\"} is silent"#)?;
-    write("up", now_ms() + 1000, 1.0)?;
+    let backlog = (0..42).rev().map(|scrape| (now_ms() + 1000 - scrape * 15_000, 1.0)).collect();
+    cluster.write("querier-1", &[Series { samples: backlog, ..Series::new("up", &[("site", "eu")]) }])?;
     until_has("/api/v1/alerts", r#""alerts":[]"#)
 }
 
