@@ -116,6 +116,12 @@ impl OpenRequest {
             self.has_failed = true;
             self.attempt += 1;
             self.send_at = Some(now.elapsed + self.backoff.pause(requested));
+            // A store that limits its rate would spend it on the first request of each new pair.
+            if first.is_some() && requested.is_some() && self.pairs < PAIRS_MAX {
+                self.first_response = first;
+                self.pairs += 1;
+                return Step::Retry;
+            }
             let last = first.filter(|_| self.pairs >= PAIRS_MAX);
             return last.map_or(Step::Retry, |first| Step::Refused(self.refusal(first, inherited_until)));
         }
