@@ -79,6 +79,9 @@ for (const screen of [DESKTOP, PHONE]) {
     await page.evaluate(() => scrollTo(0, document.body.scrollHeight));
     await see(page, '10.4.19.135');
     assert.ok((await rows(page, 'Connections').count()) < 200);
+    await page.getByRole('searchbox').fill('{cluster="shop-0"}');
+    await see(page, '0 of 5,000');
+    assert.equal(await rows(page, 'Sites').getByText('Silent').count(), 1);
     await page.getByRole('searchbox').fill('shop-0');
     await see(page, '5 of 5,000');
     await rows(page, 'Sites').getByText('Silent').click();

@@ -52,7 +52,8 @@ export function SendersPage() {
 }
 
 function filterSenders(senders: Senders, filter: string): Senders {
-  const matches = textFilter(filter);
+  // Problems and alerts name a site as `{cluster="eu"}`.
+  const matches = textFilter(filter.replaceAll('"', '').replace(/[{},]/g, ' '));
   return {
     ...senders,
     sites: senders.sites.filter(({ labels, state }) => matches(`${state} ${searchableLabels(labels)}`)),
@@ -86,16 +87,16 @@ function SendersHeadline({
   const overdue = sites.filter(isOverdue).length;
   const refused = connections.filter(({ state }) => state === 'refused').length;
   const delayed = connections.filter(({ state }) => state === 'delayed').length;
-  const active = connections.filter(({ state }) => state !== 'idle').length;
-  const rate = connections.reduce((sum, { samplesPerSecond }) => sum + samplesPerSecond, 0);
+  const active = connections.filter(({ state }) => state !== 'idle');
+  const rate = active.reduce((sum, { samplesPerSecond }) => sum + samplesPerSecond, 0);
   const [first, ...more] = [
     overdue && `${formatInteger(overdue)} of ${formatCount(live, 'site')} ${overdue === 1 ? 'is' : 'are'} overdue.`,
     refused && `Samples of ${formatCount(refused, 'connection')} are refused.`,
     delayed && `${formatCount(delayed, 'connection has', 'connections have')} to retry.`,
     !overdue && live && `${formatCount(live, 'site is', 'sites are')} current.`,
-    `${formatCount(active, 'connection writes', 'connections write')} ${formatCount(Math.ceil(rate), 'sample')} a second.`,
+    `${formatCount(active.length, 'connection writes', 'connections write')} ${formatCount(Math.ceil(rate), 'sample')} a second.`,
   ].filter(Boolean);
-  const tone = overdue || refused ? 'bad' : delayed || isIncomplete ? 'warn' : live || active ? 'ok' : 'none';
+  const tone = overdue || refused ? 'bad' : delayed || isIncomplete ? 'warn' : live || active.length ? 'ok' : 'none';
   return (
     <Headline tone={tone} more={more.join(' ')}>
       {first}
