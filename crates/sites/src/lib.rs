@@ -7,6 +7,7 @@
 mod jobs;
 mod metrics;
 mod own_targets;
+mod pushed;
 mod site;
 mod status;
 mod survey;

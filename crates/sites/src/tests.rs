@@ -89,12 +89,16 @@ fn labels(text: &str) -> Labels {
 
 impl Centre {
     fn new() -> Centre {
+        Centre::open(None)
+    }
+
+    fn open(data_directory: Option<std::path::PathBuf>) -> Centre {
         let began = Instant::now();
         let clock = Arc::new(move || TimestampMs(i64::try_from(began.elapsed().as_millis()).unwrap()));
         let process = Process { clock, ..Process::default() };
         let outside = Arc::new(Outside::default());
         let site_labels = DEFAULT_LABELS.split(',').map(str::to_owned).collect();
-        let options = Options { site_labels, replica_labels: vec!["prometheus_replica".to_owned()] };
+        let options = Options { site_labels, replica_labels: vec!["prometheus_replica".to_owned()], data_directory };
         let sites = Sites::new(options, outside.clone(), tenants::Tenants::default(), &process);
         let scraper: Arc<dyn ScrapingNode> = outside.clone();
         sites.set_scrapers(Box::new(move || vec![scraper.clone()]));
@@ -156,8 +160,11 @@ async fn a_site_ends_when_all_its_series_end_in_markers() {
 
 #[tokio::test(start_paused = true)]
 async fn a_silent_site_is_an_info_and_a_metric_until_it_returns() {
-    // As after a restart: only stored data shows the site.
-    let centre = Centre { pushing: Vec::new(), ..Centre::new() };
+    let folder = tempfile::tempdir().unwrap();
+    Centre::open(Some(folder.path().to_owned())).run_until(1).await;
+    // After a restart, only stored data shows the site.
+    let centre = Centre { pushing: Vec::new(), ..Centre::open(Some(folder.path().to_owned())) };
+    centre.outside.targets.lock().push(labels("cluster=own job=a instance=1"));
     centre.store("cluster=e\"u", &[0, 5, 10], 1.0);
     centre.run_until(159).await;
     assert_eq!(centre.problems(), [""; 0]);
@@ -190,13 +197,12 @@ async fn an_incomplete_reading_changes_no_site() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tenant_that_only_scrapes_has_no_sites_and_is_read_once() {
+async fn a_tenant_that_only_scrapes_has_no_sites_and_is_not_read() {
     let centre = Centre { pushing: Vec::new(), ..Centre::new() };
-    centre.outside.targets.lock().push(labels("cluster=new job=a instance=1"));
-    centre.store("cluster=old job=a instance=1", &[0, 5], 1.0);
-    centre.store("cluster=new job=a instance=1", &[10, 15], 1.0);
+    centre.outside.targets.lock().push(labels("job=federate instance=1"));
+    centre.store("cluster=federated job=a instance=1", &[0, 5], 1.0);
     assert!(centre.run_until(600).await.sites().is_empty());
-    assert_eq!(centre.outside.selections.load(Ordering::Relaxed), 1);
+    assert_eq!(centre.outside.selections.load(Ordering::Relaxed), 0);
 }
 
 #[tokio::test(start_paused = true)]

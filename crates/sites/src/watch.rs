@@ -1,6 +1,7 @@
 //! Reads the sites of each tenant when that is due, and shares the result.
 
 use std::collections::{BTreeSet, HashMap};
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::jobs::{Jobs, REPLICA_LABELS};
 use crate::metrics::{self, Metrics};
 use crate::own_targets::{OwnTargets, Scrapers};
+use crate::pushed::PushedTenants;
 use crate::{SILENCE_MAX, Status, Survey, status};
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(5);
@@ -39,11 +41,12 @@ pub struct Options {
     pub site_labels: Vec<String>,
     /// `--query.replica-label`
     pub replica_labels: Vec<String>,
+    pub data_directory: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
-    /// Some seconds old. A tenant without sites and pushes is read only once.
+    /// Some seconds old. Of a tenant without pushes, only the own targets are read, and only once.
     Usual,
     /// As new as the cost of reading allows.
     Newest,
@@ -56,6 +59,7 @@ pub struct Sites {
     tenants: Tenants,
     clock: Clock,
     scrapers: OnceLock<Scrapers>,
+    pushed: PushedTenants,
     /// These locks are held only briefly, and one at a time.
     watches: Mutex<HashMap<TenantId, Arc<Watch>>>,
     metrics: Mutex<Metrics>,
@@ -79,15 +83,13 @@ struct Reading {
     error: Option<SelectError>,
     /// Whether a reading has exceeded `WAIT_MAX`. Only [`Sites::run`] reads then, until it finds one quick again.
     is_slow: bool,
-    /// Whether the tenant has pushed since this process started.
-    has_pushed: bool,
 }
 
 impl Reading {
-    fn is_due(&self, freshness: Freshness) -> bool {
+    fn is_due(&self, freshness: Freshness, has_pushed: bool) -> bool {
         let Some(began) = self.began else { return true };
         let pause = PAUSE_MIN + PAUSE_PER_SERIES * u32::try_from(self.series).unwrap_or(u32::MAX);
-        let is_watched = self.has_pushed || self.is_slow || self.error.is_some() || !self.survey.sites().is_empty();
+        let is_watched = has_pushed || self.is_slow || self.error.is_some();
         match freshness {
             Freshness::Usual => is_watched && began.elapsed() >= pause.max(INTERVAL),
             Freshness::Newest => began.elapsed() >= pause,
@@ -101,6 +103,7 @@ impl Sites {
         let listed = Arc::clone(&problems);
         process.health.add_source(move || listed.lock().clone());
         Sites {
+            pushed: PushedTenants::open(options.data_directory.as_deref()),
             options,
             store,
             tenants,
@@ -148,7 +151,7 @@ impl Sites {
     pub async fn run<F: Future<Output = Vec<TenantId>>>(&self, pushing: impl Fn() -> F) {
         loop {
             for tenant in pushing().await {
-                self.watch(&tenant).last.lock().has_pushed = true;
+                self.pushed.insert(tenant).await;
             }
             self.refresh_all().await;
             sleep(ROUND_INTERVAL).await;
@@ -191,12 +194,13 @@ impl Sites {
 
     async fn refresh(&self, tenant: &TenantId, freshness: Freshness) {
         let watch = self.watch(tenant);
-        if !watch.last.lock().is_due(freshness) {
+        let has_pushed = self.pushed.contains(tenant);
+        if !watch.last.lock().is_due(freshness, has_pushed) {
             return;
         }
         let mut own_targets = watch.own_targets.lock().await;
         let before = watch.last.lock().clone();
-        if !before.is_due(freshness) {
+        if !before.is_due(freshness, has_pushed) {
             return;
         }
         let began = Instant::now();
@@ -231,17 +235,13 @@ impl Sites {
         let now = (self.clock)();
         let labels = self.labels(tenant);
         let mut jobs = Jobs::new(labels.clone(), self.unmerged_replica_labels(tenant));
-        if !labels.is_empty() {
+        if !labels.is_empty() && self.pushed.contains(tenant) {
             self.select(tenant, now, &mut jobs).await?;
         }
-        let mut jobs = jobs.by_key;
+        let jobs = jobs.by_key;
         let series = jobs.values().map(|job| job.series).sum();
         let scrapers = self.scrapers.get().map_or_else(Vec::new, |scrapers| scrapers());
         let own = own_targets.keys(scrapers, tenant, &labels, &jobs).await;
-        // Targets that were removed or relabelled during a stop have no staleness markers, and would look like a silent site.
-        if !before.has_pushed && own.iter().any(|key| !key.only(&labels).is_empty()) {
-            jobs.clear();
-        }
         let survey = before.survey.next(now, labels, jobs, own);
         if survey.sites().len() > SITES_MAX {
             return Err(SelectError::Limit(format!("there are more than {SITES_MAX} sites")));

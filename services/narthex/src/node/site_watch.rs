@@ -16,6 +16,7 @@ impl Node {
         let options = sites::Options {
             site_labels: flags.site_labels.split(',').map(|name| name.trim().to_owned()).collect(),
             replica_labels: flags.endpoints.replica_labels.clone(),
+            data_directory: Some(self.flags.storage.path.clone()),
         };
         let mut process = self.process.clone();
         if let Mode::Cluster(member) = &self.mode {
