@@ -13,8 +13,8 @@ use crate::response::{Backoff, Outcome, Response};
 use crate::shard::{QueueEntry, Tag};
 use crate::{Counts, Now, Position};
 
-/// After this many pairs whose second request has failed, the 400 is final. A store may answer all of 2.0 with 5xx.
-const PAIRS_MAX: u32 = 10;
+/// After this many failed second requests, the 400 is final. A store may answer all of 2.0 with 5xx.
+const SECOND_REQUESTS_MAX: u32 = 10;
 
 /// Samples that the store has not written, or not confirmed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub(crate) struct OpenRequest {
     backoff: Backoff,
     /// The 400 with which the current pair began.
     first_response: Option<Response>,
-    pairs: u32,
+    second_requests: u32,
     /// Whether it is a [part](crate::parts) of a refused request.
     is_part: bool,
     /// Whether an attempt with its samples has failed. It may have arrived.
@@ -65,7 +65,7 @@ impl OpenRequest {
             configured,
             backoff: Backoff::new(config.backoff_min.to_std(), config.backoff_max.to_std()),
             first_response: None,
-            pairs: 0,
+            second_requests: 0,
             is_part: false,
             has_failed: false,
         }
@@ -116,13 +116,14 @@ impl OpenRequest {
             self.has_failed = true;
             self.attempt += 1;
             self.send_at = Some(now.elapsed + self.backoff.pause(requested));
-            // A store that limits its rate would spend it on the first request of each new pair.
-            if first.is_some() && requested.is_some() && self.pairs < PAIRS_MAX {
+            // Every other time, only the second request is repeated: a store that limits its rate spends it on the first.
+            // Otherwise the pair is, so that an outage does not use up the second requests.
+            if first.is_some() && self.second_requests % 2 == 1 {
                 self.first_response = first;
-                self.pairs += 1;
+                self.second_requests += 1;
                 return Step::Retry;
             }
-            let last = first.filter(|_| self.pairs >= PAIRS_MAX);
+            let last = first.filter(|_| self.second_requests >= SECOND_REQUESTS_MAX);
             return last.map_or(Step::Retry, |first| Step::Refused(self.refusal(first, inherited_until)));
         }
         let response = response.expect("a request without a response is retried");
@@ -139,7 +140,7 @@ impl OpenRequest {
                 return Step::Refused(Refusal { lacks_version_2: true, ..refusal });
             }
             self.first_response = Some(response.clone());
-            self.pairs += 1;
+            self.second_requests += 1;
             self.send_at = Some(now.elapsed);
             return Step::SendAsVersion2;
         }

@@ -21,8 +21,7 @@ fn refused(queue: &mut Queue) -> [u64; 2] {
 fn responses_decide_about_the_next_request_and_the_counter() {
     let written = |status, count: u32| Response { samples_written: count.to_string(), ..response(status) };
     let text = |message: &str| Response { message: message.to_owned(), ..response(400) };
-    let throttled = Response { retry_after: "1".to_owned(), ..response(503) };
-    let failing_pairs = [400, 500].repeat(10).into_iter().map(response).collect();
+    let failing_pairs = [400, 500, 500].repeat(5).into_iter().map(response).collect();
     // The responses, the version and size of each request, and what is refused.
     for (responses, requests, expected) in [
         (vec![response(400), written(400, 3)], "1:4 2:4", [1, 0]),
@@ -33,9 +32,13 @@ fn responses_decide_about_the_next_request_and_the_counter() {
         (vec![response(400), response(413)], "1:4 2:4", [4, 0]),
         (vec![response(400), response(415), response(204), response(204)], "1:4 2:4 1:2 1:2", [0, 0]),
         (vec![response(400), response(204), response(204), response(401)], "1:4 2:4 1:2 1:2", [2, 0]),
-        (vec![response(400), written(500, 2), response(400), written(400, 1)], "1:4 2:4 1:4 2:4", [0, 3]),
-        (vec![response(400), throttled, written(400, 3)], "1:4 2:4 2:4", [0, 1]),
-        (failing_pairs, ["1:4 2:4"; 10].join(" ").as_str(), [0, 4]),
+        (
+            vec![response(400), written(500, 2), response(500), response(400), written(400, 1)],
+            "1:4 2:4 2:4 1:4 2:4",
+            [0, 3],
+        ),
+        (vec![response(400), response(503), written(400, 3)], "1:4 2:4 2:4", [0, 1]),
+        (failing_pairs, ["1:4 2:4 2:4"; 5].join(" ").as_str(), [0, 4]),
         (vec![response(409)], "1:4", [4, 0]),
         (vec![response(502), response(409)], "1:4 1:4", [0, 4]),
         (vec![response(502), response(401)], "1:4 1:4", [4, 0]),
