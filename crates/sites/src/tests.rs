@@ -233,6 +233,7 @@ async fn copies_of_a_target_get_a_hint_unless_queries_merge_them() {
         centre.store(&format!("cluster=b instance={n} replica={n}"), &[0], 1.0);
         centre.store(&format!("cluster=c instance=1 prometheus_replica={n}"), &[0], 1.0);
     }
+    centre.run_until(1).await;
     let sites = centre.sites.status(&TenantId::anonymous()).await.sites;
     assert_eq!(Vec::from_iter(sites.iter().map(|site| site["hint"].is_string())), [true, false, false]);
 }
@@ -249,14 +250,15 @@ async fn too_many_sites_are_not_watched_and_that_is_listed() {
 #[tokio::test(start_paused = true)]
 async fn a_slow_reading_delays_only_one_evaluation() {
     let centre = Centre::new();
+    centre.run_until(1).await;
     centre.store("cluster=eu", &[0], 1.0);
     *centre.outside.delay.lock() = Duration::from_secs(5);
     for _ in 0..3 {
         centre.sites.survey(&TenantId::anonymous(), crate::Freshness::Newest).await;
     }
-    assert_eq!(centre.began.elapsed().as_secs(), 2);
-    assert_eq!(centre.run_until(10).await.sites().len(), 1);
+    assert_eq!(centre.began.elapsed().as_secs(), 1 + 2);
+    assert_eq!(centre.run_until(25).await.sites().len(), 1);
     *centre.outside.delay.lock() = Duration::ZERO;
-    centre.run_until(30).await;
+    centre.run_until(45).await;
     assert_eq!(centre.sites.status(&TenantId::anonymous()).await.warning, None);
 }

@@ -81,6 +81,7 @@ const OWN_CRATES: &[&str] = &[
     "ruler",
     "scraper",
     "server",
+    "sites",
     "store",
     "takeover",
     "tenant_access",
