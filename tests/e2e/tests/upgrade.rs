@@ -367,6 +367,7 @@ fn example(kind: &str) -> Result<&'static str> {
         "SIZE" => "1GiB",
         "NAME" | "NAMES" | "DIR" | "FILE" | "REGEX" => "a",
         "URL" => "http://127.0.0.1:1/",
+        "ORIGINS" => "http://127.0.0.1:1",
         "N" | "BYTES" => "3",
         "DURATION" => "1m",
         "YAML" => "type: FILESYSTEM",

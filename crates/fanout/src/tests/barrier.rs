@@ -130,7 +130,7 @@ async fn a_member_of_the_only_group_reads_a_week_from_its_own_store_without_task
         fake_cluster.groups.get_mut(&GroupId(0)).unwrap().members.values_mut().for_each(|m| m.dropped = 4);
     }
     ReadScope::run(Reads::OfRequest, read_all(&fake, &cluster, span(BASE, NOW))).await;
-    assert_eq!(take_calls(&fake), "1 changes g0m2, 1 index g0m2, 4 manifest g0m2, 2 select g0m2");
+    assert_eq!(take_calls(&fake), "1 changes g0m2, 1 index g0m2, 1 manifests g0m2, 2 select g0m2");
     for (days, is_own) in [(7, true), (8, false)] {
         let divided = cluster.divide(request(span(NOW - days * 24 * HOUR, NOW)), Size::Unknown).await;
         assert_eq!(matches!(divided, DividedSelection::Whole { reason: "this node has all series", .. }), is_own);
