@@ -72,7 +72,7 @@ fn stored(centre: &mut Server, name: &str) -> Result<f64> {
 }
 
 #[test]
-fn no_refusal_of_a_centre_costs_more_than_two_requests_or_any_other_sample() -> Result<()> {
+fn no_refusal_of_a_centre_costs_a_second_request_or_any_other_sample() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let tenants = folder.path().join("tenants.yml");
     std::fs::write(&tenants, "defaults: {ha_pairs: {enabled: true}}")?;
@@ -86,20 +86,20 @@ fn no_refusal_of_a_centre_costs_more_than_two_requests_or_any_other_sample() -> 
     let start_ms = now_ms() - 1000;
     let long_name = "x".repeat(200);
     let mut failed = 0.0;
-    for (round, name, labels, age_ms, requests) in [
-        (1, "too_old", &[][..], 7_200_000, 2),
-        (2, "invalid_pair", &[("cluster", long_name.as_str()), ("__replica__", "a")][..], 0, 2),
+    for (round, name, labels, age_ms, is_reported) in [
+        (1, "too_old", &[][..], 7_200_000, true),
+        (2, "invalid_pair", &[("cluster", long_name.as_str()), ("__replica__", "a")][..], 0, true),
         // As in Prometheus, invalid labels cause no 400 under 1.0.
-        (3, "nameless", &[][..], 0, 1),
-        (4, "too_many", &[][..], 0, 2),
+        (3, "nameless", &[][..], 0, false),
+        (4, "too_many", &[][..], 0, true),
     ] {
-        link.allow(requests);
+        link.allow(1);
         let both = [series("good", 20, &[], start_ms + round), series(name, 500, labels, start_ms - age_ms)];
         write::push(&mut agent.client, &both.concat())?;
         link.until_used_up()?;
         failed = wait::until_ok(name, PATIENCE, || {
             ensure!(stored(&mut centre, "good")? == 20.0 * round as f64, "good samples are missing");
-            let refused = if requests == 2 { 500.0 - stored(&mut centre, name)? } else { 0.0 };
+            let refused = if is_reported { 500.0 - stored(&mut centre, name)? } else { 0.0 };
             let counted = metric(&mut agent, FAILED_SAMPLES)?;
             ensure!(counted - failed == refused, "{} of {refused} refused samples are counted", counted - failed);
             Ok(counted)

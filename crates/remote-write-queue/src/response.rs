@@ -49,12 +49,15 @@ impl Response {
         }
     }
 
-    /// Whether the message is one with which Mimir or Cortex refuse some series, and store all others.
+    /// Whether a refusal says that the other samples are stored: by its counts, or by a message of Mimir or Cortex.
     pub(crate) fn has_kept_valid_samples(&self) -> bool {
         let message = &self.message;
         // These are about the size of the whole request.
         if message.contains("err-mimir-distributor-") {
             return false;
+        }
+        if self.written().is_some_and(|written| written.total() > 0) {
+            return true;
         }
         // Their ingesters name the tenant. A label of that name has its value in quotes.
         message.contains("err-mimir-") || message.split("user=").skip(1).any(|tenant| !tenant.starts_with(['"', '\\']))

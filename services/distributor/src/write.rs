@@ -369,7 +369,11 @@ impl Distributor {
                 pairs.admit(self, &request, now).await?;
                 let stored = self.store(tenant, client, &pairs.filter(&request), now).await?;
                 self.states.record_lag(tenant, lag, &stored.outcome);
-                pairs.finish(self, stored)
+                let mut received = pairs.finish(self, stored);
+                if rejections_text(message, &received.outcome).is_some() {
+                    received.count_dropped_as_written(request.validate().unwrap_or_default());
+                }
+                received
             }
             Message::V2 => {
                 let zeros = self.start_zeros(&tenant.id, now);
@@ -517,7 +521,9 @@ async fn answer_write(distributor: &Arc<Distributor>, request: Request) -> Respo
         }
         Err(refusal) => distributor.refuse(&tenant.id, &refusal),
     };
-    if message == Message::V2 {
+    // Under 1.0, the counts spare a Narthex that sends its second request.
+    let is_partial = response.status() == StatusCode::BAD_REQUEST && written.iter().any(|count| *count > 0);
+    if message == Message::V2 || is_partial {
         let names = WRITTEN.map(HeaderName::from_static);
         response.headers_mut().extend(names.into_iter().zip(written.map(HeaderValue::from)));
     }

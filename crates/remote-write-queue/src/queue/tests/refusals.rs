@@ -39,6 +39,8 @@ fn responses_decide_about_the_next_request_and_the_counter() {
         ),
         (vec![response(400), response(503), written(400, 3)], "1:4 2:4 2:4", [0, 1]),
         (failing_pairs, ["1:4 2:4 2:4"; 5].join(" ").as_str(), [0, 4]),
+        (vec![written(400, 3)], "1:4", [1, 0]),
+        (vec![written(400, 0), written(400, 3)], "1:4 2:4", [1, 0]),
         (vec![response(409)], "1:4", [4, 0]),
         (vec![response(502), response(409)], "1:4 1:4", [0, 4]),
         (vec![response(502), response(401)], "1:4 1:4", [4, 0]),
