@@ -81,8 +81,13 @@ impl Backlogs {
         // A node that has restarted no longer lists the tenant.
         let lists = |node: &NodeId, tenant: &TenantId| writes_of(reports, tenant).any(|(id, _)| id == node);
         for (tenant, nodes) in self.receivers.clone() {
+            let has_receiver = writes_of(reports, &tenant).any(|(_, writes)| writes.idle < RECENT);
             for node in nodes.into_iter().filter(|node| !lists(node, &tenant)) {
-                self.begin(&tenant, now).lost_nodes.insert(node);
+                // A node that stops in order leaves the cluster map, and a load balancer moves its senders.
+                let is_handed_over = has_receiver && reports.iter().all(|(id, _)| *id != node);
+                if !is_handed_over {
+                    self.begin(&tenant, now).lost_nodes.insert(node);
+                }
             }
         }
         self.receivers.clear();
@@ -188,6 +193,17 @@ mod tests {
         assert_eq!(end(|_| (), |s| [if s <= 100 { down() } else { unused() }, unused()]), 160, "nobody writes");
         assert_eq!(end(|_| (), |_| [writing(0, 1), down()]), 1, "the tenant did not use that node");
         assert_eq!(end(|_| (), |s| [writing(0, 600 + s), unused()]), 1, "throttling is no outage");
+    }
+
+    #[test]
+    fn an_orderly_stop_is_an_outage_only_for_a_tenant_without_another_receiver() {
+        let node = |name| NodeId::new(name).unwrap();
+        for (other, expected) in [(writing(0, 1), None), (unused(), Some(Backlog::Expected))] {
+            let mut backlogs = Backlogs::default();
+            backlogs.observe(&[(node("a"), writing(0, 1)), (node("b"), other.clone())], TimeNs(0));
+            backlogs.observe(&[(node("b"), other)], TimeNs(0) + DurationMs::secs(2));
+            assert_eq!(backlogs.of(&TenantId::anonymous()), expected);
+        }
     }
 
     #[test]
