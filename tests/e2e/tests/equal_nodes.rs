@@ -293,6 +293,14 @@ fn the_longest_retention_holds_and_another_bucket_is_named_with_a_node_that_has_
     cluster.post("all-3", "/-/reload")?;
     let differing = "different retentions: 15d on all-2; 3d on all-1; 40d on all-3. The longest holds: 40d.";
     cluster.until_says("all-1", differing)?;
+    // That may be the report of all-3 itself, which records its retention some seconds later.
+    let status = cluster.data_of("all-1", "/api/v1/status/cluster")?;
+    let record = format!("closed/{}/nodes/all-3.json", status["cluster"].as_str().context("no cluster id")?);
+    wait::until_ok("all-3 has recorded 40 days", PATIENCE, || {
+        let text = std::fs::read_to_string(cluster.bucket().join(&record))?;
+        ensure!(text.contains("3456000000"), "{text}");
+        Ok(())
+    })?;
     cluster.kill("all-3")?;
     cluster.stop("all-1")?;
     cluster.start("all-1")?;
