@@ -498,11 +498,14 @@ async fn the_new_ring_and_the_seeded_ticks_begin_without_a_gap() {
         let names = ["s0", "s1", "s2"];
         let mut cluster = Cluster::start(&names).await;
         cluster.until_each_has("two ticks of each", &names, 2).await?;
-        let before = cluster.held("s0");
+        let before = names.map(|name| cluster.held(name));
         cluster.control_plane.enable_stable_targets();
         cluster.publish(&[]);
         let is_shared = || names.iter().map(|name| cluster.held(name).len()).sum::<usize>() == TARGETS;
-        until("the targets have moved", || cluster.held("s0") != before && is_shared()).await?;
+        // The sum can be right by chance while a scraper still has the old map.
+        let have_changed = || names.iter().zip(&before).all(|(name, before)| cluster.held(name) != *before);
+        let are_held = || BTreeSet::from_iter(names.iter().flat_map(|name| cluster.held(name))).len() == TARGETS;
+        until("the targets have moved", || have_changed() && are_held() && is_shared()).await?;
         cluster.until_each_has("six ticks of each", &names, 6).await?;
         let counts = names.map(|name| cluster.node(name).fixture.scraper.job_targets().remove(0));
         cluster.stop().await;
