@@ -36,8 +36,10 @@ const READ_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the size of the waiting log is compared with the limit.
 const LIMIT_INTERVAL: Duration = Duration::from_secs(10);
-/// How long a member of a group holds samples back. It pulls a batch that it has missed within half of this time.
+/// How long a member of a group holds samples back. It usually pulls a missed batch within half of this time.
 const SORTING_DELAY: Duration = Duration::from_secs(3);
+/// How long it holds them back while no pull completes, as when all peers are down.
+const SORTING_DELAY_MAX: Duration = Duration::from_secs(10);
 /// Time for the last request of the group that has lost a partition, beyond `batch_send_deadline`.
 const MOVE_MARGIN: DurationMs = DurationMs::secs(2);
 
@@ -225,7 +227,7 @@ struct SendState {
     /// `None` while a read is in progress.
     reader: Option<Reader>,
     reading: Option<ReadHandle>,
-    /// When the last read began, and where the log ended then.
+    /// When the last read began, less [`SendState::pulls_overdue`], and where the log ended then.
     read_began: (Duration, Position),
     next_read: Instant,
     next_limit: Instant,
@@ -312,15 +314,17 @@ impl SendState {
         let mut upkeep = tokio::time::interval(UPKEEP_INTERVAL);
         loop {
             let now = self.now();
+            // Before the end of the log, which then includes the batches of that pull.
+            let complete_at = now.elapsed.saturating_sub(self.pulls_overdue());
             let last = *end.borrow_and_update();
-            self.queue.observe_end(now, last);
+            self.queue.observe_end(Now { elapsed: complete_at, ..now }, last);
             while let Some(request) = self.queue.next_request(now) {
                 let entry = self.entry.clone();
                 requests.push(Box::pin(async move { (request.shard, entry.send(&request).await) }));
             }
             self.entry.report(self.queue.take_report());
             self.wait_for_earlier_owner(turns.borrow().gained_at, now.wall);
-            self.start_read(last);
+            self.start_read(complete_at, last);
             if self.flush_until.is_some() && self.reading.is_none() && self.queue.is_empty() {
                 return;
             }
@@ -366,6 +370,11 @@ impl SendState {
         Now { elapsed: self.started.elapsed(), wall: (self.shared.clock)() }
     }
 
+    /// How much longer than usual samples are held back, because a pull may still bring older ones.
+    fn pulls_overdue(&self) -> Duration {
+        self.shared.log.pull_age().unwrap_or_default().min(SORTING_DELAY_MAX).saturating_sub(SORTING_DELAY)
+    }
+
     /// The earlier owner of a partition still sends its last samples. A destination that needs order would refuse them after
     /// newer ones.
     fn wait_for_earlier_owner(&mut self, gained_at: Option<TimestampMs>, now: TimestampMs) {
@@ -377,7 +386,7 @@ impl SendState {
     }
 
     /// Starts to read the log, if it is time and there is something to read, or to compare its size with the limit.
-    fn start_read(&mut self, last: Position) {
+    fn start_read(&mut self, complete_at: Duration, last: Position) {
         let now = Instant::now();
         let first = self.queue.next();
         let is_flushing = self.flush_until.is_some();
@@ -394,7 +403,7 @@ impl SendState {
         } else {
             self.next_read = now + READ_INTERVAL;
             self.has_last_read = false;
-            self.read_began = (self.started.elapsed(), last);
+            self.read_began = (complete_at, last);
         }
         self.reading = Some(tokio::task::spawn_blocking(move || {
             if checks_limit {

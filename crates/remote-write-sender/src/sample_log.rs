@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use batch::Batch;
 use cluster::Replica;
@@ -56,6 +57,9 @@ pub trait SampleLog: Send + Sync + 'static {
 
     /// Keeps the log from `first` on from being deleted, until `holder` calls this again. `None` releases it.
     fn hold(&self, holder: &str, first: Option<Position>);
+
+    /// Time since the newest complete pull from a peer began. The log may lack batches that were acknowledged since.
+    fn pull_age(&self) -> Option<Duration>;
 
     /// Where a batch was pulled from, as far as that is known.
     fn pulled_from(&self, batch: BatchName) -> Option<PeerPosition>;

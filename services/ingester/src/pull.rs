@@ -115,6 +115,8 @@ struct Follower {
 #[derive(Default)]
 pub(crate) struct Pulls {
     peers: Mutex<BTreeMap<ReplicaId, (Option<TimestampMs>, Option<PullFailure>)>>,
+    /// When the newest pull began that reached the end of a peer's log.
+    pub(crate) complete_at: Mutex<Option<Instant>>,
     /// The peers, as they pull from this replica.
     followers: Mutex<BTreeMap<ReplicaId, Follower>>,
     /// Set when the first pull starts.
@@ -352,6 +354,7 @@ impl Ingester {
 
     /// Pulls until the peer has no more records, a call fails, or the maximum number of rounds is reached.
     async fn pull_from(self: &Arc<Ingester>, members: &dyn Members, peer: &ReplicaId, limits: PullLimits) {
+        let began = Instant::now();
         let mut result = Ok(true);
         for round in 0..limits.rounds_max {
             // Records that did not fit into the first round are too old to arrive by a push.
@@ -361,6 +364,10 @@ impl Ingester {
             if !matches!(result, Ok(false)) {
                 break;
             }
+        }
+        if matches!(result, Ok(true)) {
+            let mut complete_at = self.pulls.complete_at.lock();
+            *complete_at = complete_at.max(Some(began));
         }
         let mut peers = self.pulls.peers.lock();
         let (pulled, failure) = peers.entry(peer.clone()).or_default();

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use disk::RealDisk;
 use model::{Labels, Metadata, SeriesId, TenantId, TimestampMs};
@@ -59,6 +60,10 @@ impl SampleLog for LocalLog {
 
     fn hold(&self, holder: &str, first: Option<u64>) {
         self.0.hold_log(holder, first);
+    }
+
+    fn pull_age(&self) -> Option<Duration> {
+        self.0.pulls.complete_at.lock().map(|began| began.elapsed())
     }
 
     fn pulled_from(&self, batch: BatchName) -> Option<PeerPosition> {

@@ -41,9 +41,9 @@ pub fn summarize(history: &History) -> String {
     let Missing { never_sent, refused_with_others, refused } = missing(history);
     let all = Vec::from_iter([never_sent, refused_with_others, refused].into_iter().flatten());
     format!(
-        "the receiver lacks {} samples ({} valid) after {} requests, at least {} failed and {} unconfirmed",
+        "the receiver lacks {} samples ({}) after {} requests, at least {} failed and {} unconfirmed",
         all.len(),
-        all.iter().filter(|id| is_valid(id)).count(),
+        count("valid", all.iter().filter(|id| is_valid(id))).unwrap_or_else(|| "none valid".to_owned()),
         history.forwarded.len(),
         counted(history, FAILED_SAMPLES),
         counted(history, UNCONFIRMED_SAMPLES),

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use batch::{Batch, Column};
 use cluster::Replica;
@@ -10,6 +11,7 @@ use model::{Labels, Metadata, SampleValue, SeriesId, TenantId, TimestampMs};
 use remote_write_sender::{BatchName, Batches, PeerPosition, SampleLog};
 use storage::{Appender, SampleSource};
 use tokio::sync::watch;
+use tokio::time::Instant;
 use writer::testing::{ACCEPTED, replying};
 use writer::{Limits, Writer};
 
@@ -42,6 +44,7 @@ struct Content {
     labels: HashMap<SeriesId, Labels>,
     held: HashMap<String, u64>,
     newest: Option<i64>,
+    pulled_at: Option<Instant>,
 }
 
 pub(crate) struct FakeLog {
@@ -104,6 +107,7 @@ impl FakeLog {
         }
         let end = *self.end.borrow();
         self.content.lock().unwrap().covers.push((end, at(batches.len() as u64)));
+        self.content.lock().unwrap().pulled_at = Some(Instant::now());
     }
 
     /// The first position that an entry still needs.
@@ -145,6 +149,10 @@ impl SampleLog for FakeLog {
             Some(first) => held.insert(holder.to_owned(), first),
             None => held.remove(holder),
         };
+    }
+
+    fn pull_age(&self) -> Option<Duration> {
+        self.content.lock().unwrap().pulled_at.map(|at| at.elapsed())
     }
 
     fn pulled_from(&self, batch: BatchName) -> Option<PeerPosition> {

@@ -341,6 +341,24 @@ async fn one_member_sends_each_sample_once_and_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_missed_batch_is_sent_in_order_although_its_pull_is_slow() {
+    let mut cluster = Cluster::start_all(3, Store::new(Vec::new()), "batch_send_deadline: 100ms").await;
+    cluster.open_store(true);
+    cluster.run(20).await;
+    for receivers in [1..3, 0..3] {
+        let at = cluster.times.last().unwrap() + 1;
+        cluster.written.write(TimestampMs(at), &series(&[at]));
+        cluster.times.push(at);
+        let batch = cluster.written.batches().pop().unwrap();
+        for n in receivers {
+            cluster.with(n, |member| member.log.copy(&batch, &cluster.written));
+        }
+    }
+    sleep(Duration::from_secs(7)).await;
+    assert_eq!(cluster.check("slow pull").await, 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_only_member_that_was_up_goes_on_sending_when_the_others_return() {
     let mut cluster = Cluster::new().await;
     cluster.run(20).await;
