@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use regex_automata::{Anchored, Input, meta};
 
 use crate::glob::Glob;
+use crate::list::List;
 
 /// Maximum number of texts that are compared one by one. More are hashed.
 const COMPARED_MAX: usize = 8;
@@ -50,6 +51,7 @@ pub(crate) enum Decider {
     Literals(Literals),
     /// Literals with gaps between them.
     Glob(Glob),
+    List(List),
     Engine(Automaton),
 }
 
@@ -86,6 +88,7 @@ impl Decider {
         match self {
             Decider::Literals(literals) => literals.contains(text),
             Decider::Glob(glob) => glob.is_match(text),
+            Decider::List(list) => list.is_match(text),
             Decider::Engine(automaton) => automaton.is_match(text),
         }
     }
@@ -95,6 +98,7 @@ impl Decider {
             // Each text is in the list and in the set.
             Decider::Literals(literals) => literals.sorted.iter().map(|text| 2 * (text.len() + TEXT_BYTES)).sum(),
             Decider::Glob(glob) => glob.literals().map(|text| text.len() + TEXT_BYTES).sum(),
+            Decider::List(list) => list.texts().map(|text| text.len() + TEXT_BYTES).sum(),
             Decider::Engine(automaton) => {
                 automaton.estimated_bytes.unwrap_or_else(|| ENGINE_BYTES + automaton.engine.memory_usage())
             }
@@ -108,7 +112,7 @@ impl Decider {
     pub(crate) fn literals(&self) -> Option<&[String]> {
         match self {
             Decider::Literals(literals) => Some(&literals.sorted),
-            Decider::Glob(_) | Decider::Engine(_) => None,
+            Decider::Glob(_) | Decider::List(_) | Decider::Engine(_) => None,
         }
     }
 }

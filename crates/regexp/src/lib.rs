@@ -11,6 +11,7 @@ mod error;
 #[doc(hidden)]
 pub mod fuzzing;
 mod glob;
+mod list;
 mod pattern;
 mod shape;
 mod syntax;

@@ -11,6 +11,7 @@ use crate::LazyEngine;
 use crate::decider::{Automaton, Decider, Literals};
 use crate::error::{Error, ErrorKind};
 use crate::glob::Glob;
+use crate::list::List;
 use crate::shape;
 use crate::syntax::{self, Flags, ParsedPattern};
 use crate::unicode::ClassNames;
@@ -71,6 +72,9 @@ pub(crate) enum Use {
 
 impl CompiledPattern {
     pub(crate) fn matcher(pattern: &str, purpose: Use) -> Result<CompiledPattern, Error> {
+        if let Some(list) = List::parse(pattern) {
+            return Ok(CompiledPattern::of_list(pattern, list));
+        }
         let parsed = syntax::parse(pattern.as_bytes(), DOT_ALL, ClassNames::Exact)?;
         if parsed.too_deep_to_enclose {
             // As Prometheus: the parsed pattern is printed between the anchors and parsed again, which adds a level.
@@ -96,6 +100,10 @@ impl CompiledPattern {
     }
 
     pub(crate) fn wrapped(pattern: &str) -> Result<CompiledPattern, Error> {
+        // Only an automaton finds a group that is a part of the text.
+        if let Some(list) = List::parse(pattern).filter(List::groups_are_whole) {
+            return Ok(CompiledPattern::of_list(pattern, list));
+        }
         let whole = format!("^(?s:{pattern})$");
         let parsed = syntax::parse(whole.as_bytes(), PLAIN, ClassNames::Loose)?;
         match body(parsed.hir) {
@@ -112,6 +120,21 @@ impl CompiledPattern {
     pub(crate) fn unanchored(pattern: &str) -> Result<CompiledPattern, Error> {
         let parsed = syntax::parse(pattern.as_bytes(), PLAIN, ClassNames::Loose)?;
         CompiledPattern::floating(pattern.to_owned(), pattern.as_bytes(), parsed.hir, parsed.names)
+    }
+
+    fn of_list(pattern: &str, list: List) -> CompiledPattern {
+        CompiledPattern {
+            pattern: pattern.to_owned(),
+            prefix: list.prefix(),
+            matches_empty: list.is_match(""),
+            anchored: true,
+            groups_are_whole: list.groups_are_whole(),
+            names: vec![None; 1 + usize::from(list.has_group)],
+            decider: Decider::List(list),
+            hir: None,
+            engine: LazyEngine::new(),
+            tree_bytes: 0,
+        }
     }
 
     /// `parsed` must match the whole text. Errors show `source`.
