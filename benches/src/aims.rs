@@ -3,7 +3,7 @@
 use crate::phases::{
     ALL_PANELS, BACKUP_COPIES, CANCELLED, CPU_GROWTH, CPU_OF_MANY, CPU_OF_RULES, CPU_WITH_RULES, CPU_WITH_TENANTS,
     DIFFERENT_PANELS, EXPORT_RATE, FAILED_WRITES, FILL_RATE, FILLED, IMPORT_CPU, MEMORY_GROWTH, MEMORY_OF_MANY,
-    MEMORY_OF_MILLION, MEMORY_OF_YEAR, Phase, WRITER, WRITER_OF_TWO,
+    MEMORY_OF_MILLION, MEMORY_OF_YEAR, Phase, WRITER, WRITER_OF_TWO, kubernetes,
 };
 use crate::report::Report;
 use crate::system::{Kind, System};
@@ -29,7 +29,7 @@ struct Aim {
     bound: Bound,
 }
 
-const AIMS: [Aim; 44] = [
+const AIMS: [Aim; 56] = [
     aim(Phase::Write1, "samples per CPU-second", Some(Kind::VictoriaMetrics), Bound::AtLeast(1.0)),
     aim(Phase::Write1, "samples per CPU-second", Some(Kind::Prometheus), Bound::AtLeast(5.0)),
     aim(Phase::Write10, "samples per CPU-second", Some(Kind::VictoriaMetrics), Bound::AtLeast(1.0)),
@@ -49,6 +49,18 @@ const AIMS: [Aim; 44] = [
     aim(Phase::Sizes, "1 million series: until a query answers after kill -9", None, Bound::AtMost(1.0)),
     aim(Phase::Sizes, "10 million series: until a query answers after kill -9", None, Bound::AtMost(8.0)),
     aim(Phase::Churn, MEMORY_GROWTH, None, Bound::AtMost(1.15)),
+    aim(Phase::Kubernetes, "2000 pods: cores", Some(Kind::Prometheus), Bound::AtMost(1.0)),
+    aim(Phase::Kubernetes, "2000 pods: peak memory", Some(Kind::Prometheus), Bound::AtMost(1.0)),
+    aim(Phase::Kubernetes, "2000 pods: lost scrapes", None, Bound::AtMost(0.0)),
+    aim(Phase::Kubernetes, "2000 pods: panels, 99th", Some(Kind::Prometheus), Bound::AtMost(1.0)),
+    aim(Phase::Kubernetes, "2000 pods: writes, 99th", Some(Kind::Prometheus), Bound::AtMost(1.0)),
+    aim(Phase::Kubernetes, "20000 pods: cores", Some(Kind::Prometheus), Bound::AtMost(1.0)),
+    aim(Phase::Kubernetes, "20000 pods: peak memory", Some(Kind::Prometheus), Bound::AtMost(1.0)),
+    aim(Phase::Kubernetes, "20000 pods: lost scrapes", None, Bound::AtMost(0.0)),
+    aim(Phase::Kubernetes, "20000 pods: panels, 99th", Some(Kind::Prometheus), Bound::AtMost(1.0)),
+    aim(Phase::Kubernetes, "20000 pods: writes, 99th", Some(Kind::Prometheus), Bound::AtMost(1.0)),
+    aim(Phase::Kubernetes, kubernetes::CPU_GROWTH, None, Bound::AtMost(1.0)),
+    aim(Phase::Kubernetes, kubernetes::MEMORY_GROWTH, None, Bound::AtMost(1.0)),
     tenants(CPU_WITH_TENANTS, 1.03),
     tenants(CPU_WITH_RULES, 1.1),
     tenants(CPU_OF_MANY, 1.3),

@@ -82,6 +82,7 @@ fn serve_connection(fleet: &Fleet, counters: &Counters, stream: &TcpStream) -> R
     let mut body = Vec::new();
     let mut answer = Vec::new();
     while let Some(path) = read_request(&mut reader)? {
+        let path = path.split('?').next().unwrap_or_default();
         let target = path.strip_prefix("/metrics/").and_then(|number| number.parse::<usize>().ok());
         let (status, kind) = if let Some(target) = target.filter(|target| *target < fleet.targets()) {
             let now_ms = harness::now_ms();
@@ -108,14 +109,13 @@ fn serve_connection(fleet: &Fleet, counters: &Counters, stream: &TcpStream) -> R
     Ok(())
 }
 
-/// The path of the next request, or `None` if the connection is closed.
-fn read_request(reader: &mut impl BufRead) -> Result<Option<String>> {
+/// Path and query of the next request, or `None` if the connection is closed.
+pub(crate) fn read_request(reader: &mut impl BufRead) -> Result<Option<String>> {
     let mut line = String::new();
     if reader.read_line(&mut line)? == 0 {
         return Ok(None);
     }
-    let path = line.split(' ').nth(1).context("not a request line")?;
-    let path = path.split('?').next().unwrap_or_default().to_string();
+    let path = line.split(' ').nth(1).context("not a request line")?.to_string();
     loop {
         line.clear();
         reader.read_line(&mut line)?;

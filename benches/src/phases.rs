@@ -23,6 +23,7 @@ mod cpu;
 mod dashboards;
 mod forward;
 mod history;
+pub(crate) mod kubernetes;
 mod moving;
 mod otlp;
 mod promql;
@@ -82,6 +83,8 @@ pub enum Phase {
     Sizes,
     /// Memory of Narthex over a day in which series are replaced.
     Churn,
+    /// Discovery, roll-outs, scrapes, rules, panels and writes at once.
+    Kubernetes,
     /// Remote write to Narthex without tenants, with one, with an HA pair, and with many tenants.
     Tenants,
     /// The commands `export`, `import` and `backup`.
@@ -115,7 +118,7 @@ pub enum Phase {
 }
 
 impl Phase {
-    pub const ALL: [Phase; 28] = [
+    pub const ALL: [Phase; 29] = [
         Phase::Write1,
         Phase::Query,
         Phase::Dashboards,
@@ -129,6 +132,7 @@ impl Phase {
         Phase::Window,
         Phase::Sizes,
         Phase::Churn,
+        Phase::Kubernetes,
         Phase::Tenants,
         Phase::Moving,
         Phase::Promql,
@@ -176,6 +180,7 @@ impl Phase {
             Phase::Window => "window",
             Phase::Sizes => "sizes",
             Phase::Churn => "churn",
+            Phase::Kubernetes => "kubernetes",
             Phase::Tenants => "tenants",
             Phase::Moving => "moving",
             Phase::Away => "away",
@@ -312,6 +317,9 @@ impl Bench {
         }
         if wants(Phase::Churn) {
             self.each(report, Phase::Churn, |system, report| churn::measure(self, run, system, report));
+        }
+        if wants(Phase::Kubernetes) {
+            self.each(report, Phase::Kubernetes, |system, report| kubernetes::measure(self, run, system, report));
         }
         if wants(Phase::Tenants) {
             self.each(report, Phase::Tenants, |system, report| tenants::measure(self, run, system, report));

@@ -33,6 +33,8 @@ pub struct Scale {
     pub window_minutes: (u64, u64),
     /// Numbers of targets of the phase `sizes`, ascending.
     pub sizes: Vec<usize>,
+    /// Numbers of pods of the phase `kubernetes`.
+    pub pods: [usize; 2],
     /// Tenants of the phase `tenants`, each with one target.
     pub tenants: usize,
     /// The samples of each series that it measures.
@@ -86,6 +88,7 @@ impl std::str::FromStr for Scale {
                 window_targets: 2,
                 window_minutes: (60, 20),
                 sizes: vec![20, 200],
+                pods: [20, 200],
                 tenants: 20,
                 tenants_steps: 10,
                 moving_targets: 20,
@@ -116,6 +119,7 @@ impl std::str::FromStr for Scale {
                 window_targets: 10,
                 window_minutes: (360, 120),
                 sizes: vec![300, 1_000, 3_000],
+                pods: [2_000, 20_000],
                 tenants: 1_000,
                 tenants_steps: 20,
                 moving_targets: 1_000,
@@ -146,6 +150,7 @@ impl std::str::FromStr for Scale {
                 window_targets: 50,
                 window_minutes: (360, 120),
                 sizes: vec![300, 1_000, 3_000, 10_000],
+                pods: [2_000, 20_000],
                 tenants: 1_000,
                 tenants_steps: 50,
                 moving_targets: 1_000,

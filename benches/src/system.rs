@@ -105,6 +105,8 @@ pub struct System {
 /// Settings that depend on the phase.
 #[derive(Clone, Debug, Default)]
 pub struct Purpose {
+    /// The whole configuration file, in place of a generated one.
+    pub config: Option<String>,
     /// The address of the scrape bodies and the scrape interval in seconds.
     pub scrape: Option<(String, u32)>,
     /// The out-of-order window of Narthex, or `None` for its default. With a long one, old samples stay in the head.
@@ -256,7 +258,7 @@ impl System {
                 // s.
                 command.args(["-retentionPeriod=12", "-search.maxUniqueTimeseries=10000000"]);
                 command.args(["-search.maxQueryDuration=10m", "-search.latencyOffset=1s", "-loggerLevel=WARN"]);
-                if purpose.scrape.is_some() {
+                if purpose.scrape.is_some() || purpose.config.is_some() {
                     command.arg(format!("-promscrape.config={config}"));
                 }
             }
@@ -276,6 +278,9 @@ impl System {
 
     /// Scraped series get the labels of their target from here, so that they are those of written series.
     fn configuration(&self, fleet: &Fleet, purpose: &Purpose) -> String {
+        if let Some(config) = &purpose.config {
+            return config.clone();
+        }
         let mut text = String::new();
         if let Some(window) = purpose.window.filter(|_| self.kind.is_narthex()) {
             text.push_str(&format!("storage:\n  tsdb:\n    out_of_order_time_window: {window}\n"));

@@ -119,7 +119,7 @@ pub fn send(fleet: &Fleet, plan: &Plan) -> Result<Sent> {
 }
 
 /// The smallest value that is not less than this share of the values.
-fn quantile(sorted: &[f64], share: f64) -> f64 {
+pub(crate) fn quantile(sorted: &[f64], share: f64) -> f64 {
     let rank = (sorted.len() as f64 * share).ceil() as usize;
     sorted.get(rank.saturating_sub(1)).copied().unwrap_or(f64::NAN)
 }

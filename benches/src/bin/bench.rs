@@ -21,7 +21,7 @@ struct Arguments {
     #[arg(long, default_value = "full")]
     scale: Scale,
     /// Only these phases: write1, query, dashboards, restart, write10, scrape, blocks, rules, forward, otlp, window, sizes,
-    /// churn, tenants, moving, promql, promql-blocks, history, object-store, recent, cluster, cluster500, cluster12,
+    /// churn, kubernetes, tenants, moving, promql, promql-blocks, history, object-store, recent, cluster, cluster500, cluster12,
     /// fill, away, growth, groups, replicas.
     #[arg(long, value_delimiter = ',')]
     phases: Vec<Phase>,
