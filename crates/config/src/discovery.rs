@@ -43,6 +43,24 @@ pub enum ServiceDiscovery {
 }
 
 impl ServiceDiscovery {
+    /// Its name in metrics and problems.
+    pub fn name(&self) -> &'static str {
+        match self {
+            ServiceDiscovery::Static(_) => "static",
+            ServiceDiscovery::File(_) => "file",
+            ServiceDiscovery::Http(_) => "http",
+            ServiceDiscovery::Kubernetes(_) => "kubernetes",
+            ServiceDiscovery::Dns(_) => "dns",
+            ServiceDiscovery::Consul(_) => "consul",
+            ServiceDiscovery::Docker(_) => "docker",
+            ServiceDiscovery::Ec2(_) => "ec2",
+            ServiceDiscovery::Gce(_) => "gce",
+            ServiceDiscovery::Azure(_) => "azure",
+            ServiceDiscovery::Nomad(_) => "nomad",
+            ServiceDiscovery::Eureka(_) => "eureka",
+        }
+    }
+
     /// How often it looks for changes. Zero if it learns of them at once.
     pub fn polling_interval(&self) -> DurationMs {
         match self {

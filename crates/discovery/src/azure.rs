@@ -15,8 +15,8 @@ use model::{Labels, LabelsBuilder};
 use serde::de::DeserializeOwned;
 
 use crate::Dependencies;
+use crate::group::OriginTargets;
 use crate::label_names::{host_and_port, sanitized};
-use crate::poll::OriginTargets;
 use crate::query::{path, query, split_at_path};
 use crate::rest::{Fault, PAGES_MAX, RestClient, RestError};
 use resources::{Interface, IpProperties, Machine, Page, ScaleSet};

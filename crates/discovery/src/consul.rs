@@ -3,7 +3,7 @@
 
 mod access;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,12 +18,15 @@ use tokio::time::MissedTickBehavior;
 use tracing::error;
 
 use crate::Dependencies;
-use crate::group::{Group, Update};
+use crate::group::OriginTargets;
 use crate::label_names::{host_and_port, sanitized};
 use crate::metrics::DiscoveryMetrics;
 use crate::problems::{ProblemSlot, Problems};
+use crate::publisher::Publisher;
 use crate::query::{path, query};
 pub use access::ConsulEnvironment;
+
+const SUBJECT: &str = "consul_sd_configs";
 
 /// How long Consul waits for a change before it answers.
 const WAIT: Duration = Duration::from_secs(120);
@@ -58,7 +61,6 @@ pub(crate) struct Consul {
     retry_delay: Duration,
     metrics: DiscoveryMetrics,
     problems: Problems,
-    subject: String,
     /// Each service has its own.
     problem: ProblemSlot,
 }
@@ -89,39 +91,36 @@ impl Consul {
         });
         let retry_delay = dependencies.delays.consul_retry;
         let metrics = dependencies.metrics.clone();
-        let subject = dependencies.subject("consul_sd_configs");
-        let problem = problems.slot(subject.clone());
-        Ok(Consul { discovery, environment, client, retry_delay, metrics, problems, subject, problem })
+        let problem = problems.slot(SUBJECT.to_owned());
+        Ok(Consul { discovery, environment, client, retry_delay, metrics, problems, problem })
     }
 
-    /// Runs until the job's task is gone. `known` are the services that an earlier discovery has found.
-    pub(crate) async fn run(self, known: BTreeSet<String>, mechanism: usize, updates: mpsc::Sender<Update>) {
+    pub(crate) async fn run(self, publisher: Arc<Publisher>) {
         let datacenter = loop {
             match self.datacenter().await {
                 Ok(datacenter) => break datacenter,
                 Err(error) => {
                     self.failed("read the datacenter", &error);
-                    if updates.send(Update::Completed { mechanism }).await.is_err() {
-                        return;
-                    }
+                    publisher.complete();
                     tokio::time::sleep(self.retry_delay).await;
                 }
             }
         };
         // Closed when every service of the first answer was asked for once.
         let (first_round, mut has_looked) = mpsc::channel::<()>(1);
-        let mut services = Services { consul: self, datacenter, mechanism, updates, watched: HashMap::new() };
+        let mut services = Services { consul: self, datacenter, publisher, watched: HashMap::new() };
         let discovery = &services.consul.discovery;
         if discovery.services.is_empty() || !discovery.tags.is_empty() || !discovery.filter.is_empty() {
-            services.follow_catalog(known, first_round, has_looked).await;
+            services.follow_catalog(first_round, has_looked).await;
         } else {
             let names = discovery.services.clone();
             names.into_iter().for_each(|name| services.watch(name, first_round.clone()));
             drop(first_round);
             // The channel carries no messages. It closes when all first requests are finished.
             has_looked.recv().await;
-            drop(services.updates.send(Update::Completed { mechanism }).await);
-            services.updates.closed().await;
+            services.publisher.complete();
+            // `services` owns the tasks.
+            std::future::pending::<()>().await;
         }
     }
 
@@ -215,19 +214,17 @@ impl Consul {
 struct Services {
     consul: Consul,
     datacenter: String,
-    mechanism: usize,
-    updates: mpsc::Sender<Update>,
+    publisher: Arc<Publisher>,
     watched: HashMap<String, task::Owned>,
 }
 
 impl Services {
     fn watch(&mut self, name: String, first_round: mpsc::Sender<()>) {
         let service = Service {
-            consul: Consul { problem: self.consul.problems.slot(self.consul.subject.clone()), ..self.consul.clone() },
+            consul: Consul { problem: self.consul.problems.slot(SUBJECT.to_owned()), ..self.consul.clone() },
             name: name.clone(),
             datacenter: self.datacenter.clone(),
-            mechanism: self.mechanism,
-            updates: self.updates.clone(),
+            publisher: self.publisher.clone(),
         };
         let follow = async move {
             let mut first_round = Some(first_round);
@@ -237,12 +234,7 @@ impl Services {
     }
 
     /// Watches the services that the catalog lists.
-    async fn follow_catalog(
-        &mut self,
-        mut known: BTreeSet<String>,
-        first_round: mpsc::Sender<()>,
-        mut has_looked: mpsc::Receiver<()>,
-    ) {
+    async fn follow_catalog(&mut self, first_round: mpsc::Sender<()>, mut has_looked: mpsc::Receiver<()>) {
         let mut first_round = Some(first_round);
         let mut refresh = interval(&self.consul.discovery);
         let mut index = 0;
@@ -254,9 +246,7 @@ impl Services {
                 Ok(catalog) => catalog,
                 Err(error) => {
                     self.consul.failed("read the services", &error);
-                    if self.updates.send(Update::Completed { mechanism: self.mechanism }).await.is_err() {
-                        return;
-                    }
+                    self.publisher.complete();
                     tokio::time::sleep(self.consul.retry_delay).await;
                     // The next request returns at once, so that the problem ends when Consul is back.
                     index = 0;
@@ -267,21 +257,9 @@ impl Services {
                 continue;
             }
             index = catalog.index;
-            let mut gone: Vec<String> = Vec::new();
-            self.watched.retain(|name, _| {
-                let is_there = catalog.value.contains_key(name);
-                if !is_there {
-                    gone.push(name.clone());
-                }
-                is_there
-            });
-            // What an earlier discovery has found.
-            gone.extend(std::mem::take(&mut known).into_iter().filter(|name| !catalog.value.contains_key(name)));
-            for origin in gone {
-                let update = Update::Groups { mechanism: self.mechanism, origin, groups: Vec::new() };
-                if self.updates.send(update).await.is_err() {
-                    return;
-                }
+            for (origin, task) in self.watched.extract_if(|name, _| !catalog.value.contains_key(name)) {
+                drop(task);
+                self.publisher.replace(OriginTargets { origin, targets: Vec::new() });
             }
             let (of_round, _) = mpsc::channel(1);
             let of_round = first_round.take().unwrap_or(of_round);
@@ -297,9 +275,7 @@ impl Services {
             drop(of_round);
             // The channel carries no messages, and stays closed after the first round.
             has_looked.recv().await;
-            if self.updates.send(Update::Completed { mechanism: self.mechanism }).await.is_err() {
-                return;
-            }
+            self.publisher.complete();
         }
     }
 }
@@ -314,8 +290,7 @@ struct Service {
     consul: Consul,
     name: String,
     datacenter: String,
-    mechanism: usize,
-    updates: mpsc::Sender<Update>,
+    publisher: Arc<Publisher>,
 }
 
 impl Service {
@@ -332,14 +307,10 @@ impl Service {
             match instances {
                 Ok(instances) if instances.index == index && index > 0 => {}
                 Ok(instances) => {
-                    index = instances.index;
                     let targets = instances.value.iter().map(|instance| self.target(instance)).collect();
-                    let group = Group { source: self.name.clone(), targets, ..Group::default() };
-                    let groups = if group.targets.is_empty() { Vec::new() } else { vec![group] };
-                    let update = Update::Groups { mechanism: self.mechanism, origin: self.name.clone(), groups };
-                    if self.updates.send(update).await.is_err() {
-                        return;
-                    }
+                    let is_stored = self.publisher.replace(OriginTargets { origin: self.name.clone(), targets });
+                    index = if is_stored { instances.index } else { 0 };
+                    self.publisher.flush();
                 }
                 Err(error) => {
                     self.consul.failed(&format!("read service {:?}", self.name), &error);

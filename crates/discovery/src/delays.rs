@@ -5,8 +5,8 @@ use std::time::Duration;
 /// Delays that protect servers and scrapers.
 #[derive(Clone, Copy, Debug)]
 pub struct Delays {
-    /// Minimum time between two changes of Kubernetes targets or monitoring objects. Each makes the scraper relabel all
-    /// targets of a job. Source: `updatert` of `discovery/manager.go`.
+    /// Minimum time between two changes of Kubernetes targets or monitoring objects. Each wakes all jobs that use
+    /// them. Source: `updatert` of `discovery/manager.go`.
     pub change_interval_min: Duration,
     /// The first and the longest delay after errors of an API server.
     pub kubernetes_retry_min: Duration,

@@ -1,40 +1,21 @@
-//! Runs the discovery mechanisms of a job.
+//! Joins the results of a job's mechanisms.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use config::{HttpClientConfig, ServiceDiscovery};
-use futures::FutureExt;
 use httpclient::{Client, EnvironmentProxy, UnsupportedOption};
-use model::DurationMs;
-use parking_lot::Mutex;
 use process::task;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 
 use crate::Delays;
-use crate::azure::Azure;
-use crate::consul::{Consul, ConsulEnvironment};
-use crate::dns::{self, DnsServers};
-use crate::docker::Docker;
-use crate::ec2::Ec2;
-use crate::eureka::Eureka;
-use crate::file::{self, Files};
-use crate::gce::Gce;
-use crate::group::{Group, Sources, Update, groups_of};
-use crate::http;
-use crate::kubernetes::{Identity, Kubernetes, ServiceAccount, Watches};
+use crate::consul::ConsulEnvironment;
+use crate::dns::DnsServers;
+use crate::feed::{Feed, Feeds};
+use crate::group::Group;
+use crate::kubernetes::{Identity, ServiceAccount, Watches};
 use crate::metrics::DiscoveryMetrics;
-use crate::nomad::Nomad;
-use crate::poll::{Poller, Refreshes};
 use crate::problems::Problems;
-
-/// Capacity of the channel for updates. When it is full, mechanisms wait.
-const UPDATES_MAX: usize = 64;
-
-/// Time to wait for more updates after the first, because a deployment changes several files at once. It is short
-/// compared with scrape intervals, so that new targets are scraped within one interval.
-const DEBOUNCE: Duration = Duration::from_millis(20);
 
 /// What mechanisms need from the process.
 #[derive(Clone, Default)]
@@ -53,6 +34,8 @@ pub struct Dependencies {
     pub logins: cloud_login::Environment,
     pub consul: ConsulEnvironment,
     pub delays: Delays,
+    /// For the groups that mechanisms find.
+    pub budget: limits::Budget,
     /// What all discoveries have counted.
     pub metrics: DiscoveryMetrics,
     /// Names the job or the list of Alertmanagers in metrics.
@@ -66,11 +49,6 @@ impl Dependencies {
     pub fn report_problems(&self, health: &health::Registry) {
         let problems = self.shared.problems.clone();
         health.add_source(move || problems.current());
-    }
-
-    /// Names a mechanism such as `dns_sd_configs` in problems.
-    pub(crate) fn subject(&self, mechanism: &str) -> String {
-        format!("{mechanism} of {:?}", self.config)
     }
 
     pub(crate) fn client(&self, http_client: &HttpClientConfig) -> Result<Client, UnsupportedOption> {
@@ -93,199 +71,65 @@ impl Dependencies {
 #[derive(Clone, Default)]
 pub struct Shared {
     pub(crate) watches: Watches,
-    pub(crate) refreshes: Refreshes,
+    pub(crate) feeds: Feeds,
     pub(crate) problems: Problems,
 }
 
 /// The current state of a job's discovery.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TargetGroups {
+    /// Ordered by mechanism and origin. A group keeps its address until it changes.
     pub groups: Arc<Vec<Arc<Group>>>,
     /// Whether every mechanism has looked for targets at least once. Until then, a missing target may still exist.
     pub is_complete: bool,
 }
 
-/// The discovery of one job. Dropping it ends its tasks.
+/// The discovery of one job. Dropping it ends the mechanisms that no other job uses.
 pub struct Discovery {
-    mechanisms: Vec<ServiceDiscovery>,
-    found: Arc<Mutex<GroupsByMechanism>>,
-    known: watch::Receiver<TargetGroups>,
-    problems: Problems,
-    _tasks: Vec<task::Owned>,
-}
-
-/// The results of each mechanism.
-#[derive(Clone, Debug, Default)]
-struct GroupsByMechanism {
-    sources: Sources,
-    /// Mechanisms that have not looked for targets yet.
-    waiting: BTreeSet<usize>,
+    job: Arc<str>,
+    feeds: Vec<Arc<Feed>>,
+    known: watch::Sender<TargetGroups>,
+    _task: Option<task::Owned>,
 }
 
 impl Discovery {
-    /// Starts tasks for `mechanisms`. Must be called within a Tokio runtime. Targets from the configuration are known
-    /// immediately. Mechanisms with the same configuration as in `before` start with its results, so that no target is
-    /// lost if their source is down.
-    pub fn start(
-        mechanisms: &[ServiceDiscovery],
-        dependencies: &Dependencies,
-        before: Option<&Discovery>,
-    ) -> Result<Discovery, UnsupportedOption> {
-        let GroupsByMechanism { mut sources, mut waiting } = GroupsByMechanism::default();
-        let problems = dependencies.shared.problems.for_job();
-        let mut tasks = Vec::new();
-        let mut start = |work| tasks.push(task::spawn_owned("discovery", work));
-        let (updates, inbox) = mpsc::channel(UPDATES_MAX);
-        for (number, mechanism) in mechanisms.iter().enumerate() {
-            let was_known = before.is_some_and(|before| before.copy_found(mechanism, number, &mut sources));
-            if !was_known && !matches!(mechanism, ServiceDiscovery::Static(_)) {
-                waiting.insert(number);
-            }
-            let slot = |name| problems.slot(dependencies.subject(name));
-            let polling = |name: &'static str, interval: DurationMs| Poller {
-                name,
-                mechanism: number,
-                interval: interval.to_std().max(Duration::from_millis(1)),
-                retry_delay_min: dependencies.delays.refresh_retry_min,
-                last: dependencies.shared.refreshes.of(mechanism),
-                updates: updates.clone(),
-                failures: dependencies
-                    .metrics
-                    .refresh_failures(name.trim_end_matches("_sd_configs"), &dependencies.config),
-                problem: slot(name),
-            };
-            match mechanism {
-                ServiceDiscovery::Static(groups) => {
-                    sources.replace(number, "", groups_of("", groups.clone(), None));
-                }
-                ServiceDiscovery::File(files) => {
-                    let known = Files::after(sources.origins(number));
-                    // No alert: files may be absent on purpose, such as those of a service that is not deployed.
-                    let problem = problems.own_slot(dependencies.subject("file_sd_configs"));
-                    start(file::run(files.clone(), known, problem, number, updates.clone()).boxed());
-                }
-                ServiceDiscovery::Http(http) => {
-                    let client = dependencies.client(&http.http_client)?;
-                    start(
-                        http::run((**http).clone(), client, polling("http_sd_configs", http.refresh_interval)).boxed(),
-                    );
-                }
-                ServiceDiscovery::Kubernetes(kubernetes) => {
-                    let identity = dependencies.identity();
-                    let watches = dependencies.shared.watches.clone();
-                    let metrics = dependencies.metrics.clone();
-                    let kubernetes = Kubernetes::new((**kubernetes).clone(), identity, watches, metrics)?;
-                    start(kubernetes.run(sources.origins(number), problems.clone(), number, updates.clone()).boxed());
-                }
-                ServiceDiscovery::Dns(dns) => {
-                    // Each job has problems of its own for single names.
-                    let polling = Poller { last: Arc::default(), ..polling("dns_sd_configs", dns.refresh_interval) };
-                    let dns = dns.clone();
-                    let servers = dependencies.dns.clone();
-                    let metrics = dependencies.metrics.clone();
-                    let problem = slot("dns_sd_configs");
-                    start(polling.run(async move || dns::look_up(&dns, &servers, &metrics, &problem).await).boxed());
-                }
-                ServiceDiscovery::Consul(consul) => {
-                    let consul = Consul::new((**consul).clone(), dependencies, problems.clone())?;
-                    start(consul.run(sources.origins(number), number, updates.clone()).boxed());
-                }
-                ServiceDiscovery::Docker(docker) => {
-                    let polling = polling("docker_sd_configs", docker.refresh_interval);
-                    let docker = Docker::new((**docker).clone(), &dependencies.environment, &dependencies.user_agent)?;
-                    start(polling.run(async move || docker.ask().await).boxed());
-                }
-                ServiceDiscovery::Ec2(ec2) => {
-                    let polling = polling("ec2_sd_configs", ec2.refresh_interval);
-                    let mut ec2 = Ec2::new((**ec2).clone(), dependencies)?;
-                    start(polling.run(async move || ec2.ask().await).boxed());
-                }
-                ServiceDiscovery::Gce(gce) => {
-                    let polling = polling("gce_sd_configs", gce.refresh_interval);
-                    let gce = Gce::new((**gce).clone(), dependencies)?;
-                    start(polling.run(async move || gce.ask().await).boxed());
-                }
-                ServiceDiscovery::Azure(azure) => {
-                    let polling = polling("azure_sd_configs", azure.refresh_interval);
-                    let mut azure = Azure::new((**azure).clone(), dependencies)?;
-                    start(polling.run(async move || azure.ask().await).boxed());
-                }
-                ServiceDiscovery::Nomad(nomad) => {
-                    let polling = polling("nomad_sd_configs", nomad.refresh_interval);
-                    let nomad = Nomad::new((**nomad).clone(), dependencies)?;
-                    start(polling.run(async move || nomad.ask().await).boxed());
-                }
-                ServiceDiscovery::Eureka(eureka) => {
-                    let polling = polling("eureka_sd_configs", eureka.refresh_interval);
-                    let eureka = Eureka::new(eureka, dependencies)?;
-                    start(polling.run(async move || eureka.ask().await).boxed());
-                }
-            }
+    /// Must be called within a Tokio runtime. Targets from the configuration are known immediately, as are those of
+    /// mechanisms that run already. So a discovery that starts before its predecessor is dropped loses no target.
+    pub fn start(mechanisms: &[ServiceDiscovery], dependencies: &Dependencies) -> Result<Discovery, UnsupportedOption> {
+        let job = Arc::from(dependencies.config.as_str());
+        let feeds =
+            mechanisms.iter().map(|mechanism| dependencies.shared.feeds.subscribe(&job, mechanism, dependencies));
+        let feeds = feeds.collect::<Result<Vec<_>, _>>()?;
+        if let [only] = &feeds[..] {
+            return Ok(Discovery { job, known: only.known.clone(), feeds, _task: None });
         }
-        let first = TargetGroups { groups: Arc::new(sources.groups()), is_complete: waiting.is_empty() };
-        let (publish, known) = watch::channel(first);
-        let found = Arc::new(Mutex::new(GroupsByMechanism { sources, waiting }));
-        start(Collector { found: found.clone(), publish }.run(inbox).boxed());
-        Ok(Discovery { mechanisms: mechanisms.to_vec(), found, known, problems, _tasks: tasks })
-    }
-
-    /// Copies the results of the mechanism with the same configuration into `sources`. Returns false if there is no
-    /// such mechanism or it has not looked for targets yet.
-    fn copy_found(&self, mechanism: &ServiceDiscovery, number: usize, sources: &mut Sources) -> bool {
-        let Some(own) = self.mechanisms.iter().position(|own| own == mechanism) else { return false };
-        let found = self.found.lock();
-        sources.adopt(number, &found.sources, own);
-        !found.waiting.contains(&own)
-    }
-
-    /// What was started.
-    #[cfg(test)]
-    pub(crate) fn mechanisms(&self) -> &[ServiceDiscovery] {
-        &self.mechanisms
+        let mut parts = Vec::from_iter(feeds.iter().map(|feed| feed.known.subscribe()));
+        let known = watch::Sender::new(join(&mut parts));
+        let task = (!parts.is_empty()).then(|| task::spawn_owned("discovery", follow(parts, known.clone())));
+        Ok(Discovery { job, feeds, known, _task: task })
     }
 
     /// What does not work now, in a sentence for each mechanism.
     pub fn errors(&self) -> Vec<String> {
-        self.problems.current().into_iter().map(|problem| problem.description).collect()
+        let problems = self.feeds.iter().flat_map(|feed| feed.problems.of_job(&self.job));
+        BTreeSet::from_iter(problems.map(|problem| problem.description)).into_iter().collect()
     }
 
-    /// The current state, and a notification of each change.
+    /// The current state, and a notification of each later change.
     pub fn known(&self) -> watch::Receiver<TargetGroups> {
-        self.known.clone()
+        self.known.subscribe()
     }
 }
 
-struct Collector {
-    found: Arc<Mutex<GroupsByMechanism>>,
-    publish: watch::Sender<TargetGroups>,
+async fn follow(mut parts: Vec<watch::Receiver<TargetGroups>>, known: watch::Sender<TargetGroups>) {
+    // Cancel-safe because a change that was not taken is still there.
+    while futures::future::select_all(parts.iter_mut().map(|part| Box::pin(part.changed()))).await.0.is_ok() {
+        known.send_replace(join(&mut parts));
+    }
 }
 
-impl Collector {
-    async fn run(self, mut inbox: mpsc::Receiver<Update>) {
-        while let Some(update) = inbox.recv().await {
-            let mut changed = self.take(update);
-            let until = tokio::time::Instant::now() + DEBOUNCE;
-            // Cancel-safe because `recv` is: an update that it does not return stays in the channel.
-            while let Ok(Some(more)) = tokio::time::timeout_at(until, inbox.recv()).await {
-                changed |= self.take(more);
-            }
-            if changed {
-                let known = {
-                    let found = self.found.lock();
-                    TargetGroups { groups: Arc::new(found.sources.groups()), is_complete: found.waiting.is_empty() }
-                };
-                self.publish.send_replace(known);
-            }
-        }
-        // All mechanisms have ended. The channel stays open, because receivers treat its end as a stop.
-        self.publish.closed().await;
-    }
-
-    fn take(&self, update: Update) -> bool {
-        let mut found = self.found.lock();
-        match update {
-            Update::Groups { mechanism, origin, groups } => found.sources.replace(mechanism, &origin, groups),
-            Update::Completed { mechanism } => found.waiting.remove(&mechanism),
-        }
-    }
+fn join(parts: &mut [watch::Receiver<TargetGroups>]) -> TargetGroups {
+    let parts = Vec::from_iter(parts.iter_mut().map(|part| part.borrow_and_update().clone()));
+    let groups = parts.iter().flat_map(|part| part.groups.iter().cloned()).collect();
+    TargetGroups { groups: Arc::new(groups), is_complete: parts.iter().all(|part| part.is_complete) }
 }

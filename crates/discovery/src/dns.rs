@@ -11,9 +11,9 @@ use futures::stream;
 use model::{Labels, LabelsBuilder};
 use tracing::{error, warn};
 
+use crate::group::OriginTargets;
 use crate::label_names::host_and_port;
 use crate::metrics::DiscoveryMetrics;
-use crate::poll::OriginTargets;
 use crate::problems::ProblemSlot;
 use message::Record;
 pub(crate) use message::records_in;

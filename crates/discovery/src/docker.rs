@@ -12,7 +12,7 @@ use model::Labels;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::poll::OriginTargets;
+use crate::group::OriginTargets;
 use crate::query::query;
 use api::{Container, Network, Node, Service, Task};
 use targets::ContainerRules;

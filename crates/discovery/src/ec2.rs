@@ -15,8 +15,8 @@ use serde::de::DeserializeOwned;
 use tracing::warn;
 
 use crate::Dependencies;
+use crate::group::OriginTargets;
 use crate::label_names::{enclosed, host_and_port, sanitized};
-use crate::poll::OriginTargets;
 use crate::query::query;
 use answer::{Instance, Instances, Interface, Problem, Zones};
 

@@ -8,8 +8,8 @@ use quick_xml::escape::unescape;
 use quick_xml::events::Event;
 
 use crate::Dependencies;
+use crate::group::OriginTargets;
 use crate::label_names::{host_and_port, sanitized};
-use crate::poll::OriginTargets;
 use crate::rest::{Fault, RestClient, RestError};
 
 const PREFIX: &str = "__meta_eureka_app_instance_";

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use config::glob::Pattern;
@@ -14,8 +15,9 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{debug, error, warn};
 
-use crate::group::{Group, Update, groups_of};
+use crate::group::{Group, OriginGroups, groups_of};
 use crate::problems::ProblemSlot;
+use crate::publisher::Publisher;
 
 /// The label with the name of the file.
 const FILEPATH_LABEL: &str = "__meta_filepath";
@@ -60,18 +62,13 @@ enum Cause {
 
 /// State from previous reads.
 #[derive(Default)]
-pub(crate) struct Files {
+struct Files {
     known: BTreeSet<String>,
     /// Errors of the last read, by file or pattern.
     errors: BTreeMap<String, String>,
 }
 
 impl Files {
-    /// Starts with files whose groups are known already.
-    pub(crate) fn after(known: BTreeSet<String>) -> Files {
-        Files { known, errors: BTreeMap::new() }
-    }
-
     /// Whether to log this error. Otherwise our own log could match the pattern and grow forever.
     fn must_log(&self, file: &str, why: &str, cause: Cause) -> bool {
         cause == Cause::Refresh || self.errors.get(file).is_none_or(|logged| logged != why)
@@ -95,10 +92,10 @@ impl Files {
 
     /// Converts the result of reading all files into updates. If a file cannot be read, its last groups stay; if it was
     /// deleted, they are removed.
-    fn updates(&mut self, mechanism: usize, scan: Scan, cause: Cause) -> Vec<Update> {
+    fn updates(&mut self, scan: Scan, cause: Cause) -> Vec<OriginGroups> {
         let gone = self.known.iter().filter(|file| !scan.files.contains_key(*file));
-        let mut out: Vec<Update> =
-            gone.map(|file| Update::Groups { mechanism, origin: file.clone(), groups: Vec::new() }).collect();
+        let mut out: Vec<OriginGroups> =
+            gone.map(|file| OriginGroups { origin: file.clone(), groups: Vec::new() }).collect();
         self.known = scan.files.keys().cloned().collect();
         let mut errors = BTreeMap::new();
         for (pattern, why) in scan.without_files {
@@ -109,7 +106,7 @@ impl Files {
         }
         for (file, groups) in scan.files {
             match groups {
-                Ok(groups) => out.push(Update::Groups { mechanism, origin: file, groups }),
+                Ok(groups) => out.push(OriginGroups { origin: file, groups }),
                 Err(e) => {
                     let why = e.to_string();
                     if self.must_log(&file, &why, cause) {
@@ -120,29 +117,16 @@ impl Files {
             }
         }
         self.errors = errors;
-        out.push(Update::Completed { mechanism });
         out
     }
 }
 
-/// Runs until the receiver of `updates` is dropped.
-pub(crate) async fn run(
-    config: FileDiscovery,
-    mut files: Files,
-    problem: ProblemSlot,
-    mechanism: usize,
-    updates: mpsc::Sender<Update>,
-) {
-    while task::survive("file discovery", follow(&config, &mut files, &problem, mechanism, &updates)).await.is_none() {}
+pub(crate) async fn run(config: FileDiscovery, problem: ProblemSlot, publisher: Arc<Publisher>) {
+    let mut files = Files::default();
+    while task::survive("file discovery", follow(&config, &mut files, &problem, &publisher)).await.is_none() {}
 }
 
-async fn follow(
-    config: &FileDiscovery,
-    files: &mut Files,
-    problem: &ProblemSlot,
-    mechanism: usize,
-    updates: &mpsc::Sender<Update>,
-) {
+async fn follow(config: &FileDiscovery, files: &mut Files, problem: &ProblemSlot, publisher: &Publisher) {
     // One event is enough: any event causes a read of all files.
     let (wake, mut woken) = mpsc::channel::<()>(1);
     let mut watcher = watch(wake, &config.files);
@@ -169,13 +153,12 @@ async fn follow(
         }
         let patterns = config.files.clone();
         let Ok(scan) = tokio::task::spawn_blocking(move || read_all(&patterns)).await else { continue };
-        let found = files.updates(mechanism, scan, cause);
+        let found = files.updates(scan, cause);
         files.show_errors(problem);
         for update in found {
-            if updates.send(update).await.is_err() {
-                return;
-            }
+            publisher.replace(update);
         }
+        publisher.complete();
     }
 }
 
@@ -286,17 +269,14 @@ mod tests {
         let mut look = |read: Vec<(&str, Result<Vec<Group>, ReadError>)>| {
             let read = read.into_iter().map(|(file, groups)| (file.to_owned(), groups)).collect();
             let scan = Scan { files: read, ..Scan::default() };
-            let updates = files.updates(3, scan, Cause::Refresh).into_iter();
-            let shown = updates.map(|u| match u {
-                Update::Groups { origin, groups, .. } => format!("{origin}:{}", groups.len()),
-                Update::Completed { mechanism } => format!("looked:{mechanism}"),
-            });
+            let updates = files.updates(scan, Cause::Refresh).into_iter();
+            let shown = updates.map(|OriginGroups { origin, groups }| format!("{origin}:{}", groups.len()));
             shown.collect::<Vec<_>>().join(" ")
         };
-        assert_eq!(look(vec![("a", good("1")), ("b", good("2"))]), "a:1 b:1 looked:3");
-        assert_eq!(look(vec![("a", Err(ReadError::Extension)), ("b", good("2"))]), "b:1 looked:3");
-        assert_eq!(look(vec![("b", Ok(vec![]))]), "a:0 b:0 looked:3");
-        assert_eq!(look(vec![]), "b:0 looked:3");
+        assert_eq!(look(vec![("a", good("1")), ("b", good("2"))]), "a:1 b:1");
+        assert_eq!(look(vec![("a", Err(ReadError::Extension)), ("b", good("2"))]), "b:1");
+        assert_eq!(look(vec![("b", Ok(vec![]))]), "a:0 b:0");
+        assert_eq!(look(vec![]), "b:0");
     }
 
     #[test]
@@ -309,7 +289,7 @@ mod tests {
                 without_files: [(pattern.to_owned(), "none".to_owned())].into(),
             };
             let mut files = Files::default();
-            files.updates(0, scan, Cause::Refresh);
+            files.updates(scan, Cause::Refresh);
             let problems = crate::problems::Problems::default();
             let problem = problems.own_slot(String::new());
             files.show_errors(&problem);
@@ -382,7 +362,7 @@ mod tests {
             if is_logged {
                 lines.push_str("{\"level\": \"ERROR\"}\n");
             }
-            drop(files.updates(0, scan, cause));
+            drop(files.updates(scan, cause));
             is_logged
         });
         // The second line of the log changes the error once. Later lines do not.

@@ -8,8 +8,8 @@ use model::{Labels, LabelsBuilder};
 use serde::Deserialize;
 
 use crate::Dependencies;
+use crate::group::OriginTargets;
 use crate::label_names::{enclosed, host_and_port, sanitized};
-use crate::poll::OriginTargets;
 use crate::query::{path, query};
 use crate::rest::{Fault, PAGES_MAX, RestClient, RestError, camel_case};
 

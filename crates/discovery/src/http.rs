@@ -6,8 +6,8 @@ use config::{HttpDiscovery, TargetFormat, TextError, parse_target_groups};
 use httpclient::header::{ACCEPT, ACCEPT_ENCODING};
 use httpclient::{BodyError, Client, FetchError, HeaderMap, HeaderName, HeaderValue, without_password};
 
-use crate::group::{Group, groups_of};
-use crate::poll::{Failure, OriginGroups, Poller};
+use crate::group::{Group, OriginGroups, groups_of};
+use crate::poll::{Failure, Poller};
 use crate::rest::{PAUSE_MAX, retry_after};
 
 /// The label with the URL of the server.

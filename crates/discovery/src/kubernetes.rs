@@ -23,7 +23,7 @@ use config::{AttachMetadata, KubernetesDiscovery, KubernetesRole, KubernetesSele
 use httpclient::UnsupportedOption;
 use model::Labels;
 use process::task;
-use tokio::sync::{mpsc, watch as channel};
+use tokio::sync::watch as channel;
 use tokio::time::Instant;
 use tracing::{error, info};
 
@@ -34,9 +34,11 @@ pub(crate) use store::{Change, Objects, key};
 pub(crate) use watch::{Watch, Watches};
 pub use zone::{ZoneError, zone_of_node};
 
-use crate::group::{Group, Update};
+use crate::Delays;
+use crate::group::OriginTargets;
 use crate::metrics::DiscoveryMetrics;
 use crate::problems::Problems;
+use crate::publisher::Publisher;
 use targets::{LookedUp, Lookup, kind_of, targets};
 use watch::Progress;
 
@@ -64,22 +66,15 @@ impl Kubernetes {
         Ok(Kubernetes { discovery, identity, api, watches, metrics })
     }
 
-    /// Runs until the job's task is gone. `known` are the origins that an earlier discovery has found.
-    pub(crate) async fn run(
-        self,
-        known: BTreeSet<String>,
-        problems: Problems,
-        mechanism: usize,
-        updates: mpsc::Sender<Update>,
-    ) {
+    pub(crate) async fn run(self, problems: Problems, publisher: Arc<Publisher>) {
         let namespaces = match self.namespaces().await {
             Ok(namespaces) => namespaces,
             Err(error) => {
                 error!(%error, "read the pod's own namespace failed, so kubernetes_sd_configs finds nothing");
                 let problem = problems.own_slot("kubernetes_sd_configs".to_owned());
                 problem.fail(format_args!("read the pod's own namespace: {error}"));
-                drop(updates.send(Update::Completed { mechanism }).await);
-                return updates.closed().await;
+                publisher.complete();
+                return std::future::pending().await;
             }
         };
         let scopes: Vec<Scope> = namespaces.into_iter().map(|namespace| Scope::new(&self, namespace)).collect();
@@ -88,13 +83,8 @@ impl Kubernetes {
         }
         let role = kind_of(self.discovery.role).1;
         info!(role, "Kubernetes discovery started");
-        let interval_min = self.identity.delays.change_interval_min;
-        let mut targets = Targets { discovery: self.discovery, scopes, known, mechanism, updates };
-        while task::survive("Kubernetes targets", targets.run(interval_min)).await.is_none() {
-            // Some targets were made but not sent.
-            let made = targets.scopes.iter_mut().flat_map(|scope| scope.made.drain());
-            targets.known.extend(made.map(|(key, _)| format!("{role}/{key}")));
-        }
+        let mut targets = Targets { discovery: self.discovery, scopes, publisher };
+        while task::survive("Kubernetes targets", targets.run(self.identity.delays)).await.is_none() {}
     }
 
     /// `None` for all namespaces, and for nodes, which have none.
@@ -123,7 +113,8 @@ struct Scope {
 struct Made {
     revision: u64,
     looked_up: Vec<LookedUp>,
-    has_targets: bool,
+    /// False if the budget had no room for them.
+    is_stored: bool,
 }
 
 impl Scope {
@@ -173,84 +164,62 @@ impl Scope {
 struct Targets {
     discovery: KubernetesDiscovery,
     scopes: Vec<Scope>,
-    /// Origins of an earlier discovery that have not been found again.
-    known: BTreeSet<String>,
-    mechanism: usize,
-    updates: mpsc::Sender<Update>,
+    publisher: Arc<Publisher>,
 }
 
 impl Targets {
-    async fn run(&mut self, interval_min: Duration) {
+    async fn run(&mut self, delays: Delays) {
         let watches = self.scopes.iter().flat_map(|scope| scope.watches.values());
         let mut changes: Vec<channel::Receiver<Progress>> = watches.map(|watch| watch.progress()).collect();
-        let mut was_complete = false;
         let mut next_change = Instant::now();
         loop {
             // Before the objects are read, so that what changes from now on wakes us.
             changes.iter_mut().for_each(|change| drop(change.borrow_and_update()));
             // Before the targets are made, so that they are complete when this is reported.
             let is_complete = self.scopes.iter().all(Scope::has_looked);
-            match self.update().await {
-                Ok(true) => next_change = Instant::now() + interval_min,
-                Ok(false) => {}
-                Err(_) => return,
+            self.update().await;
+            if self.publisher.flush() || self.publisher.has_refused() {
+                next_change = Instant::now() + delays.change_interval_min;
             }
-            if is_complete && !was_complete {
-                was_complete = true;
-                if self.updates.send(Update::Completed { mechanism: self.mechanism }).await.is_err() {
-                    return;
-                }
+            if is_complete {
+                self.publisher.complete();
             }
-            // Cancel-safe because a change that was not taken is still there.
-            drop(futures::future::select_all(changes.iter_mut().map(|change| Box::pin(change.changed()))).await);
+            tokio::select! {
+                // Cancel-safe because a change that was not taken is still there.
+                _ = futures::future::select_all(changes.iter_mut().map(|change| Box::pin(change.changed()))) => {}
+                () = tokio::time::sleep(delays.kubernetes_retry_max), if self.publisher.has_refused() => {}
+            }
             tokio::time::sleep_until(next_change.max(Instant::now() + GATHER)).await;
         }
     }
 
-    /// Makes the targets of everything that has changed. Returns whether there was anything. An error: the job is gone.
-    async fn update(&mut self) -> Result<bool, mpsc::error::SendError<Update>> {
+    /// Makes the targets of everything that has changed.
+    async fn update(&mut self) {
         let (kind, role) = kind_of(self.discovery.role);
-        let mut groups = Vec::new();
-        for scope in self.scopes.iter_mut().filter(|scope| scope.is_ready()) {
+        for scope in &mut self.scopes {
+            if !scope.is_ready() {
+                continue;
+            }
             let stores: BTreeMap<Kind, Arc<Objects>> =
                 scope.watches.iter().map(|(kind, watch)| (*kind, watch.objects())).collect();
             let objects = &stores[&kind];
-            scope.made.retain(|key, made| {
-                let is_there = objects.get(key).is_some();
-                if !is_there && made.has_targets {
-                    groups.push((format!("{role}/{key}"), Vec::new()));
-                }
-                is_there
-            });
+            for (key, _) in scope.made.extract_if(|key, _| objects.get(key).is_none()) {
+                self.publisher.replace(OriginTargets { origin: format!("{role}/{key}"), targets: Vec::new() });
+            }
             for (key, entry) in objects.iter() {
-                let made = scope.made.get(key);
-                if made.is_some_and(|made| made.is_current(entry.revision, &stores)) {
+                // This thread also serves sockets.
+                tokio::task::coop::consume_budget().await;
+                if scope.made.get(key).is_some_and(|made| made.is_stored && made.is_current(entry.revision, &stores)) {
                     continue;
                 }
                 let mut lookup = Lookup::new(&stores, self.discovery.attach);
                 let targets = targets(&entry.object, &mut lookup);
-                let had_targets = made.is_some_and(|made| made.has_targets);
-                let has_targets = !targets.is_empty();
-                let looked_up = lookup.looked_up;
-                scope.made.insert(key.clone(), Made { revision: entry.revision, looked_up, has_targets });
-                let source = format!("{role}/{key}");
-                let was_known = self.known.remove(&source);
-                if has_targets || had_targets || was_known {
-                    groups.push((source, targets));
-                }
+                let is_stored = self.publisher.replace(OriginTargets { origin: format!("{role}/{key}"), targets });
+                scope
+                    .made
+                    .insert(key.clone(), Made { revision: entry.revision, looked_up: lookup.looked_up, is_stored });
             }
         }
-        // What an earlier discovery has found is gone, if every scope was read and it is in none.
-        if self.scopes.iter().all(Scope::is_ready) {
-            groups.extend(std::mem::take(&mut self.known).into_iter().map(|source| (source, Vec::new())));
-        }
-        let has_changed = !groups.is_empty();
-        for (source, targets) in groups {
-            let group = Group { source: source.clone(), targets, labels: BTreeMap::new() };
-            let groups = if group.targets.is_empty() { Vec::new() } else { vec![group] };
-            self.updates.send(Update::Groups { mechanism: self.mechanism, origin: source, groups }).await?;
-        }
-        Ok(has_changed)
     }
 }
 

@@ -1,9 +1,9 @@
 //! Finds targets: in the configuration, in files, over HTTP, and in Kubernetes, Consul, Nomad, Eureka, Docker, DNS
 //! and the clouds of Amazon, Google and Azure.
 //!
-//! [`Sources`] stores the last groups of each origin, without I/O. Each mechanism has its own task, and one task per
-//! job publishes all groups when some have changed. This crate does not interpret groups; the scraper relabels them to
-//! targets.
+//! Each mechanism runs once, as a `feed`, for all jobs that configure it equally. Its `publisher` stores the last groups of
+//! each origin. A [`Discovery`] joins the feeds of a job. This crate does not interpret groups; the scraper relabels them
+//! to targets.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
 mod azure;
@@ -14,6 +14,7 @@ mod dns;
 mod docker;
 mod ec2;
 mod eureka;
+mod feed;
 mod file;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -27,6 +28,7 @@ mod monitors;
 mod nomad;
 mod poll;
 mod problems;
+mod publisher;
 mod query;
 mod rest;
 #[cfg(test)]
@@ -36,7 +38,7 @@ pub use consul::ConsulEnvironment;
 pub use delays::Delays;
 pub use discovery::{Dependencies, Discovery, Shared, TargetGroups};
 pub use dns::DnsServers;
-pub use group::{Group, Sources, target};
+pub use group::{Group, target};
 pub use kubernetes::{ServiceAccount, ZoneError, zone_of_node};
 pub use metrics::DiscoveryMetrics;
 pub use monitors::{Contribution, EventError, MonitorSelection, MonitoringObject, Monitors, Refusal};

@@ -8,8 +8,8 @@ use model::{Labels, LabelsBuilder};
 use serde::Deserialize;
 
 use crate::Dependencies;
+use crate::group::OriginTargets;
 use crate::label_names::{enclosed, host_and_port};
-use crate::poll::OriginTargets;
 use crate::query::{path, query, split_at_path};
 use crate::rest::{RestClient, RestError};
 

@@ -1,31 +1,44 @@
 //! What does not work in the discoveries of a process.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::{Arc, Weak};
 
 use health::Problem;
 use parking_lot::Mutex;
 
-type Slots = Arc<Mutex<Vec<Weak<Mutex<Option<Problem>>>>>>;
+use crate::feed::Subscribers;
+
+type Slots = Arc<Mutex<Vec<Weak<Slot>>>>;
 
 /// The problems of tasks. Clones share them.
 #[derive(Clone, Default)]
 pub(crate) struct Problems {
     own: Slots,
-    /// If these are the problems of one job, those of the process. They get each new slot as well.
+    /// If these are the problems of one feed, those of the process. They get each new slot as well.
     of_process: Option<Slots>,
+    subscribers: Option<Subscribers>,
 }
 
 /// The current problem of one task. It ends when the task drops all clones.
 #[derive(Clone)]
-pub(crate) struct ProblemSlot {
+pub(crate) struct ProblemSlot(Arc<Slot>);
+
+struct Slot {
     subject: String,
-    problem: Arc<Mutex<Option<Problem>>>,
+    /// A failure of a feed is listed for each of its jobs.
+    subscribers: Option<Subscribers>,
+    state: Mutex<State>,
+}
+
+enum State {
+    Working,
+    Failed(String),
+    Other(Problem),
 }
 
 impl Problems {
-    /// `subject` names what the task discovers, such as `dns_sd_configs of job web`.
+    /// `subject` names what the task discovers, such as `dns_sd_configs`.
     pub(crate) fn slot(&self, subject: String) -> ProblemSlot {
         let slot = self.own_slot(subject);
         if let Some(of_process) = &self.of_process {
@@ -36,48 +49,72 @@ impl Problems {
 
     /// A slot that the process does not list.
     pub(crate) fn own_slot(&self, subject: String) -> ProblemSlot {
-        let slot = ProblemSlot { subject, problem: Arc::default() };
+        let state = Mutex::new(State::Working);
+        let slot = ProblemSlot(Arc::new(Slot { subject, subscribers: self.subscribers.clone(), state }));
         self.include(&slot);
         slot
     }
 
-    /// Lists the problem of a task that several jobs share.
+    /// Lists the problem of a task that several feeds share.
     pub(crate) fn include(&self, slot: &ProblemSlot) {
         add(&self.own, slot);
     }
 
-    /// An empty list for one job.
-    pub(crate) fn for_job(&self) -> Problems {
-        Problems { own: Slots::default(), of_process: Some(self.own.clone()) }
+    /// An empty list for one feed.
+    pub(crate) fn for_feed(&self, subscribers: Subscribers) -> Problems {
+        Problems { own: Slots::default(), of_process: Some(self.own.clone()), subscribers: Some(subscribers) }
+    }
+
+    pub(crate) fn current(&self) -> Vec<Problem> {
+        self.list(Subscribers::names)
+    }
+
+    /// Names no other job, because that may belong to another tenant.
+    pub(crate) fn of_job(&self, job: &Arc<str>) -> Vec<Problem> {
+        self.list(|_| BTreeSet::from([job.clone()]))
     }
 
     /// One problem for each name and subject.
-    pub(crate) fn current(&self) -> Vec<Problem> {
-        let slots = self.own.lock();
-        let all = slots.iter().filter_map(|slot| slot.upgrade()?.lock().clone());
-        let by_subject: BTreeMap<_, _> = all.map(|one| ((one.name.clone(), one.subject.clone()), one)).collect();
-        by_subject.into_values().collect()
+    fn list(&self, jobs: impl Fn(&Subscribers) -> BTreeSet<Arc<str>>) -> Vec<Problem> {
+        let mut all = Vec::new();
+        for slot in self.own.lock().iter().filter_map(Weak::upgrade) {
+            match (&*slot.state.lock(), &slot.subscribers) {
+                (State::Working, _) => {}
+                (State::Other(problem), _) => all.push(problem.clone()),
+                (State::Failed(error), None) => all.push(failure(&slot.subject, error)),
+                (State::Failed(error), Some(subscribers)) => {
+                    all.extend(
+                        jobs(subscribers).iter().map(|job| failure(&format!("{} of {job:?}", slot.subject), error)),
+                    );
+                }
+            }
+        }
+        let by_subject = all.into_iter().map(|one| ((one.name.clone(), one.subject.clone()), one));
+        BTreeMap::from_iter(by_subject).into_values().collect()
     }
 }
 
 fn add(slots: &Slots, slot: &ProblemSlot) {
     let mut slots = slots.lock();
     slots.retain(|slot| slot.strong_count() > 0);
-    slots.push(Arc::downgrade(&slot.problem));
+    slots.push(Arc::downgrade(&slot.0));
+}
+
+fn failure(subject: &str, error: &str) -> Problem {
+    let advice = "Remove the cause. Until then, what was found stays, and changes are missed.";
+    Problem::warning("NarthexDiscoveryFailing", subject, format!("Discovery of {subject} fails: {error}."), advice)
 }
 
 impl ProblemSlot {
     pub(crate) fn fail(&self, error: impl Display) {
-        let description = format!("Discovery of {} fails: {error}.", self.subject);
-        let advice = "Remove the cause. Until then, what was found stays, and changes are missed.";
-        self.set(Problem::warning("NarthexDiscoveryFailing", &self.subject, description, advice));
+        *self.0.state.lock() = State::Failed(error.to_string());
     }
 
     pub(crate) fn set(&self, problem: Problem) {
-        *self.problem.lock() = Some(problem);
+        *self.0.state.lock() = State::Other(problem);
     }
 
     pub(crate) fn clear(&self) {
-        *self.problem.lock() = None;
+        *self.0.state.lock() = State::Working;
     }
 }

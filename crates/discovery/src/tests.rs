@@ -33,7 +33,7 @@ pub(crate) fn start(mechanism: &str, sd_config: &Value, address: &str, dependenc
     let sd_config = sd_config.to_string().replace("{address}", address);
     let yaml = format!("scrape_configs: [{{job_name: j, {mechanism}_sd_configs: [{sd_config}]}}]");
     let parsed = config::parse(&yaml, "/", &Defaults::default(), &|_| None).unwrap();
-    Discovery::start(&parsed.scrape_configs[0].service_discoveries, dependencies, None).unwrap()
+    Discovery::start(&parsed.scrape_configs[0].service_discoveries, dependencies).unwrap()
 }
 
 pub(crate) fn targets(known: &TargetGroups) -> Vec<Labels> {
@@ -243,8 +243,12 @@ async fn a_failed_refresh_is_counted_and_a_problem_while_its_job_exists() {
     let problems = dependencies.shared.problems.current();
     assert!(problems[0].description.starts_with("Discovery of http_sd_configs of \"j\" fails: Get "), "{problems:?}");
     assert_eq!(discovery.errors(), [problems[0].description.clone()]);
-    assert!(Discovery::start(&[], &dependencies, None).unwrap().errors().is_empty(), "of another job");
-    drop(discovery);
+    assert!(Discovery::start(&[], &dependencies).unwrap().errors().is_empty(), "of another job");
+    let of_other = Dependencies { config: "k".to_owned(), ..dependencies.clone() };
+    let other = start("http", &json!({ "url": "http://{address}/" }), "127.0.0.1:1", &of_other);
+    assert_eq!(other.errors(), [problems[0].description.replace("\"j\"", "\"k\"")], "names only its own job");
+    assert_eq!(dependencies.shared.problems.current().len(), 2);
+    drop((discovery, other));
     while !dependencies.shared.problems.current().is_empty() {
         tokio::task::yield_now().await;
     }

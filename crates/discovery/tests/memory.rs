@@ -76,7 +76,7 @@ async fn five_thousand_pods_take_less_than_100_mib() {
     let parsed = config::parse(&yaml, "/", &Defaults::default(), &|_| None).unwrap();
     let before = resident_bytes();
     let mechanisms = &parsed.scrape_configs[0].service_discoveries;
-    let discovery = Discovery::start(mechanisms, &Dependencies::default(), None).unwrap();
+    let discovery = Discovery::start(mechanisms, &Dependencies::default()).unwrap();
     let mut known = discovery.known();
     let all = known.wait_for(|known| known.is_complete && known.groups.len() == PODS);
     tokio::time::timeout(Duration::from_secs(60), all).await.expect("all pods are found in time").unwrap();

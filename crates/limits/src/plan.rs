@@ -43,6 +43,8 @@ pub enum Purpose {
     /// Labels of series that a writer sends again.
     Definitions,
     Scrapes,
+    /// Labels of discovered targets.
+    Discovery,
     Queries,
     /// Bodies and forms of all requests that are not writes.
     ReadBodies,
@@ -161,7 +163,7 @@ impl MemoryPlan {
                 &[Distributor, Querier]
             }
             Purpose::KnownSeries | Purpose::Definitions => &[Distributor, Querier, Ruler, Scraper],
-            Purpose::Scrapes => &[Scraper],
+            Purpose::Scrapes | Purpose::Discovery => &[Scraper],
             Purpose::Queries => &[Ingester, Querier, Store],
             Purpose::ReadBodies | Purpose::Patterns | Purpose::Summaries | Purpose::ForeignBlocks => &[Querier, Ruler],
             Purpose::CachedResults => &[Querier],
@@ -207,6 +209,7 @@ impl Part {
             Purpose::KnownSeries => one_in(10),
             Purpose::Definitions => 64 * MIB,
             Purpose::Scrapes => one_in(if has_series { 32 } else { 16 }).min(512 * MIB),
+            Purpose::Discovery => one_in(if has_series { 4 } else { 2 }),
             Purpose::Queries | Purpose::BlockReads => queries,
             Purpose::ReadBodies => one_in(8).clamp(32 * MIB, 512 * MIB),
             Purpose::Patterns => one_in(8).max(64 * MIB),
@@ -228,7 +231,12 @@ impl Part {
         // scrapers send metadata only once.
         let is_guaranteed = matches!(
             purpose,
-            Purpose::Series | Purpose::Metadata | Purpose::Batches | Purpose::Definitions | Purpose::Scrapes
+            Purpose::Series
+                | Purpose::Metadata
+                | Purpose::Batches
+                | Purpose::Definitions
+                | Purpose::Scrapes
+                | Purpose::Discovery
         );
         // Queries are refused before rules and writes are.
         let mark = match purpose {
@@ -252,7 +260,7 @@ impl Part {
 
 impl Purpose {
     /// In the order of their declaration.
-    pub const ALL: [Purpose; 28] = [
+    pub const ALL: [Purpose; 29] = [
         Purpose::Series,
         Purpose::Metadata,
         Purpose::Exemplars,
@@ -267,6 +275,7 @@ impl Purpose {
         Purpose::KnownSeries,
         Purpose::Definitions,
         Purpose::Scrapes,
+        Purpose::Discovery,
         Purpose::Queries,
         Purpose::ReadBodies,
         Purpose::Patterns,
@@ -321,6 +330,7 @@ impl Purpose {
             Purpose::KnownSeries => "known_series",
             Purpose::Definitions => "definitions",
             Purpose::Scrapes => "scrapes",
+            Purpose::Discovery => "discovery",
             Purpose::Queries => "queries",
             Purpose::ReadBodies => "read_bodies",
             Purpose::Patterns => "patterns",

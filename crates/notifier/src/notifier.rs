@@ -136,7 +136,7 @@ struct Set {
     config: AlertmanagerConfig,
     alert_rules: Vec<Rule>,
     found: Arc<Mutex<AlertmanagerSet>>,
-    discovery: Discovery,
+    _discovery: Discovery,
     following: JoinHandle<()>,
 }
 
@@ -202,7 +202,7 @@ impl Notifier {
             let same = old.iter().position(|set| set.config == *entry);
             entries.push(match same {
                 Some(at) => PreparedEntry::Unchanged(old.remove(at)),
-                None => PreparedEntry::New(Box::new(self.prepare_entry(owner, entry, index + 1, &old)?)),
+                None => PreparedEntry::New(Box::new(self.prepare_entry(owner, entry, index + 1)?)),
             });
         }
         Ok(entries)
@@ -213,15 +213,13 @@ impl Notifier {
         owner: Option<&TenantId>,
         config: &AlertmanagerConfig,
         entry: usize,
-        old: &[Arc<Set>],
     ) -> Result<NewEntry, RefusedAlerting> {
         let refused = |source| RefusedAlerting::Client { entry, source };
         let post = self.transport.open(config).map_err(refused)?;
-        let before = old.get(entry - 1).map(|set| &set.discovery);
         // As Prometheus names it in metrics.
         let name = format!("{}config-{}", owner.map(|owner| format!("{owner}/")).unwrap_or_default(), entry - 1);
         let dependencies = discovery::Dependencies { config: name, ..self.discovery.clone() };
-        let discovery = Discovery::start(&config.service_discoveries, &dependencies, before).map_err(refused)?;
+        let discovery = Discovery::start(&config.service_discoveries, &dependencies).map_err(refused)?;
         let following = DiscoveryFollower {
             config: config.clone(),
             rules: relabel::compile(&config.relabel_configs).map_err(RefusedAlerting::Relabel)?,
@@ -456,7 +454,13 @@ impl NewEntry {
         following.update(&known.borrow_and_update().clone());
         let config = following.config.clone();
         let found = Arc::clone(&following.found);
-        Set { config, alert_rules, found, discovery, following: task::spawn("Alertmanagers", following.run(known)) }
+        Set {
+            config,
+            alert_rules,
+            found,
+            _discovery: discovery,
+            following: task::spawn("Alertmanagers", following.run(known)),
+        }
     }
 }
 

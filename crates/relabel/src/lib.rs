@@ -5,6 +5,7 @@ pub mod case;
 mod configured;
 #[doc(hidden)]
 pub mod fuzzing;
+mod meta_filter;
 mod name_filter;
 mod process;
 mod pushed;
@@ -12,6 +13,7 @@ mod rule;
 
 pub use config::NameValidation;
 pub use configured::compile;
+pub use meta_filter::MetaFilter;
 pub use name_filter::NameFilter;
 pub use process::{Verdict, dropping_rule, process, relabel};
 pub use pushed::{drops_all_pushed, relabel_pushed};

@@ -57,7 +57,7 @@ struct Work<'b> {
 
 impl Work<'_> {
     fn apply(&mut self, rule: &Rule) -> Verdict {
-        self.join(rule);
+        rule.join_sources(|name| self.builder.get(name), &mut self.value);
         let drop = match rule.action {
             RelabelAction::Keep => !rule.regex.is_match(&self.value),
             RelabelAction::Drop => rule.regex.is_match(&self.value),
@@ -81,16 +81,6 @@ impl Work<'_> {
             }
         };
         if drop { Verdict::Drop } else { Verdict::Keep }
-    }
-
-    fn join(&mut self, rule: &Rule) {
-        self.value.clear();
-        for (i, name) in rule.source_labels.iter().enumerate() {
-            if i > 0 {
-                self.value.push_str(&rule.separator);
-            }
-            self.value.push_str(self.builder.get(name));
-        }
     }
 
     fn set_target(&mut self, rule: &Rule) {

@@ -188,6 +188,30 @@ impl Rule {
     pub fn action(&self) -> RelabelAction {
         self.action
     }
+
+    /// Replaces `out` by the joined values of the source labels.
+    pub(crate) fn join_sources<'l>(&self, get: impl Fn(&str) -> &'l str, out: &mut String) {
+        out.clear();
+        for (i, name) in self.source_labels.iter().enumerate() {
+            if i > 0 {
+                out.push_str(&self.separator);
+            }
+            out.push_str(get(name));
+        }
+    }
+
+    /// Whether the rule may set or delete this label.
+    pub fn may_change(&self, name: &str) -> bool {
+        match self.action {
+            RelabelAction::Keep | RelabelAction::Drop | RelabelAction::KeepEqual | RelabelAction::DropEqual => false,
+            RelabelAction::Replace | RelabelAction::Lowercase | RelabelAction::Uppercase | RelabelAction::HashMod => {
+                has_variable(&self.target) || self.target == name
+            }
+            RelabelAction::LabelMap => true,
+            RelabelAction::LabelDrop => self.regex.is_match(name),
+            RelabelAction::LabelKeep => !self.regex.is_match(name),
+        }
+    }
 }
 
 #[cfg(test)]

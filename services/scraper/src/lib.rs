@@ -33,6 +33,7 @@ mod owners;
 mod pool;
 mod pools;
 mod refusals;
+mod relabelled;
 mod reload;
 mod remote_targets;
 mod report;

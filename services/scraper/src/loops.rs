@@ -1,6 +1,6 @@
 //! All loops of a scraper that are running or about to end.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -39,13 +39,21 @@ impl Loops {
 
     /// Running loops that may write series of `ended`: later loops, loops with `honor_labels`, and loops whose targets
     /// have the same labels and therefore the same series `up`.
-    pub(crate) fn possible_successors(&self, ended: &ScrapeLoop) -> Vec<Arc<ScrapeLoop>> {
-        let alive: Vec<Arc<ScrapeLoop>> = self.known.lock().loops.values().filter_map(Weak::upgrade).collect();
-        let mut alive = alive;
-        alive.retain(|l| {
-            let other = l.number != ended.number && l.tenant == ended.tenant && *l.stop.borrow() != Stop::Now;
-            let has_same_labels = || l.rules.target_labels == ended.rules.target_labels;
-            other && (l.number > ended.number || l.rules.job.config.honor_labels || has_same_labels())
+    pub(crate) fn possible_successors(&self, ended: &[&ScrapeLoop]) -> Vec<Arc<ScrapeLoop>> {
+        let Some(number_min) = ended.iter().map(|one| one.number).min() else { return Vec::new() };
+        let labels: HashSet<_> = ended.iter().map(|one| &one.rules.target_labels).collect();
+        // Targets share no series if they differ in a label that all their series have.
+        let values_of = |name| ended.iter().map(|one| one.rules.fixed_value(name)).collect::<Option<HashSet<_>>>();
+        let fixed = ["instance", "job"].map(|name| (name, values_of(name)));
+        let mut alive = Vec::from_iter(self.known.lock().loops.values().filter_map(Weak::upgrade));
+        alive.retain(|other| {
+            let rules = &other.rules;
+            let differs = fixed.iter().any(|(name, values)| {
+                values.as_ref().zip(rules.fixed_value(name)).is_some_and(|(values, value)| !values.contains(value))
+            });
+            !differs
+                && *other.stop.borrow() != Stop::Now
+                && (other.number > number_min || rules.job.config.honor_labels || labels.contains(&rules.target_labels))
         });
         alive
     }

@@ -10,7 +10,7 @@ use model::{Labels, TenantId, TimestampMs};
 use parking_lot::Mutex;
 use process::task;
 use proto::v1::JobTargets;
-use target_status::{ActiveTarget, DroppedTarget, ErrorKind, JOB_EXAMPLES_MAX, JobStatus, RefusedTarget, TargetFilter};
+use target_status::{ActiveTarget, ErrorKind, JOB_EXAMPLES_MAX, JobStatus, RefusedTarget, TargetFilter};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{error, info};
@@ -20,6 +20,7 @@ use crate::body::Memory;
 use crate::coverage::JobCoverage;
 use crate::end_of_run;
 use crate::metrics::{DiscoveryLabels, GaugePart, JobLabel};
+use crate::relabelled::Relabelled;
 use crate::remote_targets::series_hash;
 use crate::report::ReportSeries;
 use crate::sample_rules::SampleRules;
@@ -29,15 +30,17 @@ use crate::scrape_loop::{ScrapeLoop, Shared, Stop};
 use crate::settings::JobSettings;
 use crate::share::{Duty, Share};
 use crate::snapshot::PoolSnapshot;
-use crate::target::{self, DroppedAddress, Host, Relabeling, Target};
+use crate::target::{self, Host, Target};
 
 pub(crate) struct Pool {
     shared: Arc<Shared>,
     settings: Arc<JobSettings>,
     /// The tenant of all loops. `None` while the job must not run.
     tenant: Option<TenantId>,
-    /// The groups from which the current targets were created.
-    groups: Arc<Vec<Arc<Group>>>,
+    /// All targets, including those of other scrapers.
+    relabelled: Relabelled,
+    /// Whether the loops are those of `relabelled`. False after a panic.
+    is_synced: bool,
     /// Loops of the targets of this scraper, by hash.
     loops: HashMap<u64, RunningTarget>,
     /// Loops whose targets now belong to another scraper. They run until that scraper must have taken over.
@@ -46,9 +49,6 @@ pub(crate) struct Pool {
     remote: HashMap<u64, u64>,
     /// How many of them no scraper reports, although nothing is wrong.
     unreported_count: usize,
-    /// Targets that relabelling drops. Each scraper reports its share of them.
-    dropped: Vec<DroppedAddress>,
-    dropped_count: usize,
     /// Targets that cannot be scraped. Each scraper reports all of them.
     refused: RefusedTargets,
     /// The job owns it, so that it ends with the job.
@@ -73,7 +73,7 @@ pub(crate) struct Epoch(u64);
 
 struct RunningTarget {
     scrape_loop: Arc<ScrapeLoop>,
-    /// The labels before relabelling. They may change while the target stays the same.
+    /// The labels from discovery. They may change while the target stays the same.
     discovered: Labels,
     task: JoinHandle<Option<TimestampMs>>,
     /// The last tick that the previous scraper of the target may scrape. Staleness markers must come after it.
@@ -102,13 +102,12 @@ impl Pool {
             shared,
             settings,
             tenant: None,
-            groups: Arc::default(),
+            relabelled: Relabelled::default(),
+            is_synced: false,
             loops: HashMap::new(),
             handed_over: HashMap::new(),
             remote: HashMap::new(),
             unreported_count: 0,
-            dropped: Vec::new(),
-            dropped_count: 0,
             refused: RefusedTargets::default(),
             discovery: Weak::new(),
             has_pinned_targets: false,
@@ -124,16 +123,17 @@ impl Pool {
     /// The groups from which to create targets. Until a new discovery mechanism has its first result, the targets of
     /// its predecessor stay.
     pub(crate) fn groups_for(&self, known: &TargetGroups) -> Arc<Vec<Arc<Group>>> {
-        if known.is_complete {
+        if known.is_complete || self.relabelled.groups().is_empty() {
             return known.groups.clone();
         }
         // By source, because there can be a group for each pod of a cluster.
-        let mut by_source: HashMap<&str, Vec<&Group>> = HashMap::new();
-        for group in self.groups.iter() {
+        let mut by_source: HashMap<&str, Vec<&Arc<Group>>> = HashMap::new();
+        for group in self.relabelled.groups() {
             by_source.entry(&group.source).or_default().push(group);
         }
-        let is_new = |group: &Group| by_source.get(group.source.as_str()).is_none_or(|same| !same.contains(&group));
-        let mut all = self.groups.to_vec();
+        let is_new =
+            |group: &Arc<Group>| by_source.get(group.source.as_str()).is_none_or(|same| !same.contains(&group));
+        let mut all = self.relabelled.groups().to_vec();
         all.extend(known.groups.iter().filter(|group| is_new(group)).cloned());
         Arc::new(all)
     }
@@ -143,6 +143,8 @@ impl Pool {
     pub(crate) fn reload(&mut self, settings: Arc<JobSettings>, groups: Arc<Vec<Arc<Group>>>) -> Epoch {
         self.shared.metrics.pool_reloads.inc();
         self.settings = settings;
+        self.relabelled = Relabelled::default();
+        self.is_synced = false;
         self.sync(groups, ExistingLoops::Restart);
         self.epoch.0 += 1;
         self.epoch
@@ -158,13 +160,19 @@ impl Pool {
 
     /// Starts loops for new targets in `groups` and ends the loops of removed ones.
     fn sync(&mut self, groups: Arc<Vec<Arc<Group>>>, existing: ExistingLoops) {
-        self.groups = groups;
         let label = JobLabel { scrape_job: self.settings.config.job_name.clone() };
         self.shared.metrics.pool_syncs.get_or_create(&label).inc();
-        // Alerts read its increase, which needs a zero before the first failure.
-        drop(self.shared.metrics.sync_failures.get_or_create(&label));
         let began = Instant::now();
-        self.update_loops(existing);
+        let was_synced = std::mem::take(&mut self.is_synced);
+        if self.relabelled.update(groups, &self.settings) || !was_synced {
+            self.note_refused();
+            self.update_loops(existing);
+        } else {
+            self.count_discovered();
+        }
+        self.is_synced = true;
+        // Also without failures: alerts read its increase, which needs a zero before the first one.
+        self.shared.metrics.sync_failures.get_or_create(&label).inc_by(self.refused.count);
         let durations = self.shared.metrics.sync_seconds.with("scrape_job", &label.scrape_job);
         durations.observe(began.elapsed().as_secs_f64());
     }
@@ -197,7 +205,7 @@ impl Pool {
         let mut held = std::mem::take(&mut self.loops);
         let mut handed_over = std::mem::take(&mut self.handed_over);
         let was_remote = std::mem::take(&mut self.remote);
-        let targets = self.find(&share);
+        let targets = Vec::from_iter(self.relabelled.targets().cloned());
         // A loop may scrape as soon as it is started.
         let over_limit = self.check_target_limit(&targets);
         let targets = share.expand(targets);
@@ -331,44 +339,22 @@ impl Pool {
         stopped.collect()
     }
 
-    /// Returns all targets, including those of other scrapers. Also updates this scraper's share of the dropped
-    /// targets.
-    fn find(&mut self, share: &Share) -> Vec<Target> {
-        let mut targets = Vec::new();
-        (self.dropped, self.dropped_count) = (Vec::new(), 0);
+    /// Records the invalid targets, and logs new errors.
+    fn note_refused(&mut self) {
         let logged = std::mem::take(&mut self.refused).logged;
-        let job = &self.settings.config;
-        let keep_max = usize::try_from(job.limits.keep_dropped_targets).unwrap_or(usize::MAX);
-        for group in self.groups.iter() {
-            for (i, found) in group.targets.iter().enumerate() {
-                match target::find(found, group, job, &self.settings.relabel) {
-                    Ok(Relabeling::Target(target)) => targets.push(*target),
-                    Ok(Relabeling::Dropped(dropped)) if !share.is_mine(series_hash(&dropped.discovered)) => {}
-                    Ok(Relabeling::Dropped(dropped)) => {
-                        self.dropped_count += 1;
-                        if keep_max == 0 || self.dropped.len() < keep_max {
-                            self.dropped.push(dropped);
-                        }
-                    }
-                    Err(e) => {
-                        let label = JobLabel { scrape_job: job.job_name.clone() };
-                        self.shared.metrics.sync_failures.get_or_create(&label).inc();
-                        let error = format!("{}{}", limits::shortened(&e.to_string()), e.advice());
-                        let hash = xxh3_64(error.as_bytes());
-                        if self.refused.logged.insert(hash) && !logged.contains(&hash) {
-                            error!(scrape_pool = job.job_name, group = group.source, instance = i, error = %e,
-                                "create target failed{}", e.advice());
-                        }
-                        self.refused.count += 1;
-                        if self.refused.examples.len() < JOB_EXAMPLES_MAX {
-                            let source = limits::shortened(&httpclient::without_password(&group.source)).into_owned();
-                            self.refused.examples.push(RefusedTarget { source, error });
-                        }
-                    }
-                }
+        for (group, instance, e) in self.relabelled.errors() {
+            let error = format!("{}{}", limits::shortened(&e.to_string()), e.advice());
+            let hash = xxh3_64(error.as_bytes());
+            if self.refused.logged.insert(hash) && !logged.contains(&hash) {
+                error!(scrape_pool = self.settings.config.job_name, group = group.source, instance, error = %e,
+                    "create target failed{}", e.advice());
+            }
+            self.refused.count += 1;
+            if self.refused.examples.len() < JOB_EXAMPLES_MAX {
+                let source = limits::shortened(&httpclient::without_password(&group.source)).into_owned();
+                self.refused.examples.push(RefusedTarget { source, error });
             }
         }
-        targets
     }
 
     fn start(
@@ -428,9 +414,7 @@ impl Pool {
         let metrics = &self.shared.metrics;
         metrics.pool_targets.get_or_create(&label).set(i64::try_from(count).unwrap_or(i64::MAX));
         metrics.target_limits.get_or_create(&label).set(i64::try_from(job.limits.targets).unwrap_or(i64::MAX));
-        let found: usize = self.groups.iter().map(|group| group.targets.len()).sum();
-        let labels = DiscoveryLabels { config: label.scrape_job, name: "scrape" };
-        metrics.discovered_targets.get_or_create(&labels).set(i64::try_from(found).unwrap_or(i64::MAX));
+        self.count_discovered();
         self.shared.remote_targets.set(&job.job_name, self.tenant.clone(), self.remote.values().copied().collect());
         let targets = JobTargets {
             job: job.job_name.clone(),
@@ -446,12 +430,24 @@ impl Pool {
         self.shared.coverage.set(JobCoverage { targets, mixes_machines: self.mixes_machines });
     }
 
-    /// The lists that are not `wanted` are empty.
-    pub(crate) fn snapshot(&self, wanted: &TargetFilter) -> PoolSnapshot {
+    fn count_discovered(&self) {
+        let labels = DiscoveryLabels { config: self.settings.config.job_name.clone(), name: "scrape" };
+        let found = i64::try_from(self.relabelled.found_count()).unwrap_or(i64::MAX);
+        self.shared.metrics.discovered_targets.get_or_create(&labels).set(found);
+    }
+
+    /// The dropped targets that this scraper reports: all if the ring assigns it the job's name, otherwise none.
+    pub(crate) fn dropped_count(&self) -> usize {
+        let is_mine = self.shared.share.lock().is_mine(xxh3_64(self.settings.config.job_name.as_bytes()));
+        if is_mine { self.relabelled.dropped_count() } else { 0 }
+    }
+
+    /// The lists that are not `wanted` are empty. `pool_count` pools share the room for dropped targets in the answer.
+    pub(crate) fn snapshot(&self, wanted: &TargetFilter, pool_count: usize) -> PoolSnapshot {
         let name = &self.settings.config.job_name;
         let mut snapshot = PoolSnapshot {
             name: name.clone(),
-            dropped_count: self.dropped_count,
+            dropped_count: self.dropped_count(),
             job: self.status(),
             ..Default::default()
         };
@@ -459,12 +455,9 @@ impl Pool {
             snapshot.active = self.loops.values().map(|running| running.snapshot(name)).collect();
             snapshot.active.sort_by(|a, b| a.scrape_url.cmp(&b.scrape_url).then_with(|| a.labels.cmp(&b.labels)));
         }
-        if wanted.dropped && wanted.takes_pool(name) {
-            snapshot.dropped.extend(self.dropped.iter().map(|dropped| DroppedTarget {
-                discovered_labels: dropped.discovered.clone(),
-                scrape_pool: name.clone(),
-                relabel_rule: Some(dropped.rule),
-            }));
+        if wanted.dropped && wanted.takes_pool(name) && snapshot.dropped_count > 0 {
+            snapshot.dropped =
+                self.relabelled.dropped(&self.settings, self.shared.dropped_bytes_max / pool_count.max(1));
         }
         snapshot
     }
@@ -473,7 +466,7 @@ impl Pool {
         let discovery = self.discovery.upgrade();
         let errors = discovery.iter().flat_map(|discovery| discovery.errors()).take(JOB_EXAMPLES_MAX);
         JobStatus {
-            found: self.groups.iter().map(|group| group.targets.len() as u64).sum(),
+            found: self.relabelled.found_count() as u64,
             refused: self.refused.count,
             refused_examples: self.refused.examples.clone(),
             discovery_errors: errors.map(|error| limits::shortened(&error).into_owned()).collect(),
@@ -492,7 +485,7 @@ impl RunningTarget {
         let status = self.scrape_loop.status.lock().clone();
         let [scrape_interval, scrape_timeout] = target.time_texts.clone().map(String::from);
         ActiveTarget {
-            discovered_labels: self.discovered.clone(),
+            discovered_labels: target::with_defaults(&self.discovered, &self.scrape_loop.rules.job.config).build(),
             labels: target.labels.clone(),
             scrape_pool: pool.to_owned(),
             scrape_url: target.url.clone(),

@@ -36,7 +36,7 @@ impl Pools {
     }
 
     pub(crate) fn snapshot(&self, tenants: &[TenantId]) -> Vec<PoolSnapshot> {
-        self.read(tenants, |pool| pool.snapshot(&TargetFilter::all()))
+        self.read(tenants, |pool| pool.snapshot(&TargetFilter::all(), 1))
     }
 
     pub(crate) fn relabel_rules(&self, tenants: &[TenantId], job: &str) -> Option<Vec<Rule>> {
@@ -68,7 +68,10 @@ impl Pools {
 
     pub(crate) fn targets(&self, tenants: &[TenantId], wanted: &TargetFilter) -> TargetsSnapshot {
         let mut all = TargetsSnapshot::default();
-        for pool in self.read(tenants, |pool| pool.snapshot(wanted)) {
+        let lists_dropped =
+            |pool: &Pool| wanted.takes_pool(&pool.settings().config.job_name) && pool.dropped_count() > 0;
+        let pool_count = self.read(tenants, lists_dropped).into_iter().filter(|lists| *lists).count();
+        for pool in self.read(tenants, |pool| pool.snapshot(wanted, pool_count)) {
             all.active.extend(pool.active);
             all.dropped.extend(pool.dropped);
             all.dropped_counts.insert(pool.name.clone(), pool.dropped_count as u64);

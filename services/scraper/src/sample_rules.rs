@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use config::{NameValidation, RelabelAction};
 use exposition::{LabelsError, LabelsScratch};
-use model::{Label, Labels, LabelsBuilder, METRIC_NAME};
-use relabel::{Rule, Verdict};
+use model::{Labels, LabelsBuilder, METRIC_NAME};
+use relabel::Verdict;
 
 use crate::body::ReadError;
 use crate::settings::JobSettings;
@@ -89,30 +89,17 @@ impl SampleRules {
         Ok(builder)
     }
 
-    /// Whether bodies of both targets may contain series with the same labels. They cannot if the targets differ in a
-    /// label that all their series have.
-    pub(crate) fn may_share_series(&self, other: &SampleRules) -> bool {
-        let differs = |l: &Label<'_>| other.target_labels.get(l.name).is_some_and(|value| value != l.value);
-        let is_kept = |l: &Label<'_>| !self.may_change(l.name) && !other.may_change(l.name);
-        !self.target_labels.iter().any(|l| differs(&l) && is_kept(&l))
-    }
-
     /// Whether `metric_relabel_configs` do more than drop series.
     pub(crate) fn changes_labels(&self) -> bool {
         use RelabelAction::{Drop, DropEqual, Keep, KeepEqual};
         self.job.metric_relabel.iter().any(|rule| !matches!(rule.action(), Keep | Drop | KeepEqual | DropEqual))
     }
 
-    /// Whether series may have another value of this label than the target.
-    fn may_change(&self, name: &str) -> bool {
-        let changes = |rule: &Rule| match rule.action() {
-            RelabelAction::Keep | RelabelAction::Drop | RelabelAction::KeepEqual | RelabelAction::DropEqual => false,
-            RelabelAction::Replace | RelabelAction::Lowercase | RelabelAction::Uppercase | RelabelAction::HashMod => {
-                rule.target_label().contains('$') || rule.target_label() == name
-            }
-            RelabelAction::LabelMap | RelabelAction::LabelDrop | RelabelAction::LabelKeep => true,
-        };
-        self.job.config.honor_labels || self.job.metric_relabel.iter().any(changes)
+    /// The value that all series of the target have for this label. `None` if they may differ.
+    pub(crate) fn fixed_value(&self, name: &str) -> Option<&str> {
+        let may_change =
+            self.job.config.honor_labels || self.job.metric_relabel.iter().any(|rule| rule.may_change(name));
+        self.target_labels.get(name).filter(|_| !may_change)
     }
 
     fn set_target_labels(&self, labels: &Labels, builder: &mut LabelsBuilder) {

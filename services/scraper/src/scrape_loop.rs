@@ -17,6 +17,7 @@ use writer::Writer;
 use crate::body::{self, Context, Counts, Memory, ReadError, Rows};
 use crate::coalesce::{self, PendingWrites, WriteOutcome};
 use crate::coverage::Coverage;
+use crate::end_of_run::Endings;
 use crate::histograms::HistogramRules;
 use crate::loops::Loops;
 use crate::metrics::{GaugePart, ScraperMetrics};
@@ -63,6 +64,11 @@ pub(crate) struct Shared {
     pub(crate) owners: JobOwners,
     pub(crate) metrics: ScraperMetrics,
     pub(crate) loops: Loops,
+    pub(crate) endings: Endings,
+    /// A permit for each pool that applies a change of its groups.
+    pub(crate) sync_permits: Semaphore,
+    /// Maximum size of the labels of dropped targets in one answer. There can be jobs times pods of them.
+    pub(crate) dropped_bytes_max: usize,
     pub(crate) threads: Threads,
     /// Never held across an await; only the lock of a pool may be held while it is taken.
     pub(crate) share: Mutex<Share>,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use cluster::{ClusterId, ClusterMap};
 use config::{Config, ScrapeConfig};
 use discovery::{Discovery, TargetGroups};
+use limits::Purpose;
 use model::{DurationMs, TenantId};
 use parking_lot::Mutex;
 use process::{Process, task};
@@ -19,6 +20,7 @@ use writer::Writer;
 
 use crate::coalesce::PendingWrites;
 use crate::coverage::Coverage;
+use crate::end_of_run::Endings;
 use crate::loops::Loops;
 use crate::metrics::ScraperMetrics;
 use crate::next_scrape::WAITERS_MAX;
@@ -36,6 +38,9 @@ use crate::threads::Threads;
 
 /// How often ended loops that were handed over are removed.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Pools that relabel at once. A new pod wakes all jobs, and a thread for each would starve the scrapes.
+const SYNCS_MAX: usize = 2;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
@@ -90,6 +95,8 @@ pub struct Scraper {
 
 /// A running job.
 struct Job {
+    /// Those of the pool, which may be locked for long.
+    settings: Arc<JobSettings>,
     pool: Arc<Mutex<Pool>>,
     discovery: Arc<Discovery>,
     follow: JoinHandle<()>,
@@ -148,7 +155,7 @@ impl Scraper {
 
     fn build(
         writer: Arc<Writer>,
-        process_settings: ProcessSettings,
+        mut process_settings: ProcessSettings,
         limits: Limits,
         process: &Process,
         share: Share,
@@ -156,6 +163,7 @@ impl Scraper {
     ) -> std::io::Result<Scraper> {
         let (shutdown, watched) = watch::channel(false);
         let threads = Threads::start(limits.threads, &watched)?;
+        process_settings.discovery.budget = process.memory.budget(Purpose::Discovery);
         process.metrics.register(|r| process_settings.discovery.metrics.register(r));
         process_settings.discovery.report_problems(&process.health);
         let failure_log = process::LineLog::new("scrape_failure_log_file");
@@ -170,6 +178,9 @@ impl Scraper {
             owners: JobOwners::new(process_settings.tenants.clone(), map),
             metrics,
             loops: Loops::default(),
+            endings: Endings::default(),
+            sync_permits: Semaphore::new(SYNCS_MAX),
+            dropped_bytes_max: process.memory.plan().bytes_max(Purpose::Discovery) / 8,
             threads,
             share: Mutex::new(share),
             overlap: Overlap { propagation: limits.propagation, max: limits.handover_max },
@@ -299,6 +310,11 @@ impl Scraper {
         self.stop().await;
     }
 
+    #[cfg(test)]
+    pub(crate) fn endings(&self) -> &Endings {
+        &self.shared.endings
+    }
+
     /// Resolves when the discovery of every job has its first result. If a mechanism hangs, it never resolves.
     pub async fn discovered(&self) {
         let known: Vec<_> = self.jobs.lock().await.values().map(|job| job.discovery.known()).collect();
@@ -341,8 +357,8 @@ impl Scraper {
 
     /// The change for a job of the new configuration; `None` if the job has not changed.
     fn change(&self, job: &config::ScrapeConfig, running: Option<&Job>) -> Result<Option<Change>, JobError> {
-        let before = running.map(|r| r.pool.lock().settings().clone());
-        if before.as_ref().is_some_and(|b| b.config == *job) {
+        let before = running.map(|running| &running.settings);
+        if before.is_some_and(|b| b.config == *job) {
             return Ok(None);
         }
         let process_settings = &self.process_settings.discovery;
@@ -355,7 +371,7 @@ impl Scraper {
         let same = before.is_some_and(|b| b.config.service_discoveries == job.service_discoveries);
         let start = || {
             let dependencies = discovery::Dependencies { config: job.job_name.clone(), ..process_settings.clone() };
-            Discovery::start(&job.service_discoveries, &dependencies, running.map(|running| &*running.discovery))
+            Discovery::start(&job.service_discoveries, &dependencies)
                 .map_err(|source| JobError::Discovery { job: job.job_name.clone(), source })
         };
         Ok(Some(Change { settings, discovery: if same { None } else { Some(start()?) } }))
@@ -462,19 +478,21 @@ async fn replace(shared: &Arc<Shared>, before: Option<Job>, change: Change) -> J
     let now = known.borrow_and_update().clone();
     let of_pool = pool.clone();
     let of_job = Arc::downgrade(&discovery);
+    let new_settings = settings.clone();
     let epoch = run_blocking(move || {
         let mut pool = of_pool.lock();
         pool.discovery = of_job;
         let groups = pool.groups_for(&now);
-        pool.reload(settings, groups)
+        pool.reload(new_settings, groups)
     });
-    let follow = task::spawn("job", follow(pool.clone(), known, epoch.await));
-    Job { follow, pool, discovery }
+    let follow = task::spawn("job", follow(shared.clone(), pool.clone(), known, epoch.await));
+    Job { settings, follow, pool, discovery }
 }
 
 /// Syncs a pool whenever discovery finds other groups.
-async fn follow(pool: Arc<Mutex<Pool>>, mut known: watch::Receiver<TargetGroups>, epoch: Epoch) {
+async fn follow(shared: Arc<Shared>, pool: Arc<Mutex<Pool>>, mut known: watch::Receiver<TargetGroups>, epoch: Epoch) {
     while known.changed().await.is_ok() {
+        let _permit = shared.sync_permits.acquire().await;
         let now = known.borrow_and_update().clone();
         let pool = pool.clone();
         if task::survive("relabelling of targets", run_blocking(move || pool.lock().follow(epoch, &now)))

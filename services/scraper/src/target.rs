@@ -33,7 +33,7 @@ const SWITCHES: [(&str, &str); 3] = [
 /// A target to scrape.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Target {
-    /// Labels before relabelling.
+    /// Labels from discovery, without the job's defaults, so that they can share the memory of their group.
     pub(crate) discovered: Labels,
     /// Labels that are added to its series.
     pub(crate) labels: Labels,
@@ -131,14 +131,22 @@ pub(crate) struct DroppedAddress {
     pub(crate) rule: usize,
 }
 
-/// The labels of one target of a group before relabelling.
-fn discovered(target: &Labels, group: &Group, job: &ScrapeConfig) -> LabelsBuilder {
+/// The labels of a target with those of its group.
+fn discovered(target: &Labels, group: &Group) -> Labels {
+    if group.labels.is_empty() {
+        return target.clone();
+    }
     let mut builder = LabelsBuilder::from_labels(target);
     for (name, value) in &group.labels {
         set_if_absent(&mut builder, name, value);
     }
     // The address of the target takes precedence, even if it is empty.
-    builder.set(ADDRESS, target.get(ADDRESS).unwrap_or_default());
+    builder.set(ADDRESS, target.get(ADDRESS).unwrap_or_default()).build()
+}
+
+/// The labels of a target before relabelling.
+pub(crate) fn with_defaults(discovered: &Labels, job: &ScrapeConfig) -> LabelsBuilder {
+    let mut builder = LabelsBuilder::from_labels(discovered);
     let interval = job.scrape_interval.to_string();
     let timeout = job.scrape_timeout.to_string();
     let switch = |on: bool| if on { "true" } else { "false" };
@@ -175,14 +183,19 @@ pub(crate) fn find(
     job: &ScrapeConfig,
     rules: &[Rule],
 ) -> Result<Relabeling, TargetError> {
-    find_with(&mut discovered(target, group, job), job, rules)
+    let discovered = discovered(target, group);
+    find_with(&mut with_defaults(&discovered, job), discovered, job, rules)
 }
 
 /// Like [`find`]. Leaves the labels after relabelling in `builder`.
-fn find_with(builder: &mut LabelsBuilder, job: &ScrapeConfig, rules: &[Rule]) -> Result<Relabeling, TargetError> {
-    let before = builder.build();
+fn find_with(
+    builder: &mut LabelsBuilder,
+    discovered: Labels,
+    job: &ScrapeConfig,
+    rules: &[Rule],
+) -> Result<Relabeling, TargetError> {
     if let Some(rule) = relabel::dropping_rule(rules, builder) {
-        return Ok(Relabeling::Dropped(DroppedAddress { discovered: before, rule }));
+        return Ok(Relabeling::Dropped(DroppedAddress { discovered, rule }));
     }
     let address = builder.get(ADDRESS).to_owned();
     if address.is_empty() {
@@ -202,7 +215,7 @@ fn find_with(builder: &mut LabelsBuilder, job: &ScrapeConfig, rules: &[Rule]) ->
     set_if_absent(builder, INSTANCE, &address);
     // Relabelling often copies the address into `instance`, without the port.
     let is_loopback =
-        before.get(INSTANCE).is_none() && [&address, builder.get(INSTANCE)].into_iter().all(cluster::is_loopback);
+        discovered.get(INSTANCE).is_none() && [&address, builder.get(INSTANCE)].into_iter().all(cluster::is_loopback);
     let host = if is_loopback { Host::Loopback } else { Host::Fixed };
     let ring_hash = xxh3_64_with_seed(builder.get(INSTANCE).as_bytes(), xxh3_64(job.job_name.as_bytes()));
     let full = Labels::from_pairs(builder.iter()).ok_or(TargetError::EmptyName)?;
@@ -210,8 +223,7 @@ fn find_with(builder: &mut LabelsBuilder, job: &ScrapeConfig, rules: &[Rule]) ->
     let labels = Labels::from_pairs(public).expect("a part of a label set is one");
     let url = url_of(&full, &job.params);
     let hash = hash(&full, &url);
-    let target =
-        Target { discovered: before, labels, url, interval, timeout, time_texts, histograms, hash, ring_hash, host };
+    let target = Target { discovered, labels, url, interval, timeout, time_texts, histograms, hash, ring_hash, host };
     Ok(Relabeling::Target(Box::new(target)))
 }
 
@@ -223,9 +235,10 @@ pub fn relabel_target(
     job: &ScrapeConfig,
     rules: &[Rule],
 ) -> (Labels, Result<Labels, impl std::error::Error + use<>>) {
-    let mut builder = discovered(target, group, job);
+    let discovered = discovered(target, group);
+    let mut builder = with_defaults(&discovered, job);
     let before = builder.build();
-    let after = find_with(&mut builder, job, rules).map(|found| match found {
+    let after = find_with(&mut builder, discovered, job, rules).map(|found| match found {
         Relabeling::Target(_) => builder.build(),
         Relabeling::Dropped(_) => Labels::empty(),
     });

@@ -23,7 +23,7 @@ fn start(sd_config: &Value, server: &str, dependencies: &Dependencies) -> Discov
     let ServiceDiscovery::Kubernetes(kubernetes) = &mut mechanisms[0] else { panic!("{mechanisms:?}") };
     let http_client = Box::new(HttpClientConfig::parse("{}", "").unwrap());
     kubernetes.access = KubernetesAccess::Server { url: server.to_owned(), http_client };
-    Discovery::start(&mechanisms, dependencies, None).unwrap()
+    Discovery::start(&mechanisms, dependencies).unwrap()
 }
 
 fn addresses(known: &TargetGroups) -> Vec<String> {
@@ -175,7 +175,7 @@ async fn a_program_of_the_kubeconfig_makes_the_token_and_renews_it() {
 }
 
 #[tokio::test]
-async fn jobs_share_lists_and_watches() {
+async fn jobs_share_lists_watches_and_groups() {
     let api = MockApi::start(two_pods()).await;
     let dependencies = quick();
     let discoveries: Vec<Discovery> =
@@ -184,8 +184,10 @@ async fn jobs_share_lists_and_watches() {
         wait_for(&mut discovery.known(), "each", |known| addresses(known).len() == 2).await;
     }
     assert_eq!(api.lists("/api/v1/pods"), 1);
-    // A later job, as after a reload, finds everything at once.
-    let later = start(&json!({"role": "pod"}), &api.url(), &dependencies);
+    let groups = |discovery: &Discovery| discovery.known().borrow().groups.clone();
+    assert!(std::sync::Arc::ptr_eq(&groups(&discoveries[0]), &groups(&discoveries[4])));
+    // Another entry with the same selection shares the watch.
+    let later = start(&json!({"role": "pod", "attach_metadata": {"job": true}}), &api.url(), &dependencies);
     wait_for(&mut later.known(), "a later one", |known| addresses(known).len() == 2).await;
     assert_eq!(api.lists("/api/v1/pods"), 1);
 }
@@ -193,16 +195,33 @@ async fn jobs_share_lists_and_watches() {
 #[tokio::test]
 async fn what_an_earlier_discovery_found_stays_until_the_server_says_otherwise() {
     let mut api = MockApi::start(two_pods()).await;
-    let first = start(&json!({"role": "pod"}), &api.url(), &quick());
+    let dependencies = quick();
+    let first = start(&json!({"role": "pod"}), &api.url(), &dependencies);
     wait_for(&mut first.known(), "at first", |known| addresses(known).len() == 2).await;
     api.stop().await;
-    let second = Discovery::start(first.mechanisms(), &quick(), Some(&first)).unwrap();
+    let second = start(&json!({"role": "pod"}), &api.url(), &dependencies);
     drop(first);
     let mut known = second.known();
     assert_eq!(addresses(&known.borrow()).len(), 2);
     api.send([json!({"type": "DELETED", "object": pod("b", "")})]);
     api.resume().await;
     wait_for(&mut known, "after the list", |known| addresses(known) == ["10.0.0.1:80"]).await;
+}
+
+#[tokio::test]
+async fn pods_beyond_the_budget_are_a_problem_and_follow_when_there_is_room() {
+    let api = MockApi::start(two_pods()).await;
+    let budget = limits::Budget::new(limits::Purpose::Discovery, 1 << 20);
+    let discovery = start(&json!({"role": "pod"}), &api.url(), &Dependencies { budget: budget.clone(), ..quick() });
+    let mut known = discovery.known();
+    wait_for(&mut known, "at first", |known| addresses(known).len() == 2).await;
+    let rest = budget.reserve((1 << 20) - budget.used_bytes()).unwrap();
+    api.send([added(pod("c", "10.0.0.3")), added(pod("a", "10.0.0.9"))]);
+    wait_for(&mut known, "a change that fits", |known| addresses(known) == ["10.0.0.2:80", "10.0.0.9:80"]).await;
+    assert!(discovery.errors()[0].contains("--memory.limit allows for discovery"));
+    drop(rest);
+    wait_for(&mut known, "with room", |known| addresses(known).len() == 3).await;
+    assert!(discovery.errors().is_empty());
 }
 
 fn objects_in(folder: &Path) -> Served {

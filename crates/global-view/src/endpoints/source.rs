@@ -166,7 +166,7 @@ impl Source {
                 let problems = health::Registry::default();
                 dependencies.report_problems(&problems);
                 let reads_files = matches!(mechanism, ServiceDiscovery::File(_));
-                let discovery = Discovery::start(&[mechanism], &dependencies, None)?;
+                let discovery = Discovery::start(&[mechanism], &dependencies)?;
                 let mut follower =
                     Follower { list: list.clone(), discovery, rules, port, problems, reads_files, seen: None };
                 follower.update();

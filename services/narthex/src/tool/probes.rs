@@ -81,7 +81,7 @@ impl CheckDiscovery {
     }
 
     async fn discover(&self, job: &ScrapeConfig) -> anyhow::Result<TargetGroups> {
-        let discovery = Discovery::start(&job.service_discoveries, &environment::discovery(), None)?;
+        let discovery = Discovery::start(&job.service_discoveries, &environment::discovery())?;
         let mut known = discovery.known();
         // Cancel-safe because it only waits.
         drop(tokio::time::timeout(self.timeout, known.wait_for(|known| known.is_complete)).await);

@@ -35,7 +35,7 @@ fn labels_and_url_come_from_group_and_job() {
     assert_eq!(t.url, "http://a:1/metrics?m=b&m=c");
     assert_eq!((t.interval, t.timeout), (DurationMs::secs(60), DurationMs::secs(10)));
     assert_eq!(
-        t.discovered.to_string(),
+        with_defaults(&t.discovered, &job("    params: {m: [b, c]}\n")).build().to_string(),
         concat!(
             r#"{__address__="a:1", __always_scrape_classic_histograms__="false", "#,
             r#"__convert_classic_histograms_to_nhcb__="false", __meta_y="2", __metrics_path__="/metrics", "#,

@@ -184,3 +184,26 @@ async fn all_eleven_actions_work_on_targets_and_samples() {
     );
     assert_eq!(fixture.replica.last("scrape_samples_post_metric_relabeling"), Some(1.0));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_targets_of_a_roll_out_share_their_passes_over_series_with_honor_labels() {
+    const PODS: usize = 60;
+    let pod = TestServer::start(body).await;
+    let gateway = TestServer::start(body).await;
+    let config = |numbers: std::ops::Range<usize>| {
+        let groups = numbers.map(|n| format!("{{targets: ['{}'], labels: {{instance: '{n}'}}}}", pod.address));
+        format!(
+            "global: {{scrape_interval: 500ms}}\nscrape_configs:\n- {{job_name: pods, static_configs: [{}]}}\n\
+             - {{job_name: gateway, honor_labels: true, static_configs: [{{targets: ['{}']}}]}}\n",
+            Vec::from_iter(groups).join(","),
+            gateway.address
+        )
+    };
+    let fixture = ScraperFixture::start(&config(0..PODS)).await;
+    until("all pods", || fixture.replica.exposed().len() == PODS + 1).await;
+    fixture.apply(&config(PODS..2 * PODS)).await;
+    let ended = || fixture.replica.values(&[("__name__", "up")]).iter().filter(|value| value.is_none()).count();
+    until("their ends", || ended() == PODS).await;
+    let visits = fixture.scraper.endings().visits.get();
+    assert!((1..PODS as u64 / 2).contains(&visits), "{visits}");
+}
