@@ -67,16 +67,19 @@ impl Kubernetes {
     }
 
     pub(crate) async fn run(self, problems: Problems, publisher: Arc<Publisher>) {
-        let namespaces = match self.namespaces().await {
-            Ok(namespaces) => namespaces,
-            Err(error) => {
-                error!(%error, "read the pod's own namespace failed, so kubernetes_sd_configs finds nothing");
-                let problem = problems.own_slot("kubernetes_sd_configs".to_owned());
-                problem.fail(format_args!("read the pod's own namespace: {error}"));
-                publisher.complete();
-                return std::future::pending().await;
+        let problem = problems.own_slot("kubernetes_sd_configs".to_owned());
+        let namespaces = loop {
+            match self.namespaces().await {
+                Ok(namespaces) => break namespaces,
+                Err(error) => {
+                    error!(%error, "read the pod's own namespace failed, so kubernetes_sd_configs finds nothing");
+                    problem.fail(format_args!("read the pod's own namespace: {error}"));
+                }
             }
+            publisher.complete();
+            tokio::time::sleep(self.identity.delays.kubernetes_retry_max).await;
         };
+        drop(problem);
         let scopes: Vec<Scope> = namespaces.into_iter().map(|namespace| Scope::new(&self, namespace)).collect();
         for watch in scopes.iter().flat_map(|scope| scope.watches.values()) {
             problems.include(&watch.problem);

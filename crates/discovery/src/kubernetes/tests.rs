@@ -224,6 +224,20 @@ async fn pods_beyond_the_budget_are_a_problem_and_follow_when_there_is_room() {
     assert!(discovery.errors().is_empty());
 }
 
+#[tokio::test]
+async fn the_own_namespace_is_read_until_it_is_there() {
+    let api = MockApi::start(two_pods()).await;
+    let home = tempfile::tempdir().unwrap();
+    let service_account = ServiceAccount { folder: home.path().to_owned(), ..ServiceAccount::default() };
+    let sd_config = json!({"role": "pod", "namespaces": {"own_namespace": true}});
+    let discovery = start(&sd_config, &api.url(), &Dependencies { service_account, ..quick() });
+    wait_for(&mut discovery.known(), "an attempt", |known| known.is_complete).await;
+    assert!(discovery.errors()[0].contains("own namespace"));
+    std::fs::write(home.path().join("namespace"), "n").unwrap();
+    wait_for(&mut discovery.known(), "the pods", |known| addresses(known).len() == 2).await;
+    assert!(discovery.errors().is_empty());
+}
+
 fn objects_in(folder: &Path) -> Served {
     let mut served = Served::default();
     for entry in std::fs::read_dir(folder).unwrap() {
