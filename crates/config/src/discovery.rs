@@ -2,6 +2,7 @@
 
 mod clouds;
 mod kubernetes;
+mod providers;
 mod registries;
 mod servers;
 
@@ -9,6 +10,9 @@ use model::DurationMs;
 
 pub use clouds::{AzureDiscovery, GceDiscovery};
 pub use kubernetes::{AttachMetadata, KubernetesAccess, KubernetesDiscovery, KubernetesRole, KubernetesSelector};
+pub use providers::{
+    Ecs, KeystoneLogin, OpenStack, OpenStackRole, OvhCloud, Provider, ProviderDiscovery, PuppetDb, Scaleway,
+};
 pub use registries::{EurekaDiscovery, NomadDiscovery};
 pub use servers::{ConsulDiscovery, DnsDiscovery, DnsRecordType, DockerDiscovery, DockerRole, Ec2Discovery};
 
@@ -40,6 +44,8 @@ pub enum ServiceDiscovery {
     Nomad(Box<NomadDiscovery>),
     /// Applications of Eureka.
     Eureka(Box<EurekaDiscovery>),
+    /// Machines of the other clouds, and resources of PuppetDB.
+    Provider(Box<ProviderDiscovery>),
 }
 
 impl ServiceDiscovery {
@@ -58,6 +64,7 @@ impl ServiceDiscovery {
             ServiceDiscovery::Azure(_) => "azure",
             ServiceDiscovery::Nomad(_) => "nomad",
             ServiceDiscovery::Eureka(_) => "eureka",
+            ServiceDiscovery::Provider(discovery) => discovery.provider.name(),
         }
     }
 
@@ -76,6 +83,7 @@ impl ServiceDiscovery {
             ServiceDiscovery::Azure(azure) => azure.refresh_interval,
             ServiceDiscovery::Nomad(nomad) => nomad.refresh_interval,
             ServiceDiscovery::Eureka(eureka) => eureka.refresh_interval,
+            ServiceDiscovery::Provider(discovery) => discovery.refresh_interval,
         }
     }
 }
@@ -139,6 +147,7 @@ impl ServiceDiscovery {
         out.extend(nomad.map(|nomad| ServiceDiscovery::Nomad(Box::new(nomad))));
         let eureka = raw.eureka_sd_configs.iter().flatten().map(EurekaDiscovery::from_raw);
         out.extend(eureka.map(|eureka| ServiceDiscovery::Eureka(Box::new(eureka))));
+        out.extend(ProviderDiscovery::from_raw(raw).into_iter().map(|one| ServiceDiscovery::Provider(Box::new(one))));
         if !raw.static_configs.is_empty() {
             out.push(ServiceDiscovery::Static(raw.static_configs.iter().flatten().cloned().collect()));
         }

@@ -3,7 +3,7 @@
 use crate::discovery::ServiceDiscovery;
 use crate::error::TextError;
 use crate::http_client::HttpClientConfig;
-use crate::raw::discovery::{BUILT, RawDiscoveries};
+use crate::raw::discovery::RawDiscoveries;
 use crate::raw::http_client::RawHttpClient;
 use crate::raw::scrape::RawScrapeConfig;
 use crate::read::read_into;
@@ -83,7 +83,7 @@ impl RawEndpoint {
         if self.relabel_configs.contains(&None) {
             return refuse_at("relabel_configs", "empty or null endpoint relabeling rule");
         }
-        if let Some(mechanism) = self.discoveries.used().into_iter().find(|key| !BUILT.contains(key)) {
+        if let Some(mechanism) = self.discoveries.unsupported().next() {
             return refuse(format!("{mechanism} is not supported yet"));
         }
         if self.addresses.is_empty() && ServiceDiscovery::from_raw(&self.discoveries).is_empty() {

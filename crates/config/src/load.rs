@@ -13,7 +13,6 @@ use crate::error::{LoadError, Position, TextError};
 use crate::glob::Pattern;
 use crate::go;
 use crate::otlp::OtlpConfig;
-use crate::raw::discovery::BUILT;
 use crate::raw::global::RawGlobal;
 use crate::raw::scrape::RawScrapeConfig;
 use crate::raw::storage::{RawExemplars, RawRetention};
@@ -321,7 +320,7 @@ impl Config {
         read_into(text, &mut jobs)?;
         let jobs = jobs.scrape_configs.iter_mut().map(|job| {
             let job = scrape::validate(job.as_mut(), &self.raw.global)?;
-            if let Some(mechanism) = job.discoveries.used().into_iter().find(|key| !BUILT.contains(key)) {
+            if let Some(mechanism) = job.discoveries.unsupported().next() {
                 return Err(Refusal::placed(job.at, format!("{mechanism} is not supported yet")));
             }
             job.fill_protocols(self.scrape_features);
@@ -458,7 +457,7 @@ fn unsupported<'a>(
         .map(|(block, _)| UnsupportedBlock { block: block.to_owned(), jobs: Vec::new() })
         .collect();
     for alertmanager in raw.alerting.alertmanagers.iter().flatten() {
-        let keys = alertmanager.discoveries.used().into_iter().filter(|key| !BUILT.contains(key));
+        let keys = alertmanager.discoveries.unsupported();
         for key in keys.chain(alertmanager.sigv4.as_ref().and_then(|sigv4| sigv4.unsupported())) {
             let block = format!("alerting.alertmanagers.{key}");
             if !out.iter().any(|b| b.block == block) {
@@ -477,7 +476,7 @@ fn unsupported<'a>(
         }
     }
     for job in jobs {
-        for key in job.discoveries.used().into_iter().filter(|key| !BUILT.contains(key)) {
+        for key in job.discoveries.unsupported() {
             match out.iter_mut().find(|b| b.block == key) {
                 Some(block) => block.jobs.push(job.job_name.clone()),
                 None => out.push(UnsupportedBlock { block: key.to_owned(), jobs: vec![job.job_name.clone()] }),

@@ -32,6 +32,7 @@ pub struct Dependencies {
     pub aws: Option<cloud_login::aws::Environment>,
     /// For Azure and Google. The default asks no metadata service.
     pub logins: cloud_login::Environment,
+    pub openstack: config::discovery::KeystoneLogin,
     pub consul: ConsulEnvironment,
     pub delays: Delays,
     /// For the groups that mechanisms find.

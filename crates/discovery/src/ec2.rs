@@ -1,6 +1,6 @@
 //! `ec2_sd_configs`: instances of Amazon EC2 become targets. Source: `discovery/aws/ec2.go` of Prometheus.
 
-mod answer;
+pub(crate) mod answer;
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -58,12 +58,7 @@ pub(crate) struct Ec2 {
 impl Ec2 {
     pub(crate) fn new(discovery: Ec2Discovery, dependencies: &Dependencies) -> Result<Ec2, UnsupportedOption> {
         let client = dependencies.client(&discovery.http_client)?;
-        let with_credentials = |aws: &Environment| {
-            let credentials =
-                Credentials::new(identity(&discovery), aws, &discovery.http_client, &dependencies.environment);
-            credentials.map(|credentials| (aws.clone(), credentials))
-        };
-        let aws = dependencies.aws.as_ref().map(with_credentials).transpose()?;
+        let aws = credentials(&discovery, dependencies)?;
         Ok(Ec2 { discovery, client, aws, zones: None })
     }
 
@@ -74,12 +69,7 @@ impl Ec2 {
             self.discovery.region = credentials.region().await?;
         }
         let region = self.discovery.region.clone();
-        let endpoint = match self.discovery.endpoint.as_str() {
-            "" => environment.endpoint("ec2", &region),
-            endpoint if endpoint.contains("://") => endpoint.to_owned(),
-            host => format!("https://{host}"),
-        };
-        let url = format!("{}/", endpoint.trim_end_matches('/'));
+        let url = service_url(&self.discovery.endpoint, environment, "ec2", &region);
         let service = Service { client: &self.client, credentials, url, region: &region };
         if self.zones.is_none() {
             match service.post::<Zones>("DescribeAvailabilityZones", &[]).await {
@@ -156,7 +146,26 @@ impl Ec2 {
     }
 }
 
-const EC2_VERSION: &str = "2016-11-15";
+pub(crate) const EC2_VERSION: &str = "2016-11-15";
+
+/// `None` if the process has no environment for AWS.
+pub(crate) fn credentials(
+    discovery: &Ec2Discovery,
+    dependencies: &Dependencies,
+) -> Result<Option<(Environment, Credentials)>, UnsupportedOption> {
+    let Some(aws) = &dependencies.aws else { return Ok(None) };
+    let credentials = Credentials::new(identity(discovery), aws, &discovery.http_client, &dependencies.environment)?;
+    Ok(Some((aws.clone(), credentials)))
+}
+
+pub(crate) fn service_url(configured: &str, environment: &Environment, service: &str, region: &str) -> String {
+    let endpoint = match configured {
+        "" => environment.endpoint(service, region),
+        endpoint if endpoint.contains("://") => endpoint.to_owned(),
+        host => format!("https://{host}"),
+    };
+    format!("{}/", endpoint.trim_end_matches('/'))
+}
 
 fn identity(discovery: &Ec2Discovery) -> Identity {
     let Ec2Discovery { access_key, secret_key, profile, role_arn, external_id, .. } = discovery;
@@ -174,7 +183,7 @@ fn identity(discovery: &Ec2Discovery) -> Identity {
 }
 
 /// `Filter.1.Name=…&Filter.1.Value.1=…`
-fn filters(filters: &[(String, Vec<String>)]) -> Vec<(String, String)> {
+pub(crate) fn filters(filters: &[(String, Vec<String>)]) -> Vec<(String, String)> {
     let mut parameters = Vec::new();
     for (at, (name, values)) in filters.iter().enumerate() {
         parameters.push((format!("Filter.{}.Name", at + 1), name.clone()));

@@ -24,7 +24,7 @@ use crate::nomad::Nomad;
 use crate::poll::Poller;
 use crate::problems::Problems;
 use crate::publisher::Publisher;
-use crate::{Dependencies, TargetGroups, dns, file, http};
+use crate::{Dependencies, TargetGroups, dns, file, http, providers};
 
 /// A running mechanism. Dropping it ends its tasks.
 pub(crate) struct Feed {
@@ -166,6 +166,7 @@ impl Feed {
                 let nomad = Nomad::new(*nomad, dependencies)?;
                 poller.run(async move || nomad.ask().await).boxed()
             }
+            ServiceDiscovery::Provider(discovery) => providers::run(*discovery, dependencies, poller),
             ServiceDiscovery::Eureka(eureka) => {
                 let eureka = Eureka::new(&eureka, dependencies)?;
                 poller.run(async move || eureka.ask().await).boxed()

@@ -38,6 +38,7 @@ pub fn fuzz_kubernetes(bytes: &[u8]) {
 pub fn fuzz_server_answers(bytes: &[u8]) {
     consul::parses(bytes);
     ec2::read(bytes);
+    crate::providers::puppetdb::parameters_in(bytes);
     azure::read(bytes);
     let of_eureka = eureka::targets_in(bytes).unwrap_or_default();
     for target in [docker::targets_in(bytes), gce::targets_in(bytes), nomad::targets_in(bytes), of_eureka].concat() {

@@ -1,5 +1,5 @@
-//! Finds targets: in the configuration, in files, over HTTP, and in Kubernetes, Consul, Nomad, Eureka, Docker, DNS
-//! and the clouds of Amazon, Google and Azure.
+//! Finds targets: in the configuration, in files, over HTTP, and in Kubernetes, Consul, Nomad, Eureka, Docker, DNS,
+//! PuppetDB and clouds.
 //!
 //! Each mechanism runs once, as a `feed`, for all jobs that configure it equally. Its `publisher` stores the last groups of
 //! each origin. A [`Discovery`] joins the feeds of a job. This crate does not interpret groups; the scraper relabels them
@@ -28,6 +28,7 @@ mod monitors;
 mod nomad;
 mod poll;
 mod problems;
+mod providers;
 mod publisher;
 mod query;
 mod rest;

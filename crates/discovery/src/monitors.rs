@@ -6,7 +6,7 @@
 mod events;
 mod jobs;
 mod local_access;
-mod settings;
+pub(crate) mod settings;
 #[cfg(test)]
 mod tests;
 

@@ -1,12 +1,14 @@
-//! `GET` requests to the REST APIs that are polled: login, timeout, and retries after a rate limit or a server error.
+//! Requests to the REST APIs that are polled: login, timeout, and retries after a rate limit or a server error.
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use cloud_login::Login;
 use config::{CloudLogin, HttpClientConfig};
 use httpclient::header::{ACCEPT, ACCEPT_ENCODING, RETRY_AFTER};
 use httpclient::{
-    BodyError, Client, FetchError, HeaderMap, HeaderValue, Response, UnsupportedOption, without_password,
+    BodyError, Client, FetchError, HeaderMap, HeaderName, HeaderValue, Method, Response, UnsupportedOption,
+    without_password,
 };
 use hyper::StatusCode;
 use parking_lot::Mutex;
@@ -49,8 +51,8 @@ pub(crate) enum RestError {
     Login(#[from] cloud_login::Error),
     #[error(transparent)]
     Fetch(#[from] FetchError),
-    #[error("Get {url:?}: {fault}")]
-    Response { url: String, fault: Fault },
+    #[error("{method} {url:?}: {fault}")]
+    Response { method: &'static str, url: String, fault: Fault },
 }
 
 /// What is wrong with a response.
@@ -70,14 +72,41 @@ pub(crate) enum Fault {
     Xml(#[from] quick_xml::Error),
     #[error("the response has no valid element <{0}>")]
     Element(&'static str),
+    #[error("the response has no list {0:?}")]
+    NoList(String),
     #[error("the list has more than {PAGES_MAX} pages")]
     TooManyPages,
 }
 
 impl Fault {
     pub(crate) fn at(self, url: &str) -> RestError {
-        RestError::Response { url: without_password(url), fault: self }
+        Request::get(url).error(self)
     }
+}
+
+pub(crate) struct Request<'a> {
+    pub(crate) url: &'a str,
+    pub(crate) headers: HeaderMap,
+    /// With a body, the method is `POST`. The request must be safe to repeat.
+    pub(crate) body: Option<Bytes>,
+}
+
+impl Request<'_> {
+    pub(crate) fn get(url: &str) -> Request<'_> {
+        Request { url, headers: HeaderMap::new(), body: None }
+    }
+
+    pub(crate) fn error(&self, fault: Fault) -> RestError {
+        let method = if self.body.is_some() { "Post" } else { "Get" };
+        RestError::Response { method, url: without_password(self.url), fault }
+    }
+}
+
+/// A successful response.
+pub(crate) struct Reply {
+    pub(crate) body: Vec<u8>,
+    /// The header `X-Subject-Token`, in which OpenStack returns a token.
+    pub(crate) subject_token: String,
 }
 
 pub(crate) struct RestClient {
@@ -109,17 +138,24 @@ impl RestClient {
 
     /// The body of a successful response.
     pub(crate) async fn get(&self, url: &str, media_type: &'static str) -> Result<Vec<u8>, RestError> {
+        let headers = HeaderMap::from_iter([(ACCEPT, HeaderValue::from_static(media_type))]);
+        Ok(self.send(&Request { url, headers, body: None }).await?.body)
+    }
+
+    pub(crate) async fn send(&self, request: &Request<'_>) -> Result<Reply, RestError> {
         if self.paused_until.lock().is_some_and(|until| Instant::now() < until) {
-            return Err(Fault::Paused.at(url));
+            return Err(request.error(Fault::Paused));
         }
         let mut retries = 0;
         loop {
-            let result = tokio::time::timeout(REQUEST_TIMEOUT, self.get_once(url, media_type)).await;
-            let result = result.unwrap_or_else(|_| Err(Fault::Timeout.at(url)));
-            let Err(RestError::Response { fault: Fault::Status { status, retry_after, .. }, .. }) = &result else {
+            let result = tokio::time::timeout(REQUEST_TIMEOUT, self.send_once(request)).await;
+            let result = result.unwrap_or_else(|_| Err(request.error(Fault::Timeout)));
+            let Err(RestError::Response { fault: Fault::Status { status, retry_after, message }, .. }) = &result else {
                 return result;
             };
-            let is_transient = *status == StatusCode::TOO_MANY_REQUESTS || status.is_server_error();
+            // Amazon reports a rate limit with status 400.
+            let is_throttled = *status == StatusCode::TOO_MANY_REQUESTS || message.contains("ThrottlingException");
+            let is_transient = is_throttled || status.is_server_error();
             let delay = retry_after.unwrap_or(self.retry_delay_min * (1 << retries));
             if is_transient && delay > RETRY_DELAY_MAX {
                 *self.paused_until.lock() = Some(Instant::now() + delay.min(PAUSE_MAX));
@@ -132,24 +168,29 @@ impl RestClient {
         }
     }
 
-    async fn get_once(&self, url: &str, media_type: &'static str) -> Result<Vec<u8>, RestError> {
-        let mut headers = HeaderMap::from_iter([(ACCEPT, HeaderValue::from_static(media_type))]);
+    async fn send_once(&self, request: &Request<'_>) -> Result<Reply, RestError> {
+        let url = request.url;
+        let method = if request.body.is_some() { Method::POST } else { Method::GET };
+        let body = request.body.clone().unwrap_or_default();
+        let mut headers = request.headers.clone();
+        headers.entry(ACCEPT).or_insert(HeaderValue::from_static("application/json"));
         // For each request, because a token can expire between two pages.
         if let Some(login) = &self.login {
-            headers = login.authorize(url, headers, b"").await?;
+            headers = login.authorize(url, headers, &body).await?;
         }
         headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
-        let response = self.client.get(url, &headers).await?;
+        let response = self.client.send(method, url, &headers, body).await?;
         let status = response.status();
         if let Some(login) = &self.login {
             login.record_status(status.as_u16());
         }
         let retry_after = retry_after(&response);
-        let body = response.read(BODY_BYTES_MAX, 0).await.map_err(|error| Fault::from(error).at(url))?;
+        let subject_token = response.header(&HeaderName::from_static("x-subject-token")).to_owned();
+        let body = response.read(BODY_BYTES_MAX, 0).await.map_err(|error| request.error(error.into()))?;
         if status.is_success() {
-            return Ok(body);
+            return Ok(Reply { body, subject_token });
         }
-        Err(Fault::Status { status, message: error_message(&body), retry_after }.at(url))
+        Err(request.error(Fault::Status { status, message: error_message(&body), retry_after }))
     }
 }
 

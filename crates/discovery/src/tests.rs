@@ -1,5 +1,6 @@
 //! Consul, Docker, DNS and EC2 against servers that answer as recorded.
 
+mod providers;
 mod rest;
 mod servers;
 
@@ -227,6 +228,10 @@ async fn instances_of_ec2_become_targets() {
         "__meta_ec2_region": "eu-test-1",
     });
     assert_eq!(targets(&known.borrow()), expected(&json!([first, second])));
+    let mut of_aws = sd_config;
+    of_aws["role"] = json!("ec2");
+    check_case(&start("aws", &of_aws, &server.address, &dependencies), &json!({"targets": [first, second]}), "aws")
+        .await;
     for head in server.heads() {
         assert!(head.contains("Credential=of-p/") && head.contains("/eu-test-1/ec2/aws4_request"), "{head}");
         assert!(head.to_lowercase().contains("x-amz-security-token: t"), "{head}");

@@ -69,6 +69,7 @@ pub(crate) fn discovery() -> discovery::Dependencies {
         },
         aws: Some(cloud_login::aws::Environment::read(&variable)),
         logins: cloud_login::Environment::read(&variable),
+        openstack: config::discovery::KeystoneLogin::read(&variable),
         consul: ConsulEnvironment::read(&variable),
         ..discovery::Dependencies::default()
     }

@@ -27,7 +27,8 @@ fn features_and_own_metrics_follow_flags_and_samples() -> Result<()> {
         ("rules", "concurrent_rule_eval", false),
         ("rules", "keep_firing_for", true),
         ("service_discovery_providers", "gce", true),
-        ("service_discovery_providers", "hetzner", false),
+        ("service_discovery_providers", "hetzner", true),
+        ("service_discovery_providers", "ionos", false),
         ("service_discovery_providers", "static", true),
         ("templating_functions", "humanize", true),
     ] {

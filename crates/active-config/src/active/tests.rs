@@ -80,11 +80,11 @@ async fn a_change_that_needs_a_restart_is_reported_until_it_is_reverted() {
 #[tokio::test]
 async fn a_missing_mechanism_of_discovery_is_a_warning() {
     let folder = tempfile::tempdir().unwrap();
-    let text = "scrape_configs: [{job_name: a, hetzner_sd_configs: [{role: hcloud}], nomad_sd_configs: [{}]}]";
+    let text = "scrape_configs: [{job_name: a, aws_sd_configs: [{role: rds}], nomad_sd_configs: [{}]}]";
     let (active, _stop) = start(source(folder.path()), text, Reloaders::default()).await;
     let [problem] = &problems(active.last_reload())[..] else { panic!("{:?}", active.last_reload().notices) };
     assert_eq!(problem.severity, Severity::Warning);
-    assert!(problem.description.contains("hetzner_sd_configs (jobs: a)"), "{problem:?}");
+    assert!(problem.description.contains("aws_sd_configs (jobs: a)"), "{problem:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -7,7 +7,7 @@ use config::HttpClientConfig;
 use httpclient::EnvironmentProxy;
 use reqsign::StaticEnv;
 
-const VARIABLES: [&str; 24] = [
+const VARIABLES: [&str; 26] = [
     "AWS_ACCESS_KEY_ID",
     "AWS_CONFIG_FILE",
     "AWS_CONTAINER_AUTHORIZATION_TOKEN",
@@ -20,6 +20,8 @@ const VARIABLES: [&str; 24] = [
     "AWS_EC2_METADATA_SERVICE_ENDPOINT_MODE",
     "AWS_ENDPOINT_URL",
     "AWS_ENDPOINT_URL_EC2",
+    "AWS_ENDPOINT_URL_ECS",
+    "AWS_ENDPOINT_URL_LIGHTSAIL",
     "AWS_ENDPOINT_URL_STS",
     "AWS_PROFILE",
     "AWS_REGION",

@@ -6,13 +6,14 @@
 pub(crate) mod aws;
 pub(crate) mod cloud;
 pub(crate) mod containers;
-mod hosting;
+pub(crate) mod hosting;
 pub(crate) mod kubernetes;
 pub(crate) mod services;
 
 use model::DurationMs;
 
 use super::http_client::RawHttpClient;
+use crate::discovery::ProviderDiscovery;
 use crate::error::NO_HOSTNAME;
 use crate::go;
 use crate::target_groups::TargetGroup;
@@ -61,7 +62,7 @@ macro_rules! discoveries {
             }
 
             /// The keys of mechanisms with entries.
-            pub(crate) fn used(&self) -> Vec<&'static str> {
+            fn used(&self) -> Vec<&'static str> {
                 let mut keys = Vec::new();
                 $(if !self.$field.is_empty() {
                     keys.push($key);
@@ -113,21 +114,40 @@ discoveries! {
 }
 
 /// The mechanisms that Narthex supports.
-pub(crate) const BUILT: [&str; 13] = [
+pub(crate) const BUILT: [&str; 24] = [
+    "aws_sd_configs",
     "azure_sd_configs",
     "consul_sd_configs",
+    "digitalocean_sd_configs",
     "dns_sd_configs",
     "docker_sd_configs",
     "dockerswarm_sd_configs",
     "ec2_sd_configs",
+    "ecs_sd_configs",
     "eureka_sd_configs",
     "file_sd_configs",
     "gce_sd_configs",
+    "hetzner_sd_configs",
     "http_sd_configs",
     "kubernetes_sd_configs",
+    "lightsail_sd_configs",
+    "linode_sd_configs",
     "nomad_sd_configs",
+    "openstack_sd_configs",
+    "ovhcloud_sd_configs",
+    "puppetdb_sd_configs",
+    "scaleway_sd_configs",
     "static_configs",
+    "vultr_sd_configs",
 ];
+
+impl RawDiscoveries {
+    /// The keys of entries that do nothing.
+    pub(crate) fn unsupported(&self) -> impl Iterator<Item = &'static str> {
+        let has_other_role = self.aws_sd_configs.iter().flatten().any(|sd| ProviderDiscovery::of_aws(sd).is_none());
+        self.used().into_iter().filter(move |key| !BUILT.contains(key) || *key == "aws_sd_configs" && has_other_role)
+    }
+}
 
 record! {
     /// One entry of `file_sd_configs`.

@@ -11,7 +11,6 @@ use super::{PairLabels, Right, Tenant, TenantLimits, TenantsFile, Token};
 use crate::error::{Position, TextError};
 use crate::glob::Pattern;
 use crate::raw::alerting::{RawAlerting, RawAlertmanager};
-use crate::raw::discovery::BUILT;
 use crate::read::read_document;
 use crate::relabel_config::RawRelabelConfig;
 use crate::yaml::record::Paths;
@@ -277,7 +276,7 @@ impl RawTenant {
 
     fn alertmanagers(&self, at: Position, dir: &str) -> Result<Vec<AlertmanagerConfig>, TextError> {
         for entry in self.alertmanagers.iter().flatten() {
-            if let Some(mechanism) = entry.discoveries.used().into_iter().find(|key| !BUILT.contains(key)) {
+            if let Some(mechanism) = entry.discoveries.unsupported().next() {
                 return refuse(&[entry.at], format!("{mechanism} is not supported yet"));
             }
         }

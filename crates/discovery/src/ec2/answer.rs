@@ -56,6 +56,10 @@ xml! {
     Address { ipv6_address: String, is_primary_ipv6: bool, }
     Tag { key: String, value: String, }
 
+    Interfaces { network_interface_set: Items<PublicInterface>, }
+    PublicInterface { network_interface_id: String, association: Association, }
+    Association { public_ip: String, }
+
     Zones { availability_zone_info: Items<Zone>, }
     Zone { zone_name: String, zone_id: String, }
 

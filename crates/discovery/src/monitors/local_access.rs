@@ -26,7 +26,15 @@ fn find(parent: &str, value: &Value, process: &Process) -> Option<String> {
         Value::Object(settings) => settings,
         _ => return None,
     };
-    let has = |name: &str| settings.contains_key(name);
+    // A Secret can have an empty text, which is like no setting.
+    let has = |name: &str| settings.get(name).is_some_and(|value| *value != "");
+    if parent == "openstack_sd_configs" && !has("identity_endpoint") {
+        return Some("openstackSDConfigs without identityEndpoint, which uses the login of Narthex".to_owned());
+    }
+    let has_own_account = has("access_key") && has("secret_key") && has("region") && !has("profile");
+    if matches!(parent, "aws_sd_configs" | "ecs_sd_configs" | "lightsail_sd_configs") && !has_own_account {
+        return Some(format!("{parent} with a profile or without keys and region, which uses those of Narthex"));
+    }
     if parent == "consul_sd_configs" && process.has_consul_token && !has("token") {
         return Some("consulSDConfigs without tokenRef, which sends the Consul token of Narthex".to_owned());
     }
@@ -68,6 +76,11 @@ mod tests {
             (json!({"kubernetes_sd_configs": [{"kubeconfig_file": "/a"}]}), "the local file"),
             (json!({"docker_sd_configs": [{"host": "unix:///a"}]}), "the local socket"),
             (json!({"consul_sd_configs": [{"server": "c"}]}), "consulSDConfigs without tokenRef"),
+            (json!({"openstack_sd_configs": [{"role": "instance"}]}), "openstackSDConfigs without"),
+            (json!({"openstack_sd_configs": [{"identity_endpoint": "e"}]}), "none"),
+            (json!({"lightsail_sd_configs": [{"access_key": "a", "secret_key": "", "region": "r"}]}), "lightsail_sd"),
+            (json!({"lightsail_sd_configs": [{"access_key": "a", "secret_key": "s", "region": "r"}]}), "none"),
+            (json!({"scaleway_sd_configs": [{"secret_key_file": "/a"}]}), "the local file"),
             (json!({"ec2_sd_configs": [{"endpoint": "e"}]}), "ec2SDConfigs with endpoint"),
             (json!({"azure_sd_configs": [{"authentication_method": "SDK", "proxy_url": "p"}]}), "azureSDConfigs with"),
             (json!({"azure_sd_configs": [{"authentication_method": "SDK"}, {"proxy_url": "p"}]}), "none"),

@@ -105,7 +105,8 @@ impl Reader<'_> {
             Value::Null => None,
             Value::String(text) if text.is_empty() => None,
             Value::String(text) => Some(match name {
-                "nameValidationScheme" | "role" | "scheme" => json!(text.to_lowercase()),
+                "service" if text == "DedicatedServer" => json!("dedicated_server"),
+                "availability" | "nameValidationScheme" | "role" | "scheme" | "service" => json!(text.to_lowercase()),
                 "nameEscapingScheme" if text == "AllowUTF8" => json!("allow-utf-8"),
                 "nameEscapingScheme" => json!(text.to_lowercase()),
                 "nativeHistogramMinBucketFactor" => json!(quantity(text)?),
@@ -164,12 +165,12 @@ impl Reader<'_> {
 }
 
 /// The text of a value; empty if it is none.
-pub(super) fn text(value: &Value) -> &str {
+pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
 /// The items of a list; none if it is no list.
-pub(super) fn items(value: &Value) -> &[Value] {
+pub(crate) fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 

@@ -98,6 +98,28 @@ fn contribution(kind: Kind, spec: &Value) -> Contribution {
 }
 
 #[test]
+fn a_scrape_config_has_the_mechanisms_of_providers() {
+    let uuid = "11111111-1111-4111-8111-111111111111";
+    let ovh =
+        |service| json!({"applicationKey": "a", "applicationSecret": "s", "consumerKey": "c", "service": service});
+    let spec = json!({
+        "digitalOceanSDConfigs": [{"port": 1}],
+        "hetznerSDConfigs": [{"role": "Hcloud", "labelSelector": "a"}],
+        "lightSailSDConfigs": [{"region": "r", "accessKey": "a", "secretKey": "s", "roleARN": "r"}],
+        "linodeSDConfigs": [{"tagSeparator": ";"}],
+        "openstackSDConfigs": [{"role": "LoadBalancer", "region": "r", "availability": "Internal", "projectID": "p"}],
+        "ovhcloudSDConfigs": [ovh("VPS"), ovh("DedicatedServer")],
+        "puppetDBSDConfigs": [{"url": "http://p", "query": "q", "includeParameters": true}],
+        "scalewaySDConfigs": [{
+            "role": "Baremetal", "accessKey": "SCW00000000000000000", "secretKey": uuid, "projectID": uuid, "apiURL": "http://s",
+        }],
+    });
+    let Contribution::Jobs(yaml) = contribution(Kind::ScrapeConfigs, &spec) else { panic!("jobs") };
+    let names = Vec::from_iter(parsed(yaml.reveal())[0].service_discoveries.iter().map(|mechanism| mechanism.name()));
+    assert_eq!(names.join(" "), "digitalocean hetzner lightsail linode openstack ovhcloud ovhcloud puppetdb scaleway");
+}
+
+#[test]
 fn empty_fields_of_rules_are_left_out() {
     let rule =
         json!({"alert": "A", "record": "", "expr": "up", "for": "", "keep_firing_for": null, "labels": {"a": ""}});

@@ -9,24 +9,18 @@ use super::servers::Http;
 use super::{check_case, quick, start, targets, wait_for};
 use crate::{Dependencies, Discovery};
 
-const CASES: [(&str, &str); 4] = [
-    ("azure", include_str!("rest/azure.json")),
-    ("eureka", include_str!("rest/eureka.json")),
-    ("gce", include_str!("rest/gce.json")),
-    ("nomad", include_str!("rest/nomad.json")),
-];
-
-struct Mock {
+pub(super) struct Mock {
     mechanism: &'static str,
-    case: Value,
-    server: Http,
-    dependencies: Dependencies,
+    pub(super) case: Value,
+    pub(super) server: Http,
+    pub(super) dependencies: Dependencies,
 }
 
 impl Mock {
-    async fn start(mechanism: &'static str, variables: &[(&str, &str)]) -> Mock {
-        let (_, case) = CASES.iter().find(|(name, _)| *name == mechanism).unwrap();
-        let case: Value = serde_json::from_str(case).unwrap();
+    /// `name` is a mechanism, or `mechanism-role`.
+    pub(super) async fn start(name: &'static str, variables: &[(&str, &str)]) -> Mock {
+        let mechanism = name.split('-').next().unwrap();
+        let case = super::read_json(&harness::checkout().join(format!("crates/discovery/src/tests/rest/{name}.json")));
         let server = Http::start(case["exchanges"].as_array().unwrap().clone()).await;
         let address = &server.address;
         let logins = cloud_login::Environment::read(&|name| match name {
@@ -36,33 +30,38 @@ impl Mock {
             "IDENTITY_ENDPOINT" => Some(format!("http://{address}/identity")),
             _ => variables.iter().find(|(of, _)| *of == name).map(|(_, value)| (*value).to_owned()),
         });
-        Mock { mechanism, case, server, dependencies: Dependencies { logins, ..quick() } }
+        Mock {
+            mechanism,
+            case,
+            server,
+            dependencies: Dependencies { logins, aws: Some(cloud_login::aws::Environment::default()), ..quick() },
+        }
     }
 
     /// `settings` replace those of the case.
-    fn discover(&self, settings: Value) -> Discovery {
+    pub(super) fn discover(&self, settings: Value) -> Discovery {
         let mut sd_config = self.case["sd_config"].clone();
         sd_config.as_object_mut().unwrap().extend(settings.as_object().unwrap().clone());
         start(self.mechanism, &sd_config, &self.server.address, &self.dependencies)
     }
 
     /// The first exchange whose request contains `part`, with other fields.
-    fn changed(&self, part: &str, fields: Value) -> Value {
+    pub(super) fn changed(&self, part: &str, fields: Value) -> Value {
         let mut exchanges = self.case["exchanges"].as_array().unwrap().iter();
         let mut exchange = exchanges.find(|one| one["request"].as_str().unwrap().contains(part)).unwrap().clone();
         exchange.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
         exchange
     }
 
-    fn requests(&self, part: &str) -> usize {
+    pub(super) fn requests(&self, part: &str) -> usize {
         self.server.heads().iter().filter(|head| head.lines().next().unwrap().contains(part)).count()
     }
 
-    fn problem(&self) -> String {
+    pub(super) fn problem(&self) -> String {
         self.dependencies.shared.problems.current().pop().map(|problem| problem.description).unwrap_or_default()
     }
 
-    async fn until(&self, what: &str, is_reached: impl Fn() -> bool) {
+    pub(super) async fn until(&self, what: &str, is_reached: impl Fn() -> bool) {
         let wait = async {
             while !is_reached() {
                 tokio::time::sleep(Duration::from_millis(2)).await;
@@ -73,13 +72,13 @@ impl Mock {
     }
 }
 
-fn often() -> Value {
+pub(super) fn often() -> Value {
     json!({"refresh_interval": "5ms"})
 }
 
 #[tokio::test]
 async fn all_pages_become_targets_with_the_labels_of_prometheus() {
-    for (mechanism, _) in CASES {
+    for mechanism in ["azure", "eureka", "gce", "nomad"] {
         let mock = Mock::start(mechanism, &[]).await;
         check_case(&mock.discover(json!({})), &mock.case, mechanism).await;
         let heads = mock.server.heads();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpListener, UdpSocket, UnixListener};
+use tokio::net::{TcpListener, TcpStream, UdpSocket, UnixListener};
 use tokio::task::JoinSet;
 
 /// An HTTP server on loopback. It ends with its value.
@@ -31,7 +31,7 @@ impl Http {
             let mut connections = JoinSet::new();
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
-                connections.spawn(serve(stream, played.clone(), seen.clone()));
+                connections.spawn(serve_or_tunnel(stream, played.clone(), seen.clone()));
             }
         });
         Http { address, exchanges, heads, _task: task }
@@ -87,6 +87,25 @@ fn parts(target: &str) -> (String, Vec<String>) {
     (unescaped(path), query)
 }
 
+/// As a proxy, the server answers by itself within the tunnel, with a certificate that nobody has signed.
+async fn serve_or_tunnel(mut stream: TcpStream, exchanges: Arc<Mutex<Vec<Value>>>, heads: Arc<Mutex<Vec<String>>>) {
+    let mut first = [0];
+    if stream.peek(&mut first).await.is_err() || first != *b"C" {
+        return serve(stream, exchanges, heads).await;
+    }
+    let mut connect = Vec::new();
+    while !connect.ends_with(b"\r\n\r\n") {
+        connect.push(stream.read_u8().await.unwrap());
+    }
+    stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
+    let own = rcgen::generate_simple_self_signed(Vec::new()).unwrap();
+    let key = rustls::pki_types::PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
+    let config = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
+    let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+    let config = config.with_single_cert(vec![own.cert.der().clone()], key.into()).unwrap();
+    serve(tokio_rustls::TlsAcceptor::from(Arc::new(config)).accept(stream).await.unwrap(), exchanges, heads).await;
+}
+
 async fn serve(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     exchanges: Arc<Mutex<Vec<Value>>>,
@@ -109,6 +128,7 @@ async fn serve(
         }
         let body = String::from_utf8(received[head_end..].to_vec()).unwrap();
         let target = head.split(' ').nth(1).unwrap().to_owned();
+        let lower_head = head.to_lowercase();
         heads.lock().push(head);
         // Nothing changes, so a query that waits for a change gets no answer.
         if target.contains("index=") {
@@ -117,7 +137,10 @@ async fn serve(
         let is_asked = |exchange: &Value| {
             let recorded = exchange["request"].as_str().unwrap().split_once(' ').unwrap().1;
             let mut texts = exchange["contains"].as_array().into_iter().flatten();
-            parts(recorded) == parts(&target) && texts.all(|text| body.contains(text.as_str().unwrap()))
+            let mut of_head = exchange["head"].as_array().into_iter().flatten();
+            parts(recorded) == parts(&target)
+                && of_head.all(|text| lower_head.contains(text.as_str().unwrap()))
+                && texts.all(|text| body.contains(text.as_str().unwrap()))
         };
         let exchange = {
             let mut exchanges = exchanges.lock();
@@ -127,6 +150,8 @@ async fn serve(
         let headers = exchange["headers"].as_object().into_iter().flatten();
         let headers: String = headers.map(|(name, value)| format!("{name}: {}\r\n", value.as_str().unwrap())).collect();
         let body = exchange["body"].as_str().map_or_else(|| exchange["body"].to_string(), str::to_owned);
+        let host = lower_head.lines().find_map(|line| line.strip_prefix("host: ")).unwrap_or_default();
+        let body = body.replace("{address}", host);
         let status = &exchange["status"];
         let length = body.len();
         let answer = format!("HTTP/1.1 {status} X\r\n{headers}Content-Length: {length}\r\n\r\n{body}");

@@ -71,7 +71,7 @@ record! {
 }
 
 impl Ec2Sd {
-    fn defaults() -> Ec2Sd {
+    pub(crate) fn defaults() -> Ec2Sd {
         Ec2Sd { port: 80, refresh_interval: REFRESH, http_client: RawHttpClient::defaults(), ..Ec2Sd::default() }
     }
 
@@ -130,7 +130,7 @@ macro_rules! clusters_sd {
         }
 
         impl $name {
-            fn defaults() -> $name {
+            pub(crate) fn defaults() -> $name {
                 $name {
                     port: 80,
                     refresh_interval: REFRESH,

@@ -1,0 +1,97 @@
+//! Providers whose APIs list machines as JSON. Each has a function that sends the requests of a `refresh`, and copies
+//! `fields` of the responses to labels.
+
+mod aws;
+mod digitalocean;
+mod ecs;
+mod fields;
+mod hetzner;
+mod keystone;
+mod lightsail;
+mod linode;
+mod openstack;
+mod ovhcloud;
+pub(crate) mod puppetdb;
+mod refresh;
+mod scaleway;
+mod vultr;
+
+use cloud_login::aws::{Credentials, Environment};
+use config::discovery::{Ecs, KeystoneLogin, Provider, ProviderDiscovery};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use httpclient::UnsupportedOption;
+use limits::Budget;
+
+use crate::Dependencies;
+use crate::ec2::{self, Ec2};
+use crate::group::OriginTargets;
+use crate::poll::Poller;
+use crate::rest::RestClient;
+use aws::Aws;
+use refresh::{Refresh, Result};
+
+/// An unsupported setting of the client fails each refresh, because released versions load such an entry.
+pub(crate) fn run(discovery: ProviderDiscovery, dependencies: &Dependencies, poller: Poller) -> BoxFuture<'static, ()> {
+    let error = match &discovery.provider {
+        Provider::Ec2(ec2) => match Ec2::new((**ec2).clone(), dependencies) {
+            Ok(mut ec2) => return poller.run(async move || ec2.ask().await).boxed(),
+            Err(error) => error,
+        },
+        _ => match ProviderClient::new(discovery, dependencies) {
+            Ok(client) => return poller.run(async move || client.ask().await).boxed(),
+            Err(error) => error,
+        },
+    };
+    poller.run(async move || Err::<Vec<OriginTargets>, _>(error.clone())).boxed()
+}
+
+struct ProviderClient {
+    discovery: ProviderDiscovery,
+    client: RestClient,
+    budget: Budget,
+    aws: Option<(Environment, Credentials)>,
+    /// That of the environment.
+    keystone: KeystoneLogin,
+}
+
+impl ProviderClient {
+    fn new(discovery: ProviderDiscovery, dependencies: &Dependencies) -> Result<ProviderClient, UnsupportedOption> {
+        let aws = match &discovery.provider {
+            Provider::Ecs(Ecs { access, .. }) | Provider::Lightsail(access) => ec2::credentials(access, dependencies)?,
+            _ => None,
+        };
+        let client = RestClient::new(&discovery.http_client, None, dependencies)?;
+        Ok(ProviderClient {
+            discovery,
+            client,
+            budget: dependencies.budget.clone(),
+            aws,
+            keystone: dependencies.openstack.clone(),
+        })
+    }
+
+    async fn ask(&self) -> Result<Vec<OriginTargets>> {
+        let refresh = &Refresh::new(&self.client, &self.budget, self.discovery.port);
+        match &self.discovery.provider {
+            Provider::DigitalOceanDatabases => digitalocean::databases(refresh).await?,
+            Provider::DigitalOceanDroplets => digitalocean::droplets(refresh).await?,
+            Provider::Ec2(_) => unreachable!("EC2 has its own client"),
+            Provider::Ecs(ecs) => ecs::tasks(&Aws::new(refresh, &ecs.access, self.aws.as_ref()).await?, ecs).await?,
+            Provider::HetznerCloud { label_selector } => hetzner::cloud(refresh, label_selector).await?,
+            Provider::HetznerRobot => hetzner::robot(refresh).await?,
+            Provider::Lightsail(access) => {
+                lightsail::instances(&Aws::new(refresh, access, self.aws.as_ref()).await?).await?
+            }
+            Provider::Linode { region, tag_separator } => linode::instances(refresh, region, tag_separator).await?,
+            Provider::OpenStack(config) => openstack::targets(refresh, config, &self.keystone).await?,
+            Provider::OvhDedicatedServers(config) => ovhcloud::dedicated_servers(refresh, config).await?,
+            Provider::OvhVps(config) => ovhcloud::vps(refresh, config).await?,
+            Provider::PuppetDb(config) => puppetdb::resources(refresh, config).await?,
+            Provider::ScalewayBaremetal(config) => scaleway::baremetal(refresh, config).await?,
+            Provider::ScalewayInstances(config) => scaleway::instances(refresh, config).await?,
+            Provider::Vultr => vultr::instances(refresh).await?,
+        }
+        Ok(vec![OriginTargets { origin: self.discovery.provider.name().to_owned(), targets: refresh.take_targets() }])
+    }
+}

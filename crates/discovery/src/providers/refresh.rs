@@ -1,0 +1,184 @@
+//! The requests of one refresh, and the targets that it finds. Both count in the budget until it ends.
+
+use httpclient::{FetchError, HeaderMap, HeaderValue};
+use limits::{Budget, Reservation};
+use model::Labels;
+use parking_lot::Mutex;
+use serde_json::Value;
+
+use super::fields::{Meta, find, integer, scalar, text};
+use crate::label_names::host_and_port;
+use crate::query::query;
+use crate::rest::{Fault, PAGES_MAX, Request, RestClient, RestError};
+
+pub(super) type Result<T = (), E = RefreshError> = std::result::Result<T, E>;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RefreshError {
+    #[error(transparent)]
+    Request(#[from] RestError),
+    #[error(transparent)]
+    Memory(#[from] limits::Exceeded),
+    #[error(transparent)]
+    Aws(#[from] cloud_login::aws::Error),
+    #[error("invalid XML from EC2: {0}")]
+    Xml(#[from] quick_xml::DeError),
+    #[error("{0}")]
+    Setting(String),
+}
+
+impl RefreshError {
+    pub(super) fn status(&self) -> Option<u16> {
+        let RefreshError::Request(RestError::Response { fault: Fault::Status { status, .. }, .. }) = self else {
+            return None;
+        };
+        Some(status.as_u16())
+    }
+}
+
+/// How an API names the next page.
+#[derive(Clone, Copy)]
+pub(super) enum Paging {
+    /// The field at a JSON pointer has the value of a parameter.
+    Token { pointer: &'static str, parameter: &'static str },
+    /// A URL, in the form of DigitalOcean or OpenStack.
+    Link,
+    /// `page` counts from 1: up to the field `pages`, or to `total_count` items, or until a page brings nothing new.
+    Numbers,
+}
+
+/// A list of several pages.
+#[derive(Clone, Copy)]
+pub(super) struct List<'a> {
+    pub(super) url: &'a str,
+    /// Empty ones are left out.
+    pub(super) parameters: &'a [(&'a str, &'a str)],
+    /// The field with the items.
+    pub(super) key: &'a str,
+    pub(super) paging: Paging,
+}
+
+pub(super) struct Refresh<'a> {
+    pub(super) client: &'a RestClient,
+    port: i64,
+    reservation: Mutex<Reservation>,
+    targets: Mutex<Vec<Labels>>,
+}
+
+impl<'a> Refresh<'a> {
+    pub(super) fn new(client: &'a RestClient, budget: &Budget, port: i64) -> Refresh<'a> {
+        Refresh { client, port, reservation: Mutex::new(budget.reservation()), targets: Mutex::default() }
+    }
+
+    /// `host` with the configured port.
+    pub(super) fn address(&self, host: &str) -> String {
+        host_and_port(host, self.port)
+    }
+
+    pub(super) fn add(&self, mut meta: Meta, address: String) -> Result {
+        meta.set_exactly("__address__", address);
+        let labels = meta.build();
+        self.reservation.lock().grow(labels.as_packed().len())?;
+        self.targets.lock().push(labels);
+        Ok(())
+    }
+
+    pub(super) fn take_targets(&self) -> Vec<Labels> {
+        std::mem::take(&mut *self.targets.lock())
+    }
+
+    pub(super) async fn json(&self, request: &Request<'_>) -> Result<Value> {
+        self.parse(request, &self.client.send(request).await?.body)
+    }
+
+    /// The items of a response that is a list.
+    pub(super) async fn array(&self, request: &Request<'_>) -> Result<Vec<Value>> {
+        Ok(serde_json::from_value(self.json(request).await?).map_err(|error| request.error(error.into()))?)
+    }
+
+    pub(super) fn parse(&self, request: &Request<'_>, body: &[u8]) -> Result<Value> {
+        // The first node of a map, the first capacity of a list, and each further item.
+        let tree_bytes = |byte: &u8| match byte {
+            b'{' => 640,
+            b'[' => 128,
+            b',' => 64,
+            _ => 1,
+        };
+        self.reservation.lock().grow(body.iter().map(tree_bytes).sum())?;
+        Ok(serde_json::from_slice(body).map_err(|error| request.error(error.into()))?)
+    }
+
+    pub(super) async fn list(&self, list: List<'_>) -> Result<Vec<Value>> {
+        self.list_with(list, &HeaderMap::new()).await
+    }
+
+    pub(super) async fn list_with(&self, list: List<'_>, headers: &HeaderMap) -> Result<Vec<Value>> {
+        let mut url = list.url_with("", "");
+        let mut all = Vec::new();
+        for number in 1..=PAGES_MAX {
+            let request = Request { url: &url, headers: headers.clone(), body: None };
+            let mut page = self.json(&request).await?;
+            let items = take_items(&mut page, list.key).map_err(|fault| request.error(fault))?;
+            // A server that ignores `page` repeats the first one.
+            if matches!(list.paging, Paging::Numbers) && (items.is_empty() || items == all) {
+                return Ok(all);
+            }
+            all.extend(items);
+            let Some(next) = list.next_url(&page, number, all.len()) else { return Ok(all) };
+            url = next;
+        }
+        Err(Fault::TooManyPages.at(list.url).into())
+    }
+}
+
+impl List<'_> {
+    fn next_url(&self, page: &Value, number: usize, item_count: usize) -> Option<String> {
+        match self.paging {
+            Paging::Token { pointer, parameter } => {
+                let token = scalar(page.pointer(pointer)?);
+                (!token.is_empty() && token != "0").then(|| self.url_with(parameter, &token))
+            }
+            Paging::Link => {
+                let of_openstack = &find(&page[format!("{}_links", self.key)], "rel", "next")["href"];
+                let link = page.pointer("/links/pages/next").unwrap_or(of_openstack);
+                // Credentials go only to our URL, whichever host the link names.
+                text(link).split_once('?').map(|(_, query)| format!("{}?{query}", self.url))
+            }
+            Paging::Numbers => {
+                let reaches =
+                    |field: &str, count: usize| page.get(field).is_some_and(|end| count as i64 >= integer(end));
+                let is_last = reaches("pages", number) || reaches("total_count", item_count);
+                (!is_last).then(|| self.url_with("page", &(number + 1).to_string()))
+            }
+        }
+    }
+
+    fn url_with(&self, name: &str, value: &str) -> String {
+        let mut parameters = self.parameters.to_vec();
+        parameters.push((name, value));
+        parameters.retain(|(_, value)| !value.is_empty());
+        format!("{}{}", self.url, query(parameters))
+    }
+}
+
+/// The field is required: otherwise a proxy's JSON error would be an empty page.
+pub(super) fn take_items(page: &mut Value, key: &str) -> Result<Vec<Value>, Fault> {
+    match page.get_mut(key).map(Value::take) {
+        Some(Value::Array(items)) => Ok(items),
+        Some(Value::Null) => Ok(Vec::new()),
+        _ => Err(Fault::NoList(key.to_owned())),
+    }
+}
+
+/// The names are in lower case.
+pub(super) fn headers(pairs: &[(&'static str, &str)]) -> Result<HeaderMap> {
+    let mut headers = HeaderMap::new();
+    for (name, value) in pairs {
+        headers.insert(*name, HeaderValue::from_str(value).map_err(|_| RestError::from(FetchError::Header(name)))?);
+    }
+    Ok(headers)
+}
+
+pub(super) fn post<'a>(url: &'a str, body: &Value) -> Result<Request<'a>> {
+    Ok(Request { url, headers: headers(&[("content-type", "application/json")])?, body: Some(body.to_string().into()) })
+}

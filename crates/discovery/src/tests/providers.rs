@@ -1,0 +1,155 @@
+//! Providers against mocks. The targets in their files are those that Prometheus 3.14 finds at the same mocks, as
+//! `tools/record-discovery.py` has recorded them. Fixed endpoints are reached through the mock as a proxy.
+
+use config::discovery::KeystoneLogin;
+use serde_json::{Value, json};
+
+use super::rest::{Mock, often};
+use super::servers::Http;
+use super::{check_case, start, targets, wait_for};
+
+const CASES: [&str; 16] = [
+    "digitalocean-databases",
+    "digitalocean-droplets",
+    "ecs",
+    "hetzner-hcloud",
+    "hetzner-robot",
+    "lightsail",
+    "linode",
+    "openstack-hypervisor",
+    "openstack-instance",
+    "openstack-loadbalancer",
+    "ovhcloud-dedicated",
+    "ovhcloud-vps",
+    "puppetdb",
+    "scaleway-baremetal",
+    "scaleway-instance",
+    "vultr",
+];
+
+/// The links to further pages name a port at which nothing listens.
+#[tokio::test]
+async fn providers_have_the_targets_of_prometheus_also_after_a_rate_limit() {
+    for name in CASES {
+        let mock = Mock::start(name, &[]).await;
+        assert!(!mock.case["targets"].as_array().unwrap().is_empty(), "{name}");
+        mock.server.prefer(mock.changed("", json!({"status": 429, "once": true})));
+        let discovery = mock.discover(json!({}));
+        wait_for(&mut discovery.known(), name, |known| known.is_complete).await;
+        check_case(&discovery, &mock.case, &format!("{name} {}", mock.problem())).await;
+    }
+}
+
+/// The first exchange of each case is a later page, if the API has pages.
+#[tokio::test]
+async fn an_error_on_a_later_page_keeps_the_targets() {
+    for name in CASES {
+        let mock = Mock::start(name, &[]).await;
+        let discovery = mock.discover(often());
+        check_case(&discovery, &mock.case, name).await;
+        mock.server.prefer(mock.changed("", json!({"body": {"error": "of a proxy"}})));
+        mock.until("a problem", || !mock.problem().is_empty()).await;
+        mock.server.prefer(mock.changed("", json!({"status": 503})));
+        mock.until("another problem", || mock.problem().contains("status 503")).await;
+        assert!(!mock.problem().contains("made-up"), "{}", mock.problem());
+        check_case(&discovery, &mock.case, name).await;
+    }
+}
+
+#[tokio::test]
+async fn a_redirect_takes_no_credentials_to_another_server() {
+    let other = Http::start(Vec::new()).await;
+    let redirect = json!({"status": 307, "headers": {"Location": format!("http://{}/", other.address)}});
+    for name in ["lightsail", "openstack-instance", "ovhcloud-vps", "scaleway-instance"] {
+        let mock = Mock::start(name, &[]).await;
+        mock.server.prefer(mock.changed("", redirect.clone()));
+        let _discovery = mock.discover(json!({}));
+        mock.until("a problem", || mock.problem().contains("status 307")).await;
+    }
+    assert!(other.heads().is_empty());
+}
+
+#[tokio::test]
+async fn openstack_uses_the_login_of_the_environment_and_renews_an_expired_token() {
+    let mut mock = Mock::start("openstack-instance", &[]).await;
+    mock.dependencies.openstack = KeystoneLogin::read(&|name| match name {
+        "OS_AUTH_URL" => Some(format!("http://{}", mock.server.address)),
+        _ => mock.case["sd_config"][name[3..].to_lowercase()].as_str().map(str::to_owned),
+    });
+    mock.server.prefer(mock.changed("", json!({"status": 401, "once": true})));
+    check_case(&mock.discover(json!({"identity_endpoint": "", "password": "other"})), &mock.case, "openstack").await;
+    assert_eq!(mock.requests("auth/tokens"), 2);
+}
+
+#[tokio::test]
+async fn aws_has_the_roles_of_its_services_and_waits_while_it_is_throttled() {
+    for role in ["ecs", "lightsail"] {
+        let mut mock = Mock::start(role, &[]).await;
+        mock.case["sd_config"]["role"] = json!(role);
+        let throttled = json!({"status": 400, "body": {"__type": "ThrottlingException"}, "once": true});
+        mock.server.prefer(mock.changed("", throttled));
+        let discovery = start("aws", &mock.case["sd_config"], &mock.server.address, &mock.dependencies);
+        check_case(&discovery, &mock.case, role).await;
+    }
+}
+
+/// Prometheus reads only the first.
+#[tokio::test]
+async fn all_pages_of_lightsail_are_read() {
+    let mock = Mock::start("lightsail", &[]).await;
+    let first = json!({"instances": [{"privateIpAddress": "10.9.9.9"}], "nextPageToken": "2"});
+    mock.server.prefer(mock.changed("", json!({"body": first})));
+    mock.server.prefer(mock.changed("", json!({"contains": [r#""pageToken":"2""#]})));
+    let discovery = mock.discover(json!({}));
+    wait_for(&mut discovery.known(), "both pages", |known| targets(known).len() == 3).await;
+}
+
+#[tokio::test]
+async fn scaleway_reads_its_key_from_a_file() {
+    let mock = Mock::start("scaleway-baremetal", &[]).await;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, mock.case["sd_config"]["secret_key"].as_str().unwrap()).unwrap();
+    check_case(&mock.discover(json!({"secret_key": Value::Null, "secret_key_file": file.path()})), &mock.case, "file")
+        .await;
+}
+
+#[tokio::test]
+async fn settings_that_cannot_work_load_and_are_named() {
+    for (name, settings, expected) in [
+        ("puppetdb", json!({"authorization": {"credentials_ref": "r"}}), "secrets by reference"),
+        ("ovhcloud-vps", json!({"endpoint": "mars"}), "endpoint \"mars\" is no URL"),
+        ("openstack-instance", json!({"identity_endpoint": ""}), "OS_AUTH_URL"),
+        ("openstack-instance", json!({"identity_endpoint": "http://{address}/v2.0"}), "only the Identity API v3"),
+        ("openstack-instance", json!({"domain_name": ""}), "need domain_id or domain_name"),
+        ("openstack-instance", json!({"region": "mars"}), "no public endpoint for network in region \"mars\""),
+    ] {
+        let mock = Mock::start(name, &[]).await;
+        let _discovery = mock.discover(settings);
+        mock.until(expected, || mock.problem().contains(expected)).await;
+    }
+}
+
+#[tokio::test]
+async fn responses_count_in_the_budget() {
+    let mut mock = Mock::start("puppetdb", &[]).await;
+    mock.dependencies.budget = limits::Budget::new(limits::Purpose::Discovery, 100_000);
+    mock.server.prefer(mock.changed("", json!({"body": [{"unused": vec![json!({"a": 0}); 200]}]})));
+    let _discovery = mock.discover(json!({}));
+    mock.until("a problem", || mock.problem().contains("--memory.limit")).await;
+}
+
+#[tokio::test]
+async fn the_secrets_of_providers_are_not_printed() {
+    for name in CASES {
+        let mock = Mock::start(name, &[]).await;
+        let key = format!("{}_sd_configs", name.split('-').next().unwrap());
+        let text = json!({"scrape_configs": [{"job_name": "j", key: [mock.case["sd_config"]]}]}).to_string();
+        let parsed =
+            config::parse(&text.replace("{address}", "a"), "", &config::Defaults::default(), &|_| None).unwrap();
+        let has_secret = |text: &str| text.contains("made-up") || text.contains("5ec2e700");
+        assert!(
+            has_secret(&text) && !has_secret(&format!("{} {:?}", parsed.to_yaml(), parsed.scrape_configs)),
+            "{name}"
+        );
+    }
+}
