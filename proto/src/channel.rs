@@ -10,12 +10,16 @@ use tonic::codegen::http::{HeaderValue, Request, Response};
 use tonic::codegen::{BoxFuture, Service};
 use tracing::Instrument;
 
+use crate::{CallCounts, UnknownMethods};
+
 /// Wraps tonic's channel. A call outside of a request, such as a heartbeat, gets an id and a span of its own. Clones
 /// share the connection.
 #[derive(Clone, Debug)]
 pub struct Channel {
     pub(crate) connection: tonic::transport::Channel,
     pub(crate) contact: SharedContact,
+    pub(crate) calls: CallCounts,
+    pub unknown_methods: UnknownMethods,
 }
 
 /// What the calls of this process have shown of a peer.
@@ -55,6 +59,7 @@ impl Service<Request<Body>> for Channel {
         let value = HeaderValue::from_str(id.as_str()).expect("ids are valid header values");
         request.headers_mut().insert(request_id::HEADER, value);
         let contact = self.contact.clone();
+        self.calls.count(request.uri().path());
         lock(&contact).waits_since.get_or_insert_with(Instant::now);
         let call = self.connection.call(request).instrument(span);
         Box::pin(async move {

@@ -8,7 +8,7 @@ use tokio::runtime::Handle;
 use tonic::transport::Endpoint;
 
 use crate::channel::{SharedContact, lock};
-use crate::{Channel, ClientTls, Contact};
+use crate::{CallCounts, Channel, ClientTls, Contact, UnknownMethods};
 
 /// For TCP and TLS together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,6 +34,7 @@ pub struct Dialer {
     contacts: Arc<Mutex<BTreeMap<String, SharedContact>>>,
     /// Without one, a connection belongs to the runtime that dials.
     runtime: Option<Handle>,
+    pub calls: CallCounts,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -82,13 +83,15 @@ impl Dialer {
             .max_frame_size(FRAME_BYTES_MAX)
             .buffer_size(WAITING_MAX);
         let contact = self.shared_contact(address);
+        let calls = self.calls.clone();
+        let channel = |connection| Channel { connection, contact, calls, unknown_methods: UnknownMethods::default() };
         let _on_its_runtime = self.runtime.as_ref().map(Handle::enter);
         let Some(current) = self.tls.clone() else {
-            return Ok(Channel { connection: endpoint.connect_lazy(), contact });
+            return Ok(channel(endpoint.connect_lazy()));
         };
         let origin = Endpoint::from_shared(format!("https://{address}")).map_err(fail)?.uri().clone();
         let connector = tower::service_fn(move |to| current().connect(to));
-        Ok(Channel { connection: endpoint.origin(origin).connect_with_connector_lazy(connector), contact })
+        Ok(channel(endpoint.origin(origin).connect_with_connector_lazy(connector)))
     }
 
     /// Also forgets the addresses without connections.

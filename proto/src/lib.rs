@@ -10,11 +10,13 @@ mod dial;
 mod frame;
 #[doc(hidden)]
 pub mod fuzzing;
+mod methods;
 mod tls;
 
 pub use channel::{Channel, Contact};
 pub use dial::{DialError, Dialer};
 pub use frame::{FrameError, LEADER_HEADER, SMALL_BYTES_MAX, open, seal};
+pub use methods::{CallCounts, UnknownMethods};
 pub use tls::ClientTls;
 
 pub mod v1 {

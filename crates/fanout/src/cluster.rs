@@ -71,6 +71,9 @@ const UNRESPONSIVE_MAX: usize = 1024;
 /// cores and caches of the other nodes.
 const OWN_RANGE_MAX: DurationMs = DurationMs::hours(7 * 24);
 
+/// With several groups, all reads of a node ask the same replicas for this long, so that they can share calls.
+const TURN_MS: u128 = 1000;
+
 /// Points per store on the hash ring of blocks. The shares of stores then differ by about ten percent, and building a
 /// ring of ten stores takes a fraction of a millisecond.
 const STORE_POINTS: u32 = 128;
@@ -93,6 +96,10 @@ pub(crate) struct Shared {
     missed_map: Mutex<MapVersion>,
     /// Counts queries, to spread them evenly over the replicas of a group.
     turn: AtomicUsize,
+    /// Turns by time count from here.
+    started: Instant,
+    /// Differs between nodes, also if they start in the same second.
+    first_turn: usize,
     /// When each unresponsive replica last failed to answer.
     unresponsive: Mutex<BTreeMap<ReplicaId, Instant>>,
     /// No other lock is taken while it is held.
@@ -124,6 +131,8 @@ impl Cluster {
         let ring = Mutex::new(Arc::new(Ring::new([], STORE_POINTS)));
         let (missed_map, unresponsive, recent_blocks) = Default::default();
         let shared = Shared {
+            started: Instant::now(),
+            first_turn: clock().0.rem_euclid(1000) as usize,
             map,
             members,
             stores,
@@ -210,6 +219,11 @@ impl Shared {
         self.map.borrow().clone()
     }
 
+    /// The number of groups with samples, at least 1.
+    pub(crate) fn group_count(&self) -> usize {
+        self.map.borrow().groups_with_samples().count().max(1)
+    }
+
     /// This node, if it reads a range as a single process would: it has all roles, and is a member of the only group.
     pub(crate) fn node_with_all(&self, range: TimeRange) -> Option<NodeId> {
         let own = self.members.own().filter(|_| range.maxt.0.saturating_sub(range.mint.0) <= OWN_RANGE_MAX.0)?;
@@ -232,7 +246,7 @@ impl Shared {
         self.map()
     }
 
-    /// The members of a group in the order in which to query them: this node, rotated for each query, then slow ones, then those
+    /// The members of a group in the order in which to query them: this node, rotated for each turn, then slow ones, then those
     /// that are being filled, then unresponsive ones, then those that are down, then those in `avoid`.
     pub(crate) fn preferred(&self, group: &Group, avoid: &[ReplicaId]) -> Vec<ReplicaId> {
         self.preferring(group, avoid, |_| false)
@@ -245,9 +259,12 @@ impl Shared {
         avoid: &[ReplicaId],
         wanted: impl Fn(&ReplicaId) -> bool,
     ) -> Vec<ReplicaId> {
-        let next_turn = || self.turn.fetch_add(1, Ordering::Relaxed);
+        let next_turn = || match self.group_count() {
+            1 => self.turn.fetch_add(1, Ordering::Relaxed),
+            _ => self.first_turn + (self.started.elapsed().as_millis() / TURN_MS) as usize,
+        };
         let turn = ReadScope::current().map_or_else(next_turn, |scope| *scope.turn.get_or_init(next_turn));
-        self.order(group, avoid, turn, wanted)
+        self.order(group, avoid, turn + group.id().0 as usize, wanted)
     }
 
     pub(crate) fn preferred_in_turn(&self, group: &Group, avoid: &[ReplicaId], turn: usize) -> Vec<ReplicaId> {

@@ -35,7 +35,8 @@ const FIRST_BATCH_WAIT: Duration = Duration::from_millis(100);
 pub(crate) async fn select_if_few(shared: &Arc<Shared>, request: &SelectRequest) -> Option<Selection> {
     let length = request.range.maxt.0.saturating_sub(request.range.mint.0).max(FEW_RANGE.0);
     let few = usize::try_from(FEW_SERIES as i64 * FEW_RANGE.0 / length).unwrap_or(0).max(FEW_SERIES_MIN);
-    let share = (few / shared.map().groups_with_samples().count().max(1)).max(FEW_SERIES_MIN);
+    // Few series are spread unevenly.
+    let share = (few / shared.group_count() + FEW_SERIES_MIN).min(few);
     let limited =
         |series_max: usize| SelectRequest { series_max: series_max.min(request.series_max), ..request.clone() };
     let probe = Probe { select: Select(limited(share)), has_many: Arc::default() };

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use storage::{SelectRequest, Series};
 
-/// Up to this weight, a second copy of the series costs less than a round trip.
+/// Up to this weight for each group, a second copy of the series costs less than a round trip.
 const SMALL_BYTES_MAX: usize = 16 << 10;
 
 /// Selecting and merging a series costs about as much as sending this many bytes.
@@ -42,7 +42,7 @@ impl SmallSelections {
         }
     }
 
-    /// Called at the end of a selection, with the [`weight`] of all its series.
+    /// Called at the end of a selection, with the mean [`weight`] of the series of a group.
     pub(crate) fn note(&self, request: &SelectRequest, bytes: usize) {
         if bytes <= SMALL_BYTES_MAX {
             let (slot, hash) = self.slot(request);

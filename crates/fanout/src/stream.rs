@@ -265,7 +265,7 @@ impl AnswerStream {
                     if let Some(weight) = &mut self.weight_returned {
                         *weight += small::weight(&batch);
                         if batch.is_empty() {
-                            self.shared.small.note(&self.request.0, *weight);
+                            self.shared.small.note(&self.request.0, *weight / self.shared.group_count());
                         }
                     }
                     let limit = self.request.0.series_max;

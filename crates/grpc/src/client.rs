@@ -3,7 +3,7 @@
 mod member;
 mod ruler;
 mod scraper;
-mod small_selects;
+mod shared_reads;
 mod store;
 mod tasks;
 mod usage;
@@ -173,6 +173,17 @@ impl Link {
         };
         let reply = self.unary(timeout, call).await;
         if is_unknown { Ok(None) } else { reply.map(Some) }
+    }
+
+    /// Calls a method that answers several requests. A node that lacks it answers none.
+    async fn many<R: Record>(
+        &self,
+        method: &'static str,
+        timeout: Duration,
+        call: impl Future<Output = Result<Response<PeerReply>, Status>>,
+    ) -> Result<Vec<R>, Unanswered> {
+        let call = self.channel.unknown_methods.call(method, Box::pin(call));
+        Ok(self.unary_if_known(timeout, call).await?.unwrap_or_default())
     }
 
     /// The remaining time for a selection, at most that of any stream.

@@ -76,7 +76,8 @@ impl Connections {
         let runtime = Handle::current();
         let pool = Mutex::default();
         let newest_map = Arc::default();
-        Arc::new(Connections { cluster, dialer, limits, map, runtime, pool, newest_map, traffic: Traffic::default() })
+        let traffic = Traffic { calls: dialer.calls.clone(), ..Traffic::default() };
+        Arc::new(Connections { cluster, dialer, limits, map, runtime, pool, newest_map, traffic })
     }
 
     pub fn traffic(&self) -> &Traffic {

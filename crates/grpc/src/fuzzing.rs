@@ -54,6 +54,7 @@ pub fn fuzz_questions(bytes: &[u8]) {
 pub fn fuzz_answers(bytes: &[u8]) {
     let bytes = &Bytes::copy_from_slice(bytes);
     one_encoding::<PushResponse>(bytes);
+    one_encoding::<(Entry, Vec<Bytes>)>(bytes);
     one_encoding::<ListReply>(bytes);
     one_encoding::<SealReply>(bytes);
     one_encoding::<ReadReply>(bytes);

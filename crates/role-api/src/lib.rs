@@ -11,6 +11,7 @@ mod evaluating;
 mod limits;
 mod member;
 mod read_scope;
+mod rounds;
 mod scraping;
 mod sending;
 mod store;
@@ -27,6 +28,7 @@ pub use member::{
 };
 pub use member::{ChangesReply, ChangesRequest};
 pub use read_scope::{Barrier, Barriers, ReadScope, Reads, Vouched};
+pub use rounds::{RoundLimits, Rounds};
 pub use scraping::{ScrapingNode, ScrapingNodes};
 pub use sending::{SendingStatus, SentProgress};
 pub use store::{BlockOutline, Index, IndexEntry, ManifestReply, Store, StoreLabels, StoreSeries, Stores};

@@ -117,6 +117,12 @@ pub trait Member: Send + Sync + 'static {
     /// Sends a batch to be stored.
     fn push(&self, entry: Entry, batch: Batch) -> Answer<PushReply>;
 
+    /// Sends batches that share a call and a sync, and returns their replies in order. A batch without a reply needs
+    /// [`Member::push`].
+    fn push_many(&self, _entry: Entry, _batches: Vec<Batch>) -> Answer<Vec<Option<PushReply>>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+
     /// Lists the log after the position `after`. `puller` has stored everything up to there durably. Fails if the
     /// replica belongs to another group.
     fn list(&self, puller: ReplicaId, entry: Entry, after: Position) -> Answer<ListReply>;

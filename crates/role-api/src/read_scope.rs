@@ -45,6 +45,8 @@ pub struct Barriers {
     pub by_group: BTreeMap<GroupId, Barrier>,
     /// Whether the scope has taken a revision.
     pub has_revision: bool,
+    /// Whether a writer has called [`ReadScope::on_written`] since the last [`ReadScope::include_write`].
+    has_write_report: bool,
 }
 
 /// A request that a replica catch up with a quorum of its group.
@@ -76,7 +78,26 @@ impl ReadScope {
         CURRENT.try_with(Arc::clone).ok()
     }
 
-    /// Makes later reads of the running task contain everything that is acknowledged now. To be called after a write,
+    /// Whether the running task reads from several groups behind barriers.
+    pub fn spans_groups() -> bool {
+        ReadScope::current().is_some_and(|scope| scope.barriers.lock().by_group.len() > 1)
+    }
+
+    /// Keeps only the barriers of replicas that have acknowledged their group's part of a write.
+    pub fn on_written(&self, has_acknowledged: impl Fn(GroupId, &ReplicaId) -> bool) {
+        let mut barriers = self.barriers.lock();
+        barriers.by_group.retain(|group, barrier| has_acknowledged(*group, &barrier.replica));
+        barriers.has_write_report = true;
+    }
+
+    /// Makes later reads of the running task contain its successful write.
+    pub fn include_write() {
+        if !ReadScope::current().is_some_and(|scope| std::mem::take(&mut scope.barriers.lock().has_write_report)) {
+            ReadScope::renew();
+        }
+    }
+
+    /// Makes later reads of the running task contain everything that is acknowledged now. To be called
     /// while no read is in progress.
     pub fn renew() {
         if let Some(scope) = ReadScope::current() {

@@ -2,6 +2,7 @@
 
 mod missing_data;
 mod shares;
+mod small_rules;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -109,7 +110,9 @@ pub(crate) struct GroupLoop {
     /// For each rule, the indexes of earlier rules whose series it may read.
     reads: Vec<Vec<usize>>,
     /// Rules of a batch can be evaluated at the same time.
-    batches: Arc<[Vec<usize>]>,
+    batches: Vec<Vec<usize>>,
+    /// For each rule, whether it has last read few series from several groups of ingesters.
+    is_small: Vec<bool>,
     /// Selectors that several rules read, and their series during an evaluation.
     shared_selectors: Vec<SharedSelector>,
     shared_reads: Arc<SharedReads>,
@@ -174,7 +177,7 @@ impl GroupLoop {
         let shared_selectors = rules::shared_selectors(&definition);
         let batches = match shared.settings.concurrent_rules_max {
             0 => (0..definition.rules.len()).map(|rule| vec![rule]).collect(),
-            _ => rules::batches(&definition).into(),
+            _ => rules::batches(&definition),
         };
         GroupLoop {
             tenant: definition.tenant.clone(),
@@ -192,6 +195,7 @@ impl GroupLoop {
             ),
             reads: rules::reads(&definition),
             batches,
+            is_small: vec![false; definition.rules.len()],
             shared_reads: Arc::new(SharedReads::new(shared_selectors.iter().map(|s| s.matchers.clone()))),
             shared_selectors,
             retries: Arc::new(Retries::none(stop.clone(), Arc::clone(&shared.gaps))),
@@ -473,11 +477,10 @@ impl GroupLoop {
         let definition = Arc::clone(self.group.definition());
         self.template_steps_left = EVALUATION_STEPS_MAX;
         let mut of_rules = 0.0;
-        let batches = Arc::clone(&self.batches);
         let is_in_scope = |rule: &usize| scope.alerts || definition.rules[*rule].alerting().is_none();
         let mut gaps_stored = started;
-        for batch in batches.iter() {
-            let batch: Vec<usize> = batch.iter().copied().filter(is_in_scope).collect();
+        for mut batch in self.joined_batches() {
+            batch.retain(is_in_scope);
             of_rules += self.evaluate_batch(&batch, slot.at).await;
             if gaps_stored.elapsed() > CONFIRM_AFTER.to_std() {
                 self.commit_gaps().await;
@@ -587,6 +590,9 @@ impl GroupLoop {
         if batch.iter().any(|rule| self.has_queries(*rule)) || self.unwritten.iter().any(is_read) {
             self.write(at).await;
         }
+        if self.are_small(batch) {
+            return self.evaluate_small(batch, at).await;
+        }
         let mut of_rules = 0.0;
         let mut waiting = batch.iter().copied().peekable();
         let mut running = FuturesOrdered::new();
@@ -609,6 +615,7 @@ impl GroupLoop {
                 });
             }
             let Some(answered) = running.next().await else { return of_rules };
+            self.record_size(&answered);
             of_rules += self.act_on_answer(answered, at).await;
         }
     }
@@ -740,7 +747,10 @@ impl GroupLoop {
             Err(error) => Err(error),
         };
         // Later rules read what was written.
-        ReadScope::renew();
+        match written {
+            Ok(_) => ReadScope::include_write(),
+            Err(_) => ReadScope::renew(),
+        }
         match written {
             Ok(refused) => {
                 for (write, refused) in writes.into_iter().zip(refused) {

@@ -61,6 +61,11 @@ impl ListenerMetrics {
     }
 }
 
+/// An extension of a request: the time since the last answer on its connection. A new connection counts from the last answer
+/// on any closed one, because some clients connect for each request.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Pause(pub Duration);
+
 /// The connections of a listener.
 pub(crate) struct Connections {
     shared: Arc<Shared>,
@@ -77,6 +82,8 @@ struct Shared {
     /// Requests that wait for a permit.
     waiting: AtomicUsize,
     reported_at: Mutex<Option<Instant>>,
+    /// The last answer on a connection that is closed. No other lock is taken while it is held.
+    closed_answer_at: Mutex<Option<Instant>>,
     metrics: ListenerMetrics,
 }
 
@@ -105,8 +112,8 @@ struct Waiting<'a>(&'a AtomicUsize);
 impl Connections {
     pub(crate) fn new(address: String, max: usize, metrics: ListenerMetrics) -> Connections {
         let permits = Arc::new(Semaphore::new(max.min(Semaphore::MAX_PERMITS)));
-        let (slots, waiting, reported_at) = Default::default();
-        let shared = Shared { address, max, permits, slots, waiting, reported_at, metrics };
+        let (slots, waiting, reported_at, closed_answer_at) = Default::default();
+        let shared = Shared { address, max, permits, slots, waiting, reported_at, closed_answer_at, metrics };
         Connections { shared: Arc::new(shared), extra: VecDeque::new() }
     }
 
@@ -195,6 +202,17 @@ impl Slot {
         (self.is_regular() && activity.requests == 0 && !activity.is_closing).then_some(activity.since)
     }
 
+    /// To be called before the request is opened.
+    pub(crate) fn pause(&self) -> Pause {
+        let answered_at = self.answered_at().or_else(|| *self.shared.closed_answer_at.lock());
+        Pause(answered_at.map_or(Duration::MAX, |at| at.elapsed()))
+    }
+
+    fn answered_at(&self) -> Option<Instant> {
+        let activity = self.activity.lock();
+        activity.has_had_request.then_some(activity.since)
+    }
+
     pub(crate) fn open_request(self: &Arc<Slot>) -> OpenRequest {
         let mut activity = self.activity.lock();
         activity.requests += 1;
@@ -240,6 +258,14 @@ impl Slot {
     }
 }
 
+impl Drop for Slot {
+    fn drop(&mut self) {
+        let answered_at = self.answered_at();
+        let mut latest = self.shared.closed_answer_at.lock();
+        *latest = answered_at.max(*latest);
+    }
+}
+
 impl Drop for OpenRequest {
     fn drop(&mut self) {
         let mut activity = self.0.activity.lock();
@@ -267,6 +293,18 @@ mod tests {
         assert_eq!(default_connections_max(1 << 20, Some(2 << 30)), 2048);
         assert_eq!(default_connections_max(1 << 20, Some(256 << 20)), 512);
         assert_eq!(default_connections_max(u64::MAX, None), 16_384);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_counts_from_the_last_answer_on_the_same_connection_or_on_a_closed_one() {
+        let mut connections = Connections::new(String::new(), 100, ListenerMetrics::default());
+        let first = connections.admit().0;
+        drop(first.open_request());
+        sleep(IDLE_MIN).await;
+        let second = connections.admit().0;
+        assert_eq!([first.pause(), second.pause()], [Pause(IDLE_MIN), Pause(Duration::MAX)]);
+        drop(first);
+        assert_eq!(second.pause(), Pause(IDLE_MIN));
     }
 
     #[tokio::test(start_paused = true)]

@@ -23,7 +23,7 @@ mod web;
 
 pub use body::{BodyError, BodyReader, ReadTimeout, read_body, reserved_body};
 pub use client::{Client, TokenName, short_header};
-pub use connections::{ListenerMetrics, default_connections_max};
+pub use connections::{ListenerMetrics, Pause, default_connections_max};
 pub use foreign_pages::{refuse_foreign_pages, refuse_foreign_writes};
 pub use host::{host_name, reachable_address};
 pub use listen::{Limits, ListenError, Probes, Server, status_only};

@@ -55,12 +55,15 @@ pub struct Limits {
     pub drain_timeout: Duration,
     /// Requests that an HTTP/2 client may cancel before they are read. Beyond it, its connection is closed.
     pub cancelled_requests_max: usize,
+    /// Open requests on one HTTP/2 connection. Further ones wait in the client.
+    pub streams_max: u32,
 }
 
 impl Limits {
-    /// For the gRPC port. Nodes cancel many calls to a busy node, and its writes share their connection.
+    /// For the gRPC port. Nodes cancel many calls to a busy node. The 512 calls that one service admits must leave streams
+    /// for the other services.
     pub fn between_nodes() -> Limits {
-        Limits { connections_max: 4096, cancelled_requests_max: 4096, ..Limits::default() }
+        Limits { connections_max: 4096, cancelled_requests_max: 4096, streams_max: 1000, ..Limits::default() }
     }
 }
 
@@ -71,6 +74,7 @@ impl Default for Limits {
             read_timeout: Duration::from_secs(30),
             drain_timeout: Duration::from_secs(10),
             cancelled_requests_max: 20,
+            streams_max: 200,
         }
     }
 }
@@ -281,11 +285,11 @@ impl Connection {
         mut draining: watch::Receiver<bool>,
     ) {
         let peer = self.peer;
-        let read_timeout = self.settings.limits.read_timeout;
-        let cancelled_requests_max = self.settings.limits.cancelled_requests_max;
+        let Limits { read_timeout, cancelled_requests_max, streams_max, .. } = self.settings.limits;
         let slot = self.slot.clone();
         let service = service_fn(move |mut request: hyper::Request<Incoming>| {
             request.extensions_mut().insert(ConnectInfo(peer));
+            request.extensions_mut().insert(self.slot.pause());
             request.extensions_mut().insert(ReadTimeout(read_timeout));
             self.clone().answer(request)
         });
@@ -295,6 +299,7 @@ impl Connection {
             .http2()
             .timer(TokioTimer::new())
             .max_frame_size(FRAME_BYTES_MAX)
+            .max_concurrent_streams(streams_max)
             .max_pending_accept_reset_streams(cancelled_requests_max)
             .keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_TIMEOUT);

@@ -13,6 +13,7 @@ use model::{SeriesId, TimestampMs};
 use replication::Payload;
 use replication::replica::{NotNow, PushReply};
 use replication::writer::{FailureReason, Outcome, RequestId, SubmitError};
+use role_api::ReadScope;
 use storage::{AppendError, RejectReason, Rejection};
 
 use crate::encode::EncodedBatch;
@@ -260,15 +261,29 @@ impl<'a> Delivery<'a> {
         }
     }
 
+    /// Whether a replica certainly has all samples of its group. An acknowledgement does not name its batch, so it proves
+    /// that only for the only batch of a group.
+    fn is_stored_on(&self, group: GroupId, replica: &ReplicaId, acknowledged: &[(GroupId, ReplicaId)]) -> bool {
+        let was_split = self.closed.is_some() || !self.limited.0.ids.is_empty();
+        match self.parts.iter().filter(|part| part.key.0 == group).count() {
+            0 => true,
+            1 => !was_split && acknowledged.iter().any(|(of, from)| *of == group && from == replica),
+            _ => false,
+        }
+    }
+
     fn result(mut self) -> Result<DeliveryOutcome, NotDelivered> {
-        let failures = self.events.take_failures();
+        let replies = self.events.take_replies();
         let limits = &self.outgoing.limits;
         // Report retryable errors before permanent ones.
         let error = match self.retry {
             None if self.is_invalid => {
-                AppendError::Malformed(failures.rejected.unwrap_or_else(|| "rejected by the replicas".to_owned()))
+                AppendError::Malformed(replies.rejected.unwrap_or_else(|| "rejected by the replicas".to_owned()))
             }
             None => {
+                if let Some(scope) = ReadScope::current() {
+                    scope.on_written(|group, replica| self.is_stored_on(group, replica, &replies.acknowledged));
+                }
                 let defined = self.parts.iter().flat_map(|part| &part.defined).chain(&self.defined_ids);
                 let limited = std::mem::take(&mut self.limited);
                 defined.filter(|id| !limited.0.ids.contains(id)).for_each(|id| self.routing.known.insert(*id));
@@ -279,16 +294,16 @@ impl<'a> Delivery<'a> {
             Some(_) if self.is_undefined => return Err(NotDelivered::Undefined),
             Some(FailureReason::Moved) => return Err(NotDelivered::Moved),
             Some(FailureReason::Overload) => {
-                let limit_bytes = failures.limit_bytes.unwrap_or(limits.in_flight.replica_bytes_max);
+                let limit_bytes = replies.limit_bytes.unwrap_or(limits.in_flight.replica_bytes_max);
                 AppendError::Overload { limit_bytes }
             }
             Some(FailureReason::Deadline) => {
-                let why = failures.unavailable.map_or_else(String::new, |why| format!(" ({why})"));
+                let why = replies.unavailable.map_or_else(String::new, |why| format!(" ({why})"));
                 let deadline = limits.in_flight.deadline;
                 AppendError::Unavailable(format!("not enough replicas have answered within {deadline}{why}"))
             }
             Some(FailureReason::Unavailable | FailureReason::Refused) => AppendError::Unavailable(
-                failures.unavailable.unwrap_or_else(|| "not enough replicas accept samples".to_owned()),
+                replies.unavailable.unwrap_or_else(|| "not enough replicas accept samples".to_owned()),
             ),
         };
         Err(NotDelivered::Failed(error))

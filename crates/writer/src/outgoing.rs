@@ -6,8 +6,10 @@
 //! one call per batch and replica is open. Calls end with their batch, so the protocol's writer counts all bytes that
 //! are in memory.
 
+mod calls;
 mod coalescing;
 mod events;
+mod holding;
 mod limited;
 
 use std::collections::{HashMap, VecDeque};
@@ -24,7 +26,7 @@ use process::task;
 use replication::replica::PushReply;
 use replication::writer::{Effect, RequestId, SubmitError, Writer as Core};
 use replication::{Entry, Payload, Rules, acks_needed, is_newer};
-use role_api::{Member, Members, Unanswered};
+use role_api::{Members, Unanswered};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
@@ -34,9 +36,12 @@ use tracing::Instrument as _;
 use crate::refusals::{Refusal, Refusals};
 use crate::routing::{NoRouting, Routing};
 use crate::write::Limits;
+pub(crate) use calls::{CallResult, PushCall};
 pub(crate) use coalescing::Coalesce;
-use coalescing::Coalescer;
+use coalescing::{Coalescer, PendingPart};
 pub(crate) use events::{Event, EventQueue};
+use holding::HeldBatches;
+pub use holding::{HOLD_TIME_MAX, Shortage};
 use limited::LimitReplies;
 pub(crate) use limited::LimitedSeries;
 
@@ -90,52 +95,11 @@ struct Inner {
     next_request: u64,
     requests: HashMap<RequestId, Request>,
     coalescing: Coalescer,
+    held: HeldBatches,
     next_call: u64,
     calls: HashMap<Key, Vec<Call>>,
     /// For batches that are not acknowledged yet, and have replies.
     limit_replies: HashMap<Key, LimitReplies>,
-}
-
-/// A call that sends a batch to a replica, after the definitions that the replica asked for.
-pub(crate) struct PushCall {
-    key: Key,
-    to: ReplicaId,
-    entry: Entry,
-    batch: Batch,
-    definitions: Option<(Vec<Batch>, Reservation)>,
-    number: u64,
-}
-
-/// The result of a [`PushCall`].
-pub(crate) struct CallResult {
-    key: Key,
-    from: ReplicaId,
-    number: u64,
-    reply: Result<PushReply, Unanswered>,
-}
-
-impl PushCall {
-    pub(crate) async fn run(self, members: Arc<dyn Members>) -> CallResult {
-        let key = self.key;
-        let from = self.to.clone();
-        let number = self.number;
-        let reply = match members.member(&self.to) {
-            Some(member) => self.push(&*member).await,
-            None => Err(Unanswered("its address is unknown".to_owned())),
-        };
-        CallResult { key, from, number, reply }
-    }
-
-    async fn push(self, member: &dyn Member) -> Result<PushReply, Unanswered> {
-        let (definitions, _reserved) = self.definitions.unzip();
-        for definition in definitions.unwrap_or_default() {
-            match member.push(self.entry.clone(), definition).await {
-                Ok(PushReply::Ok(_)) => {}
-                other => return other,
-            }
-        }
-        member.push(self.entry, self.batch).await
-    }
 }
 
 /// Calls that the caller of a request polls itself, and the definitions to send with the next call.
@@ -193,8 +157,16 @@ impl Outgoing {
         let requests = HashMap::new();
         let coalescing = Coalescer::new(limits.coalesce);
         let calls = HashMap::new();
-        let inner =
-            Inner { core, next_request: 1, requests, coalescing, next_call: 1, calls, limit_replies: HashMap::new() };
+        let inner = Inner {
+            core,
+            next_request: 1,
+            requests,
+            coalescing,
+            held: HeldBatches::default(),
+            next_call: 1,
+            calls,
+            limit_replies: HashMap::new(),
+        };
         Outgoing {
             members,
             runtime,
@@ -215,6 +187,11 @@ impl Outgoing {
 
     pub(crate) fn routing(&self) -> Result<Arc<Routing>, NoRouting> {
         self.routing.read().clone()
+    }
+
+    /// The number of groups that get current samples, at least 1.
+    pub(crate) fn group_count(&self) -> usize {
+        self.routing().map_or(1, |routing| routing.owner_count)
     }
 
     /// Applies a new cluster map. Batches in flight are sent again to groups that have a new generation.
@@ -259,14 +236,16 @@ impl Outgoing {
         caller_calls: &mut CallerCalls,
     ) -> Result<Submission, SubmitError> {
         let now = self.now();
+        let hold_time = if coalesce == Coalesce::Hold { self.hold_time() } else { Duration::ZERO };
         let mut inner = self.inner.lock();
+        let is_held = !hold_time.is_zero() && !inner.held.has_shortage();
         let mut pending = Vec::new();
         let mut immediate = Vec::with_capacity(parts.len());
         let mut not_coalesced = Vec::new();
         for (group, batch) in parts {
-            let can_coalesce = coalesce == Coalesce::Yes && inner.can_coalesce(group, &batch);
+            let can_coalesce = coalesce != Coalesce::No && inner.can_coalesce(group, &batch);
             let key = (group, batch.tenant().clone());
-            if can_coalesce && inner.coalescing.expects_others(&key) {
+            if can_coalesce && (is_held || inner.coalescing.expects_others(&key)) {
                 pending.push((group, batch));
             } else {
                 if can_coalesce {
@@ -280,6 +259,9 @@ impl Outgoing {
         let request = inner.request_id();
         let events = Arc::<EventQueue>::default();
         let is_all_pending = immediate.is_empty() && !pending.is_empty();
+        for (group, _) in &immediate {
+            effects.extend(self.release(&mut inner, *group));
+        }
         if !is_all_pending {
             match inner.core.submit(request, immediate, now) {
                 Ok(more) => effects.extend(more),
@@ -293,10 +275,15 @@ impl Outgoing {
         let open_parts = pending.len() + usize::from(!is_all_pending);
         not_coalesced.iter().for_each(|key| _ = inner.coalescing.request_started(key, now));
         inner.requests.insert(request, Request { events: events.clone(), open_parts, not_coalesced });
-        for (group, batch) in pending {
-            self.add_pending(&mut inner, request, group, batch);
-        }
         self.carry_out(&mut inner, effects, Some(caller_calls));
+        for (group, batch) in pending {
+            if is_held {
+                let effects = self.hold(&mut inner, group, PendingPart { request, batch }, hold_time);
+                self.carry_out(&mut inner, effects, None);
+            } else {
+                self.add_pending(&mut inner, request, group, batch);
+            }
+        }
         Ok(Submission { request, events, open_parts })
     }
 
@@ -408,6 +395,7 @@ impl Outgoing {
         mut caller_calls: Option<&mut CallerCalls>,
     ) -> u64 {
         let mut begun = 0;
+        let mut unsent = Vec::new();
         let mut limited = None;
         let mut left = VecDeque::from(effects);
         while let Some(effect) = left.pop_front() {
@@ -421,7 +409,14 @@ impl Outgoing {
                     left.extend(inner.separate(request));
                 }
                 Effect::Send { to, entry, batch } => {
-                    begun += u64::from(self.send(inner, to, entry, batch, caller_calls.as_deref_mut()));
+                    let is_alone = entry.newest().members.len() == 1;
+                    let Some(mut call) = self.open_call(inner, to, entry, batch) else { continue };
+                    begun += 1;
+                    call.definitions = caller_calls.as_mut().and_then(|caller_calls| caller_calls.definitions.take());
+                    match caller_calls.as_mut().filter(|_| is_alone) {
+                        Some(caller_calls) => caller_calls.calls.push(call),
+                        None => unsent.push(call),
+                    }
                 }
                 Effect::Forget { group, seq } => {
                     inner.calls.remove(&(group, seq));
@@ -438,51 +433,42 @@ impl Outgoing {
                 Effect::Done(request, outcome) => inner.on_outcome(request, outcome),
             }
         }
+        self.spawn_calls(inner, unsent);
         begun
     }
 
-    /// Starts a call, unless one is open for this batch, replica and generation. Returns whether it did.
-    fn send(
-        self: &Arc<Outgoing>,
-        inner: &mut Inner,
-        to: ReplicaId,
-        entry: Entry,
-        batch: Batch,
-        mut caller_calls: Option<&mut CallerCalls>,
-    ) -> bool {
+    /// Records a call, unless one is open for this batch, replica and generation.
+    fn open_call(&self, inner: &mut Inner, to: ReplicaId, entry: Entry, batch: Batch) -> Option<PushCall> {
         let key = (entry.id(), batch.key().seq);
-        let newest = entry.newest();
-        let generation = newest.number;
-        let is_alone = newest.members.len() == 1;
+        let generation = entry.newest().number;
         let calls = inner.calls.entry(key).or_default();
         if let Some(at) = calls.iter().position(|call| call.to == to) {
             let is_open = calls[at].begun + CALL_TIME_MAX > self.now();
             if calls[at].generation == generation && is_open {
-                return false;
+                return None;
             }
             drop(calls.swap_remove(at));
         }
         let number = inner.next_call;
         inner.next_call += 1;
-        let definitions = caller_calls.as_mut().and_then(|caller_calls| caller_calls.definitions.take());
-        let call = PushCall { key, to: to.clone(), entry, batch, definitions, number };
-        let task = match caller_calls.filter(|_| is_alone) {
-            Some(caller_calls) => {
-                caller_calls.calls.push(call);
-                None
-            }
-            None => {
-                let this = self.clone();
-                let run = async move {
-                    let result = call.run(this.members.clone()).await;
-                    this.on_result(result);
-                };
-                // The span carries the request id into the log.
-                Some(task::spawn_short_on(&self.runtime, run.in_current_span()).abort_handle())
-            }
-        };
-        calls.push(Call { to, generation, begun: self.now(), number, task });
-        true
+        calls.push(Call { to: to.clone(), generation, begun: self.now(), number, task: None });
+        Some(PushCall { key, to, entry, batch, definitions: None, number, shared: None })
+    }
+
+    fn spawn_calls(self: &Arc<Outgoing>, inner: &mut Inner, mut unsent: Vec<PushCall>) {
+        calls::share(&mut unsent, &self.members);
+        for call in unsent {
+            let mut of_batch = inner.calls.get_mut(&call.key).into_iter().flatten();
+            // A later effect may have ended the call.
+            let Some(open) = of_batch.find(|open| open.number == call.number) else { continue };
+            let this = self.clone();
+            let run = async move {
+                let result = call.run(this.members.clone()).await;
+                this.on_result(result);
+            };
+            // The span carries the request id into the log.
+            open.task = Some(task::spawn_short_on(&self.runtime, run.in_current_span()).abort_handle());
+        }
     }
 }
 
@@ -540,15 +526,12 @@ impl Inner {
         }
     }
 
-    /// Keeps a reply other than success for the error message of all requests in the batch.
+    /// Keeps a reply for all requests in the batch.
     fn note_reply(&self, (group, seq): Key, from: &ReplicaId, reply: &Result<PushReply, Unanswered>) {
-        if matches!(reply, Ok(PushReply::Ok(_))) {
-            return;
-        }
         let Some(id) = self.core.request_of(group, seq) else { return };
         let requests = self.coalescing.requests_in(id).unwrap_or(std::slice::from_ref(&id));
         let requests = requests.iter().filter_map(|request| self.requests.get(request));
-        requests.for_each(|request| request.events.note_reply(from, reply));
+        requests.for_each(|request| request.events.note_reply(group, from, reply));
     }
 
     /// Removes a call from the open ones, unless another has replaced it.

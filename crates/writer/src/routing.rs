@@ -1,5 +1,6 @@
 //! Which group owns each partition at which time, from the cluster map.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster::{ClusterMap, GroupId, Ownership};
@@ -10,6 +11,8 @@ use crate::known::KnownSeries;
 /// The groups of all partitions, computed once per map.
 pub(crate) struct Routing {
     pub(crate) partition_count: u32,
+    /// The number of groups that own partitions at the newest time.
+    pub(crate) owner_count: usize,
     owners: Owners,
     pub(crate) known: Arc<KnownSeries>,
 }
@@ -61,11 +64,12 @@ impl Routing {
             let all = |owner: &Ownership| (owner.since.0, slot(owner.group));
             several.push(if owners.len() > 1 { owners.iter().map(all).collect() } else { Vec::new() });
         }
+        let owner_count = BTreeSet::from_iter(&newest).len();
         let owners = Owners { groups, newest: newest.into(), settled_since, several: several.into() };
         let same = before.filter(|before| before.partition_count == partition_count);
         let known = same.map(|before| before.known.clone());
         let known = known.unwrap_or_else(|| Arc::new(KnownSeries::new(partition_count, known_max)));
-        Ok(Routing { partition_count, owners, known })
+        Ok(Routing { partition_count, owner_count, owners, known })
     }
 
     /// Whether both send each sample to the same group.

@@ -9,7 +9,8 @@ use cluster::{
     Address, ClusterId, ClusterMap, Command, Feature, GroupId, Incarnation, NodeId, Outcome, Replica as ReplicaId,
     Role, Roles, State, Zone,
 };
-use futures::FutureExt;
+use futures::stream::FuturesOrdered;
+use futures::{FutureExt, TryStreamExt};
 use model::{ExemplarSeries, Matcher, Metadata, PartitionId, TenantId, TimeRange, TimestampMs};
 use replication::alone::Voucher;
 use replication::replica::{ListReply, PushReply, SealReply};
@@ -116,6 +117,11 @@ fn unanswered<T: Send + 'static>() -> Answer<T> {
 impl<F: Fn(Entry, Batch) -> Answer<PushReply> + Send + Sync + 'static> Member for PushOnly<F> {
     fn push(&self, entry: Entry, batch: Batch) -> Answer<PushReply> {
         (self.0)(entry, batch)
+    }
+
+    fn push_many(&self, entry: Entry, batches: Vec<Batch>) -> Answer<Vec<Option<PushReply>>> {
+        let replies = FuturesOrdered::from_iter(batches.into_iter().map(|batch| self.push(entry.clone(), batch)));
+        replies.map_ok(Some).try_collect().boxed()
     }
 
     fn list(&self, _puller: ReplicaId, _entry: Entry, _after: Position) -> Answer<ListReply> {

@@ -3,6 +3,7 @@
 mod coalescing;
 mod faults;
 mod groups;
+mod holding;
 mod moves;
 mod support;
 

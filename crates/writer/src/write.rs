@@ -24,7 +24,7 @@ use crate::delivery::{Delivery, NotDelivered, parse};
 use crate::encode::{AcceptedRange, Buffers, EncodedBatch, EncodedRequest, Pass, SampleSink};
 use crate::known::KNOWN_SERIES_BYTES;
 use crate::known::WhenFull;
-use crate::outgoing::{Coalesce, LimitedSeries, Outgoing, Stats};
+use crate::outgoing::{Coalesce, LimitedSeries, Outgoing, Shortage, Stats};
 use crate::rejections::{Origin, RejectionReports};
 use crate::routing::Routing;
 
@@ -115,6 +115,13 @@ impl Limits {
     }
 }
 
+/// Whether a request may wait for others, which saves calls in a cluster of several groups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Urgency {
+    Urgent,
+    CanWait,
+}
+
 /// Writes samples to replicated groups of ingesters.
 pub struct Writer {
     pub(crate) outgoing: Arc<Outgoing>,
@@ -193,6 +200,16 @@ impl Writer {
         AcceptedRange { oldest: counted_from - window, newest: now + self.limits.ahead }
     }
 
+    /// The number of groups among which a request is divided.
+    pub fn group_count(&self) -> usize {
+        self.outgoing.group_count()
+    }
+
+    /// Sends all held requests, because the caller waits for memory or threads that they take.
+    pub fn shortage(&self) -> Shortage<'_> {
+        self.outgoing.shortage()
+    }
+
     pub fn stats(&self) -> Stats {
         self.outgoing.stats()
     }
@@ -206,26 +223,27 @@ impl Writer {
         source: &(impl SampleSource + Sync + ?Sized),
         now: TimestampMs,
     ) -> Result<AppendOutcome, AppendError> {
-        self.write_from(None, tenant, source, now).await
+        self.write_from(None, Urgency::Urgent, tenant, source, now).await
     }
 
     /// Like [`Writer::write`]. The problem about rejected samples names `sender`.
     pub async fn write_from(
         &self,
         sender: Option<&(dyn Display + Sync)>,
+        urgency: Urgency,
         tenant: &TenantId,
         source: &(impl SampleSource + Sync + ?Sized),
         now: TimestampMs,
     ) -> Result<AppendOutcome, AppendError> {
         self.backlog.confirm(now).await;
-        let outcome = self.write_admitted(tenant, source, self.admission(now)).await?;
+        let outcome = self.write_admitted(urgency, tenant, source, self.admission(now)).await?;
         self.rejections.report(&outcome.rejections, &Origin { tenant, source, sender }, now);
         Ok(outcome)
     }
 
-    /// Like [`Writer::write`], with a time range that the caller chooses.
-    pub async fn write_admitted(
+    async fn write_admitted(
         &self,
+        mut urgency: Urgency,
         tenant: &TenantId,
         source: &(impl SampleSource + Sync + ?Sized),
         admission: AcceptedRange,
@@ -255,7 +273,12 @@ impl Writer {
                 if step.is_empty() {
                     return Ok(outcome);
                 }
-                let delivery = Delivery::begin(&self.outgoing, &routing, step, coalesce)?;
+                // A request waits only once.
+                let of_step = match std::mem::replace(&mut urgency, Urgency::Urgent) {
+                    Urgency::CanWait => Coalesce::Hold,
+                    Urgency::Urgent => coalesce,
+                };
+                let delivery = Delivery::begin(&self.outgoing, &routing, step, of_step)?;
                 drop(encoding.take());
                 match delivery.run(&define).await {
                     Ok(delivered) => {

@@ -15,6 +15,7 @@ use process::clock;
 use server::{Client, short_header};
 use storage::{AppendError, AppendOutcome};
 use tokio::runtime::Handle;
+use writer::Urgency;
 
 use crate::Distributor;
 use crate::content::Message;
@@ -102,7 +103,8 @@ async fn receive(
         admit(parsing_bytes)?;
         let Checked { write_bytes, warning } = page.check(distributor.accepted(now)).map_err(AppendError::Malformed)?;
         admit(parsing_bytes + write_bytes)?;
-        let Stored { outcome, dropped_samples } = runtime.block_on(distributor.store(tenant, &client, &page, now))?;
+        let Stored { outcome, dropped_samples } =
+            runtime.block_on(distributor.store(tenant, &client, Urgency::Urgent, &page, now))?;
         distributor.states.count_dropped(&tenant.id, dropped_samples);
         Ok((outcome, parameters.warning.into_iter().chain(warning).collect()))
     };

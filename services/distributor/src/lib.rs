@@ -12,6 +12,7 @@ mod otlp_route;
 mod pairs;
 mod relabelling;
 mod tenancy;
+mod urgency;
 mod write;
 
 pub use otlp::Deltas;

@@ -30,6 +30,7 @@ use tokio::runtime::Handle;
 use crate::Distributor;
 use crate::content::Message;
 use crate::tenancy::TenantState;
+use crate::urgency::Sender;
 use crate::write::{Refusal, Stored, USUAL_EXPANSION, rejections_text, text};
 pub use answers::{otlp_over_grpc, with_otlp_answers};
 use encoding::{Encoding, Format};
@@ -68,7 +69,7 @@ pub(crate) struct OtlpReceiver {
 
 /// A decompressed request.
 struct Upload<'a> {
-    client: &'a Client,
+    sender: &'a Sender,
     body: &'a [u8],
     format: Format,
 }
@@ -117,7 +118,7 @@ impl OtlpReceiver {
             }
         };
         let client = Client::of(request.headers(), request.extensions());
-        let received = self.clone().receive(distributor.clone(), tenant.clone(), client.clone(), request).await;
+        let received = self.clone().receive(distributor.clone(), tenant.clone(), request).await;
         let (outcome, report) = match received {
             Ok(written) => written,
             Err(refusal) => {
@@ -180,9 +181,9 @@ impl OtlpReceiver {
         self: Arc<OtlpReceiver>,
         distributor: Arc<Distributor>,
         tenant: Arc<TenantState>,
-        client: Client,
         request: Request,
     ) -> Result<(AppendOutcome, Report), Refusal> {
+        let sender = Sender::of(&request);
         let encoding = Encoding::of(&request).map_err(AppendError::Malformed)?;
         let mut share = distributor.budget.reservation(&tenant.id);
         let mut body = distributor.upload(request, &mut share).await?;
@@ -193,7 +194,7 @@ impl OtlpReceiver {
         let work = move |distributor: &Distributor, tenant: &TenantState, runtime: &Handle| {
             let mut reserve = |bytes| runtime.block_on(distributor.reserve(&mut share, bytes));
             let body = compression.undo(body, &mut reserve)?;
-            let upload = Upload { client: &client, body: &body, format: encoding.format };
+            let upload = Upload { sender: &sender, body: &body, format: encoding.format };
             self.write(distributor, tenant, runtime, &upload, &mut reserve)
         };
         distributor.on_thread(tenant, work).await
@@ -208,7 +209,7 @@ impl OtlpReceiver {
         upload: &Upload<'_>,
         reserve: &mut dyn FnMut(usize) -> Result<(), Refusal>,
     ) -> Result<(AppendOutcome, Report), Refusal> {
-        let Upload { client, body, format } = *upload;
+        let Upload { sender, body, format } = *upload;
         let now = clock::now();
         let config = self.config.lock().clone();
         let accepted = distributor.accepted(now);
@@ -252,7 +253,7 @@ impl OtlpReceiver {
             !known.has(hash) && new_families.insert(hash)
         });
         let Stored { mut outcome, dropped_samples } =
-            runtime.block_on(distributor.store(tenant, client, &samples, now))?;
+            runtime.block_on(distributor.store(tenant, &sender.client, sender.urgency(lag), &samples, now))?;
         distributor.states.count_dropped(&tenant.id, dropped_samples);
         distributor.states.record_lag(tenant, lag, &outcome);
         known.remember(new_families);

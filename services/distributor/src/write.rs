@@ -24,7 +24,7 @@ use tenant_access::Caller;
 use tenants::FairSemaphore;
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
-use writer::Writer;
+use writer::{Urgency, Writer};
 
 use crate::connections::{record_refusals, refused};
 use crate::content::{self, Message};
@@ -33,6 +33,7 @@ use crate::otlp_route::{OtlpOptions, OtlpReceiver};
 use crate::pairs::{PairRequest, Pairs, ReceiveOutcome};
 use crate::relabelling::{RelabelledRequest, Relabelling};
 use crate::tenancy::{Tenancy, TenantState, TenantStates};
+use crate::urgency::{Sender, acquire};
 
 /// Headers of a response to 2.0, with the numbers of stored samples, histograms and exemplars.
 const WRITTEN: [&str; 3] = [
@@ -260,20 +261,22 @@ impl Distributor {
         request: Request,
     ) -> Result<ReceiveOutcome, Refusal> {
         let mut share = self.budget.reservation(&tenant.id);
-        let client = Client::of(request.headers(), request.extensions());
+        let sender = Sender::of(&request);
         let body = self.upload(request, &mut share).await?;
         self.states.check_rate(&tenant)?;
         let len = remote_write::decompressed_len(&body).map_err(|e| AppendError::Malformed(e.to_string()))?;
         self.reserve(&mut share, body.capacity() + USUAL_EXPANSION * len).await?;
         self.on_thread(tenant, move |this, tenant, runtime| {
-            runtime.block_on(this.decode_and_write(tenant, &client, message, body, &mut share))
+            runtime.block_on(this.decode_and_write(tenant, &sender, message, body, &mut share))
         })
         .await
     }
 
     /// Raises a request's share of the memory to `bytes`.
     pub(crate) async fn reserve(&self, share: &mut FairReservation, bytes: usize) -> Result<(), Refusal> {
-        self.budget.grow_to(share, bytes, self.limits.wait_max).await.map_err(|_| Refusal::Memory)
+        acquire(&self.writer, self.budget.grow_to(share, bytes, self.limits.wait_max))
+            .await
+            .map_err(|_| Refusal::Memory)
     }
 
     /// Reads the body of a request, unless it is slow while others need its memory.
@@ -294,7 +297,7 @@ impl Distributor {
         tenant: Arc<TenantState>,
         work: impl FnOnce(&Distributor, &TenantState, &Handle) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Refusal> {
-        let waited = timeout(self.limits.wait_max, self.running.acquire(&tenant.id, 1)).await;
+        let waited = timeout(self.limits.wait_max, acquire(&self.writer, self.running.acquire(&tenant.id, 1))).await;
         let permit = waited.map_err(|_| Refusal::Busy)?;
         // Requests that were stored during the wait may have used the rate up.
         self.states.check_rate(&tenant)?;
@@ -341,7 +344,7 @@ impl Distributor {
     async fn decode_and_write(
         &self,
         tenant: &TenantState,
-        client: &Client,
+        sender: &Sender,
         message: Message,
         body: Vec<u8>,
         share: &mut FairReservation,
@@ -367,7 +370,8 @@ impl Distributor {
                 let lag = request.first_timestamp().map(|first| now - first);
                 let _backlog = self.states.admit_backlog(tenant, lag, || sample_count(request.validate()))?;
                 pairs.admit(self, &request, now).await?;
-                let stored = self.store(tenant, client, &pairs.filter(&request), now).await?;
+                let stored =
+                    self.store(tenant, &sender.client, sender.urgency(lag), &pairs.filter(&request), now).await?;
                 self.states.record_lag(tenant, lag, &stored.outcome);
                 let mut received = pairs.finish(self, stored);
                 if rejections_text(message, &received.outcome).is_some() {
@@ -389,7 +393,8 @@ impl Distributor {
                     request.add_zeros(zeros);
                 }
                 let request = request.leaving_out(&tenant.known_families, now);
-                let mut stored = self.store(tenant, client, &pairs.filter(&request), now).await?;
+                let mut stored =
+                    self.store(tenant, &sender.client, sender.urgency(lag), &pairs.filter(&request), now).await?;
                 request.is_stored();
                 self.states.record_lag(tenant, lag, &stored.outcome);
                 zeros.iter().for_each(|zeros| zeros.finish(&mut stored.outcome));
@@ -407,18 +412,19 @@ impl Distributor {
         &self,
         tenant: &TenantState,
         client: &Client,
+        urgency: Urgency,
         samples: &(impl SampleSource + Sync),
         now: TimestampMs,
     ) -> Result<Stored, Refusal> {
         self.relabelling.forget_ended(now);
         let stored = match self.relabelling.rules_of(&tenant.id)? {
             None => {
-                let outcome = self.writer.write_from(Some(client), &tenant.id, samples, now).await?;
+                let outcome = self.writer.write_from(Some(client), urgency, &tenant.id, samples, now).await?;
                 Stored { outcome, dropped_samples: None }
             }
             Some(rules) => {
                 let request = RelabelledRequest::new(samples, &rules);
-                let outcome = self.writer.write_from(Some(client), &tenant.id, &request, now).await?;
+                let outcome = self.writer.write_from(Some(client), urgency, &tenant.id, &request, now).await?;
                 let effects = request.into_effects();
                 self.relabelling.report_if_all_dropped(&rules, now);
                 effects.mixed.iter().for_each(|sent| self.relabelling.report_mixed(&rules, sent, now));

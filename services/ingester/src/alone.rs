@@ -1,28 +1,30 @@
 //! Answers a read for the whole group: other members vouch that this replica has all of their samples
 //! (`replication::alone`).
 
-mod rounds;
-
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster::Replica as ReplicaId;
+use futures::FutureExt;
 use model::TimeRange;
 use replication::alone::{QuorumRead, Voucher};
 use replication::latency::patience;
 use replication::replica::ReadReply;
 use replication::{Entry, Position, Rules};
+use role_api::RoundLimits;
 use tokio::time::timeout;
 
 use crate::pipeline::Shared;
 use crate::pull::Pulls;
-pub(crate) use rounds::Rounds;
 
 /// Timeout for a peer to vouch, and for the batches that it names to arrive here. After it, the next peer is asked. If
 /// too few peers vouch, the reader queries other replicas itself and receives their samples, too. A distant peer
 /// gets more time.
 const VOUCH_TIMEOUT_MIN: Duration = Duration::from_millis(100);
+
+/// The wait is short, so that a distant or hanging peer delays no read twice. The number of reads costs the peer nothing.
+const ROUND_LIMITS: RoundLimits = RoundLimits { wait_max: Duration::from_millis(2), requests_max: usize::MAX };
 
 /// The position up to which the log must be applied before the replica answers, and the replies of the members.
 pub(crate) type Vouchers = (Position, Vec<(ReplicaId, ReadReply)>);
@@ -30,8 +32,11 @@ pub(crate) type Vouchers = (Position, Vec<(ReplicaId, ReadReply)>);
 /// Lets members vouch for this replica. Reads that arrive together share the calls.
 pub(crate) async fn vouched(shared: Arc<Shared>, pulls: Arc<Pulls>, entry: Entry, range: TimeRange) -> Vouchers {
     let for_round = pulls.clone();
-    let (until, mut replies) =
-        pulls.vouching.join(entry, range, |entry, range| ask(shared, for_round, entry, range)).await;
+    let send = move |entry, ranges: Vec<TimeRange>| {
+        let span = ranges.iter().fold(range, |a, b| TimeRange::new(a.mint.min(b.mint), a.maxt.max(b.maxt)));
+        ask(shared, for_round, entry, span).boxed()
+    };
+    let ((until, mut replies), _) = pulls.vouching.join(entry, range, ROUND_LIMITS, send).await;
     for (_, reply) in &mut replies {
         reply.narrow_to(range);
     }

@@ -214,6 +214,7 @@ impl Ingester {
             lost_end: watch::Sender::default(),
             refuses: AtomicBool::new(false),
             may_truncate: AtomicBool::new(false),
+            syncs: AtomicU64::new(0),
             log_bytes: AtomicU64::new(log_bytes),
             log_bytes_max: config.log_bytes_max,
             first_within_limit: AtomicU64::new(first_within_limit),
@@ -602,6 +603,16 @@ impl Ingester {
 
     /// Checks a batch, and submits it to the core for the generation of `entry`.
     pub(crate) fn submit_batch(&self, entry: &Entry, batch: Batch) -> PushResponse {
+        let response = self.queue_batch(entry, batch);
+        self.shared.wake.notify_one();
+        response
+    }
+
+    /// Like [`Ingester::submit_batch`], but the caller wakes the log thread.
+    pub(crate) fn queue_batch(&self, entry: &Entry, batch: Batch) -> PushResponse {
+        if batch.time_bounds().is_some_and(|(mint, maxt)| mint < -TIME_MAX || maxt > TIME_MAX) {
+            return PushResponse::Ready(PushReply::Refused("a timestamp is beyond the year 4000".to_owned()));
+        }
         let bytes = batch.bytes().len();
         if self.shared.refuses.load(Ordering::Acquire) {
             return PushResponse::Ready(PushReply::NotNow(NotNow::Unavailable));
@@ -644,15 +655,9 @@ impl Ingester {
         let settled = is_duplicate.then(|| group.settled());
         drop((group, owners));
         match (replied, settled) {
-            (Some((_, Reply::Push(reply))), Some(settled)) => {
-                self.shared.wake.notify_one();
-                PushResponse::Duplicate(settled, reply)
-            }
+            (Some((_, Reply::Push(reply))), Some(settled)) => PushResponse::Duplicate(settled, reply),
             (Some((_, Reply::Push(reply))), None) => PushResponse::Ready(reply),
-            _ => {
-                self.shared.wake.notify_one();
-                PushResponse::Pending(pending)
-            }
+            _ => PushResponse::Pending(pending),
         }
     }
 

@@ -21,7 +21,7 @@ use crate::Ingester;
 use crate::alone::vouched;
 use crate::changes::head_changes;
 use crate::group::Waiter;
-use crate::ingester::{TIME_MAX, log_failed};
+use crate::ingester::log_failed;
 use crate::queryable;
 
 impl Ingester {
@@ -59,12 +59,21 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
 
 impl Member for Ingester {
     fn push(&self, entry: Entry, batch: Batch) -> Answer<PushReply> {
-        if batch.time_bounds().is_some_and(|(mint, maxt)| mint < -TIME_MAX || maxt > TIME_MAX) {
-            let why = "a timestamp is beyond the year 4000".to_owned();
-            return futures::future::ready(Ok(PushReply::Refused(why))).boxed();
-        }
         let response = self.submit_batch(&entry, batch);
         async { Ok(response.wait().await) }.boxed()
+    }
+
+    fn push_many(&self, entry: Entry, batches: Vec<Batch>) -> Answer<Vec<Option<PushReply>>> {
+        let responses = Vec::from_iter(batches.into_iter().map(|batch| self.queue_batch(&entry, batch)));
+        self.shared.wake.notify_one();
+        async {
+            let mut replies = Vec::with_capacity(responses.len());
+            for response in responses {
+                replies.push(Some(response.wait().await));
+            }
+            Ok(replies)
+        }
+        .boxed()
     }
 
     fn list(&self, puller: ReplicaId, entry: Entry, after: Position) -> Answer<ListReply> {

@@ -84,6 +84,13 @@ impl Member for MemberSlot {
         }
     }
 
+    fn push_many(&self, entry: Entry, batches: Vec<Batch>) -> Answer<Vec<Option<PushReply>>> {
+        match self.ingester() {
+            Some(ingester) => ingester.push_many(entry, batches),
+            None => futures::future::ready(Ok(Vec::new())).boxed(),
+        }
+    }
+
     fn list(&self, puller: Replica, entry: Entry, after: Position) -> Answer<ListReply> {
         self.ingester().map_or_else(not_a_member, |ingester| ingester.list(puller, entry, after))
     }

@@ -107,6 +107,8 @@ impl Collector for IngesterMetrics {
             let metric = ConstCounter::new(count);
             metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)
         };
+        let syncs = self.ingester.shared.syncs.load(Ordering::Relaxed);
+        counter("narthex_ingester_log_syncs", "Writes to the log that waited for the disk", syncs)?;
         let help = "Samples applied to the head since the start";
         counter("prometheus_tsdb_head_samples_appended", help, head.appended_samples)?;
         let created = head.series_count + head.removed_series;

@@ -86,6 +86,8 @@ pub(crate) struct Shared {
     pub(crate) refuses: AtomicBool,
     /// A snapshot was written, or a peer has covered more. So the log thread may be able to truncate the log.
     pub(crate) may_truncate: AtomicBool,
+    /// Number of times that records were written and synced.
+    pub(crate) syncs: AtomicU64,
     /// Size of the log's files.
     pub(crate) log_bytes: AtomicU64,
     pub(crate) log_bytes_max: u64,
@@ -408,6 +410,7 @@ impl LogThread {
         if due {
             self.last_sync = Instant::now();
             self.log.sync()?;
+            self.shared.syncs.fetch_add(u64::from(!self.commit.is_empty()), Ordering::Relaxed);
         }
         Ok(self.payloads.drain(..).map(|payload| payload.plain_bytes).sum())
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use batch::Batch;
 use cluster::Replica as ReplicaId;
-use model::{DurationMs, TimestampMs};
+use model::{DurationMs, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use process::task;
 use replication::fill::Filler;
@@ -17,14 +17,14 @@ use replication::puller::{Bodies, PullRequest, Puller, Step};
 use replication::range::range_of;
 use replication::replica::ListReply;
 use replication::{Entry, Position, State};
-use role_api::{Answer, FetchRequest, Member, Members, Unanswered};
+use role_api::{Answer, FetchRequest, Member, Members, Rounds, Unanswered};
 use storage::SelectError;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
 use crate::Ingester;
-use crate::alone::{Rounds, Vouchers};
+use crate::alone::Vouchers;
 use crate::bodies::to_define;
 use crate::copy::CopyStatus;
 use crate::ingester::log_failed;
@@ -125,7 +125,7 @@ pub(crate) struct Pulls {
     slow: Mutex<BTreeSet<ReplicaId>>,
     /// Of lists and vouchers. Lists keep it current without queries. No other lock is taken while it is held.
     pub(crate) latencies: Mutex<Latencies>,
-    pub(crate) vouching: Rounds<Entry, Vouchers>,
+    pub(crate) vouching: Rounds<Entry, TimeRange, Vouchers>,
     /// Starts the next pulls early.
     soon: Notify,
     /// Ends the pause that pulls make after a list.

@@ -22,8 +22,10 @@ use crate::source::Scrape;
 const WAIT_MAX: Duration = Duration::from_millis(200);
 /// A scrape waits for this fraction of its interval.
 const WAIT_OF_INTERVAL: u32 = 20;
-/// When the pending scrapes reach this size, they are written at once. It is half of the limit of a batch.
+/// When the pending scrapes reach this size for each group, they are written at once. It is half of the limit of a batch.
 const BYTES_MAX: usize = 512 << 10;
+/// Limits how long encoding one write takes.
+const ALL_BYTES_MAX: usize = 4 << 20;
 
 /// Pause before the first retry of a write. It doubles with each retry.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -103,13 +105,14 @@ pub(crate) async fn write_coalesced(
     deadline: Instant,
 ) -> Option<WriteOutcome> {
     let key = (interval, scrape.tenant.clone());
+    let bytes_max = (BYTES_MAX * shared.writer.group_count()).min(ALL_BYTES_MAX);
     let (outcome, full, timer) = {
         let mut by_interval = shared.pending_writes.by_interval.lock();
         let pending = by_interval.entry(key.clone()).or_default();
-        let does_not_fit = !pending.scrapes.is_empty() && pending.bytes + scrape.bytes() > BYTES_MAX;
+        let does_not_fit = !pending.scrapes.is_empty() && pending.bytes + scrape.bytes() > bytes_max;
         let before = does_not_fit.then(|| pending.take());
         let outcome = pending.add(scrape, deadline);
-        let full = if pending.bytes >= BYTES_MAX { Some(pending.take()) } else { None };
+        let full = if pending.bytes >= bytes_max { Some(pending.take()) } else { None };
         let timer = (pending.scrapes.len() == 1).then_some(pending.number);
         (outcome, [before, full], timer)
     };

@@ -1,19 +1,27 @@
 //! A cluster of two groups.
 
-use anyhow::{Result, ensure};
-use e2e::cluster::Cluster;
-use e2e::features;
-use e2e::write::Series;
-use harness::now_ms;
+use std::path::Path;
+use std::time::Duration;
 
-#[test]
-fn a_query_reads_both_groups_after_each_has_lost_an_ingester() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::new(folder.path(), 1)?;
+use anyhow::{Result, ensure};
+use e2e::cluster::{Cluster, PATIENCE};
+use e2e::write::{self, Series};
+use e2e::{api, features, wait};
+use harness::{Client, now_ms};
+
+fn two_groups(folder: &Path) -> Result<Cluster> {
+    let mut cluster = Cluster::new(folder, 1)?;
     cluster.flag("ruler-1", "--cluster.bootstrap-ingesters=6".to_owned());
     for zone in ["z1", "z1", "z2", "z2", "z3", "z3"] {
         cluster.add("ingester", zone)?;
     }
+    Ok(cluster)
+}
+
+#[test]
+fn a_query_reads_both_groups_after_each_has_lost_an_ingester() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = two_groups(folder.path())?;
     let querier = cluster.add("querier", "z1")?;
     cluster.start_all()?;
 
@@ -30,4 +38,60 @@ fn a_query_reads_both_groups_after_each_has_lost_an_ingester() -> Result<()> {
     let found = cluster.query(&querier, "sum(m)")?;
     ensure!(found.annotations.is_empty() && found.answer.number() == Some(20_100.0), "{found:?}");
     Ok(())
+}
+
+fn hundred_series() -> Vec<Series> {
+    Vec::from_iter((0..100).map(|n| Series::new("m", &[("n", &n.to_string())]).with_sample(now_ms(), 1.0)))
+}
+
+fn calls(cluster: &Cluster, node: &str, method: &str) -> Result<f64> {
+    Ok(cluster.metric(node, &format!("narthex_grpc_calls_total{{method=\"Ingester/{method}\"}}"))?[0])
+}
+
+#[test]
+fn writes_of_several_tenants_share_a_call() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = two_groups(folder.path())?;
+    let file = folder.path().join("tenants.yml");
+    std::fs::write(&file, "{enabled: true, trust_header: true, tenants: {a: {}, b: {}}}")?;
+    cluster.flags.push(format!("--tenants.file={}", file.display()));
+    let querier = cluster.add("querier", "z1")?;
+    cluster.start_all()?;
+    let mut clients =
+        ["a", "b"].map(|id| Client::new(cluster.http(&querier), PATIENCE).with_header("X-Scope-OrgID", id));
+    wait::until_ok("a shared call", PATIENCE, || {
+        // A sender without a pause does not wait.
+        std::thread::sleep(Duration::from_millis(250));
+        std::thread::scope(|scope| {
+            let senders = clients.each_mut().map(|client| scope.spawn(|| write::push(client, &hundred_series())));
+            senders.into_iter().try_for_each(|sender| sender.join().expect("no panic"))
+        })?;
+        calls(&cluster, &querier, "PushMany")
+    })?;
+    for client in &mut clients {
+        ensure!(api::query(client, "sum(m)", now_ms())?.answer.number() == Some(100.0));
+    }
+    Ok(())
+}
+
+#[test]
+fn small_rules_share_calls_and_still_read_what_earlier_rules_have_written() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = two_groups(folder.path())?;
+    let file = folder.path().join("rules.yml");
+    let rules = String::from_iter((0..16).map(|n| format!("{{record: r{n}, expr: 'm{{n=\"{n}\"}} * time()'}}, ")));
+    let last = "{record: age, expr: 'time() - r15'}";
+    std::fs::write(&file, format!("groups: [{{name: g, interval: 1s, rules: [{rules}{last}]}}]"))?;
+    cluster.config = format!("rule_files: [{file:?}]");
+    let querier = cluster.add("querier", "z1")?;
+    cluster.start_all()?;
+    cluster.write(&querier, &hundred_series())?;
+    // One after another, each rule would call both groups.
+    wait::until_ok("fewer calls than rules", PATIENCE, || {
+        let evaluations = cluster.metric("ruler-1", "prometheus_rule_evaluations_total")?[0];
+        let calls = calls(&cluster, "ruler-1", "SelectMany")?;
+        ensure!(evaluations > 85.0 && calls < evaluations / 2.0, "{calls} calls for {evaluations} rules");
+        Ok(())
+    })?;
+    cluster.until_number(&querier, "max_over_time(age[5m])", 0.0)
 }

@@ -69,3 +69,19 @@ async fn one_call_brings_all_manifests() {
     read(&cluster, request(span(BASE, NOW))).await.unwrap();
     assert_eq!(calls(&fake, "manifest"), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn with_several_groups_the_reads_of_one_second_ask_the_same_replicas() {
+    let fake = fake(FakeCluster::new(1, 2, 1));
+    let map = fake.fake_cluster.lock().map();
+    let (cluster, _, _sender) = cluster(&fake, map.clone());
+    let first = |group: usize| cluster.shared().preferred(&map.groups()[group], &[]).remove(0);
+    let mut asked = BTreeSet::new();
+    for _ in 0..3 {
+        let of_second = BTreeSet::from([0, 0, 0, 1, 1, 1].map(first));
+        assert_eq!(of_second.len(), 2);
+        asked.extend(of_second);
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    assert_eq!(asked.len(), 6);
+}

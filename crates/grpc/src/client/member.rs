@@ -21,7 +21,7 @@ use role_api::{ChangesReply, ChangesRequest};
 use storage::{PartitionSet, SelectRequest};
 use tokio::sync::watch;
 
-use super::small_selects::SmallSelects;
+use super::shared_reads::{SharedReads, round_limits};
 use super::{Link, Messages, ReadError};
 use crate::entries::{NamedEntry, SentEntry};
 use crate::record::{PushResponse, ReadReplies, merge_neighbours};
@@ -41,7 +41,7 @@ struct Remote {
     traffic: Traffic,
     sent_entry: SentEntry,
     id_bytes: PushedIdBytes,
-    small_selects: SmallSelects,
+    shared_reads: SharedReads,
 }
 
 impl RemoteMember {
@@ -58,7 +58,7 @@ impl RemoteMember {
             traffic,
             sent_entry: SentEntry::default(),
             id_bytes: PushedIdBytes::default(),
-            small_selects: SmallSelects::default(),
+            shared_reads: SharedReads::default(),
         }))
     }
 
@@ -79,14 +79,41 @@ impl Remote {
         self.map.borrow().features().contains(Feature::CompactFormats)
     }
 
+    fn message(&self, batch: &Batch, id_bytes: ShortIdBytes) -> Bytes {
+        if self.is_compact() {
+            batch.to_message(id_bytes, &mut DefinedSeries::default())
+        } else {
+            batch.bytes().clone()
+        }
+    }
+
+    async fn push_many(&self, entry: Entry, batches: Vec<Batch>) -> Result<Vec<Option<PushReply>>, Unanswered> {
+        let link = &self.replication_link;
+        let timeout = link.limits.push_timeout;
+        let call = async {
+            let messages = Vec::from_iter(batches.iter().map(|batch| self.message(batch, self.id_bytes.get())));
+            self.traffic.pushed_bytes.inc_by(messages.iter().map(|message| message.len() as u64).sum());
+            client(link).push_many(link.framed(&(entry, messages), timeout)).await
+        };
+        let mut replies = Vec::with_capacity(batches.len());
+        for response in link.many("PushMany", timeout, call).await? {
+            replies.push(match response {
+                Some(PushResponse::Replied(reply)) => {
+                    self.id_bytes.record_hit();
+                    Some(reply)
+                }
+                Some(PushResponse::SendEntry | PushResponse::SendFullIds) | None => None,
+            });
+        }
+        Ok(replies)
+    }
+
     async fn push(&self, entry: Entry, batch: Batch) -> Result<PushReply, Unanswered> {
-        let compact = |id_bytes| batch.to_message(id_bytes, &mut DefinedSeries::default());
-        let message = if self.is_compact() { compact(self.id_bytes.get()) } else { batch.bytes().clone() };
-        let mut response = self.push_message(&entry, message).await?;
+        let mut response = self.push_message(&entry, self.message(&batch, self.id_bytes.get())).await?;
         if response == PushResponse::SendFullIds {
             self.id_bytes.record_miss();
             self.traffic.id_misses.inc();
-            response = self.push_message(&entry, compact(ShortIdBytes::FULL)).await?;
+            response = self.push_message(&entry, self.message(&batch, ShortIdBytes::FULL)).await?;
         } else {
             self.id_bytes.record_hit();
         }
@@ -181,6 +208,11 @@ impl Member for RemoteMember {
         Box::pin(async move { remote.push(entry, batch).await })
     }
 
+    fn push_many(&self, entry: Entry, batches: Vec<Batch>) -> Answer<Vec<Option<PushReply>>> {
+        let remote = self.0.clone();
+        Box::pin(async move { remote.push_many(entry, batches).await })
+    }
+
     fn list(&self, puller: ReplicaId, entry: Entry, after: Position) -> Answer<ListReply> {
         let link = self.0.replication_link.clone();
         Box::pin(async move {
@@ -234,7 +266,8 @@ impl Member for RemoteMember {
     fn select_small(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply> {
         let this = self.clone();
         Box::pin(async move {
-            let messages = this.0.small_selects.send(&this.0.link, &entry, &request).await?;
+            let limits = round_limits(&this.0.map.borrow());
+            let messages = this.0.shared_reads.select(this.link(), limits, entry.clone(), request.clone()).await?;
             if messages.is_empty() {
                 return this.select(entry, request).await;
             }
@@ -266,7 +299,13 @@ impl Member for RemoteMember {
 
     fn changes(&self, entry: Entry, request: ChangesRequest) -> Answer<Option<ChangesReply>> {
         let link = self.link();
+        let remote = self.0.clone();
         Box::pin(async move {
+            let limits = round_limits(&remote.map.borrow());
+            let shared = remote.shared_reads.changes(link.clone(), limits, entry.clone(), request.clone()).await?;
+            if shared.is_some() {
+                return Ok(shared);
+            }
             let timeout = link.limits.short_timeout;
             let request = link.framed(&(entry, request), timeout);
             let mut client = client(&link);

@@ -62,7 +62,8 @@ impl Store for RemoteStore {
         let link = self.0.clone();
         Box::pin(async move {
             let request = ManifestsRequest { to: Some(link.to.clone()), tenant: tenant.as_str().to_owned(), names };
-            let response = client(&link).manifests(link.request(request, link.limits.short_timeout)).await;
+            let request = link.request(request, link.limits.short_timeout);
+            let response = link.channel.unknown_methods.call("Manifests", client(&link).manifests(request)).await;
             let reply = response.map_err(|status| link.unanswered(&status))?.into_inner();
             Ok(reply.manifests.into_iter().filter_map(decode_manifest).collect())
         })

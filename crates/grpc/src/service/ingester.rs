@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use batch::{BATCH_BYTES_MAX, Batch, DefinedSeries, ParseError, ShortIdBytes};
 use bytes::Bytes;
 use cluster::{ClusterMap, Replica};
-use futures::StreamExt;
+use futures::stream::FuturesOrdered;
+use futures::{FutureExt, StreamExt};
 use model::{Matcher, TenantId, TimeRange, TimestampMs};
 use proto::v1::ingester_server::{Ingester, IngesterServer};
 use proto::v1::{PeerReply, PeerRequest, PushRequest, VoucherPage};
@@ -15,7 +16,7 @@ use replication::replica::PushReply;
 use replication::{Entry, Position};
 use role_api::{Answer, ChangesRequest, FetchRequest, LabelRequest, Member, SelectReply, SendingStatus};
 use storage::SelectRequest;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tonic::{Request, Response, Status};
 
 use super::{AdmittedCall, Gate, OVERHEAD_BYTES, Own, ReplyStream, deadline, reply, within};
@@ -41,6 +42,8 @@ pub struct IngesterService {
     gate: Gate,
     /// For calls between members, so that waiting reads do not refuse them.
     replication_gate: Gate,
+    /// For `PushMany`, whose calls pile up while the disk hangs.
+    push_gate: Gate,
     member: Arc<dyn Member>,
     known: ReceivedEntries,
     map: Option<watch::Receiver<Arc<ClusterMap>>>,
@@ -72,6 +75,7 @@ impl IngesterService {
         let push_bytes = Semaphore::new(PUSH_BYTES_MAX);
         IngesterServer::new(IngesterService {
             gate: Gate::new(own.clone()),
+            push_gate: Gate::new(own.clone()),
             replication_gate: Gate::new(own),
             member,
             known: ReceivedEntries::new(map.clone()),
@@ -119,6 +123,21 @@ impl IngesterService {
         }
         within(deadline, self.member.push(entry, batch)).await.map(PushResponse::Replied)
     }
+
+    /// `None` for a batch that cannot be stored as it is. Its own call finds the reason.
+    fn accept(&self, entry: &Entry, message: Bytes) -> Option<(Batch, SemaphorePermit<'_>)> {
+        let bytes = Some(Batch::plain_len(&message)).filter(|bytes| *bytes <= BATCH_BYTES_MAX)?;
+        let permit = self.push_bytes.try_acquire_many(u32::try_from(bytes).ok()?).ok()?;
+        let batch = Batch::from_message(message, self.member.series_index().as_deref()).ok()?;
+        (batch.header().group == entry.id().0).then_some((batch, permit))
+    }
+}
+
+fn check_round<Q>(requests: &[Q]) -> Result<(), Status> {
+    if requests.len() > SELECTIONS_MAX {
+        return Err(Status::invalid_argument(format!("a call has at most {SELECTIONS_MAX} selections")));
+    }
+    Ok(())
 }
 
 /// The messages of a response. Empty if it is large or the member refuses: the caller then sends a call of its own.
@@ -157,6 +176,20 @@ impl Ingester for IngesterService {
         let response = encode(&self.receive(request).await?);
         debug_assert!(response.len() < MESSAGE_BYTES_MAX - OVERHEAD_BYTES);
         reply(response, None).map(Response::new)
+    }
+
+    async fn push_many(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
+        let (call, (entry, messages)) = self.push_gate.admit::<(Entry, Vec<Bytes>)>(request)?;
+        let mut batches = Vec::new();
+        let mut permits = Vec::new();
+        for message in messages {
+            let (batch, permit) = self.accept(&entry, message).unzip();
+            batches.extend(batch);
+            permits.push(permit);
+        }
+        let mut replies = call.wait(self.member.push_many(entry, batches)).await?.into_iter();
+        let responses = permits.iter().map(|permit| permit.as_ref().and_then(|_| replies.next()?));
+        call.respond(&Vec::from_iter(responses.map(|reply| reply.map(PushResponse::Replied))))
     }
 
     async fn list(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
@@ -205,9 +238,7 @@ impl Ingester for IngesterService {
 
     async fn select_many(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
         let (call, (entry, requests)) = self.gate.admit_matchers::<(Entry, Vec<SelectRequest>)>(request).await?;
-        if requests.len() > SELECTIONS_MAX {
-            return Err(Status::invalid_argument(format!("a call has at most {SELECTIONS_MAX} selections")));
-        }
+        check_round(&requests)?;
         let member = self.member.clone();
         let responses: Answer<Vec<Vec<Bytes>>> = Box::pin(async move {
             let mut responses = Vec::new();
@@ -245,6 +276,17 @@ impl Ingester for IngesterService {
         let (call, (entry, request)) = self.gate.admit::<(Entry, ChangesRequest)>(request)?;
         let reply = call.wait(self.member.changes(entry, request)).await?;
         Ok(self.with_map(call).stream(messages(&reply, Vec::<bool>::new())))
+    }
+
+    async fn changes_many(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
+        let (call, (entry, requests)) = self.gate.admit::<(Entry, Vec<ChangesRequest>)>(request)?;
+        check_round(&requests)?;
+        // At the same time, so that a peer vouches once for all.
+        let answers =
+            FuturesOrdered::from_iter(requests.into_iter().map(|one| self.member.changes(entry.clone(), one)));
+        let replies = answers.map(Result::unwrap_or_default).collect::<Vec<_>>();
+        let replies = call.wait(replies.map(Ok).boxed()).await?;
+        self.with_map(call).respond(&replies)
     }
 
     async fn sending(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {

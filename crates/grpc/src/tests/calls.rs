@@ -237,7 +237,7 @@ async fn small_selections_that_begin_together_share_one_call() {
     // Selections, the size of their chunk, whether the replica is older, and the calls `SelectMany` and `Select`.
     for (count, chunk_bytes, is_older, expected) in [
         (5, 100, false, (1, 0)),
-        (1, 100, false, (0, 1)),
+        (1, 100, false, (1, 0)),
         (20, 100, false, (2, 0)),
         (3, 200_000, false, (1, 3)),
         (3, 100, true, (1, 3)),
@@ -277,4 +277,36 @@ async fn a_voucher_names_the_cluster_map_of_its_member() {
     let (connections, _map) = connections(own_map, Limits::default());
     connections.member(&replica("a", 1)).unwrap().vouch(entry, select_request().range, 0).await.unwrap();
     assert_eq!(connections.newest_map().unwrap().version, map.version());
+}
+
+#[tokio::test]
+async fn batches_of_one_call_are_answered_each_and_an_earlier_version_is_asked_only_once() {
+    let node = TestNode::plain(&Arc::default());
+    let (member, entry) = member_at(&node.address, Limits::default());
+    let mut bytes = Vec::new();
+    batch::Batch::join(batch::BatchHeader { group: 9, generation: 1, writer: 7, seq: 2 }, &[batch(2, 1)], &mut bytes);
+    let batches = vec![batch(1, 1), batch::Batch::parse(bytes.into()).unwrap(), batch(3, 1)];
+    let ok = |seq| Some(PushReply::Ok(GenerationNumber(seq)));
+    assert_eq!(member.push_many(entry.clone(), batches.clone()).await, Ok(vec![ok(1), None, ok(3)]));
+    node.unknown.lock().push("PushMany");
+    for _ in 0..3 {
+        assert_eq!(member.push_many(entry.clone(), batches.clone()).await, Ok(Vec::new()));
+    }
+    assert_eq!(*node.calls.lock(), ["PushMany", "PushMany"]);
+}
+
+#[tokio::test]
+async fn validations_share_a_call_unless_the_replica_has_an_earlier_version() {
+    let node = TestNode::plain(&Arc::default());
+    let (member, entry) = member_at(&node.address, Limits::default());
+    let validate = async |position| {
+        let storage::SelectRequest { tenant, range, .. } = select_request();
+        let since = vec![storage::LogMark { replica: 1, run: 1, position }];
+        let reply = member.changes(entry.clone(), role_api::ChangesRequest { tenant, range, since }).await;
+        assert_eq!(reply.unwrap().unwrap().head.mark.position, position);
+    };
+    tokio::join!(validate(1), validate(2));
+    node.unknown.lock().push("ChangesMany");
+    tokio::join!(validate(3), validate(4));
+    assert_eq!(*node.calls.lock(), ["ChangesMany", "ChangesMany", "Changes", "Changes"]);
 }

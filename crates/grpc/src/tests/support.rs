@@ -258,6 +258,19 @@ impl Member for Fake {
         self.answer("push".into(), reply)
     }
 
+    fn push_many(&self, _: Entry, batches: Vec<Batch>) -> Answer<Vec<Option<PushReply>>> {
+        let replies = batches.iter().map(|batch| Some(PushReply::Ok(GenerationNumber(batch.header().seq))));
+        self.answer("push many".into(), replies.collect())
+    }
+
+    fn changes(&self, _: Entry, request: role_api::ChangesRequest) -> Answer<Option<role_api::ChangesReply>> {
+        let reply = |mark: &storage::LogMark| {
+            let head = storage::HeadChanges { mark: *mark, held_from: TimestampMs(0), appended_from: None };
+            role_api::ChangesReply { reply: held(), vouched: Vec::new(), head }
+        };
+        self.answer("changes".into(), request.since.first().map(reply))
+    }
+
     fn series_index(&self) -> Option<Arc<dyn SeriesIndex>> {
         self.index.clone()
     }

@@ -32,23 +32,36 @@ const CONCURRENCY_MEMORY: DurationMs = DurationMs::secs(1);
 pub(crate) enum Coalesce {
     No,
     Yes,
+    /// With several groups, they are also held for other requests.
+    Hold,
 }
 
 /// The batch of one request that waits to be sent with others.
-struct PendingPart {
-    request: RequestId,
-    batch: Batch,
+pub(super) struct PendingPart {
+    pub(super) request: RequestId,
+    pub(super) batch: Batch,
 }
 
 /// Parts that will be sent as one batch.
-struct PendingBatch {
+pub(super) struct PendingBatch {
     group: GroupId,
     parts: Vec<PendingPart>,
     /// Upper bound for the size of the combined batch.
-    bytes: usize,
+    pub(super) bytes: usize,
+    /// Held requests do not count as concurrent, or busy senders would wait for them.
+    was_held: bool,
 }
 
 impl PendingBatch {
+    pub(super) fn held(group: GroupId) -> PendingBatch {
+        PendingBatch { group, parts: Vec::new(), bytes: 0, was_held: true }
+    }
+
+    pub(super) fn push(&mut self, part: PendingPart) {
+        self.bytes += part.batch.joined_bytes_max();
+        self.parts.push(part);
+    }
+
     fn remove(&mut self, request: RequestId) {
         self.parts.retain(|part| part.request != request);
         self.bytes = self.parts.iter().map(|part| part.batch.joined_bytes_max()).sum();
@@ -78,7 +91,8 @@ pub(super) type Key = (GroupId, TenantId);
 
 /// A batch in flight that was made of the parts of these requests.
 struct CombinedRequest {
-    key: Key,
+    /// Under which its requests count as concurrent.
+    key: Option<Key>,
     requests: Vec<RequestId>,
     /// Whether it holds more than one part.
     is_combined: bool,
@@ -190,13 +204,12 @@ impl Coalescer {
             None => {
                 let number = self.next_number;
                 self.next_number += 1;
-                let batch = PendingBatch { group, parts: Vec::new(), bytes: 0 };
+                let batch = PendingBatch { group, parts: Vec::new(), bytes: 0, was_held: false };
                 let pending = Pending { number, batch, is_late: false, _timer: FlushTimer(start_timer(number)) };
                 &mut self.pending.entry(key.clone()).or_insert(pending).batch
             }
         };
-        batch.parts.push(part);
-        batch.bytes += bytes;
+        batch.push(part);
         if batch.parts.len() >= expected {
             complete.extend(self.pending.remove(&key).map(|pending| pending.batch));
         }
@@ -257,8 +270,8 @@ impl Coalescer {
         self.combined.retain(|id, combined| {
             let before = combined.requests.len();
             combined.requests.retain(|other| *other != request);
-            if combined.requests.len() < before {
-                ended.push((combined.key.clone(), before - combined.requests.len()));
+            if let Some(key) = combined.key.as_ref().filter(|_| combined.requests.len() < before) {
+                ended.push((key.clone(), before - combined.requests.len()));
             }
             if combined.requests.is_empty() {
                 unused.push(*id);
@@ -272,7 +285,9 @@ impl Coalescer {
     /// Takes a combined request whose outcome is known.
     fn take_combined(&mut self, id: RequestId) -> Option<CombinedRequest> {
         let combined = self.combined.remove(&id)?;
-        self.requests_ended(&combined.key, combined.requests.len());
+        if let Some(key) = &combined.key {
+            self.requests_ended(key, combined.requests.len());
+        }
         Some(combined)
     }
 
@@ -318,7 +333,7 @@ impl Inner {
 
     /// Removes a request that its caller has abandoned from everything that is coalesced.
     pub(super) fn cancel(&mut self, request: RequestId) -> Vec<Effect<Batch>> {
-        let freed = self.coalescing.remove_pending(request);
+        let freed = self.coalescing.remove_pending(request) + self.held.remove(request);
         self.core.release(freed);
         let unused = self.coalescing.remove_combined(request);
         unused.into_iter().flat_map(|id| self.core.abandon(id)).collect()
@@ -372,16 +387,23 @@ impl Outgoing {
         complete.into_iter().for_each(|batch| self.flush(inner, batch));
     }
 
-    /// Sends a pending batch. Combining copies its bytes, at most 1 MiB, under the lock.
+    /// Sends a pending batch, and the held ones of its group.
     fn flush(self: &Arc<Outgoing>, inner: &mut Inner, pending: PendingBatch) {
-        let PendingBatch { group, parts, bytes } = pending;
+        let mut effects = self.release(inner, pending.group);
+        effects.extend(self.combine(inner, pending));
+        self.carry_out(inner, effects, None);
+    }
+
+    /// Submits a pending batch. Combining copies its bytes, at most 1 MiB, under the lock.
+    pub(super) fn combine(&self, inner: &mut Inner, pending: PendingBatch) -> Vec<Effect<Batch>> {
+        let PendingBatch { group, parts, bytes, was_held } = pending;
         inner.core.release(bytes);
         let id = inner.request_id();
         let is_combined = parts.len() > 1;
         let count = parts.len() as u64;
         let (requests, mut batches): (Vec<_>, Vec<_>) =
             parts.into_iter().map(|part| (part.request, part.batch)).unzip();
-        let Some(key) = batches.first().map(|batch| (group, batch.tenant().clone())) else { return };
+        let key = batches.first().filter(|_| !was_held).map(|batch| (group, batch.tenant().clone()));
         inner.coalescing.combined.insert(id, CombinedRequest { key, requests, is_combined });
         if is_combined {
             let mut joined = Vec::with_capacity(bytes);
@@ -392,15 +414,10 @@ impl Outgoing {
         }
         let Some(batch) = batches.pop() else {
             debug_assert!(false, "the combined batch is invalid");
-            inner.separate(id);
-            return;
+            return inner.separate(id);
         };
-        match inner.core.submit(id, vec![(group, batch)], self.now()) {
-            Ok(effects) => {
-                self.carry_out(inner, effects, None);
-            }
-            // Unreachable: the same number of bytes was reserved before, and groups are never removed.
-            Err(_) => inner.on_outcome(id, Outcome::Retry(FailureReason::Overload)),
-        }
+        let submitted = inner.core.submit(id, vec![(group, batch)], self.now());
+        // It cannot fail: the same number of bytes was reserved before, and groups are never removed.
+        submitted.unwrap_or_else(|_| vec![Effect::Done(id, Outcome::Retry(FailureReason::Overload))])
     }
 }

@@ -24,9 +24,10 @@ pub(crate) enum Event {
     SendAlone,
 }
 
-/// The latest failures that replicas replied with, for error messages.
+/// The acknowledgements of replicas, and their latest failures for error messages.
 #[derive(Debug, Default)]
-pub(crate) struct Failures {
+pub(crate) struct Replies {
+    pub(crate) acknowledged: Vec<(GroupId, ReplicaId)>,
     pub(crate) unavailable: Option<String>,
     pub(crate) limit_bytes: Option<usize>,
     pub(crate) rejected: Option<String>,
@@ -35,7 +36,7 @@ pub(crate) struct Failures {
 /// The events of one request. There is at most one per batch and replica, and one at the end of each batch.
 #[derive(Default)]
 pub(crate) struct EventQueue {
-    events: Mutex<(Vec<Event>, Failures)>,
+    events: Mutex<(Vec<Event>, Replies)>,
     pub(crate) wake: Notify,
 }
 
@@ -49,12 +50,12 @@ impl EventQueue {
         std::mem::take(&mut self.events.lock().0)
     }
 
-    pub(crate) fn take_failures(&self) -> Failures {
+    pub(crate) fn take_replies(&self) -> Replies {
         std::mem::take(&mut self.events.lock().1)
     }
 
-    pub(super) fn note_reply(&self, from: &ReplicaId, reply: &Result<PushReply, Unanswered>) {
-        let Failures { unavailable, limit_bytes, rejected } = &mut self.events.lock().1;
+    pub(super) fn note_reply(&self, group: GroupId, from: &ReplicaId, reply: &Result<PushReply, Unanswered>) {
+        let Replies { acknowledged, unavailable, limit_bytes, rejected } = &mut self.events.lock().1;
         match reply {
             Err(error) => *unavailable = Some(format!("{from}: {error}")),
             Ok(PushReply::NotNow(_)) => {
@@ -64,7 +65,8 @@ impl EventQueue {
             Ok(PushReply::Full { limit_bytes: limit }) => *limit_bytes = Some(*limit),
             Ok(PushReply::Refused(reason)) => *rejected = Some(format!("{from}: {reason}")),
             Ok(PushReply::Limited { why, .. }) => *unavailable = Some(format!("{from}: {why}")),
-            Ok(PushReply::Ok(_) | PushReply::Stale(_) | PushReply::Sealed(_) | PushReply::Need(_)) => {}
+            Ok(PushReply::Ok(_)) => acknowledged.push((group, from.clone())),
+            Ok(PushReply::Stale(_) | PushReply::Sealed(_) | PushReply::Need(_)) => {}
         }
     }
 }

@@ -13,6 +13,7 @@ use remote_write::{WriteRequest, v2};
 use storage::AppendError;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+use writer::Urgency;
 
 use super::{HeldRequest, status};
 use crate::Distributor;
@@ -156,7 +157,9 @@ impl Distributor {
                 Message::V1 => {
                     let source = &WriteRequest::new(&bytes);
                     reserve(source.memory_bytes())?;
-                    runtime.block_on(this.store(tenant, &client, &FilteredRequest { source, plan }, now))?.outcome
+                    runtime
+                        .block_on(this.store(tenant, &client, Urgency::Urgent, &FilteredRequest { source, plan }, now))?
+                        .outcome
                 }
                 Message::V2 => {
                     let zeros = this.start_zeros(&tenant.id, now);
@@ -167,7 +170,8 @@ impl Distributor {
                     reserve(request.memory_bytes())?;
                     zeros.iter().for_each(|zeros| request.add_zeros(zeros));
                     let filtered = FilteredRequest { source: &request, plan };
-                    let mut outcome = runtime.block_on(this.store(tenant, &client, &filtered, now))?.outcome;
+                    let mut outcome =
+                        runtime.block_on(this.store(tenant, &client, Urgency::Urgent, &filtered, now))?.outcome;
                     zeros.iter().for_each(|zeros| zeros.finish(&mut outcome));
                     outcome
                 }

@@ -474,3 +474,19 @@ async fn members_notice_a_peer_whose_disk_is_full() {
     group.disks[2].set_capacity(None);
     until("it keeps up again", || keeps_up(2)).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn batches_of_one_call_share_a_sync_and_each_has_its_own_reply() {
+    let mut group = TestGroup::new();
+    let node = group.node(0);
+    assert!(group.write(&[0], &[(99, NOW, 1.0)]).await);
+    let syncs = || node.shared.syncs.load(std::sync::atomic::Ordering::Relaxed);
+    let before = syncs();
+    let batches = (0..50).map(|n| group.batch(n != 7, &[(n, NOW, 1.0)])).collect();
+    let replies = role_api::Member::push_many(&*node, group.entry.clone(), batches).await.unwrap();
+    assert_eq!(replies[7], Some(PushReply::Need(vec![series(7)])));
+    assert_eq!(replies.iter().filter(|reply| matches!(reply, Some(PushReply::Ok(_)))).count(), 49);
+    assert_eq!(group.read(0).await.len(), 50);
+    // A log thread that is still awake takes the first batches early.
+    assert!((1..10).contains(&(syncs() - before)));
+}

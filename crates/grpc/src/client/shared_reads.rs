@@ -1,0 +1,87 @@
+//! Sends the small reads for one replica in rounds, with one call for each round.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster::ClusterMap;
+use futures::FutureExt;
+use replication::Entry;
+use role_api::{ChangesReply, ChangesRequest, ReadScope, Reads, RoundLimits, Rounds, Unanswered};
+use storage::SelectRequest;
+
+use super::Link;
+use super::member::client;
+use crate::SELECTIONS_MAX;
+
+/// How long a round waits for the answer to the round before it, if the cluster has several groups.
+const WAIT_MAX: Duration = Duration::from_millis(50);
+
+/// A response for each request. Empty if the replica has an earlier version.
+type Responses<R> = Result<Arc<Vec<R>>, Unanswered>;
+
+/// Rules have rounds of their own, so that no dashboard delays them.
+#[derive(Default)]
+pub(super) struct SharedReads {
+    of_requests: ReadRounds,
+    of_rules: ReadRounds,
+}
+
+#[derive(Default)]
+struct ReadRounds {
+    selections: Rounds<Entry, SelectRequest, Responses<Vec<Bytes>>>,
+    changes: Rounds<Entry, ChangesRequest, Responses<Option<ChangesReply>>>,
+}
+
+/// With one group, a read takes few calls, and only reads that begin together share one.
+pub(super) fn round_limits(map: &ClusterMap) -> RoundLimits {
+    let wait_max = if map.groups_with_samples().nth(1).is_some() { WAIT_MAX } else { Duration::ZERO };
+    RoundLimits { wait_max, requests_max: SELECTIONS_MAX }
+}
+
+impl SharedReads {
+    /// The messages of the response. Empty if the selection needs a call of its own.
+    pub(super) async fn select(
+        &self,
+        link: Arc<Link>,
+        limits: RoundLimits,
+        entry: Entry,
+        request: SelectRequest,
+    ) -> Result<Vec<Bytes>, Unanswered> {
+        let send = |entry, requests| select_many(link, entry, requests).boxed();
+        let (responses, at) = self.rounds().selections.join(entry, request, limits, send).await;
+        Ok(responses?.get(at).cloned().unwrap_or_default())
+    }
+
+    /// `None` if the request needs a call of its own.
+    pub(super) async fn changes(
+        &self,
+        link: Arc<Link>,
+        limits: RoundLimits,
+        entry: Entry,
+        request: ChangesRequest,
+    ) -> Result<Option<ChangesReply>, Unanswered> {
+        let send = |entry, requests| changes_many(link, entry, requests).boxed();
+        let (responses, at) = self.rounds().changes.join(entry, request, limits, send).await;
+        Ok(responses?.get(at).cloned().flatten())
+    }
+
+    fn rounds(&self) -> &ReadRounds {
+        match ReadScope::current().map(|scope| scope.reads) {
+            Some(Reads::OfRuleGroup) => &self.of_rules,
+            Some(Reads::OfRequest) | None => &self.of_requests,
+        }
+    }
+}
+
+async fn select_many(link: Arc<Link>, entry: Entry, requests: Vec<SelectRequest>) -> Responses<Vec<Bytes>> {
+    let timeout = requests.iter().map(|request| link.time_for(request)).max().unwrap_or_default();
+    let request = link.framed(&(entry, requests), timeout);
+    link.many("SelectMany", timeout, client(&link).select_many(request)).await.map(Arc::new)
+}
+
+async fn changes_many(link: Arc<Link>, entry: Entry, requests: Vec<ChangesRequest>) -> Responses<Option<ChangesReply>> {
+    let timeout = link.limits.short_timeout;
+    let request = link.framed(&(entry, requests), timeout);
+    link.many("ChangesMany", timeout, client(&link).changes_many(request)).await.map(Arc::new)
+}

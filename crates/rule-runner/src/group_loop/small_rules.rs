@@ -1,0 +1,61 @@
+//! Runs the queries of consecutive small rules together, so that they share their calls to each group of ingesters.
+//!
+//! None of these rules reads an earlier one of them, and their results are processed in order. So the outcome is that of an
+//! evaluation one after another.
+
+use futures::StreamExt;
+use futures::stream::FuturesOrdered;
+use role_api::ReadScope;
+use rules::TimeNs;
+use tokio::time::Instant;
+
+use super::{GroupLoop, RuleAnswer};
+
+/// Each takes a place for queries.
+const RULES_MAX: usize = 8;
+/// Limits the memory of the queries.
+const SERIES_MAX: usize = 2000;
+
+impl GroupLoop {
+    /// The batches of the next evaluation, in which small rules are joined.
+    pub(super) fn joined_batches(&self) -> Vec<Vec<usize>> {
+        let mut joined: Vec<Vec<usize>> = Vec::new();
+        for batch in &self.batches {
+            let can_join = |earlier: &&mut Vec<usize>| {
+                let is_read = batch.iter().flat_map(|rule| &self.reads[*rule]).any(|read| earlier.contains(read));
+                self.are_small(earlier) && self.are_small(batch) && !is_read && earlier.len() + batch.len() <= RULES_MAX
+            };
+            match joined.last_mut().filter(can_join) {
+                Some(earlier) => earlier.extend(batch),
+                None => joined.push(batch.clone()),
+            }
+        }
+        joined
+    }
+
+    pub(super) fn are_small(&self, batch: &[usize]) -> bool {
+        batch.len() <= RULES_MAX && batch.iter().all(|rule| self.is_small[*rule])
+    }
+
+    /// Remembers for the next evaluation whether a rule is small.
+    pub(super) fn record_size(&mut self, answer: &RuleAnswer) {
+        let series = || answer.trace.slices().iter().flat_map(|slice| &slice.tasks).map(|task| task.series).sum();
+        self.is_small[answer.rule] = ReadScope::spans_groups() && answer.result.is_ok() && SERIES_MAX >= series();
+    }
+
+    /// Returns the duration of all rules in seconds.
+    pub(super) async fn evaluate_small(&mut self, batch: &[usize], at: TimeNs) -> f64 {
+        let started = Instant::now();
+        let queries = FuturesOrdered::from_iter(batch.iter().map(|rule| self.query(*rule, at)));
+        let answers: Vec<RuleAnswer> = queries.collect().await;
+        answers.iter().for_each(|answer| self.record_size(answer));
+        // The queries have overlapped, and their durations should add up to that of the group.
+        let summed: f64 = answers.iter().map(|answer| answer.seconds).sum();
+        let share = (started.elapsed().as_secs_f64() / summed).min(1.0);
+        let mut of_rules = 0.0;
+        for answer in answers {
+            of_rules += self.act_on_answer(RuleAnswer { seconds: answer.seconds * share, ..answer }, at).await;
+        }
+        of_rules
+    }
+}

@@ -1,0 +1,101 @@
+//! The calls to replicas. Batches that leave for a replica at the same moment share one.
+
+use std::sync::Arc;
+
+use batch::{BATCH_BYTES_MAX, Batch};
+use cluster::Replica as ReplicaId;
+use futures::FutureExt;
+use futures::future::Shared;
+use limits::Reservation;
+use replication::Entry;
+use replication::replica::PushReply;
+use role_api::{Answer, Member, Members, Unanswered};
+
+use super::Key;
+
+/// Limits of the batches in one call. They keep the call and its reply well below the 4 MiB of a message.
+const SHARED_BYTES_MAX: usize = 2 * BATCH_BYTES_MAX;
+const SHARED_BATCHES_MAX: usize = 256;
+
+/// A call that sends a batch to a replica, after the definitions that the replica asked for.
+pub(crate) struct PushCall {
+    pub(super) key: Key,
+    pub(super) to: ReplicaId,
+    pub(super) entry: Entry,
+    pub(super) batch: Batch,
+    pub(super) definitions: Option<(Vec<Batch>, Reservation)>,
+    pub(super) number: u64,
+    /// The call that carries this batch among others, and its position there.
+    pub(super) shared: Option<(Shared<Answer<Arc<Vec<Option<PushReply>>>>>, usize)>,
+}
+
+/// The result of a [`PushCall`].
+pub(crate) struct CallResult {
+    pub(super) key: Key,
+    pub(super) from: ReplicaId,
+    pub(super) number: u64,
+    pub(super) reply: Result<PushReply, Unanswered>,
+}
+
+impl PushCall {
+    pub(crate) async fn run(self, members: Arc<dyn Members>) -> CallResult {
+        let key = self.key;
+        let from = self.to.clone();
+        let number = self.number;
+        let reply = match members.member(&self.to) {
+            Some(member) => self.push(&*member).await,
+            None => Err(Unanswered("its address is unknown".to_owned())),
+        };
+        CallResult { key, from, number, reply }
+    }
+
+    async fn push(self, member: &dyn Member) -> Result<PushReply, Unanswered> {
+        if let Some((replies, at)) = self.shared
+            && let Some(Some(reply)) = replies.await?.get(at)
+        {
+            return Ok(reply.clone());
+        }
+        let (definitions, _reserved) = self.definitions.unzip();
+        for definition in definitions.unwrap_or_default() {
+            match member.push(self.entry.clone(), definition).await {
+                Ok(PushReply::Ok(_)) => {}
+                other => return other,
+            }
+        }
+        member.push(self.entry, self.batch).await
+    }
+}
+
+/// Lets calls to the same replica share one. That is sent when the first of them runs, and cancelled with the last.
+pub(super) fn share(calls: &mut [PushCall], members: &Arc<dyn Members>) {
+    calls.sort_by(|a, b| a.to.cmp(&b.to));
+    let mut rest = calls;
+    while !rest.is_empty() {
+        let (sharing, later) = rest.split_at_mut(sharing_count(rest).max(1));
+        rest = later;
+        let [first, _, ..] = &*sharing else { continue };
+        let to = first.to.clone();
+        let entry = first.entry.clone();
+        let batches = sharing.iter().map(|call| call.batch.clone()).collect();
+        let members = members.clone();
+        let replies = async move {
+            let Some(member) = members.member(&to) else { return Ok(Arc::default()) };
+            member.push_many(entry, batches).await.map(Arc::new)
+        };
+        let replies = replies.boxed().shared();
+        for (at, call) in sharing.iter_mut().enumerate() {
+            call.shared = Some((replies.clone(), at));
+        }
+    }
+}
+
+/// How many of the first calls can share one.
+fn sharing_count(calls: &[PushCall]) -> usize {
+    let mut bytes = 0;
+    let fits = |call: &&PushCall| {
+        bytes += call.batch.bytes().len();
+        let is_same = call.to == calls[0].to && call.entry == calls[0].entry;
+        is_same && call.definitions.is_none() && bytes <= SHARED_BYTES_MAX
+    };
+    calls.iter().take(SHARED_BATCHES_MAX).take_while(fits).count()
+}

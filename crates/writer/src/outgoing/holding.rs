@@ -1,0 +1,117 @@
+//! Holds the batches of senders that are in no hurry, so that they leave together.
+//!
+//! Each request has samples for all groups, so it would call every ingester. Held batches leave when their group has enough
+//! samples, with any other batch for that group, or when the wait is over. Those of one tenant are combined.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use batch::Batch;
+use cluster::GroupId;
+use model::TenantId;
+use process::task;
+use replication::writer::{Effect, RequestId};
+use tracing::Instrument as _;
+
+use super::coalescing::{PendingBatch, PendingPart};
+use super::{Inner, Outgoing};
+
+/// With this many samples, storing them costs a group more than the calls.
+const SAMPLES_MAX: usize = 1000;
+/// The wait for each group but the first.
+const WAIT_PER_GROUP: Duration = Duration::from_millis(20);
+/// The longest time that a request waits for others.
+pub const HOLD_TIME_MAX: Duration = Duration::from_millis(200);
+
+/// Their bytes count as in flight.
+#[derive(Default)]
+pub(super) struct HeldBatches {
+    by_group: BTreeMap<GroupId, Vec<PendingPart>>,
+    has_timer: bool,
+    /// Number of values of [`Shortage`].
+    shortages: usize,
+}
+
+/// No request is held until this is dropped.
+pub struct Shortage<'a>(&'a Outgoing);
+
+impl Drop for Shortage<'_> {
+    fn drop(&mut self) {
+        self.0.inner.lock().held.shortages -= 1;
+    }
+}
+
+impl HeldBatches {
+    pub(super) fn has_shortage(&self) -> bool {
+        self.shortages > 0
+    }
+
+    /// Removes the batches of a request. Returns how many bytes that frees.
+    pub(super) fn remove(&mut self, request: RequestId) -> usize {
+        let removed = self.by_group.values_mut().flat_map(|parts| parts.extract_if(.., |part| part.request == request));
+        removed.map(|part| part.batch.joined_bytes_max()).sum()
+    }
+}
+
+impl Outgoing {
+    /// Zero with one group.
+    pub(super) fn hold_time(&self) -> Duration {
+        (WAIT_PER_GROUP * (self.group_count() as u32 - 1)).min(HOLD_TIME_MAX)
+    }
+
+    pub(crate) fn shortage(self: &Arc<Outgoing>) -> Shortage<'_> {
+        let mut inner = self.inner.lock();
+        inner.held.shortages += 1;
+        self.release_all(&mut inner);
+        Shortage(self)
+    }
+
+    /// The caller has reserved the part's bytes.
+    pub(super) fn hold(
+        self: &Arc<Outgoing>,
+        inner: &mut Inner,
+        group: GroupId,
+        part: PendingPart,
+        hold_time: Duration,
+    ) -> Vec<Effect<Batch>> {
+        let parts = inner.held.by_group.entry(group).or_default();
+        parts.push(part);
+        if parts.iter().map(|part| part.batch.sample_count()).sum::<usize>() >= SAMPLES_MAX {
+            return self.release(inner, group);
+        }
+        if !std::mem::replace(&mut inner.held.has_timer, true) {
+            let this = Arc::downgrade(self);
+            let timer = async move {
+                tokio::time::sleep(hold_time).await;
+                let Some(this) = this.upgrade() else { return };
+                let mut inner = this.inner.lock();
+                inner.held.has_timer = false;
+                this.release_all(&mut inner);
+            };
+            task::spawn_short_on(&self.runtime, timer.in_current_span());
+        }
+        Vec::new()
+    }
+
+    /// Submits the held batches of a group.
+    pub(super) fn release(&self, inner: &mut Inner, group: GroupId) -> Vec<Effect<Batch>> {
+        let mut by_tenant = BTreeMap::<TenantId, PendingBatch>::new();
+        let mut complete = Vec::new();
+        for part in inner.held.by_group.remove(&group).unwrap_or_default() {
+            let batch = by_tenant.entry(part.batch.tenant().clone()).or_insert_with(|| PendingBatch::held(group));
+            if batch.bytes + part.batch.joined_bytes_max() > self.limits.coalesce.bytes_max {
+                complete.push(std::mem::replace(batch, PendingBatch::held(group)));
+            }
+            batch.push(part);
+        }
+        complete.into_iter().chain(by_tenant.into_values()).flat_map(|batch| self.combine(inner, batch)).collect()
+    }
+
+    fn release_all(self: &Arc<Outgoing>, inner: &mut Inner) {
+        while let Some(group) = inner.held.by_group.keys().next().copied() {
+            let effects = self.release(inner, group);
+            self.carry_out(inner, effects, None);
+        }
+    }
+}
