@@ -3,7 +3,7 @@ SHELL := /bin/bash
 CACHE := $(if $(XDG_CACHE_HOME),$(XDG_CACHE_HOME),$(HOME)/.cache)
 TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
 
-.PHONY: help build build-benchmark build-profiling install deb archive run setup setup-tests check check-dependencies test test-all just-test test-changed test-seeds test-upgrades check-skipped test-e2e doc differential overload chaos fmt fuzz sim bench bench-check bench-check-process bench-check-promql bench-instructions bench-check-cluster test-compose test-k8s test-portable test-arm64 test-debian13
+.PHONY: help build build-benchmark build-profiling install deb archive run setup setup-tests check check-dependencies test test-all just-test test-changed test-seeds test-upgrades check-skipped test-e2e doc differential overload chaos fmt fuzz sim bench bench-check bench-check-process bench-check-promql bench-instructions bench-check-cluster bench-scale test-compose test-k8s test-portable test-arm64 test-debian13
 
 # Lists the targets that have a description behind `##`.
 help:
@@ -214,7 +214,11 @@ bench-instructions: setup
 
 # A cluster of processes beside one process. Half an hour.
 bench-check-cluster:
-	$(MAKE) bench-check-process PHASES=cluster,cluster500,cluster12
+	$(MAKE) bench-check-process PHASES=cluster,cluster500
+
+bench-scale: setup ## what writes, panels and rules cost with 1, 4 and 16 groups
+	cargo build --release --quiet -p narthex -p benches
+	$(TARGET)/release/bench --phases scale --systems narthex
 
 # The cluster of deploy/compose under docker-compose, with containers killed; as root. deploy/compose/README.md says more.
 test-compose: setup ## test the cluster of deploy/compose, as root

@@ -29,7 +29,7 @@ struct Aim {
     bound: Bound,
 }
 
-const AIMS: [Aim; 44] = [
+const AIMS: [Aim; 43] = [
     aim(Phase::Write1, "samples per CPU-second", Some(Kind::VictoriaMetrics), Bound::AtLeast(1.0)),
     aim(Phase::Write1, "samples per CPU-second", Some(Kind::Prometheus), Bound::AtLeast(5.0)),
     aim(Phase::Write10, "samples per CPU-second", Some(Kind::VictoriaMetrics), Bound::AtLeast(1.0)),
@@ -73,10 +73,6 @@ const AIMS: [Aim; 44] = [
     three(Phase::Fill, FILLED, None, Bound::AtMost(60.0)),
     three(Phase::Cluster, WRITER, None, Bound::AtMost(100.0)),
     three(Phase::Cluster, WRITER_OF_TWO, None, Bound::AtMost(100.0)),
-    Aim {
-        of: Some(Kind::Cluster12),
-        ..aim(Phase::Cluster12, "CPU per sample", Some(Kind::Cluster3), Bound::AtMost(1.15))
-    },
 ];
 
 const WIRE: &str = "bytes on the wire per sample and replica";

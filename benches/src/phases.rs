@@ -100,14 +100,12 @@ pub enum Phase {
     Cluster,
     /// The same with 500 samples per request.
     Cluster500,
-    /// Remote write to twelve and to three ingesters.
-    Cluster12,
     /// An ingester that has lost its disk copies all samples from the others.
     Fill,
     /// An ingester is away until its peers have cut their logs.
     Away,
-    /// Remote write and queries while a cluster grows from three to twelve ingesters.
-    Growth,
+    /// The same writes, panels and rules in clusters of 1, 4 and 16 groups.
+    Scale,
     /// One aggregation over more and more groups, in heads and in blocks, and beside Thanos.
     Groups,
     /// Clusters of Narthex, VictoriaMetrics and Thanos with three replicas each.
@@ -115,7 +113,7 @@ pub enum Phase {
 }
 
 impl Phase {
-    pub const ALL: [Phase; 28] = [
+    pub const ALL: [Phase; 27] = [
         Phase::Write1,
         Phase::Query,
         Phase::Dashboards,
@@ -138,10 +136,9 @@ impl Phase {
         Phase::Recent,
         Phase::Cluster,
         Phase::Cluster500,
-        Phase::Cluster12,
         Phase::Fill,
         Phase::Away,
-        Phase::Growth,
+        Phase::Scale,
         Phase::Groups,
         Phase::Replicas,
     ];
@@ -151,10 +148,9 @@ impl Phase {
             self,
             Phase::Cluster
                 | Phase::Cluster500
-                | Phase::Cluster12
                 | Phase::Fill
                 | Phase::Away
-                | Phase::Growth
+                | Phase::Scale
                 | Phase::Groups
                 | Phase::Replicas
         )
@@ -183,9 +179,8 @@ impl Phase {
             Phase::PromqlBlocks => "promql-blocks",
             Phase::Cluster => "cluster",
             Phase::Cluster500 => "cluster500",
-            Phase::Cluster12 => "cluster12",
             Phase::Fill => "fill",
-            Phase::Growth => "growth",
+            Phase::Scale => "scale",
             Phase::Groups => "groups",
             Phase::History => "history",
             Phase::ObjectStore => "object-store",

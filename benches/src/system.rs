@@ -22,8 +22,6 @@ pub enum Kind {
     VictoriaMetrics,
     /// Narthex as a cluster with three ingesters in one group.
     Cluster3,
-    /// Narthex as a cluster with twelve ingesters in four groups.
-    Cluster12,
     /// Narthex as a cluster whose groups have one ingester each.
     Groups,
     /// Narthex with `--compactor.format=parquet`.
@@ -50,7 +48,6 @@ impl Kind {
             Kind::Prometheus => "prometheus",
             Kind::VictoriaMetrics => "victoriametrics",
             Kind::Cluster3 => "cluster-3",
-            Kind::Cluster12 => "cluster-12",
             Kind::Groups => "groups",
             Kind::Parquet => "narthex-parquet",
             Kind::Baseline => "baseline",
@@ -63,13 +60,9 @@ impl Kind {
     /// The name of the program.
     pub fn name(self) -> &'static str {
         match self {
-            Kind::Narthex
-            | Kind::NarthexInterval
-            | Kind::Cluster3
-            | Kind::Cluster12
-            | Kind::Groups
-            | Kind::Parquet
-            | Kind::Baseline => "Narthex",
+            Kind::Narthex | Kind::NarthexInterval | Kind::Cluster3 | Kind::Groups | Kind::Parquet | Kind::Baseline => {
+                "Narthex"
+            }
             Kind::Prometheus => "Prometheus",
             Kind::VictoriaMetrics | Kind::VictoriaCluster => "VictoriaMetrics",
             Kind::Thanos | Kind::Gateway => "Thanos",
@@ -132,13 +125,9 @@ impl System {
     /// `narthex` is the path of Narthex.
     pub fn find(kind: Kind, narthex: &Path) -> Result<System> {
         let (binary, packaged) = match kind {
-            Kind::Narthex
-            | Kind::NarthexInterval
-            | Kind::Cluster3
-            | Kind::Cluster12
-            | Kind::Groups
-            | Kind::Parquet
-            | Kind::Baseline => (narthex.to_path_buf(), String::new()),
+            Kind::Narthex | Kind::NarthexInterval | Kind::Cluster3 | Kind::Groups | Kind::Parquet | Kind::Baseline => {
+                (narthex.to_path_buf(), String::new())
+            }
             Kind::Prometheus => match harness::variable("NARTHEX_PROMETHEUS") {
                 Some(path) => (PathBuf::from(path), String::new()),
                 None => peer("prometheus", "NARTHEX_PEER_PROMETHEUS")?,
@@ -175,8 +164,7 @@ impl System {
         let mode = match self.kind {
             Kind::Narthex | Kind::Prometheus | Kind::VictoriaMetrics => "",
             Kind::NarthexInterval => ", --wal.sync=interval",
-            Kind::Cluster3 => ", cluster of 3 ingesters",
-            Kind::Cluster12 => ", cluster of 12 ingesters",
+            Kind::Cluster3 => ", groups of 3 ingesters",
             Kind::Groups => ", groups of one ingester",
             Kind::Parquet => ", Parquet blocks",
             Kind::Baseline => ", baseline",
@@ -260,7 +248,7 @@ impl System {
                     command.arg(format!("-promscrape.config={config}"));
                 }
             }
-            Kind::Cluster3 | Kind::Cluster12 | Kind::Groups | Kind::VictoriaCluster | Kind::Thanos | Kind::Gateway => {
+            Kind::Cluster3 | Kind::Groups | Kind::VictoriaCluster | Kind::Thanos | Kind::Gateway => {
                 bail!("a cluster is no single process")
             }
         }

@@ -21,8 +21,8 @@ struct Arguments {
     #[arg(long, default_value = "full")]
     scale: Scale,
     /// Only these phases: write1, query, dashboards, restart, write10, scrape, blocks, rules, forward, otlp, window, sizes,
-    /// churn, tenants, moving, promql, promql-blocks, history, object-store, recent, cluster, cluster500, cluster12,
-    /// fill, away, growth, groups, replicas.
+    /// churn, tenants, moving, promql, promql-blocks, history, object-store, recent, cluster, cluster500,
+    /// fill, away, scale, groups, replicas.
     #[arg(long, value_delimiter = ',')]
     phases: Vec<Phase>,
     /// Only these systems: narthex, narthex-interval, prometheus, victoriametrics. Default: all that are installed.
@@ -129,8 +129,7 @@ fn main() -> Result<ExitCode> {
         bench.run(run, &phases, &mut report)?;
     }
     let mut shown = bench.systems.clone();
-    shown
-        .extend([Kind::Parquet, Kind::Cluster3, Kind::Cluster12, Kind::Groups].map(|kind| bench.narthex.of_kind(kind)));
+    shown.extend([Kind::Parquet, Kind::Cluster3, Kind::Groups].map(|kind| bench.narthex.of_kind(kind)));
     shown.extend(bench.baseline.clone());
     if phases.contains(&Phase::ObjectStore) {
         shown.extend(System::find(Kind::Gateway, &bench.narthex.binary));

@@ -1,4 +1,4 @@
-//! Compares a cluster with a single process, or two clusters: CPU, memory, bytes on the wire and latency of writes, and
+//! Compares a cluster with a single process: CPU, memory, bytes on the wire and latency of writes, and
 //! the CPU of queries.
 
 use std::cell::RefCell;
@@ -19,9 +19,9 @@ use crate::writer::Sent;
 mod away;
 mod fill;
 pub mod groups;
-mod growth;
 mod processes;
 pub mod replicas;
+mod scale;
 mod traffic;
 
 pub(crate) use away::FAILED_WRITES;
@@ -44,10 +44,6 @@ pub(super) const OFF_GRID_MS: i64 = 7_000;
 const SERIES_PER_REQUEST: usize = 5_000;
 const SERIES_PER_STOCK_REQUEST: usize = 500;
 
-/// Connections of the generator in the phase with twelve ingesters. Such a cluster has many senders, whose requests are
-/// combined.
-const SENDERS_OF_MANY: usize = 20;
-
 /// Both systems run during the whole phase and are measured in turns, because the speed of the machine changes within
 /// minutes.
 pub(super) fn measure(bench: &Bench, run: usize, phase: Phase, report: &mut Report) -> Result<()> {
@@ -57,8 +53,8 @@ pub(super) fn measure(bench: &Bench, run: usize, phase: Phase, report: &mut Repo
     if phase == Phase::Away {
         return away::measure(bench, run, report);
     }
-    if phase == Phase::Growth {
-        return growth::measure(bench, run, report);
+    if phase == Phase::Scale {
+        return scale::measure(bench, run, report);
     }
     if phase == Phase::Groups {
         return groups::measure(bench, run, report);
@@ -68,14 +64,10 @@ pub(super) fn measure(bench: &Bench, run: usize, phase: Phase, report: &mut Repo
         return Ok(());
     }
     let (flat, paced) = bench.scale.cluster_minutes;
-    let (kinds, series_per_request) = match phase {
-        Phase::Cluster12 => ([Kind::Cluster3, Kind::Cluster12], SERIES_PER_REQUEST),
-        Phase::Cluster500 => ([Kind::Narthex, Kind::Cluster3], SERIES_PER_STOCK_REQUEST),
-        _ => ([Kind::Narthex, Kind::Cluster3], SERIES_PER_REQUEST),
-    };
+    let series_per_request = if phase == Phase::Cluster500 { SERIES_PER_STOCK_REQUEST } else { SERIES_PER_REQUEST };
     let history = History::recent(if phase == Phase::Cluster500 { flat } else { flat + 2 * paced });
     let fleet = bench.fleet(bench.scale.targets);
-    let systems = kinds.map(|kind| bench.narthex.of_kind(kind));
+    let systems = [Kind::Narthex, Kind::Cluster3].map(|kind| bench.narthex.of_kind(kind));
     let report = RefCell::new(report);
     let mut subjects = Vec::new();
     for system in &systems {
@@ -215,9 +207,6 @@ impl Subject<'_> {
         let mut command = self.bench.generator(self.fleet.targets(), "remote-write");
         add_history(&mut command, self.processes.write_address(), history);
         command.args(["--series-per-request", &series_per_request.to_string()]);
-        if self.phase == Phase::Cluster12 {
-            command.args(["--connections", &SENDERS_OF_MANY.to_string()]);
-        }
         if let Some(rate) = rate {
             command.args(["--rate", &rate.to_string()]);
         }
@@ -278,10 +267,7 @@ impl Subject<'_> {
         }
         let idle = self.processes.idle_cpu()?;
         self.note("CPU milliseconds per second when idle", idle * 1e3, Unit::Number)?;
-        if self.phase != Phase::Cluster12 {
-            self.memory()?;
-        }
-        Ok(())
+        self.memory()
     }
 
     /// Notes the memory of the process with the series, and the growth of the writer's memory since its start.

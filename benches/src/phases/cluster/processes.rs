@@ -27,7 +27,7 @@ const RULERS: usize = 3;
 pub(super) struct Processes {
     /// A single process is the node `all-1`.
     pub(super) cluster: Cluster,
-    folder: PathBuf,
+    pub(super) folder: PathBuf,
     /// Further flags of ingesters.
     ingester_flags: Vec<String>,
 }
@@ -54,38 +54,34 @@ impl Processes {
         fleet: &Fleet,
         ingester_flags: Vec<String>,
     ) -> Result<Processes> {
-        let ingesters = match system.kind {
-            Kind::Cluster3 => 3,
-            Kind::Cluster12 => 12,
-            _ => 0,
-        };
-        let mut processes = Processes::new(bench, system, if ingesters > 0 { RULERS } else { 0 })?;
+        let is_cluster = system.kind == Kind::Cluster3;
+        let mut processes = Processes::new(bench, system, if is_cluster { RULERS } else { 0 })?;
         processes.ingester_flags = ingester_flags;
-        let cluster = &mut processes.cluster;
-        if ingesters == 0 {
+        if is_cluster {
+            processes.start_cluster(3)?;
+        } else {
+            let cluster = &mut processes.cluster;
             let name = cluster.add("all", "")?;
             let command = system.command(&processes.folder, cluster.http(&name), fleet, &Purpose::default())?;
             cluster.launch_command(&name, command)?;
-        } else {
-            cluster.flags = vec!["--cluster.name=bench".to_owned()];
-            for ruler in cluster.names() {
-                cluster.flag(&ruler, format!("--cluster.bootstrap-ingesters={ingesters}"));
-                cluster.flag(&ruler, "--cluster.move-after=5s".to_owned());
-            }
-            cluster.launch_all()?;
-            for role in ["store", "distributor", "querier"] {
-                cluster.add(role, "z1")?;
-            }
-            cluster.flag("querier-1", "--query.max-samples=1000000000".to_owned());
-            cluster.flag("querier-1", "--query.timeout=10m".to_owned());
+            cluster.start_all_unsettled()?;
         }
-        processes.add_ingesters(ingesters)?;
         Ok(processes)
     }
 
-    /// Starts ingesters until there are this many, and waits until all processes are ready.
-    pub(super) fn add_ingesters(&mut self, ingesters: usize) -> Result<()> {
-        for number in self.cluster.running_as("ingester").count() + 1..=ingesters {
+    /// Starts all roles, and waits until they are ready.
+    pub(super) fn start_cluster(&mut self, ingesters: usize) -> Result<()> {
+        let cluster = &mut self.cluster;
+        for ruler in cluster.names() {
+            cluster.flag(&ruler, format!("--cluster.bootstrap-ingesters={ingesters}"));
+        }
+        cluster.launch_all()?;
+        for role in ["store", "distributor", "querier"] {
+            cluster.add(role, "z1")?;
+        }
+        cluster.flag("querier-1", "--query.max-samples=1000000000".to_owned());
+        cluster.flag("querier-1", "--query.timeout=10m".to_owned());
+        for number in 1..=ingesters {
             let name = self.cluster.add("ingester", &zone_in_turn(number))?;
             for flag in &self.ingester_flags {
                 self.cluster.flag(&name, flag.clone());

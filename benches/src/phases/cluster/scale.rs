@@ -1,0 +1,183 @@
+//! What the same writes, panels and rules cost in clusters of 1, 4 and 16 groups.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use harness::{Client, now_ms};
+use rig::cluster::{PATIENCE, metric_values};
+use rig::process::Signal;
+use rig::write::{self, Series};
+use rig::{api, wait};
+
+use super::processes::Processes;
+use crate::phases::{Bench, Phase, STEP_MS};
+use crate::plot::{self, Line, Spacing};
+use crate::report::{Report, Unit};
+use crate::system::Kind;
+
+const GROUPS: [usize; 3] = [1, 4, 16];
+const SENDERS: usize = 20;
+/// Each panel and each rule reads the series of one instance.
+const INSTANCES: usize = 100;
+const SERIES_PER_INSTANCE: usize = 20;
+const HOUR_MS: i64 = 3_600_000;
+/// How long idling, writes and rules are measured.
+const DURATION: Duration = Duration::from_secs(10);
+
+/// Does some work, and returns the number of its units.
+type Work = fn(&Processes) -> Result<f64>;
+
+/// Rules are last, because they keep running.
+const WORKS: [(&str, Work); 4] = [
+    ("1,000 samples", |processes| send_paced(processes, 1, 1000, Duration::from_secs(1))),
+    ("1,000 of small tenants", |processes| send_paced(processes, SENDERS, 500, Duration::from_secs(2))),
+    ("a panel of an hour", ask_panels),
+    ("a rule", evaluate_rules),
+];
+
+#[derive(Clone, Copy, Default)]
+struct Cost {
+    cpu_ms: f64,
+    calls: f64,
+}
+
+pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<()> {
+    let system = bench.narthex.of_kind(Kind::Cluster3);
+    let mut lines = WORKS.map(|(name, _)| Line { name: name.to_owned(), points: Vec::new() });
+    for groups in GROUPS {
+        eprintln!("{}: {groups} groups", Phase::Scale.id());
+        let mut processes = Processes::new(bench, &system, 3)?;
+        start(&mut processes, groups)?;
+        let mut note = |name: &str, cost: Cost| {
+            let phase = Phase::Scale.id();
+            report.note(run, &system, phase, &format!("{groups} groups: CPU for {name}"), cost.cpu_ms, Unit::Millis)?;
+            report.note(run, &system, phase, &format!("{groups} groups: calls for {name}"), cost.calls, Unit::Number)
+        };
+        let idle = cost_of(&processes, Cost::default(), |_| {
+            sleep(DURATION);
+            Ok(DURATION.as_secs_f64())
+        })?;
+        note("an idle second", idle)?;
+        for ((name, work), line) in WORKS.into_iter().zip(&mut lines) {
+            let cost = cost_of(&processes, idle, work)?;
+            note(name, cost)?;
+            line.points.push((groups as f64, cost.cpu_ms));
+        }
+    }
+    plot::write(&bench.work.join("scale.svg"), "CPU of all nodes, ms", "groups", Spacing::Linear, &lines)
+}
+
+/// Starts a cluster, and writes the hour that panels and rules read.
+fn start(processes: &mut Processes, groups: usize) -> Result<()> {
+    let file = processes.folder.join("tenants.yml");
+    let tenants = Vec::from_iter((0..SENDERS).map(|n| format!("t{n}: {{}}"))).join(", ");
+    std::fs::create_dir_all(&processes.folder)?;
+    std::fs::write(&file, format!("{{enabled: true, trust_header: true, tenants: {{{tenants}}}}}"))?;
+    processes.cluster.flags.push(format!("--tenants.file={}", file.display()));
+    processes.cluster.config = format!("rule_files: [{:?}]", processes.folder.join("rules*.yml"));
+    processes.start_cluster(3 * groups)?;
+    processes.cluster.start_all()?;
+    let mut history = series(0..INSTANCES * SERIES_PER_INSTANCE);
+    let first_ms = now_ms() - HOUR_MS;
+    for one in &mut history {
+        one.samples = (0..=HOUR_MS / STEP_MS).map(|step| (first_ms + step * STEP_MS, 1.0)).collect();
+    }
+    write::push_in_slices(&mut Client::new(processes.write_address(), PATIENCE), &history, 10 * STEP_MS)
+}
+
+/// The cost of a unit of work, beyond `idle` for each second. A first pass creates series and opens connections.
+fn cost_of(processes: &Processes, idle: Cost, work: Work) -> Result<Cost> {
+    work(processes)?;
+    let counted_from = Instant::now();
+    let calls_before = total(processes, "", "narthex_grpc_calls_total")?;
+    let began = Instant::now();
+    let cpu_before = processes.cpu()?;
+    let units = work(processes)?;
+    let cpu_ms = (processes.cpu()? - cpu_before) * 1e3 - idle.cpu_ms * began.elapsed().as_secs_f64();
+    let idle_calls = idle.calls * counted_from.elapsed().as_secs_f64();
+    let calls = total(processes, "", "narthex_grpc_calls_total")? - calls_before - idle_calls;
+    Ok(Cost { cpu_ms: cpu_ms / units, calls: calls / units })
+}
+
+/// The sum of a metric over the nodes whose names begin with `prefix`.
+fn total(processes: &Processes, prefix: &str, metric: &str) -> Result<f64> {
+    let mut sum = 0.0;
+    for name in processes.cluster.names().iter().filter(|name| name.starts_with(prefix)) {
+        sum += metric_values(&processes.cluster.text(name, "/metrics")?, metric)?.iter().sum::<f64>();
+    }
+    Ok(sum)
+}
+
+fn series(numbers: std::ops::Range<usize>) -> Vec<Series> {
+    let one =
+        |n: usize| Series::new("m", &[("instance", &(n / SERIES_PER_INSTANCE).to_string()), ("n", &n.to_string())]);
+    numbers.map(|n| one(n).with_sample(now_ms(), 1.0)).collect()
+}
+
+fn query_of(instance: usize) -> String {
+    format!("sum(avg_over_time(m{{instance=\"{instance}\"}}[10m]))")
+}
+
+/// Runs `work` with each number below `count`, all at the same time.
+fn at_once(count: usize, work: impl Fn(usize) -> Result<()> + Sync) -> Result<()> {
+    let work = &work;
+    std::thread::scope(|scope| {
+        let threads = Vec::from_iter((0..count).map(|number| scope.spawn(move || work(number))));
+        threads.into_iter().try_for_each(|thread| thread.join().expect("the work does not panic"))
+    })
+}
+
+/// Each sender writes `size` samples in each `interval`. The senders take turns.
+fn send_paced(processes: &Processes, tenants: usize, size: usize, interval: Duration) -> Result<f64> {
+    let address = processes.write_address();
+    let requests = SENDERS * (DURATION.as_millis() / interval.as_millis()) as usize;
+    let began = Instant::now();
+    at_once(SENDERS, |sender| {
+        let mut client = Client::new(address, PATIENCE).with_header("X-Scope-OrgID", &format!("t{}", sender % tenants));
+        for request in (sender..requests).step_by(SENDERS) {
+            sleep(DURATION.mul_f64(request as f64 / requests as f64).saturating_sub(began.elapsed()));
+            write::push(&mut client, &series(sender * size..(sender + 1) * size))?;
+        }
+        Ok(())
+    })?;
+    Ok((requests * size) as f64 / 1000.0)
+}
+
+/// Six at a time, as a browser asks.
+fn ask_panels(processes: &Processes) -> Result<f64> {
+    let address = processes.query_address();
+    let range = api::Range { start_ms: now_ms() - HOUR_MS, end_ms: now_ms(), step_ms: STEP_MS };
+    at_once(6, |browser| {
+        let mut client = Client::new(address, PATIENCE).with_header("Cache-Control", "no-store");
+        for panel in 0..INSTANCES {
+            let found = api::query_range(&mut client, &query_of((panel + 16 * browser) % INSTANCES), &range)?;
+            let mut values = found.answer.series().iter().flat_map(|series| &series.samples).map(|point| point.1);
+            let is_right = !found.answer.is_empty() && values.all(|value| value == SERIES_PER_INSTANCE as f64);
+            ensure!(is_right && found.annotations.is_empty(), "{found:?}");
+        }
+        Ok(())
+    })?;
+    Ok((6 * INSTANCES) as f64)
+}
+
+/// Groups of ten rules, which the first pass loads.
+fn evaluate_rules(processes: &Processes) -> Result<f64> {
+    let evaluations = || total(processes, "ruler", "prometheus_rule_evaluations_total");
+    let file = processes.folder.join("rules.yml");
+    if !file.exists() {
+        let rule = |n: usize| serde_json::json!({"record": format!("r{n}"), "expr": query_of(n)});
+        let group = |first: usize| {
+            let rules = Vec::from_iter((first..first + 10).map(rule));
+            serde_json::json!({"name": format!("g{first}"), "interval": "5s", "rules": rules})
+        };
+        let groups = Vec::from_iter((0..INSTANCES).step_by(10).map(group));
+        std::fs::write(file, serde_json::json!({"groups": groups}).to_string())?;
+        processes.cluster.running_as("ruler").try_for_each(|(_, ruler)| ruler.signal(Signal::Hup))?;
+        wait::until("rules are evaluated", PATIENCE, || Ok((evaluations()? > 0.0).then_some(())))?;
+    }
+    let before = evaluations()?;
+    sleep(DURATION);
+    ensure!(total(processes, "ruler", "prometheus_rule_evaluation_failures_total")? == 0.0, "rules have failed");
+    Ok(evaluations()? - before)
+}
