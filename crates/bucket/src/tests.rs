@@ -286,6 +286,7 @@ async fn check_bucket(bucket: &Bucket) {
         tenant: TenantId::anonymous(),
         range: TimeRange::new(TimestampMs(0), TimestampMs(HOURS_2)),
         matcher_sets: Vec::new(),
+        limit: None,
     };
     assert_eq!(blocks.label_values("n", query).await.unwrap().values, names(&["old"]));
     assert_eq!((blocks.metas().len(), missing(&blocks)), (3, Vec::new()));
@@ -494,7 +495,7 @@ async fn an_unreachable_store_is_reported_and_its_blocks_come_back() {
 
 fn every_label() -> LabelQuery {
     let range = TimeRange::new(TimestampMs::MIN, TimestampMs::MAX);
-    LabelQuery { tenant: TenantId::anonymous(), range, matcher_sets: Vec::new() }
+    LabelQuery { tenant: TenantId::anonymous(), range, matcher_sets: Vec::new(), limit: None }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -89,7 +89,7 @@ impl AcrossTenants {
         let store = self.store.clone();
         let of_tenant = move |tenant: NamedTenant| {
             let matcher_sets = tenant.stored_sets(&query.matcher_sets)?;
-            let answer = ask(&*store, LabelQuery { tenant: tenant.id.clone(), range: query.range, matcher_sets });
+            let answer = ask(&*store, LabelQuery { tenant: tenant.id.clone(), matcher_sets, ..query });
             Some(async move { Ok::<_, SelectError>((tenant, answer.await?)) }.boxed())
         };
         let tenants = self.tenants.to_vec();

@@ -286,7 +286,7 @@ async fn check_select(case: &Case, faults: Faults) -> usize {
 async fn check_labels(case: &Case, faults: Faults) -> usize {
     let (cluster, _, _sender) = cluster(&case.fake, case.map.clone());
     let expected = case.expected();
-    let query = LabelQuery { tenant: TenantId::anonymous(), range: case.range, matcher_sets: vec![] };
+    let query = LabelQuery { tenant: TenantId::anonymous(), range: case.range, matcher_sets: vec![], limit: None };
     let answer = cluster.label_values("n", query).await.unwrap();
     assert!(answer.values.is_sorted_by(|a, b| a < b));
     let values: BTreeSet<String> = answer.values.into_iter().collect();

@@ -68,15 +68,20 @@ impl ExemplarRing {
         }
     }
 
-    /// Returns exemplars with `mint <= t < maxt` of the series that `wanted` accepts, grouped by labels.
-    pub(crate) fn select(&self, range: model::TimeRange, wanted: impl Fn(&Labels) -> bool) -> Vec<ExemplarSeries> {
-        let mut by_labels: BTreeMap<&Labels, Vec<Exemplar>> = BTreeMap::new();
-        for (_, labels, e) in &self.entries {
-            if range.contains(e.timestamp.unwrap_or(TimestampMs(0))) && wanted(labels) {
-                by_labels.entry(labels).or_default().push(e.clone());
+    /// The series that have exemplars.
+    pub(crate) fn series(&self) -> Vec<(SeriesId, Labels)> {
+        self.newest.iter().map(|(id, newest)| (*id, newest.labels.clone())).collect()
+    }
+
+    /// Adds their exemplars within `range` to these series.
+    pub(crate) fn fill(&self, range: model::TimeRange, wanted: &mut foldhash::HashMap<SeriesId, ExemplarSeries>) {
+        for (id, _, e) in &self.entries {
+            if range.contains(e.timestamp.unwrap_or(TimestampMs(0)))
+                && let Some(series) = wanted.get_mut(id)
+            {
+                series.exemplars.push(e.clone());
             }
         }
-        by_labels.into_iter().map(|(l, exemplars)| ExemplarSeries { labels: l.clone(), exemplars }).collect()
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &(SeriesId, Labels, Exemplar)> {

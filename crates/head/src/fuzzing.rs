@@ -55,7 +55,8 @@ fn load(bytes: &[u8]) {
         let (again, recovered) = open(&disk, folder);
         assert_eq!(recovered.damaged, [] as [String; 0]);
         assert_eq!(everything(&again), appended, "a snapshot has the same content as the head");
-        assert_eq!(again.size(), head.size());
+        assert_eq!(again.size().series, head.size().series);
+        assert!(format == SnapshotFormat::Plain || again.size() == head.size(), "the same indexes have the same size");
         again.collect_garbage(TimestampMs(1));
         everything(&again);
     }
@@ -109,7 +110,7 @@ fn everything(head: &Arc<Head>) -> Vec<Result<Vec<SeriesContent>, String>> {
             sources: None,
         };
         results.push(select(head, &request));
-        let query = LabelQuery { tenant: tenant.clone(), range: ALL, matcher_sets: Vec::new() };
+        let query = LabelQuery { tenant: tenant.clone(), range: ALL, matcher_sets: Vec::new(), limit: None };
         for name in head.label_names(&query).expect("no limit is set") {
             assert!(head.label_values(&name, &query).is_ok_and(|values| values.is_sorted()));
         }

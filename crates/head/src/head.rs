@@ -8,13 +8,13 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use batch::{Batch, Column, Section};
 use disk::Disk;
 use limits::Budget;
-use model::{Exemplar, ExemplarSeries, Matcher, Metadata, PackedLabels, SeriesId, TenantId, TimeRange, TimestampMs};
+use model::{Exemplar, ExemplarSeries, Matcher, Metadata, SeriesId, TenantId, TimeRange, TimestampMs};
 use parking_lot::{Mutex, RwLock};
 
 use crate::chunk_files::ChunkFiles;
 use crate::partition::RemovedCounts;
 use crate::snapshot_files::SnapshotFiles;
-use crate::tenant::{SHARED_SERIES_MAX, Tenant};
+use crate::tenant::Tenant;
 use crate::usage::Usage;
 use crate::{Error, RecoveredState, snapshot};
 
@@ -59,6 +59,7 @@ pub struct Head {
     /// Position of the last applied batch. The lock is held while a batch is applied, and while a reader records what
     /// is visible to it, so that a reader never sees a part of a batch. It is taken before the lock of any partition.
     pub(crate) apply_lock: Mutex<u64>,
+    pub(crate) isolation: crate::isolation::Isolation,
     pub(crate) mint: AtomicI64,
     pub(crate) maxt: AtomicI64,
     pub(crate) appended: AtomicU64,
@@ -288,6 +289,7 @@ impl Head {
         let mut applied = ApplyOutcome::default();
         let mut refs = &refs.0[..];
         let tenant = self.tenant_or_new(batch.tenant());
+        self.isolation.before_apply(&tenant, batch);
         for section in batch.sections() {
             applied.add(self.apply_section(position, &tenant, section, &mut refs, keep)?);
         }
@@ -344,15 +346,17 @@ impl Head {
                 Column::Definitions(definitions) => {
                     let mut new = Vec::new();
                     for d in definitions {
-                        let before = partition.series().len();
+                        let next = partition.bounds().series_count;
                         applied.conflicting_definitions += u64::from(!partition.define(d.id, d.labels));
-                        if partition.series().len() > before {
-                            new.push(d);
+                        if partition.bounds().series_count > next {
+                            new.push((d, partition.postings().charge(next)));
                         }
                     }
                     for usage in [&tenant.usage, &self.usage] {
                         let mut usage = usage.lock();
-                        new.iter().for_each(|d| usage.add(partition.scope.partition_of(d.id), d.labels));
+                        for (d, size) in &new {
+                            usage.add(partition.scope.partition_of(d.id), d.labels, *size);
+                        }
                     }
                 }
                 Column::Floats(floats) => {
@@ -427,55 +431,11 @@ impl Head {
             }
         }
         tenant.set_applied(section.partition, position);
-        if partition.scope.is_shared() && partition.ids().len() > SHARED_SERIES_MAX {
+        if partition.needs_split(0) {
             drop(partition);
-            tenant.split_for(0);
+            tenant.split_for(0, &self.usage);
         }
         Ok(applied)
-    }
-
-    /// Drops samples that end before `t`. A series without samples is removed by the next call, unless it gets new
-    /// ones before. A named tenant is forgotten with its last series.
-    pub fn collect_garbage(&self, t: TimestampMs) -> usize {
-        self.collect_garbage_with(t, |_, _, _| {})
-    }
-
-    /// Like [`Head::collect_garbage`], and passes each removed series to `on_removed`.
-    pub fn collect_garbage_with(
-        &self,
-        t: TimestampMs,
-        on_removed: impl FnMut(&TenantId, SeriesId, PackedLabels<'_>),
-    ) -> usize {
-        let gone = self.drop_before(t, on_removed);
-        self.mint.fetch_max(t.0.min(self.maxt.load(Ordering::Relaxed)), Ordering::Relaxed);
-        for (id, tenant) in self.all_tenants().iter().filter(|(id, tenant)| !id.is_anonymous() && tenant.has_ended()) {
-            // Without the apply lock, a batch could be applied to a tenant that the head no longer has.
-            let _guard = self.apply_lock.lock();
-            let mut forgotten = self.forgotten.lock();
-            if tenant.has_ended() && self.tenant(id).is_some_and(|held| Arc::ptr_eq(&held, tenant)) {
-                self.tenants.write().remove(id);
-                for index in tenant.indexes() {
-                    forgotten.series += index.removed().series;
-                    forgotten.chunks += index.removed().chunks;
-                }
-            }
-        }
-        gone
-    }
-
-    fn drop_before(&self, t: TimestampMs, mut on_removed: impl FnMut(&TenantId, SeriesId, PackedLabels<'_>)) -> usize {
-        let mut gone = 0;
-        for (name, tenant) in self.all_tenants() {
-            for mut index in tenant.indexes() {
-                let scope = index.scope;
-                gone += index.collect_garbage(t.0, |id, labels| {
-                    tenant.usage.lock().remove(scope.partition_of(id), labels);
-                    self.usage.lock().remove(scope.partition_of(id), labels);
-                    on_removed(&name, id, labels);
-                });
-            }
-        }
-        gone
     }
 
     /// Returns memory of mapped chunks to the kernel.
@@ -501,8 +461,15 @@ impl Head {
     /// Returns exemplars of series that satisfy all matchers of any set.
     pub fn exemplars(&self, tenant: &TenantId, range: TimeRange, sets: &[Vec<Matcher>]) -> Vec<ExemplarSeries> {
         let Some(tenant) = self.tenant(tenant) else { return Vec::new() };
-        let ring = tenant.exemplars.lock();
-        ring.select(range, |labels| sets.iter().any(|set| set.iter().all(|m| m.matches_labels(labels))))
+        // Writes need the lock, so the matchers run without it.
+        let mut series = tenant.exemplars.lock().series();
+        series.retain(|(_, labels)| sets.iter().any(|set| set.iter().all(|m| m.matches_labels(labels))));
+        let mut found =
+            series.into_iter().map(|(id, labels)| (id, ExemplarSeries { labels, exemplars: Vec::new() })).collect();
+        tenant.exemplars.lock().fill(range, &mut found);
+        let mut found = Vec::from_iter(found.into_values().filter(|series| !series.exemplars.is_empty()));
+        found.sort_unstable_by(|a, b| a.labels.cmp(&b.labels));
+        found
     }
 
     /// The least and greatest timestamp; `None` if the head is empty.

@@ -1,33 +1,54 @@
 //! Sorts selected series by their labels, without a copy of the labels of each.
 
+use model::TimeRange;
+
 use crate::partition::SelectedSeries;
+use crate::select::overlaps;
 use crate::symbols::{Symbol, Symbols, part};
 use crate::tenant::Tenant;
 
-/// Sorts series, each with its partition, like [`model::Labels`]. Series that were removed meanwhile come first.
-pub(crate) fn sorted_by_labels(tenant: &Tenant, series: &[(u32, SelectedSeries)]) -> Vec<(u32, SelectedSeries)> {
+/// Sorts series, each with its partition, like [`model::Labels`]. Leaves out those that have no samples around `range`.
+pub(crate) fn sorted_by_labels(
+    tenant: &Tenant,
+    series: &[(u32, SelectedSeries)],
+    range: TimeRange,
+) -> Vec<(u32, SelectedSeries)> {
     // Each partition has its own symbols. These are common to all.
     let mut common = Symbols::default();
     let mut keys = Vec::new();
-    let mut ends = Vec::with_capacity(series.len());
-    for of_partition in series.chunk_by(|a, b| a.0 == b.0) {
-        let partition = tenant.lock(of_partition[0].0);
-        let symbols = partition.postings().symbols();
+    let mut ends = Vec::new();
+    // The place in `series` of each key.
+    let mut places: Vec<u32> = Vec::new();
+    let mut first = series.len();
+    // Backwards, as `Tenant::walk`.
+    for of_partition in series.chunk_by(|a, b| a.0 == b.0).rev() {
+        first -= of_partition.len();
+        let index = tenant.lock(of_partition[0].0);
+        let mut refs = Vec::new();
+        for ((_, selected), place) in of_partition.iter().zip(first as u32..) {
+            if let Some(r) = index.position(selected)
+                && index.time_bounds(r).is_some_and(|(mint, maxt)| overlaps(mint, maxt, range))
+            {
+                refs.push(r);
+                places.push(place);
+            }
+        }
+        let postings = index.unlock().postings;
+        let symbols = postings.symbols();
         let mut translated: Vec<Option<Symbol>> = vec![None; symbols.len()];
-        for (_, selected) in of_partition {
-            let own = partition.position(selected).map_or(&[][..], |r| partition.postings().symbols_of(r));
+        for r in refs {
             let translate =
                 |s: &Symbol| *translated[*s as usize].get_or_insert_with(|| common.intern(symbols.packed(*s)));
-            keys.extend(own.iter().map(translate));
+            keys.extend(postings.symbols_of(r).iter().map(translate));
             ends.push(keys.len());
         }
     }
     let ranks = ranks(&common);
     keys.iter_mut().for_each(|symbol| *symbol = ranks[*symbol as usize]);
-    let mut order: Vec<u32> = (0..).take(series.len()).collect();
+    let mut order: Vec<u32> = (0..).take(places.len()).collect();
     order.sort_unstable_by_key(|number| part(&keys, &ends, *number));
     drop((keys, ends));
-    order.into_iter().map(|number| series[number as usize]).collect()
+    order.into_iter().map(|number| series[places[number as usize] as usize]).collect()
 }
 
 /// The place of each symbol in the order of names and values.

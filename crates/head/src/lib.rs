@@ -15,6 +15,7 @@ mod exemplars;
 pub mod fuzzing;
 mod head;
 mod held_ranges;
+mod isolation;
 mod label_order;
 mod matches;
 mod metadata;
@@ -41,7 +42,7 @@ pub use select::{Order, Selection};
 pub use snapshot::{RecoveredState, SnapshotFormat};
 pub use snapshot_files::{SNAPSHOTS_FOLDER, inherit_directory};
 pub use stats::{HeadStats, TenantStats, ValueCounts};
-pub use usage::{Size, TenantUsage, UsageKey};
+pub use usage::{NewSeries, Size, TenantUsage, UsageKey};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {

@@ -47,8 +47,9 @@ impl Head {
         let tenants = self.all_tenants();
         let mut candidates = Vec::new();
         for (id, tenant) in rotated(tenants.len(), seed).map(|at| &tenants[at]) {
-            let partition_count = if tenant.is_split() { self.limits.partition_count } else { 1 };
-            for number in rotated(partition_count as usize, seed) {
+            let partition_count = tenant.index_count();
+            // Backwards, as `Tenant::walk`.
+            for number in rotated(partition_count as usize, seed).rev() {
                 let room = SERIES_PER_PARTITION_MAX.min(SERIES_MAX - candidates.len());
                 let partition = tenant.lock(number as u32);
                 let refs = rotated(partition.series().len(), seed / partition_count).map(|r| r as SeriesRef);
@@ -69,7 +70,7 @@ impl Head {
 }
 
 /// Each number below `len` once.
-fn rotated(len: usize, seed: u32) -> impl Iterator<Item = usize> {
+fn rotated(len: usize, seed: u32) -> impl DoubleEndedIterator<Item = usize> {
     let first = seed as usize % len.max(1);
     (first..len).chain(0..first)
 }

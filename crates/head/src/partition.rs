@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::Arc;
 
 use batch::{FloatColumn, ShortIdBytes};
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
-use model::{DurationMs, Matcher, PackedLabels, SampleValue, SeriesId, TimeRange, TimestampMs};
+use model::{DurationMs, PackedLabels, SampleValue, SeriesId, TimeRange, TimestampMs};
 
 use crate::Error;
 use crate::chunk_files::ChunkFiles;
@@ -32,13 +33,14 @@ pub(crate) struct Partition {
     /// divide it into requests. A lookup by id costs three dependent cache misses. The expected series is usually
     /// adjacent to the previous one.
     next: Vec<SeriesRef>,
-    postings: Postings,
+    /// Copied on write: see [`crate::tenant::UnlockedIndex`].
+    postings: Arc<Postings>,
     /// The metric names of the series with [`MemSeries::had_histograms`].
     histogram_metrics: foldhash::HashSet<Box<str>>,
     /// Whatever changes samples must note them here, or reset this.
     held: HeldRanges,
     /// Incremented when series get new numbers.
-    epoch: u64,
+    epoch: u32,
     removed: RemovedCounts,
 }
 
@@ -53,11 +55,19 @@ pub(crate) struct RemovedCounts {
 /// The state of a partition when a reader starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Bounds {
-    epoch: u64,
-    series_count: u32,
+    epoch: u32,
+    pub(crate) series_count: u32,
 }
 
 impl Bounds {
+    pub(crate) fn to_bits(self) -> u64 {
+        u64::from(self.epoch) << 32 | u64::from(self.series_count)
+    }
+
+    pub(crate) fn from_bits(bits: u64) -> Bounds {
+        Bounds { epoch: (bits >> 32) as u32, series_count: bits as u32 }
+    }
+
     /// The series that the partition has got since `earlier`. `None` if that is not earlier, or series got new numbers.
     pub(crate) fn added_since(self, earlier: Bounds) -> Option<Range<SeriesRef>> {
         let is_continued = self.epoch == earlier.epoch && self.series_count >= earlier.series_count;
@@ -167,7 +177,7 @@ impl Partition {
         self.held.starts(&self.series, from, length)
     }
 
-    pub(crate) fn postings(&self) -> &Postings {
+    pub(crate) fn postings(&self) -> &Arc<Postings> {
         &self.postings
     }
 
@@ -203,7 +213,7 @@ impl Partition {
             };
             entry.insert(r);
         }
-        Some(Partition { by_id, ids, series, open_chunks, next, postings, ..Partition::default() })
+        Some(Partition { by_id, ids, series, open_chunks, next, postings: Arc::new(postings), ..Partition::default() })
     }
 
     /// For each series, the one that is expected after it.
@@ -222,10 +232,17 @@ impl Partition {
     }
 
     pub(crate) fn insert(&mut self, id: SeriesId, labels: PackedLabels<'_>, series: MemSeries, open_chunk: &[u8]) {
+        Arc::make_mut(&mut self.postings).add(labels);
+        self.push(id, series, open_chunk);
+    }
+
+    /// Adds the next series, whose labels the index has already.
+    fn push(&mut self, id: SeriesId, series: MemSeries, open_chunk: &[u8]) {
         if !series.is_empty() {
             self.held = HeldRanges::default();
         }
-        let r = self.postings.add(labels);
+        let r = self.bounds().series_count;
+        self.retiring_count += usize::from(series.retiring);
         reserve_eighth(&mut self.ids, 1);
         reserve_eighth(&mut self.next, 1);
         reserve_eighth(&mut self.series, 1);
@@ -304,17 +321,7 @@ impl Partition {
         Bounds { epoch: self.epoch, series_count: u32::try_from(self.series.len()).expect("checked at insertion") }
     }
 
-    /// Returns matching series that existed at `bounds`. `None` if series got new numbers since.
-    pub(crate) fn select(&self, conditions: &mut [Condition<'_>], bounds: Bounds) -> Option<Vec<SeriesRef>> {
-        if self.epoch != bounds.epoch {
-            return None;
-        }
-        let mut refs = self.postings.select(conditions);
-        refs.truncate(refs.partition_point(|r| *r < bounds.series_count));
-        Some(refs)
-    }
-
-    /// The same for the series that were added after `earlier`.
+    /// Returns matching series that were added between `earlier` and `bounds`. `None` if series got new numbers since.
     pub(crate) fn select_added(
         &self,
         conditions: &mut [Condition<'_>],
@@ -326,7 +333,11 @@ impl Partition {
     }
 
     /// Returns the part of `refs` that is visible now. `None` if series got new numbers since `bounds`.
-    pub(crate) fn visible(&self, refs: &[SeriesRef], bounds: Bounds) -> Option<impl Iterator<Item = SelectedSeries>> {
+    pub(crate) fn visible(
+        &self,
+        refs: &[SeriesRef],
+        bounds: Bounds,
+    ) -> Option<impl DoubleEndedIterator<Item = SelectedSeries>> {
         if self.epoch != bounds.epoch {
             return None;
         }
@@ -378,37 +389,25 @@ impl Partition {
         std::hint::black_box(sum);
     }
 
-    /// Drops chunks that end before `t`. An empty series is only marked and removed by the next call, if no sample
-    /// has come by then. A batch without its definition may still be on its way to the log.
-    pub(crate) fn collect_garbage(&mut self, t: i64, mut on_removed: impl FnMut(SeriesId, PackedLabels<'_>)) -> usize {
+    /// Drops chunks that end before `t`, and marks the series that are empty.
+    pub(crate) fn drop_before(&mut self, t: i64) {
         self.held = HeldRanges::default();
-        let mut gone = 0;
-        let mut buffer = Vec::new();
-        for (r, s) in (0..).zip(&mut self.series) {
-            let left = s.drop_before(t, r, &mut self.open_chunks);
-            if left {
-                s.retiring = false;
-            } else if s.retiring {
-                gone += 1;
-                on_removed(self.ids[r as usize], self.postings.pack(r, &mut buffer));
-            }
-        }
-        if gone > 0 {
-            self.compact();
-        }
         self.retiring_count = 0;
-        for s in &mut self.series {
-            s.retiring = s.is_empty();
+        for (r, s) in (0..).zip(&mut self.series) {
+            s.retiring = !s.drop_before(t, r, &mut self.open_chunks);
             self.retiring_count += usize::from(s.retiring);
         }
-        gone
     }
 
-    /// Drops all samples of matching series that have none outside of `range`, and marks them as the garbage collector
-    /// does. Returns their number.
-    pub(crate) fn empty_within(&mut self, matchers: &[Matcher], range: TimeRange) -> usize {
+    /// Whether a series is marked, and has got no sample since.
+    pub(crate) fn is_removable(&self, r: SeriesRef) -> bool {
+        !self.is_live(r) && self.get(r).is_empty()
+    }
+
+    /// Drops all samples of those series that have none outside of `range`, and marks them. Returns their number.
+    pub(crate) fn empty_within(&mut self, refs: Vec<SeriesRef>, range: TimeRange) -> usize {
         let mut emptied = 0;
-        for r in self.postings.select(&mut Condition::all(matchers)) {
+        for r in refs {
             if self.time_bounds(r).is_some_and(|(mint, maxt)| range.mint.0 <= mint && maxt < range.maxt.0) {
                 self.held = HeldRanges::default();
                 let series = &mut self.series[r as usize];
@@ -428,29 +427,26 @@ impl Partition {
         parts[0].removed = self.removed;
         for ((r, id), s) in (0..).zip(self.ids).zip(self.series) {
             let part = &mut parts[id.partition(partition_count).0 as usize];
-            part.retiring_count += usize::from(s.retiring);
             part.insert(id, self.postings.pack(r, &mut buffer), s, self.open_chunks.get(r));
         }
         parts
     }
 
-    /// Removes empty series that are marked, and gives the others new numbers.
-    fn compact(&mut self) {
-        let old_ids = std::mem::take(&mut self.ids);
-        let old = std::mem::take(&mut self.series);
-        let mut removed = self.removed;
-        for s in old.iter().filter(|s| s.retiring) {
-            removed.series += 1;
-            removed.chunks += u64::from(s.dropped);
+    /// Keeps only these series, numbered in this order. `postings` has their labels in the same order.
+    pub(crate) fn retain(&mut self, kept: &[SeriesRef], postings: Postings) {
+        let empty = Partition {
+            epoch: self.epoch + 1,
+            removed: self.removed,
+            postings: Arc::new(postings),
+            ..Partition::default()
+        };
+        let mut old = std::mem::replace(self, empty);
+        self.reserve(kept.len());
+        for r in kept.iter().copied() {
+            self.push(old.ids[r as usize], std::mem::take(&mut old.series[r as usize]), old.open_chunks.get(r));
         }
-        let old_postings = std::mem::take(&mut self.postings);
-        let mut buffer = Vec::new();
-        let old_chunks = std::mem::take(&mut self.open_chunks);
-        *self = Partition { epoch: self.epoch + 1, removed, ..Partition::default() };
-        self.reserve(old.iter().filter(|s| !s.retiring).count());
-        for ((r, id), s) in (0..).zip(old_ids).zip(old).filter(|(_, s)| !s.retiring) {
-            self.insert(id, old_postings.pack(r, &mut buffer), s, old_chunks.get(r));
-        }
+        self.removed.series += (old.ids.len() - kept.len()) as u64;
+        self.removed.chunks += old.series.iter().map(|s| u64::from(s.dropped)).sum::<u64>();
     }
 }
 

@@ -1,5 +1,6 @@
 //! The index of one partition: the series of each label, and the labels of each series.
 
+mod charge;
 mod search;
 
 use foldhash::HashMap;
@@ -7,13 +8,14 @@ use model::{Labels, LabelsWriter, METRIC_NAME, PackedLabels};
 
 use crate::symbols::{Symbol, Symbols, part, reserve_eighth};
 use crate::work;
+pub(crate) use charge::PlannedLabels;
 pub(crate) use search::ValueSet;
 
 /// Number of a series within its partition. Numbers increase until the partition is compacted.
 pub(crate) type SeriesRef = u32;
 
 /// Sorted series numbers. Most values of a label with high cardinality belong to one series.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum List {
     One([SeriesRef; 1]),
     Many(Vec<SeriesRef>),
@@ -40,8 +42,8 @@ impl List {
     }
 }
 
-/// The index. Only `add` changes it. To remove series, it is built anew (see `Partition::compact`).
-#[derive(Debug, Default)]
+/// The index. Only `add` changes it. To remove series, it is built anew (see `removal.rs`).
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Postings {
     symbols: Symbols,
     /// The series of each symbol.
@@ -54,6 +56,8 @@ pub(crate) struct Postings {
     series_symbols: Vec<Symbol>,
     /// The end of each series in `series_symbols`.
     series_ends: Vec<usize>,
+    /// The length of the packed labels of all series together.
+    text_bytes: usize,
 }
 
 impl Postings {
@@ -74,6 +78,7 @@ impl Postings {
                 _ => List::Many(Vec::with_capacity(length)),
             };
             index.add_symbol(symbol, list);
+            index.text_bytes += length * index.symbols.bytes(symbol).len();
         }
         let ranks = index.name_ranks();
         for r in (0..).take(index.series_ends.len()) {
@@ -109,6 +114,7 @@ impl Postings {
     /// Adds a series, which gets the next number.
     pub(crate) fn add(&mut self, labels: PackedLabels<'_>) -> SeriesRef {
         let r = SeriesRef::try_from(self.series_ends.len()).expect("fewer than 2^32 series in a partition");
+        work::note(|work| work.visits += 1);
         // The series before is mostly of the same target, and comparing is quicker than a lookup.
         let mut before = r.checked_sub(2).map_or(0, |r| self.series_ends[r as usize])..self.series_symbols.len();
         for label in labels.split() {
@@ -122,6 +128,7 @@ impl Postings {
             reserve_eighth(&mut self.series_symbols, 1);
             self.series_symbols.push(symbol);
         }
+        self.text_bytes += labels.as_bytes().len();
         reserve_eighth(&mut self.series_ends, 1);
         self.series_ends.push(self.series_symbols.len());
         r

@@ -22,7 +22,7 @@ use crate::matches::{self, Matches};
 use crate::partition::{Bounds, Partition, SelectedSeries};
 use crate::postings::{SeriesRef, ValueSet};
 use crate::series::{CHUNK_ALIGN_MS, MemSeries, Visible, encode_sorted};
-use crate::tenant::{Index, Tenant};
+use crate::tenant::{Index, Tenant, UnlockedIndex};
 
 /// Maximum number of series per batch. A batch copies some hundred KiB of open chunks and holds a lock for less than
 /// a millisecond.
@@ -43,6 +43,9 @@ const BATCH_CHUNKS: usize = 1536;
 
 /// If a tenant has got more series since a selector was searched, searching again is cheaper than checking them all.
 const ADDED_SERIES_MAX: usize = 4096;
+
+/// A larger selection notes what is visible without the apply lock: see `isolation.rs`.
+pub(crate) const LOCKED_SERIES_MAX: usize = 16_384;
 
 /// A list of series, or of label names or values, up to this size is never refused.
 const LIST_BYTES_FREE: usize = 1 << 20;
@@ -138,7 +141,7 @@ impl Head {
     /// Whether the cache has at most `few` series for the request, and few series were added since.
     pub fn knows_few(&self, request: &SelectRequest, few: usize) -> bool {
         let Some(tenant) = self.tenant(&request.tenant) else { return true };
-        let bounds: Vec<Bounds> = tenant.indexes().map(|index| index.bounds()).collect();
+        let bounds: Vec<Bounds> = (0..tenant.index_count()).map(|p| tenant.bounds(p)).collect();
         self.known_matches(&tenant, &request.series_key(), &bounds).is_some_and(|known| known.series_count() <= few)
     }
 
@@ -164,7 +167,7 @@ impl Head {
         let tenant = self.tenant(tenant).filter(|_| self.overlaps(range));
         let is_within = |bounds: Option<(i64, i64)>| bounds.is_some_and(|(mint, maxt)| overlaps(mint, maxt, range));
         let mut held = BTreeSet::new();
-        for index in tenant.iter().flat_map(|tenant| tenant.indexes()) {
+        for index in tenant.iter().flat_map(|tenant| tenant.walk()) {
             let within = index.ids().iter().zip(0..).filter(|(_, r)| is_within(index.time_bounds(*r)));
             let enough = if index.scope.is_shared() { usize::MAX } else { 1 };
             held.extend(within.take(enough).map(|(id, _)| index.scope.partition_of(*id)));
@@ -200,7 +203,7 @@ impl Head {
                 }
             }
             Order::Any => {}
-            Order::Labels => found = sorted_by_labels(tenant, &found),
+            Order::Labels => found = sorted_by_labels(tenant, &found, request.range),
         }
         Ok(found.into())
     }
@@ -213,27 +216,38 @@ impl Head {
         request: &SelectRequest,
         order: Order,
     ) -> Result<Option<Vec<(u32, SelectedSeries)>>, SelectError> {
-        let partition = |p: &u32| tenant.lock(*p);
         // Series created later are invisible. Otherwise a part of a target's first scrape could be seen.
         let guard = self.apply_lock.lock();
         let is_shared = !tenant.is_split();
         let partitions = if is_shared { &[0] } else { partitions };
-        let bounds: Vec<Bounds> = partitions.iter().map(|p| partition(p).bounds()).collect();
+        let bounds: Vec<Bounds> = partitions.iter().map(|p| tenant.bounds(*p)).collect();
         drop(guard);
         let Some(matches) = self.find_matches(tenant, partitions, &bounds, request)? else { return Ok(None) };
         let count = matches.series_count();
         let mut found = Vec::with_capacity(count);
-        let guard = self.apply_lock.lock();
+        // One at a time, because `has_room` sees the memory of a list only once it is filled.
+        let reader = (count > LOCKED_SERIES_MAX).then(|| self.isolation.reader());
         let bytes = count * size_of::<(u32, SelectedSeries)>();
         if order == Order::Id && bytes > LIST_BYTES_FREE && self.has_room.get().is_some_and(|has| !has(bytes)) {
             return Err(SelectError::Unavailable(format!("memory for {count} series (--memory.limit)")));
         }
-        for (p, (bounds, refs)) in partitions.iter().zip(matches.indexes()).filter(|(_, (_, refs))| !refs.is_empty()) {
-            let index = partition(p);
+        let guard = reader.is_none().then(|| self.apply_lock.lock());
+        if let Some(reader) = &reader {
+            reader.begin(&request.tenant, self.apply_lock.lock());
+        }
+        let mut parts =
+            Vec::from_iter(partitions.iter().zip(matches.indexes()).filter(|(_, (_, refs))| !refs.is_empty()));
+        // Backwards, as `Tenant::walk`.
+        while let Some((p, (bounds, refs))) = parts.pop() {
+            let index = tenant.lock(*p);
             let Some(visible) = index.visible(refs, bounds) else { return Ok(None) };
-            found.extend(visible.map(|s| (*p, s)));
+            found.extend(visible.rev().map(|s| (*p, s)));
         }
         drop(guard);
+        found.reverse();
+        if let Some(reader) = reader {
+            reader.rewind(&mut found);
+        }
         if is_shared {
             // The selection finds each series by its partition, also if the index is split before it is read.
             found.iter_mut().for_each(|(p, s)| *p = s.id.partition(self.limits.partition_count).0);
@@ -260,15 +274,24 @@ impl Head {
         let mut matches = Matches::new(tenant, bounds.len());
         let mut conditions = Condition::all(&request.matchers);
         for (p, bounds) in partitions.iter().zip(bounds) {
-            let index = tenant.lock(*p);
             let found = match earlier.next() {
+                Some((then, refs)) if then == *bounds => Some(refs.to_vec()),
                 Some((then, refs)) => {
-                    index.select_added(&mut conditions, then, *bounds).map(|new| [refs, &new].concat())
+                    tenant.lock(*p).select_added(&mut conditions, then, *bounds).map(|new| [refs, &new].concat())
                 }
-                None => index.select(&mut conditions, *bounds),
+                None => {
+                    let index = tenant.lock(*p).unlock();
+                    index.bounds.added_since(*bounds).map(|_| index.postings.select(&mut conditions))
+                }
             };
             let Some(mut found) = found else { return Ok(None) };
-            if index.scope.is_shared() {
+            found.truncate(found.partition_point(|r| *r < bounds.series_count));
+            if request.shard.count > 1 && partitions.len() == 1 {
+                // The index may be shared, and have series of other shards.
+                let index = tenant.lock(*p);
+                if index.bounds().added_since(*bounds).is_none() {
+                    return Ok(None);
+                }
                 found.retain(|r| request.shard.contains(index.ids()[*r as usize]));
             }
             matches.push(*bounds, &found);
@@ -291,8 +314,8 @@ impl Head {
 
     /// Returns label names, sorted. As Prometheus: the time range only decides whether the head is queried at all.
     pub fn label_names(&self, query: &LabelQuery) -> Result<Vec<String>, SelectError> {
-        self.collect_texts(query, |partition, conditions, names| {
-            let postings = partition.postings();
+        self.collect_texts(query, |_, index, conditions, names| {
+            let postings = &index.postings;
             if conditions.is_empty() {
                 return postings.names().try_for_each(|name| names.add(name));
             }
@@ -303,10 +326,11 @@ impl Head {
     /// Returns the values of the label `name`, sorted. Series that ended over [`ENDED_SERIES_MARGIN`] before the
     /// range do not count.
     pub fn label_values(&self, name: &str, query: &LabelQuery) -> Result<Vec<String>, SelectError> {
-        self.collect_texts(query, |partition, conditions, values| {
-            let counts =
-                |r| partition.get(r).has_samples_from(query.range.mint.0.saturating_sub(ENDED_SERIES_MARGIN.0));
-            partition.postings().find_values(name, conditions, counts, values)
+        let since = query.range.mint.0.saturating_sub(ENDED_SERIES_MARGIN.0);
+        self.collect_texts(query, |tenant, index, conditions, values| {
+            // A series that got a new number counts, because a store may use a less exact range.
+            let counts = |r| tenant.relock(index).is_none_or(|index| index.get(r).has_samples_from(since));
+            index.postings.find_values(name, conditions, counts, values)
         })
     }
 
@@ -314,22 +338,29 @@ impl Head {
     fn collect_texts(
         &self,
         query: &LabelQuery,
-        f: impl Fn(&Partition, &mut [Condition<'_>], &mut Texts<'_>) -> Result<(), SelectError>,
+        f: impl Fn(&Tenant, &UnlockedIndex, &mut [Condition<'_>], &mut Texts<'_>) -> Result<(), SelectError>,
     ) -> Result<Vec<String>, SelectError> {
         let Some(tenant) = self.tenant(&query.tenant).filter(|_| self.overlaps(query.range)) else {
             return Ok(Vec::new());
         };
-        let mut texts = Texts { found: HashSet::default(), unchecked_bytes: 0, has_room: self.has_room.get() };
+        let mut texts = Texts {
+            found: HashSet::default(),
+            limit: query.limit.unwrap_or(usize::MAX),
+            cutoff: None,
+            unchecked_bytes: 0,
+            has_room: self.has_room.get(),
+        };
         let all_series = [Vec::new()];
         let sets = if query.matcher_sets.is_empty() { &all_series[..] } else { &query.matcher_sets };
         for set in sets {
             let mut conditions = Condition::all(set);
-            for partition in tenant.indexes() {
-                f(&partition, &mut conditions, &mut texts)?;
+            for index in tenant.walk().map(Index::unlock) {
+                f(&tenant, &index, &mut conditions, &mut texts)?;
             }
         }
         let mut sorted: Vec<String> = texts.found.into_iter().collect();
         sorted.sort_unstable();
+        sorted.truncate(texts.limit);
         Ok(sorted)
     }
 
@@ -339,7 +370,7 @@ impl Head {
         assert!(length.0 % CHUNK_ALIGN_MS == 0, "an open chunk must be within one range");
         let tenants: Vec<_> = self.tenants.read().values().cloned().collect();
         let mut starts = BTreeSet::new();
-        for mut partition in tenants.iter().flat_map(|t| t.indexes()) {
+        for mut partition in tenants.iter().flat_map(|t| t.walk()) {
             starts.extend(partition.range_starts(from, length));
         }
         starts
@@ -349,20 +380,29 @@ impl Head {
 /// Distinct label names or values. They grow only while the process has room.
 struct Texts<'a> {
     found: HashSet<String>,
+    limit: usize,
+    /// `found` has `limit` texts before this one, so it needs no later ones.
+    cutoff: Option<String>,
     unchecked_bytes: usize,
     has_room: Option<&'a HasRoom>,
 }
 
 impl ValueSet for Texts<'_> {
     fn has(&self, text: &str) -> bool {
-        self.found.contains(text)
+        self.cutoff.as_deref().is_some_and(|cutoff| text >= cutoff) || self.found.contains(text)
     }
 
     fn add(&mut self, text: &str) -> Result<(), SelectError> {
-        if self.found.contains(text) {
+        if self.has(text) {
             return Ok(());
         }
         self.found.insert(text.to_owned());
+        if self.found.len() / 2 > self.limit {
+            let mut all = Vec::from_iter(self.found.drain());
+            self.cutoff = Some(all.select_nth_unstable(self.limit).1.clone());
+            self.found.extend(all.into_iter().take(self.limit));
+            self.unchecked_bytes = 0;
+        }
         // The table may be half full.
         self.unchecked_bytes += 2 * size_of::<String>() + text.len();
         if self.unchecked_bytes > LIST_BYTES_FREE {
@@ -382,7 +422,7 @@ fn widen(range: &mut Option<TimeRange>, chunk: SealedChunk) {
     *range = Some(TimeRange::new(known.mint.min(own.mint), known.maxt.max(own.maxt)));
 }
 
-fn overlaps(mint: i64, maxt: i64, range: TimeRange) -> bool {
+pub(crate) fn overlaps(mint: i64, maxt: i64, range: TimeRange) -> bool {
     mint < range.maxt.0 && maxt >= range.mint.0
 }
 

@@ -7,6 +7,7 @@ use model::{TenantId, TimestampMs};
 
 use crate::head::Head;
 use crate::series::MemSeries;
+use crate::tenant::Index;
 
 /// Size of a head.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,7 +45,7 @@ impl Head {
         (stats.removed_series, stats.removed_chunks) = (forgotten.series, forgotten.chunks);
         drop(forgotten);
         for tenant in tenants {
-            for partition in tenant.indexes() {
+            for partition in tenant.walk() {
                 let removed = partition.removed();
                 stats.removed_series += removed.series;
                 stats.removed_chunks += removed.chunks;
@@ -61,7 +62,7 @@ impl Head {
     pub fn stats_of(&self, tenant: &TenantId) -> TenantStats {
         let mut stats = TenantStats::default();
         let Some(tenant) = self.tenant(tenant) else { return stats };
-        for partition in tenant.indexes() {
+        for partition in tenant.walk() {
             for (r, series) in (0..).zip(partition.series()) {
                 stats.series_count += 1;
                 stats.chunk_count += chunk_count(series);
@@ -76,10 +77,10 @@ impl Head {
     pub fn label_values_counted(&self, tenant: &TenantId) -> Vec<(String, ValueCounts)> {
         let Some(tenant) = self.tenant(tenant) else { return Vec::new() };
         let mut pairs: BTreeMap<String, BTreeMap<String, u64>> = BTreeMap::new();
-        for partition in tenant.indexes() {
-            for name in partition.postings().names() {
+        for index in tenant.walk().map(Index::unlock) {
+            for name in index.postings.names() {
                 let values = pairs.entry(name.to_owned()).or_default();
-                for (value, count) in partition.postings().values(name) {
+                for (value, count) in index.postings.values(name) {
                     match values.get_mut(value) {
                         Some(n) => *n += count as u64,
                         None => {

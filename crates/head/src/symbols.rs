@@ -12,7 +12,7 @@ use model::{Label, LabelsWriter, PackedLabels};
 /// The number of a label, that is of a name with a value. Numbers count from 0.
 pub(crate) type Symbol = u32;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Symbols {
     /// The packed labels, one after the other.
     bytes: Vec<u8>,
@@ -75,7 +75,7 @@ impl Symbols {
         self.find_packed(label.as_packed())
     }
 
-    fn find_packed(&self, label: &[u8]) -> Option<Symbol> {
+    pub(crate) fn find_packed(&self, label: &[u8]) -> Option<Symbol> {
         self.by_bytes.find(hash(label), |known| self.bytes(*known) == label).copied()
     }
 

@@ -2,10 +2,13 @@
 //!
 //! Series share labels only within an index. With an index for each partition, a tenant of a thousand series would
 //! store most of its labels once for each series. So a small tenant has one index for all its partitions.
+//!
+//! A write needs the lock of nearly every index. So the longest work under such a lock is one pass over its series.
+//! Searching, sorting and rebuilding labels happen on an [`UnlockedIndex`].
 
 use std::ops::{Deref, DerefMut};
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use limits::{Budget, Purpose};
 use model::{PartitionId, SeriesId, TenantId};
@@ -13,12 +16,15 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::exemplars::ExemplarRing;
 use crate::metadata::Families;
-use crate::partition::Partition;
+use crate::partition::{Bounds, Partition};
+use crate::postings::Postings;
 use crate::usage::Usage;
+use crate::work;
 
-/// Beyond this many series, each partition gets its own index. A query or a snapshot holds the lock of an index while
-/// it reads, and no batch is applied during the split.
+/// Beyond this many series, each partition gets its own index. No batch is applied during the split.
 pub(crate) const SHARED_SERIES_MAX: usize = 32_768;
+/// The same for [`Postings::unshared_bytes`]. It bounds the memory that the split adds, which no limit has admitted.
+const UNSHARED_BYTES_MAX: usize = 32 << 20;
 
 pub(crate) struct Tenant {
     partition_count: u32,
@@ -28,6 +34,8 @@ pub(crate) struct Tenant {
     split: OnceLock<Box<[Mutex<Partition>]>>,
     /// Position of the last batch applied to each partition. It changes under the lock of that partition's index.
     applied: Box<[AtomicU64]>,
+    /// The [`Bounds`] of each partition's index when it was last unlocked, then those of the shared one.
+    bounds: Box<[AtomicU64]>,
     pub(crate) usage: Mutex<Usage>,
     pub(crate) exemplars: Mutex<ExemplarRing>,
     pub(crate) metadata: Mutex<Families>,
@@ -37,7 +45,38 @@ pub(crate) struct Tenant {
 /// A locked index.
 pub(crate) struct Index<'a> {
     series: MutexGuard<'a, Partition>,
+    published_bounds: &'a AtomicU64,
     pub(crate) scope: Scope,
+}
+
+/// The labels of an index at one moment. A write that adds a series meanwhile copies them, and does not wait.
+pub(crate) struct UnlockedIndex {
+    pub(crate) postings: Arc<Postings>,
+    pub(crate) bounds: Bounds,
+    pub(crate) scope: Scope,
+}
+
+impl Index<'_> {
+    pub(crate) fn unlock(self) -> UnlockedIndex {
+        UnlockedIndex { postings: self.postings().clone(), bounds: self.bounds(), scope: self.scope }
+    }
+
+    /// Whether this is a shared index that has no room for `more` series.
+    pub(crate) fn needs_split(&self, more: usize) -> bool {
+        self.scope.is_shared()
+            && (self.ids().len() + more > SHARED_SERIES_MAX || self.postings().unshared_bytes() > UNSHARED_BYTES_MAX)
+    }
+}
+
+impl Drop for Index<'_> {
+    fn drop(&mut self) {
+        work::note(|work| work.is_locked = false);
+        let bounds = self.bounds().to_bits();
+        // A store would take the cache line from all other cores.
+        if self.published_bounds.load(Ordering::Relaxed) != bounds {
+            self.published_bounds.store(bounds, Ordering::Relaxed);
+        }
+    }
 }
 
 /// The partitions of an index.
@@ -82,6 +121,7 @@ impl Tenant {
             shared: Mutex::default(),
             split: OnceLock::new(),
             applied: (0..partition_count).map(|_| AtomicU64::new(0)).collect(),
+            bounds: (0..=partition_count).map(|_| AtomicU64::new(0)).collect(),
             usage: Mutex::default(),
             exemplars: Mutex::default(),
             metadata: Mutex::default(),
@@ -89,7 +129,7 @@ impl Tenant {
         };
         // There is only one default tenant, and it is usually large.
         if id.is_anonymous() {
-            tenant.split_for(SHARED_SERIES_MAX + 1);
+            tenant.split_for(SHARED_SERIES_MAX + 1, &Mutex::default());
         }
         tenant
     }
@@ -109,7 +149,13 @@ impl Tenant {
     pub(crate) fn lock(&self, partition: u32) -> Index<'_> {
         self.lock_shared().unwrap_or_else(|| {
             let split = self.split.get().expect("there is no shared index");
-            Index { series: split[partition as usize].lock(), scope: Scope::One(PartitionId(partition)) }
+            let series = split[partition as usize].lock();
+            work::note(work::Work::count_lock);
+            Index {
+                series,
+                published_bounds: &self.bounds[partition as usize],
+                scope: Scope::One(PartitionId(partition)),
+            }
         })
     }
 
@@ -119,11 +165,38 @@ impl Tenant {
             return None;
         }
         let series = self.shared.lock();
-        (!self.is_split()).then_some(Index { series, scope: Scope::All { partition_count: self.partition_count } })
+        let published_bounds = &self.bounds[self.partition_count as usize];
+        let scope = Scope::All { partition_count: self.partition_count };
+        (!self.is_split()).then_some(Index { series, published_bounds, scope })
+    }
+
+    /// Locks an index again. `None` if its series got new numbers.
+    pub(crate) fn relock(&self, earlier: &UnlockedIndex) -> Option<Index<'_>> {
+        let index = match earlier.scope {
+            Scope::One(partition) => self.lock(partition.0),
+            Scope::All { .. } => self.lock_shared()?,
+        };
+        index.bounds().added_since(earlier.bounds).map(|_| index)
+    }
+
+    /// The bounds of a partition's index, without its lock. Under the apply lock they include all applied batches.
+    pub(crate) fn bounds(&self, partition: u32) -> Bounds {
+        let at = if self.is_split() { partition } else { self.partition_count };
+        Bounds::from_bits(self.bounds[at as usize].load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn index_count(&self) -> u32 {
+        if self.is_split() { self.partition_count } else { 1 }
+    }
+
+    /// Like [`Tenant::indexes`], against the order of writes. So a write meets a long walk once, and does not follow it
+    /// from lock to lock.
+    pub(crate) fn walk(&self) -> impl Iterator<Item = Index<'_>> {
+        self.indexes().rev()
     }
 
     /// Locks one index after the other.
-    pub(crate) fn indexes(&self) -> impl Iterator<Item = Index<'_>> {
+    pub(crate) fn indexes(&self) -> impl DoubleEndedIterator<Item = Index<'_>> {
         let shared = self.lock_shared();
         let own = if shared.is_some() { 0 } else { self.partition_count };
         shared.into_iter().chain((0..own).map(|partition| self.lock(partition)))
@@ -135,12 +208,17 @@ impl Tenant {
 
     /// Gives each partition its own index, if `more` series do not fit into the shared one. The caller holds no index.
     /// If there are readers, it holds the apply lock.
-    pub(crate) fn split_for(&self, more: usize) {
-        let Some(mut shared) = self.lock_shared().filter(|index| index.ids().len() + more > SHARED_SERIES_MAX) else {
-            return;
-        };
-        self.usage.lock().count_by_key(&shared);
+    pub(crate) fn split_for(&self, more: usize, head_usage: &Mutex<Usage>) {
+        let Some(mut shared) = self.lock_shared().filter(|index| index.needs_split(more)) else { return };
         let parts = std::mem::take(&mut *shared).split(self.partition_count);
+        let mut usage = Usage::keyed();
+        for ((number, part), bounds) in (0..).zip(&parts).zip(&self.bounds) {
+            usage.merge(&Usage::of_series(Scope::One(PartitionId(number)), part.postings(), part.ids(), 0));
+            bounds.store(part.bounds().to_bits(), Ordering::Relaxed);
+        }
+        let mut own_usage = self.usage.lock();
+        head_usage.lock().replace(&own_usage, &usage);
+        *own_usage = usage;
         self.split.get_or_init(|| parts.into_iter().map(Mutex::new).collect());
     }
 

@@ -1,5 +1,7 @@
+mod charges;
 mod formats;
 mod histograms;
+mod locks;
 mod mixed;
 mod snapshots;
 mod tenants;
@@ -39,15 +41,24 @@ fn open(disk: &SimDisk) -> (Arc<Head>, u64) {
 
 /// A batch that defines its series.
 fn batch_of(samples: &[(&Labels, i64, f64)]) -> Batch {
+    batch_for(&tenant(), samples)
+}
+
+/// A batch with one sample of each series.
+fn scrape(tenant: &TenantId, series: &[Labels], t: i64) -> Batch {
+    batch_for(tenant, &Vec::from_iter(series.iter().map(|labels| (labels, t, 1.0))))
+}
+
+fn batch_for(tenant: &TenantId, samples: &[(&Labels, i64, f64)]) -> Batch {
     let mut b = BatchBuilder::new();
     for (labels, t, v) in samples {
-        let id = SeriesId::compute(&tenant(), labels, &mut Vec::new());
+        let id = SeriesId::compute(tenant, labels, &mut Vec::new());
         let partition = id.partition(16);
         b.define(partition, id, labels.as_packed());
         b.push(partition, id, *t, *v);
     }
     let mut bytes = Vec::new();
-    b.finish(HEADER, &tenant(), &mut bytes);
+    b.finish(HEADER, tenant, &mut bytes);
     Batch::parse(bytes.into()).unwrap()
 }
 
@@ -260,6 +271,7 @@ fn names_and_values_of_labels_are_those_of_matching_series() {
         tenant: tenant(),
         range: TimeRange::new(TimestampMs(0), TimestampMs(maxt)),
         matcher_sets: sets,
+        limit: None,
     };
     assert_eq!(head.label_names(&query(vec![], 100)).unwrap(), ["__name__", "instance", "zone"]);
     assert_eq!(head.label_names(&query(vec![up()], 100)).unwrap(), ["__name__", "instance"]);
@@ -276,7 +288,7 @@ fn label_values_leave_out_series_that_ended_over_an_hour_before_the_range() {
     for matcher_sets in [vec![], vec![up()]] {
         for (mint, expected) in [(11, &["1", "2"][..]), (HOUR + 10, &["1", "2"]), (HOUR + 11, &["2"])] {
             let range = TimeRange::new(TimestampMs(mint), TimestampMs(3 * HOUR));
-            let query = LabelQuery { tenant: tenant(), range, matcher_sets: matcher_sets.clone() };
+            let query = LabelQuery { tenant: tenant(), range, matcher_sets: matcher_sets.clone(), limit: None };
             assert_eq!(head.label_values("instance", &query).unwrap(), expected, "{query:?}");
         }
     }
@@ -367,7 +379,7 @@ fn only_long_lists_are_refused_when_the_process_has_no_room() {
     let has_room = Arc::new(AtomicBool::new(true));
     let seen = has_room.clone();
     head.limit_selections(move |_| seen.load(Ordering::Relaxed));
-    let query = LabelQuery { tenant: tenant(), range: ALL_TIME, matcher_sets: Vec::new() };
+    let query = LabelQuery { tenant: tenant(), range: ALL_TIME, matcher_sets: Vec::new(), limit: None };
     let selects = |matchers| {
         let samples = WantedSamples::All;
         let labels = WantedLabels::All;

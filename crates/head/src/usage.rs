@@ -1,11 +1,12 @@
 //! How many series the head has, and an estimate of their memory: in all, by tenant, by job, and by metric
 //! within its job.
 //!
-//! The estimate depends only on labels, so that replicas with the same series agree.
+//! `postings/charge.rs` has the estimate for one series.
 
 use std::collections::HashSet;
 use std::hash::BuildHasher;
 use std::ops::{Add, AddAssign, SubAssign};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use batch::{Batch, Column, Section};
@@ -15,13 +16,8 @@ use model::{Labels, METRIC_NAME, Matcher, PackedLabels, PartitionId, SeriesId, T
 
 use crate::Head;
 use crate::condition::Condition;
-use crate::partition::Partition;
-use crate::postings::SeriesRef;
-use crate::tenant::Index;
-
-/// A series without its labels: its entries in the partition, a full open chunk, references to six hours of sealed
-/// chunks, and its id in a writer.
-const SERIES_BYTES: u64 = 560;
+use crate::postings::{PlannedLabels, Postings, SeriesRef};
+use crate::tenant::{Index, Scope, Tenant};
 
 /// A number of series with their estimated memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -30,15 +26,13 @@ pub struct Size {
     pub bytes: u64,
 }
 
-impl Size {
-    /// Labels count twice, which covers a series that shares none of them: each has its entries in the index.
-    pub fn of_series(packed_labels: &[u8]) -> Size {
-        Size::with_label_bytes(packed_labels.len())
-    }
-
-    fn with_label_bytes(bytes: usize) -> Size {
-        Size { series: 1, bytes: SERIES_BYTES + 2 * bytes as u64 }
-    }
+/// A series that a batch defines and the head does not hold.
+#[derive(Clone, Copy)]
+pub struct NewSeries<'a> {
+    pub id: SeriesId,
+    pub labels: PackedLabels<'a>,
+    /// What it adds to the head after the earlier series of its batch.
+    pub size: Size,
 }
 
 impl Add for Size {
@@ -93,7 +87,7 @@ impl UsageKey {
     }
 }
 
-/// Its lock is taken after that of an index.
+/// Its lock is taken after that of an index, and the head's after a tenant's.
 #[derive(Debug, Default)]
 pub(crate) struct Usage {
     total: Size,
@@ -103,31 +97,33 @@ pub(crate) struct Usage {
 }
 
 impl Usage {
-    /// An empty usage that can be merged into this one.
-    pub(crate) fn empty_like(&self) -> Usage {
-        Usage { by_key: self.by_key.as_ref().map(|_| HashMap::default()), ..Usage::default() }
+    /// An empty usage that counts jobs and metrics.
+    pub(crate) fn keyed() -> Usage {
+        Usage { by_key: Some(HashMap::default()), ..Usage::default() }
     }
 
-    pub(crate) fn add(&mut self, partition: PartitionId, labels: PackedLabels<'_>) {
-        let size = Size::of_series(labels.as_bytes());
+    pub(crate) fn add(&mut self, partition: PartitionId, labels: PackedLabels<'_>, size: Size) {
         self.total += size;
         self.count(partition.0 as usize, 1);
         self.add_by_key(labels, size);
     }
 
-    /// Like [`Usage::add`] for each series, but reads the text of labels only once for each job and metric.
-    pub(crate) fn add_index(&mut self, index: &Index<'_>) {
-        let postings = index.postings();
+    pub(crate) fn of_index(index: &Index<'_>, first: usize) -> Usage {
+        Usage::of_series(index.scope, index.postings(), index.ids(), first)
+    }
+
+    /// The usage of the series of an index from number `first` on. Reads the text of labels only once for each job and
+    /// metric.
+    pub(crate) fn of_series(scope: Scope, postings: &Postings, ids: &[SeriesId], first: usize) -> Usage {
+        let mut usage = Usage::keyed();
         let job_name = postings.find_name("job");
         let metric_name = postings.find_name(METRIC_NAME);
         // One series of each job and metric, and the size of all.
         let mut groups: HashMap<_, (SeriesRef, Size), FixedState> = HashMap::default();
-        for (r, id) in (0..).zip(index.ids()) {
+        for (r, id) in (first as SeriesRef..).zip(&ids[first..]) {
             let mut job = None;
             let mut metric = None;
-            let mut label_bytes = 0;
             for symbol in postings.symbols_of(r) {
-                label_bytes += postings.symbols().bytes(*symbol).len();
                 let name = Some(postings.name_of(*symbol));
                 if name == job_name {
                     job = Some(*symbol);
@@ -135,32 +131,21 @@ impl Usage {
                     metric = Some(*symbol);
                 }
             }
-            groups.entry((job, metric)).or_insert((r, Size::default())).1 += Size::with_label_bytes(label_bytes);
-            self.count(index.scope.partition_of(*id).0 as usize, 1);
+            groups.entry((job, metric)).or_insert((r, Size::default())).1 += postings.charge(r);
+            usage.count(scope.partition_of(*id).0 as usize, 1);
         }
         let mut buffer = Vec::new();
         for (r, size) in groups.into_values() {
-            self.total += size;
-            self.add_by_key(postings.pack(r, &mut buffer), size);
+            usage.total += size;
+            usage.add_by_key(postings.pack(r, &mut buffer), size);
         }
+        usage
     }
 
     fn add_by_key(&mut self, labels: PackedLabels<'_>, size: Size) {
         let Some(by_key) = &mut self.by_key else { return };
         for key in UsageKey::of_job_and_metric(labels) {
             *by_key.entry(key).or_default() += size;
-        }
-    }
-
-    /// Begins to count jobs and metrics. `all` has all series of the tenant.
-    pub(crate) fn count_by_key(&mut self, all: &Partition) {
-        if self.by_key.is_none() {
-            self.by_key = Some(HashMap::default());
-            let mut buffer = Vec::new();
-            for r in (0..).take(all.ids().len()) {
-                let labels = all.postings().pack(r, &mut buffer);
-                self.add_by_key(labels, Size::of_series(labels.as_bytes()));
-            }
         }
     }
 
@@ -179,16 +164,19 @@ impl Usage {
         self.series_by_partition[partition] += series;
     }
 
-    pub(crate) fn remove(&mut self, partition: PartitionId, labels: PackedLabels<'_>) {
-        let size = Size::of_series(labels.as_bytes());
-        self.total -= size;
-        self.series_by_partition[partition.0 as usize] -= 1;
+    /// Accounts for an index that was built anew.
+    pub(crate) fn replace(&mut self, old: &Usage, new: &Usage) {
+        self.merge(new);
+        self.total -= old.total;
+        for (left, series) in self.series_by_partition.iter_mut().zip(&old.series_by_partition) {
+            *left -= series;
+        }
         let Some(by_key) = &mut self.by_key else { return };
-        for key in UsageKey::of_job_and_metric(labels) {
-            let left = by_key.get_mut(&key).expect("the series was added");
-            *left -= size;
+        for (key, size) in old.by_key.iter().flatten() {
+            let left = by_key.get_mut(key).expect("the series were added");
+            *left -= *size;
             if left.series == 0 {
-                by_key.remove(&key);
+                by_key.remove(key);
             }
         }
     }
@@ -208,7 +196,7 @@ impl Head {
         let Some(tenant) = self.tenant(tenant) else { return Size::default() };
         let is_counted = tenant.usage.lock().by_key.is_some();
         if !is_counted && let Some(all) = tenant.lock_shared() {
-            tenant.usage.lock().count_by_key(&all);
+            *tenant.usage.lock() = Usage::of_index(&all, 0);
         }
         let usage = tenant.usage.lock();
         usage.by_key.as_ref().and_then(|by_key| by_key.get(&key)).copied().unwrap_or_default()
@@ -229,18 +217,26 @@ impl Head {
         TenantUsage { size: usage.total, series_in_partitions, exemplars, metadata_families, dropped_metadata }
     }
 
-    /// The series that a batch defines and the head does not hold, each once.
-    pub fn new_series<'a>(&self, batch: &'a Batch) -> Vec<(SeriesId, PackedLabels<'a>)> {
+    /// Returns each new series of a batch once.
+    pub fn new_series<'a>(&self, batch: &'a Batch) -> Vec<NewSeries<'a>> {
         let mut new = Vec::new();
         let mut seen = HashSet::new();
+        let mut planned = PlannedLabels::default();
+        let mut tenant = None;
         // Usually a batch has no definitions, and no lock is taken.
         for section in batch.sections().filter(Section::has_definitions) {
-            let tenant = self.tenant(section.tenant);
-            let partition = tenant.as_ref().and_then(|tenant| tenant.get(section.partition));
+            let empty = || Arc::new(Tenant::new(batch.tenant(), self.limits.partition_count));
+            let tenant = tenant.get_or_insert_with(|| self.tenant(batch.tenant()).unwrap_or_else(empty));
+            let Some(index) = tenant.get(section.partition) else { continue };
+            if !index.scope.is_shared() {
+                planned = PlannedLabels::default();
+            }
             for column in section.columns() {
                 let Column::Definitions(definitions) = column else { continue };
-                let is_new = |id| partition.as_ref().is_none_or(|partition| partition.find(id).is_none());
-                new.extend(definitions.filter(|d| is_new(d.id) && seen.insert(d.id)).map(|d| (d.id, d.labels)));
+                for d in definitions.filter(|d| index.find(d.id).is_none() && seen.insert(d.id)) {
+                    let size = index.postings().plan_charge(d.labels, &mut planned);
+                    new.push(NewSeries { id: d.id, labels: d.labels, size });
+                }
             }
         }
         new
@@ -249,12 +245,12 @@ impl Head {
     /// The labels of up to `count` series that satisfy all matchers.
     pub fn some_series(&self, tenant: &TenantId, matchers: &[Matcher], count: usize) -> Vec<Labels> {
         let mut found = Vec::new();
-        for partition in self.tenant(tenant).iter().flat_map(|tenant| tenant.indexes()) {
+        for index in self.tenant(tenant).iter().flat_map(|tenant| tenant.walk()).map(Index::unlock) {
             if found.len() == count {
                 break;
             }
-            let refs = partition.postings().select(&mut Condition::all(matchers));
-            found.extend(refs.into_iter().take(count - found.len()).map(|r| partition.postings().labels(r)));
+            let refs = index.postings.select(&mut Condition::all(matchers));
+            found.extend(refs.into_iter().take(count - found.len()).map(|r| index.postings.labels(r)));
         }
         found
     }

@@ -6,6 +6,19 @@ pub(crate) struct Work {
     pub(crate) visits: usize,
     /// Number of values that a pattern was run on.
     pub(crate) pattern_runs: usize,
+    /// How often the index of a partition was locked.
+    pub(crate) locks: usize,
+    pub(crate) is_locked: bool,
+    /// The visits under such a lock.
+    #[cfg(test)]
+    pub(crate) locked_visits: usize,
+}
+
+impl Work {
+    pub(crate) fn count_lock(&mut self) {
+        self.locks += 1;
+        self.is_locked = true;
+    }
 }
 
 #[cfg(test)]
@@ -18,6 +31,9 @@ thread_local! {
 pub(crate) fn note(change: impl FnOnce(&mut Work)) {
     let mut work = DONE.get();
     change(&mut work);
+    if work.is_locked {
+        work.locked_visits += work.visits - DONE.get().visits;
+    }
     DONE.set(work);
 }
 

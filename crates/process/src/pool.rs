@@ -7,8 +7,9 @@
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::{Semaphore, oneshot};
 use tracing::{debug, error};
 
@@ -18,6 +19,12 @@ pub const STACK_BYTES: usize = 16 << 20;
 
 /// Added to the nice value of threads that work for clients. On a busy core they get a third of another thread's time.
 const CLIENTS_NICENESS: i32 = 5;
+
+/// After this time, a running job lets the next one start on a spare thread.
+const LONG_JOB: Duration = Duration::from_millis(50);
+/// Spare threads for each regular one. A query can have a long job on each regular thread, so two such queries leave
+/// room. More threads would take the cores from rules and writes.
+const SPARE_FACTOR: usize = 2;
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -70,8 +77,10 @@ impl Drop for QueueSender {
 }
 
 /// Idle threads sleep at once. Those of `std::sync::mpsc` would spin first, on cores that others could use.
-#[derive(Default)]
 struct Queue {
+    priority: Priority,
+    /// Maximum number of running jobs that are not long.
+    concurrency: usize,
     state: Mutex<QueueState>,
     ready: Condvar,
 }
@@ -80,24 +89,34 @@ struct Queue {
 struct QueueState {
     jobs: VecDeque<Job>,
     is_closed: bool,
+    /// The start of each running job, oldest first.
+    running: Vec<Instant>,
+    spare_threads: usize,
+    spare_threads_max: usize,
 }
 
 impl ComputePool {
     /// Starts `threads` threads and a queue of at most `queue_max` jobs for each priority. Jobs have
     /// [`Priority::Queries`].
-    #[expect(clippy::disallowed_methods, reason = "these threads catch the panic of each job")]
     pub fn start(threads: usize, queue_max: usize) -> std::io::Result<ComputePool> {
         let mut queues = Vec::new();
         for priority in Priority::ALL {
-            let queue = Arc::new(Queue::default());
+            let queue =
+                Arc::new(Queue { priority, concurrency: threads, state: Mutex::default(), ready: Condvar::new() });
             queues.push(QueueSender { queue: queue.clone(), room: Arc::new(Semaphore::new(queue_max)) });
-            for i in 0..threads {
-                let queue = queue.clone();
-                let name = format!("{}-{i}", priority.thread_name());
-                std::thread::Builder::new().name(name).stack_size(STACK_BYTES).spawn(move || work(&queue, priority))?;
+            for number in 0..threads {
+                queue.start_thread(number)?;
             }
         }
         Ok(ComputePool { queues: queues.into(), priority: Priority::Queries, threads })
+    }
+
+    /// Lets jobs of this priority pass those that run long and cannot be divided, such as subqueries. The spare threads
+    /// start when they are needed.
+    #[must_use]
+    pub fn with_spare_threads(self) -> ComputePool {
+        self.queues[self.priority as usize].queue.state.lock().spare_threads_max = SPARE_FACTOR * self.threads;
+        self
     }
 
     /// The same pool, for jobs of another priority.
@@ -105,7 +124,7 @@ impl ComputePool {
         ComputePool { priority, ..self.clone() }
     }
 
-    /// The number of threads of each priority.
+    /// The number of threads of each priority, without spare ones.
     pub fn threads(&self) -> usize {
         self.threads
     }
@@ -134,29 +153,62 @@ impl ComputePool {
     }
 }
 
-fn work(queue: &Queue, priority: Priority) {
-    // Only on Linux does each thread have its own nice value.
-    if priority != Priority::Rules
-        && cfg!(target_os = "linux")
-        && let Err(error) = rustix::process::nice(CLIENTS_NICENESS)
-    {
-        debug!(%error, "lowering the priority of a compute thread failed");
+impl Queue {
+    #[expect(clippy::disallowed_methods, reason = "these threads catch the panic of each job")]
+    fn start_thread(self: &Arc<Queue>, number: usize) -> std::io::Result<()> {
+        let queue = self.clone();
+        let name = format!("{}-{number}", self.priority.thread_name());
+        std::thread::Builder::new().name(name).stack_size(STACK_BYTES).spawn(move || queue.work(number)).map(drop)
     }
-    loop {
-        let job = {
-            let mut state = queue.state.lock();
-            loop {
-                if let Some(job) = state.jobs.pop_front() {
-                    break job;
+
+    fn work(self: &Arc<Queue>, number: usize) {
+        // Only on Linux does each thread have its own nice value. A spare thread inherits it.
+        if self.priority != Priority::Rules
+            && number < self.concurrency
+            && cfg!(target_os = "linux")
+            && let Err(error) = rustix::process::nice(CLIENTS_NICENESS)
+        {
+            debug!(%error, "lowering the priority of a compute thread failed");
+        }
+        let mut state = self.state.lock();
+        while let Some(job) = self.next_job(&mut state) {
+            let start = Instant::now();
+            state.running.push(start);
+            self.prepare_spare_thread(&mut state);
+            MutexGuard::unlocked(&mut state, || {
+                if catch_unwind(AssertUnwindSafe(job)).is_err() {
+                    error!("a computation panicked");
                 }
-                if state.is_closed {
-                    return;
-                }
-                queue.ready.wait(&mut state);
+            });
+            let own = state.running.partition_point(|other| *other < start);
+            state.running.remove(own);
+        }
+    }
+
+    /// Waits until a job may start. `None` if the queue is closed and empty.
+    fn next_job(&self, state: &mut MutexGuard<'_, QueueState>) -> Option<Job> {
+        loop {
+            let free_at = state.running.iter().nth_back(self.concurrency - 1).map(|start| *start + LONG_JOB);
+            if state.jobs.is_empty() && !state.is_closed {
+                self.ready.wait(state);
+            } else if let Some(free_at) = free_at.filter(|at| *at > Instant::now()) {
+                self.ready.wait_until(state, free_at);
+            } else {
+                return state.jobs.pop_front();
             }
-        };
-        if catch_unwind(AssertUnwindSafe(job)).is_err() {
-            error!("a computation panicked");
+        }
+    }
+
+    /// Ensures that an idle thread notices when the running jobs become long.
+    fn prepare_spare_thread(self: &Arc<Queue>, state: &mut QueueState) {
+        let threads = self.concurrency + state.spare_threads;
+        if state.running.len() == threads && state.spare_threads < state.spare_threads_max {
+            match self.start_thread(threads) {
+                Ok(()) => state.spare_threads += 1,
+                Err(error) => debug!(%error, "starting a spare compute thread failed"),
+            }
+        } else if !state.jobs.is_empty() {
+            self.ready.notify_one();
         }
     }
 }
@@ -191,6 +243,23 @@ mod tests {
             release.send(()).unwrap();
         };
         assert_eq!(tokio::join!(slow, pool.run(|| 2), others), (Some(true), Some(2), ()));
+    }
+
+    #[tokio::test]
+    async fn a_job_passes_two_long_ones_but_not_three() {
+        let pool = ComputePool::start(1, 8).unwrap().with_spare_threads();
+        let long_job = || {
+            let (release, released) = oneshot::channel::<()>();
+            let mut job = Box::pin(pool.run(move || released.blocking_recv()));
+            assert!(futures::FutureExt::now_or_never(&mut job).is_none());
+            (release, job)
+        };
+        let began = Instant::now();
+        let _two = [long_job(), long_job()];
+        assert_eq!(tokio::time::timeout(Duration::from_mins(1), pool.run(|| 1)).await, Ok(Some(1)));
+        assert!(began.elapsed() >= 2 * LONG_JOB, "a job that is not long yet keeps its turn");
+        let _third = long_job();
+        assert!(tokio::time::timeout(4 * LONG_JOB, pool.run(|| 1)).await.is_err());
     }
 
     #[tokio::test]

@@ -307,6 +307,8 @@ pub struct LabelQuery {
     pub range: TimeRange,
     /// Series must satisfy all matchers of any set. Without sets, all series match.
     pub matcher_sets: Vec<Vec<Matcher>>,
+    /// The caller needs only this many of the first values. A store may return more.
+    pub limit: Option<usize>,
 }
 
 /// Names or values, and missing data.

@@ -84,7 +84,7 @@ impl Runner {
         tenants: Tenants,
         metrics: Metrics,
     ) -> std::io::Result<Runner> {
-        let pool = ComputePool::start(limits.threads, COMPUTE_QUEUE_MAX)?;
+        let pool = ComputePool::start(limits.threads, COMPUTE_QUEUE_MAX)?.with_spare_threads();
         let admission = TaskSlots::new(limits, &tenants);
         Ok(Runner(Arc::new(Shared { source, pool, memory, admission, metrics })))
     }

@@ -24,7 +24,7 @@ use tokio::task::JoinHandle;
 use crate::bodies::Bodies;
 use crate::config::{Config, IsCompact, Window};
 use crate::copy::CopyStatus;
-use crate::ended_series::{EndedLabels, EndedSeries};
+use crate::ended_series::EndedSeries;
 use crate::group::{Core, Group, InFlight, Waiter};
 use crate::id_tables::{TableFiles, TableWriter};
 use crate::log_reader::Origins;
@@ -539,23 +539,6 @@ impl Ingester {
             gone
         };
         tokio::task::spawn_blocking(collect).await
-    }
-
-    /// Frees the head before this time, and removes the series that were empty already. Readers of the log keep their labels.
-    pub(crate) fn collect_garbage(&self, before: TimestampMs) -> usize {
-        let held_from = self.held_from();
-        let mut files = self.ended.lock();
-        let mut ended = EndedLabels::default();
-        let gone = self.shared.head.collect_garbage_with(before, |tenant, id, labels| {
-            if held_from.is_some() && tenant.is_anonymous() {
-                ended.push(id, labels);
-            }
-        });
-        let last = *self.shared.readable.borrow();
-        if let Err(error) = files.update(ended, last, held_from.unwrap_or(Position::MAX)) {
-            tracing::warn!(%error, "write labels of ended series failed: remote write may lose their backlog");
-        }
-        gone
     }
 
     /// Accepts samples from `from` on again. See [`replication::Record::Reopened`].

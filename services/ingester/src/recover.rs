@@ -209,7 +209,7 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
     // The replay may have restored samples of freed ranges.
     let freed_before = collectable(core.durable(), &head).unwrap_or(TimestampMs::MIN);
     if freed_before > TimestampMs::MIN {
-        head.collect_garbage(freed_before);
+        head.drop_before(freed_before);
     }
     Ok(OpenedStorage { head, core, effects, log, freed_before, recovery })
 }

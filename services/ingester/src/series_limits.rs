@@ -7,6 +7,7 @@
 
 mod culprits;
 mod problems;
+mod removal;
 mod shares;
 mod watch;
 
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use batch::Batch;
-use head::{Head, Size, UsageKey};
+use head::{Head, NewSeries, Size, UsageKey};
 use limits::{Memory, Purpose, is_within_share};
 use model::{Labels, SeriesId, TenantId};
 use parking_lot::Mutex;
@@ -46,6 +47,10 @@ pub(crate) struct SeriesLimiter {
     has_caught_up: AtomicBool,
     /// The process is about to run out of memory, whatever the estimate says.
     is_exhausted: AtomicBool,
+    /// A lower limit for series while they take more memory than the estimate says. Otherwise `u64::MAX`.
+    measured_bytes_max: AtomicU64,
+    /// How often the closer has marked ended series. It changes under the lock of [`Ingester::ended`].
+    markings: AtomicU64,
     /// Pulls and copies that were stopped for lack of memory.
     stopped_pulls: AtomicU64,
     /// A deletion cannot free its series before the peers have the log.
@@ -63,6 +68,8 @@ impl SeriesLimiter {
             culprits: Mutex::default(),
             has_caught_up: AtomicBool::new(false),
             is_exhausted: AtomicBool::new(false),
+            measured_bytes_max: AtomicU64::new(u64::MAX),
+            markings: AtomicU64::new(0),
             stopped_pulls: AtomicU64::new(0),
             is_deletion_waiting: AtomicBool::new(false),
             refused_series: AtomicU64::new(0),
@@ -175,17 +182,16 @@ impl Ingester {
         if !self.has_caught_up() {
             return Err(PushReply::NotNow(NotNow::Unavailable));
         }
-        let size = new.iter().fold(Size::default(), |all, (_, labels)| all + Size::of_series(labels.as_bytes()));
+        let size = new.iter().fold(Size::default(), |all, series| all + series.size);
         let mut pending = admission.pending.lock();
         let own_pending = pending.by_tenant.get(tenant).copied().unwrap_or_default();
         let (budgets, held) = self.budgets(tenant, pending.all, own_pending);
         let everything = SeriesCounts { metric: held + size, job: held + size, is_vital: false };
-        if !budgets.iter().all(|budget| budget.admits(size, everything)) {
-            let labels = new.iter().map(|(id, labels)| (*id, labels.to_labels()));
-            if let Some((limit, refused)) = refused(head, tenant, &budgets, own_pending, labels) {
-                drop(pending);
-                return Err(self.refuse(tenant, limit, &refused));
-            }
+        if !budgets.iter().all(|budget| budget.admits(size, everything))
+            && let Some((limit, refused)) = refused(head, tenant, &budgets, own_pending, new)
+        {
+            drop(pending);
+            return Err(self.refuse(tenant, limit, &refused));
         }
         pending.all += size;
         *pending.by_tenant.entry(tenant.clone()).or_default() += size;
@@ -217,6 +223,7 @@ impl Ingester {
         let of_series = self.admission.series_max.filter(|_| series_max > 0).map(|max| {
             Budget::of_series(Limit::Series(max), series_max, series + pending.series, is_shared.then_some(own_series))
         });
+        let bytes_max = bytes_max.min(self.admission.measured_bytes_max.load(Ordering::Relaxed));
         let of_bytes = self.admission.bytes_max().map(|_| Budget {
             limit: Limit::Bytes(bytes_max),
             max: bytes_max,
@@ -285,13 +292,14 @@ fn refused(
     tenant: &TenantId,
     budgets: &[Budget],
     pending: Size,
-    new: impl Iterator<Item = (SeriesId, Labels)>,
+    new: Vec<NewSeries<'_>>,
 ) -> Option<(Limit, Vec<(SeriesId, Labels)>)> {
     let mut sizes = HashMap::new();
     let mut added = Size::default();
     let mut limit = None;
     let mut refused = Vec::new();
-    for (id, labels) in new {
+    for NewSeries { id, labels, size } in new {
+        let labels = labels.to_labels();
         let keys = [UsageKey::of_metric(&labels), UsageKey::of_job(&labels)];
         let [metric, job] = keys.map(|key| *sizes.entry(key).or_insert_with(|| head.size_of(tenant, key) + pending));
         let is_vital = matches!(labels.metric_name(), Some("up" | "ALERTS" | "ALERTS_FOR_STATE"));
@@ -301,7 +309,6 @@ fn refused(
                 refused.push((id, labels));
             }
             None => {
-                let size = Size::of_series(labels.as_packed());
                 added += size;
                 sizes.extend(keys.into_iter().zip([metric + size, job + size]));
             }

@@ -491,6 +491,7 @@ async fn few_series_need_no_other_thread_unless_their_sealed_chunks_may_be_on_di
         tenant: TenantId::anonymous(),
         range: request(old).range,
         matcher_sets: vec![matchers.clone()],
+        limit: None,
     };
     let values = || ingester.label_values("n", query.clone()).now_or_never().unwrap().unwrap().values.len();
     assert_eq!(without_runtime(&values), Some(500));

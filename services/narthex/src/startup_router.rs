@@ -19,11 +19,12 @@ pub(crate) struct StartupRouter {
     routes: Arc<OnceLock<Router>>,
     replay: ReplayProgress,
     page: Arc<web_ui::Page>,
+    offload: server::Offload,
 }
 
 impl StartupRouter {
     pub(crate) fn new(replay: ReplayProgress, page: web_ui::Page) -> StartupRouter {
-        StartupRouter { routes: Arc::default(), replay, page: Arc::new(page) }
+        StartupRouter { routes: Arc::default(), replay, page: Arc::new(page), offload: server::Offload::default() }
     }
 
     /// Passes all requests to `router` from now on. Later calls have no effect.
@@ -41,7 +42,10 @@ impl StartupRouter {
 
     async fn answer(self, request: Request) -> Response {
         match self.routes.get() {
-            Some(router) => router.clone().oneshot(request).await.into_response(),
+            Some(router) => {
+                let uri = request.uri().clone();
+                self.offload.run(uri.path(), router.clone().oneshot(request)).await.into_response()
+            }
             None if request.uri().path() == "/-/healthy" => "Prometheus Server is Healthy.\n".into_response(),
             None if request.uri().path() == "/api/v1/status/walreplay" => replay_status(&self.replay),
             None => {
@@ -89,5 +93,19 @@ mod tests {
         startup.set_routes(Router::new().route("/-/ready", get(|| async { "yes" })));
         assert_eq!(status(&router, "/-/ready").await, 200);
         assert_eq!(status(&router, "/nothing").await, 404);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn a_probe_is_answered_while_a_handler_computes() {
+        let startup = StartupRouter::new(ReplayProgress::default(), web_ui::Page::default());
+        let router = startup.router();
+        let for_probe = router.clone();
+        let busy = move || async move {
+            let (sender, answer) = std::sync::mpsc::sync_channel(1);
+            process::task::spawn_short(async move { sender.send(status(&for_probe, "/-/healthy").await) });
+            StatusCode::from_u16(answer.recv_timeout(std::time::Duration::from_mins(1)).unwrap()).unwrap()
+        };
+        startup.set_routes(Router::new().route("/any", get(busy)).route("/-/healthy", get(|| async {})));
+        assert_eq!(process::task::spawn_short(async move { status(&router, "/any").await }).await.unwrap(), 200);
     }
 }

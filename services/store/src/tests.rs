@@ -210,7 +210,7 @@ async fn answers_equal_those_of_the_blocks() {
     }
     let tenant = TenantId::anonymous();
     let matcher_sets = vec![vec![Matcher::equal("parity", "odd")]];
-    let query = LabelQuery { tenant, range: all().range, matcher_sets };
+    let query = LabelQuery { tenant, range: all().range, matcher_sets, limit: None };
     let names: Vec<u128> = blocks.iter().map(|ulid| ulid.0).collect();
     let labels = store.labels(names.clone(), LabelRequest { name: Some("n".to_owned()), query: query.clone() }).await;
     assert_eq!(labels.unwrap().values, place.direct(blocks[0]).label_values("n", &query.matcher_sets).unwrap());

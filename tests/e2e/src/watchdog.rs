@@ -1,25 +1,32 @@
-//! Stands in for the memory limit of a container, which tests may not be able to set.
+//! Stands in for the memory limit of a container, which tests may not be able to set, and for its liveness probe.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use harness::Client;
 
 use crate::process::{Memory, Process};
 
 const INTERVAL: Duration = Duration::from_millis(5);
+const PROBE_INTERVAL: Duration = Duration::from_millis(100);
+/// For a machine that runs other tests too.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
+/// With `NARTHEX_FULL`, on a machine that does nothing else.
+const FULL_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Records the most anonymous memory that any of its processes has had. The kernel can reclaim all other memory.
 #[derive(Debug)]
 pub struct Watchdog {
     bytes_max: u64,
     peak_bytes: Arc<AtomicU64>,
+    slowest_probe_ms: Arc<AtomicU64>,
 }
 
 impl Watchdog {
     pub fn new(mebibytes: u64) -> Watchdog {
-        Watchdog { bytes_max: mebibytes << 20, peak_bytes: Arc::default() }
+        Watchdog { bytes_max: mebibytes << 20, peak_bytes: Arc::default(), slowest_probe_ms: Arc::default() }
     }
 
     /// Tells Narthex the limit.
@@ -27,14 +34,25 @@ impl Watchdog {
         format!("--memory.limit={}", self.bytes_max)
     }
 
-    /// Watches a process until it ends.
-    pub fn watch(&self, process: &Process) {
+    /// Watches a process until it ends, and probes `/-/healthy` at its `address`.
+    pub fn watch(&self, process: &Process, address: &str) {
         let id = process.id();
         let peak_bytes = self.peak_bytes.clone();
         std::thread::spawn(move || {
             while let Ok(memory) = Memory::of(id) {
                 peak_bytes.fetch_max(memory.rss_anon, Ordering::Relaxed);
                 std::thread::sleep(INTERVAL);
+            }
+        });
+        let mut client = Client::new(address, PROBE_TIMEOUT);
+        let slowest_ms = self.slowest_probe_ms.clone();
+        std::thread::spawn(move || {
+            while Memory::of(id).is_ok() {
+                let asked = Instant::now();
+                // A process that starts or is killed refuses the connection. Only the wait counts.
+                client.get("/-/healthy").ok();
+                slowest_ms.fetch_max(asked.elapsed().as_millis() as u64, Ordering::Relaxed);
+                std::thread::sleep(PROBE_INTERVAL);
             }
         });
     }
@@ -48,6 +66,9 @@ impl Watchdog {
         let peak = self.peak_mebibytes();
         let max = self.bytes_max >> 20;
         ensure!(peak < max, "a process has taken {peak} of {max} MiB");
+        let slowest = Duration::from_millis(self.slowest_probe_ms.load(Ordering::Relaxed));
+        let timeout = if harness::variable("NARTHEX_FULL").is_some() { FULL_PROBE_TIMEOUT } else { PROBE_TIMEOUT };
+        ensure!(slowest < timeout, "/-/healthy has taken {slowest:?}");
         Ok(())
     }
 }

@@ -93,7 +93,7 @@ fn requests_just_past_their_limits_are_refused_within_the_memory() -> Result<()>
     let folder = tempfile::tempdir()?;
     let watchdog = Watchdog::new(512);
     let mut server = Setup::narthex(folder.path())?.with_flag(&watchdog.flag()).start()?;
-    watchdog.watch(&server.process);
+    watchdog.watch(&server.process, &server.setup.address());
     for (bytes, expected) in [(65_000, 200), (64 << 10, 414)] {
         let status = server.setup.client().get(&format!("/api/v1/query?query=1&a={}", "a".repeat(bytes)))?.status;
         ensure!(status == expected, "a URL of {bytes} bytes: {status}");
@@ -146,7 +146,7 @@ fn an_answer_of_a_discovery_ends_at_its_limit() -> Result<()> {
     let discovery = format!("{{url: 'http://{address}/', refresh_interval: 1h}}");
     let config = format!("scrape_configs: [{{job_name: j, http_sd_configs: [{discovery}]}}]");
     let server = Setup::narthex(folder.path())?.with_config(&config).start()?;
-    watchdog.watch(&server.process);
+    watchdog.watch(&server.process, &server.setup.address());
     wait::until_ok("the error is logged", PATIENCE, || {
         ensure!(server.process.log().contains("body size limit exceeded"), "{}", server.process.log_tail());
         Ok(())

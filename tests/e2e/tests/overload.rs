@@ -28,6 +28,8 @@ struct Explosion {
     watchdog: Watchdog,
     requests: u32,
     began_ms: i64,
+    /// The labels whose values no two series share.
+    unique_labels: &'static [&'static str],
 }
 
 impl Explosion {
@@ -37,15 +39,18 @@ impl Explosion {
             watchdog: Watchdog::new(mebibytes),
             requests: series / NEW_PER_REQUEST,
             began_ms: now_ms() - 60_000,
+            unique_labels: &["id"],
         }
     }
 
     /// Sends a request until it needs no repetition, and returns its status. The first has only the old series.
     fn send(&self, client: &mut Client, request: u32) -> Result<u16> {
         let series = |name, ids: Range<u32>| {
-            ids.map(move |id| Series {
-                samples: vec![(self.began_ms + i64::from(request), 1.0)],
-                ..Series::new(name, &[("job", "api"), ("id", &format!("{id:032x}"))])
+            ids.map(move |id| {
+                let id = format!("{id:032x}");
+                let mut labels = vec![("job", "api")];
+                labels.extend(self.unique_labels.iter().map(|label| (*label, id.as_str())));
+                Series::new(name, &labels).with_sample(self.began_ms + i64::from(request), 1.0)
             })
         };
         let new = series("requests", request.saturating_sub(1) * NEW_PER_REQUEST..request * NEW_PER_REQUEST);
@@ -89,15 +94,25 @@ impl Explosion {
 
 #[test]
 fn an_exploding_metric_costs_one_process_no_sample_of_old_series() -> Result<()> {
+    explode_one_process(&Explosion::new())
+}
+
+#[test]
+fn series_whose_labels_are_all_unique_stay_within_the_memory_also_at_a_restart() -> Result<()> {
+    let usual = Explosion::new();
+    let unique_labels = &["a", "b", "c", "d", "e", "f", "g", "h", "i", "k"];
+    explode_one_process(&Explosion { unique_labels, requests: usual.requests / 3, ..usual })
+}
+
+fn explode_one_process(explosion: &Explosion) -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let explosion = Explosion::new();
     let mut server = Setup::narthex(folder.path())?.with_flag(&explosion.watchdog.flag()).start()?;
     let address = server.setup.address();
-    explosion.watchdog.watch(&server.process);
+    explosion.watchdog.watch(&server.process, &server.setup.address());
     explosion.run(&address)?;
     server.process.kill()?;
     let mut process = server.setup.launch()?;
-    explosion.watchdog.watch(&process);
+    explosion.watchdog.watch(&process, &address);
     process.until_ready(&address, "/-/ready", PATIENCE)?;
     explosion.check(&address, &address)
 }
@@ -112,7 +127,8 @@ fn an_exploding_metric_costs_a_cluster_no_node_and_no_sample_of_old_series() -> 
     cluster.flags.push(explosion.watchdog.flag());
     cluster.start_all()?;
     for name in cluster.names() {
-        explosion.watchdog.watch(cluster.process(&name)?);
+        let address = cluster.http(&name).to_owned();
+        explosion.watchdog.watch(cluster.process(&name)?, &address);
         wait::until_ok("the feature series-limits", PATIENCE, || {
             let features = cluster.data_of(&name, "/api/v1/status/cluster")?["features"].take();
             let mut all = features.as_array().into_iter().flatten();
@@ -127,7 +143,8 @@ fn an_exploding_metric_costs_a_cluster_no_node_and_no_sample_of_old_series() -> 
     INGESTERS.iter().try_for_each(|name| cluster.kill(name))?;
     for name in INGESTERS {
         cluster.launch(name)?;
-        explosion.watchdog.watch(cluster.process(name)?);
+        let address = cluster.http(name).to_owned();
+        explosion.watchdog.watch(cluster.process(name)?, &address);
     }
     cluster.start_all()?;
     explosion.check(cluster.http(&distributor), cluster.http("querier-1"))?;
@@ -149,7 +166,7 @@ fn many_large_targets_stay_within_the_memory_and_show_why_they_are_down() -> Res
     let job = format!("job_name: large, scrape_interval: {interval}, static_configs: [{}]", groups.join(", "));
     let config = format!("scrape_configs: [{{{job}}}]");
     let mut server = Setup::narthex(folder.path())?.with_flag(&watchdog.flag()).with_config(&config).start()?;
-    watchdog.watch(&server.process);
+    watchdog.watch(&server.process, &server.setup.address());
     let until = Instant::now() + Duration::from_secs(if is_full_size() { 120 } else { 0 });
     wait::until("a target without room", PATIENCE, || {
         watchdog.check()?;
@@ -162,6 +179,33 @@ fn many_large_targets_stay_within_the_memory_and_show_why_they_are_down() -> Res
     wait::until_ok("a write of another job", PATIENCE, || write::push(&mut server.client, &other))?;
     eprintln!("at most {} MiB", watchdog.peak_mebibytes());
     watchdog.check()
+}
+
+/// Each subquery is one job that takes hours.
+#[test]
+fn a_panel_is_answered_beside_a_long_subquery_on_each_thread() -> Result<()> {
+    const LONG: &str = "max_over_time(quantile_over_time(0.5, vector(time())[5d:1s])[5d:1s])";
+    let folder = tempfile::tempdir()?;
+    let setup =
+        Setup::narthex(folder.path())?.with_flag("--query.timeout=1h").with_flag("--query.max-concurrency=1000");
+    let mut server = setup.start()?;
+    let threads =
+        api::get(&mut server.client, "/api/v1/status/runtimeinfo")?["GOMAXPROCS"].as_u64().context("threads")?;
+    // They end when the server does.
+    let queries = Vec::from_iter((0..threads).map(|n| {
+        let mut client = Client::new(&setup.address(), 10 * PATIENCE);
+        std::thread::spawn(move || api::query(&mut client, &format!("{LONG} + {n}"), now_ms()).map(drop))
+    }));
+    wait::until("the subqueries", PATIENCE, || {
+        let page = String::from_utf8(server.client.get("/metrics")?.body)?;
+        Ok(page.contains(&format!("\nprometheus_engine_queries {threads}\n")).then_some(()))
+    })?;
+    // It is too large for the thread of its socket.
+    for _ in 0..3 {
+        ensure!(server.number("count_over_time(vector(time())[5d:1s])", now_ms())? == 432_000.0);
+    }
+    ensure!(!queries.iter().any(std::thread::JoinHandle::is_finished));
+    Ok(())
 }
 
 /// Times count only at full size, on a machine that does nothing else. Otherwise the order of events does: half of the

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use e2e::narthex::{Server, Setup};
+use e2e::watchdog::Watchdog;
 use e2e::write::Series;
 use e2e::{api, write};
 use harness::now_ms;
@@ -34,6 +35,8 @@ fn series_stop_below_the_memory_limit_and_a_deletion_makes_room() -> Result<()> 
     let folder = tempfile::tempdir()?;
     let setup = Setup::narthex(folder.path())?.with_flag("--memory.limit=256MiB").with_flag("--web.enable-admin-api");
     let mut server = setup.start()?;
+    let watchdog = Watchdog::new(256);
+    watchdog.watch(&server.process, &setup.address());
     let mut statuses = Vec::new();
     for first in (0..400_000).step_by(5000) {
         statuses.push(post(&mut server, &numbered("api", first..first + 5000))?);
@@ -59,6 +62,7 @@ fn series_stop_below_the_memory_limit_and_a_deletion_makes_room() -> Result<()> 
         std::thread::sleep(Duration::from_millis(5));
     }
 
+    watchdog.check()?;
     server.kill()?;
     let mut server = setup.start()?;
     ensure!(server.process.rss_anon()? < 256 << 20 && post(&mut server, &numbered("api", 900_000..905_000))? == 400);

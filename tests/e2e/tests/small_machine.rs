@@ -69,7 +69,7 @@ impl Machine {
         if let Some(cgroup) = &self.cgroup {
             cgroup.add(&process)?;
         }
-        self.watchdog.watch(&process);
+        self.watchdog.watch(&process, &setup.address());
         process.until_ready(&setup.address(), "/-/ready", START_TIMEOUT)?;
         Ok(Server { process, client: setup.client(), setup })
     }

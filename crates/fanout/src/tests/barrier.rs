@@ -38,7 +38,7 @@ async fn a_node_with_all_roles_asks_one_peer_for_all_selectors_of_a_request() {
         fake.fake_cluster.lock().write(40, 2);
         let selectors = (1..=5).map(|hours| read_all(&fake, &cluster, span(NOW - hours * HOUR, NOW)));
         let labels = async {
-            let query = LabelQuery { tenant: TenantId::anonymous(), range: RECENT, matcher_sets: vec![] };
+            let query = LabelQuery { tenant: TenantId::anonymous(), range: RECENT, matcher_sets: vec![], limit: None };
             cluster.label_values("n", query).await.unwrap();
         };
         ReadScope::run(

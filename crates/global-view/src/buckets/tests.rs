@@ -203,7 +203,7 @@ async fn external_labels_are_added_matched_and_listed() {
         ("replica", &[], ""),
     ] {
         let matcher_sets = selectors.iter().map(|selector| request(selector).matchers).collect();
-        let query = LabelQuery { tenant: TenantId::anonymous(), range: HOUR, matcher_sets };
+        let query = LabelQuery { tenant: TenantId::anonymous(), range: HOUR, matcher_sets, limit: None };
         let answer = if name.is_empty() { store.view.label_names(query) } else { store.view.label_values(name, query) };
         assert_eq!(answer.await.unwrap().values.join(" "), expected, "{name} {selectors:?}");
     }

@@ -298,7 +298,9 @@ impl Member for RemoteMember {
         let link = self.link();
         Box::pin(async move {
             let timeout = link.limits.stream_timeout;
-            let request = link.framed(&(entry, label_request), timeout);
+            let label_limit = label_request.query.limit.map(|limit| limit as u64);
+            let fields = RequestFields { label_limit, ..Default::default() };
+            let request = link.framed_with(&(entry, label_request), fields, timeout);
             let mut client = client(&link);
             let (reply, reading) = link.stream::<ReadReply>(timeout, client.labels(request)).await?;
             Ok(LabelReply { reply, values: reading.collect().await? })

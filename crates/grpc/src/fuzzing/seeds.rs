@@ -119,7 +119,8 @@ fn task() -> TaskRequest {
 /// Requests of every type.
 pub fn questions() -> Vec<Seed> {
     let entry = entry();
-    let query = LabelQuery { tenant: tenant(), range: range(), matcher_sets: vec![matchers(), Vec::new()] };
+    let query =
+        LabelQuery { tenant: tenant(), range: range(), matcher_sets: vec![matchers(), Vec::new()], limit: None };
     let label = |name: Option<&str>| LabelRequest { name: name.map(str::to_owned), query: query.clone() };
     vec![
         ("list", encode(&(replica("a", 1), entry.clone(), 7u64))),

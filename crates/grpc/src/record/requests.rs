@@ -184,8 +184,12 @@ impl Record for LabelRequest {
 
     fn get(from: &mut Source<'_>) -> Result<LabelRequest, DecodeError> {
         let name = Record::get(from)?;
-        let query =
-            LabelQuery { tenant: Record::get(from)?, range: Record::get(from)?, matcher_sets: Record::get(from)? };
+        let query = LabelQuery {
+            tenant: Record::get(from)?,
+            range: Record::get(from)?,
+            matcher_sets: Record::get(from)?,
+            limit: None,
+        };
         Ok(LabelRequest { name, query })
     }
 }

@@ -256,7 +256,8 @@ impl Ingester for IngesterService {
     }
 
     async fn labels(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
-        let (call, (entry, request)) = self.gate.admit_matchers::<(Entry, LabelRequest)>(request).await?;
+        let (call, (entry, mut request)) = self.gate.admit_matchers::<(Entry, LabelRequest)>(request).await?;
+        request.query.limit = call.request_fields.as_ref().and_then(|fields| fields.label_limit?.try_into().ok());
         let labelled = call.wait(self.member.labels(entry, request)).await?;
         Ok(self.with_map(call).stream(messages(&labelled.reply, labelled.values)))
     }

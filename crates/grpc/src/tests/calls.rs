@@ -110,9 +110,11 @@ async fn requests_of_readers_arrive_unchanged() {
         assert_eq!(far.vouch(entry.clone(), select_request().range, after).await, here);
     }
 
-    let labelled = far.labels(entry.clone(), label_request()).await.unwrap();
+    let mut limited = label_request();
+    limited.query.limit = Some(7);
+    let labelled = far.labels(entry.clone(), limited.clone()).await.unwrap();
     assert_eq!((labelled.reply, &labelled.values), (ReadReply::Stale(entry.clone()), &fake.values));
-    assert_eq!(fake.requests.lock().pop(), Some(format!("labels {entry:?} {:?}", label_request())));
+    assert_eq!(fake.requests.lock().pop(), Some(format!("labels {entry:?} {limited:?}")));
 
     let query = label_request().query;
     let came = far.exemplars(query.tenant.clone(), query.range, query.matcher_sets.clone()).await.unwrap();

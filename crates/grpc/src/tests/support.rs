@@ -163,7 +163,7 @@ pub(super) fn select_request() -> SelectRequest {
 
 pub(super) fn label_request() -> LabelRequest {
     let SelectRequest { tenant, range, matchers, .. } = select_request();
-    let query = storage::LabelQuery { tenant, range, matcher_sets: vec![matchers, Vec::new()] };
+    let query = storage::LabelQuery { tenant, range, matcher_sets: vec![matchers, Vec::new()], limit: None };
     LabelRequest { name: Some("job".into()), query }
 }
 

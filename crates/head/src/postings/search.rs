@@ -22,6 +22,7 @@ const ESTIMATED_VALUES_MAX: usize = 32;
 
 /// Distinct label values, collected from several indexes.
 pub(crate) trait ValueSet {
+    /// Whether adding the value would have no effect.
     fn has(&self, value: &str) -> bool;
     fn add(&mut self, value: &str) -> Result<(), SelectError>;
 }

@@ -14,6 +14,7 @@ use crate::partition::Partition;
 use crate::postings::Postings;
 use crate::symbols::Symbols;
 use crate::tenant::{Index, SHARED_SERIES_MAX, Scope, Tenant};
+use crate::usage::Usage;
 use crate::{Error, Head};
 
 /// Stands for the partitions of a tenant that has one index.
@@ -69,7 +70,7 @@ pub(super) fn read_index(f: &mut Fields<'_>, head: &Head, tenant: &Tenant) -> Op
     let mut index = match f.u32()? {
         ALL_PARTITIONS => tenant.lock_shared()?,
         partition => {
-            tenant.split_for(SHARED_SERIES_MAX + 1);
+            tenant.split_for(SHARED_SERIES_MAX + 1, &head.usage);
             tenant.get(PartitionId(partition))?
         }
     };
@@ -80,8 +81,7 @@ pub(super) fn read_index(f: &mut Fields<'_>, head: &Head, tenant: &Tenant) -> Op
         tenant.set_applied(partition, f.u64()?);
     }
     *index = read_series(f)?;
-    let mut usage = tenant.usage.lock().empty_like();
-    usage.add_index(&index);
+    let usage = Usage::of_index(&index, 0);
     tenant.usage.lock().merge(&usage);
     head.usage.lock().merge(&usage);
     reserve_file_numbers(&head.files, index.series());

@@ -74,12 +74,12 @@ pub(super) fn read_partition(f: &mut Fields<'_>, head: &Head, tenant: &Tenant, r
     let p = PartitionId(f.u32()?);
     let applied = f.u64()?;
     let count = f.u32()? as usize;
-    tenant.split_for(count);
+    tenant.split_for(count, &head.usage);
     let mut partition = tenant.get(p)?;
     tenant.set_applied(p, applied);
     let first = partition.series().len();
-    let mut usage = tenant.usage.lock().empty_like();
-    read_series(f, count, read_open, &mut partition, &mut usage)?;
+    read_series(f, count, read_open, &mut partition)?;
+    let usage = Usage::of_index(&partition, first);
     tenant.usage.lock().merge(&usage);
     head.usage.lock().merge(&usage);
     reserve_file_numbers(&head.files, &partition.series()[first..]);
@@ -87,13 +87,7 @@ pub(super) fn read_partition(f: &mut Fields<'_>, head: &Head, tenant: &Tenant, r
 }
 
 /// Adds the series of a frame to an index, which may have those of other partitions.
-fn read_series(
-    f: &mut Fields<'_>,
-    count: usize,
-    read_open: ReadOpen,
-    partition: &mut Index<'_>,
-    usage: &mut Usage,
-) -> Option<()> {
+fn read_series(f: &mut Fields<'_>, count: usize, read_open: ReadOpen, partition: &mut Index<'_>) -> Option<()> {
     let first = u32::try_from(partition.series().len()).ok()?;
     if first == 0 {
         // The frame contains them, so its length limits the allocation.
@@ -104,7 +98,6 @@ fn read_series(
         let id = f.id().filter(|id| partition.find(*id).is_none())?;
         let labels = f.packed()?;
         let (s, open_chunk) = read_samples(f, read_open, &mut buffer)?;
-        usage.add(partition.scope.partition_of(id), labels);
         partition.insert(id, labels, s, open_chunk);
     }
     read_open_histograms(f, partition, first)

@@ -38,7 +38,7 @@ fn matcher(name: &str, op: MatchOp, value: &str) -> Matcher {
 }
 
 fn values(head: &Head, name: &str, matchers: &[Matcher]) -> Vec<String> {
-    let query = LabelQuery { tenant: tenant(), range: ALL_TIME, matcher_sets: vec![matchers.to_vec()] };
+    let query = LabelQuery { tenant: tenant(), range: ALL_TIME, matcher_sets: vec![matchers.to_vec()], limit: None };
     head.label_values(name, &query).unwrap()
 }
 

@@ -1,26 +1,24 @@
-//! Background work for the limits: watches the real memory of the process, and frees the series of deletions.
+//! Background work for the limits: watches the real memory of the process.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use batch::Batch;
-use deletions::{DeletedRange, Deletions};
-use head::Size;
+use deletions::Deletions;
 use limits::{Mark, Memory, Purpose};
-use replication::Position;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tracing::{error, info, warn};
 
 use crate::Ingester;
 use crate::pull::PullError;
 
-const INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const INTERVAL: Duration = Duration::from_millis(250);
 /// How often deletions are looked for. While nothing is written, the memory is watched as seldom.
-const IDLE_INTERVAL: Duration = Duration::from_secs(1);
-/// Longer than a batch takes from the check of its series to the queue of the log.
-const CHECK_TO_LOG_TIME: Duration = Duration::from_secs(2);
+pub(super) const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+/// Memory that stays above [`Mark::High`] for this long is not that of queries or of closing a range.
+const HIGH_MEMORY_TIME: Duration = Duration::from_mins(5);
 
 /// The memory that the process takes, if it is nearly all that it may.
 fn exhausted(memory: &Memory) -> Option<usize> {
@@ -48,7 +46,7 @@ impl Ingester {
     pub async fn limits_loop(self: Arc<Ingester>, deletions: Deletions, mut stop: watch::Receiver<bool>) {
         tokio::select! {
             // Cancel-safe because emptied series are also removed by the next garbage collection.
-            _ = async { tokio::join!(self.watch_memory(), self.free_deleted_series(deletions), self.watch_senders()) } => {}
+            _ = async { tokio::join!(self.watch_memory(), self.remove_series(deletions), self.watch_senders()) } => {}
             () = process::stopped(&mut stop) => {}
         }
     }
@@ -64,7 +62,7 @@ impl Ingester {
     pub(crate) fn check_room_for<'a>(&self, batches: impl Iterator<Item = &'a Batch>) -> Result<(), PullError> {
         let Some(bytes_max) = self.admission.bytes_max() else { return Ok(()) };
         let new = batches.flat_map(|batch| self.head().new_series(batch));
-        let needed: u64 = new.map(|(_, labels)| Size::of_series(labels.as_bytes()).bytes).sum();
+        let needed: u64 = new.map(|series| series.size.bytes).sum();
         let is_beyond_limit = needed > 0 && self.head().size().bytes + needed > bytes_max + bytes_max / 10;
         // Another peer may send as many at the same time.
         if is_beyond_limit && !self.admission.memory.has_room(Mark::High, 2 * needed as usize) {
@@ -83,10 +81,18 @@ impl Ingester {
         // Series are admitted by the rules of this module. Their budget tells other purposes how much they hold.
         let mut series = memory.budget(Purpose::Series).reservation();
         let mut has_dropped_metadata = false;
+        let mut had_room = Instant::now();
         loop {
             let position = self.shared.lock().core.appended_position();
             series.force(self.head().size().bytes as usize);
-            let exhausted = exhausted(memory);
+            let has_room = memory.has_room(Mark::High, 0);
+            if has_room {
+                had_room = Instant::now();
+                self.admission.measured_bytes_max.store(u64::MAX, Ordering::Relaxed);
+            } else if had_room.elapsed() >= HIGH_MEMORY_TIME {
+                self.lower_series_limit();
+            }
+            let exhausted = if has_room { None } else { exhausted(memory) };
             match (self.admission.is_exhausted.swap(exhausted.is_some(), Ordering::Relaxed), exhausted) {
                 (false, Some(used)) => warn!(used_mib = used >> 20, "the memory is nearly used up: writes are refused"),
                 (true, None) => info!("memory is free again: writes are accepted"),
@@ -102,65 +108,11 @@ impl Ingester {
         }
     }
 
-    async fn free_deleted_series(self: &Arc<Ingester>, deletions: Deletions) {
-        let mut done = HashSet::new();
-        let mut seen = None;
-        loop {
-            tokio::time::sleep(IDLE_INTERVAL).await;
-            // A member that is new, or was behind, may have got deleted series since.
-            let follows_peers = self.peers().values().all(|peer| peer.was_pulled_lately(self.now()));
-            let stopped_pulls = self.admission.stopped_pulls.load(Ordering::Relaxed);
-            let state = Some((self.entry().newest().number, self.is_filling(), follows_peers, stopped_pulls));
-            if std::mem::replace(&mut seen, state) != state {
-                done.clear();
-            }
-            let current = deletions.current();
-            let new: Vec<DeletedRange> =
-                current.iter().filter(|deleted| !done.contains(&deleted.id)).cloned().collect();
-            if new.is_empty() || self.free(new).await.is_some() {
-                done = current.iter().map(|deleted| deleted.id).collect();
-            }
-        }
-    }
-
-    /// Removes the series that have only deleted samples. `None` if it has to be repeated.
-    pub(crate) async fn free(self: &Arc<Ingester>, deleted: Vec<DeletedRange>) -> Option<()> {
-        self.until_peers_have_the_log().await?;
-        let head = self.head().clone();
-        let empty = move || {
-            deleted.iter().map(|d| head.empty_series(&d.tenant, &d.compiled_matchers(), d.range)).sum::<usize>()
-        };
-        if tokio::task::spawn_blocking(empty).await.ok()? == 0 {
-            return Some(());
-        }
-        tokio::time::sleep(CHECK_TO_LOG_TIME).await;
-        // Their samples are gone already, so a repetition would not find them.
-        while self.until_peers_have_the_log().await.is_none() {
-            tokio::time::sleep(CHECK_TO_LOG_TIME).await;
-        }
-        let this = self.clone();
-        // Every batch that was checked before the series were emptied is applied by now.
-        let remove = move || {
-            let series = this.collect_garbage(model::TimestampMs::MIN);
-            info!(series, "deleted series removed from memory");
-            this.admission.culprits.lock().clear();
-            // Otherwise the next start would load them.
-            if let Err(e) = this.write_snapshot() {
-                warn!(error = storage::chain(&e), "write head snapshot failed");
-            }
-        };
-        tokio::task::spawn_blocking(remove).await.ok()
-    }
-
-    /// Waits until everything that is logged now is applied, and at all peers: a peer that pulls a batch may ask for the
-    /// definitions of its series. `None` if the log fails.
-    async fn until_peers_have_the_log(&self) -> Option<()> {
-        let position: Position = self.change(|_| Default::default()).await.ok()?;
-        while self.shared.lock().core.covered() < position {
-            self.admission.is_deletion_waiting.store(true, Ordering::Relaxed);
-            tokio::time::sleep(INTERVAL).await;
-        }
-        self.admission.is_deletion_waiting.store(false, Ordering::Relaxed);
-        Some(())
+    /// Stops series near their present size. Large samples and the caches of scrapes are in no estimate, and must not take
+    /// the process to where it refuses all writes. Series that hold under half of their budget are not the cause.
+    fn lower_series_limit(&self) {
+        let bytes = self.head().size().bytes;
+        let lowered = (bytes + bytes / 32).max(self.admission.bytes_max().unwrap_or(u64::MAX) / 2);
+        self.admission.measured_bytes_max.fetch_min(lowered, Ordering::Relaxed);
     }
 }

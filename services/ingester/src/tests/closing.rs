@@ -403,6 +403,23 @@ async fn a_reader_that_holds_the_log_gets_the_labels_of_series_that_have_left_th
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn ended_series_leave_with_their_last_range_although_a_member_is_away_and_stay_gone_after_a_crash() {
+    let mut closers = Closers::with_closed_ranges().await;
+    closers.group.crash(2);
+    closers.group.set_clock(closers.due(0) + DurationMs::mins(31));
+    closers.closers[0].run().await.unwrap();
+    let head = closers.group.node(0).head().clone();
+    assert!(head.size().series > 0 && head.snapshot_bytes() == 0, "batches in flight may need them");
+    let deletions = deletions::Deletions::new(tokio::sync::watch::channel(Arc::default()).1);
+    let running = super::series_limits::watch_limits(&closers.group, 0, deletions);
+    until("they are removed", || head.size().series == 0 && head.snapshot_bytes() > 0).await;
+    until("the snapshot is durable", || *closers.group.node(0).shared.snapshot_position.lock() > 0).await;
+    drop(running);
+    closers.restart(0);
+    assert_eq!(closers.group.node(0).head().size().series, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn overdue_ranges_are_closed_by_one_member_in_one_run_although_it_has_to_pull() {
     let mut closers = Closers::new().await;
     closers.group.settled().await;
@@ -743,7 +760,7 @@ async fn ranges_that_are_in_blocks_are_not_read_from_the_head() {
         "the blocks are not open, and may be unreadable"
     );
     let range = TimeRange::new(TimestampMs::MIN, TimestampMs::MAX);
-    let query = LabelQuery { tenant: TenantId::anonymous(), range, matcher_sets: Vec::new() };
+    let query = LabelQuery { tenant: TenantId::anonymous(), range, matcher_sets: Vec::new(), limit: None };
     blocks.label_names(query).await.unwrap();
     assert_eq!(head_begins(&recent(&closers)).await, None);
     // If a block is deleted, its range and all later ones are read from the head again.

@@ -403,6 +403,7 @@ async fn seals_wait_for_the_window_and_labels_are_returned() {
             tenant: TenantId::anonymous(),
             range: everything().range,
             matcher_sets: Vec::new(),
+            limit: None,
         },
     };
     let names = group.node(0).labels(entry.clone(), query(None)).await.unwrap();

@@ -35,7 +35,7 @@ fn problems(group: &TestGroup, n: usize) -> Vec<String> {
 }
 
 /// Runs the background work of the limits until the result is dropped.
-fn watch_limits(group: &TestGroup, n: usize, deletions: Deletions) -> watch::Sender<bool> {
+pub(super) fn watch_limits(group: &TestGroup, n: usize, deletions: Deletions) -> watch::Sender<bool> {
     let (stop, stopped) = watch::channel(false);
     tokio::spawn(group.node(n).limits_loop(deletions, stopped));
     stop
@@ -180,7 +180,7 @@ async fn a_member_that_is_out_of_memory_takes_no_writes_and_is_not_repaired() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_with_less_memory_than_its_peers_stays_behind_until_series_are_deleted() {
     // Its limit is 76 series, and it takes a tenth more from its peers.
-    let mut group = with_80_series(|config| third_has(75_000, config)).await;
+    let mut group = with_80_series(|config| third_has(88_000, config)).await;
     assert!(group.write(&[0, 1], &samples_of(80..90, NOW + 1)).await);
     let lacks_memory = |peer: &crate::PeerStatus| {
         peer.failure

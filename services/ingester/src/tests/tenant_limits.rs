@@ -97,6 +97,26 @@ async fn the_largest_tenant_leaves_memory_to_others_however_many_jobs_it_has() {
     assert_eq!(refused.iter().map(|metric| metric.job.as_str()).collect::<Vec<_>>(), ["ids"]);
 }
 
+#[tokio::test]
+async fn series_stop_before_their_budget_while_the_memory_stays_high() {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::time::Duration;
+
+    static MEASURED: AtomicUsize = AtomicUsize::new(850_000);
+    let plan = MemoryPlan::new(Some(1_000_000), Role::Ingester);
+    let ingester = open(&Tenants::default(), Memory::measured_by(plan, || MEASURED.load(Ordering::Relaxed)));
+    let (_stop, stopped) = tokio::sync::watch::channel(false);
+    let deletions = deletions::Deletions::new(tokio::sync::watch::channel(Arc::default()).1);
+    tokio::spawn(ingester.clone().limits_loop(deletions, stopped));
+    for (measured, minutes, sent, stored) in [(850_000, 1, 500, 500), (850_000, 5, 550, 500), (700_000, 1, 550, 550)] {
+        MEASURED.store(measured, Ordering::Relaxed);
+        tokio::time::pause();
+        tokio::time::sleep(Duration::from_mins(minutes)).await;
+        tokio::time::resume();
+        assert_eq!(write(&ingester, "anonymous", "api", 0..sent).await.0, stored);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_has_the_share_of_its_partitions_and_counts_only_these() {
     let ingester = open(&Tenants::new(file(Some(1000))), Memory::default());

@@ -141,7 +141,7 @@ impl QueryFlags {
         memory: &Memory,
     ) -> anyhow::Result<Evaluator> {
         let threads = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        let pool = ComputePool::start(threads, COMPUTE_QUEUE_MAX).context("start compute pool")?;
+        let pool = ComputePool::start(threads, COMPUTE_QUEUE_MAX).context("start compute pool")?.with_spare_threads();
         let limits = evaluator::Limits { concurrency_max: self.query_max_concurrency, ..evaluator::Limits::default() };
         let active_config = active_config.clone();
         let log = QueryLog::new(move || active_config.config().global.query_log_file.as_ref().map(Into::into));

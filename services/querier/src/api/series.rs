@@ -157,7 +157,8 @@ pub(crate) async fn values(api: &Api, form: &Form) -> ApiResult {
         return Err(refused(b""));
     }
     let limit = params::limit(form)?;
-    let query = label_query(api, form).await?;
+    // One more than the limit, to know whether there are more.
+    let query = LabelQuery { limit: limit.map(|limit| limit.saturating_add(1)), ..label_query(api, form).await? };
     let view = View::of(api, form)?;
     let found = view.store().label_values(&name, query).await?;
     view.check(&found.warnings)?;
@@ -169,7 +170,7 @@ async fn label_query(api: &Api, form: &Form) -> Result<LabelQuery, ApiError> {
     let matcher_sets = params::matcher_sets(api, form, ApiError::bad_data).await?;
     let range = normalized_range(start, end);
     super::usage::record_lookup(api, form, &matcher_sets, range);
-    Ok(LabelQuery { tenant: account(&form.caller).clone(), range, matcher_sets })
+    Ok(LabelQuery { tenant: account(&form.caller).clone(), range, matcher_sets, limit: None })
 }
 
 /// Prometheus only checks whether two ranges overlap here. So a range that ends before it starts counts as its reverse.

@@ -145,7 +145,7 @@ async fn match_unnamed(
     for group in &mut uses.unnamed_groups {
         let copy = group.clone();
         let Some(matcher_sets) = api.compute(move || copy.matcher_sets()).await? else { continue };
-        let query = LabelQuery { tenant: tenant.clone(), range, matcher_sets };
+        let query = LabelQuery { tenant: tenant.clone(), range, matcher_sets, limit: None };
         if let Ok(found) = api.evaluator.store().label_values(METRIC_NAME, query).await
             && found.warnings.is_empty()
         {

@@ -38,7 +38,7 @@ fn a_greedy_tenant_ends_no_process_and_costs_another_no_write_and_no_evaluation(
         if let Some(cgroup) = &cgroup {
             cgroup.add(&process)?;
         }
-        watchdog.watch(&process);
+        watchdog.watch(&process, &site.setup.address());
         process.until_ready(&site.setup.address(), "/-/ready", PATIENCE)?;
         Ok(process)
     };

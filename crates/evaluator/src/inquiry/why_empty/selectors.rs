@@ -357,6 +357,7 @@ impl Search<'_> {
             tenant: self.inquiry.tenant.clone(),
             range: TimeRange::new(used.end - used.window, used.end + DurationMs(1)),
             matcher_sets: if is_selective(&matchers) { vec![matchers] } else { Vec::new() },
+            limit: None,
         };
         let store = self.inquiry.evaluator.store();
         let answer = match label {

@@ -83,7 +83,10 @@ async fn a_query_leaves_the_head_out_although_the_blocks_of_other_tenants_are_no
     let blocks = Arc::new(Blocks::new(Bucket::of_store(closers.objects.clone())));
     blocks.refresh().await.unwrap();
     let range = TimeRange::new(TimestampMs::MIN, TimestampMs::MAX);
-    blocks.label_names(LabelQuery { tenant: TenantId::anonymous(), range, matcher_sets: Vec::new() }).await.unwrap();
+    blocks
+        .label_names(LabelQuery { tenant: TenantId::anonymous(), range, matcher_sets: Vec::new(), limit: None })
+        .await
+        .unwrap();
     let recent = Recent { ingester: closers.group.node(0), blocks, closed: closers.closers[0].closed() };
     assert_eq!(head_begins(&recent).await, None);
     let request = SelectRequest { tenant: TenantId::new("t1").unwrap(), matchers: Vec::new(), ..everything() };

@@ -1,0 +1,91 @@
+//! Lets batches be applied while a large selection notes what is visible of its series. Each batch first reports the
+//! state of its series, and the selection takes the earliest state of each.
+
+use batch::{Batch, Column};
+use foldhash::HashMap;
+use model::{SeriesId, TenantId};
+use parking_lot::{Mutex, MutexGuard};
+
+use crate::partition::SelectedSeries;
+use crate::series::Visible;
+use crate::tenant::Tenant;
+
+#[derive(Default)]
+pub(crate) struct Isolation {
+    /// Held by the one [`Reader`]. It is taken before the apply lock.
+    turn: Mutex<()>,
+    /// Taken after the apply lock, and before the lock of an index.
+    changed: Mutex<Option<ChangedSeries>>,
+}
+
+struct ChangedSeries {
+    tenant: TenantId,
+    earliest: HashMap<SeriesId, Visible>,
+}
+
+pub(crate) struct Reader<'a> {
+    changed: &'a Mutex<Option<ChangedSeries>>,
+    _turn: MutexGuard<'a, ()>,
+}
+
+impl Isolation {
+    /// Waits until there is no other reader.
+    pub(crate) fn reader(&self) -> Reader<'_> {
+        Reader { changed: &self.changed, _turn: self.turn.lock() }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn has_reader(&self) -> bool {
+        self.changed.lock().is_some()
+    }
+
+    /// Must be called under the apply lock.
+    pub(crate) fn before_apply(&self, tenant: &Tenant, batch: &Batch) {
+        if let Some(changed) = self.changed.lock().as_mut().filter(|changed| changed.tenant == *batch.tenant()) {
+            for (id, visible) in states_of(tenant, batch) {
+                changed.earliest.entry(id).or_insert(visible);
+            }
+        }
+    }
+}
+
+impl Reader<'_> {
+    /// Releases the apply lock. Batches of the tenant report to this reader from now on.
+    pub(crate) fn begin(&self, tenant: &TenantId, _apply_lock: MutexGuard<'_, u64>) {
+        *self.changed.lock() = Some(ChangedSeries { tenant: tenant.clone(), earliest: HashMap::default() });
+    }
+
+    /// Sets series back to their state at [`Reader::begin`].
+    pub(crate) fn rewind(self, series: &mut [(u32, SelectedSeries)]) {
+        let changed = self.changed.lock().take().expect("the reader has begun");
+        drop(self);
+        for (_, selected) in series {
+            if let Some(visible) = changed.earliest.get(&selected.id) {
+                selected.visible = *visible;
+            }
+        }
+    }
+}
+
+impl Drop for Reader<'_> {
+    fn drop(&mut self) {
+        *self.changed.lock() = None;
+    }
+}
+
+/// What is visible of the series for which a batch has samples.
+fn states_of(tenant: &Tenant, batch: &Batch) -> Vec<(SeriesId, Visible)> {
+    let mut states = Vec::new();
+    for section in batch.sections() {
+        let Some(index) = tenant.get(section.partition) else { continue };
+        let state = |id: SeriesId| Some((id, index.get(index.find(id)?).visible()));
+        for column in section.columns() {
+            match column {
+                Column::Floats(floats) => states.extend(floats.ids().filter_map(state)),
+                Column::Histograms(histograms) => states.extend(histograms.filter_map(|entry| state(entry.id))),
+                Column::Definitions(_) | Column::Exemplars(_) | Column::Metadata(_) => {}
+            }
+        }
+    }
+    states
+}
