@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-const FILES: [&str; 13] = [
+const FILES: [&str; 14] = [
     "narthex/v1/frame.proto",
     "narthex/v1/raft.proto",
     "narthex/v1/control_plane.proto",
@@ -16,6 +16,7 @@ const FILES: [&str; 13] = [
     "narthex/v1/usage.proto",
     "narthex/v1/reloads.proto",
     "narthex/v1/receiver.proto",
+    "narthex/v1/query_lists.proto",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

@@ -5,6 +5,7 @@
 #   narthex-binary               a binary that is already built
 #   narthex-test-s3              SeaweedFS of conda-forge
 #   narthex-test-alertmanager    Debian's Alertmanager
+#   narthex-test-haproxy         Debian's HAProxy
 #
 #   tools/compose-images.sh PATH-TO-NARTHEX
 set -euo pipefail
@@ -13,10 +14,10 @@ binary=$(realpath "$1")
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
-if ! docker run --rm --pull=never narthex-base socat -V >/dev/null 2>&1; then
+if ! docker run --rm --pull=never narthex-base haproxy -v >/dev/null 2>&1; then
   command -v debootstrap >/dev/null || DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends debootstrap >/dev/null
   echo "building narthex-base out of Debian packages"
-  debootstrap --variant=minbase --include=ca-certificates,curl,socat,wget,python3,prometheus-node-exporter \
+  debootstrap --variant=minbase --include=ca-certificates,curl,haproxy,socat,wget,python3,prometheus-node-exporter \
     bookworm "$work/root" >"$work/log" || { tail -n 20 "$work/log"; exit 1; }
   # The applications as the tests have them: `tools/peers.sh` keeps a venv of each.
   eval "$(tools/peers.sh --require fastapi opentelemetry)"
@@ -51,3 +52,4 @@ RUN install -d -o nobody /alertmanager
 USER nobody
 ENTRYPOINT ["prometheus-alertmanager"]
 END
+printf 'FROM narthex-base\nUSER haproxy\n' | docker build -q -t narthex-test-haproxy -

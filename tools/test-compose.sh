@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # `make test-compose`: brings a copy of deploy/compose up by Debian's docker-compose, writes to it, kills one container of each
-# role in turn, closes a range, and goes down and up. The ledger checks that nothing acknowledged was lost. Needs root and
-# micromamba; starts dockerd where none runs.
+# role in turn, scales out, in and out, closes a range, and goes down and up. The ledger checks that nothing acknowledged was
+# lost. Needs root and micromamba; starts dockerd where none runs.
 #
 #   tools/test-compose.sh PATH-TO-NARTHEX PATH-TO-CHAOS-LEDGER
 set -euo pipefail
@@ -57,10 +57,17 @@ until_ok() {
 }
 ask() { curl -fsS -G "localhost:9090/api/v1/query" --data-urlencode "query=$1"; }
 holds() { ask "$1" | grep -q '"value":\['; }
+# Queries still return the last samples of a container that ended together with its scraper.
+scraped() { echo "count(up{job='narthex'} == 1 and timestamp(up{job='narthex'}) > time() - 30) == $1"; }
 is_complete() { ask 'count(last_over_time(up[9h]))' >"$work/answer" && ! grep '"warnings"' "$work/answer"; }
 is_healthy() { [ "$(docker inspect -f '{{.State.Health.Status}}' "$(compose ps -q "$1")")" = healthy ]; }
 is_notified() { curl -fsS localhost:9093/api/v2/alerts | grep -q "\"alertname\":\"$1\""; }
-has_no_problem() { curl -fsS localhost:9090/-/ready >"$work/ready" && ! grep -E '^(critical|warning|info):' "$work/ready"; }
+# has_no_problem [PATTERN]: none but those that match.
+has_no_problem() { curl -fsS localhost:9090/-/ready >"$work/ready" && ! grep -E '^(critical|warning|info):' "$work/ready" | grep -v "${1:-^$}"; }
+# The number of queriers that answer behind the one address.
+are_answering() {
+  [ "$(for _ in $(seq 20); do curl -fsS localhost:9090/api/v1/status/cluster | grep -o '"self":{[^}]*'; done | sort -u | wc -l)" = "$1" ]
+}
 up() { compose up -d "$@" >"$work/up.log" 2>&1 || { tail -n 30 "$work/up.log"; return 1; }; }
 reload() { compose kill -s HUP {ruler,ingester}-{1,2,3} {distributor,querier,scraper}-{1,2} >/dev/null 2>&1; }
 # The ledger's exit status says that nothing was lost without a warning. Here nothing may be missing at all.
@@ -80,6 +87,7 @@ services:
       args: {BASE: narthex-base, RUST: narthex-base, BINARY: narthex-binary}
   sample: {build: *build}
   s3: {image: narthex-test-s3}
+  haproxy: {image: narthex-test-haproxy}
   alertmanager: {image: narthex-test-alertmanager}
 END
 compose --profile grafana config -q
@@ -88,8 +96,8 @@ say "a cluster"
 # A long window lets the test write into a range that is over.
 printf 'storage:\n  tsdb:\n    out_of_order_time_window: 12h\n' >>"$folder/prometheus.yml"
 up
-until_ok "the first querier is ready" curl -fsS localhost:9090/-/ready
-until_ok "the second querier is ready" curl -fsS localhost:9091/-/ready
+until_ok "port 9090 is ready" curl -fsS localhost:9090/-/ready
+until_ok "port 9091 is ready" curl -fsS localhost:9091/-/ready
 until_ok "node_exporter is scraped" holds 'up{job="node"} == 1'
 until_ok "the sample application is scraped" holds 'up{job="sample"} == 1'
 until_ok "the shop sends by OTLP" holds 'shop_orders_total{job="shop"} > 0'
@@ -111,8 +119,16 @@ for container in ingester-1 ruler-1 distributor-1 store-1 compactor-1 querier-2 
   say "kill $container"
   docker kill "$(compose ps -q $container)" >/dev/null
   sleep 8
+  for port in 9090 9091; do curl -fsS "localhost:$port/api/v1/query?query=1" >/dev/null; done
   up "$container"
   until_ok "$container is back" is_healthy $container
+done
+for copies in 3 1 2; do
+  up --scale querier-1=$copies --scale distributor-1=$copies --scale scraper-1=$copies {querier,distributor,scraper}-1
+  nodes=$((11 + 3 * copies))
+  until_ok "$nodes nodes have joined, and are scraped" holds "$(scraped $nodes) and min(narthex_cluster_nodes_up) == $nodes"
+  until_ok "all queriers get requests" are_answering $((copies + 1))
+  until_ok "the cluster has no problem" has_no_problem
 done
 sleep 5
 touch "$work/ledger/stop"
@@ -120,7 +136,6 @@ wait "$load"
 load=""
 tail -n 1 "$work/load.log"
 reconcile ledger
-until_ok "all nodes are scraped again" holds 'count(up{job="narthex"} == 1) == 14'
 until_ok "the Alertmanager knows that the sample application is down" is_notified TargetDown
 
 say "down and up"
@@ -131,7 +146,7 @@ reconcile ledger
 reconcile history
 # Ingesters keep a closed range for half an hour, so the answer alone does not show that the bucket has it.
 compose exec -T store-1 curl -fsS localhost:9090/metrics | grep '^narthex_store_range_reads_total [1-9]'
-until_ok "the cluster has no problem again" has_no_problem
+until_ok "the cluster misses only the containers that were removed" has_no_problem '^info: NarthexNodeDown'
 compose down -v >/dev/null 2>&1
 
 say "three equal nodes"

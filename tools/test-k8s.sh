@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # `make test-k8s`: starts a Kubernetes with three nodes (tools/k8s.sh) and installs both overlays of deploy/k8s in turn. Writes
-# to the cluster while pods are deleted, a node loses power, an ingester loses its volume, everything is restarted, and three
-# ingesters are added. Checks with the ledger that nothing acknowledged was lost. Needs root, and micromamba for Kubernetes'
+# to the cluster while pods are deleted, a node loses power, an ingester loses its volume, everything is restarted, and the
+# cluster goes out, in and out again. Checks with the ledger that nothing acknowledged was lost. Needs root, and micromamba for Kubernetes'
 # programs. What it downloads stays in K8S_DIR for the next run.
 #
 # With K8S_BUILD=kube-router, network policies are enforced and tested, too.
@@ -19,9 +19,15 @@ all_pods_are_up() {
   until_ok "all $1 pods of the cluster are up" \
     holds "count(up{job=\"narthex\"} == 1 and timestamp(up{job=\"narthex\"}) > time() - 15) == $1"
 }
-groups_are_equal() {
+groups_own() {
   k8s run bash -o pipefail -c 'curl -fsS -m 10 http://narthex.narthex:9090/api/v1/status/cluster |
-    jq -e "[.data.groups[].partitions] == [32, 32] and all(.data.moves[]; .last < now * 1000)"'
+    jq -e "[.data.groups[].partitions] == $0 and all(.data.moves[]; .last < now * 1000)"' "$1"
+}
+# The drain goes on when the command is interrupted.
+drain() { k exec ruler-0 -- timeout 10 narthex admin drain --group=1 --cluster.control-plane=ruler-0.ruler:9095 --grpc.config.file=/etc/grpc/grpc.yml "$@"; }
+scale_stateless() {
+  k scale deployment/{querier,distributor,scraper} --replicas="$1" >/dev/null
+  all_pods_are_up $((12 + 3 * $1))
 }
 nodes_and_api_servers_are_up() {
   until_ok "every node, its containers and the API server are up" holds 'count(up{job=~"kubelet|cadvisor|apiserver"} == 1) == 7'
@@ -101,7 +107,16 @@ say "everything was restarted"
 
 k scale statefulset/ingester --replicas=6 >/dev/null
 rolled_out statefulset/ingester
-until_ok "three more ingesters have taken half of the partitions" groups_are_equal
+until_ok "three more ingesters have taken half of the partitions" groups_own '[32, 32]'
+scale_stateless 3
+
+# The pods of the group would be needed for two more hours, so the test calls the drain off.
+drain || true
+scale_stateless 1
+until_ok "a drain has moved the partitions back" groups_own '[64, 0]'
+drain --cancel
+scale_stateless 2
+until_ok "the second group has its half again" groups_own '[32, 32]'
 
 sleep 3
 check_ledger

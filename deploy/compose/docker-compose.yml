@@ -90,14 +90,15 @@ services:
     command: [ingester, --cluster.node-id=ingester-3, --cluster.zone=z3, *flags, *peers, *config, *bucket]
     volumes: [*tls, *files, "ingester-3:/data"]
 
+  # Roles without a volume take the name of their container, so that `--scale` works. DNS lists all copies under the alias.
   distributor-1:
     <<: *node
-    hostname: distributor-1
-    command: [distributor, --cluster.node-id=distributor-1, --cluster.zone=z1, *flags, *peers, *config, *otlp]
+    command: [distributor, --cluster.zone=z1, *flags, *peers, *config, *otlp]
+    networks: {default: {aliases: [distributor]}}
   distributor-2:
     <<: *node
-    hostname: distributor-2
-    command: [distributor, --cluster.node-id=distributor-2, --cluster.zone=z2, *flags, *peers, *config, *otlp]
+    command: [distributor, --cluster.zone=z2, *flags, *peers, *config, *otlp]
+    networks: {default: {aliases: [distributor]}}
 
   store-1:
     <<: *node
@@ -113,23 +114,30 @@ services:
 
   querier-1:
     <<: *node
-    hostname: querier-1
-    command: [querier, --cluster.node-id=querier-1, --cluster.zone=z1, *flags, *peers, *config, *otlp]
-    ports: ["9090:9090"]
+    command: [querier, --cluster.zone=z1, *flags, *peers, *config, *otlp]
+    networks: {default: {aliases: [querier]}}
   querier-2:
     <<: *node
-    hostname: querier-2
-    command: [querier, --cluster.node-id=querier-2, --cluster.zone=z2, *flags, *peers, *config, *otlp]
-    ports: ["9091:9090"]
+    command: [querier, --cluster.zone=z2, *flags, *peers, *config, *otlp]
+    networks: {default: {aliases: [querier]}}
 
   scraper-1:
     <<: *node
-    hostname: scraper-1
-    command: [scraper, --cluster.node-id=scraper-1, --cluster.zone=z1, *flags, *peers, *config]
+    command: [scraper, --cluster.zone=z1, *flags, *peers, *config]
+    networks: {default: {aliases: [scraper]}}
   scraper-2:
     <<: *node
-    hostname: scraper-2
-    command: [scraper, --cluster.node-id=scraper-2, --cluster.zone=z2, *flags, *peers, *config]
+    command: [scraper, --cluster.zone=z2, *flags, *peers, *config]
+    networks: {default: {aliases: [scraper]}}
+
+  haproxy:
+    image: haproxy:3.2
+    restart: unless-stopped
+    command: [haproxy, -db, -f, /etc/narthex/haproxy.cfg]
+    volumes: [*files]
+    ports: ["9090:9090", "9091:9090"]
+    # At an upgrade, the queriers have to give up these ports first.
+    depends_on: [querier-1, querier-2]
 
   # SeaweedFS, with the credentials of bucket.yml. Only its S3 port asks for credentials, and its gRPC port, which can add
   # some, always listens on the same address. So it has no network, and `s3-port` passes requests to its socket.
@@ -221,7 +229,7 @@ services:
     environment:
       OTEL_SERVICE_NAME: shop
       OTEL_RESOURCE_ATTRIBUTES: service.instance.id=shop-1
-      OTEL_EXPORTER_OTLP_METRICS_ENDPOINT: http://distributor-1:9090/api/v1/otlp/v1/metrics
+      OTEL_EXPORTER_OTLP_METRICS_ENDPOINT: http://haproxy:9090/api/v1/otlp/v1/metrics
       OTEL_METRIC_EXPORT_INTERVAL: "15000"
 
 volumes:

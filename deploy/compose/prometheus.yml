@@ -20,14 +20,13 @@ scrape_configs:
           - ingester-1:9090
           - ingester-2:9090
           - ingester-3:9090
-          - distributor-1:9090
-          - distributor-2:9090
           - store-1:9090
           - compactor-1:9090
-          - querier-1:9090
-          - querier-2:9090
-          - scraper-1:9090
-          - scraper-2:9090
+    dns_sd_configs:
+      - names: [distributor, querier, scraper]
+        type: A
+        port: 9090
+        refresh_interval: 10s
 
   - job_name: node
     static_configs:

@@ -21,6 +21,9 @@ replicas:
 # Roles whose number of pods is left to an autoscaler of yours, such as [querier, distributor]. Not ingester or ruler. The upgrade
 # that adds a role here may leave it one pod until the autoscaler acts. No autoscaler was ever run with the chart.
 autoscaled: []
+# Autoscalers that the chart makes, for querier, distributor and scraper: {querier: {min: 2, max: 8, cpu: 700m}}. `cpu` is the mean
+# use of a pod to aim at, and needs the metrics server. `metrics` replaces it, in the form of a HorizontalPodAutoscaler.
+autoscalers: {}
 
 resources:
   all: {requests: {cpu: 250m, memory: 512Mi}, limits: {memory: 4Gi}}

@@ -1,4 +1,4 @@
-//! A gRPC connection whose calls carry the id of the current request, and show whether the peer answers.
+//! A gRPC connection whose calls carry the id and trace of the current request, and show whether the peer answers.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
@@ -10,11 +10,14 @@ use tonic::codegen::http::{HeaderValue, Request, Response};
 use tonic::codegen::{BoxFuture, Service};
 use tracing::Instrument;
 
+use crate::observed_call::ObservedCall;
+
 /// Wraps tonic's channel. A call outside of a request, such as a heartbeat, gets an id and a span of its own. Clones
 /// share the connection.
 #[derive(Clone, Debug)]
 pub struct Channel {
     pub(crate) connection: tonic::transport::Channel,
+    pub(crate) address: Arc<str>,
     pub(crate) contact: SharedContact,
 }
 
@@ -54,11 +57,15 @@ impl Service<Request<Body>> for Channel {
         };
         let value = HeaderValue::from_str(id.as_str()).expect("ids are valid header values");
         request.headers_mut().insert(request_id::HEADER, value);
+        let observed = ObservedCall::begin(&mut request, &span, &self.address);
         let contact = self.contact.clone();
         lock(&contact).waits_since.get_or_insert_with(Instant::now);
         let call = self.connection.call(request).instrument(span);
         Box::pin(async move {
-            let response = call.await?;
+            let response = match observed {
+                Some(observed) => observed.follow(call.await)?,
+                None => call.await?,
+            };
             // Only an error has its status among the headers.
             if !response.headers().contains_key("grpc-status") {
                 *lock(&contact) = Contact { answered: Some(Instant::now()), waits_since: None };

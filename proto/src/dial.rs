@@ -84,11 +84,15 @@ impl Dialer {
         let contact = self.shared_contact(address);
         let _on_its_runtime = self.runtime.as_ref().map(Handle::enter);
         let Some(current) = self.tls.clone() else {
-            return Ok(Channel { connection: endpoint.connect_lazy(), contact });
+            return Ok(Channel { connection: endpoint.connect_lazy(), address: address.into(), contact });
         };
         let origin = Endpoint::from_shared(format!("https://{address}")).map_err(fail)?.uri().clone();
         let connector = tower::service_fn(move |to| current().connect(to));
-        Ok(Channel { connection: endpoint.origin(origin).connect_with_connector_lazy(connector), contact })
+        Ok(Channel {
+            connection: endpoint.origin(origin).connect_with_connector_lazy(connector),
+            address: address.into(),
+            contact,
+        })
     }
 
     /// Also forgets the addresses without connections.

@@ -42,10 +42,18 @@ pub fn messages() -> Vec<(&'static str, Vec<u8>)> {
     let to = || Some(v1::Recipient { cluster: "c".into(), node: "n".into(), incarnation: 9 });
     let push = v1::PushRequest { to: to(), group: 3, generation: 4, entry_crc32c: 5, entry: frame(), batch: frame() };
     let member = Some(v1::MemberStatus { group: 1, behind: 7, copies_from: "m".into(), ..Default::default() });
-    let ingester = Some(v1::IngesterStatus { stays_spare: true, member, bucket: None });
+    let ingester = Some(v1::IngesterStatus { stays_spare: true, member, ..Default::default() });
     let roles = vec!["ingester".into()];
     let held_map = Some(v1::HeldMap { cluster_id: "1".into(), version: 7 });
-    let join = v1::JoinRequest { cluster: "c".into(), node: node(), zone: "z".into(), roles, ingester, held_map };
+    let join = v1::JoinRequest {
+        cluster: "c".into(),
+        node: node(),
+        zone: "z".into(),
+        roles,
+        ingester,
+        held_map,
+        is_repeated: false,
+    };
     let raft = v1::RaftRequest { cluster: "c".into(), frame: frame(), total_bytes: 23 };
     let report = v1::ReportRequest { cluster: "c".into(), node: node(), command: frame() };
     let admit =

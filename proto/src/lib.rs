@@ -10,11 +10,13 @@ mod dial;
 mod frame;
 #[doc(hidden)]
 pub mod fuzzing;
+mod observed_call;
 mod tls;
 
 pub use channel::{Channel, Contact};
 pub use dial::{DialError, Dialer};
 pub use frame::{FrameError, LEADER_HEADER, SMALL_BYTES_MAX, open, seal};
+pub use observed_call::{CallTimes, NodeTime};
 pub use tls::ClientTls;
 
 pub mod v1 {

@@ -43,6 +43,7 @@ check('names refused series and a store that takes nothing, and what is in the b
   await see(page, /New series of metric ".*" of job "node".* are refused/);
   await see(page, 'Sending to http://127.0.0.1:1/write fails');
   await see(page, /Bucket: all samples before .* are uploaded/);
+  await page.getByRole('list', { name: 'Load' }).getByText('3 ingesters').waitFor();
 });
 
 check('says that nothing is scraped without the only scraper', async (page, cluster) => {

@@ -135,7 +135,48 @@ check('shows the nodes of a cluster, and what moves', async (page, { url }) => {
   await page.goto(`${url}cluster`);
   await see(page, 'ingester-3 down');
   await see(page, 'ingester-4 is being filled from ingester-1, 35 % so far.');
-  await page.getByRole('row', { name: /^0 → 1 32/ }).waitFor();
+  await see(page, 'Moved 32 partitions from group 0 to group 1');
+  cluster = clusterWithLostIngester;
+});
+
+check('shows the load of 16 groups, and when a draining one can be switched off', async (page, { url }) => {
+  const later = Date.now() + 3600e3;
+  const groups = Array.from({ length: 17 }, (_, group) => ({
+    group,
+    members: [0, 1, 2].map((n) => ({ node: `ingester-${3 * group + n}`, incarnation: `${group}.${n}`, filled: true })),
+    partitions: group < 15 ? 4 : 0,
+    drain: { 15: 'draining', 16: 'drained' }[group],
+  }));
+  const nodes = groups.flatMap(({ members, drain }) =>
+    members.map(({ node, incarnation }, zone) => {
+      const drained = drain === 'drained';
+      return {
+        name: node,
+        incarnation,
+        roles: ['ingester'],
+        zone: `z${zone}`,
+        drained,
+        state: drained ? 'down' : 'up',
+      };
+    }),
+  );
+  nodes.push({ name: 'querier-9', incarnation: 'q', roles: ['querier'], zone: 'z0', state: 'left' });
+  const roles = [
+    { role: 'ingester', nodes: 48, node: 'ingester-45', limit: 'series', share: 0.55, advice: '' },
+    { role: 'querier', nodes: 4, node: 'querier-2', limit: 'cpu', share: 0.91, advice: 'Add a querier.' },
+  ];
+  const load = {
+    roles,
+    groups: groups.slice(0, 16).map(({ group }) => ({ group, share: 0.4 + group / 100, freedAt: later })),
+  };
+  const moves = [0, 1, 2, 3].map((to) => ({ from: 15, to, partitions: 1, first: 0, last: later }));
+  cluster = () => ({ ...clusterWithLostIngester(), nodes, groups, load, moves });
+  await page.goto(`${url}cluster`);
+  await see(page, /4 queriers.*91 %.*CPU of querier-2.*Add a querier/);
+  await see(page, 'Moving 4 partitions from group 15 to 4 groups');
+  await see(page, /Group 15 is draining.*Switch it off once it is drained, at about/);
+  await page.getByRole('row', { name: /^15 draining .* 55 %$/ }).waitFor();
+  assert.equal(await page.locator('.node-table .bad, [role=row] .bad').count(), 0);
   cluster = clusterWithLostIngester;
 });
 

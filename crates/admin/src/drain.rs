@@ -1,6 +1,8 @@
 //! `narthex admin drain NODE`: replaces an ingester with a spare.
 
-use cluster::{Feature, Group, GroupId, NodeId};
+use std::time::Instant;
+
+use cluster::{Feature, Group, GroupId, NodeId, Replica};
 use proto::v1::{DrainReply, DrainRequest};
 
 use crate::ingesters::{PROGRESS_INTERVAL, Snapshot, copy_progress, reported_status, samples};
@@ -37,6 +39,15 @@ impl ControlPlane {
         if !map.features().contains(Feature::Learners) {
             return Err(Error::CannotCancel);
         }
+        if let Some(replica) =
+            map.node(node).map(|known| known.replica(node)).filter(|replica| map.is_left_over(replica))
+        {
+            return if map.is_node_up(node) {
+                self.readmit(&replica).await
+            } else {
+                Err(Error::NotReadmitted(replica.node))
+            };
+        }
         if !map.is_node_drained(node) {
             return Err(Error::NotDrained(node.clone()));
         }
@@ -45,6 +56,21 @@ impl ControlPlane {
             Some(group) => print(&format!("{node} is not drained any more, and is in group {}", group.id())),
             None => print(&format!("{node} is not drained any more, and is a spare")),
         }
+    }
+
+    /// Makes a member of a drained group a spare. The request is repeated, because a new leader does not know it.
+    async fn readmit(&self, replica: &Replica) -> Result<(), Error> {
+        let node = &replica.node;
+        let started = Instant::now();
+        while cluster::is_up(&self.snapshot().await?.map, replica) {
+            if started.elapsed() >= self.timeout {
+                return Err(Error::NotReadmitted(node.clone()));
+            }
+            self.request_drain(DrainRequest { node: node.to_string(), cancel: true, ..DrainRequest::default() })
+                .await??;
+            tokio::time::sleep(PROGRESS_INTERVAL).await;
+        }
+        print(&format!("{node} ends, and is a spare after its next start"))
     }
 
     /// Asks for the replacement, unless it has begun already. Returns the group.

@@ -6,12 +6,13 @@ use process::clock;
 use proto::v1::{DrainRequest, Replication};
 
 use crate::ingesters::PROGRESS_INTERVAL;
-use crate::{ControlPlane, Error, print};
+use crate::{ControlPlane, Error, Safety, print};
 
 impl ControlPlane {
     /// Empties a group, and shows the progress until its machines can be switched off.
-    pub async fn drain_group(&self, group: GroupId) -> Result<(), Error> {
-        self.request_group_drain(group, false).await?;
+    pub async fn drain_group(&self, group: GroupId, safety: Safety) -> Result<(), Error> {
+        let force = safety == Safety::Force;
+        self.request_drain(DrainRequest { group: Some(group.0), force, ..DrainRequest::default() }).await??;
         let mut last = String::new();
         loop {
             let snapshot = self.snapshot().await?;
@@ -34,13 +35,8 @@ impl ControlPlane {
 
     /// Lets a group keep its partitions.
     pub async fn cancel_group_drain(&self, group: GroupId) -> Result<(), Error> {
-        self.request_group_drain(group, true).await?;
+        self.request_drain(DrainRequest { group: Some(group.0), cancel: true, ..DrainRequest::default() }).await??;
         print(&format!("group {group} takes partitions again"))
-    }
-
-    async fn request_group_drain(&self, group: GroupId, cancel: bool) -> Result<(), Error> {
-        self.request_drain(DrainRequest { group: Some(group.0), cancel, ..DrainRequest::default() }).await??;
-        Ok(())
     }
 }
 
@@ -53,6 +49,11 @@ fn progress(map: &ClusterMap, group: GroupId, replication: &Replication, now: Ti
         moves(map).filter(|moved| moved.from == group).map(|moved| moved.last).max().filter(|at| *at > now)
     {
         return format!("group {group}: all partitions have another group from {} on", date::format(last));
+    }
+    let mut loads = replication.load.iter().flat_map(|load| &load.groups);
+    let end = loads.find(|load| load.group == group.0).and_then(|load| load.freed_at_ms);
+    if let Some(end) = end.map(TimestampMs).filter(|end| *end > now) {
+        return format!("group {group}: owns nothing any more, but holds samples until about {}", date::format(end));
     }
     let members = replication.members.iter().filter_map(|member| member.status.as_ref());
     let closed = members.filter(|status| status.group == group.0).map(|status| status.closed_before_ms).min();

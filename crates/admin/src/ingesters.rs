@@ -138,7 +138,16 @@ fn as_table(snapshot: &Snapshot) -> String {
         text.push_str(&format!("group {}: samples {} may be missing\n", hole.group, hole.range));
     }
     let others = if map.has_only_equal_nodes() { String::new() } else { other_nodes(map) + &versions(map) };
-    text + &formats(&snapshot.compactors) + &equal_nodes(snapshot) + &others
+    text + &formats(&snapshot.compactors) + &load(replication) + &equal_nodes(snapshot) + &others
+}
+
+/// A paragraph with the fullest node of each role. Empty under an older leader.
+fn load(replication: &Replication) -> String {
+    let mut rows = vec![["LOAD", "LIMIT", "ROLE", "FULLEST", "ADVICE"].map(str::to_owned)];
+    for load in replication.load.iter().flat_map(|load| load.roles.clone()) {
+        rows.push([format!("{:.0} %", 100.0 * load.share), load.limit, load.role, load.node, load.advice]);
+    }
+    if rows.len() > 1 { format!("\n{}", aligned(&rows)) } else { String::new() }
 }
 
 /// A paragraph with a row for each equal node. Empty if there is none.

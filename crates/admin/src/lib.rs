@@ -60,6 +60,8 @@ pub enum Error {
     StaysMember { group: GroupId, node: NodeId },
     #[error("{0} is not drained, so there is nothing to cancel")]
     NotDrained(NodeId),
+    #[error("{0} is not up, or it or the leader runs an older version: start it, or delete its data directory")]
+    NotReadmitted(NodeId),
     #[error("the drain of an ingester cannot be cancelled until the feature `learners` is enabled")]
     CannotCancel,
     #[error("group {0} is not emptied any more: the drain was cancelled")]

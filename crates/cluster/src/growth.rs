@@ -4,7 +4,7 @@
 //! are spread over all of these groups. Remaining ingesters are spares. Later groups get partitions from the others
 //! ([`crate::next_move`]).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::PartitionId;
 
@@ -25,6 +25,34 @@ pub fn next_growth_among(map: &ClusterMap, may_form_groups: &dyn Fn(&NodeId) -> 
         return None;
     }
     next_group(map, may_form_groups).or_else(|| place_partitions(map))
+}
+
+/// For a further group whose names differ only in a final number: the first number between the previous group's and its own
+/// that no ingester has. That ingester is probably still starting.
+pub fn missing_number(map: &ClusterMap, members: &[Replica]) -> Option<u64> {
+    let (stem, _) = split_number(&members.first()?.node);
+    let number_of = |id: &NodeId| match split_number(id) {
+        (other, number) if other == stem => number,
+        _ => None,
+    };
+    let own: BTreeSet<u64> = members.iter().map(|member| number_of(&member.node)).collect::<Option<_>>()?;
+    let in_groups = map.groups_in_use().flat_map(|group| &group.newest().members);
+    let earlier = in_groups.filter_map(|member| number_of(&member.replica.node)).filter(|n| Some(n) < own.first());
+    let is_present = |id: &NodeId, node: &Node| match node.state {
+        NodeState::Up => true,
+        NodeState::Down | NodeState::Lost => !map.is_left_over(&node.replica(id)),
+        NodeState::Left => map.is_node_drained(id),
+    };
+    let present = map.nodes().filter(|(id, node)| is_present(id, node));
+    let present = BTreeSet::from_iter(present.filter_map(|(id, _)| number_of(id)));
+    let missing = (earlier.max()?..*own.last()?).find(|number| !present.contains(number));
+    missing.filter(|_| map.unplaced().next().is_none())
+}
+
+/// A name without its final number, and that number.
+fn split_number(id: &NodeId) -> (&str, Option<u64>) {
+    let stem = id.as_str().trim_end_matches(|c: char| c.is_ascii_digit());
+    (stem, id.as_str()[stem.len()..].parse().ok())
 }
 
 pub(crate) fn ingesters_up(map: &ClusterMap) -> impl Iterator<Item = (&NodeId, &Node)> {
@@ -59,8 +87,8 @@ pub(crate) fn spares_for(map: &ClusterMap, group: &Group, zone: &Zone) -> Vec<Re
     found
 }
 
-/// A new group of spares, in as many zones as the replication factor. It takes one spare from each of the zones with
-/// the most spares. This gives as many groups as possible.
+/// A new group of spares, in as many zones as the replication factor. It takes the spares with the lowest numbers, so
+/// that a StatefulSet can shrink by its last group. If that would cost a later group, it takes those of the fullest zones.
 fn next_group(map: &ClusterMap, may_form_groups: &dyn Fn(&NodeId) -> bool) -> Option<Command> {
     let factor = usize::from(map.replication_factor());
     if map.groups().len() >= ClusterMap::GROUPS_MAX {
@@ -72,8 +100,15 @@ fn next_group(map: &ClusterMap, may_form_groups: &dyn Fn(&NodeId) -> bool) -> Op
     if zones.len() < factor {
         return None;
     }
-    // The sort is stable, so zones with equally many spares stay in the order of their names.
-    zones.sort_by_key(|(_, spares)| std::cmp::Reverse(spares.len()));
+    let by_number = |a: &Replica, b: &Replica| split_number(&a.node).cmp(&split_number(&b.node));
+    zones.iter_mut().for_each(|(_, spares)| spares.sort_by(by_number));
+    zones.sort_by(|(_, a), (_, b)| by_number(&a[0], &b[0]));
+    let mut counts = Vec::from_iter(zones.iter().map(|(_, spares)| spares.len()));
+    let possible = possible_groups(&counts, factor);
+    counts[..factor].iter_mut().for_each(|count| *count -= 1);
+    if possible_groups(&counts, factor) + 1 < possible {
+        zones.sort_by_key(|(_, spares)| std::cmp::Reverse(spares.len()));
+    }
     zones.truncate(factor);
     zones.sort_by_key(|(zone, _)| *zone);
     let mut members: Vec<Replica> = zones.into_iter().filter_map(|(_, spares)| spares.into_iter().next()).collect();
@@ -82,6 +117,12 @@ fn next_group(map: &ClusterMap, may_form_groups: &dyn Fn(&NodeId) -> bool) -> Op
     members.rotate_left(map.groups().len() % factor);
     let group = GroupId(u32::try_from(map.groups().len()).expect("groups are at most 256"));
     Some(Command::CreateGroup { group, members })
+}
+
+/// How many groups can be formed in zones with these numbers of spares.
+fn possible_groups(spares: &[usize], factor: usize) -> usize {
+    let suffice = |groups: &usize| spares.iter().map(|count| count.min(groups)).sum::<usize>() >= groups * factor;
+    (1..=ClusterMap::GROUPS_MAX).take_while(suffice).count()
 }
 
 /// Gives each partition without an owner to a group. Each group gets equally many, or one more. Hashing decides which.

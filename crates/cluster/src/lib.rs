@@ -46,7 +46,7 @@ pub use command::{COMMAND_BYTES_MAX, Command};
 pub use deletion::Deletion;
 pub use feature::{Feature, Features, Program, ProgramVersion, TenantsNews, TenantsReport, TenantsReporter};
 pub use group::{ChangeError, Generation, GenerationNumber, Group, GroupId, Learner, Member};
-pub use growth::{next_growth, next_growth_among};
+pub use growth::{missing_number, next_growth, next_growth_among};
 pub use handover::next_handover;
 pub use hole::{Hole, Holes};
 pub use identity::{
@@ -54,7 +54,7 @@ pub use identity::{
 };
 pub use leases::{HeartbeatOutcome, JoinRefusal, JoiningNode, LeaseTimes, Leases};
 pub use map::{ClusterMap, GroupDrain, MapVersion, Node, NodeState, Ownership, owner};
-pub use moves::{ClosedRanges, MovedPartitions, MovesBlocked, moves, next_forgotten, next_move};
+pub use moves::{ClosedRanges, MovedPartitions, MovesBlocked, moves, next_forgotten, next_move, planned_gains};
 pub use pairs::{Pair, PairChange, PairKey, PairName, PairStep, Pairs};
 pub use programs::{PendingFeature, Programs};
 pub use promise::{Promise, Shortcoming, shortcomings};

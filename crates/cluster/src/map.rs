@@ -299,6 +299,11 @@ impl ClusterMap {
         of_drained.flat_map(|group| &group.newest().members).any(|member| member.replica == *replica)
     }
 
+    /// Whether an ingester holds nothing and joins no group, because it or its group was drained.
+    pub fn is_idle(&self, id: &NodeId) -> bool {
+        self.is_replaced(id) || self.node(id).is_some_and(|node| self.is_left_over(&node.replica(id)))
+    }
+
     /// Checks the invariants. `Err` names the one that is broken.
     pub(crate) fn check(&self) -> Result<(), &'static str> {
         let rule = |holds: bool, rule: &'static str| if holds { Ok(()) } else { Err(rule) };

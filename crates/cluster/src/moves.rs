@@ -75,6 +75,21 @@ pub fn next_move(
     Ok(Some(Command::MovePartitions { since, owners: owners.into_iter().collect() }))
 }
 
+/// How many partitions each group gains by the moves that are still to come, if `drained` is emptied too. A loss is negative.
+pub fn planned_gains(map: &ClusterMap, drained: Option<GroupId>) -> BTreeMap<GroupId, i32> {
+    let mut loads = Loads::of(map);
+    if let Some((group, load)) = drained.and_then(|group| loads.taking.remove_entry(&group)) {
+        loads.draining.insert(group, load);
+    }
+    let mut gains = BTreeMap::new();
+    while let Some((from, to)) = loads.next() {
+        loads.shift(from, to);
+        *gains.entry(from).or_default() -= 1;
+        *gains.entry(to).or_default() += 1;
+    }
+    gains
+}
+
 /// The partitions of each group once all moves have begun.
 struct Loads {
     taking: BTreeMap<GroupId, usize>,

@@ -24,6 +24,7 @@ use crate::remote_write::RemoteWriteConfig;
 use crate::scheme::NameValidation;
 use crate::scrape_config::{ScrapeConfig, ScrapeFeatures, ScrapeLimits, given};
 use crate::size::ByteSize;
+use crate::tracing::TracingConfig;
 use crate::variables::{self, Lookup, Mask};
 use crate::yaml::decode::{Bytes, Int64};
 use crate::yaml::record::Paths;
@@ -73,6 +74,7 @@ pub struct Config {
     pub scrape_config_files: Vec<String>,
     pub storage: StorageConfig,
     pub otlp: OtlpConfig,
+    pub tracing: Option<TracingConfig>,
     /// Valid blocks that Narthex does not use, sorted by name, without duplicates.
     pub unsupported: Vec<UnsupportedBlock>,
     /// Variables in external labels that are empty or do not exist.
@@ -256,6 +258,7 @@ impl MainFile {
             scrape_config_files: raw.scrape_config_files.clone(),
             storage: StorageConfig::from_raw(&raw),
             otlp: OtlpConfig::from_raw(&raw.otlp),
+            tracing: TracingConfig::from_raw(&raw.tracing),
             unsupported,
             empty_variables,
             mask: Mask::new(),
@@ -450,7 +453,6 @@ fn unsupported<'a>(
         ("runtime", runtime_given),
         ("storage.tsdb.chunk_encoding", !tsdb.chunk_encoding.is_zero()),
         ("storage.tsdb.stale_series_compaction_threshold", !tsdb.stale_series_compaction_threshold.is_zero()),
-        ("tracing", !raw.tracing.is_zero()),
     ];
     let mut out: Vec<UnsupportedBlock> = blocks
         .into_iter()

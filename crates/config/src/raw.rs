@@ -11,7 +11,7 @@ pub(crate) mod remote;
 pub(crate) mod scrape;
 pub(crate) mod storage;
 pub(crate) mod text;
-mod tracing;
+pub(crate) mod tracing;
 
 use std::collections::HashSet;
 

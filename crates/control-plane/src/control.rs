@@ -60,6 +60,10 @@ impl Control {
         let cluster = cluster.to_owned();
         let listed = listed.to_vec();
         let permits = Semaphore::new(REQUESTS_MAX);
+        let weak = Arc::downgrade(&leader);
+        health.add_source(move || {
+            weak.upgrade().and_then(|leader| leader.with_loads(|loads| loads.problems.clone())).unwrap_or_default()
+        });
         ControlPlaneServer::new(Control {
             cluster,
             node,
@@ -124,6 +128,7 @@ fn status(why: &DecisionError) -> Status {
         | DecisionError::Blocked(_)
         | DecisionError::NotRecovered(_)
         | DecisionError::NotRestored(_)
+        | DecisionError::NoRoom(_)
         | DecisionError::Outdated { .. } => Status::failed_precondition(message),
         DecisionError::Join(_) | DecisionError::Namesake(..) => Status::already_exists(message),
     }
@@ -170,7 +175,11 @@ impl ControlPlane for Control {
         let _permit = self.start_request(&request.cluster)?;
         let ingester = request.ingester.clone();
         let held_map = request.held_map.clone();
+        let is_repeated = request.is_repeated;
         let joining = wire::joining(request)?;
+        if is_repeated {
+            self.leader.check_not_displaced(&joining).map_err(|why| status(&why))?;
+        }
         let replica = Replica { node: joining.node.clone(), incarnation: joining.incarnation };
         let is_ingester = joining.roles.contains(Role::Ingester);
         let checked = self.leader.check_held_map(&replica, &joining.address, &joining.program, held_map, is_ingester);
@@ -217,6 +226,7 @@ impl ControlPlane for Control {
             self.problems.record(&sender.replica.node, request.problems, clock::now());
             self.problems.record_flags(&sender.replica.node, request.flags);
             self.problems.record_work(&sender.replica.node, request.work);
+            self.leader.with_loads(|loads| loads.on_report(&sender.replica.node, &request.load));
             let wanted = Features::from_bits(request.wanted_features);
             self.leader.on_demand(&sender.replica.node, wanted);
             self.tenants_files
@@ -330,8 +340,9 @@ impl ControlPlane for Control {
     async fn drain(&self, request: Request<DrainRequest>) -> Result<Response<DrainReply>, Status> {
         let request = request.into_inner();
         let _permit = self.start_request(&request.cluster)?;
+        let how = if request.force { Drain::Forced } else { Drain::Safe };
         if let Some(group) = request.group {
-            let drained = self.leader.drain_group(GroupId(group), !request.cancel).await;
+            let drained = self.leader.drain_group(GroupId(group), (!request.cancel).then_some(how)).await;
             return drained
                 .map(|()| Response::new(DrainReply { group, joining: String::new() }))
                 .map_err(|why| status(&why));
@@ -341,7 +352,6 @@ impl ControlPlane for Control {
             self.leader.cancel_drain(&node).await.map_err(|why| status(&why))?;
             return Ok(Response::new(DrainReply::default()));
         }
-        let how = if request.force { Drain::Forced } else { Drain::Safe };
         let to = NodeId::new(&request.to);
         let command = self.leader.drain(&node, to.as_ref(), how).await.map_err(|why| status(&why))?;
         let joining = joining_replica(&command).map(|joining| joining.node.to_string()).unwrap_or_default();

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use cluster::{
     Address, ClusterId, ClusterMap, Command, Drain, Feature, Features, HeartbeatOutcome, JoinRefusal, JoiningNode,
     Learner, LeaseTimes, Leases, MapVersion, NodeId, NodeState, NotRecovered, Obstacle, Outcome, PendingFeature,
-    Program, Programs, Refusal, Replica, Roles, RuleGroupId, next_growth_among,
+    Program, Programs, Refusal, Replica, Roles, RuleGroupId,
 };
 use membership::wire::Sender;
 use model::DurationMs;
@@ -19,11 +19,13 @@ use proto::v1;
 use raft::{Node, Peer, ProposeError};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock, watch};
 
-use crate::foreign_nodes::ForeignNodes;
 use crate::last_ruler::loses_last_ruler;
+use crate::load::LoadReports;
 use crate::reachability::Reachability;
 use crate::replication::ReplicationReports;
 use crate::restoration::{EarlierMaps, NotRestored, Report};
+use crate::room::NoRoom;
+use crate::waiting_nodes::WaitingNodes;
 
 /// The leader checks the cluster at this interval, and when the map changes.
 const TICK: Duration = Duration::from_millis(500);
@@ -79,6 +81,8 @@ pub(crate) enum DecisionError {
     NotRecovered(#[from] NotRecovered),
     #[error(transparent)]
     NotRestored(#[from] NotRestored),
+    #[error(transparent)]
+    NoRoom(#[from] NoRoom),
     /// The node's program cannot read all enabled features.
     #[error(
         "this cluster uses {unread}, which the program of {node} does not read: run a newer version of Narthex there"
@@ -143,11 +147,17 @@ struct LeaderState {
     /// What compactors have reported with their last heartbeats.
     compactors: BTreeMap<NodeId, v1::CompactorStatus>,
     earlier_maps: EarlierMaps,
-    foreign_nodes: ForeignNodes,
+    foreign_nodes: WaitingNodes,
+    displaced_nodes: WaitingNodes,
+    loads: LoadReports,
     election: ha_pairs::Election,
 }
 
 impl LeaderState {
+    fn with_load(&self, report: v1::Replication) -> v1::Replication {
+        v1::Replication { load: Some(self.loads.summary.clone()), ..report }
+    }
+
     /// Called when a majority has confirmed that this node leads. The leases stay valid if the last confirmation is
     /// recent. Otherwise all nodes get new leases: a leader without a majority refuses heartbeats, and it may get its
     /// majority back in the same term.
@@ -172,7 +182,9 @@ impl LeaderState {
                     replication,
                     compactors: BTreeMap::new(),
                     earlier_maps: EarlierMaps::default(),
-                    foreign_nodes: ForeignNodes::default(),
+                    foreign_nodes: WaitingNodes::default(),
+                    displaced_nodes: WaitingNodes::default(),
+                    loads: LoadReports::default(),
                     election: ha_pairs::Election::default(),
                 });
             }
@@ -273,6 +285,7 @@ impl Leader {
         for command in self.versions_due() {
             self.propose(command).await?;
         }
+        self.update_loads();
         self.change_pairs().await?;
         self.move_partitions().await?;
         self.continue_replacements().await?;
@@ -282,10 +295,38 @@ impl Leader {
     /// The next group to create, or partitions to place.
     fn next_growth(&self) -> Option<Command> {
         let map = self.map();
-        let state = self.state.lock();
+        let mut state = self.state.lock();
         // The groups of an earlier control plane are restored first.
-        let reports = &state.as_ref().filter(|state| state.earlier_maps.cluster().is_none())?.replication;
-        next_growth_among(&map, &|node| reports.may_form_groups(&map, node))
+        state.as_mut().filter(|state| state.earlier_maps.cluster().is_none())?.replication.next_growth(&map, self.now())
+    }
+
+    fn update_loads(&self) {
+        let map = self.map();
+        if let Some(state) = self.state.lock().as_mut() {
+            state.loads.update(&map, &state.replication, self.now());
+        }
+    }
+
+    /// Calls `access` with the load that nodes have reported, if this ruler leads.
+    pub(crate) fn with_loads<T>(&self, access: impl FnOnce(&mut LoadReports) -> T) -> Option<T> {
+        self.state.lock().as_mut().map(|state| access(&mut state.loads))
+    }
+
+    /// For a process that joins again: checks that no newer one is up with its name and address.
+    pub(crate) fn check_not_displaced(&self, joining: &JoiningNode) -> Result<(), DecisionError> {
+        let is_displaced = self.map().node(&joining.node).is_some_and(|known| {
+            known.state == NodeState::Up && known.address == joining.address && known.incarnation != joining.incarnation
+        });
+        let mut state = self.state.lock();
+        // An equal node is refused as a namesake.
+        let Some(state) = state.as_mut().filter(|_| is_displaced && joining.roles != Roles::ALL) else { return Ok(()) };
+        state.displaced_nodes.on_report(&joining.node, self.now());
+        // A refusal would end the process. Restarted by its supervisor, it would be the newer one.
+        Err(DecisionError::Retry(format!("a newer process has the name {}", joining.node)))
+    }
+
+    pub(crate) fn displaced_nodes(&self) -> Vec<NodeId> {
+        self.state.lock().as_ref().map(|state| state.displaced_nodes.list(self.now())).unwrap_or_default()
     }
 
     /// Checks that a node follows this cluster. One with the map of another takes no map of this one, so its work would
@@ -337,6 +378,14 @@ impl Leader {
         }
     }
 
+    /// Calls `decide` with the reports of ingesters.
+    pub(crate) fn with_reports<T>(
+        &self,
+        decide: impl FnOnce(&mut ReplicationReports) -> T,
+    ) -> Result<T, DecisionError> {
+        self.state.lock().as_mut().map(|state| decide(&mut state.replication)).ok_or(DecisionError::NotLeader(None))
+    }
+
     /// Calls `decide` with the reports of ingesters. A new leader first waits for heartbeats: the map may call nodes
     /// lost that are back.
     pub(crate) fn with_settled_reports<T>(&self, decide: impl FnOnce(&mut ReplicationReports) -> T) -> Option<T> {
@@ -367,11 +416,17 @@ impl Leader {
         Ok(command)
     }
 
-    /// Lets a drained member stay, or a drained node that has left its group be a spare.
+    /// Lets a drained member stay, or an idle ingester be a spare.
     pub(crate) async fn cancel_drain(&self, node: &NodeId) -> Result<(), DecisionError> {
         self.confirm().await?;
         if !self.map().features().contains(Feature::Learners) {
             return Err(Refusal::NotEnabled(Feature::Learners).into());
+        }
+        let map = self.map();
+        if let Some(replica) =
+            map.node(node).map(|known| known.replica(node)).filter(|replica| map.is_left_over(replica))
+        {
+            self.with_reports(|reports| reports.readmitted.insert(replica))?;
         }
         self.propose(Command::DrainNode { node: node.clone(), drains: false }).await.map(drop)
     }
@@ -413,13 +468,13 @@ impl Leader {
     /// The report about the replication of samples for all nodes.
     pub(crate) fn replication_news(&self) -> Option<v1::Replication> {
         let map = self.map();
-        self.state.lock().as_ref().map(|state| state.replication.news(&map))
+        self.state.lock().as_ref().map(|state| state.with_load(state.replication.news(&map)))
     }
 
     /// The same for an operator, with all members.
     pub(crate) fn replication(&self) -> Option<v1::Replication> {
         let map = self.map();
-        self.state.lock().as_ref().map(|state| state.replication.all(&map))
+        self.state.lock().as_ref().map(|state| state.with_load(state.replication.all(&map)))
     }
 
     /// Records what a compactor is doing.

@@ -8,10 +8,10 @@ mod admission;
 mod clocks;
 mod control;
 mod deletions;
-mod foreign_nodes;
 mod founders;
 mod last_ruler;
 mod leader;
+mod load;
 mod metrics;
 mod moves;
 mod node;
@@ -23,9 +23,13 @@ mod redirects;
 mod replication;
 mod reset;
 mod restoration;
+mod room;
 pub mod single;
 mod status;
 mod tenants_files;
+#[cfg(test)]
+mod test_cluster;
+mod waiting_nodes;
 
 pub use node::{Config, ControlPlaneNode, StartError};
 pub use pairs::LocalElection;

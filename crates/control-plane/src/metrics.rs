@@ -58,6 +58,8 @@ impl Collector for VoterMetrics {
         gauge("narthex_cluster_nodes_down", "Nodes without a heartbeat for the lease", in_state(NodeState::Down))?;
         gauge("narthex_cluster_nodes_lost", "Nodes given up", in_state(NodeState::Lost))?;
         gauge("narthex_cluster_groups", "Groups of ingesters", map.groups_in_use().count() as u64)?;
+        let draining = map.drains().filter(|(group, _)| !map.is_drained(*group)).count() as u64;
+        gauge("narthex_cluster_groups_draining", "Groups that are being emptied", draining)?;
         let moving = cluster::moves(&map).map(|moved| moved.partitions as u64).sum();
         gauge("narthex_cluster_partitions_moving", "Moves of partitions whose old samples are not in blocks", moving)?;
         let lost = members_to_replace(&map) as u64;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use cluster::{
-    ClosedRanges, ClusterMap, Command, Feature, Group, GroupId, MovesBlocked, Refusal, Replica, is_up, next_forgotten,
-    next_move,
+    ClosedRanges, ClusterMap, Command, Drain, Feature, Group, GroupId, MovesBlocked, Refusal, Replica, is_up,
+    next_forgotten, next_move,
 };
 use model::{DurationMs, TimestampMs};
 use process::clock;
@@ -12,6 +12,7 @@ use tracing::warn;
 
 use crate::leader::{DecisionError, Leader};
 use crate::replication::ReplicationReports;
+use crate::room::NoRoom;
 
 /// How long a rebalance waits for backlogs of `remote_write`. A destination that is gone or too slow must not keep the
 /// cluster from growing.
@@ -24,6 +25,8 @@ const REBALANCE_GAP: Duration = Duration::from_secs(60);
 enum MovesWait {
     #[error(transparent)]
     Blocked(#[from] MovesBlocked),
+    #[error("partitions do not move: {0}")]
+    Room(#[from] NoRoom),
     #[error("partitions do not move to group {group}: {member} has not reported the newest cluster map")]
     OutdatedMap { group: GroupId, member: Replica },
     #[error(
@@ -55,13 +58,29 @@ impl Leader {
         }
     }
 
-    /// Empties a group, or stops that.
-    pub(crate) async fn drain_group(&self, group: GroupId, drains: bool) -> Result<(), DecisionError> {
+    /// Empties a group, or with `None` stops that. While the room is unknown, the drain begins and its moves wait.
+    pub(crate) async fn drain_group(&self, group: GroupId, how: Option<Drain>) -> Result<(), DecisionError> {
         self.confirm().await?;
         if !self.map().features().contains(Feature::PartitionMoves) {
             return Err(Refusal::NotEnabled(Feature::PartitionMoves).into());
         }
-        self.propose(Command::DrainGroup { group, drains }).await.map(drop)
+        let map = self.map();
+        let is_new = map.drains().all(|(draining, _)| draining != group);
+        let room = self.with_reports(|reports| {
+            match how {
+                Some(Drain::Forced) => reports.forced_drains.extend(map.group(group).map(Group::id)),
+                Some(Drain::Safe) if is_new => {
+                    reports.forced_drains.remove(&group);
+                    return reports.check_room(&map, Some(group));
+                }
+                Some(Drain::Safe) | None => {}
+            }
+            Ok(())
+        })?;
+        if let Err(full @ NoRoom::Full { .. }) = room {
+            return Err(full.into());
+        }
+        self.propose(Command::DrainGroup { group, drains: how.is_some() }).await.map(drop)
     }
 }
 
@@ -72,6 +91,7 @@ impl ReplicationReports {
     fn next_move(&self, map: &ClusterMap, now: TimestampMs, lead: DurationMs) -> Result<Option<Command>, MovesWait> {
         let command = next_move(map, now, lead, &|member| self.status_of(member).is_some())?;
         let Some(Command::MovePartitions { owners, .. }) = &command else { return Ok(command) };
+        self.check_room(map, None)?;
         let is_new = |id: &GroupId| map.groups_with_samples().all(|group| group.id() != *id);
         let mut members = map.groups_with_samples().flat_map(|group| &group.newest().members);
         if let Some(group) = owners.iter().map(|(_, group)| *group).find(is_new)
@@ -170,6 +190,18 @@ mod tests {
         decide(&mut state, &first);
         let second = reports.next_move(state.map(), TimestampMs(0) + lead, lead);
         assert!(matches!(second, Ok(Some(_))), "later moves wait for no report: {second:?}");
+    }
+
+    #[test]
+    fn a_drain_pauses_when_the_series_have_grown() {
+        let mut cluster = crate::test_cluster::TestCluster::new(2, [0, 0, 1, 1]);
+        cluster.apply(&Command::DrainGroup { group: GroupId(1), drains: true });
+        cluster.report(1, [0, 0, 10, 10], 100);
+        for (mib, has_room) in [(10, true), (35, false)] {
+            cluster.report(0, [mib, mib, 0, 0], 100);
+            let next = cluster.reports.next_move(cluster.map(), TimestampMs(0), DurationMs::mins(2));
+            assert_eq!(matches!(next, Ok(Some(_))), has_room, "{next:?}");
+        }
     }
 
     #[test]

@@ -137,7 +137,7 @@ impl ControlPlaneNode {
         let caller = Caller::new(dialer.clone(), &listed, node.map());
         let restoring = restoration::run(leader.clone(), dialer.clone(), config.cluster.clone());
         restoration::report_awaited(&leader, &process.health);
-        crate::foreign_nodes::report(&leader, &process.health);
+        crate::waiting_nodes::report(&leader, &process.health);
         let (publish, admitted) = watch::channel(Admission::Waiting("starting".into()));
         let founders_min = config.has_all_roles.then_some(usize::from(config.replication_factor));
         let admission =

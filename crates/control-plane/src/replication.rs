@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cluster::{
-    ClusterMap, Command, Feature, Group, Incarnation, MapVersion, NodeId, Obstacle, PendingFeature, RecentJoins,
-    Replacements, Replica, members_to_replace, next_handover, next_replacement,
+    ClusterMap, Command, Feature, Group, GroupId, Incarnation, MapVersion, NodeId, Obstacle, PendingFeature,
+    RecentJoins, Replacements, Replica, members_to_replace, missing_number, next_growth_among, next_handover,
+    next_replacement,
 };
 use model::{TimeRange, TimestampMs};
 use proto::v1;
@@ -16,6 +17,8 @@ use proto::v1;
 const NEWS_MAX: usize = 16;
 /// Limit of members in a reply to an operator. Keeps the message small.
 const MEMBERS_MAX: usize = 512;
+/// How long a further group waits for ingesters with lower numbers.
+const NUMBER_WAIT_MAX: Duration = Duration::from_secs(5 * 60);
 
 #[derive(Debug, Default)]
 pub(crate) struct ReplicationReports {
@@ -28,6 +31,12 @@ pub(crate) struct ReplicationReports {
     moves_blocked: Option<String>,
     /// When a move of the current rebalance was first and last due, by the leader's monotonic clock.
     pub(crate) rebalance: Option<(Duration, Duration)>,
+    /// The number of the ingester for which a new group waits, and since when it waits.
+    awaited: Option<(u64, Duration)>,
+    /// Groups that are drained although the others lack room.
+    pub(crate) forced_drains: BTreeSet<GroupId>,
+    /// Members of drained groups that are to become spares.
+    pub(crate) readmitted: BTreeSet<Replica>,
 }
 
 impl ReplicationReports {
@@ -47,6 +56,16 @@ impl ReplicationReports {
         self.map_versions.get(member).is_some_and(|held| *held >= version)
     }
 
+    /// The next group to create, or partitions to place.
+    pub(crate) fn next_growth(&mut self, map: &ClusterMap, now: Duration) -> Option<Command> {
+        let since = self.awaited.take().map_or(now, |(_, since)| since);
+        let command = next_growth_among(map, &|node| self.may_form_groups(map, node))?;
+        if let Command::CreateGroup { members, .. } = &command {
+            self.awaited = missing_number(map, members).map(|number| (number, since));
+        }
+        (self.awaited.is_none() || now >= since + NUMBER_WAIT_MAX).then_some(command)
+    }
+
     /// Whether an ingester may be in a new group. Only if it has reported to this leader that it does not stay a spare.
     pub(crate) fn may_form_groups(&self, map: &ClusterMap, node: &NodeId) -> bool {
         let reported = self.ingesters.get(node).zip(map.node(node));
@@ -62,6 +81,7 @@ impl ReplicationReports {
         now: Duration,
     ) -> Option<Command> {
         self.ingesters.retain(|id, _| map.node(id).is_some());
+        self.readmitted.retain(|replica| cluster::is_up(map, replica));
         self.map_versions.retain(|of, _| map.node(&of.node).is_some_and(|node| node.incarnation == of.incarnation));
         let found = self.replacements(map, pending, now);
         let is_new = |reason: &&Obstacle| !self.blocked.iter().any(|known| known.to_string() == reason.to_string());
@@ -97,13 +117,20 @@ impl ReplicationReports {
 
     /// What a member has reported about itself.
     pub(crate) fn status_of(&self, member: &Replica) -> Option<&v1::MemberStatus> {
-        let (_, status) = self.ingesters.get(&member.node).filter(|(of, _)| *of == member.incarnation)?;
-        status.member.as_ref()
+        self.report_of(member)?.member.as_ref()
     }
 
-    /// Why members are not replaced, and partitions do not move.
+    pub(crate) fn report_of(&self, ingester: &Replica) -> Option<&v1::IngesterStatus> {
+        self.ingesters.get(&ingester.node).filter(|(of, _)| *of == ingester.incarnation).map(|(_, status)| status)
+    }
+
+    /// Why members are not replaced, partitions do not move, and no group is created.
     fn waiting(&self) -> impl Iterator<Item = String> {
-        self.blocked.iter().map(ToString::to_string).chain(self.moves_blocked.clone())
+        let minutes = NUMBER_WAIT_MAX.as_secs() / 60;
+        let group = self
+            .awaited
+            .map(|(number, _)| format!("a new group waits up to {minutes} minutes for ingester number {number}"));
+        self.blocked.iter().map(ToString::to_string).chain(self.moves_blocked.clone()).chain(group)
     }
 
     /// A node has replaced a member.
@@ -127,18 +154,15 @@ impl ReplicationReports {
             waiting,
             bucket: self.bucket(),
             in_blocks_before_ms: self.in_blocks_before_ms(map),
+            load: None,
+            readmitted: self.readmitted.iter().map(|replica| replica.incarnation.0).collect(),
         }
     }
 
     /// For an operator: all members.
     pub(crate) fn all(&self, map: &ClusterMap) -> v1::Replication {
         let waiting = self.waiting().collect();
-        v1::Replication {
-            members: self.members(map, |_| true, MEMBERS_MAX),
-            waiting,
-            bucket: self.bucket(),
-            in_blocks_before_ms: self.in_blocks_before_ms(map),
-        }
+        v1::Replication { members: self.members(map, |_| true, MEMBERS_MAX), waiting, ..self.news(map) }
     }
 
     /// The bucket that was accepted last. Of several, one with history, then that of most members.
@@ -184,9 +208,23 @@ impl ReplicationReports {
 
 #[cfg(test)]
 mod tests {
-    use cluster::{Address, ClusterId, GroupId, Role, Roles, State, Zone};
+    use cluster::{Address, ClusterId, Role, Roles, State, Zone};
 
     use super::*;
+    use crate::test_cluster::TestCluster;
+
+    #[test]
+    fn a_further_group_waits_five_minutes_for_a_missing_number() {
+        let mut cluster = TestCluster::new(1, [0; 4]);
+        cluster.join(2, Role::Ingester);
+        cluster.report(2, [0; 4], 0);
+        let TestCluster { state, mut reports } = cluster;
+        for second in [100, 399] {
+            assert_eq!(reports.next_growth(state.map(), Duration::from_secs(second)), None);
+        }
+        assert_eq!(reports.all(state.map()).waiting, ["a new group waits up to 5 minutes for ingester number 1"]);
+        assert!(reports.next_growth(state.map(), Duration::from_secs(400)).is_some());
+    }
 
     #[test]
     fn the_leader_announces_the_accepted_bucket_or_one_with_history_or_that_of_most_members() {
@@ -200,7 +238,7 @@ mod tests {
         ] {
             let bucket =
                 Some(v1::BoundBucket { mark: mark.into(), accepted_ms, newest_start_ms, ..Default::default() });
-            let status = v1::IngesterStatus { member: Some(Default::default()), bucket, stays_spare: false };
+            let status = v1::IngesterStatus { member: Some(Default::default()), bucket, ..Default::default() };
             reports.on_report(&Replica { node: NodeId::new(node).unwrap(), incarnation: Incarnation(1) }, status);
             assert_eq!(reports.bucket().unwrap().mark, expected);
         }

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use crate::inline::InlineBudget;
 use crate::metrics::QueryMetrics;
-use crate::{ActiveQueries, Progress, QueryLog, SharedReads, Trace};
+use crate::{ActiveQueries, Progress, QueryLog, SharedReads, Step, Trace};
 pub use slot::{Job, Jobs, run_in_slot};
 use summaries::SummaryCache;
 
@@ -256,6 +256,9 @@ impl Evaluator {
     /// Registers the metrics of queries. To be called once.
     pub fn register(&self, process: &Process) {
         self.metrics.register(&process.metrics, &self.limits);
+        let running = self.running.clone();
+        let slots = self.limits.concurrency_max as f64;
+        process.load.add(process::Limit::Queries, move || Some(running.held() as f64 / slots));
         if let Some(log) = &self.log {
             log.report_to(process);
         }
@@ -394,11 +397,11 @@ impl Evaluator {
         let _cancel = CancelOnDrop(interrupt.clone());
         let _counted = GaugeGuard::new(&self.metrics.queries);
         let text = Arc::clone(&params.text);
-        let received = Instant::now();
+        let received = self.begin(Step::Queue);
         let deadline = received + timeout;
         let queued = tokio::time::timeout_at(deadline, self.take_slot(tenant, &text)).await;
         let slot = queued.map_err(|_| EvaluateError::TimedOut { stage: "query execution" })?;
-        let started = Instant::now();
+        let started = self.begin(Step::Plan);
         let is_partitioned = params.step > DurationMs::ZERO && params.step <= PARTITIONED_STEP_MAX;
         let partition_series = is_partitioned.then_some(PARTITION_SERIES);
         let plan = self.plan(expr, QueryParams { partition_series, ..params });
@@ -407,7 +410,7 @@ impl Evaluator {
             return Err(EvaluateError::TimedOut { stage: "query execution" });
         };
         let plan = plan?;
-        let planned = Instant::now();
+        let planned = self.begin(Step::Evaluation);
         if planned >= deadline {
             // The runtime's timer is less precise than this comparison.
             return Err(EvaluateError::TimedOut { stage: "query execution" });
@@ -439,6 +442,14 @@ impl Evaluator {
                 Err(EvaluateError::TimedOut { stage: "expression evaluation" })
             }
         }
+    }
+
+    /// Records that a step begins, and returns the time.
+    fn begin(&self, step: Step) -> Instant {
+        if let Some(progress) = &self.progress {
+            progress.steps.begin(step);
+        }
+        Instant::now()
     }
 
     /// Creates the plan, on the pool if that may take a while.

@@ -17,6 +17,7 @@ mod progress;
 mod query_log;
 pub mod result_cache;
 mod shared_reads;
+mod steps;
 mod task;
 mod trace;
 
@@ -31,5 +32,6 @@ pub use inquiry::why_empty::EmptyQuery;
 pub use progress::{CpuTime, Progress};
 pub use query_log::QueryLog;
 pub use shared_reads::SharedReads;
+pub use steps::{Step, Steps};
 pub use task::{PlannedTask, TaskRefusal};
 pub use trace::{Place, SliceTrace, TaskTrace, Trace};

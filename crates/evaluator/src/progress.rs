@@ -6,18 +6,23 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
+use crate::Steps;
+
 /// Counts what a query has read. Clones share the count.
 #[derive(Clone, Debug, Default)]
-pub struct Progress(Arc<AtomicU64>);
+pub struct Progress {
+    series: Arc<AtomicU64>,
+    pub steps: Arc<Steps>,
+}
 
 impl Progress {
     /// A series counts each time that a selector reads it.
     pub fn series_read(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
+        self.series.load(Ordering::Relaxed)
     }
 
     pub(crate) fn add_series(&self, count: usize) {
-        self.0.fetch_add(count as u64, Ordering::Relaxed);
+        self.series.fetch_add(count as u64, Ordering::Relaxed);
     }
 }
 

@@ -31,10 +31,12 @@ const SHARED: &[&str] = &[
     "NarthexMapNotRestored",
     "NarthexMetadataDropped",
     "NarthexMonitorsMayReadFiles",
+    "NarthexNodeNameShared",
     "NarthexNotificationsFailing",
     "NarthexOperatorRoutesOpen",
     "NarthexRemovedTokenInUse",
     "NarthexRetentionSuspended",
+    "NarthexRoleFull",
     "NarthexSamplesRejected",
     "NarthexSeriesMixed",
     "NarthexSeriesRefused",
@@ -49,6 +51,7 @@ const SHARED: &[&str] = &[
     "NarthexTenantsFileMissing",
     "NarthexTenantsFileRejected",
     "NarthexTenantsFileWaiting",
+    "NarthexTracesNotSent",
     "NarthexWindowLong",
 ];
 /// Limit of the reporters of one problem. Keeps heartbeats small.

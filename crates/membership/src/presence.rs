@@ -1,5 +1,6 @@
 //! Makes a node a member of the cluster: joins, and sends heartbeats.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -122,6 +123,7 @@ pub struct RoleStatus {
     pub redirected_nodes: u32,
     pub flags: Option<proto::v1::GivenFlags>,
     pub work: proto::v1::Work,
+    pub load: BTreeMap<process::Limit, f64>,
 }
 
 pub type StatusSource = Arc<dyn Fn() -> RoleStatus + Send + Sync>;
@@ -295,10 +297,19 @@ impl Presence {
             let mut identity = self.reporter.identity.clone();
             identity.joining.roles = roles;
             // Cancel-safe because the control plane also notices missing heartbeats.
-            let joined = tokio::time::timeout(timeout, try_join(&identity, &self.reporter.caller, &self.status)).await;
+            let joined =
+                tokio::time::timeout(timeout, try_join(&identity, Join::Repeated, &self.reporter.caller, &self.status))
+                    .await;
             joined.unwrap_or(Err(CallError::Unavailable(None))).map(drop)
         })
     }
+}
+
+/// Of two processes with one name and address, the one that joins for the first time is the newer.
+#[derive(Clone, Copy, PartialEq)]
+enum Join {
+    First,
+    Repeated,
 }
 
 async fn run(
@@ -309,19 +320,27 @@ async fn run(
     publish: watch::Sender<JoinState>,
     news: News,
 ) {
+    let mut kind = Join::First;
     loop {
         identity.joining.roles = *roles.borrow();
-        join(&identity, &caller, &status, &publish).await;
+        join(&identity, kind, &caller, &status, &publish).await;
+        kind = Join::Repeated;
         heartbeat(&identity, &caller, &status, &publish, &news).await;
         publish.send_replace(JoinState::Joining);
     }
 }
 
 /// Returns when the node has joined.
-async fn join(identity: &Identity, caller: &Caller, status: &StatusSource, publish: &watch::Sender<JoinState>) {
+async fn join(
+    identity: &Identity,
+    kind: Join,
+    caller: &Caller,
+    status: &StatusSource,
+    publish: &watch::Sender<JoinState>,
+) {
     loop {
         // Cancel-safe because joining twice has no further effect.
-        match tokio::time::timeout(CALL_TIMEOUT, try_join(identity, caller, status)).await {
+        match tokio::time::timeout(CALL_TIMEOUT, try_join(identity, kind, caller, status)).await {
             Ok(Ok(reply)) => {
                 tracing::info!(node = %identity.joining.node, map_version = reply.map_version, "joined the cluster");
                 publish.send_replace(JoinState::Joined);
@@ -343,10 +362,17 @@ async fn join(identity: &Identity, caller: &Caller, status: &StatusSource, publi
     }
 }
 
-async fn try_join(identity: &Identity, caller: &Caller, status: &StatusSource) -> Result<JoinReply, CallError> {
+async fn try_join(
+    identity: &Identity,
+    kind: Join,
+    caller: &Caller,
+    status: &StatusSource,
+) -> Result<JoinReply, CallError> {
     let ingester = status().ingester;
     let held_map = caller.held_map();
-    let request = JoinRequest { ingester, held_map, ..wire::join_request(&identity.cluster, &identity.joining) };
+    let is_repeated = kind == Join::Repeated;
+    let request =
+        JoinRequest { ingester, held_map, is_repeated, ..wire::join_request(&identity.cluster, &identity.joining) };
     let reply = caller.call_within(ANSWER_TIMEOUT, SlowLeader::RetryLast, |mut client| {
         let request = request.clone();
         async move { client.join(request).await }
@@ -383,7 +409,7 @@ async fn heartbeat(
         let map_version = caller.map_version();
         let cluster = cluster.clone();
         let node = Some(node.clone());
-        let RoleStatus { ingester, compactor, wanted, redirected_nodes, flags, work } = status();
+        let RoleStatus { ingester, compactor, wanted, redirected_nodes, flags, work, load } = status();
         let held_map = caller.held_map();
         let problems = news.problems.get().map(ClusterProblems::report).unwrap_or_default();
         let clock_ms = news.clock.wall().0;
@@ -404,6 +430,7 @@ async fn heartbeat(
             redirected_nodes,
             flags,
             work: Some(problems::work::clipped(work)),
+            load: load.into_iter().map(|(limit, share)| (limit.as_str().to_owned(), share)).collect(),
         };
         let reply = caller.call_within(ANSWER_TIMEOUT, SlowLeader::KeepOpen, |mut client| {
             let request = request.clone();

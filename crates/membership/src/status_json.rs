@@ -42,14 +42,26 @@ pub fn add_status(data: &mut Value, map: &ClusterMap, noticed: &ShortcomingTimes
     data["problems"] = shortcomings(map).iter().map(problem).collect();
 }
 
-/// Adds the members that are being filled, why others are not replaced, and which samples are in the bucket. `report`
-/// is the last one of the leader.
+/// Adds the members that are being filled, why others are not replaced, which samples are in the bucket, and the load.
+/// `report` is the last one of the leader.
 pub fn add_replication(data: &mut Value, map: &ClusterMap, report: Option<&proto::v1::Replication>) {
     let replacements = map.groups_in_use().filter_map(|group| replacement(group, report));
     data["replacements"] = replacements.collect();
     data["replacementsWaiting"] = json!(report.map(|report| report.waiting.clone()).unwrap_or_default());
     let before = report.map(|report| report.in_blocks_before_ms).filter(|before| *before > 0);
     data["bucket"] = json!({ "completeBefore": before });
+    if let Some(load) = report.and_then(|report| report.load.as_ref()) {
+        data["load"] = load_as_json(load);
+    }
+}
+
+fn load_as_json(load: &proto::v1::Load) -> Value {
+    let roles = load.roles.iter().map(|proto::v1::RoleLoad { role, nodes, node, limit, share, advice }| {
+        json!({ "role": role, "nodes": nodes, "node": node, "limit": limit, "share": share, "advice": advice })
+    });
+    let groups =
+        load.groups.iter().map(|of| json!({ "group": of.group, "share": of.share, "freedAt": of.freed_at_ms }));
+    json!({ "roles": Vec::from_iter(roles), "groups": Vec::from_iter(groups) })
 }
 
 /// The member of a group that is being filled, with its progress as far as the leader knows it.
@@ -112,7 +124,7 @@ pub fn map_as_json(map: &ClusterMap, age: Option<Duration>, upgrade: Option<&pro
             "address": node.address.as_str(),
             "incarnation": node.incarnation.to_string(),
             "state": node.state.as_str(),
-            "drained": map.is_node_drained(id),
+            "drained": map.is_node_drained(id) || map.is_idle(id),
             "changed": node.changed.0,
             "version": map.version_of(id).map(ProgramVersion::as_str),
         })
@@ -225,7 +237,7 @@ mod tests {
             members: vec![member],
             waiting: vec!["why".into()],
             in_blocks_before_ms: 7,
-            bucket: None,
+            ..Default::default()
         };
         let mut data = json!({});
         add_replication(&mut data, state.map(), Some(&report));

@@ -81,6 +81,7 @@ pub fn join_request(cluster: &str, joining: &JoiningNode) -> v1::JoinRequest {
         roles: joining.roles.iter().map(|role| role.as_str().to_owned()).collect(),
         ingester: None,
         held_map: None,
+        is_repeated: false,
     }
 }
 

@@ -4,6 +4,7 @@
 
 pub mod clock;
 mod line_log;
+mod load;
 mod metrics;
 mod pool;
 pub mod rounds;
@@ -16,6 +17,7 @@ use model::Clock;
 use tokio::sync::watch;
 
 pub use line_log::LineLog;
+pub use load::{Limit, Load};
 pub use metrics::{Metrics, ProcessStats, Summary, SummaryFamily};
 pub use pool::{ComputePool, Priority, STACK_BYTES};
 pub use timers::Timers;
@@ -28,6 +30,7 @@ pub struct Process {
     pub memory: limits::Memory,
     /// The problems that the status shows.
     pub health: health::Registry,
+    pub load: Load,
     /// The wall clock.
     pub clock: Clock,
     pub timers: Timers,
@@ -48,6 +51,7 @@ impl Default for Process {
             metrics: Metrics::default(),
             memory: limits::Memory::default(),
             health: health::Registry::default(),
+            load: Load::default(),
             clock: Arc::new(clock::now),
             timers: Timers::default(),
         }

@@ -1,6 +1,7 @@
 //! The program's own metrics.
 
 mod budgets;
+mod load;
 mod machine;
 mod process;
 mod readiness;
@@ -12,6 +13,7 @@ use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 
 pub(crate) use budgets::BudgetMetrics;
+pub(crate) use load::LoadMetrics;
 pub use process::ProcessStats;
 pub use summary::{Summary, SummaryFamily};
 

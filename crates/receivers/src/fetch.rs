@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use cluster::{ClusterMap, NodeId, NodeState, Role};
 use futures::future::BoxFuture;
+use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
 use model::TenantId;
 use proto::Channel;
@@ -69,6 +70,24 @@ impl Receivers {
         }))
     }
 
+    /// Makes a call to each other querier that is up or down.
+    pub fn call_queriers<'a, T: Send + 'a, F>(
+        &'a self,
+        call: &'a (impl Fn(Channel) -> F + Sync),
+    ) -> BoxStream<'a, (NodeId, Result<T, NoAnswer>)>
+    where
+        F: Future<Output = Result<Response<T>, Status>> + Send + 'a,
+    {
+        let Some(peers) = &self.peers else { return stream::empty().boxed() };
+        let mut others = self.nodes(&[Role::Querier]);
+        others.retain(|node| *node != peers.own);
+        let fetch = move |node: NodeId| async move {
+            let replied = async { reply(call(peers.channel_to(&node)?)).await }.await;
+            (node, replied)
+        };
+        stream::iter(others).map(fetch).buffer_unordered(LISTS_AT_ONCE).boxed()
+    }
+
     pub(crate) fn reports_of(&self, nodes: Vec<NodeId>) -> BoxFuture<'_, Vec<(NodeId, Result<Report, NoAnswer>)>> {
         let fetch = move |node: NodeId| async move { (node.clone(), self.report_of(&node).await) };
         Box::pin(stream::iter(nodes).map(fetch).buffered(REPORTS_AT_ONCE).collect())
@@ -104,11 +123,14 @@ impl Receivers {
 
 impl Peers {
     fn client(&self, node: &NodeId) -> Result<ReceiverClient<Channel>, NoAnswer> {
+        Ok(ReceiverClient::new(self.channel_to(node)?).max_decoding_message_size(REPLY_BYTES_MAX))
+    }
+
+    fn channel_to(&self, node: &NodeId) -> Result<Channel, NoAnswer> {
         if !self.map.borrow().is_node_up(node) {
             return Err(NoAnswer::Down);
         }
-        let channel = (self.channel)(node).ok_or(NoAnswer::Down)?;
-        Ok(ReceiverClient::new(channel).max_decoding_message_size(REPLY_BYTES_MAX))
+        (self.channel)(node).ok_or(NoAnswer::Down)
     }
 }
 

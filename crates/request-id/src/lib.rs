@@ -2,8 +2,10 @@
 //!
 //! The id comes from the client, or is created where the request arrives. It is stored in the request's span
 //! ([`span`]), so every task that keeps the span has the id (spawn with `tracing`'s `in_current_span`). Calls to
-//! other nodes read it from the span ([`RequestId::current`]) and send it in the header [`HEADER`]. This crate
-//! exports no traces.
+//! other nodes read it from the span ([`RequestId::current`]) and send it in the header [`HEADER`]. The spans of
+//! some requests also belong to a [`trace`].
+
+pub mod trace;
 
 use std::fmt;
 use std::sync::Arc;
@@ -60,7 +62,10 @@ impl fmt::Display for RequestId {
 /// request_path=/narthex.v1.Ingester/Push`.
 pub fn span(path: &str, id: &RequestId) -> Span {
     // An error span, so that no log level filters it out: warnings need the id as well.
-    let span = error_span!("request", %id, %path);
+    with_id(error_span!("request", %id, %path), id)
+}
+
+fn with_id(span: Span, id: &RequestId) -> Span {
     span.with_subscriber(|(span, dispatch)| {
         if let Some(span) = dispatch.downcast_ref::<Registry>().and_then(|registry| registry.span(span)) {
             span.extensions_mut().insert(id.clone());

@@ -339,6 +339,15 @@ impl Manager {
         summary.undelivered_tenants = tenants.iter().map(|tenant| tenant.as_str().to_owned()).collect();
     }
 
+    /// The mean share of its interval that a group takes. Groups that fail are left out, because they wait for retries.
+    pub fn load(&self) -> f64 {
+        let groups = self.runner.all_groups();
+        let working = groups.iter().filter(|(_, group)| group.rules.iter().all(|rule| rule.last_error.is_none()));
+        let shares =
+            working.filter_map(|(_, group)| Some(group.timing.as_ref()?.seconds / group.interval.as_secs_f64()));
+        shares.fold(0.0, |sum, share| sum + share.min(1.0)) / groups.len().max(1) as f64
+    }
+
     /// Until `stopped` is true: follows stored groups, and records regularly that rules are being evaluated, or evaluates what the cluster
     /// assigns.
     pub async fn run(self: Arc<Manager>, stopped: watch::Receiver<bool>) {

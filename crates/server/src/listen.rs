@@ -19,7 +19,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use process::{stopped, task};
-use request_id::RequestId;
+use request_id::{RequestId, trace};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -326,7 +326,8 @@ impl Connection {
         let sent = request.headers().get(request_id::HEADER).and_then(|id| RequestId::parse(id.as_bytes()));
         let id = sent.unwrap_or_else(RequestId::random);
         let version = request.version();
-        let span = request_id::span(request.uri().path(), &id);
+        let traced = trace::request(request.uri().path(), &id, || request.headers().get(trace::HEADER)?.to_str().ok());
+        let span = traced.unwrap_or_else(|| request_id::span(request.uri().path(), &id));
         let began = Instant::now();
         let mut response = self.admit(request).instrument(span.clone()).await?;
         let value = HeaderValue::from_str(id.as_str()).expect("ids are valid header values");
@@ -345,6 +346,10 @@ impl Connection {
         }
         // Streamed bodies, such as the series of a query, are produced within the span, too.
         let is_complete = response.body().size_hint().exact().is_some();
+        trace::answered(&span, response.status().as_u16());
+        if is_complete {
+            trace::end(&span);
+        }
         Ok(if is_complete { response } else { response.map(|body| Body::new(SpannedBody { body, span, _open })) })
     }
 

@@ -29,6 +29,11 @@ impl Caller {
         Caller::new(vec![tenant], false)
     }
 
+    /// The same with all that the other node knows of the caller.
+    pub fn relayed_as(tenants: Vec<TenantId>, is_operator: bool) -> Caller {
+        Caller::new(tenants, is_operator)
+    }
+
     /// For tests of handlers: add it to the extensions of a request.
     #[doc(hidden)]
     pub fn for_tests(names: &[&str], is_operator: bool) -> Caller {

@@ -4,5 +4,5 @@ datasources:
     uid: narthex
     type: prometheus
     access: proxy
-    url: http://querier-1:9090
+    url: http://haproxy:9090
     isDefault: true

@@ -116,3 +116,8 @@ resources: {requests: {storage: {{ .size }}}}
 {{- define "narthex.makesTlsSecret" -}}
 {{- if and (include "narthex.tlsSecret" .) (not .Values.tls.secret) (not (.Values.tls.certManager).enabled) }}true{{ end -}}
 {{- end -}}
+
+{{/* Not empty if an autoscaler decides the number of pods. Takes `root` and `role`. */}}
+{{- define "narthex.isAutoscaled" -}}
+{{- if or (has .role (.root.Values.autoscaled | default list)) (hasKey (.root.Values.autoscalers | default dict) .role) }}true{{ end -}}
+{{- end -}}

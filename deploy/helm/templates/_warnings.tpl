@@ -7,6 +7,22 @@ WARNING: the value {{ $.path }}{{ $key }} is unknown, and has no effect.
 {{- end -}}
 {{- end -}}
 
+{{/* A number of ingesters that leaves some idle, or gives a group over a fifth more than the mean. Takes the values. */}}
+{{- define "narthex.ingesterWarnings" -}}
+{{- $flags := (.extraArgs).ruler | default list | join " " -}}
+{{- $factor := regexFind "cluster.replication-factor[= ][0-9]+" $flags | regexFind "[0-9]+" | int | default 3 -}}
+{{- $partitions := regexFind "cluster.partitions[= ][0-9]+" $flags | regexFind "[0-9]+" | int | default 64 -}}
+{{- $count := int .replicas.ingester -}}
+{{- $groups := min (div $count $factor) $partitions -}}
+{{- with sub $count (mul $groups $factor) }}
+WARNING: replicas.ingester={{ $count }} leaves {{ . }} without samples: a group has {{ $factor }} ingesters, and at least one of {{ $partitions }} partitions.
+{{- end -}}
+{{- $most := divf $partitions (max $groups 1) | ceil | int -}}
+{{- if gt (mul $most $groups 5) (mul $partitions 6) }}
+WARNING: {{ $groups }} groups share {{ $partitions }} partitions unevenly: some own {{ $most }}, and others {{ sub $most 1 }}. See docs/reference/partitions.md.
+{{- end -}}
+{{- end -}}
+
 {{/* Values that are accepted, but are probably mistakes. A chart cannot read its own values.yaml, so the keys are listed here. */}}
 {{- define "narthex.warnings" -}}
 {{- $values := .Values -}}
@@ -26,7 +42,7 @@ WARNING: the value {{ $.path }}{{ $key }} is unknown, and has no effect.
   "tls" "enabled secret certManager createOnUpgrade"
   "serviceAccount" $account -}}
 {{- $top := list $pod (keys $known | join " ")
-  "global enabled image imagePullPolicy openshift cluster autoscaled podManagementPolicy storage storageClass compactorStorage storeStorage storeCacheSize"
+  "global enabled image imagePullPolicy openshift cluster autoscaled autoscalers podManagementPolicy storage storageClass compactorStorage storeStorage storeCacheSize"
   "bucket bucketSecret retention blockFormat blockUpload config externalLabels alertmanagers extraScrapeConfigs extraClusterRoleRules"
   "rules monitors monitorSelector monitorNamespaceSelector monitorFileNamespaces externalUrl users tenants commonLabels commonAnnotations" -}}
 
@@ -51,9 +67,12 @@ WARNING: the value {{ $key }}.{{ $role }} has no effect, because this size has o
 {{- if and $values.cluster (eq (int $values.replicas.all) 3) }}
 WARNING: the value replicas.all has no effect with cluster=true, which means separate roles.
 {{- end -}}
-{{- if and $values.autoscaled (not $values.cluster) }}
-WARNING: the value autoscaled has no effect without cluster=true.
+{{- range $key := list "autoscaled" "autoscalers" -}}
+{{- if and (index $values $key) (not $values.cluster) }}
+WARNING: the value {{ $key }} has no effect without cluster=true.
 {{- end -}}
+{{- end -}}
+{{- if $values.cluster }}{{ include "narthex.ingesterWarnings" $values }}{{ end -}}
 {{- if and $values.cluster (not $values.bucketSecret) (not (include "narthex.bucket" .)) }}
 WARNING: a cluster needs a bucket, and this one has only the placeholder of files/bucket.yml. Set bucket or bucketSecret.
 {{- end -}}

@@ -17,7 +17,7 @@ apiVersion: apps/v1
 kind: {{ if $claim }}StatefulSet{{ else }}Deployment{{ end }}
 {{ include "narthex.metadata" (dict "root" $ "name" $role) }}
 spec:
-  {{- if not (has $role ($.Values.autoscaled | default list)) }}
+  {{- if not (include "narthex.isAutoscaled" $pod) }}
   replicas: {{ if eq $role "ruler" }}3{{ else }}{{ get $.Values.replicas $role }}{{ end }}
   {{- end }}
   selector: {matchLabels: {{ include "narthex.selector" $role }}}

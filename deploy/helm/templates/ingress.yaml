@@ -13,6 +13,14 @@ spec:
   rules:
   - host: {{ quote .host }}
     http:
-      paths: [{path: /, pathType: Prefix, backend: {service: {name: narthex, port: {name: http}}}}]
+      paths:
+      {{- if and $.Values.cluster (or (int $.Values.replicas.distributor) (include "narthex.isAutoscaled" (dict "root" $ "role" "distributor"))) }}
+      {{- $writes := list "/api/v1/write" }}
+      {{- if include "narthex.otlpPort" $ }}{{ $writes = concat $writes (list "/api/v1/otlp/v1/metrics" "/otlp/v1/metrics") }}{{ end }}
+      {{- range $writes }}
+      - {path: {{ . }}, pathType: Exact, backend: {service: {name: distributor, port: {name: http}}}}
+      {{- end }}
+      {{- end }}
+      - {path: /, pathType: Prefix, backend: {service: {name: narthex, port: {name: http}}}}
 {{- end }}
 {{- end }}

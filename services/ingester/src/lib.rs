@@ -43,6 +43,7 @@ mod sample_log;
 mod senders;
 mod sending_group;
 mod series_limits;
+mod series_memory;
 mod single;
 mod start;
 mod upkeep;

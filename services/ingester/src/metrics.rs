@@ -33,6 +33,11 @@ pub(crate) fn register(process: &Process, ingester: &Arc<Ingester>) {
     let collector = IngesterMetrics { ingester: ingester.clone(), chunks_created: AtomicU64::new(0) };
     process.metrics.register(|r| r.register_collector(Box::new(collector)));
     let ingester = Arc::downgrade(ingester);
+    let measured = ingester.clone();
+    process.load.add(process::Limit::Series, move || {
+        let usage = measured.upgrade()?.usage();
+        Some(usage.bytes as f64 / usage.bytes_max as f64)
+    });
     process.health.add_source(move || ingester.upgrade().map(|ingester| ingester.limit_problems()).unwrap_or_default());
 }
 

@@ -15,7 +15,7 @@ use data_dir::{SettledTime, unsynced};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use process::{Process, task};
-use proto::v1::MemberStatus;
+use proto::v1::{MemberStatus, Replication, SeriesMemory};
 use remote_write_sender::Transport;
 use role_api::{Answer, Member, Members};
 use storage::chain;
@@ -175,6 +175,20 @@ impl Node {
         let slot = &self.context.slot;
         let map = self.context.config.map.borrow().clone();
         slot.ingester().map(|ingester| readiness::member_status(ingester, slot, &map))
+    }
+
+    /// For heartbeats; `None` for a spare.
+    pub fn series_memory(&self) -> Option<SeriesMemory> {
+        let map = self.context.config.map.borrow().clone();
+        Some(self.context.slot.ingester()?.series_memory(&map))
+    }
+
+    /// Ends a member of a drained group that an operator has admitted again. A spare needs a new data directory.
+    pub fn end_if_readmitted(&self, news: &Replication) {
+        let NodeConfig { replica, map, .. } = &self.context.config;
+        if news.readmitted.contains(&replica.incarnation.0) && map.borrow().is_left_over(replica) {
+            self.context.on_replaced();
+        }
     }
 
     /// Whether another ingester has replaced this one, so that it leaves the cluster.

@@ -227,7 +227,7 @@ impl Ingester {
         (of_tenant.into_iter().chain(of_series).chain(of_bytes).collect(), own_size)
     }
 
-    fn usage(&self) -> LimitStatus {
+    pub(crate) fn usage(&self) -> LimitStatus {
         let shares = &self.admission.shares;
         let head = &self.shared.head;
         LimitStatus {

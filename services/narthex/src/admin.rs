@@ -135,14 +135,15 @@ struct DrainNode {
     node: Option<NodeId>,
     /// Instead of a node: move all partitions of this group to the others. Takes up to two hours and the out-of-order
     /// window.
-    #[arg(long, value_name = "N", conflicts_with_all = ["node", "force"])]
+    #[arg(long, value_name = "N", conflicts_with = "node")]
     group: Option<u32>,
     /// Take the drain back. An ingester stays in its group, or may join groups again if it has left. A group keeps its
     /// partitions.
     #[arg(long, conflicts_with = "force")]
     cancel: bool,
     /// Also while another member of its group is missing: the group may take no writes while the new member is
-    /// filled, and a further loss in that time loses samples.
+    /// filled, and a further loss in that time loses samples. With --group: also if the other groups lack room, and
+    /// will refuse series.
     #[arg(long)]
     force: bool,
 }
@@ -187,7 +188,7 @@ pub(crate) fn run(admin: Admin) -> anyhow::Result<()> {
                 (Some(node), _) if cancel => flags.connect().await?.cancel_node_drain(&node).await?,
                 (Some(node), _) => flags.connect().await?.drain_node(&node, None, safety(force)).await?,
                 (None, Some(group)) if cancel => flags.connect().await?.cancel_group_drain(group).await?,
-                (None, Some(group)) => flags.connect().await?.drain_group(group).await?,
+                (None, Some(group)) => flags.connect().await?.drain_group(group, safety(force)).await?,
                 (None, None) => bail!("name an ingester or a group"),
             },
             ClusterTask::RecoverGroup(RecoverGroup { flags, survivor, force }) => {

@@ -30,9 +30,10 @@ pub(crate) fn init(flags: LogFlags) {
     );
     let registry = tracing_subscriber::registry().with(tracing_subscriber::EnvFilter::new(filter));
     match flags.format {
-        LogFormat::Logfmt => registry.with(Logfmt).init(),
+        LogFormat::Logfmt => registry.with(Logfmt).with(trace_export::layer()).init(),
         LogFormat::Json => registry
             .with(tracing_subscriber::fmt::layer().json().with_writer(|| MaskedStderr).with_target(false))
+            .with(trace_export::layer())
             .init(),
     }
 }

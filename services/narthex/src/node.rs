@@ -77,6 +77,11 @@ impl Setup {
         self.roles.iter().any(|role| matches!(role, Role::Ingester | Role::Ruler | Role::Store | Role::Compactor))
     }
 
+    /// As on the command line.
+    fn role_name(&self) -> &'static str {
+        if self.roles == Roles::ALL { "all" } else { self.job().name() }
+    }
+
     fn job(&self) -> Job {
         match Vec::from_iter(self.roles.iter())[..] {
             [Role::Ruler] if self.config.is_none() => Job::Voter,
@@ -267,6 +272,11 @@ impl Node {
 /// Gives the configuration to the roles. Adds the routes about the process, unless a querier has them.
 pub(crate) async fn configure(node: &mut Node, setup: &Setup) -> anyhow::Result<()> {
     node.watch_sites();
+    let storage = setup.has_disk().then(|| node.flags.storage.path.clone());
+    node.process.measure_load(setup.role_name(), storage, &node.stopped);
+    if node.config.is_some() {
+        export_traces(node, setup);
+    }
     if let Some(config) = &node.config {
         config.start(std::mem::take(&mut node.parts.reloaders), node.stopped.clone()).await?;
     }
@@ -281,6 +291,15 @@ pub(crate) async fn configure(node: &mut Node, setup: &Setup) -> anyhow::Result<
         });
     }
     Ok(())
+}
+
+fn export_traces(node: &mut Node, setup: &Setup) {
+    let name = node.mode.member().map_or_else(server::host_name, |member| member.own.replica.node.to_string());
+    let resource = trace_export::Resource { node: name, role: setup.role_name() };
+    let exporter = trace_export::Exporter::start(resource, &node.process);
+    node.reload(|reloaders| {
+        reloaders.with_entries("tracing", move |config| Vec::from_iter(exporter.apply(config.tracing.as_ref()).err()))
+    });
 }
 
 /// Logs errors, so that the next steps still run.

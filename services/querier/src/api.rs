@@ -77,6 +77,7 @@ use answer::{Answer, ApiResult, Encoding};
 use error::{ApiError, ErrorType};
 use form::Form;
 pub(crate) use params::fuzz as fuzz_parameters;
+pub use queries::QueryListsService;
 pub use read::RemoteReadLimits;
 pub use status::process_routes;
 
@@ -88,6 +89,8 @@ const LABEL_PROXY_WARNING: &str = "a proxy has forwarded a request to this path;
 pub struct ApiOptions {
     /// Maximum duration of a query (`--query.timeout`).
     pub query_timeout: Duration,
+    /// A query that takes this long is logged, unless it is zero (`--query.log-slower-than`).
+    pub slow_query_threshold: Duration,
     /// How old the newest sample may be to count at an instant (`--query.lookback-delta`).
     pub lookback: DurationMs,
     /// Default step of subqueries: the configuration's `evaluation_interval`, which a reload may change.
@@ -129,6 +132,7 @@ impl Default for ApiOptions {
     fn default() -> ApiOptions {
         ApiOptions {
             query_timeout: Duration::from_secs(120),
+            slow_query_threshold: Duration::ZERO,
             lookback: DurationMs::mins(5),
             subquery_step: Arc::new(|| DurationMs::mins(1)),
             rule_query_offset: Arc::new(|| DurationMs::ZERO),
@@ -174,7 +178,7 @@ pub struct Api {
     metrics: HttpMetrics,
     admission: Admission,
     remote_reads: FairSemaphore,
-    queries: queries::Queries,
+    queries: Arc<queries::Queries>,
     /// Held while the label values of the heads are counted, which copies all of them.
     counting: FairSemaphore,
     /// A permit for each client of `notifications/live`.
@@ -256,6 +260,8 @@ impl Api {
         evaluator.register(&sources.process);
         let cache = ResultCache::new(options.cache, &sources.process.memory);
         sources.process.metrics.register(|registry| cache.register(registry));
+        let slow_log =
+            queries::SlowLog { threshold: options.slow_query_threshold, peers: options.receivers.peers.clone() };
         Api {
             evaluator: evaluator.with_summary_samples_min(options.cache.samples_min),
             cache,
@@ -264,7 +270,7 @@ impl Api {
             metrics,
             admission,
             remote_reads,
-            queries: queries::Queries::new(tenants.clone()),
+            queries: Arc::new(queries::Queries::new(tenants.clone(), slow_log)),
             counting: FairSemaphore::new(1, tenants),
             subscribers: Arc::new(Semaphore::new(live_notifications::SUBSCRIBERS_MAX)),
         }
@@ -300,7 +306,7 @@ impl Api {
             .route("/api/v1/format_query", both(query_endpoint!(query::format)))
             .route("/api/v1/parse_query", both(query_endpoint!(query::parse)))
             .route("/api/v1/status/limits", self.get(async_endpoint!(limits::limits)))
-            .route("/api/v1/status/queries", self.get(sync_endpoint!(|api, form| queries::list(api, form))))
+            .route("/api/v1/status/queries", self.get(async_endpoint!(queries::list)))
             .route("/api/v1/labels", both(lookup_endpoint!(series::names)))
             .route("/api/v1/series", both(lookup_endpoint!(series::series)))
             .route("/api/v1/label/{name}/values", self.get(lookup_endpoint!(series::values)))
@@ -312,7 +318,7 @@ impl Api {
             .route("/api/v1/admin/tsdb/delete_series", admin(query_endpoint!(admin::delete_series)))
             .route("/api/v1/admin/tsdb/clean_tombstones", admin(async_endpoint!(admin::clean_tombstones)))
             .route("/api/v1/admin/tsdb/snapshot", admin(async_endpoint!(admin::snapshot)))
-            .route("/api/v1/status/queries/{id}/cancel", admin(sync_endpoint!(|api, form| queries::cancel(api, form))))
+            .route("/api/v1/status/queries/{id}/cancel", admin(async_endpoint!(queries::cancel)))
     }
 
     fn status_routes(self: &Arc<Api>) -> Router {

@@ -158,6 +158,7 @@ impl Scraper {
         let threads = Threads::start(limits.threads, &watched)?;
         process.metrics.register(|r| process_settings.discovery.metrics.register(r));
         process_settings.discovery.report_problems(&process.health);
+        threads.report_to(&process.load);
         let failure_log = process::LineLog::new("scrape_failure_log_file");
         failure_log.report_to(&process.health);
         let health = &process.health;

@@ -36,6 +36,13 @@ impl Threads {
         Ok(Threads { handles, next: AtomicUsize::new(0) })
     }
 
+    pub(crate) fn report_to(&self, load: &process::Load) {
+        let threads = Vec::from_iter(self.handles.iter().map(Handle::metrics));
+        load.add_time(process::Limit::Scrapes, threads.len(), move || {
+            threads.iter().map(|thread| thread.worker_total_busy_duration(0)).sum()
+        });
+    }
+
     /// The thread for the next task.
     pub(crate) fn next(&self) -> Handle {
         let turn = self.next.fetch_add(1, Ordering::Relaxed);

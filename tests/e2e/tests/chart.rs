@@ -568,7 +568,7 @@ fn the_values_for_kube_prometheus_stack_add_its_alertmanager_and_our_dashboards(
     chart.write("prometheus.yml", config)?;
     chart.run(binary()?, &["tool", "check", "config", "prometheus.yml"])?;
     assert_eq!(with_flag(&objects, "--kubernetes.monitors.file-namespaces=$(NAMESPACE),monitoring"), "narthex");
-    for name in ["cluster", "process", "writes-and-queries"] {
+    for name in ["cluster", "process", "scaling", "writes-and-queries"] {
         let map = &objects[&format!("ConfigMap/narthex-dashboard-{name}")];
         assert_eq!(map["metadata"]["labels"]["grafana_dashboard"], "1");
         assert_eq!(map["data"][format!("narthex-{name}.json")], read(&format!("deploy/mixin/dashboards/{name}.json"))?);
@@ -642,6 +642,45 @@ fn openshift_chooses_the_ids_also_if_the_chart_is_a_dependency() -> Result<()> {
         assert_eq!(pod["spec"]["securityContext"], expected, "{owner}");
     }
     assert!(!chart.notes(&values)?.contains("is unknown"));
+    Ok(())
+}
+
+#[test]
+fn the_chart_makes_autoscalers_only_for_stateless_roles() -> Result<()> {
+    let Some(chart) = Chart::new()? else { return Ok(()) };
+    let objects =
+        chart.render(&json!({"cluster": true, "autoscaled": ["scraper"], "autoscalers": {"querier": {"max": 8}}}))?;
+    assert!(objects["Deployment/querier"]["spec"].get("replicas").is_none());
+    assert_eq!(objects["HorizontalPodAutoscaler/querier"]["spec"]["maxReplicas"], 8);
+    assert!(!objects.contains_key("HorizontalPodAutoscaler/scraper"));
+    for (role, max) in [("ingester", 6), ("querier", 1), ("scraper", 3)] {
+        let values = json!({"cluster": true, "autoscaled": ["scraper"], "autoscalers": {role: {"max": max}}});
+        assert!(chart.helm(&["template"], &values).unwrap_err().to_string().contains(role));
+    }
+    Ok(())
+}
+
+#[test]
+fn the_ingress_sends_writes_to_distributors_if_there_are_any() -> Result<()> {
+    let Some(chart) = Chart::new()? else { return Ok(()) };
+    for (cluster, count, service) in [(true, 2, "distributor"), (true, 0, "narthex"), (false, 2, "narthex")] {
+        let objects =
+            chart.render(&json!({"cluster": cluster, "replicas": {"distributor": count}, "ingress": {"host": "a"}}))?;
+        let first = &objects["Ingress/narthex"]["spec"]["rules"][0]["http"]["paths"][0];
+        assert!("/api/v1/write".starts_with(text_of(&first["path"])));
+        assert_eq!(first["backend"]["service"]["name"], service);
+    }
+    Ok(())
+}
+
+#[test]
+fn idle_ingesters_and_uneven_partitions_get_a_warning() -> Result<()> {
+    let Some(chart) = Chart::new()? else { return Ok(()) };
+    for (count, partitions, expected) in [(8, 64, [true, false]), (60, 64, [false, true]), (60, 256, [false, false])] {
+        let flags = json!({"ruler": [format!("--cluster.partitions={partitions}")]});
+        let notes = chart.notes(&json!({"cluster": true, "replicas": {"ingester": count}, "extraArgs": flags}))?;
+        assert_eq!(["leaves 2 without samples", "unevenly"].map(|words| notes.contains(words)), expected, "{notes}");
+    }
     Ok(())
 }
 

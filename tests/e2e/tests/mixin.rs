@@ -13,9 +13,10 @@ use e2e::write::Series;
 use harness::now_ms;
 use serde_json::Value;
 
-const DASHBOARDS: [&str; 3] = [
+const DASHBOARDS: [&str; 4] = [
     include_str!("../../../deploy/mixin/dashboards/cluster.json"),
     include_str!("../../../deploy/mixin/dashboards/process.json"),
+    include_str!("../../../deploy/mixin/dashboards/scaling.json"),
     include_str!("../../../deploy/mixin/dashboards/writes-and-queries.json"),
 ];
 

@@ -17,7 +17,7 @@ const THANOS_PAGE: &str = "from-thanos-and-mimir.md";
 const DOCKER: &str = "docker ";
 
 /// How the commands begin that this test cannot run, and the test that covers them.
-const NOT_RUN: [(&str, &str); 6] = [
+const NOT_RUN: [(&str, &str); 5] = [
     ("make install", "tests/e2e/tests/install.rs"),
     // No test runs systemd. This one checks the unit, and starts its program.
     ("systemctl ", "tests/e2e/tests/install.rs"),
@@ -25,8 +25,6 @@ const NOT_RUN: [(&str, &str); 6] = [
     (DOCKER, "tools/test-compose.sh"),
     ("kubectl ", "tools/test-k8s.sh"),
     ("helm ", "tools/test-chart-upgrade.sh"),
-    // Takes hours with the default window.
-    ("narthex admin drain --group", "chaos/scenarios/45-cluster-grow.yml"),
 ];
 
 /// The lines of indented blocks. In a block that begins with a prompt, lines without one are output. A block that

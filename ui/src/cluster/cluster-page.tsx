@@ -8,8 +8,9 @@ import { problems } from '../problems/problems';
 import { BucketNote } from './bucket-note';
 import type { ClusterStatus } from './cluster-status';
 import { CompactorNotes } from './compactor-notes';
+import { LoadList } from './load-list';
 import { MachineRows } from './machine-rows';
-import { MoveRows } from './move-rows';
+import { MoveNotes } from './move-notes';
 import { NodeTable } from './node-table';
 import { readMembers } from './members';
 import { ReplicaGroupRows } from './replica-group-rows';
@@ -29,7 +30,9 @@ export function ClusterPage() {
   const status = response.data;
   const members = readMembers(status);
   const { promise, replacements = [], nodes = [], machines = [] } = status;
-  const separate = nodes.filter(({ roles }) => !machines.length || roles.length === 1);
+  // Each step of an autoscaler leaves names behind.
+  const present = nodes.filter(({ state }) => state !== 'left');
+  const separate = present.filter(({ roles }) => !machines.length || roles.length === 1);
   return (
     <>
       <ProblemReport list={list} more={promise && `${promise.charAt(0).toUpperCase()}${promise.slice(1)}.`}>
@@ -42,6 +45,8 @@ export function ClusterPage() {
       ))}
       <BucketNote bucket={status.bucket} />
       <CompactorNotes compactors={status.compactors} />
+      {!!status.load?.roles.length && <LoadList roles={status.load.roles} />}
+      <MoveNotes status={status} />
       {machines.length > 0 && (
         <>
           <h2>Machines</h2>
@@ -54,7 +59,6 @@ export function ClusterPage() {
           <NodeTable nodes={separate} />
         </>
       )}
-      {status.moves && status.moves.length > 0 && <MoveRows moves={status.moves} />}
       <h2>Replicas</h2>
       <ReplicaGroupRows status={status} members={members} />
       <p class="hint">

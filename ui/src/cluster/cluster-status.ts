@@ -15,9 +15,32 @@ export interface ClusterStatus {
   promise?: string | null;
   replacements?: Replacement[];
   moves?: Move[];
+  /** Why members are not replaced, partitions do not move, or no group is created. */
+  replacementsWaiting?: string[];
+  /** Absent under an older leader. */
+  load?: { roles: RoleLoad[]; groups: GroupLoad[] };
   nodes?: ClusterNode[];
   machines?: Machine[];
   groups?: ReplicaGroup[];
+}
+
+/** The node of a role that is closest to a limit. */
+export interface RoleLoad {
+  role: string;
+  nodes: number;
+  node: string;
+  limit: string;
+  share: number;
+  /** Empty while there is room. */
+  advice: string;
+}
+
+export interface GroupLoad {
+  group: number;
+  /** Of the memory for series; null without a limit. */
+  share: number | null;
+  /** When the series of moved partitions are freed, in milliseconds. */
+  freedAt: number | null;
 }
 
 export interface BucketStatus {
@@ -66,6 +89,7 @@ export interface ClusterNode {
   address: string;
   incarnation: string;
   state: string;
+  drained?: boolean;
 }
 
 /** An equal node. What it has not reported is null. */
@@ -86,6 +110,7 @@ export interface Machine {
 export interface ReplicaGroup {
   group: number;
   members: GroupMember[];
+  drain?: 'draining' | 'drained' | null;
   partitions: number;
 }
 

@@ -38,7 +38,7 @@ export function NodeTable({ nodes }: { nodes: ClusterNode[] }) {
               <td key={zone} data-zone={zone}>
                 {nodes
                   .filter((node) => node.zone === zone && node.roles.includes(role))
-                  .sort((a, b) => (a.name < b.name ? -1 : 1))
+                  .sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }))
                   .map((node) => (
                     <Node key={node.incarnation} node={node} />
                   ))}
@@ -51,11 +51,12 @@ export function NodeTable({ nodes }: { nodes: ClusterNode[] }) {
   );
 }
 
-function Node({ node: { name, address, state } }: { node: ClusterNode }) {
+function Node({ node: { name, address, state, drained } }: { node: ClusterNode }) {
   const isUp = state === 'up';
+  const toneIfAway = drained ? 'none' : 'bad';
   return (
     <span title={address}>
-      <State tone={isUp ? 'ok' : 'bad'}>{isUp ? name : `${name} ${state}`}</State>
+      <State tone={isUp ? 'ok' : toneIfAway}>{isUp ? name : `${name} ${drained ? 'drained' : state}`}</State>
     </span>
   );
 }

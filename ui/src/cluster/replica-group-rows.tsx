@@ -3,6 +3,7 @@ import { Rows, type Column } from '../components/rows';
 import { State, type Tone } from '../components/state';
 import { formatPercent } from '../format/number';
 import type { ClusterStatus, ReplicaGroup } from './cluster-status';
+import { LoadBar } from './load-list';
 import { quorumOf, type Members, type MemberState } from './members';
 
 interface ReplicaGroupRowsProps {
@@ -10,15 +11,20 @@ interface ReplicaGroupRowsProps {
   members: Members;
 }
 
+/** Where NarthexSeriesNearLimit begins. */
+const SHARE_HIGH = 0.7;
+
 const REMARKS: Record<MemberState, string> = { up: '', down: ' (down)', filling: ' (filling)' };
 
 export function ReplicaGroupRows({ status, members }: ReplicaGroupRowsProps) {
   const isNarrow = useNarrowScreen();
   const { groups = [], replicationFactor = 3, partitions = 1 } = status;
   const toneOf = (group: ReplicaGroup): Tone => {
+    if (group.drain === 'drained') return 'none';
     const up = members.upIn(group);
     if (up < quorumOf(replicationFactor)) return 'bad';
-    return up < replicationFactor ? 'warn' : 'ok';
+    if (up < replicationFactor) return 'warn';
+    return group.drain ? 'wait' : 'ok';
   };
   const columns: Column<ReplicaGroup>[] = [
     { id: 'group', head: 'group', width: '44px', cell: ({ group }) => group },
@@ -27,28 +33,29 @@ export function ReplicaGroupRows({ status, members }: ReplicaGroupRowsProps) {
       head: 'state',
       width: '130px',
       cell: (group) => (
-        <State tone={toneOf(group)}>
-          {members.upIn(group)} of {replicationFactor} up
-        </State>
+        <State tone={toneOf(group)}>{group.drain ?? `${members.upIn(group)} of ${replicationFactor} up`}</State>
       ),
     },
     {
       id: 'ingesters',
       head: status.machines?.length ? 'members' : 'ingesters',
       width: 'minmax(60px, 1fr)',
-      cell: (group) => (
-        <span class="labels">
-          {group.members.map((member) => {
-            const state = members.stateOf(member);
-            return (
-              <span key={member.incarnation} class={state === 'up' ? undefined : 'bad'}>
-                {member.node}
-                {REMARKS[state]}
-              </span>
-            );
-          })}
-        </span>
-      ),
+      cell: (group) =>
+        group.drain === 'drained' ? (
+          <span class="quiet">holds nothing</span>
+        ) : (
+          <span class="labels">
+            {group.members.map((member) => {
+              const state = members.stateOf(member);
+              return (
+                <span key={member.incarnation} class={state === 'up' ? undefined : 'bad'}>
+                  {member.node}
+                  {REMARKS[state]}
+                </span>
+              );
+            })}
+          </span>
+        ),
     },
   ];
   const share: Column<ReplicaGroup> = {
@@ -56,13 +63,22 @@ export function ReplicaGroupRows({ status, members }: ReplicaGroupRowsProps) {
     head: 'share of series',
     width: '100px',
     alignRight: true,
-    cell: (group) => formatPercent(group.partitions / partitions),
+    cell: (group) => (group.drain ? '' : formatPercent(group.partitions / partitions)),
+  };
+  const memory: Column<ReplicaGroup> = {
+    id: 'memory',
+    head: 'memory for series',
+    width: '160px',
+    cell: ({ group }) => {
+      const used = status.load?.groups.find((of) => of.group === group)?.share;
+      return used != null && <LoadBar share={used} isHigh={used >= SHARE_HIGH} />;
+    },
   };
   return (
     <Rows
       name="Replica groups"
       rows={groups}
-      columns={isNarrow ? columns : [...columns, share]}
+      columns={isNarrow ? columns : [...columns, memory, share]}
       keyOf={({ group }) => String(group)}
       unit="groups"
     />

@@ -26,6 +26,8 @@ interface Query {
   userAgent?: string;
   dashboard?: string;
   panel?: string;
+  /** The querier, in a cluster. */
+  node?: string;
 }
 
 interface Running extends Query {
@@ -48,7 +50,7 @@ interface Queries {
 
 const REFRESH_MS = 2e3;
 
-/** The queries of this process: those that run, and the slowest and most frequent since its start. */
+/** The queries of all queriers: those that run, and the slowest and most frequent since their start. */
 export function QueriesView({ filter }: { filter: string }) {
   const { response, error } = useApi<Queries>('status/queries', { everyMs: REFRESH_MS });
   const isNarrow = useNarrowScreen();
@@ -104,10 +106,7 @@ export function QueriesView({ filter }: { filter: string }) {
       )}
       {ranking('Slowest', response.data.slowest)}
       {ranking('Most frequent', response.data.frequent)}
-      <p class="hint">
-        Queries of the API since this process started, without those that this page asks by itself. Each querier has its
-        own lists.
-      </p>
+      <p class="hint">Queries of the API since each querier started, without those that this page asks by itself.</p>
     </>
   );
 }
@@ -125,11 +124,12 @@ async function cancelQuery(id: string): Promise<string> {
   }
 }
 
-function details({ query, tenant, rangeSeconds, stepSeconds, client, userAgent, dashboard, panel }: Query) {
+function details({ query, tenant, rangeSeconds, stepSeconds, client, userAgent, dashboard, panel, node }: Query) {
   const facts = {
     Range: rangeSeconds && formatSeconds(rangeSeconds),
     Step: stepSeconds && formatSeconds(stepSeconds),
     Client: [client, userAgent].filter(Boolean).join(', '),
+    Querier: node,
     'Grafana dashboard': dashboard,
     'Grafana panel': panel,
   };

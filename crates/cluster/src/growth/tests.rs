@@ -147,3 +147,30 @@ fn ingesters_beyond_256_groups_stay_spares() {
     let ingesters: Vec<String> = (0..=ClusterMap::GROUPS_MAX).map(|n| format!("n{n}@z")).collect();
     assert_eq!(TestCluster::new(64, 1, 1).grow(&ingesters.join(" ")).loads().len(), 256);
 }
+
+#[test]
+fn numbered_ingesters_form_groups_in_numeric_order() {
+    let in_three_zones = "n7@a n8@b n9@c n10@a n11@b n12@c";
+    check(TestCluster::new(2, 3, 6).grow(in_three_zones), &["n7 n8 n9", "n11 n12 n10"], &[1, 1]);
+    let in_five_zones = "n7@c n8@d n9@e n10@a n11@b n12@c";
+    check(TestCluster::new(2, 3, 6).grow(in_five_zones), &["n7 n8 n9", "n11 n12 n10"], &[1, 1]);
+}
+
+#[test]
+fn only_a_further_group_with_a_gap_in_its_numbers_misses_an_ingester() {
+    for (first, spares, expected) in [
+        ("n0@a n1@b n2@c", "n3 n4 n5", None),
+        ("n0@a n1@b n2@c", "n3 n7 n5", Some(4)),
+        ("n0@a n1@b n2@c", "n6 n7 n8", Some(3)),
+        ("n0@a n1@b n2@c", "n3 m7 n5", None),
+        ("m0@a m1@b m2@c", "n3 n7 n5", None),
+        ("", "n3 n7 n5", None),
+    ] {
+        let mut cluster = TestCluster::new(2, 3, 3).grow(first);
+        for name in spares.split(' ') {
+            cluster.apply(&join(name, name, Roles::one(Role::Ingester), 1));
+        }
+        let Some(Command::CreateGroup { members, .. }) = next_growth(cluster.map()) else { panic!("{spares}") };
+        assert_eq!(missing_number(cluster.map(), &members), expected, "{spares} after {first}");
+    }
+}

@@ -36,6 +36,7 @@ pub(super) fn problems_of(map: &ClusterMap) -> Vec<Problem> {
     let mut problems = Vec::from_iter(incomplete(&short));
     problems.extend(map.groups_in_use().filter_map(|group| of_group(map, group, &short)));
     problems.extend(if map.has_only_equal_nodes() { of_machines(map) } else { of_roles(map) });
+    problems.extend(idle_ingesters(map));
     problems.extend(map.holes().iter().map(|hole| {
         Problem::info(
             "NarthexSamplesLost",
@@ -45,6 +46,14 @@ pub(super) fn problems_of(map: &ClusterMap) -> Vec<Problem> {
         )
     }));
     problems
+}
+
+fn idle_ingesters(map: &ClusterMap) -> Option<Problem> {
+    let idle = Vec::from_iter(map.nodes().map(|(id, _)| id).filter(|id| map.is_node_up(id) && map.is_idle(id)));
+    let advice =
+        format!("Switch them off, or admit each again, as with `narthex admin drain {} --cancel`.", idle.first()?);
+    let description = format!("These ingesters were drained, and join no group: {}.", cluster::names(idle));
+    Some(Problem::info("NarthexIngestersIdle", "", description, advice))
 }
 
 /// Members are judged with their groups, and voters by the leader.
@@ -123,7 +132,7 @@ fn nodes(map: &ClusterMap, role: Role) -> impl Iterator<Item = (&NodeId, NodeSta
 /// The nodes of a role that have failed. Members are judged with their groups, and a drained ingester may be switched off.
 fn failed(map: &ClusterMap, role: Role) -> Vec<&NodeId> {
     let has_failed = |(id, state): &(&NodeId, NodeState)| {
-        matches!(state, NodeState::Down | NodeState::Lost) && map.group_of(id).is_none() && !map.is_node_drained(id)
+        matches!(state, NodeState::Down | NodeState::Lost) && map.group_of(id).is_none() && !map.is_idle(id)
     };
     nodes(map, role).filter(has_failed).map(|(id, _)| id).collect()
 }

@@ -26,7 +26,7 @@ pub(super) fn lost_directory(map: &ClusterMap, replica: &Replica) -> Option<Stri
 pub(super) fn drained(map: &ClusterMap, replica: &Replica) -> Option<String> {
     let node = &replica.node;
     let line = || format!("this ingester is drained, and joins no group until `narthex admin drain {node} --cancel`");
-    map.is_node_drained(node).then(line)
+    (map.is_node_drained(node) || map.is_left_over(replica)).then(line)
 }
 
 /// After a restart, a member is not ready until it has pulled from each peer that answers.

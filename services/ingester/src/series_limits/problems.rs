@@ -33,7 +33,16 @@ impl Ingester {
         for (used, max, what) in [(bytes, bytes_max, "--memory.limit"), (series, series_max, "--storage.max-series")] {
             if let Some(percent) = (used * 100).checked_div(max).filter(|percent| *percent >= NEAR_PERCENT) {
                 let description = format!("Series take {percent} % of what they may take of {what}.");
-                let advice = if what == "--memory.limit" && percent > 100 && !self.peers().is_empty() {
+                let map = self.owners.try_read().and_then(|owners| Some(owners.as_ref()?.map.clone()));
+                let moved = map.and_then(|map| self.moved_series(&map)).filter(|(moved, _)| {
+                    what == "--memory.limit" && used.saturating_sub(*moved) * 100 < max * NEAR_PERCENT
+                });
+                let advice = if let Some((_, freed_at)) = moved {
+                    let freed_at = model::date::format(freed_at);
+                    &format!(
+                        "Wait: moved series are freed at about {freed_at}. If series are refused, raise the limit."
+                    )
+                } else if what == "--memory.limit" && percent > 100 && !self.peers().is_empty() {
                     "Give all members of the group the same limit: each holds what any of them admits."
                 } else {
                     "Raise the limit, add a group of ingesters, or drop series."

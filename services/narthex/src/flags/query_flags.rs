@@ -52,6 +52,9 @@ pub(crate) struct ApiFlags {
     /// nothing could be read.
     #[arg(long = "query.partial-response", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub(crate) partial_response: Option<bool>,
+    /// Log each query of the API that takes this long, with its time by step and node. 0s logs none.
+    #[arg(long = "query.log-slower-than", value_name = "DURATION", default_value = "10s", value_parser = duration)]
+    pub(crate) log_slower_than: Duration,
 
     #[command(flatten)]
     pub(crate) raw_reads: RawReadFlags,

@@ -307,8 +307,9 @@ fn join(node: &mut Node, host: &mut Host, setup: &Setup) -> Presence {
     }
     let parts = std::mem::take(&mut node.parts.status);
     let flags = node.flags.web.given.report();
+    let load = node.process.load.clone();
     let status = Arc::new(move || {
-        let mut status = RoleStatus { flags: Some(flags.clone()), ..RoleStatus::default() };
+        let mut status = RoleStatus { flags: Some(flags.clone()), load: load.shares(), ..RoleStatus::default() };
         parts.iter().for_each(|add| add(&mut status));
         status
     });

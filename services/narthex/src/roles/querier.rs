@@ -97,6 +97,7 @@ pub(super) async fn add(node: &mut Node, flags: &QuerierFlags) -> anyhow::Result
         is_behind_label_proxy: flags.api.behind_label_proxy,
         external_url: flags.node.web.external_url(),
         partial_response: flags.api.partial_response,
+        slow_query_threshold: flags.api.log_slower_than,
         external,
         remote_read: flags.api.raw_reads.remote_read(),
         usage: node.usage(),
@@ -104,6 +105,9 @@ pub(super) async fn add(node: &mut Node, flags: &QuerierFlags) -> anyhow::Result
         ..flags.query.api_options(&active_config)
     };
     let api = Arc::new(Api::new(evaluator, sources, options));
+    if let Some(member) = node.mode.member() {
+        node.parts.services.add_service(querier::QueryListsService::server(member.own.cluster.clone(), &api));
+    }
     flags.api.raw_reads.serve_store_api(&api, &node.access, &node.listeners_closed).await?;
     node.route(flags.api.guard(api.router(), &node.flags.web)?);
     Ok(())

@@ -6,7 +6,7 @@ use server::{Client, short_header};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Origin {
-    client: Client,
+    pub(crate) client: Client,
     /// From the headers of Grafana.
     pub(crate) dashboard: Option<String>,
     pub(crate) panel: Option<String>,

@@ -2,17 +2,22 @@
 //!
 //! Operators see all. Others see the queries that read none but their tenants.
 
+mod merged;
+mod peers;
+mod slow_log;
+
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
-use evaluator::Progress;
+use evaluator::{Progress, Step};
 use json::{put_list, put_number, put_text, put_uint};
 use model::{DurationMs, TenantId, TimestampMs, date};
 use parking_lot::Mutex;
+use proto::CallTimes;
 use tenant_access::Caller;
-use tenants::{Tenants, TenantsFile};
+use tenants::{FairSemaphore, Tenants, TenantsFile};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -21,17 +26,25 @@ use super::answer::{Answer, ApiResult};
 use super::error::{ApiError, ErrorType};
 use super::form::Form;
 use super::origin::Origin;
+pub use peers::QueryListsService;
+pub(crate) use slow_log::SlowLog;
 
 /// Texts whose totals are kept. Beyond it, half of them are forgotten: those that are neither slow nor frequent.
 const TEXTS_MAX: usize = 2000;
 const TEXT_BYTES_MAX: usize = 2048;
 const LISTED_MAX: usize = 20;
+/// The oldest running queries that are listed. Keeps the reply to another querier below the 4 MiB of a message.
+const RUNNING_MAX: usize = 1000;
+/// Requests that call the other queriers at once. Protects memory.
+const FAN_OUTS_MAX: usize = 4;
 
 pub(crate) struct Queries {
     tenants: Tenants,
-    /// Consecutive ids would tell a tenant how many queries others have.
+    /// Consecutive ids would tell a tenant how many queries others have, and be equal on two queriers.
     ids: RandomState,
     lists: Mutex<Lists>,
+    slow_log: SlowLog,
+    fan_outs: FairSemaphore,
 }
 
 #[derive(Default)]
@@ -64,6 +77,7 @@ struct RunningQuery {
     started_at: TimestampMs,
     started: Instant,
     progress: Progress,
+    calls: CallTimes,
     cancel: Arc<Notify>,
 }
 
@@ -80,8 +94,9 @@ struct Totals {
 struct Entry<'a>(&'a Queries, u64);
 
 impl Queries {
-    pub(crate) fn new(tenants: Tenants) -> Queries {
-        Queries { tenants, ids: RandomState::new(), lists: Mutex::default() }
+    pub(crate) fn new(tenants: Tenants, slow_log: SlowLog) -> Queries {
+        let fan_outs = FairSemaphore::new(FAN_OUTS_MAX, tenants.clone());
+        Queries { tenants, ids: RandomState::new(), lists: Mutex::default(), slow_log, fan_outs }
     }
 
     /// Lists the query while `evaluation` runs. `None` if it was cancelled.
@@ -98,20 +113,31 @@ impl Queries {
         let query = Query { text, tenants: caller.tenants().into() };
         let started_at = process::clock::now();
         let started = Instant::now();
+        let calls = CallTimes::default();
+        progress.steps.begin(Step::Cache);
         let _entry = {
             let mut lists = self.lists.lock();
             lists.last_number += 1;
             let number = lists.last_number;
-            let id = if self.tenants.are_enabled() { self.ids.hash_one(number) } else { number };
+            let id = self.ids.hash_one(number);
             lists.running.insert(
                 number,
-                RunningQuery { id, query, execution, started_at, started, progress, cancel: cancel.clone() },
+                RunningQuery {
+                    id,
+                    query,
+                    execution,
+                    started_at,
+                    started,
+                    progress,
+                    calls: calls.clone(),
+                    cancel: cancel.clone(),
+                },
             );
             Entry(self, number)
         };
         tokio::select! {
             // Cancel-safe because dropping an evaluation stops it.
-            outcome = evaluation => Some(outcome),
+            outcome = calls.record(evaluation) => Some(outcome),
             () = cancel.notified() => None,
         }
     }
@@ -123,13 +149,13 @@ impl Queries {
         found.map(|running| running.cancel.notify_one()).is_some()
     }
 
-    fn put(&self, out: &mut Vec<u8>, caller: &Caller) {
+    fn put(&self, out: &mut Vec<u8>, caller: &Caller, ranked_max: usize) {
         let file = self.tenants.current();
         let lists = self.lists.lock();
         let running = lists.running.values().filter(|running| running.query.is_shown_to(caller));
-        let rankings = lists.rankings(LISTED_MAX, |query| query.is_shown_to(caller));
+        let rankings = lists.rankings(ranked_max, |query| query.is_shown_to(caller));
         out.extend_from_slice(b"{\"running\":");
-        put_list(out, b"[]", running, |out, running| {
+        put_list(out, b"[]", running.take(RUNNING_MAX), |out, running| {
             out.extend_from_slice(b"{\"id\":");
             put_text(out, &running.id.to_string());
             out.push(b',');
@@ -170,10 +196,14 @@ impl Query {
     fn put_members(&self, out: &mut Vec<u8>, file: &TenantsFile) {
         out.extend_from_slice(b"\"query\":");
         put_text(out, &self.text);
-        if file.enabled {
+        if let Some(names) = self.tenant_names(file) {
             out.extend_from_slice(b",\"tenant\":");
-            put_text(out, &self.tenants.iter().map(|tenant| file.name(tenant)).collect::<Vec<_>>().join("|"));
+            put_text(out, &names);
         }
+    }
+
+    fn tenant_names(&self, file: &TenantsFile) -> Option<String> {
+        file.enabled.then(|| self.tenants.iter().map(|tenant| file.name(tenant)).collect::<Vec<_>>().join("|"))
     }
 }
 
@@ -205,11 +235,13 @@ impl Lists {
 
 impl Drop for Entry<'_> {
     fn drop(&mut self) {
-        let mut lists = self.0.lists.lock();
-        let Some(RunningQuery { query, execution, started, .. }) = lists.running.remove(&self.1) else { return };
+        let Some(ended) = self.0.lists.lock().running.remove(&self.1) else { return };
+        self.0.slow_log.record(&ended, &self.0.tenants);
+        let RunningQuery { query, execution, started, .. } = ended;
         if execution.origin.is_background {
             return;
         }
+        let mut lists = self.0.lists.lock();
         if lists.totals.len() >= TEXTS_MAX {
             lists.totals = lists.rankings(TEXTS_MAX / 4, |_| true).into_iter().flatten().collect();
         }
@@ -224,17 +256,22 @@ impl Drop for Entry<'_> {
     }
 }
 
-pub(crate) fn list(api: &Api, form: &Form) -> ApiResult {
-    Ok(Answer::data(|out| api.queries.put(out, &form.caller)))
+pub(crate) async fn list(api: &Api, form: &Form) -> ApiResult {
+    match &api.options.receivers.peers {
+        Some(others) => peers::list(api, others, &form.caller).await,
+        None => Ok(Answer::data(|out| api.queries.put(out, &form.caller, LISTED_MAX))),
+    }
 }
 
 /// The endpoint `status/queries/{id}/cancel`.
-pub(crate) fn cancel(api: &Api, form: &Form) -> ApiResult {
+pub(crate) async fn cancel(api: &Api, form: &Form) -> ApiResult {
     if api.options.administration.is_none() {
         return Err(ApiError::new(ErrorType::Forbidden, "cancelling queries needs --web.enable-admin-api"));
     }
     match form.path().rsplit('/').nth(1).and_then(|id| id.parse().ok()) {
-        Some(id) if api.queries.cancel(&form.caller, id) => Ok(Answer::Nothing),
+        Some(id) if api.queries.cancel(&form.caller, id) || peers::cancel(api, &form.caller, id).await? => {
+            Ok(Answer::Nothing)
+        }
         _ => Err(ApiError::new(ErrorType::NotFound, "no such query is running")),
     }
 }
@@ -248,18 +285,19 @@ mod tests {
 
     fn listed(queries: &Queries, caller: &Caller) -> Value {
         let mut out = Vec::new();
-        queries.put(&mut out, caller);
+        queries.put(&mut out, caller, LISTED_MAX);
         serde_json::from_slice(&out).unwrap()
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_running_query_is_listed_can_be_cancelled_and_counts_afterwards() {
-        let queries = Queries::new(Tenants::default());
+        let queries = Queries::new(Tenants::default(), SlowLog::default());
         let caller = &Caller::for_tests(&["anonymous"], true);
         let cancel = async {
             tokio::time::sleep(Duration::from_secs(3)).await;
             assert_eq!(listed(&queries, caller)["running"][0]["query"], "slow");
-            assert!(queries.cancel(caller, 1) && !queries.cancel(caller, 2));
+            let id = listed(&queries, caller)["running"][0]["id"].as_str().unwrap().parse().unwrap();
+            assert!(queries.cancel(caller, id) && !queries.cancel(caller, id ^ 1));
         };
         assert_eq!(
             tokio::join!(
@@ -281,7 +319,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_query_shows_its_slowest_request_and_the_page_is_not_ranked() {
-        let queries = Queries::new(Tenants::default());
+        let queries = Queries::new(Tenants::default(), SlowLog::default());
         let caller = &Caller::for_tests(&["anonymous"], true);
         let run = async |text, seconds, headers: &[(&str, &str)]| {
             let peer = axum::extract::ConnectInfo(std::net::SocketAddr::from(([10, 0, 0, 7], 1)));
@@ -304,7 +342,8 @@ mod tests {
 
     #[test]
     fn a_tenant_sees_and_cancels_only_its_own_queries() {
-        let queries = Queries::new(Tenants::new(TenantsFile { enabled: true, ..TenantsFile::default() }));
+        let queries =
+            Queries::new(Tenants::new(TenantsFile { enabled: true, ..TenantsFile::default() }), SlowLog::default());
         let [a, b, both] = &[&["a"][..], &["b"], &["a", "b"]].map(|names| Caller::for_tests(names, false));
         let operator = &Caller::for_tests(&["anonymous"], true);
         let mut running = [a, both].map(|caller| {

@@ -8,10 +8,7 @@ interface RunningQuery {
 
 const INTERVAL_MS = 1000;
 
-/**
- * Reports the series that the server has read for the expressions, until the returned function is called. Behind a load
- * balancer another querier may answer, which does not know them.
- */
+/** Reports the series that the server has read for the expressions, until the returned function is called. */
 export function watchServerProgress(expressions: string[], onProgress: (seriesRead: number) => void): () => void {
   const abort = new AbortController();
   // The server cuts long texts off.

@@ -1,4 +1,4 @@
-//! Nodes that ask to join, and hold the map of another cluster.
+//! Nodes that ask to join and are not let in: they hold the map of another cluster, or a newer process has their name.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,9 +15,9 @@ const SETTLING_TIME: Duration = Duration::from_secs(10);
 
 /// The first and the last request of each node, in the time of the leases.
 #[derive(Default)]
-pub(crate) struct ForeignNodes(BTreeMap<NodeId, (Duration, Duration)>);
+pub(crate) struct WaitingNodes(BTreeMap<NodeId, (Duration, Duration)>);
 
-impl ForeignNodes {
+impl WaitingNodes {
     pub(crate) fn on_report(&mut self, node: &NodeId, now: Duration) {
         self.0.retain(|_, (_, last)| now.saturating_sub(*last) < SETTLING_TIME);
         if self.0.len() < ClusterMap::NODES_MAX || self.0.contains_key(node) {
@@ -35,6 +35,16 @@ impl ForeignNodes {
 
 /// Reports a problem while there are such nodes.
 pub(crate) fn report(leader: &Arc<Leader>, health: &Registry) {
+    let weak = Arc::downgrade(leader);
+    health.add_source(move || {
+        let nodes = Some(weak.upgrade()?.displaced_nodes()).filter(|nodes| !nodes.is_empty())?;
+        let description = format!(
+            "Several processes have the name and address of {}. Only the newest is in the cluster.",
+            names(&nodes)
+        );
+        let advice = "Stop the others, or give each its own --cluster.node-id and address.";
+        Some(Problem::warning("NarthexNodeNameShared", "", description, advice))
+    });
     let leader = Arc::downgrade(leader);
     health.add_source(move || {
         let nodes = Some(leader.upgrade()?.foreign_nodes()).filter(|nodes| !nodes.is_empty())?;

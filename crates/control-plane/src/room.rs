@@ -1,0 +1,160 @@
+//! Whether the series of the partitions that are to move fit into the groups that get them.
+
+use std::collections::BTreeSet;
+
+use cluster::{ClusterMap, Group, GroupId, planned_gains};
+use proto::v1::{GroupLoad, SeriesMemory};
+
+use crate::replication::ReplicationReports;
+
+/// Above this share of its memory for series, an ingester may refuse the series of a large metric.
+const SHARE_MAX: f64 = 0.8;
+const MIB: f64 = 1024.0 * 1024.0;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NoRoom {
+    #[error(
+        "the series of group {group} would take {:.0} of {:.0} MiB ({:.0} %), and above {:.0} % some may be refused. Give its \
+         ingesters more memory, add a group, or drain with --force",
+        .bytes / MIB, .bytes_max / MIB, 100.0 * .bytes / .bytes_max, 100.0 * SHARE_MAX
+    )]
+    Full { group: GroupId, bytes: f64, bytes_max: f64 },
+    #[error("group {0} has not reported its series. Start or upgrade its ingesters, or drain with --force")]
+    Unknown(GroupId),
+}
+
+impl ReplicationReports {
+    /// Checks all moves that are still to come, if `drained` is emptied too.
+    pub(crate) fn check_room(&self, map: &ClusterMap, drained: Option<GroupId>) -> Result<(), NoRoom> {
+        let gains = planned_gains(map, drained);
+        let gain = |group: GroupId| gains.get(&group).copied().unwrap_or(0);
+        let drains = map.drains().map(|(group, _)| group).chain(drained);
+        let drains = BTreeSet::from_iter(drains.filter(|group| gain(*group) < 0));
+        // Growth does not wait for reports, which older ingesters never send.
+        if !drains.is_empty() {
+            if drains.is_subset(&self.forced_drains) {
+                return Ok(());
+            }
+            let mut involved = map.groups().iter().filter(|group| gain(group.id()) != 0);
+            if let Some(group) = involved.find(|group| self.series_in(group).next().is_none()) {
+                return Err(NoRoom::Unknown(group.id()));
+            }
+        }
+        // A move that relieves an even fuller group does no harm.
+        let givers = map.groups().iter().filter(|group| gain(group.id()) < 0);
+        let share_max = givers.filter_map(|group| self.load_of(group).share).fold(SHARE_MAX, f64::max);
+        let sizes = self.partition_bytes(map);
+        let owned_by_givers = map.owners().filter(|owner| gain(*owner) < 0).count() as f64;
+        for group in map.groups().iter().filter(|group| gain(group.id()) > 0) {
+            // Which of the givers' partitions it gets is not decided yet.
+            let chance = |owner: GroupId| match gain(owner) {
+                _ if owner == group.id() => 1.0,
+                ..0 => f64::from(gain(group.id())) / owned_by_givers,
+                _ => 0.0,
+            };
+            for member in self.series_in(group).filter(|member| member.bytes_max > 0) {
+                let partitions = map.owners().zip(&sizes).zip(&member.bytes);
+                let bytes: f64 = partitions
+                    .map(|((owner, size), held)| *held as f64 + chance(owner) * size.saturating_sub(*held) as f64)
+                    .sum();
+                let bytes_max = member.bytes_max as f64;
+                if bytes > share_max * bytes_max {
+                    return Err(NoRoom::Full { group: group.id(), bytes, bytes_max });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn load_of(&self, group: &Group) -> GroupLoad {
+        GroupLoad {
+            group: group.id().0,
+            share: self.share_of(group, |_| true),
+            freed_at_ms: self.series_in(group).filter_map(|member| member.freed_at_ms).max(),
+        }
+    }
+
+    /// The share of its memory for series that some partitions take in the fullest member.
+    pub(crate) fn share_of(&self, group: &Group, counts: impl Fn(usize) -> bool) -> Option<f64> {
+        let share = |member: &SeriesMemory| {
+            let counted = member.bytes.iter().enumerate().filter(|(partition, _)| counts(*partition));
+            counted.map(|(_, bytes)| *bytes as f64).sum::<f64>() / member.bytes_max as f64
+        };
+        self.series_in(group).filter(|member| member.bytes_max > 0).map(share).reduce(f64::max)
+    }
+
+    /// The most that any group holds of each partition. Its new owner may not have got its series yet.
+    fn partition_bytes(&self, map: &ClusterMap) -> Vec<u64> {
+        let mut sizes = vec![0; map.owners().count()];
+        for member in map.groups_in_use().flat_map(|group| self.series_in(group)) {
+            for (size, held) in sizes.iter_mut().zip(&member.bytes) {
+                *size = u64::max(*size, *held);
+            }
+        }
+        sizes
+    }
+
+    fn series_in<'a>(&'a self, group: &'a Group) -> impl Iterator<Item = &'a SeriesMemory> {
+        let filled = group.newest().members.iter().filter(|member| member.filled);
+        filled.filter_map(|member| self.report_of(&member.replica)?.series.as_ref())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster::Command;
+
+    use super::*;
+    use crate::test_cluster::TestCluster;
+
+    fn check(cluster: &TestCluster, drained: Option<u32>, expected: &str) {
+        let checked = cluster.reports.check_room(cluster.map(), drained.map(GroupId));
+        let found = checked.map_or_else(|error| error.to_string(), |()| "fits".to_owned());
+        assert!(found.contains(expected), "{found}");
+    }
+
+    #[test]
+    fn a_drain_needs_known_room_or_force() {
+        let mut cluster = TestCluster::new(2, [0, 0, 1, 1]);
+        cluster.report(0, [31, 31, 0, 0], 100);
+        check(&cluster, Some(1), "group 1 has not reported");
+        cluster.report(1, [0, 0, 9, 8], 100);
+        check(&cluster, Some(1), "fits");
+        cluster.report(1, [0, 0, 31, 31], 100);
+        check(&cluster, Some(1), "group 0 would take 124 of 100 MiB (124 %)");
+        cluster.reports.forced_drains.insert(GroupId(1));
+        check(&cluster, Some(1), "fits");
+    }
+
+    #[test]
+    fn other_drains_count() {
+        let mut cluster = TestCluster::new(3, [0, 0, 1, 2]);
+        cluster.report(0, [25, 25, 0, 0], 100);
+        cluster.report(1, [0, 0, 25, 0], 100);
+        cluster.report(2, [0, 0, 0, 25], 100);
+        check(&cluster, Some(1), "fits");
+        cluster.apply(&Command::DrainGroup { group: GroupId(2), drains: true });
+        check(&cluster, Some(1), "group 0 would take 100 of");
+    }
+
+    #[test]
+    fn moved_partitions_count_before_they_are_written_and_only_once_if_they_return() {
+        let mut cluster = TestCluster::new(2, [0, 0, 0, 1]);
+        cluster.report(0, [22, 22, 0, 0], 100);
+        cluster.report(1, [0, 0, 22, 22], 100);
+        check(&cluster, Some(1), "would take 88 of");
+        cluster.report(0, [22, 22, 22, 22], 120);
+        check(&cluster, Some(1), "fits");
+    }
+
+    #[test]
+    fn growth_waits_only_if_the_new_group_would_be_the_fullest() {
+        let mut cluster = TestCluster::new(2, [0, 0, 0, 0]);
+        check(&cluster, None, "fits");
+        cluster.report(0, [24; 4], 100);
+        cluster.report(1, [0; 4], 55);
+        check(&cluster, None, "fits");
+        cluster.report(1, [0; 4], 40);
+        check(&cluster, None, "group 1 would take 48 of 40 MiB");
+    }
+}

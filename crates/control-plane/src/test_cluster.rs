@@ -1,0 +1,63 @@
+//! A cluster for tests, with four partitions and the reports of its ingesters. Group N has the one member `nN`.
+
+use cluster::{
+    Address, ClusterId, ClusterMap, Command, Feature, GroupId, Incarnation, NodeId, Outcome, Replica, Role, Roles,
+    State, Zone,
+};
+use model::PartitionId;
+use proto::v1::{IngesterStatus, SeriesMemory};
+
+use crate::replication::ReplicationReports;
+
+#[derive(Default)]
+pub(crate) struct TestCluster {
+    pub(crate) state: State,
+    pub(crate) reports: ReplicationReports,
+}
+
+pub(crate) fn replica(number: u32) -> Replica {
+    Replica { node: NodeId::new(&format!("n{number}")).unwrap(), incarnation: Incarnation(1) }
+}
+
+impl TestCluster {
+    pub(crate) fn new(groups: u32, owners: [u32; 4]) -> TestCluster {
+        let mut test = TestCluster::default();
+        let cluster = ClusterId(1);
+        test.apply(&Command::CreateCluster {
+            cluster,
+            partition_count: 4,
+            replication_factor: 1,
+            bootstrap_ingesters: 1,
+        });
+        for number in 0..groups {
+            test.join(number, Role::Ingester);
+            test.apply(&Command::CreateGroup { group: GroupId(number), members: vec![replica(number)] });
+        }
+        test.apply(&Command::PlacePartitions { owners: (0..).map(PartitionId).zip(owners.map(GroupId)).collect() });
+        test.apply(&Command::EnableFeature { feature: Feature::PartitionMoves, seen: test.map().version() });
+        test
+    }
+
+    pub(crate) fn map(&self) -> &ClusterMap {
+        self.state.map()
+    }
+
+    pub(crate) fn apply(&mut self, command: &Command) {
+        let outcome = self.state.apply(self.state.applied() + 1, command);
+        assert!(matches!(outcome, Outcome::Changed(_)), "{command}: {outcome:?}");
+    }
+
+    pub(crate) fn join(&mut self, number: u32, role: Role) {
+        let Replica { node, incarnation } = replica(number);
+        let zone = Zone::new("z").unwrap();
+        let address = Address::new(&format!("{node}:1")).unwrap();
+        self.apply(&Command::Join { node, roles: Roles::one(role), zone, address, incarnation });
+    }
+
+    pub(crate) fn report(&mut self, number: u32, mib: [u64; 4], mib_max: u64) {
+        let series =
+            SeriesMemory { bytes: mib.map(|mib| mib << 20).into(), bytes_max: mib_max << 20, freed_at_ms: Some(0) };
+        let status = IngesterStatus { series: Some(series), member: Some(Default::default()), ..Default::default() };
+        self.reports.on_report(&replica(number), status);
+    }
+}

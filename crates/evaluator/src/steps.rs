@@ -1,0 +1,48 @@
+//! Where the time of a query goes. Unlike `Timings`, this is also known of a query that fails or is cancelled.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+#[derive(Clone, Copy, Debug)]
+pub enum Step {
+    /// Validating cached results, or waiting for an equal query.
+    Cache,
+    Queue,
+    Plan,
+    /// Reading series and evaluating, which overlap.
+    Evaluation,
+}
+
+const NAMES: [&str; 4] = ["cache", "queue", "plan", "evaluation"];
+
+#[derive(Debug, Default)]
+pub struct Steps(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    current: Option<(Step, Instant)>,
+    span: Option<tracing::Span>,
+    durations: [Duration; NAMES.len()],
+}
+
+impl Steps {
+    /// Also ends the current step.
+    pub fn begin(&self, step: Step) {
+        self.end();
+        let mut state = self.0.lock();
+        state.current = Some((step, Instant::now()));
+        state.span = request_id::trace::step(NAMES[step as usize]);
+    }
+
+    /// Ends the current step. Returns the time of each step, in the order of [`Step`].
+    pub fn end(&self) -> [Duration; NAMES.len()] {
+        let mut state = self.0.lock();
+        drop(state.span.take());
+        if let Some((step, since)) = state.current.take() {
+            state.durations[step as usize] += since.elapsed();
+        }
+        state.durations
+    }
+}

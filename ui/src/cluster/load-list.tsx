@@ -1,0 +1,45 @@
+import { ShareBar } from '../components/share-bar';
+import { formatCount, formatPercent } from '../format/number';
+import type { RoleLoad } from './cluster-status';
+
+const LIMITS: Record<string, string> = {
+  series: 'memory for series',
+  cpu: 'CPU',
+  queries: 'places for queries',
+  rules: 'time for rules',
+  scrapes: 'time for scrapes',
+};
+
+/** How full each role is, and what to add. */
+export function LoadList({ roles }: { roles: RoleLoad[] }) {
+  return (
+    <>
+      <h2>Load</h2>
+      <ul class="load-list" aria-label="Load">
+        {roles.map(({ role, nodes, node, limit, share, advice }) => (
+          <li key={role}>
+            <b>{formatCount(nodes, role === 'all' ? 'machine' : role)}</b>
+            <LoadBar share={share} isHigh={!!advice} />
+            <span class="quiet">
+              {LIMITS[limit] ?? limit} of {node}
+            </span>
+            {advice && <b>{advice}</b>}
+          </li>
+        ))}
+      </ul>
+    </>
+  );
+}
+
+export function LoadBar({ share, isHigh }: { share: number; isHigh: boolean }) {
+  const parts = [
+    { size: share, tone: isHigh ? ('warn' as const) : undefined },
+    { size: Math.max(0, 1 - share), tone: 'rest' as const },
+  ];
+  return (
+    <span class="load-bar">
+      <ShareBar parts={parts} />
+      {formatPercent(share)}
+    </span>
+  );
+}
