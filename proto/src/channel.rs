@@ -11,6 +11,7 @@ use tonic::codegen::{BoxFuture, Service};
 use tracing::Instrument;
 
 use crate::observed_call::ObservedCall;
+use crate::{CallCounts, UnknownMethods};
 
 /// Wraps tonic's channel. A call outside of a request, such as a heartbeat, gets an id and a span of its own. Clones
 /// share the connection.
@@ -19,6 +20,8 @@ pub struct Channel {
     pub(crate) connection: tonic::transport::Channel,
     pub(crate) address: Arc<str>,
     pub(crate) contact: SharedContact,
+    pub(crate) calls: CallCounts,
+    pub unknown_methods: UnknownMethods,
 }
 
 /// What the calls of this process have shown of a peer.
@@ -59,6 +62,7 @@ impl Service<Request<Body>> for Channel {
         request.headers_mut().insert(request_id::HEADER, value);
         let observed = ObservedCall::begin(&mut request, &span, &self.address);
         let contact = self.contact.clone();
+        self.calls.count(request.uri().path());
         lock(&contact).waits_since.get_or_insert_with(Instant::now);
         let call = self.connection.call(request).instrument(span);
         Box::pin(async move {

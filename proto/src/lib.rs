@@ -10,12 +10,14 @@ mod dial;
 mod frame;
 #[doc(hidden)]
 pub mod fuzzing;
+mod methods;
 mod observed_call;
 mod tls;
 
 pub use channel::{Channel, Contact};
 pub use dial::{DialError, Dialer};
 pub use frame::{FrameError, LEADER_HEADER, SMALL_BYTES_MAX, open, seal};
+pub use methods::{CallCounts, UnknownMethods};
 pub use observed_call::{CallTimes, NodeTime};
 pub use tls::ClientTls;
 
