@@ -84,7 +84,13 @@ impl Dialer {
             .buffer_size(WAITING_MAX);
         let contact = self.shared_contact(address);
         let calls = self.calls.clone();
-        let channel = |connection| Channel { connection, contact, calls, unknown_methods: UnknownMethods::default() };
+        let channel = |connection| Channel {
+            connection,
+            address: address.into(),
+            contact,
+            calls,
+            unknown_methods: UnknownMethods::default(),
+        };
         let _on_its_runtime = self.runtime.as_ref().map(Handle::enter);
         let Some(current) = self.tls.clone() else {
             return Ok(channel(endpoint.connect_lazy()));

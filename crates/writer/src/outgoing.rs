@@ -100,6 +100,8 @@ struct Inner {
     calls: HashMap<Key, Vec<Call>>,
     /// For batches that are not acknowledged yet, and have replies.
     limit_replies: HashMap<Key, LimitReplies>,
+    /// A traced request among those that were just combined. The next calls belong to its trace.
+    traced: Option<tracing::Span>,
 }
 
 /// Calls that the caller of a request polls itself, and the definitions to send with the next call.
@@ -166,6 +168,7 @@ impl Outgoing {
             next_call: 1,
             calls,
             limit_replies: HashMap::new(),
+            traced: None,
         };
         Outgoing {
             members,
@@ -278,7 +281,7 @@ impl Outgoing {
         self.carry_out(&mut inner, effects, Some(caller_calls));
         for (group, batch) in pending {
             if is_held {
-                let effects = self.hold(&mut inner, group, PendingPart { request, batch }, hold_time);
+                let effects = self.hold(&mut inner, group, PendingPart::new(request, batch), hold_time);
                 self.carry_out(&mut inner, effects, None);
             } else {
                 self.add_pending(&mut inner, request, group, batch);
@@ -457,6 +460,7 @@ impl Outgoing {
 
     fn spawn_calls(self: &Arc<Outgoing>, inner: &mut Inner, mut unsent: Vec<PushCall>) {
         calls::share(&mut unsent, &self.members);
+        let _traced = inner.traced.take().map(tracing::Span::entered);
         for call in unsent {
             let mut of_batch = inner.calls.get_mut(&call.key).into_iter().flatten();
             // A later effect may have ended the call.

@@ -40,6 +40,14 @@ pub(crate) enum Coalesce {
 pub(super) struct PendingPart {
     pub(super) request: RequestId,
     pub(super) batch: Batch,
+    /// The span of its request, if that is traced.
+    traced: Option<tracing::Span>,
+}
+
+impl PendingPart {
+    pub(super) fn new(request: RequestId, batch: Batch) -> PendingPart {
+        PendingPart { request, batch, traced: Some(tracing::Span::current()).filter(request_id::trace::is_traced) }
+    }
 }
 
 /// Parts that will be sent as one batch.
@@ -370,7 +378,7 @@ impl Outgoing {
         group: GroupId,
         batch: Batch,
     ) {
-        let complete = inner.coalescing.add(group, PendingPart { request, batch }, self.now(), |number| {
+        let complete = inner.coalescing.add(group, PendingPart::new(request, batch), self.now(), |number| {
             let this = Arc::downgrade(self);
             let CoalesceLimits { wait, wait_encoding, .. } = self.limits.coalesce;
             let timer = async move {
@@ -398,6 +406,7 @@ impl Outgoing {
     pub(super) fn combine(&self, inner: &mut Inner, pending: PendingBatch) -> Vec<Effect<Batch>> {
         let PendingBatch { group, parts, bytes, was_held } = pending;
         inner.core.release(bytes);
+        inner.traced = inner.traced.take().or_else(|| parts.iter().find_map(|part| part.traced.clone()));
         let id = inner.request_id();
         let is_combined = parts.len() > 1;
         let count = parts.len() as u64;
