@@ -52,6 +52,9 @@ pub(crate) struct ApiFlags {
     /// nothing could be read.
     #[arg(long = "query.partial-response", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub(crate) partial_response: Option<bool>,
+    /// Log each query of the API that takes this long, with its time by step and node. 0s logs none.
+    #[arg(long = "query.log-slower-than", value_name = "DURATION", default_value = "10s", value_parser = duration)]
+    pub(crate) log_slower_than: Duration,
 
     #[command(flatten)]
     pub(crate) raw_reads: RawReadFlags,
@@ -141,7 +144,7 @@ impl QueryFlags {
         memory: &Memory,
     ) -> anyhow::Result<Evaluator> {
         let threads = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        let pool = ComputePool::start(threads, COMPUTE_QUEUE_MAX).context("start compute pool")?;
+        let pool = ComputePool::start(threads, COMPUTE_QUEUE_MAX).context("start compute pool")?.with_spare_threads();
         let limits = evaluator::Limits { concurrency_max: self.query_max_concurrency, ..evaluator::Limits::default() };
         let active_config = active_config.clone();
         let log = QueryLog::new(move || active_config.config().global.query_log_file.as_ref().map(Into::into));
