@@ -43,7 +43,14 @@ fn a_write_and_a_query_continue_their_traces_across_nodes_without_secrets() -> R
     };
     client("3", "00").get("/api/v1/labels")?.success("labels")?;
     cluster.get("querier-1", "/api/v1/label/secret/values")?.success("values")?;
-    write::push(&mut client("1", "01"), &[Series::new("secret", &[]).with_sample(now_ms(), 1.0)])?;
+    let series = [Series::new("secret", &[]).with_sample(now_ms(), 1.0)];
+    // The traced write shares its calls with others.
+    for round in [["00"; 4], ["00", "00", "01", "00"]] {
+        std::thread::scope(|scope| {
+            let writes = round.map(|flags| scope.spawn(|| write::push(&mut client("1", flags), &series)));
+            writes.into_iter().try_for_each(|write| write.join().unwrap())
+        })?;
+    }
     client("2", "01").get("/api/v1/query?query=secret")?.success("query")?;
 
     let call = "querier-1 SPAN_KIND_CLIENT /narthex.v1.";
