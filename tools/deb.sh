@@ -35,7 +35,7 @@ Architecture: $architecture
 Maintainer: Narthex <narthex@localhost>
 Section: net
 Priority: optional
-Depends: libc6 (>= ${libc:-2.36}), libgcc-s1, passwd
+Depends: libc6 (>= ${libc:-2.36}), libgcc-s1, passwd, procps
 Installed-Size: $(du -sk "$work" | cut -f1)
 Description: Prometheus server that also runs as a cluster
  Scrapes with your prometheus.yml, takes the command line of Prometheus, and

@@ -5,7 +5,8 @@
 # its data in /prometheus. `narthex ROLE …` runs as nobody in /, with its data in /data. `tool` and `admin` keep their user.
 set -e
 
-nobody="--reuid=65534 --regid=65534 --clear-groups"
+# The groups of `group_add` stay.
+nobody="--reuid=65534 --regid=65534 --groups=$(id -G | tr ' ' '\n' | sed 's/^0$/65534/' | paste -sd,)"
 warn() { echo "narthex: warning: $*" >&2; }
 can_switch() { setpriv $nobody "$@" true 2>/dev/null; }
 
@@ -38,8 +39,8 @@ first_denied() {
   done | head -n 1
 }
 
-# Volumes may belong to root, because other versions of the image run roles as root.
-run_role() {
+# Volumes may belong to root, because other versions of the image run roles as root, and so does `user: root`.
+run_server() {
   if ! can_switch; then
     warn "the container may not change its user, so it runs as root. Start it with --user, or with the capabilities SETUID and SETGID"
     exec narthex "$@"
@@ -74,7 +75,6 @@ esac
 # Otherwise `--user` or `securityContext` has decided already.
 if [ "$(id -u)" = 0 ]; then
   case ${1:-} in
-    "" | -*) exec setpriv $nobody narthex "$@" ;;
     admin | help) ;;
     tool)
       # Only its owner can read a new certificate, and the roles must.
@@ -84,7 +84,7 @@ if [ "$(id -u)" = 0 ]; then
         exit
       fi
       ;;
-    *) run_role "$@" ;;
+    *) run_server "$@" ;;
   esac
 fi
 exec narthex "$@"

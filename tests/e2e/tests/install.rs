@@ -165,11 +165,13 @@ fn the_entry_point_of_the_image_takes_command_lines_of_prometheus_and_of_release
 #[test]
 fn a_role_in_the_image_is_not_root_and_can_use_the_volumes_of_root() -> Result<()> {
     // Each case has commands that prepare the folder as root, arguments, what the role does, and whether it needs a capability.
-    const CASES: [(&str, &str, &str, bool); 7] = [
+    const CASES: [(&str, &str, &str, bool); 9] = [
         ("mkdir -p data/log; touch data/log/1; chmod -R go= data", "all", "echo >>data/log/1", false),
         ("echo --storage.path=new/a >flags", "store @flags", "touch new/a/1", false),
         ("", "all --agent", "touch data-agent/1", false),
         ("mkdir other; touch other/1", "all --storage.path other", "echo >>other/1; [ ! -O other/1 ]", true),
+        ("mkdir host; touch host/1", "--storage.tsdb.path=host", "echo >>host/1", true),
+        ("touch socket; chgrp 4242 socket; chmod 660 socket", "", "echo >>socket; ! id -G | grep -w 0 || exit", false),
         ("mkdir bucket; echo rw bucket >mounts", "store", "touch bucket/1", true),
         ("mkdir tls; touch tls/key; chmod 600 tls/key; echo ro tls >mounts", "querier", "cat tls/key", true),
         ("mkdir tls; $0 tool certificate tls; echo ro tls >mounts", "querier", "cat tls/key", false),
@@ -186,7 +188,7 @@ fn a_role_in_the_image_is_not_root_and_can_use_the_volumes_of_root() -> Result<(
         let role = format!("set -e; {tool}; {action}; id -u; grep CapEff /proc/self/status");
         script(&folder.path().join("narthex"), &role)?;
         let mut command = Command::new("sh");
-        command.arg("-ec").arg(format!("umask 022; touch mounts\n{prepare}\n$0 {arguments} 2>&1"));
+        command.arg("-ec").arg(format!("umask 022; touch mounts\n{prepare}\nsetpriv --groups=0,4242 $0 {arguments} 2>&1"));
         command.arg(checkout().join("deploy/image/entrypoint.sh"));
         let found = run(command.env("PATH", path_with(folder.path())).current_dir(&folder))?;
         // The last digit has the bits of DAC_OVERRIDE and FOWNER.
