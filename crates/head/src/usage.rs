@@ -192,6 +192,16 @@ impl Head {
         self.usage.lock().total
     }
 
+    /// The bytes of all series with two copies of their labels each, as the caches of scrapers and senders may hold.
+    pub fn bytes_with_copies(&self) -> u64 {
+        let tenants = self.all_tenants();
+        tenants
+            .iter()
+            .flat_map(|(_, tenant)| tenant.walk())
+            .map(|index| index.postings().charge_with_copies() as u64)
+            .sum()
+    }
+
     pub fn size_of(&self, tenant: &TenantId, key: UsageKey) -> Size {
         let Some(tenant) = self.tenant(tenant) else { return Size::default() };
         let is_counted = tenant.usage.lock().by_key.is_some();

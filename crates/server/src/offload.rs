@@ -27,12 +27,15 @@ const DIRECT_PREFIX: &str = "/api/v1/import/";
 pub struct Offload {
     /// A permit for each handler that computes. It bounds threads, and responses that are in no budget yet.
     turns: Arc<Semaphore>,
+    /// Those of `/metrics`. A scrape that queues behind large responses would raise an alert.
+    scrape_turns: Arc<Semaphore>,
 }
 
 impl Default for Offload {
     fn default() -> Offload {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        Offload { turns: Arc::new(Semaphore::new(cores.max(2))) }
+        let turns = || Arc::new(Semaphore::new(cores.max(2)));
+        Offload { turns: turns(), scrape_turns: turns() }
     }
 }
 
@@ -45,8 +48,9 @@ impl Offload {
         if is_direct || Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread {
             return handler.await;
         }
+        let turns = if path == "/metrics" { &self.scrape_turns } else { &self.turns };
         loop {
-            let turn = self.turns.acquire().await;
+            let turn = turns.acquire().await;
             let polled = poll_fn(|cx| Poll::Ready(block_in_place(|| handler.as_mut().poll(cx)))).await;
             drop(turn);
             if let Poll::Ready(response) = polled {
@@ -65,9 +69,16 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn a_handler_that_waits_holds_no_permit() {
-        let offload = Offload { turns: Arc::new(Semaphore::new(1)) };
+        let offload = Offload { turns: Arc::new(Semaphore::new(1)), ..Offload::default() };
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let both = async { tokio::join!(offload.run("/a", receiver), offload.run("/b", async { sender.send(7) })) };
         assert_eq!(tokio::time::timeout(std::time::Duration::from_mins(1), both).await, Ok((Ok(7), Ok(()))));
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn scrapes_probes_and_writes_do_not_queue_behind_other_handlers() {
+        let offload = Offload { turns: Arc::new(Semaphore::new(0)), ..Offload::default() };
+        let runs = |path| futures::FutureExt::now_or_never(offload.run(path, async {})).is_some();
+        assert_eq!(["/metrics", "/-/ready", "/api/v1/write", "/api/v1/targets"].map(runs), [true, true, true, false]);
     }
 }

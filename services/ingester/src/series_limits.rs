@@ -223,10 +223,10 @@ impl Ingester {
         let of_series = self.admission.series_max.filter(|_| series_max > 0).map(|max| {
             Budget::of_series(Limit::Series(max), series_max, series + pending.series, is_shared.then_some(own_series))
         });
-        let bytes_max = bytes_max.min(self.admission.measured_bytes_max.load(Ordering::Relaxed));
+        let measured_max = self.admission.measured_bytes_max.load(Ordering::Relaxed);
         let of_bytes = self.admission.bytes_max().map(|_| Budget {
-            limit: Limit::Bytes(bytes_max),
-            max: bytes_max,
+            limit: if measured_max < bytes_max { Limit::MeasuredBytes(measured_max) } else { Limit::Bytes(bytes_max) },
+            max: bytes_max.min(measured_max),
             used: bytes + pending.bytes,
             used_by_tenant: is_shared.then_some(own_size.bytes),
             unit: |size| size.bytes,

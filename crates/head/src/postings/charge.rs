@@ -72,6 +72,11 @@ impl Postings {
         Size { series: 1, bytes: bytes as u64 }
     }
 
+    /// The charge of all series if each paid twice for the text of its labels.
+    pub(crate) fn charge_with_copies(&self) -> usize {
+        SERIES_BYTES * self.series_ends.len() + 2 * self.text_bytes
+    }
+
     /// The memory of the labels if no two series shared one.
     pub(crate) fn unshared_bytes(&self) -> usize {
         self.text_bytes + SYMBOL_BYTES * self.series_symbols.len()

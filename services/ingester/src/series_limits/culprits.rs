@@ -28,6 +28,8 @@ pub(super) enum Limit {
     TenantSeries(u64),
     Series(u64),
     Bytes(u64),
+    /// Less than the budget, because the process is short of memory.
+    MeasuredBytes(u64),
 }
 
 impl Limit {
@@ -36,7 +38,7 @@ impl Limit {
         match self {
             Limit::TenantSeries(_) => "max_series",
             Limit::Series(_) => "storage_max_series",
-            Limit::Bytes(_) => "memory",
+            Limit::Bytes(_) | Limit::MeasuredBytes(_) => "memory",
         }
     }
 }
@@ -175,6 +177,9 @@ fn message(
         Limit::TenantSeries(max) => format!("its max_series of {max}"),
         Limit::Series(max) => format!("--storage.max-series={max}"),
         Limit::Bytes(max) => format!("the {} MiB that series may take of --memory.limit", max >> 20),
+        Limit::MeasuredBytes(max) => {
+            format!("{} MiB of series, because the process keeps using over 80 % of --memory.limit", max >> 20)
+        }
     };
     let cause = match label.as_str() {
         "" => "Other metrics have taken the room".to_owned(),

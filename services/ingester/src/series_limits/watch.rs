@@ -109,10 +109,14 @@ impl Ingester {
     }
 
     /// Stops series near their present size. Large samples and the caches of scrapes are in no estimate, and must not take
-    /// the process to where it refuses all writes. Series that hold under half of their budget are not the cause.
+    /// the process to where it refuses all writes. Series that fit into their budget with such caches are not the cause.
     fn lower_series_limit(&self) {
-        let bytes = self.head().size().bytes;
-        let lowered = (bytes + bytes / 32).max(self.admission.bytes_max().unwrap_or(u64::MAX) / 2);
-        self.admission.measured_bytes_max.fetch_min(lowered, Ordering::Relaxed);
+        let limit = &self.admission.measured_bytes_max;
+        if self.admission.bytes_max().is_some_and(|max| self.head().bytes_with_copies() >= max) {
+            let bytes = self.head().size().bytes;
+            limit.fetch_min(bytes + bytes / 32, Ordering::Relaxed);
+        } else {
+            limit.store(u64::MAX, Ordering::Relaxed);
+        }
     }
 }

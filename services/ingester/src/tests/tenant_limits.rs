@@ -108,12 +108,21 @@ async fn series_stop_before_their_budget_while_the_memory_stays_high() {
     let (_stop, stopped) = tokio::sync::watch::channel(false);
     let deletions = deletions::Deletions::new(tokio::sync::watch::channel(Arc::default()).1);
     tokio::spawn(ingester.clone().limits_loop(deletions, stopped));
-    for (measured, minutes, sent, stored) in [(850_000, 1, 500, 500), (850_000, 5, 550, 500), (700_000, 1, 550, 550)] {
+    // About 430 of these series fit into the budget with copies of their labels.
+    let job = "j".repeat(400);
+    for (measured, minutes, sent, stored) in [
+        (850_000, 0, 300, 300),
+        (850_000, 6, 500, 500),
+        (850_000, 1, 550, 500),
+        (700_000, 1, 550, 550),
+        (850_000, 1, 560, 560),
+    ] {
         MEASURED.store(measured, Ordering::Relaxed);
         tokio::time::pause();
         tokio::time::sleep(Duration::from_mins(minutes)).await;
         tokio::time::resume();
-        assert_eq!(write(&ingester, "anonymous", "api", 0..sent).await.0, stored);
+        let (count, why) = write(&ingester, "anonymous", &job, 0..sent).await;
+        assert_eq!((count, why.contains("over 80 %")), (stored, stored < sent as usize));
     }
 }
 
