@@ -4,7 +4,9 @@ use super::*;
 use crate::{Size, UsageKey};
 
 fn write(head: &Head, tenant: &TenantId, series: &[Labels], t: i64) {
-    apply(head, head.applied() + 1, &scrape(tenant, series, t));
+    for part in series.chunks(500) {
+        apply(head, head.applied() + 1, &scrape(tenant, part, t));
+    }
 }
 
 fn with_text(n: u32, text: &str) -> Labels {

@@ -9,7 +9,9 @@ use crate::work;
 
 fn write(head: &Head, instances: std::ops::Range<u32>, t: i64) {
     let series = Vec::from_iter(instances.map(|n| labels("up", n)));
-    apply(head, head.applied() + 1, &scrape(&tenant(), &series, t));
+    for part in series.chunks(5000) {
+        apply(head, head.applied() + 1, &scrape(&tenant(), part, t));
+    }
 }
 
 /// 100 series with a sample at 1, and the others with one at 2.

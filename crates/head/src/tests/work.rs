@@ -79,7 +79,9 @@ proptest! {
 
 #[test]
 fn the_values_of_many_series_cost_what_the_values_cost() {
-    let (found, work) = work::of(|| values(&HEADS[1], "namespace", &[Matcher::equal("job", "kubelet")]));
+    // Building the head counts as work too.
+    let head = &HEADS[1];
+    let (found, work) = work::of(|| values(head, "namespace", &[Matcher::equal("job", "kubelet")]));
     assert_eq!(found, ["n0", "n1"]);
     // Each of 16 partitions looks at the job and at both values. The first also looks at a series of each.
     assert_eq!(work.visits, 16 * 3 + 2);
