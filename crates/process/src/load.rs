@@ -100,7 +100,9 @@ impl Process {
         load.add(Limit::Memory, move || Some(memory.measured_bytes() as f64 / memory.plan().limit_bytes()? as f64));
         load.add(Limit::Disk, move || {
             let disk = rustix::fs::statvfs(storage.as_ref()?).ok()?;
-            Some(1.0 - disk.f_bavail as f64 / disk.f_blocks as f64)
+            // As in `df`, reserved blocks are neither used nor free.
+            let used = disk.f_blocks.saturating_sub(disk.f_bfree) as f64;
+            Some(used / (used + disk.f_bavail as f64))
         });
         let metrics = LoadMetrics { role, shares: load.shares.clone() };
         self.metrics.register(|registry| registry.register_collector(Box::new(metrics)));
