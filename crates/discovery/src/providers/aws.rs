@@ -11,6 +11,9 @@ use crate::ec2::{EC2_VERSION, filters, service_url};
 use crate::query::query;
 use crate::rest::{Fault, PAGES_MAX, Request};
 
+/// Large fields that make no label. Each service of ECS has up to 100 events.
+const UNUSED_FIELDS: [&str; 4] = ["attributes", "containers", "deployments", "events"];
+
 /// A service with Amazon's JSON protocol 1.1.
 pub(super) struct Service {
     pub(super) name: &'static str,
@@ -55,7 +58,13 @@ impl<'a> Aws<'a> {
         for _ in 0..PAGES_MAX {
             let request = self.sign(service.name, &url, &head, input.to_string()).await?;
             let mut page = self.refresh.json(&request).await?;
-            all.extend(take_items(&mut page, key).map_err(|fault| request.error(fault))?);
+            let mut items = take_items(&mut page, key).map_err(|fault| request.error(fault))?;
+            for item in &mut items {
+                for field in UNUSED_FIELDS {
+                    self.refresh.discard(item, field);
+                }
+            }
+            all.extend(items);
             match text(&page[service.response_token]) {
                 "" => return Ok(all),
                 token => input[service.request_token] = token.into(),

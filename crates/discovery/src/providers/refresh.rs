@@ -97,15 +97,15 @@ impl<'a> Refresh<'a> {
     }
 
     pub(super) fn parse(&self, request: &Request<'_>, body: &[u8]) -> Result<Value> {
-        // The first node of a map, the first capacity of a list, and each further item.
-        let tree_bytes = |byte: &u8| match byte {
-            b'{' => 640,
-            b'[' => 128,
-            b',' => 64,
-            _ => 1,
-        };
-        self.reservation.lock().grow(body.iter().map(tree_bytes).sum())?;
+        self.reservation.lock().grow(tree_bytes(body))?;
         Ok(serde_json::from_slice(body).map_err(|error| request.error(error.into()))?)
+    }
+
+    /// Removes a field of a parsed item, and returns its memory to the budget.
+    pub(super) fn discard(&self, item: &mut Value, field: &str) {
+        if let Some(value) = item.get_mut(field).map(Value::take) {
+            self.reservation.lock().shrink(tree_bytes(value.to_string().as_bytes()));
+        }
     }
 
     pub(super) async fn list(&self, list: List<'_>) -> Result<Vec<Value>> {
@@ -181,4 +181,16 @@ pub(super) fn headers(pairs: &[(&'static str, &str)]) -> Result<HeaderMap> {
 
 pub(super) fn post<'a>(url: &'a str, body: &Value) -> Result<Request<'a>> {
     Ok(Request { url, headers: headers(&[("content-type", "application/json")])?, body: Some(body.to_string().into()) })
+}
+
+/// Estimates the memory of parsed JSON.
+fn tree_bytes(json: &[u8]) -> usize {
+    // The first node of a map, the first capacity of a list, and each further item.
+    let of_byte = |byte: &u8| match byte {
+        b'{' => 640_usize,
+        b'[' => 128,
+        b',' => 64,
+        _ => 1,
+    };
+    json.iter().map(of_byte).sum()
 }

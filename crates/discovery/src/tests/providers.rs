@@ -138,6 +138,20 @@ async fn responses_count_in_the_budget() {
     mock.until("a problem", || mock.problem().contains("--memory.limit")).await;
 }
 
+/// The budget has room for one of the two large responses.
+#[tokio::test]
+async fn unused_fields_of_ecs_do_not_fill_the_budget() {
+    let mut mock = Mock::start("ecs", &[]).await;
+    mock.dependencies.budget = limits::Budget::new(limits::Purpose::Discovery, 1_000_000);
+    for (key, field) in [("tasks", "containers"), ("services", "events")] {
+        let mut exchanges = mock.case["exchanges"].as_array().unwrap().iter();
+        let mut exchange = exchanges.find(|one| one["body"][key].is_array()).unwrap().clone();
+        exchange["body"][key][0][field] = json!(vec![json!({"a": 0}); 1000]);
+        mock.server.prefer(exchange);
+    }
+    check_case(&mock.discover(json!({})), &mock.case, "ecs").await;
+}
+
 #[tokio::test]
 async fn the_secrets_of_providers_are_not_printed() {
     for name in CASES {
