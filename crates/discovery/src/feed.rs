@@ -63,7 +63,7 @@ impl Feeds {
         mechanism: &ServiceDiscovery,
         dependencies: &Dependencies,
     ) -> Result<Arc<Feed>, UnsupportedOption> {
-        if !mechanism.polling_interval().to_std().is_zero() && !matches!(mechanism, ServiceDiscovery::Consul(_)) {
+        if !polling_interval(mechanism).is_zero() && !matches!(mechanism, ServiceDiscovery::Consul(_)) {
             // Alerts read its increase, which needs a zero before the first failure.
             dependencies.metrics.refresh_failures(mechanism.name(), job);
         }
@@ -118,7 +118,7 @@ impl Feed {
         let metrics = dependencies.metrics.clone();
         let poller = Poller {
             name: self.mechanism.name(),
-            interval: self.mechanism.polling_interval().to_std().max(Duration::from_millis(1)),
+            interval: polling_interval(&self.mechanism).max(Duration::from_millis(1)),
             retry_delay_min: dependencies.delays.refresh_retry_min,
             publisher: publisher.clone(),
             metrics: metrics.clone(),
@@ -173,4 +173,11 @@ impl Feed {
             }
         })
     }
+}
+
+/// A provider takes zero as its default of a minute, because polling without a pause uses up a cloud's rate limit.
+fn polling_interval(mechanism: &ServiceDiscovery) -> Duration {
+    let interval = mechanism.polling_interval().to_std();
+    let is_provider = matches!(mechanism, ServiceDiscovery::Provider(_));
+    if is_provider && interval.is_zero() { Duration::from_secs(60) } else { interval }
 }

@@ -130,6 +130,13 @@ async fn settings_that_cannot_work_load_and_are_named() {
 }
 
 #[tokio::test]
+async fn a_refresh_interval_of_zero_is_the_default() {
+    let mock = Mock::start("puppetdb", &[]).await;
+    check_case(&mock.discover(json!({"refresh_interval": "0s"})), &mock.case, "puppetdb").await;
+    assert_eq!(mock.requests("pdb/query"), 1);
+}
+
+#[tokio::test]
 async fn responses_count_in_the_budget() {
     let mut mock = Mock::start("puppetdb", &[]).await;
     mock.dependencies.budget = limits::Budget::new(limits::Purpose::Discovery, 100_000);
