@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use cluster::{Feature, Group, GroupId, NodeId, Replica};
+use cluster::{ClusterMap, Feature, Group, GroupId, NodeId, NodeState, Replica};
 use proto::v1::{DrainReply, DrainRequest};
 
 use crate::ingesters::{PROGRESS_INTERVAL, Snapshot, copy_progress, reported_status, samples};
@@ -62,7 +62,7 @@ impl ControlPlane {
     async fn readmit(&self, replica: &Replica) -> Result<(), Error> {
         let node = &replica.node;
         let started = Instant::now();
-        while cluster::is_up(&self.snapshot().await?.map, replica) {
+        while !has_left(&self.snapshot().await?.map, replica) {
             if started.elapsed() >= self.timeout {
                 return Err(Error::NotReadmitted(node.clone()));
             }
@@ -143,13 +143,27 @@ fn missing_copies(snapshot: &Snapshot, id: GroupId) -> Option<String> {
     (complete < replication::acks_needed(group)).then(|| lines.join("\n"))
 }
 
+/// An ingester that is only down keeps its data directory, and is idle again after its next start.
+fn has_left(map: &ClusterMap, replica: &Replica) -> bool {
+    map.node(&replica.node).is_none_or(|node| node.state == NodeState::Left || node.incarnation != replica.incarnation)
+}
+
 #[cfg(test)]
 mod tests {
-    use cluster::{Command, GenerationNumber, NodeState};
+    use cluster::{Command, GenerationNumber};
     use proto::v1::MemberStatus;
 
     use super::*;
     use crate::test_cluster::{TestCluster, replica};
+
+    #[test]
+    fn an_ingester_that_is_only_down_is_not_admitted_again() {
+        let mut cluster = TestCluster::new("a@z1 b@z2 c@z3 d@z1", 3);
+        for (state, expected) in [(NodeState::Down, false), (NodeState::Left, true)] {
+            cluster.set("d", state);
+            assert_eq!(has_left(&cluster.snapshot().map, &replica("d")), expected);
+        }
+    }
 
     #[test]
     fn a_drained_machine_is_needed_until_the_other_members_report_the_samples() {
