@@ -22,12 +22,12 @@ pub(crate) struct Collector {
 impl Collector {
     pub(crate) fn new(config: &TracingConfig) -> Result<Collector, Cause> {
         if config.endpoint.contains(['/', '@']) {
-            return Err("endpoint must be HOST:PORT".into());
+            return Err("tracing: endpoint must be HOST:PORT".into());
         }
         let mut headers = HeaderMap::new();
         for (name, value) in &config.headers {
             let header = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok());
-            headers.extend([header.ok_or_else(|| format!("header {name:?} cannot be sent"))?]);
+            headers.extend([header.ok_or_else(|| format!("tracing: header {name:?} cannot be sent"))?]);
         }
         let mut set = |name: &'static str, value| headers.insert(name, HeaderValue::from_static(value));
         let mut client = Client::new(&config.http_client, &EnvironmentProxy::default(), USER_AGENT)?;
@@ -109,6 +109,6 @@ pub(crate) mod tests {
     #[test]
     fn a_url_is_no_endpoint() {
         let error = Collector::new(&config("endpoint: 'http://127.0.0.1:1'")).err().unwrap();
-        assert_eq!(error.to_string(), "endpoint must be HOST:PORT");
+        assert_eq!(error.to_string(), "tracing: endpoint must be HOST:PORT");
     }
 }
