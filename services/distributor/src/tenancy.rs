@@ -18,7 +18,7 @@ use tenants::{Backlog, Tenants};
 use crate::write::Refusal;
 
 /// A request whose first sample is so old is part of a backlog.
-pub(crate) const BACKLOG_AGE: DurationMs = DurationMs::mins(5);
+const BACKLOG_AGE: DurationMs = DurationMs::mins(5);
 
 /// What the distributor needs to know about tenants. The default has them off.
 #[derive(Clone)]

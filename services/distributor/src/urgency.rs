@@ -1,6 +1,7 @@
 //! Decides which requests may wait for others. Waiting must not slow down a sender with a backlog.
 
 use std::pin::pin;
+use std::time::Duration;
 
 use axum::extract::Request;
 use futures::FutureExt;
@@ -8,7 +9,13 @@ use model::DurationMs;
 use server::{Client, Pause};
 use writer::{HOLD_TIME_MAX, Urgency, Writer};
 
-use crate::tenancy::BACKLOG_AGE;
+/// A proxy deals the requests of a busy sender to distributors in turn, so each sees the waits at the others as a pause.
+/// This exceeds the waits at two others.
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+const _: () = assert!(PAUSE_MIN.as_millis() > 2 * HOLD_TIME_MAX.as_millis());
+
+/// Limits how far waiting can set a sender back. At five minutes, queries would no longer find its series.
+const LAG_MAX: DurationMs = DurationMs::mins(3);
 
 /// Who has sent a request, and how long after the last answer.
 pub(crate) struct Sender {
@@ -22,9 +29,9 @@ impl Sender {
         Sender { client: Client::of(request.headers(), request.extensions()), pause }
     }
 
-    /// `lag` is the age of the request's first sample. A sender has time for a wait that is shorter than its pause.
+    /// `lag` is the age of the request's first sample.
     pub(crate) fn urgency(&self, lag: Option<DurationMs>) -> Urgency {
-        if self.pause.0 < HOLD_TIME_MAX || lag >= Some(BACKLOG_AGE) { Urgency::Urgent } else { Urgency::CanWait }
+        if self.pause.0 < PAUSE_MIN || lag >= Some(LAG_MAX) { Urgency::Urgent } else { Urgency::CanWait }
     }
 }
 
@@ -40,14 +47,12 @@ pub(crate) async fn acquire<T>(writer: &Writer, resource: impl Future<Output = T
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]
     fn only_current_samples_after_a_pause_can_wait() {
         for (pause_ms, lag_s, expected) in
-            [(1000, 10, Urgency::CanWait), (110, 10, Urgency::Urgent), (1000, 300, Urgency::Urgent)]
+            [(1000, 10, Urgency::CanWait), (450, 10, Urgency::Urgent), (1000, 180, Urgency::Urgent)]
         {
             let mut request = Request::default();
             request.extensions_mut().insert(Pause(Duration::from_millis(pause_ms)));

@@ -61,7 +61,7 @@ fn writes_of_several_tenants_share_a_call() -> Result<()> {
         ["a", "b"].map(|id| Client::new(cluster.http(&querier), PATIENCE).with_header("X-Scope-OrgID", id));
     wait::until_ok("a shared call", PATIENCE, || {
         // A sender without a pause does not wait.
-        std::thread::sleep(Duration::from_millis(250));
+        std::thread::sleep(Duration::from_millis(550));
         std::thread::scope(|scope| {
             let senders = clients.each_mut().map(|client| scope.spawn(|| write::push(client, &hundred_series())));
             senders.into_iter().try_for_each(|sender| sender.join().expect("no panic"))
