@@ -6,16 +6,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster::ClusterMap;
 use futures::FutureExt;
+use model::Matcher;
 use replication::Entry;
 use role_api::{ChangesReply, ChangesRequest, ReadScope, Reads, RoundLimits, Rounds, Unanswered};
 use storage::SelectRequest;
 
 use super::Link;
 use super::member::client;
-use crate::SELECTIONS_MAX;
+use crate::{MESSAGE_BYTES_MAX, SELECTIONS_MAX};
 
 /// How long a round waits for the answer to the round before it, if the cluster has several groups.
 const WAIT_MAX: Duration = Duration::from_millis(50);
+
+/// Larger matchers get a call of their own. A round must fit a message, and the replica compiles all its patterns first.
+const MATCHER_BYTES_MAX: usize = MESSAGE_BYTES_MAX / 2 / SELECTIONS_MAX;
 
 /// A response for each request. Empty if the replica has an earlier version.
 type Responses<R> = Result<Arc<Vec<R>>, Unanswered>;
@@ -48,6 +52,9 @@ impl SharedReads {
         entry: Entry,
         request: SelectRequest,
     ) -> Result<Vec<Bytes>, Unanswered> {
+        if request.matchers.iter().map(Matcher::memory).sum::<usize>() > MATCHER_BYTES_MAX {
+            return Ok(Vec::new());
+        }
         let send = |entry, requests| select_many(link, entry, requests).boxed();
         let (responses, at) = self.rounds().selections.join(entry, request, limits, send).await;
         Ok(responses?.get(at).cloned().unwrap_or_default())

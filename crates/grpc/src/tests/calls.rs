@@ -269,6 +269,20 @@ async fn small_selections_that_begin_together_share_one_call() {
 }
 
 #[tokio::test]
+async fn selections_with_large_matchers_fail_no_round() {
+    let fake = Arc::new(Fake::default());
+    let node = TestNode::plain(&fake);
+    let (member, entry) = member_at(&node.address, Limits::default());
+    let select = |value_bytes: usize| {
+        let matchers = vec![model::Matcher::equal("job", &"x".repeat(value_bytes))];
+        member.select_small(entry.clone(), storage::SelectRequest { matchers, ..select_request() })
+    };
+    let selections = futures::stream::iter([1].into_iter().chain([500_000; 9])).map(select).buffered(10);
+    assert_eq!(selections.map(|selected| selected.unwrap().reply).collect::<Vec<_>>().await, vec![held(); 10]);
+    assert_eq!(node.calls.lock().iter().filter(|called| *called == "Select").count(), 9);
+}
+
+#[tokio::test]
 async fn a_voucher_names_the_cluster_map_of_its_member() {
     use role_api::Members;
 
