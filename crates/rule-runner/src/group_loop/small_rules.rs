@@ -3,6 +3,7 @@
 //! None of these rules reads an earlier one of them, and their results are processed in order. So the outcome is that of an
 //! evaluation one after another.
 
+use evaluator::TaskTrace;
 use futures::StreamExt;
 use futures::stream::FuturesOrdered;
 use role_api::ReadScope;
@@ -15,6 +16,8 @@ use super::{GroupLoop, RuleAnswer};
 const RULES_MAX: usize = 8;
 /// Limits the memory of the queries.
 const SERIES_MAX: usize = 2000;
+/// Also counts long ranges, and series that a join drops.
+const READ_BYTES_MAX: u64 = 2 << 20;
 
 impl GroupLoop {
     /// The batches of the next evaluation, in which small rules are joined.
@@ -39,8 +42,8 @@ impl GroupLoop {
 
     /// Remembers for the next evaluation whether a rule is small.
     pub(super) fn record_size(&mut self, answer: &RuleAnswer) {
-        let series = || answer.trace.slices().iter().flat_map(|slice| &slice.tasks).map(|task| task.series).sum();
-        self.is_small[answer.rule] = ReadScope::spans_groups() && answer.result.is_ok() && SERIES_MAX >= series();
+        let tasks = || Vec::from_iter(answer.trace.slices().into_iter().flat_map(|slice| slice.tasks));
+        self.is_small[answer.rule] = ReadScope::spans_groups() && answer.result.is_ok() && have_read_little(&tasks());
     }
 
     /// Returns the duration of all rules in seconds.
@@ -57,5 +60,40 @@ impl GroupLoop {
             of_rules += self.act_on_answer(RuleAnswer { seconds: answer.seconds * share, ..answer }, at).await;
         }
         of_rules
+    }
+}
+
+fn have_read_little(tasks: &[TaskTrace]) -> bool {
+    let series: usize = tasks.iter().map(|task| task.series).sum();
+    let costs = tasks.iter().map(|task| task.cost);
+    let bytes: u64 = costs.map(|cost| cost.network_bytes + cost.bucket_bytes + cost.cache_bytes).sum();
+    series <= SERIES_MAX && bytes <= READ_BYTES_MAX
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use evaluator::Place;
+    use storage::TaskCost;
+
+    use super::*;
+
+    #[test]
+    fn a_rule_that_reads_many_bytes_for_few_series_is_not_small() {
+        for (series, network_bytes, cache_bytes, expected) in
+            [(20, 9000, 0, true), (3000, 9000, 0, false), (20, 9 << 20, 0, false), (20, 9000, 9 << 20, false)]
+        {
+            let task = TaskTrace {
+                matchers: Vec::new(),
+                place: Place::Node(String::new()),
+                sources: None,
+                series,
+                has_matched: true,
+                duration: Duration::ZERO,
+                cost: TaskCost { network_bytes, cache_bytes, ..TaskCost::default() },
+            };
+            assert_eq!(have_read_little(&[task]), expected);
+        }
     }
 }
