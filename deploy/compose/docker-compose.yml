@@ -45,6 +45,11 @@ x-node: &node
     <<: *health
     test: [CMD, curl, -fsS, "http://localhost:9090/-/healthy"]
 
+# Roles without a volume take the host name of their container, so that `--scale` works.
+x-scalable: &scalable
+  <<: *node
+  entrypoint: [sh, -c, 'exec /bin/prometheus "$$@" --cluster.node-id="$$(uname -n)"', sh]
+
 x-sample: &sample
   image: ${NARTHEX_SAMPLE_IMAGE:-narthex-sample}
   pull_policy: never
@@ -90,13 +95,13 @@ services:
     command: [ingester, --cluster.node-id=ingester-3, --cluster.zone=z3, *flags, *peers, *config, *bucket]
     volumes: [*tls, *files, "ingester-3:/data"]
 
-  # Roles without a volume take the name of their container, so that `--scale` works. DNS lists all copies under the alias.
+  # DNS lists all copies of a role under its alias.
   distributor-1:
-    <<: *node
+    <<: *scalable
     command: [distributor, --cluster.zone=z1, *flags, *peers, *config, *otlp]
     networks: {default: {aliases: [distributor]}}
   distributor-2:
-    <<: *node
+    <<: *scalable
     command: [distributor, --cluster.zone=z2, *flags, *peers, *config, *otlp]
     networks: {default: {aliases: [distributor]}}
 
@@ -113,20 +118,20 @@ services:
     volumes: [*tls, *files, "compactor-1:/data"]
 
   querier-1:
-    <<: *node
+    <<: *scalable
     command: [querier, --cluster.zone=z1, *flags, *peers, *config, *otlp]
     networks: {default: {aliases: [querier]}}
   querier-2:
-    <<: *node
+    <<: *scalable
     command: [querier, --cluster.zone=z2, *flags, *peers, *config, *otlp]
     networks: {default: {aliases: [querier]}}
 
   scraper-1:
-    <<: *node
+    <<: *scalable
     command: [scraper, --cluster.zone=z1, *flags, *peers, *config]
     networks: {default: {aliases: [scraper]}}
   scraper-2:
-    <<: *node
+    <<: *scalable
     command: [scraper, --cluster.zone=z2, *flags, *peers, *config]
     networks: {default: {aliases: [scraper]}}
 

@@ -168,6 +168,31 @@ mod tests {
     }
 
     #[test]
+    fn the_compose_file_of_separate_roles_has_valid_flags() {
+        let text = include_str!("../../../deploy/compose/docker-compose.yml");
+        let mut checked = 0;
+        for (anchor, added) in [("node", None), ("scalable", Some("--cluster.node-id=host"))] {
+            for service in text.split(&format!("\n    <<: *{anchor}\n")).skip(1) {
+                let (command, _) = service.split_once("command: [").unwrap().1.split_once(']').unwrap();
+                let mut line = vec!["narthex"];
+                for word in command.split(", ") {
+                    match word.strip_prefix('*') {
+                        Some("flags") => {
+                            line.extend(include_str!("../../../deploy/compose/node.flags").lines().skip(1))
+                        }
+                        Some(name) => line.extend(text.split_once(&format!("- &{name} ")).unwrap().1.lines().next()),
+                        None => line.push(word),
+                    }
+                }
+                line.extend(added);
+                CommandLine::try_parse_from(line).unwrap_or_else(|error| panic!("{command}: {error}"));
+                checked += 1;
+            }
+        }
+        assert_eq!(checked, 14);
+    }
+
+    #[test]
     fn the_manifests_for_kubernetes_have_valid_flags_and_a_valid_configuration() {
         let folder = Path::new("../../deploy/k8s");
         let read = |file: &str| std::fs::read_to_string(folder.join(file)).unwrap();
