@@ -35,14 +35,19 @@ fn serve_dns(socket: &UdpSocket, host: &AtomicU8) -> Result<()> {
 /// Each step has what DNS answers, and the host that must then get requests.
 fn check(config: &str, steps: &[(u8, u8)]) -> Result<()> {
     let Some(program) = peer::find("HAPROXY")? else { return Ok(()) };
+    let write_status = if config == COMPOSE { 503 } else { 404 };
     let node = free_address()?;
     let (_, port) = node.rsplit_once(':').context("a port")?;
     for &(_, host) in steps {
         let listener = TcpListener::bind(format!("127.0.0.{host}:{port}"))?;
         std::thread::spawn(move || {
             for mut stream in listener.incoming().flatten() {
-                if BufReader::new(&stream).lines().map_while(Result::ok).any(|line| line.is_empty()) {
-                    drop(write!(stream, "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 1\r\n\r\n{host}"));
+                let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+                let head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
+                if let Some(request) = head.first() {
+                    // Like a role that takes no writes.
+                    let status = if request.contains("/write") { "404 Not Found" } else { "200 OK" };
+                    drop(write!(stream, "HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: 1\r\n\r\n{host}"));
                 }
             }
         });
@@ -64,9 +69,10 @@ fn check(config: &str, steps: &[(u8, u8)]) -> Result<()> {
     wait::until_ok("HAProxy has started", PATIENCE, || get("/"))?;
     for (answer, host) in steps {
         resolved.store(*answer, Ordering::Relaxed);
-        for path in ["/", "/api/v1/write"] {
+        for (path, status) in [("/", 200), ("/api/v1/write", write_status)] {
             wait::until_ok(&format!("host {host} gets {path}"), PATIENCE, || {
-                ensure!(get(path)?.body == [b'0' + host], "{}", haproxy.log());
+                let response = get(path)?;
+                ensure!(response.status == status && response.body == [b'0' + host], "{}", haproxy.log());
                 Ok(())
             })?;
         }
