@@ -63,7 +63,7 @@ pub fn next_move(
     let mut owners = BTreeMap::new();
     while owners.len() < (map.placement.len() / PART_AT_ONCE).max(1) {
         let Some((from, to)) = loads.next() else { break };
-        let Some(partition) = movable(map, from, since, &owners) else { break };
+        let Some(partition) = movable(map, from, to, since, &owners) else { break };
         check_complete(map, to, is_ready)?;
         loads.shift(from, to);
         owners.insert(partition, to);
@@ -126,10 +126,12 @@ impl Loads {
     }
 }
 
-/// A partition of this group that can move, of those that have moved least. Hashing scatters them.
+/// A partition of this group that can move. Those whose series `to` still holds go first, then those that have moved least.
+/// Hashing scatters them.
 fn movable(
     map: &ClusterMap,
     from: GroupId,
+    to: GroupId,
     since: TimestampMs,
     moved: &BTreeMap<PartitionId, GroupId>,
 ) -> Option<PartitionId> {
@@ -137,7 +139,10 @@ fn movable(
         let can_move = owners.last().is_some_and(|owner| owner.group == from && owner.since < since);
         can_move && owners.len() < ClusterMap::OWNERS_MAX && !moved.contains_key(partition)
     });
-    own.min_by_key(|(partition, owners)| (owners.len(), partition_hash(partition.0))).map(|(partition, _)| partition)
+    let best = own.min_by_key(|(partition, owners)| {
+        (owners.iter().all(|owner| owner.group != to), owners.len(), partition_hash(partition.0))
+    });
+    best.map(|(partition, _)| partition)
 }
 
 /// Checks that all members of a group are up, ready and filled.

@@ -38,7 +38,7 @@ impl Threads {
 
     pub(crate) fn report_to(&self, load: &process::Load) {
         let threads = Vec::from_iter(self.handles.iter().map(Handle::metrics));
-        load.add_time(process::Limit::Scrapes, threads.len(), move || {
+        load.add_time(process::Limit::Scrapes, threads.len() as f64, move || {
             threads.iter().map(|thread| thread.worker_total_busy_duration(0)).sum()
         });
     }

@@ -198,6 +198,17 @@ fn the_next_owner_takes_over_the_time_of_a_forgotten_one() {
     assert!(matches!(refused, crate::Outcome::Refused(crate::Refusal::Move { .. })), "{refused:?}");
 }
 
+#[test]
+fn a_group_whose_drain_is_cancelled_gets_its_own_partitions_back() {
+    let mut moving = Moving::new(16, 2);
+    let before = Vec::from_iter(moving.map().owners());
+    for drains in [true, false] {
+        moving.drain(1, drains);
+        assert_eq!(moving.settle().0.len(), 8);
+    }
+    assert_eq!(Vec::from_iter(moving.map().owners()), before);
+}
+
 fn first_owner(group: GroupId) -> Ownership {
     Ownership { since: TimestampMs::MIN, group }
 }
