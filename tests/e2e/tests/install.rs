@@ -188,7 +188,9 @@ fn a_role_in_the_image_is_not_root_and_can_use_the_volumes_of_root() -> Result<(
         let role = format!("set -e; {tool}; {action}; id -u; grep CapEff /proc/self/status");
         script(&folder.path().join("narthex"), &role)?;
         let mut command = Command::new("sh");
-        command.arg("-ec").arg(format!("umask 022; touch mounts\n{prepare}\nsetpriv --groups=0,4242 $0 {arguments} 2>&1"));
+        command
+            .arg("-ec")
+            .arg(format!("umask 022; touch mounts\n{prepare}\nsetpriv --groups=0,4242 $0 {arguments} 2>&1"));
         command.arg(checkout().join("deploy/image/entrypoint.sh"));
         let found = run(command.env("PATH", path_with(folder.path())).current_dir(&folder))?;
         // The last digit has the bits of DAC_OVERRIDE and FOWNER.
