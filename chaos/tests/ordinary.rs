@@ -87,9 +87,10 @@ fn the_last_node_answers_queries_through_the_load_balancer() -> Result<()> {
     cluster.kill("all-1")?;
     cluster.kill("all-2")?;
     let mut client = Client::new(&balancer.address, PATIENCE);
-    wait::until_ok("the last node answers as a backup server", PATIENCE, || {
+    wait::until_ok("the last node answers although it is not ready", PATIENCE, || {
         ensure!(cluster.get("all-3", "/-/ready")?.status == 503, "the last node is ready");
-        ensure!(balancer.process.log().contains("Running on backup"), "{}", balancer.process.log_tail());
+        let has_no_ready_node = balancer.process.log().contains("backend 'ready' has no server available");
+        ensure!(has_no_ready_node, "{}", balancer.process.log_tail());
         let found = api::query(&mut client, "m", written_ms)?;
         ensure!(found.answer.number() == Some(7.0), "{found:?}");
         Ok(())
