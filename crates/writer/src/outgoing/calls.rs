@@ -17,6 +17,8 @@ use super::Key;
 const SHARED_BYTES_MAX: usize = 2 * BATCH_BYTES_MAX;
 const SHARED_BATCHES_MAX: usize = 256;
 
+type SharedReplies = Shared<Answer<Arc<Vec<Option<PushReply>>>>>;
+
 /// A call that sends a batch to a replica, after the definitions that the replica asked for.
 pub(crate) struct PushCall {
     pub(super) key: Key,
@@ -26,7 +28,7 @@ pub(crate) struct PushCall {
     pub(super) definitions: Option<(Vec<Batch>, Reservation)>,
     pub(super) number: u64,
     /// The call that carries this batch among others, and its position there.
-    pub(super) shared: Option<(Shared<Answer<Arc<Vec<Option<PushReply>>>>>, usize)>,
+    pub(super) shared: Option<(SharedReplies, usize)>,
 }
 
 /// The result of a [`PushCall`].
