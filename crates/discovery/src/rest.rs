@@ -76,6 +76,8 @@ pub(crate) enum Fault {
     NoList(String),
     #[error("the list has more than {PAGES_MAX} pages")]
     TooManyPages,
+    #[error("the next page is one that was already read")]
+    RepeatedPage,
 }
 
 impl Fault {

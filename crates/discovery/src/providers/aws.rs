@@ -1,5 +1,7 @@
 //! Signed requests to Amazon's services.
 
+use std::collections::HashSet;
+
 use cloud_login::aws::{Credentials, Environment, Error};
 use config::Ec2Discovery;
 use serde::de::DeserializeOwned;
@@ -55,6 +57,7 @@ impl<'a> Aws<'a> {
         let target = format!("{}.{action}", service.target);
         let head = [("content-type", "application/x-amz-json-1.1"), ("x-amz-target", target.as_str())];
         let mut all = Vec::new();
+        let mut followed = HashSet::new();
         for _ in 0..PAGES_MAX {
             let request = self.sign(service.name, &url, &head, input.to_string()).await?;
             let mut page = self.refresh.json(&request).await?;
@@ -67,7 +70,8 @@ impl<'a> Aws<'a> {
             all.extend(items);
             match text(&page[service.response_token]) {
                 "" => return Ok(all),
-                token => input[service.request_token] = token.into(),
+                token if followed.insert(token.to_owned()) => input[service.request_token] = token.into(),
+                _ => return Err(request.error(Fault::RepeatedPage).into()),
             }
         }
         Err(Fault::TooManyPages.at(&url).into())

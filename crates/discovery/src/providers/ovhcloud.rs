@@ -96,8 +96,10 @@ async fn servers(refresh: &Refresh<'_>, config: &OvhCloud, service: &str) -> Res
     let server_time_s = refresh.client.get_json(&format!("{base}/auth/time")).await?;
     let signer = Signer { config, server_time_s, received: Instant::now() };
     let mut servers = Vec::new();
-    for name in refresh.array(&signer.get(&format!("{base}/{service}"))?).await? {
-        let url = format!("{base}/{service}/{}", escape(text(&name)));
+    let list_url = format!("{base}/{service}");
+    let names = refresh.array(&signer.get(&list_url)?).await?;
+    for name in &names {
+        let url = format!("{list_url}/{}", escape(text(name)));
         let details = async {
             let server = refresh.json(&signer.get(&url)?).await?;
             Ok::<_, RefreshError>((server, refresh.array(&signer.get(&format!("{url}/ips"))?).await?))
@@ -107,6 +109,10 @@ async fn servers(refresh: &Refresh<'_>, config: &OvhCloud, service: &str) -> Res
             Err(error) if matches!(error.status(), Some(403 | 404 | 460)) => warn!(%error, "a server is left out"),
             details => servers.push(details?),
         }
+    }
+    if servers.len() < names.len() {
+        // A key that has just expired also gets status 403. Then this request fails, and the old targets stay.
+        refresh.client.send(&signer.get(&list_url)?).await?;
     }
     Ok(servers)
 }

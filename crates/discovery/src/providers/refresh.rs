@@ -1,5 +1,7 @@
 //! The requests of one refresh, and the targets that it finds. Both count in the budget until it ends.
 
+use std::collections::HashSet;
+
 use httpclient::{FetchError, HeaderMap, HeaderValue};
 use limits::{Budget, Reservation};
 use model::Labels;
@@ -115,16 +117,25 @@ impl<'a> Refresh<'a> {
     pub(super) async fn list_with(&self, list: List<'_>, headers: &HeaderMap) -> Result<Vec<Value>> {
         let mut url = list.url_with("", "");
         let mut all = Vec::new();
+        let mut followed = HashSet::new();
         for number in 1..=PAGES_MAX {
             let request = Request { url: &url, headers: headers.clone(), body: None };
             let mut page = self.json(&request).await?;
             let items = take_items(&mut page, list.key).map_err(|fault| request.error(fault))?;
-            // A server that ignores `page` repeats the first one.
-            if matches!(list.paging, Paging::Numbers) && (items.is_empty() || items == all) {
+            let is_past_end = match list.paging {
+                Paging::Token { .. } => false,
+                Paging::Link => items.is_empty(),
+                // A server that ignores `page` repeats the first one.
+                Paging::Numbers => items.is_empty() || items == all,
+            };
+            if is_past_end {
                 return Ok(all);
             }
             all.extend(items);
             let Some(next) = list.next_url(&page, number, all.len()) else { return Ok(all) };
+            if !followed.insert(next.clone()) {
+                return Err(request.error(Fault::RepeatedPage).into());
+            }
             url = next;
         }
         Err(Fault::TooManyPages.at(list.url).into())

@@ -93,6 +93,41 @@ async fn aws_has_the_roles_of_its_services_and_waits_while_it_is_throttled() {
     }
 }
 
+#[tokio::test]
+async fn a_circle_of_pages_fails_at_once() {
+    for (name, body) in [
+        ("vultr", json!({"instances": [], "meta": {"links": {"next": "bmV4dA=="}}})),
+        ("lightsail", json!({"instances": [], "nextPageToken": "2"})),
+    ] {
+        let mock = Mock::start(name, &[]).await;
+        mock.server.prefer(mock.changed("", json!({"body": body})));
+        let _discovery = mock.discover(json!({}));
+        mock.until("a problem", || mock.problem().contains("already read")).await;
+    }
+}
+
+#[tokio::test]
+async fn an_empty_page_of_openstack_is_the_last() {
+    let mock = Mock::start("openstack-instance", &[]).await;
+    let body = json!({"servers": [], "servers_links": [{"rel": "next", "href": "/?all_tenants=true&marker=m"}]});
+    mock.server.prefer(mock.changed("", json!({"body": body})));
+    let discovery = mock.discover(json!({}));
+    wait_for(&mut discovery.known(), "the first page", |known| targets(known).len() == 2).await;
+}
+
+/// The key expires after the first server, which must not become the only target.
+#[tokio::test]
+async fn a_key_of_ovhcloud_that_expires_fails_the_running_refresh() {
+    let mock = Mock::start("ovhcloud-vps", &[]).await;
+    for request in ["GET /1.0/vps", "GET /1.0/vps/b"] {
+        mock.server.prefer(json!({"request": request, "status": 403, "body": "expired"}));
+    }
+    mock.server.prefer(json!({"request": "GET /1.0/vps", "status": 200, "body": ["a", "b"], "once": true}));
+    let discovery = mock.discover(json!({}));
+    wait_for(&mut discovery.known(), "no target", |known| known.is_complete && targets(known).is_empty()).await;
+    assert!(mock.problem().contains("status 403"), "{}", mock.problem());
+}
+
 /// Prometheus reads only the first.
 #[tokio::test]
 async fn all_pages_of_lightsail_are_read() {
