@@ -82,7 +82,9 @@ fn small_rules_share_calls_and_still_read_what_earlier_rules_have_written() -> R
     let rules = String::from_iter((0..16).map(|n| format!("{{record: r{n}, expr: 'm{{n=\"{n}\"}} * time()'}}, ")));
     let last = "{record: age, expr: 'time() - r15'}";
     std::fs::write(&file, format!("groups: [{{name: g, interval: 1s, rules: [{rules}{last}]}}]"))?;
-    cluster.config = format!("rule_files: [{file:?}]");
+    let config = folder.path().join("rulers.yml");
+    std::fs::write(&config, "rule_files: [rules.yml]")?;
+    cluster.flag("ruler-1", format!("--config.file={}", config.display()));
     let querier = cluster.add("querier", "z1")?;
     cluster.start_all()?;
     cluster.write(&querier, &hundred_series())?;
