@@ -68,7 +68,8 @@ impl PushCall {
     }
 }
 
-/// Lets calls to the same replica share one. That is sent when the first of them runs, and cancelled with the last.
+/// Lets calls to the same replica share one. The first of them owns it, so that a batch that the writer gives up leaves
+/// memory. The others then send their own batches.
 pub(super) fn share(calls: &mut [PushCall], members: &Arc<dyn Members>) {
     calls.sort_by(|a, b| a.to.cmp(&b.to));
     let mut rest = calls;
@@ -80,12 +81,16 @@ pub(super) fn share(calls: &mut [PushCall], members: &Arc<dyn Members>) {
         let entry = first.entry.clone();
         let batches = sharing.iter().map(|call| call.batch.clone()).collect();
         let members = members.clone();
-        let replies = async move {
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        let own = async move {
             let Some(member) = members.member(&to) else { return Ok(Arc::default()) };
-            member.push_many(entry, batches).await.map(Arc::new)
+            let replies = member.push_many(entry, batches).await.map(Arc::new);
+            drop(sender.send(replies.clone()));
+            replies
         };
-        let replies = replies.boxed().shared();
-        for (at, call) in sharing.iter_mut().enumerate() {
+        sharing[0].shared = Some((own.boxed().shared(), 0));
+        let replies = receiver.map(|replies| replies.unwrap_or_else(|_| Ok(Arc::default()))).boxed().shared();
+        for (at, call) in sharing.iter_mut().enumerate().skip(1) {
             call.shared = Some((replies.clone(), at));
         }
     }
