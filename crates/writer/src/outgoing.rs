@@ -4,7 +4,7 @@
 //! If a group has one member, the request polls the call itself, without a task. If it has more, each call gets a task:
 //! the acknowledgement does not wait for the slowest member, and calls continue after the request has ended. At most
 //! one call per batch and replica is open. Calls end with their batch, so the protocol's writer counts all bytes that
-//! are in memory.
+//! are in memory, except for abandoned batches in a shared call that is still open.
 
 mod calls;
 mod coalescing;

@@ -87,7 +87,7 @@ fn parts(target: &str) -> (String, Vec<String>) {
     (unescaped(path), query)
 }
 
-/// As a proxy, the server answers by itself within the tunnel, with a certificate that nobody has signed.
+/// As a proxy, the server terminates the tunnel with a self-signed certificate, and answers the requests.
 async fn serve_or_tunnel(mut stream: TcpStream, exchanges: Arc<Mutex<Vec<Value>>>, heads: Arc<Mutex<Vec<String>>>) {
     let mut first = [0];
     if stream.peek(&mut first).await.is_err() || first != *b"C" {

@@ -68,8 +68,8 @@ impl PushCall {
     }
 }
 
-/// Lets calls to the same replica share one. The first of them owns it, so that a batch that the writer gives up leaves
-/// memory. The others then send their own batches.
+/// Combines calls to the same replica into one `PushMany`. Cancelling the first call cancels that and frees its
+/// batches. The other calls then send their batches separately.
 pub(super) fn share(calls: &mut [PushCall], members: &Arc<dyn Members>) {
     calls.sort_by(|a, b| a.to.cmp(&b.to));
     let mut rest = calls;
