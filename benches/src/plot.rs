@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 
-const COLOURS: [&str; 4] = ["#0969da", "#bc4c00", "#8250df", "#1a7f37"];
+const COLOURS: [&str; 5] = ["#0969da", "#bc4c00", "#8250df", "#1a7f37", "#57606a"];
 /// The edges of the area with the lines.
 const LEFT: f64 = 60.0;
 const RIGHT: f64 = 480.0;

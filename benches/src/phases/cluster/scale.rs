@@ -22,6 +22,11 @@ const SENDERS: usize = 20;
 const INSTANCES: usize = 100;
 const SERIES_PER_INSTANCE: usize = 20;
 const HOUR_MS: i64 = 3_600_000;
+const DAY_MS: i64 = 24 * HOUR_MS;
+/// The distance of samples before the last hour.
+const OLD_STEP_MS: i64 = 300_000;
+/// A day has at least this many ranges that can be closed.
+const CLOSED_RANGES: usize = 10;
 /// How long idling, writes and rules are measured.
 const DURATION: Duration = Duration::from_secs(10);
 
@@ -29,10 +34,11 @@ const DURATION: Duration = Duration::from_secs(10);
 type Work = fn(&Processes) -> Result<f64>;
 
 /// Rules are last, because they keep running.
-const WORKS: [(&str, Work); 4] = [
+const WORKS: [(&str, Work); 5] = [
     ("1,000 samples", |processes| send_paced(processes, 1, 1000, Duration::from_secs(1))),
     ("1,000 of small tenants", |processes| send_paced(processes, SENDERS, 500, Duration::from_secs(2))),
-    ("a panel of an hour", ask_panels),
+    ("a panel of an hour", |processes| ask_panels(processes, HOUR_MS)),
+    ("a panel of a day", |processes| ask_panels(processes, DAY_MS)),
     ("a rule", evaluate_rules),
 ];
 
@@ -68,22 +74,39 @@ pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<
     plot::write(&bench.work.join("scale.svg"), "CPU of all nodes, ms", "groups", Spacing::Linear, &lines)
 }
 
-/// Starts a cluster, and writes the hour that panels and rules read.
+/// Starts a cluster, and writes the day that panels and rules read.
 fn start(processes: &mut Processes, groups: usize) -> Result<()> {
     let file = processes.folder.join("tenants.yml");
     let tenants = Vec::from_iter((0..SENDERS).map(|n| format!("t{n}: {{}}"))).join(", ");
     std::fs::create_dir_all(&processes.folder)?;
     std::fs::write(&file, format!("{{enabled: true, trust_header: true, tenants: {{{tenants}}}}}"))?;
     processes.cluster.flags.push(format!("--tenants.file={}", file.display()));
-    processes.cluster.config = format!("rule_files: [{:?}]", processes.folder.join("rules*.yml"));
+    let config = format!("rule_files: [{:?}]", processes.folder.join("rules*.yml"));
+    processes.cluster.config = format!("{config}\nstorage: {{tsdb: {{out_of_order_time_window: 2d}}}}");
+    for ruler in processes.cluster.names() {
+        processes.cluster.flag(&ruler, format!("--config.file={}", processes.cluster.config_file(&ruler).display()));
+    }
     processes.start_cluster(3 * groups)?;
     processes.cluster.start_all()?;
     let mut history = series(0..INSTANCES * SERIES_PER_INSTANCE);
-    let first_ms = now_ms() - HOUR_MS;
+    let end_ms = now_ms();
+    let old = (end_ms - DAY_MS..end_ms - HOUR_MS).step_by(OLD_STEP_MS as usize);
+    let times = old.chain((end_ms - HOUR_MS..end_ms).step_by(STEP_MS as usize));
     for one in &mut history {
-        one.samples = (0..=HOUR_MS / STEP_MS).map(|step| (first_ms + step * STEP_MS, 1.0)).collect();
+        one.samples = times.clone().map(|at_ms| (at_ms, 1.0)).collect();
     }
-    write::push_in_slices(&mut Client::new(processes.write_address(), PATIENCE), &history, 10 * STEP_MS)
+    write::push_in_slices(&mut Client::new(processes.write_address(), PATIENCE), &history, HOUR_MS / 2)?;
+    // With the default window, ingesters close the older ranges.
+    for (node, process) in processes.cluster.running().filter(|(node, _)| node.role != "store") {
+        std::fs::write(&node.config_file, &config)?;
+        process.signal(Signal::Hup)?;
+    }
+    let blocks = (CLOSED_RANGES * groups) as f64;
+    wait::until("the store has the blocks", PATIENCE, || {
+        Ok((total(processes, "store", "narthex_store_blocks")? >= blocks).then_some(()))
+    })?;
+    // The other members look for the manifests now.
+    processes.cluster.running_as("ingester").try_for_each(|(_, ingester)| ingester.signal(Signal::Hup))
 }
 
 /// The cost of a unit of work, beyond `idle` for each second. A first pass creates series and opens connections.
@@ -145,9 +168,9 @@ fn send_paced(processes: &Processes, tenants: usize, size: usize, interval: Dura
 }
 
 /// Six at a time, as a browser asks.
-fn ask_panels(processes: &Processes) -> Result<f64> {
+fn ask_panels(processes: &Processes, range_ms: i64) -> Result<f64> {
     let address = processes.query_address();
-    let range = api::Range { start_ms: now_ms() - HOUR_MS, end_ms: now_ms(), step_ms: STEP_MS };
+    let range = api::Range { start_ms: now_ms() - range_ms, end_ms: now_ms(), step_ms: range_ms / 240 };
     at_once(6, |browser| {
         let mut client = Client::new(address, PATIENCE).with_header("Cache-Control", "no-store");
         for panel in 0..INSTANCES {
