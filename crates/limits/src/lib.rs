@@ -20,7 +20,7 @@ pub use budget::{Budget, Exceeded, Reservation};
 pub use fair_budget::{FairBudget, FairReservation};
 pub use memory::{Memory, Usage};
 pub use plan::{Mark, MemoryPlan, Purpose, Role};
-pub use process::{anonymous_bytes, system_limit};
+pub use process::{anonymous_bytes, system_limit, usable_cores};
 pub use quote::{QUOTE_BYTES_MAX, quote, shortened};
 pub use semaphore::{FairSemaphore, Permit};
 pub use share::{SHARE_FACTOR, Sharing, is_within_share, share};

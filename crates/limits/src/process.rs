@@ -1,11 +1,17 @@
-//! How much memory this process may take, and how much it takes.
+//! How much memory and CPU this process may take, and how much memory it takes.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The least of the machine's memory and the limits of the process' control groups. `None` where the system does not
 /// say.
 pub fn system_limit() -> Option<u64> {
     limit_below(Path::new("/"))
+}
+
+/// The cores of the process. Unlike the standard library, this does not round the quota of a control group.
+pub fn usable_cores() -> f64 {
+    let whole_cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get) as f64;
+    cpu_quota_below(Path::new("/")).filter(|cores| *cores < whole_cores + 1.0).unwrap_or(whole_cores)
 }
 
 /// Resident memory that is not backed by a file; 0 where the system does not say.
@@ -20,48 +26,85 @@ enum Version {
     Two,
 }
 
+struct ControlGroup {
+    version: Version,
+    mount: PathBuf,
+    /// Below `mount`.
+    path: PathBuf,
+}
+
 fn limit_below(root: &Path) -> Option<u64> {
+    let machine = kibibytes(&root.join("proc/meminfo"), "MemTotal:");
+    control_groups(root, "memory").iter().filter_map(ControlGroup::memory_limit).chain(machine).min()
+}
+
+fn cpu_quota_below(root: &Path) -> Option<f64> {
+    control_groups(root, "cpu").iter().filter_map(ControlGroup::cpu_quota).reduce(f64::min)
+}
+
+fn control_groups(root: &Path, controller: &str) -> Vec<ControlGroup> {
     let mounts = read(&root.join("proc/self/mountinfo"));
-    let mut limits = Vec::from_iter(kibibytes(&root.join("proc/meminfo"), "MemTotal:"));
+    let mut groups = Vec::new();
     for line in read(&root.join("proc/self/cgroup")).lines() {
         let (version, usual_mount, group) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
-            [_, "", group] => (Version::Two, "/sys/fs/cgroup", group),
-            [_, names, group] if names_memory(names) => (Version::One, "/sys/fs/cgroup/memory", group),
+            [_, "", group] => (Version::Two, "/sys/fs/cgroup".to_owned(), group),
+            [_, names, group] if lists(names, controller) => {
+                (Version::One, format!("/sys/fs/cgroup/{controller}"), group)
+            }
             _ => continue,
         };
-        let mut places = Vec::from_iter(mounts.lines().filter_map(|mount| version.place(mount, group)));
+        let mut places = Vec::from_iter(mounts.lines().filter_map(|mount| version.place(mount, controller, group)));
         if places.is_empty() {
-            places.push((usual_mount.to_owned(), Path::new(group.trim_start_matches('/'))));
+            places.push((usual_mount, Path::new(group.trim_start_matches('/'))));
         }
         // A group outside of the process' namespace has no parent that is mounted.
-        for (mount, group) in places.into_iter().filter(|(_, group)| !group.starts_with("..")) {
-            limits.extend(version.limit(&root.join(mount.trim_start_matches('/')), group));
+        for (mount, path) in places.into_iter().filter(|(_, path)| !path.starts_with("..")) {
+            groups.push(ControlGroup { version, mount: root.join(mount.trim_start_matches('/')), path: path.into() });
         }
     }
-    limits.into_iter().min()
+    groups
 }
 
 impl Version {
     /// The mount point of a line of `mountinfo`, and the path of `group` below it. `None` if it lacks the group.
-    fn place<'a>(self, mount: &str, group: &'a str) -> Option<(String, &'a Path)> {
+    fn place<'a>(self, mount: &str, controller: &str, group: &'a str) -> Option<(String, &'a Path)> {
         let (paths, file_system) = mount.split_once(" - ")?;
         let [kind, _, options] = file_system.split(' ').collect::<Vec<_>>()[..] else { return None };
-        let has_memory = match self {
-            Version::One => kind == "cgroup" && names_memory(options),
+        let has_controller = match self {
+            Version::One => kind == "cgroup" && lists(options, controller),
             Version::Two => kind == "cgroup2",
         };
         let mut paths = paths.split(' ').skip(3).map(|path| path.replace("\\040", " ").replace("\\134", "\\"));
         let below = Path::new(group).strip_prefix(paths.next()?).ok()?;
-        has_memory.then_some((paths.next()?, below))
+        has_controller.then_some((paths.next()?, below))
+    }
+}
+
+impl ControlGroup {
+    /// The text of a file in the group, and in each of its parents.
+    fn files(&self, name: &'static str) -> impl Iterator<Item = String> {
+        self.path.ancestors().map(move |path| read(&self.mount.join(path).join(name)))
     }
 
-    /// The least limit of a group and its parents.
-    fn limit(self, mount: &Path, group: &Path) -> Option<u64> {
-        let files = |name: &'static str| group.ancestors().map(move |group| read(&mount.join(group).join(name)));
-        let numbers = |name| files(name).filter_map(|text| text.trim().parse::<u64>().ok());
-        match self {
+    /// In cores.
+    fn cpu_quota(&self) -> Option<f64> {
+        let number = |text: &str| text.trim().parse::<u32>().ok().map(f64::from);
+        let cores = |(quota, period): (&str, &str)| Some(number(quota)? / number(period)?);
+        match self.version {
+            Version::One => {
+                let pairs = self.files("cpu.cfs_quota_us").zip(self.files("cpu.cfs_period_us"));
+                pairs.filter_map(|(quota, period)| cores((&quota, &period))).reduce(f64::min)
+            }
+            Version::Two => self.files("cpu.max").filter_map(|text| cores(text.split_once(' ')?)).reduce(f64::min),
+        }
+    }
+
+    fn memory_limit(&self) -> Option<u64> {
+        let numbers = |name| self.files(name).filter_map(|text| text.trim().parse::<u64>().ok());
+        match self.version {
             // The kernel's own result includes parents that are not mounted, and omits those without `use_hierarchy`.
-            Version::One => files("memory.stat")
+            Version::One => self
+                .files("memory.stat")
                 .find_map(|text| number_after(&text, "hierarchical_memory_limit "))
                 .or_else(|| numbers("memory.limit_in_bytes").min()),
             // Above `memory.high`, the kernel throttles the process until it nearly stands still.
@@ -70,8 +113,8 @@ impl Version {
     }
 }
 
-fn names_memory(list: &str) -> bool {
-    list.split(',').any(|name| name == "memory")
+fn lists(list: &str, controller: &str) -> bool {
+    list.split(',').any(|name| name == controller)
 }
 
 /// Empty if the file cannot be read.
@@ -92,14 +135,33 @@ fn kibibytes(file: &Path, name: &str) -> Option<u64> {
 mod tests {
     use super::*;
 
-    fn check(files: &[(&str, &str)], expected: Option<u64>) {
+    fn root_with(files: &[(&str, &str)]) -> tempfile::TempDir {
         let root = tempfile::tempdir().unwrap();
         for (name, text) in files {
             let path = root.path().join(name);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, text).unwrap();
         }
-        assert_eq!(limit_below(root.path()), expected, "{files:?}");
+        root
+    }
+
+    fn check(files: &[(&str, &str)], expected: Option<u64>) {
+        assert_eq!(limit_below(root_with(files).path()), expected, "{files:?}");
+    }
+
+    #[test]
+    fn the_cpu_quota_of_a_container_or_a_service_is_not_rounded() {
+        let period = ("sys/fs/cgroup/cpu/a/cpu.cfs_period_us", "100000\n");
+        for (group, quota, expected) in [
+            ("0::/", ("sys/fs/cgroup/cpu.max", "190000 100000\n"), Some(1.9)),
+            ("0::/", ("sys/fs/cgroup/cpu.max", "max 100000\n"), None),
+            ("0::/a/b", ("sys/fs/cgroup/a/cpu.max", "150000 100000\n"), Some(1.5)),
+            ("3:cpu,cpuacct:/a", ("sys/fs/cgroup/cpu/a/cpu.cfs_quota_us", "50000\n"), Some(0.5)),
+            ("3:cpu,cpuacct:/a", ("sys/fs/cgroup/cpu/a/cpu.cfs_quota_us", "-1\n"), None),
+        ] {
+            let root = root_with(&[("proc/self/cgroup", group), quota, period]);
+            assert_eq!(cpu_quota_below(root.path()), expected, "{group} {quota:?}");
+        }
     }
 
     #[test]

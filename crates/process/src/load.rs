@@ -15,9 +15,6 @@ use crate::{Process, stopped, task};
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The weight of a new reading. It smooths over about a minute.
 const WEIGHT: f64 = 1.0 / 30.0;
-/// A container's quota and period, in the file of cgroup v2 or the two of v1.
-const CPU_QUOTA_FILES: [&str; 3] =
-    ["/sys/fs/cgroup/cpu.max", "/sys/fs/cgroup/cpu/cpu.cfs_quota_us", "/sys/fs/cgroup/cpu/cpu.cfs_period_us"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Limit {
@@ -97,9 +94,7 @@ impl Process {
     /// Adds CPU, memory and the disk of `storage` to the load, and reads all sources until `stop` is true.
     pub fn measure_load(&self, role: &'static str, storage: Option<PathBuf>, stop: &watch::Receiver<bool>) {
         let load = self.load.clone();
-        let whole_cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        let quota = CPU_QUOTA_FILES.map(|file| std::fs::read_to_string(file).unwrap_or_default()).concat();
-        let cores = usable_cores(whole_cores as f64, &quota);
+        let cores = limits::usable_cores();
         load.add_time(Limit::Cpu, cores, || clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap_or_default());
         let memory = self.memory.clone();
         load.add(Limit::Memory, move || Some(memory.measured_bytes() as f64 / memory.plan().limit_bytes()? as f64));
@@ -127,22 +122,9 @@ impl Process {
     }
 }
 
-/// The standard library rounds a quota to `whole_cores`.
-fn usable_cores(whole_cores: f64, quota_and_period: &str) -> f64 {
-    let mut numbers = quota_and_period.split_whitespace().map_while(|word| word.parse::<u32>().ok()).map(f64::from);
-    let cores = numbers.next().zip(numbers.next()).map(|(quota, period)| quota / period);
-    cores.filter(|cores| *cores < whole_cores + 1.0).unwrap_or(whole_cores)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_cpu_limit_of_a_container_is_not_rounded() {
-        let quotas = ["190000 100000\n", "50000\n100000\n", "800000 100000\n", "max 100000\n", "-1\n100000\n", ""];
-        assert_eq!(quotas.map(|quota| usable_cores(1.0, quota).to_string()), ["1.9", "0.5", "1", "1", "1", "1"]);
-    }
 
     #[test]
     fn a_burst_hardly_shows_and_a_lasting_load_does() {
