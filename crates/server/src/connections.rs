@@ -61,10 +61,14 @@ impl ListenerMetrics {
     }
 }
 
-/// An extension of a request: the time since the last answer on its connection. A new connection counts from the last answer
-/// on any closed one, because some clients connect for each request.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Pause(pub Duration);
+/// An extension of a request: the time since an earlier answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pause {
+    /// Since the last answer on the same connection.
+    SameConnection(Duration),
+    /// Since the last answer on any closed connection, because some clients connect for each request.
+    NewConnection(Duration),
+}
 
 /// The connections of a listener.
 pub(crate) struct Connections {
@@ -204,8 +208,10 @@ impl Slot {
 
     /// To be called before the request is opened.
     pub(crate) fn pause(&self) -> Pause {
-        let answered_at = self.answered_at().or_else(|| *self.shared.closed_answer_at.lock());
-        Pause(answered_at.map_or(Duration::MAX, |at| at.elapsed()))
+        match self.answered_at() {
+            Some(at) => Pause::SameConnection(at.elapsed()),
+            None => Pause::NewConnection(self.shared.closed_answer_at.lock().map_or(Duration::MAX, |at| at.elapsed())),
+        }
     }
 
     fn answered_at(&self) -> Option<Instant> {
@@ -302,9 +308,10 @@ mod tests {
         drop(first.open_request());
         sleep(IDLE_MIN).await;
         let second = connections.admit().0;
-        assert_eq!([first.pause(), second.pause()], [Pause(IDLE_MIN), Pause(Duration::MAX)]);
+        assert_eq!(first.pause(), Pause::SameConnection(IDLE_MIN));
+        assert_eq!(second.pause(), Pause::NewConnection(Duration::MAX));
         drop(first);
-        assert_eq!(second.pause(), Pause(IDLE_MIN));
+        assert_eq!(second.pause(), Pause::NewConnection(IDLE_MIN));
     }
 
     #[tokio::test(start_paused = true)]

@@ -16,6 +16,8 @@ const _: () = assert!(PAUSE_MIN.as_millis() > 2 * HOLD_TIME_MAX.as_millis());
 
 /// Limits how far waiting can set a sender back. At five minutes, queries would no longer find its series.
 const LAG_MAX: DurationMs = DurationMs::mins(3);
+/// The same for a new connection without a pause. It can belong to one busy sender, or to one of many paced ones.
+const LAG_MAX_IN_DOUBT: DurationMs = DurationMs::mins(1);
 
 /// Who has sent a request, and how long after the last answer.
 pub(crate) struct Sender {
@@ -25,13 +27,18 @@ pub(crate) struct Sender {
 
 impl Sender {
     pub(crate) fn of(request: &Request) -> Sender {
-        let pause = request.extensions().get().copied().unwrap_or_default();
+        let pause = request.extensions().get().copied().unwrap_or(Pause::SameConnection(Duration::ZERO));
         Sender { client: Client::of(request.headers(), request.extensions()), pause }
     }
 
     /// `lag` is the age of the request's first sample.
     pub(crate) fn urgency(&self, lag: Option<DurationMs>) -> Urgency {
-        if self.pause.0 < PAUSE_MIN || lag >= Some(LAG_MAX) { Urgency::Urgent } else { Urgency::CanWait }
+        let lag_max = match self.pause {
+            Pause::SameConnection(pause) if pause < PAUSE_MIN => return Urgency::Urgent,
+            Pause::NewConnection(pause) if pause < PAUSE_MIN => LAG_MAX_IN_DOUBT,
+            Pause::SameConnection(_) | Pause::NewConnection(_) => LAG_MAX,
+        };
+        if lag >= Some(lag_max) { Urgency::Urgent } else { Urgency::CanWait }
     }
 }
 
@@ -51,11 +58,18 @@ mod tests {
 
     #[test]
     fn only_current_samples_after_a_pause_can_wait() {
-        for (pause_ms, lag_s, expected) in
-            [(1000, 10, Urgency::CanWait), (450, 10, Urgency::Urgent), (1000, 180, Urgency::Urgent)]
-        {
+        let same = |ms| Pause::SameConnection(Duration::from_millis(ms));
+        let new = |ms| Pause::NewConnection(Duration::from_millis(ms));
+        for (pause, lag_s, expected) in [
+            (same(1000), 170, Urgency::CanWait),
+            (same(1000), 180, Urgency::Urgent),
+            (same(450), 10, Urgency::Urgent),
+            (new(1000), 170, Urgency::CanWait),
+            (new(450), 50, Urgency::CanWait),
+            (new(450), 60, Urgency::Urgent),
+        ] {
             let mut request = Request::default();
-            request.extensions_mut().insert(Pause(Duration::from_millis(pause_ms)));
+            request.extensions_mut().insert(pause);
             assert_eq!(Sender::of(&request).urgency(Some(DurationMs::secs(lag_s))), expected);
         }
     }
