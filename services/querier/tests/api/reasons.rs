@@ -306,6 +306,23 @@ async fn each_reason_has_its_sentence_and_its_corrections() {
 }
 
 #[tokio::test]
+async fn an_offered_join_keeps_the_series_that_have_more_labels() {
+    let stored = store(&[
+        r#"busy{job="j", instance="a"} 1x90"#,
+        r#"busy{job="j", instance="b", zone="eu"} 1x90"#,
+        r#"busy{job="j", instance="c", zone="eu"} 1x90"#,
+    ]);
+    let (address, _) = start_with(stored, ApiOptions::default()).await;
+    for (query, text) in [("busy / sum(busy)", "Match on no label"), ("sum by (job) (busy) / busy", "Match on job")] {
+        let found = reasons(address, query).await;
+        let fix = &found[0]["fixes"][0];
+        assert_eq!(fix["text"], text);
+        let form = format!("time={NOW}&query={}", harness::percent(fix["expression"].as_str().unwrap()));
+        assert_eq!(post(address, "query", &form).await["data"]["result"].as_array().unwrap().len(), 3, "{fix}");
+    }
+}
+
+#[tokio::test]
 async fn a_limit_makes_the_reason_unknown() {
     let query_limits = promql_engine::Limits { samples_max: 3, ..Default::default() };
     let (limited, _) = start_with(shop(), ApiOptions { query_limits, ..ApiOptions::default() }).await;

@@ -179,45 +179,45 @@ impl Search<'_> {
         let verdict = if is_absence { self.absent() } else { Verdict::Fault };
         let mut finding = Finding::new("noPartner", verdict, part, text);
         if verdict != Verdict::Well {
-            finding.fixes.extend(self.ignoring(&differing, binary, relaxed, at).await);
+            let candidates = corrected_matchings(binary, &left, &differing);
+            finding.fixes.extend(self.best_matching(candidates, binary, &relaxed, at).await);
         }
         Ok(Some(finding))
     }
 
-    /// Offers to match without the `differing` labels, with the first cardinality that works.
-    async fn ignoring(
+    /// Offers the first of the `candidates` with which the join returns the most series.
+    async fn best_matching(
         &mut self,
-        differing: &[String],
+        candidates: Vec<(String, VectorMatching)>,
         binary: &Binary,
-        relaxed: Binary,
+        relaxed: &Binary,
         at: TimestampMs,
     ) -> Option<Fix> {
-        let mut matching = binary.matching.clone().unwrap_or_default();
-        let text = if matching.on {
-            matching.labels.retain(|label| !differing.contains(label));
-            // `on ()` would pair series that have nothing in common.
-            matching.labels.first()?;
-            format!("Match on {}", matching.labels.join(", "))
-        } else {
-            matching.labels.extend_from_slice(differing);
-            format!("Match without {}", differing.join(", "))
-        };
-        let cardinalities = match matching.cardinality {
-            Cardinality::OneToOne => vec![Cardinality::OneToOne, Cardinality::ManyToOne, Cardinality::OneToMany],
-            given => vec![given],
-        };
-        for cardinality in cardinalities {
-            let matching = Some(VectorMatching { cardinality, ..matching.clone() });
-            let joined = node(ExprKind::Binary(Binary { matching: matching.clone(), ..relaxed.clone() }));
-            if self.has_series(&joined, at).await.unwrap_or(false) {
-                let [lhs, rhs] = [0.0; 2].map(|value| Box::new(number(value)));
-                let operator = Binary { op: binary.op, lhs, rhs, matching, return_bool: binary.return_bool };
-                let operator = node(ExprKind::Binary(operator)).to_string();
-                let between = Pos { start: binary.lhs.pos.end, end: binary.rhs.pos.start };
-                return self.editing(text, between, operator.trim_matches('0')).await;
+        let mut best = None;
+        let mut best_count = 0;
+        for (text, matching) in candidates {
+            let cardinalities = match matching.cardinality {
+                Cardinality::OneToOne => vec![Cardinality::OneToOne, Cardinality::ManyToOne, Cardinality::OneToMany],
+                given => vec![given],
+            };
+            for cardinality in cardinalities {
+                let matching = Some(VectorMatching { cardinality, ..matching.clone() });
+                let joined = node(ExprKind::Binary(Binary { matching: matching.clone(), ..relaxed.clone() }));
+                // A join with the wrong cardinality fails.
+                let Ok(found) = self.series(&joined, at).await else { continue };
+                if found.samples.len() > best_count {
+                    best_count = found.samples.len();
+                    best = Some((text, matching));
+                }
+                break;
             }
         }
-        None
+        let (text, matching) = best?;
+        let [lhs, rhs] = [0.0; 2].map(|value| Box::new(number(value)));
+        let operator = Binary { op: binary.op, lhs, rhs, matching, return_bool: binary.return_bool };
+        let operator = node(ExprKind::Binary(operator)).to_string();
+        let between = Pos { start: binary.lhs.pos.end, end: binary.rhs.pos.start };
+        self.editing(text, between, operator.trim_matches('0')).await
     }
 
     /// `None` if a side is empty.
@@ -227,6 +227,27 @@ impl Search<'_> {
         let matching = binary.matching.clone().unwrap_or_default();
         Ok(self.inquiry.compute(move || pair(&left.samples, &right.samples, &matching)).await?)
     }
+}
+
+/// Matchings that pair the series `example` with one that differs in the labels `differing`, each with the text of its fix.
+fn corrected_matchings(binary: &Binary, example: &Labels, differing: &[String]) -> Vec<(String, VectorMatching)> {
+    let given = binary.matching.clone().unwrap_or_default();
+    let mut shared = match given.on {
+        true => given.labels.clone(),
+        false => example.iter().map(|label| label.name.to_owned()).collect(),
+    };
+    shared.retain(|label| !differing.contains(label) && !given.include.contains(label));
+    let names = if shared.is_empty() { "no label".to_owned() } else { shared.join(", ") };
+    let on = VectorMatching { on: true, labels: shared, ..given.clone() };
+    let text = format!("Match on {names}");
+    if given.on {
+        // The user has named labels, and `on ()` would pair series that share none of them.
+        return if on.labels.is_empty() { Vec::new() } else { vec![(text, on)] };
+    }
+    // `ignoring` drops the series that have more labels than the example, and `on` keeps them.
+    let mut ignoring = given;
+    ignoring.labels.extend_from_slice(differing);
+    vec![(format!("Match without {}", differing.join(", ")), ignoring), (text, on)]
 }
 
 /// One alternative is enough, so the other may lack series.
