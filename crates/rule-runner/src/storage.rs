@@ -145,7 +145,8 @@ impl Storage for EvaluatorStorage {
     fn why_empty<'a>(&'a self, rule: &'a RuleDefinition, at: TimestampMs) -> BoxFuture<'a, Vec<Reason>> {
         let deadline = Instant::now() + self.options.timeout.min(DIAGNOSIS_TIMEOUT);
         let inquiry = Inquiry::new(&self.evaluator, &self.tenant, self.params(at), deadline);
-        let query = EmptyQuery { expr: &rule.expr, text: &rule.query, at, may_be_empty: rule.may_be_empty() };
+        let may_be_empty = rule.may_be_empty();
+        let query = EmptyQuery { expr: &rule.expr, text: &rule.query, at, may_be_empty, alert_names: &[] };
         async move { inquiry.why_empty(query).await }.boxed()
     }
 

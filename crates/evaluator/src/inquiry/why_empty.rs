@@ -44,6 +44,8 @@ pub struct EmptyQuery<'a> {
     pub at: TimestampMs,
     /// Whether missing series are no fault.
     pub may_be_empty: bool,
+    /// The distinct names of all alerting rules. Empty if the caller does not know them all.
+    pub alert_names: &'a [String],
 }
 
 #[derive(Clone, Copy, PartialEq)]

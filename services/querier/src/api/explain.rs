@@ -6,6 +6,7 @@
 
 mod execution;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use evaluator::{EmptyQuery, QueryOutcome};
@@ -82,7 +83,19 @@ async fn why_empty(
     let view = View::of(api, form)?;
     let inquiry = reasons::inquiry(api, form, &view, &view.evaluator(&query::evaluator(api, form)?), deadline)?;
     let text = String::from_utf8_lossy(form.get("query"));
-    Ok(reasons::as_json(&inquiry.why_empty(EmptyQuery { expr, text: &text, at, may_be_empty: false }).await))
+    let names = if text.contains("alertname") { alert_names(api, form, deadline).await } else { None };
+    let names = names.unwrap_or_default();
+    let query = EmptyQuery { expr, text: &text, at, may_be_empty: false, alert_names: &names };
+    Ok(reasons::as_json(&inquiry.why_empty(query).await))
+}
+
+/// The names of the caller's alerting rules. `None` unless all rulers respond.
+async fn alert_names(api: &Api, form: &Form, deadline: Instant) -> Option<Vec<String>> {
+    let status = api.sources.rules.as_ref()?.status(form.caller.tenants());
+    let status = tokio::time::timeout_at(deadline, status).await.ok().filter(|status| status.warnings.is_empty())?;
+    let rules = status.value.iter().flat_map(|status| &status.groups).flat_map(|group| &group.rules);
+    let names = BTreeSet::from_iter(rules.filter(|rule| rule.alerting.is_some()).map(|rule| &rule.name));
+    Some(names.into_iter().cloned().collect())
 }
 
 /// A store that counts the series that each node returns.

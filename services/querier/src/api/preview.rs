@@ -187,7 +187,8 @@ impl Run<'_> {
         let mut all = Vec::new();
         for (index, outcome) in outcomes {
             let rule = &self.group.rules[*index];
-            let query = EmptyQuery { expr: &rule.expr, text: &rule.query, at, may_be_empty: rule.may_be_empty() };
+            let may_be_empty = rule.may_be_empty();
+            let query = EmptyQuery { expr: &rule.expr, text: &rule.query, at, may_be_empty, alert_names: &[] };
             let is_empty = !outcome.was_active && outcome.failures == 0;
             let reasons = if is_empty { inquiry.why_empty(query).await } else { Vec::new() };
             self.memory.keep(reasons::json_bytes(&reasons) as u64)?;

@@ -10,8 +10,9 @@ use querier::ApiOptions;
 use serde_json::{Value, json};
 
 use crate::global_view::store;
+use crate::sources::FakeProcess;
 use crate::store::MemoryStore;
-use crate::{client, start_with};
+use crate::{client, start_process, start_with};
 
 /// The time of the queries. Series have a sample every 10 s.
 const NOW: u32 = 900;
@@ -320,6 +321,23 @@ async fn an_offered_join_keeps_the_series_that_have_more_labels() {
         let form = format!("time={NOW}&query={}", harness::percent(fix["expression"].as_str().unwrap()));
         assert_eq!(post(address, "query", &form).await["data"]["result"].as_array().unwrap().len(), 3, "{fix}");
     }
+}
+
+#[tokio::test]
+async fn a_mistyped_alertname_is_a_fault_and_a_quiet_alert_is_none() {
+    let file = "groups: [{name: g, rules: [{alert: HostDown, expr: m}, {alert: HostsDown, expr: m}]}]";
+    let group = rules::load("r.yml", file, &rules::LoadOptions::default()).unwrap().groups.remove(0);
+    let process = FakeProcess { groups: vec![rules::Group::new(group.into()).status().into()], ..Default::default() };
+    let of_sender = store(&[r#"ALERTS{alertname="PostDown"} 1x9"#]);
+    let (address, _) = start_process(of_sender, ApiOptions::default(), process).await;
+    for name in ["HostDown", "PostDown", "Unrelated"] {
+        let found = reasons(address, &format!(r#"ALERTS{{alertname="{name}"}}"#)).await;
+        assert_eq!(found[0]["kind"], "noAlerts", "{name}");
+    }
+    let found = reasons(address, r#"ALERTS{alertname="HostDwn"}"#).await;
+    assert_eq!(found[0]["allIsWell"], false);
+    assert_eq!(found[0]["text"], "No alerting rule here has the name HostDwn. Nearest names: HostDown, HostsDown.");
+    assert_eq!(found[0]["fixes"][0]["expression"], r#"ALERTS{alertname="HostDown"}"#);
 }
 
 #[tokio::test]

@@ -77,6 +77,9 @@ impl Search<'_> {
     pub(super) async fn of_selector(&mut self, part: &Expr, at: TimestampMs) -> Findings {
         let used = self.use_of(part, at)?;
         if reads_alerts(used.selector) {
+            if let Some(finding) = self.of_mistyped_alert(used).await {
+                return Ok(vec![finding]);
+            }
             let text = format!("All is well: no alert matches {}.", used.text());
             return Ok(vec![Finding::new("noAlerts", Verdict::Well, part, text)]);
         }
@@ -120,6 +123,28 @@ impl Search<'_> {
         };
         let end = self.modified_time(at, selector.at, selector.offset.as_ref())?;
         Ok(Use { part, selector, range, window: range.unwrap_or(self.inquiry.params.lookback), at, end })
+    }
+
+    /// A finding if no rule has the selected `alertname`, and a rule has a similar one.
+    async fn of_mistyped_alert(&mut self, used: Use<'_>) -> Option<Finding> {
+        let matchers = &used.selector.matchers;
+        let index = matchers.iter().position(|m| m.name() == "alertname" && m.op() == MatchOp::Equal)?;
+        let name = matchers[index].value();
+        if self.query.alert_names.iter().any(|known| known == name) {
+            return None;
+        }
+        let names = self.similar(name, self.query.alert_names.to_vec()).await;
+        // Senders write the alerts of their own rules.
+        if names.is_empty() || self.newest(used, SEARCHES[2]).await.ok()?.is_some() {
+            return None;
+        }
+        let text = format!("No alerting rule here has the name {name}.{}", nearest("Nearest names", &names));
+        let mut finding = Finding::new("noValue", self.absent(), used.part, text);
+        for name in &names {
+            let corrected = used.changing(index, Some(Matcher::equal("alertname", name))).to_string();
+            finding.fixes.extend(self.editing(format!("Use {name}"), used.part.pos, &corrected).await);
+        }
+        Some(finding)
     }
 
     /// A series that counts errors exists only after the first one. If series of successes exist, the other matchers are correct.
