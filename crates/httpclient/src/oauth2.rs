@@ -135,7 +135,13 @@ impl Tokens {
         let mut headers = HeaderMap::new();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"));
         match credentials {
-            Credentials::InBody => form.extend([("client_id", client_id.as_str()), ("client_secret", secret)]),
+            Credentials::InBody => {
+                form.insert("client_id", client_id);
+                // As in Go. A server may take an empty secret for a wrong one.
+                if !secret.is_empty() {
+                    form.insert("client_secret", secret);
+                }
+            }
             Credentials::InHeader => {
                 let pair = format!("{}:{}", escape_query(client_id), escape_query(secret));
                 let basic = format!("Basic {}", base64(pair.as_bytes()));

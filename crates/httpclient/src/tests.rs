@@ -358,9 +358,10 @@ async fn oauth_site(accepts_header: bool, expires_in: u32) -> u16 {
             let basic = "Authorization: Basic aWQlM0E6c2VjcmV0"; // id%3A:secret
             let in_body = "client_id=id%3A&client_secret=secret&grant_type=client_credentials&scope=a+b";
             let is_known = if accepts_header { request.contains(basic) } else { request.contains(in_body) };
+            let is_public = request.contains("client_id=public&grant_type=");
             let (status, body) = match request.starts_with("POST /token") {
                 true if count > 0 && request.starts_with("POST /token/once ") => ("503 Unavailable", String::new()),
-                true if is_known => {
+                true if is_known || is_public => {
                     count += 1;
                     let token =
                         format!(r#"{{"access_token":"t{count}","token_type":"bearer","expires_in":{expires_in}}}"#);
@@ -398,6 +399,13 @@ async fn tokens_of_an_oauth_server_are_sent_until_they_expire() {
         let refused = get(&self::client(&oauth("wrong")), &url).await.unwrap_err();
         assert_eq!(refused, "oauth2: cannot fetch token: 401 Unauthorized\nResponse: who?");
     }
+}
+
+#[tokio::test]
+async fn an_oauth_client_without_a_secret_sends_none() {
+    let site = format!("http://127.0.0.1:{}", oauth_site(false, 3600).await);
+    let client = client(&format!("oauth2: {{client_id: public, scopes: [a, b], token_url: '{site}/token'}}"));
+    assert!(get(&client, &format!("{site}/metrics")).await.unwrap().contains("Bearer t1"));
 }
 
 #[tokio::test]
