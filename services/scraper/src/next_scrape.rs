@@ -27,6 +27,9 @@ pub(crate) const WAITERS_MAX: usize = 8;
 /// a line has at most [`limits::QUOTE_BYTES_MAX`].
 const LINES_MAX: u64 = 500;
 
+/// Hides the values of variables in a text, and bounds its length.
+type Quote<'a> = &'a dyn Fn(&str) -> String;
+
 /// A scrape after its write.
 #[derive(Clone)]
 pub(crate) struct FinishedScrape {
@@ -60,17 +63,20 @@ pub(crate) async fn wait(scrape_loop: Arc<ScrapeLoop>, search: String) -> Result
         waiters.push(sender);
     }
     let scrape_url = scrape_loop.target.url.clone();
+    let health = scrape_loop.shared.health.clone();
     // The sender ends with the loop.
     drop(scrape_loop);
     let finished = finished.await.map_err(|_| Unanswered("the target has changed or moved; try again".to_owned()))?;
     let explained = tokio::task::spawn_blocking(move || {
         let _permit = permit;
-        NextScrape { scrape_url, ..explain(&finished, &search) }
+        // Masks first, because a cut secret would not be recognised.
+        let quote = |text: &str| limits::quote(&health.masked(text)).into_owned();
+        NextScrape { scrape_url, ..explain(&finished, &search, &quote) }
     });
     explained.await.map_err(|error| Unanswered(error.to_string()))
 }
 
-fn explain(finished: &FinishedScrape, search: &str) -> NextScrape {
+fn explain(finished: &FinishedScrape, search: &str, quote: Quote<'_>) -> NextScrape {
     let FinishedScrape { scrape, at, error, written } = finished;
     let write_error = written.is_none().then(|| "the samples could not be written; see the log".to_owned());
     let rejections = written.iter().flat_map(|written| &written.rejections);
@@ -97,7 +103,7 @@ fn explain(finished: &FinishedScrape, search: &str) -> NextScrape {
             Ok(Some(_)) => continue,
             Ok(None) => return answer,
             Err(error) => {
-                let line = new_line(error.line, line_of(body, error.line), Fate::Invalid);
+                let line = new_line(error.line, line_of(body, error.line), Fate::Invalid, quote);
                 // Whatever the search, because no later line was read.
                 *answer.counts.entry(Fate::Invalid).or_default() += 1;
                 answer.lines.push(ScrapedLine { error: Some(quote(&error.to_string())), ..line });
@@ -118,10 +124,10 @@ fn explain(finished: &FinishedScrape, search: &str) -> NextScrape {
         if !count(&mut answer.counts, fate) {
             continue;
         }
-        let mut line = new_line(number, text, fate);
+        let mut line = new_line(number, text, fate, quote);
         match labels {
             Ok(Some(labels)) => line.series = Some(quote(&labels.to_string())),
-            Ok(None) => line.rule = dropping_rule(scrape, &exposed),
+            Ok(None) => line.rule = dropping_rule(scrape, &exposed, quote),
             Err(error) => line.error = Some(quote(&error.to_string())),
         }
         line.reason = fates.refused.get(&sample_line).copied();
@@ -174,12 +180,12 @@ fn count(counts: &mut BTreeMap<Fate, u64>, fate: Fate) -> bool {
     *count <= LINES_MAX
 }
 
-fn new_line(number: usize, text: &[u8], fate: Fate) -> ScrapedLine {
+fn new_line(number: usize, text: &[u8], fate: Fate, quote: Quote<'_>) -> ScrapedLine {
     let text = quote(&String::from_utf8_lossy(text));
     ScrapedLine { number, text, fate, series: None, rule: None, reason: None, error: None }
 }
 
-fn dropping_rule(scrape: &Scrape, exposed: &LabelsScratch) -> Option<DroppingRule> {
+fn dropping_rule(scrape: &Scrape, exposed: &LabelsScratch, quote: Quote<'_>) -> Option<DroppingRule> {
     let index = scrape.rules.dropping_rule(exposed)?;
     let rule = &scrape.rules.job.metric_relabel[index];
     let condition = match rule.action() {
@@ -188,8 +194,4 @@ fn dropping_rule(scrape: &Scrape, exposed: &LabelsScratch) -> Option<DroppingRul
     };
     let text = format!("{} {} {condition}", rule.action().as_str(), rule.source_labels().join(", "));
     Some(DroppingRule { index, text: quote(&text) })
-}
-
-fn quote(text: &str) -> String {
-    limits::quote(text).into_owned()
 }

@@ -11,6 +11,8 @@ use crate::room::NoRoom;
 
 /// How much of a response the status of a target repeats.
 const QUOTE_BYTES_MAX: usize = 256;
+/// How much of a response is masked before the quote is cut from it, because a cut secret would not be recognised.
+const MASKED_BYTES_MAX: usize = 8 << 10;
 
 /// An error that every scrape of a target gets, without a request.
 pub(crate) type ForcedError = (ErrorKind, Arc<str>);
@@ -39,7 +41,7 @@ pub(crate) enum ScrapeError {
 
 impl ScrapeError {
     /// `body` is the response as it was parsed.
-    pub(crate) fn details(&self, body: &[u8]) -> ScrapeDetails {
+    pub(crate) fn details(&self, body: &[u8], health: &health::Registry) -> ScrapeDetails {
         let kind = self.kind(body);
         let line = match self {
             ScrapeError::Read(ReadError::Parse(error) | ReadError::Lines(LinesError::Parse(error)))
@@ -57,11 +59,12 @@ impl ScrapeError {
             _ => &[],
         };
         let quoted = quoted.trim_ascii();
-        let quote = String::from_utf8_lossy(&quoted[..quoted.len().min(QUOTE_BYTES_MAX)]);
+        let masked = health.masked(&String::from_utf8_lossy(&quoted[..quoted.len().min(MASKED_BYTES_MAX)]));
+        let quote = &masked[..masked.floor_char_boundary(QUOTE_BYTES_MAX)];
         ScrapeDetails {
             last_error_kind: Some(kind),
             last_error_line: line,
-            last_response: (!quote.is_empty()).then(|| quote.into_owned()),
+            last_response: (!quote.is_empty()).then(|| quote.to_owned()),
             refused_samples: Vec::new(),
         }
     }

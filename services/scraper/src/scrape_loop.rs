@@ -497,7 +497,7 @@ impl ScrapeLoop {
             }
         }
         let last_error = self.last_error(error);
-        let mut details = error.as_ref().map(|error| error.details(body)).unwrap_or_default();
+        let mut details = error.as_ref().map(|error| error.details(body, &self.shared.health)).unwrap_or_default();
         let kind = details.last_error_kind;
         let kind_before = {
             let mut status = self.status.lock();

@@ -76,6 +76,17 @@ async fn an_error_has_a_kind_and_quotes_the_response() {
 }
 
 #[tokio::test]
+async fn a_quoted_response_hides_a_variable_that_is_longer_than_the_quote() {
+    let server = TestServer::start(|_| Reply::text(format!("bad-token {}\n", "secret".repeat(200)))).await;
+    let fixture = ScraperFixture::idle();
+    fixture.process.health.mask_with(|text| text.replace(&"secret".repeat(200), "%{TOKEN}"));
+    fixture.apply(&job("", &[&server.address])).await;
+    let found = details(&fixture, "a quote", |details| details.last_response.is_some()).await;
+    assert_eq!(found.last_response.unwrap(), "bad-token %{TOKEN}");
+    assert_eq!(next_scrape(&fixture, "").await.lines[0].text, "bad-token %{TOKEN}");
+}
+
+#[tokio::test]
 async fn a_closed_port_is_told_from_a_closed_proxy() {
     // Bound, but not listening.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
