@@ -270,7 +270,12 @@ impl ActiveConfig {
         }
         self.refusals.replace(refused_objects);
         let now = clock::now();
-        let texts = self.report_without_effect(&config, refused_entries);
+        let mut texts = self.report_without_effect(&config, refused_entries);
+        if let Some(name) = self.source.unexpanded_variable() {
+            warn!(variable = name, "a variable of the configuration is not replaced without --config.expand-env");
+            // It raises no alert, because a file of Prometheus may mean the text as written.
+            texts.push((Severity::Info, format!("%{{{name}}} is not replaced without --config.expand-env.")));
+        }
         let notice =
             |(severity, text): (Severity, String)| Notice { text: config.mask.apply(&text), since: now, severity };
         let notices = texts.into_iter().map(notice).collect();

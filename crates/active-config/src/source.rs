@@ -1,5 +1,6 @@
 //! Reads `prometheus.yml` and the files that it names.
 
+use std::cell::OnceCell;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -41,22 +42,44 @@ impl Source {
 
     /// The error has file, line and column.
     pub(crate) fn load(&self) -> Result<Config, LoadError> {
-        self.load_with(&files)
+        self.load_with(&files, self.lookup())
     }
 
     /// The patterns of other files in the file, whether those are valid or not. `None` if the file itself is invalid.
     pub(crate) fn patterns(&self) -> Option<Vec<String>> {
-        let config = self.load_with(&|_| Vec::new()).ok()?;
+        let config = self.load_with(&|_| Vec::new(), self.lookup()).ok()?;
         Some([config.rule_files, config.scrape_config_files].concat())
     }
 
-    fn load_with(&self, glob: &dyn Fn(&str) -> Vec<String>) -> Result<Config, LoadError> {
+    /// The name in the first `%{NAME}` that stays as written because `--config.expand-env` is off.
+    pub(crate) fn unexpanded_variable(&self) -> Option<String> {
+        if self.expanded_variable.is_some() {
+            return None;
+        }
+        let first = OnceCell::new();
+        let record = |name: &str| -> Option<String> {
+            first.get_or_init(|| name.to_owned());
+            None
+        };
+        self.load_with(&files, Some(&record)).err()?;
+        first.into_inner()
+    }
+
+    fn lookup(&self) -> Option<Lookup<'_>> {
+        self.expanded_variable.as_ref().map(|lookup| lookup as Lookup<'_>)
+    }
+
+    fn load_with(
+        &self,
+        glob: &dyn Fn(&str) -> Vec<String>,
+        expanded_variable: Option<Lookup<'_>>,
+    ) -> Result<Config, LoadError> {
         let directory = std::env::current_dir().unwrap_or_default();
         let access = FileAccess {
             read: &|path| config::text_of(std::fs::read(path)?),
             glob,
             variable: &self.variable,
-            expanded_variable: self.expanded_variable.as_ref().map(|lookup| lookup as Lookup<'_>),
+            expanded_variable,
             working_directory: &directory.to_string_lossy(),
         };
         let retention_time = self.retention;

@@ -1,5 +1,6 @@
 //! `check config`: validates a configuration and the files that it names.
 
+use std::cell::OnceCell;
 use std::io;
 use std::path::Path;
 
@@ -63,6 +64,12 @@ pub fn run(
             }
             checked.map_err(|error| config.mask.apply(&error))
         });
+        if checked.is_ok()
+            && !checks.expands_variables
+            && let Some(name) = first_variable(file, checks.syntax_only)
+        {
+            warnings.push(format!("%{{{name}}} is not replaced without --config.expand-env"));
+        }
         warnings.iter().try_for_each(|warning| writeln!(console.out, "  WARNING: {warning}"))?;
         let named = match checked {
             Ok(named) => {
@@ -165,6 +172,17 @@ pub(crate) fn load(
         LoadError::Read { file, source } => format!("open {file}: {}", files::reason(source)),
         _ => e.prometheus_text(),
     })
+}
+
+/// The name in the first `%{NAME}` of a configuration.
+fn first_variable(file: &str, syntax_only: bool) -> Option<String> {
+    let first = OnceCell::new();
+    let record = |name: &str| -> Option<String> {
+        first.get_or_init(|| name.to_owned());
+        None
+    };
+    load(file, syntax_only, &|_| None, Some(&record)).err()?;
+    first.into_inner()
 }
 
 /// The rule files that exist. A name without a pattern must exist.

@@ -326,6 +326,14 @@ fn web_configurations_are_checked() {
 }
 
 #[test]
+fn a_variable_without_its_flag_gets_a_warning() {
+    let folder = Folder::with(&[("a.yml", "global: {external_labels: {site: '%{SITE}'}}")]);
+    let (outcome, out, _) = check_config(&folder, "a.yml", false);
+    assert_eq!(outcome, Outcome::Good);
+    assert!(out.contains("  WARNING: %{SITE} is not replaced without --config.expand-env\n"), "{out}");
+}
+
+#[test]
 fn checks_warn_of_what_has_no_effect() {
     let rules = format!("{RULES}---\n{RULES}");
     let folder = Folder::with(&[("a.yml", "rule_files: [r.yml]\nruntime: {gogc: 50}"), ("r.yml", &rules)]);

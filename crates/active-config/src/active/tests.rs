@@ -78,6 +78,17 @@ async fn a_change_that_needs_a_restart_is_reported_until_it_is_reverted() {
 }
 
 #[tokio::test]
+async fn a_variable_without_its_flag_is_reported() {
+    let folder = tempfile::tempdir().unwrap();
+    let text = "# %{COMMENT}\nglobal: {external_labels: {site: '%{SITE}'}}";
+    let (active, _stop) = start(source(folder.path()), text, Reloaders::default()).await;
+    assert_eq!(active.last_reload().notices[0].text, "%{SITE} is not replaced without --config.expand-env.");
+    let expanding = Source { expanded_variable: Some(|_| Some("eu".to_owned())), ..source(folder.path()) };
+    let (active, _stop) = start(expanding, text, Reloaders::default()).await;
+    assert!(active.last_reload().notices.is_empty());
+}
+
+#[tokio::test]
 async fn a_missing_mechanism_of_discovery_is_a_warning() {
     let folder = tempfile::tempdir().unwrap();
     let text = "scrape_configs: [{job_name: a, aws_sd_configs: [{role: rds}], nomad_sd_configs: [{}]}]";
