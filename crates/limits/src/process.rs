@@ -48,7 +48,7 @@ fn control_groups(root: &Path, controller: &str) -> Vec<ControlGroup> {
     for line in read(&root.join("proc/self/cgroup")).lines() {
         let (version, usual_mount, group) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
             [_, "", group] => (Version::Two, "/sys/fs/cgroup".to_owned(), group),
-            [_, names, group] if lists(names, controller) => {
+            [_, names, group] if has_controller(names, controller) => {
                 (Version::One, format!("/sys/fs/cgroup/{controller}"), group)
             }
             _ => continue,
@@ -70,13 +70,13 @@ impl Version {
     fn place<'a>(self, mount: &str, controller: &str, group: &'a str) -> Option<(String, &'a Path)> {
         let (paths, file_system) = mount.split_once(" - ")?;
         let [kind, _, options] = file_system.split(' ').collect::<Vec<_>>()[..] else { return None };
-        let has_controller = match self {
-            Version::One => kind == "cgroup" && lists(options, controller),
+        let is_wanted = match self {
+            Version::One => kind == "cgroup" && has_controller(options, controller),
             Version::Two => kind == "cgroup2",
         };
         let mut paths = paths.split(' ').skip(3).map(|path| path.replace("\\040", " ").replace("\\134", "\\"));
         let below = Path::new(group).strip_prefix(paths.next()?).ok()?;
-        has_controller.then_some((paths.next()?, below))
+        is_wanted.then_some((paths.next()?, below))
     }
 }
 
@@ -113,7 +113,7 @@ impl ControlGroup {
     }
 }
 
-fn lists(list: &str, controller: &str) -> bool {
+fn has_controller(list: &str, controller: &str) -> bool {
     list.split(',').any(|name| name == controller)
 }
 

@@ -16,8 +16,8 @@ const _: () = assert!(PAUSE_MIN.as_millis() > 2 * HOLD_TIME_MAX.as_millis());
 
 /// Limits how far waiting can set a sender back. At five minutes, queries would no longer find its series.
 const LAG_MAX: DurationMs = DurationMs::mins(3);
-/// The same for a new connection without a pause. It can belong to one busy sender, or to one of many paced ones.
-const LAG_MAX_IN_DOUBT: DurationMs = DurationMs::mins(1);
+/// A new connection without a pause can belong to one busy sender, or to one of many paced ones.
+const NEW_CONNECTION_LAG_MAX: DurationMs = DurationMs::mins(1);
 
 /// Who has sent a request, and how long after the last answer.
 pub(crate) struct Sender {
@@ -35,7 +35,7 @@ impl Sender {
     pub(crate) fn urgency(&self, lag: Option<DurationMs>) -> Urgency {
         let lag_max = match self.pause {
             Pause::SameConnection(pause) if pause < PAUSE_MIN => return Urgency::Urgent,
-            Pause::NewConnection(pause) if pause < PAUSE_MIN => LAG_MAX_IN_DOUBT,
+            Pause::NewConnection(pause) if pause < PAUSE_MIN => NEW_CONNECTION_LAG_MAX,
             Pause::SameConnection(_) | Pause::NewConnection(_) => LAG_MAX,
         };
         if lag >= Some(lag_max) { Urgency::Urgent } else { Urgency::CanWait }
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_current_samples_after_a_pause_can_wait() {
+    fn old_samples_and_busy_connections_do_not_wait() {
         let same = |ms| Pause::SameConnection(Duration::from_millis(ms));
         let new = |ms| Pause::NewConnection(Duration::from_millis(ms));
         for (pause, lag_s, expected) in [

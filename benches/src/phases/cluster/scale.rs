@@ -25,8 +25,8 @@ const HOUR_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 24 * HOUR_MS;
 /// The distance of samples before the last hour.
 const OLD_STEP_MS: i64 = 300_000;
-/// A day has at least this many ranges that can be closed.
-const CLOSED_RANGES: usize = 10;
+const RANGE_MS: i64 = 2 * HOUR_MS;
+const PANEL_STEPS: i64 = 240;
 /// How long idling, writes and rules are measured.
 const DURATION: Duration = Duration::from_secs(10);
 
@@ -101,7 +101,8 @@ fn start(processes: &mut Processes, groups: usize) -> Result<()> {
         std::fs::write(&node.config_file, &config)?;
         process.signal(Signal::Hup)?;
     }
-    let blocks = (CLOSED_RANGES * groups) as f64;
+    let ranges = (end_ms - HOUR_MS * 3 / 2) / RANGE_MS - (end_ms - DAY_MS) / RANGE_MS;
+    let blocks = ranges as f64 * groups as f64;
     wait::until("the store has the blocks", PATIENCE, || {
         Ok((total(processes, "store", "narthex_store_blocks")? >= blocks).then_some(()))
     })?;
@@ -170,13 +171,13 @@ fn send_paced(processes: &Processes, tenants: usize, size: usize, interval: Dura
 /// Six at a time, as a browser asks.
 fn ask_panels(processes: &Processes, range_ms: i64) -> Result<f64> {
     let address = processes.query_address();
-    let range = api::Range { start_ms: now_ms() - range_ms, end_ms: now_ms(), step_ms: range_ms / 240 };
+    let range = api::Range { start_ms: now_ms() - range_ms, end_ms: now_ms(), step_ms: range_ms / PANEL_STEPS };
     at_once(6, |browser| {
         let mut client = Client::new(address, PATIENCE).with_header("Cache-Control", "no-store");
         for panel in 0..INSTANCES {
             let found = api::query_range(&mut client, &query_of((panel + 16 * browser) % INSTANCES), &range)?;
-            let mut values = found.answer.series().iter().flat_map(|series| &series.samples).map(|point| point.1);
-            let is_right = !found.answer.is_empty() && values.all(|value| value == SERIES_PER_INSTANCE as f64);
+            let values = found.answer.series().iter().flat_map(|series| &series.samples).map(|point| point.1);
+            let is_right = values.eq((0..=PANEL_STEPS).map(|_| SERIES_PER_INSTANCE as f64));
             ensure!(is_right && found.annotations.is_empty(), "{found:?}");
         }
         Ok(())
