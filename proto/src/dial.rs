@@ -4,10 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use hyper_util::client::legacy::connect::HttpConnector;
 use tokio::runtime::Handle;
 use tonic::transport::Endpoint;
+use tower::ServiceExt as _;
 
 use crate::channel::{SharedContact, lock};
+use crate::corked::corked;
 use crate::{CallCounts, Channel, ClientTls, Contact, UnknownMethods};
 
 /// For TCP and TLS together.
@@ -75,7 +78,6 @@ impl Dialer {
         let endpoint = endpoint
             .connect_timeout(CONNECT_TIMEOUT)
             .timeout(call_timeout)
-            .tcp_nodelay(true)
             .http2_keep_alive_interval(KEEP_ALIVE.0)
             .keep_alive_timeout(KEEP_ALIVE.1)
             .initial_stream_window_size(STREAM_WINDOW)
@@ -93,10 +95,14 @@ impl Dialer {
         };
         let _on_its_runtime = self.runtime.as_ref().map(Handle::enter);
         let Some(current) = self.tls.clone() else {
-            return Ok(channel(endpoint.connect_lazy()));
+            let mut connector = HttpConnector::new();
+            connector.set_nodelay(true);
+            // It divides the time among the addresses of a name.
+            connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
+            return Ok(channel(endpoint.connect_with_connector_lazy(connector.map_response(corked))));
         };
         let origin = Endpoint::from_shared(format!("https://{address}")).map_err(fail)?.uri().clone();
-        let connector = tower::service_fn(move |to| current().connect(to));
+        let connector = tower::service_fn(move |to| current().connect(to)).map_response(corked);
         Ok(channel(endpoint.origin(origin).connect_with_connector_lazy(connector)))
     }
 

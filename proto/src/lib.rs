@@ -6,6 +6,7 @@
 //! ([`Dialer`]); `server` listens for them.
 
 mod channel;
+mod corked;
 mod dial;
 mod frame;
 #[doc(hidden)]

@@ -1,0 +1,86 @@
+//! Sends the frames of a call in one packet.
+//!
+//! hyper flushes the headers of a request before another task adds its body, and then flushes the end of the body. Each packet
+//! wakes the other node, which costs more than most calls do.
+
+use std::io::{self, IoSlice};
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, ready};
+
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
+
+/// A connection whose flush first lets other tasks run, until they add nothing. A full buffer is sent at once.
+pub(crate) struct Corked<S> {
+    stream: BufWriter<S>,
+    /// The length of the buffer when a flush last yielded.
+    seen_bytes: usize,
+}
+
+pub(crate) fn corked<S: AsyncWrite>(stream: TokioIo<S>) -> TokioIo<Corked<S>> {
+    TokioIo::new(Corked { stream: BufWriter::new(stream.into_inner()), seen_bytes: 0 })
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Corked<S> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(cx, buf)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Corked<S> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, buf)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, bufs)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let bytes = self.stream.buffer().len();
+        if bytes > self.seen_bytes {
+            self.seen_bytes = bytes;
+            // Unlike `wake_by_ref`, this wakes no other thread.
+            ready!(pin!(tokio::task::yield_now()).poll(cx));
+        }
+        let flushed = ready!(Pin::new(&mut self.stream).poll_flush(cx));
+        self.seen_bytes = 0;
+        Poll::Ready(flushed)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Waker;
+
+    use tokio::io::AsyncWriteExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_flush_sends_when_nothing_more_was_written() {
+        let mut connection = corked(TokioIo::new(Vec::<u8>::new())).into_inner();
+        for _ in 0..2 {
+            for frame in ["headers", "body"] {
+                connection.write_all(frame.as_bytes()).await.unwrap();
+                assert!(Pin::new(&mut connection).poll_flush(&mut Context::from_waker(Waker::noop())).is_pending());
+            }
+            assert!(connection.stream.get_ref().is_empty());
+            connection.write_all(b"end").await.unwrap();
+            connection.flush().await.unwrap();
+            assert_eq!(std::mem::take(connection.stream.get_mut()), b"headersbodyend");
+        }
+    }
+}
