@@ -3,7 +3,7 @@ SHELL := /bin/bash
 CACHE := $(if $(XDG_CACHE_HOME),$(XDG_CACHE_HOME),$(HOME)/.cache)
 TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
 
-.PHONY: help build build-benchmark build-profiling install deb archive run setup setup-tests check check-dependencies test test-all just-test test-changed test-seeds test-upgrades check-skipped test-e2e doc differential overload chaos fmt fuzz sim bench bench-check bench-check-process bench-check-promql bench-instructions bench-check-cluster bench-scale test-compose test-k8s test-portable test-arm64 test-debian13
+.PHONY: help build build-benchmark build-profiling install deb archive run demo setup setup-tests check check-dependencies test test-all just-test test-changed test-seeds test-upgrades check-skipped test-e2e doc differential overload chaos fmt fuzz sim bench bench-check bench-check-process bench-check-promql bench-instructions bench-check-cluster bench-scale test-compose test-k8s test-portable test-arm64 test-debian13
 
 # Lists the targets that have a description behind `##`.
 help:
@@ -44,6 +44,11 @@ run: setup ## build it quickly and start everything in one process, with data in
 	@echo "  curl 'localhost:9090/api/v1/targets'"
 	@echo
 	$(TARGET)/quick/narthex all --config.file=deploy/config/prometheus.yml --storage.path=data --web.enable-lifecycle
+
+demo: setup ## build it quickly and start a cluster that you can break; CHAOS=2m breaks it for you
+	@echo "Building Narthex to try it out. The first time takes many minutes."
+	cargo build --profile quick -p narthex
+	$(TARGET)/quick/narthex demo $(if $(CHAOS),--chaos=$(CHAOS))
 
 # Installs what the build needs, or names what is missing.
 setup:

@@ -19,6 +19,7 @@ done
 echo "== make run: Narthex has scraped itself after $SECONDS s"
 kill -- -$run
 wait $run || true
+make demo CHAOS=10s
 
 [ "${1:-}" != --run-only ] || exit 0
 SECONDS=0

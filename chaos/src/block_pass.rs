@@ -11,13 +11,13 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use block::{Block, BlockMeta, LocalBlock};
+use canary::{Classifier, METRIC, Plan, Scope, Summary};
 use chunkenc::XorDecoder;
 use model::{Matcher, TenantId, TimeRange, TimestampMs};
 use serde::Deserialize;
 use storage::{ChunkEncoding, SelectRequest, Shard, WantedLabels, WantedSamples};
 
-use crate::classes::{Classifier, Scope, Summary};
-use crate::plan::{METRIC, Plan};
+use crate::record;
 
 /// The fields of a manifest that are needed here.
 #[derive(Clone, Debug, Deserialize)]
@@ -58,8 +58,8 @@ impl Closed {
 
 /// Compares the samples of the ledger in `folder` with the blocks of closed ranges.
 pub fn by_blocks(folder: &Path, bucket: &Path) -> Result<Summary> {
-    let plan = Plan::load(folder)?;
-    let accounts = Classifier::accounts(&plan, folder)?;
+    let plan = record::load_plan(folder)?;
+    let accounts = record::load_accounts(&plan, folder)?;
     let mut classifier = Classifier::new(&plan, &accounts, "blocks");
     let closed = closed(bucket)?;
     for block in &closed.blocks {

@@ -2,7 +2,7 @@
 
 use rig::write;
 
-use crate::record::{Account, RECORD_BYTES};
+use crate::record::{self, RECORD_BYTES};
 
 /// Decodes a compressed write request. Encoding and decoding it again gives the same.
 pub fn fuzz_request(bytes: &[u8]) {
@@ -15,19 +15,19 @@ pub fn fuzz_request(bytes: &[u8]) {
 
 /// Parses the file of a connection.
 pub fn fuzz_account(bytes: &[u8]) {
-    let Ok(account) = Account::parse(bytes) else { return };
+    let Ok(account) = record::parse(bytes) else { return };
     assert!(account.requests.len() <= bytes.len() / RECORD_BYTES);
     assert!(account.requests.iter().enumerate().all(|(index, record)| record.request == index as u64));
 }
 
 #[cfg(test)]
 mod tests {
+    use canary::{Outcome, Record};
     use harness::Random;
 
     use super::*;
-    use crate::plan::tests::plan;
-    use crate::record::{self, Outcome, Record, Recorder};
-    use crate::requests::Requests;
+    use crate::record::Recorder;
+    use crate::record::tests::plan;
 
     fn mutate(good: &[u8], target: fn(&[u8])) {
         let mut random = Random::new(1);
@@ -46,7 +46,7 @@ mod tests {
 
     #[test]
     fn no_bytes_make_a_request_panic() {
-        let body = Requests::new(&plan(), 0).compressed(&plan(), 3).unwrap();
+        let body = plan().request_body(0, 3);
         mutate(&body, fuzz_request);
         // Mutates the message, because damaged compression is mostly rejected before it.
         mutate(&snap::raw::Decoder::new().decompress_vec(&body).unwrap(), |message| {

@@ -1,6 +1,6 @@
 //! Checks that a system keeps every acknowledged sample, once and unaltered, or returns a warning that samples are missing.
 //!
-//! The ledger (`chaos-ledger`) writes numbered samples by remote write and stores each acknowledgement on disk before it
+//! `chaos-ledger` runs the ledger of the crate [`canary`] under load. It stores each acknowledgement on disk before it
 //! continues. Afterwards it compares the samples that the system returns with what it wrote. It uses only remote write and
 //! the query API, so it works with any system. Scenarios (`chaos-run`) start processes, write to them, make them fail, and
 //! compare. The tests of the ledger put [`fault`] between it and a [`fake_prometheus`], to change one sample.
@@ -11,19 +11,16 @@
 #![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 
 pub mod block_pass;
-pub mod classes;
 pub mod fake_prometheus;
 pub mod fault;
 pub mod features;
 pub mod load;
 pub mod ordinary;
 pub mod owner;
-pub mod plan;
 pub mod proxy;
 pub mod random;
 pub mod reconcile;
 pub mod record;
-pub mod requests;
 pub mod run;
 pub mod scenario;
 pub mod seeds;

@@ -5,11 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use canary::{Outcome, Plan, Record};
 use harness::{Client, Random, now_ms};
 
-use crate::plan::{PLAN_FILE, Plan};
-use crate::record::{self, Outcome, Record, Recorder};
-use crate::requests::Requests;
+use crate::record::{self, PLAN_FILE, Recorder};
 
 /// The ledger stops when this file is in its folder.
 pub const STOP_FILE: &str = "stop";
@@ -57,10 +56,10 @@ pub fn address_of(url: &str) -> Result<String> {
 
 /// Creates the folder of a ledger and returns its plan. An existing ledger keeps its own plan.
 pub fn create(folder: &Path, plan: &Plan) -> Result<Plan> {
-    plan.check()?;
+    plan.check().map_err(anyhow::Error::msg)?;
     std::fs::create_dir_all(folder).with_context(|| format!("create {}", folder.display()))?;
     if folder.join(PLAN_FILE).exists() {
-        return Plan::load(folder);
+        return record::load_plan(folder);
     }
     let unfinished = folder.join("plan.unfinished");
     std::fs::write(&unfinished, serde_json::to_vec_pretty(plan)?).context("write the plan")?;
@@ -105,7 +104,6 @@ struct Sender<'a> {
     options: &'a Options,
     connection: u64,
     recorder: Recorder,
-    requests: Requests,
     /// One per address.
     clients: Vec<Client>,
     /// Index of the current client.
@@ -127,8 +125,7 @@ impl<'a> Sender<'a> {
             options.addresses.iter().map(|address| Client::new(address, options.timeout)).collect();
         let at = usize::try_from(connection).expect("few connections") % clients.len();
         let random = Random::new(plan.seed ^ connection);
-        let requests = Requests::new(plan, connection);
-        Sender { plan, options, connection, recorder, requests, clients, at, random, failed }
+        Sender { plan, options, connection, recorder, clients, at, random, failed }
     }
 
     fn run(mut self, first: u64) -> Result<Written> {
@@ -145,7 +142,7 @@ impl<'a> Sender<'a> {
         let last = self.plan.requests_max().min(self.options.requests_max);
         let mut request = first;
         while request < last && self.wait_for_clock(request, began) {
-            let body = self.requests.compressed(self.plan, request)?;
+            let body = self.plan.request_body(self.connection, request);
             let (outcome, attempts) = self.send(&body);
             self.recorder.append(&Record { outcome, attempts, request, at_ms: now_ms() })?;
             let samples = self.plan.request_samples();

@@ -7,16 +7,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use canary::{METRIC, Summary};
 use harness::{Client, Random, now_ms};
 use rig::process::{self, Process, Signal};
 use rig::wait;
 
 use crate::block_pass;
-use crate::classes::Summary;
 use crate::features::{Condition, ReleasedFeatures};
 use crate::load::STOP_FILE;
 use crate::owner::Owners;
-use crate::plan::{METRIC, Plan};
 use crate::proxy::{Mode, TcpProxy};
 use crate::record;
 use crate::scenario::{Admin, Between, EndLoad, Exchange, Expect, Load, ProcessFile, Program, Scenario, Step, Version};
@@ -307,7 +306,7 @@ impl Runner<'_> {
 
     fn check_answer(&mut self, names: &[String]) -> Result<()> {
         let name = names.iter().find(|name| self.running.contains_key(*name)).context("none of them runs")?.clone();
-        let plan = Plan::load(&self.ledger_folder())?;
+        let plan = record::load_plan(&self.ledger_folder())?;
         let address = self.address(&name, MAIN_PORT)?;
         let rest = self.rest();
         let expr = format!("count(count_over_time({METRIC}{{run=\"{}\"}}[1h]))", plan.run);
@@ -501,9 +500,9 @@ impl Runner<'_> {
     fn wait_until_closed(&mut self, path: &str) -> Result<()> {
         let bucket = PathBuf::from(self.fill(path, "")?);
         let groups = self.scenario.cluster.as_ref().map_or(0, Topology::groups);
-        let plan = Plan::load(&self.ledger_folder())?;
+        let plan = record::load_plan(&self.ledger_folder())?;
         let sent = (0..plan.connections).map(|connection| {
-            record::Account::load(&self.ledger_folder(), connection).map(|account| account.requests_sent())
+            record::load_account(&self.ledger_folder(), connection).map(|account| account.requests_sent())
         });
         let numbers = sent.collect::<Result<Vec<_>>>()?.into_iter().max().unwrap_or_default() * plan.samples;
         let last_ms = plan.base_ms + plan.step_ms * i64::try_from(numbers).context("numbers")?;

@@ -1,6 +1,6 @@
 //! The table of results.
 
-use crate::classes::Summary;
+use canary::Summary;
 
 /// The result of a scenario.
 #[derive(Clone, Debug, Default)]

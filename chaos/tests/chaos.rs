@@ -1,6 +1,7 @@
 //! Tests of the ledger, and short scenarios. They run the binary that `NARTHEX_BIN` names, or the one that was built.
 #![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 
+mod canary_tool;
 mod faults;
 mod ordinary;
 mod rules;

@@ -4,14 +4,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use chaos::classes::Summary;
+use canary::{Plan, Summary};
 use chaos::fake_prometheus::{FakePrometheus, WARNING};
 use chaos::fault::{Fault, FaultProxy};
 use chaos::load::{self, Options};
-use chaos::plan::Plan;
 use chaos::reconcile;
 use chaos::record;
-use chaos::requests::Requests;
 use harness::{Random, now_ms};
 use rig::process::{self, Process};
 use rig::{wait, write};
@@ -209,9 +207,9 @@ fn a_killed_ledger_knows_what_it_sent_and_continues() -> Result<()> {
     ensure!(summary.sent == summary.acked + summary.given_up, "all that was sent is recorded: {summary:?}");
 
     // The ledger did not send the next request, so its samples are phantoms.
-    let plan = Plan::load(&ledger)?;
-    let next = record::Account::load(&ledger, 1)?.requests_sent();
-    let body = Requests::new(&plan, 1).compressed(&plan, next)?;
+    let plan = record::load_plan(&ledger)?;
+    let next = record::load_account(&ledger, 1)?.requests_sent();
+    let body = plan.request_body(1, next);
     write::post(&mut harness::Client::new(&server.address(), Duration::from_secs(10)), &body)?;
     let summary = reconcile::by_query(&ledger, &server.address())?;
     ensure!(counts(&summary) == [0, 0, 0, 4, 0], "{summary:?}");

@@ -8,8 +8,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use chaos::classes::Summary;
-use chaos::plan::Plan;
+use canary::{Plan, Summary};
 use chaos::{block_pass, load, reconcile};
 use clap::{Args, Parser, Subcommand};
 use harness::now_ms;

@@ -2,14 +2,14 @@
 
 use block::{LocalDirectory, Origin, SymbolsBuilder, Writer, WriterLimits};
 use bytes::Bytes;
+use canary::{Outcome, Record};
 use chunkenc::XorEncoder;
 use model::Labels;
 use storage::Chunk;
 
 use super::*;
-use crate::plan::PLAN_FILE;
-use crate::plan::tests::plan;
-use crate::record::{Outcome, Record, Recorder};
+use crate::record::tests::plan;
+use crate::record::{PLAN_FILE, Recorder};
 
 /// Samples of each series.
 const NUMBERS: u64 = 40;

@@ -13,6 +13,7 @@ use std::path::Path;
 use clap::{Parser, Subcommand};
 
 use crate::admin::Admin;
+use crate::demo::DemoFlags;
 use crate::flags::{FlagValues, LogFlags, LogFormat, LogLevel, NodeFlags, WebFlags};
 use crate::roles::all::AllFlags;
 use crate::roles::compactor::CompactorFlags;
@@ -84,6 +85,8 @@ pub(crate) enum Command {
     Scraper(Box<ScraperFlags>),
     /// Operates a cluster: shows its groups, drains ingesters and groups, recovers a group, and changes who votes.
     Admin(Box<Admin>),
+    /// Starts a cluster on this machine that you can break, and checks that it loses no sample.
+    Demo(Box<DemoFlags>),
     /// Moves and backs up data, and has promtool's commands.
     Tool(Box<Tool>),
 }
@@ -116,7 +119,7 @@ impl Command {
             Command::Store(flags) => Some(&flags.node),
             Command::Compactor(flags) => Some(&flags.node),
             Command::Scraper(flags) => Some(&flags.node),
-            Command::All(_) | Command::Admin(_) | Command::Tool(_) => None,
+            Command::All(_) | Command::Admin(_) | Command::Demo(_) | Command::Tool(_) => None,
         }
     }
 }
@@ -190,6 +193,11 @@ mod tests {
             }
         }
         assert_eq!(checked, 14);
+        let (canary, _) = text.split_once("command: [tool, canary, ").unwrap().1.split_once(']').unwrap();
+        CommandLine::try_parse_from(
+            ["narthex", "tool", "canary"].into_iter().chain(canary.replace('"', "").split(", ")),
+        )
+        .unwrap();
     }
 
     #[test]

@@ -10,6 +10,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 mod admin;
 mod command_line;
+mod demo;
 mod environment;
 mod flags;
 mod log;
@@ -45,7 +46,7 @@ static MALLOC_CONF: AtomicPtr<c_char> = AtomicPtr::new(ALLOCATOR_OPTIONS.as_ptr(
 fn main() -> std::process::ExitCode {
     environment::set_clock();
     let arguments = command_line::with_implied_command(std::env::args_os().collect());
-    if !arguments.get(1).is_some_and(|command| command == "admin" || command == "tool") {
+    if !arguments.get(1).is_some_and(|command| command == "admin" || command == "demo" || command == "tool") {
         ignore_hang_ups();
     }
     let (line, without_effect) = CommandLine::read(arguments);
@@ -76,6 +77,10 @@ fn main() -> std::process::ExitCode {
         Command::Compactor(flags) => roles::compactor::run(&flags, values),
         Command::Scraper(flags) => roles::scraper::run(&flags, values),
         Command::Admin(admin) => admin::run(*admin),
+        Command::Demo(flags) => match demo::run(&flags) {
+            Ok(code) => return code,
+            Err(e) => Err(e),
+        },
         Command::Tool(tool) => match tool::run(&tool, <CommandLine as clap::CommandFactory>::command) {
             Ok(code) => return code,
             Err(e) => Err(e),

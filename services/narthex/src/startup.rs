@@ -37,7 +37,7 @@ const UNWIND_TIMEOUT: Duration = Duration::from_secs(2);
 static HAS_PANICKED: AtomicBool = AtomicBool::new(false);
 
 /// Runs a future on a new runtime, with TLS set up. Ends the process if a named task fails.
-pub(crate) fn block_on(work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+pub(crate) fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     if rustls::crypto::aws_lc_rs::default_provider().install_default().is_err() {
         bail!("another TLS provider is installed");
     }

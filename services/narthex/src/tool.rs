@@ -3,6 +3,7 @@
 mod accept_bucket;
 mod backfill;
 mod backup;
+mod canary;
 mod certificate;
 mod changes;
 mod connection;
@@ -71,6 +72,8 @@ enum Task {
     Backup(backup::BackupFlags),
     /// Brings a backup into an empty server or a running one.
     Restore(backup::RestoreFlags),
+    /// Writes known samples to a server, and checks that it loses and changes none.
+    Canary(canary::CanaryFlags),
     /// Makes the files for TLS between the nodes of a cluster.
     Certificate(certificate::CertificateFlags),
     /// Lists the metrics of an instance, a pod or a job that behave differently than before.
@@ -256,6 +259,7 @@ pub(crate) fn run(tool: &Tool, program: fn() -> clap::Command) -> anyhow::Result
         Task::AcceptBucket(accept) => Some(accept.run()),
         Task::Adopt(adopt) => Some(adopt.run()),
         Task::Backup(backup) => Some(backup.run()),
+        Task::Canary(canary) => return canary.run(),
         Task::Certificate(certificate) => Some(certificate.run()),
         Task::Export(export) => Some(export.run()),
         Task::Import(import) => Some(import.run()),
@@ -325,6 +329,7 @@ impl Tool {
             Task::AcceptBucket(_)
             | Task::Adopt(_)
             | Task::Backup(_)
+            | Task::Canary(_)
             | Task::Certificate(_)
             | Task::Export(_)
             | Task::Import(_)

@@ -589,6 +589,19 @@ fn a_backup_has_a_deadline_and_is_kept_if_it_fails() -> Result<()> {
 }
 
 #[test]
+fn the_canary_logs_in_and_has_valid_flags() -> Result<()> {
+    let Some(chart) = Chart::new()? else { return Ok(()) };
+    let values = json!({"users": true, "canary": {"enabled": true, "extraArgs": ["--tenant=a"]}});
+    assert!(!chart.notes(&values)?.contains("canary"));
+    let objects = chart.render(&values)?;
+    assert!(text_of(&objects["ConfigMap/canary"]["data"]["http.yml"]).contains("/etc/web/password"));
+    assert_eq!(with_flag(&objects, "--tenant=a"), "canary");
+    let pod = pods(&objects)["canary"];
+    assert_eq!(each(&pod["spec"]["volumes"], "name"), ["client", "web"]);
+    chart.run(binary()?, &[arguments(pod), vec!["--help"]].concat()).map(drop)
+}
+
+#[test]
 fn the_backup_and_our_own_scrapes_send_the_name_of_operators() -> Result<()> {
     let Some(chart) = Chart::new()? else { return Ok(()) };
     let tenants = "{enabled: true, trust_header: true, operator_name: ops}";

@@ -34,6 +34,8 @@ mod cluster_voters;
 mod converting;
 mod damaged_files;
 mod deleting;
+#[cfg(target_os = "linux")]
+mod demo;
 mod differential;
 mod documents;
 mod drills;

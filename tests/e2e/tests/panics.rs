@@ -52,7 +52,8 @@ fn names(functions: &[&str]) -> Result<BTreeSet<String>> {
     let mut pending = vec![root.join("crates"), root.join("services")];
     let mut names = BTreeSet::new();
     while let Some(path) = pending.pop() {
-        if path.is_dir() {
+        // The demo is no server.
+        if path.is_dir() && !path.ends_with("crates/demo") {
             pending.extend(std::fs::read_dir(path)?.flatten().map(|entry| entry.path()));
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             for call in std::fs::read_to_string(&path)?.split("task::").skip(1) {

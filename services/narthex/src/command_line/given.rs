@@ -34,7 +34,7 @@ impl CommandLine {
             Command::Store(flags) => (&mut flags.node.web, None),
             Command::Compactor(flags) => (&mut flags.node.web, None),
             Command::Scraper(flags) => (&mut flags.node.web, Some(&flags.features.enable_feature)),
-            Command::Admin(_) | Command::Tool(_) => return,
+            Command::Admin(_) | Command::Demo(_) | Command::Tool(_) => return,
         };
         let features = features.into_iter().flat_map(|features| features_without_effect(features));
         let features = features.map(|(feature, reason)| UnusedFlag {
@@ -56,7 +56,7 @@ impl CommandLine {
             Command::Store(_) => "store",
             Command::Compactor(_) => "compactor",
             Command::Scraper(_) => "scraper",
-            Command::Admin(_) | Command::Tool(_) => return,
+            Command::Admin(_) | Command::Demo(_) | Command::Tool(_) => return,
         };
         let config_file = self.values.get("config.file").filter(|file| !file.is_empty());
         info!(version = env!("CARGO_PKG_VERSION"), commit = env!("COMMIT"), role, config_file, "starting Narthex");

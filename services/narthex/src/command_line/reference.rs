@@ -16,7 +16,7 @@ fn generate(page: &str) -> String {
     for role in CommandLine::command().get_subcommands() {
         let flags = flags(role);
         let own = position(&format!("`{}`", role.get_name()));
-        let is_node = !["all", "admin", "tool"].contains(&role.get_name());
+        let is_node = !["all", "admin", "demo", "tool"].contains(&role.get_name());
         let listing = if is_node { vec![own, position("Every node")] } else { vec![own] };
         for &index in &listing {
             let lines = sections[index].split('\n').filter_map(|line| updated(line, &flags));

@@ -105,7 +105,7 @@ impl ConnectionFlags {
         tenant.or_else(|| Some(format!("--token-file={}", self.token_file.as_ref()?.display()))).unwrap_or_default()
     }
 
-    fn tenant_headers(&self) -> anyhow::Result<Vec<Header>> {
+    pub(super) fn tenant_headers(&self) -> anyhow::Result<Vec<Header>> {
         let mut headers = Vec::new();
         if let Some(tenant) = &self.tenant {
             let value = HeaderValue::try_from(tenant).context("use --tenant")?;
@@ -121,7 +121,7 @@ impl ConnectionFlags {
         Ok(headers)
     }
 
-    fn client(&self) -> anyhow::Result<Client> {
+    pub(super) fn client(&self) -> anyhow::Result<Client> {
         let config = match &self.http_config_file {
             None => HttpClientConfig::parse("proxy_from_environment: true", ""),
             Some(file) => {

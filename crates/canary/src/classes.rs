@@ -3,11 +3,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
+use crate::account::{Account, Outcome};
 use crate::plan::{Plan, SeriesKey};
-use crate::record::{Account, Outcome};
 
 /// The most samples with an unexpected timestamp that are kept until all samples are known. Others count as phantoms.
 const UNEXPECTED_MAX: usize = 1_000_000;
@@ -91,10 +90,6 @@ pub struct Classifier<'a> {
 }
 
 impl<'a> Classifier<'a> {
-    pub fn accounts(plan: &Plan, folder: &std::path::Path) -> Result<Vec<Account>> {
-        (0..plan.connections).map(|connection| Account::load(folder, connection)).collect()
-    }
-
     pub fn new(plan: &'a Plan, accounts: &'a [Account], pass: &str) -> Classifier<'a> {
         let mut summary = Summary {
             run: plan.run.clone(),
@@ -249,8 +244,8 @@ fn name(plan: &Plan, key: SeriesKey, number: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::account::Record;
     use crate::plan::tests::plan;
-    use crate::record::Record;
 
     /// Requests 0 and 1 are acknowledged, 2 is refused, 3 given up, and 4 may have been sent. The other connection sent nothing.
     fn accounts() -> Vec<Account> {

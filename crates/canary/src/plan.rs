@@ -4,14 +4,11 @@
 //! `r * samples .. (r + 1) * samples` of each series. A value encodes series and number, so that a misplaced sample is
 //! recognised.
 
-use std::path::Path;
-
-use anyhow::{Context, Result, ensure};
-use harness::Random;
+use protowire::write::{put_bytes, put_fixed64, put_message, put_number};
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
 
-pub const METRIC: &str = "chaos_ledger";
-pub const PLAN_FILE: &str = "plan.json";
+pub const METRIC: &str = "narthex_canary";
 
 /// The bits of a sample's number. In a value, the series is above them.
 const NUMBER_BITS: u32 = 24;
@@ -45,28 +42,45 @@ pub struct SeriesKey {
 
 impl Plan {
     /// Fails if values would not be unique, or times out of range.
-    pub fn check(&self) -> Result<()> {
+    pub fn check(&self) -> Result<(), &'static str> {
+        let ensure = |holds: bool, rule| if holds { Ok(()) } else { Err(rule) };
         let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-        ensure!(!self.run.is_empty() && self.run.chars().all(is_plain), "run: letters, digits, - and _");
-        ensure!(
+        ensure(!self.run.is_empty() && self.run.chars().all(is_plain), "run: letters, digits, - and _")?;
+        ensure(
             self.connections > 0 && self.series > 0 && self.samples > 0,
-            "connections, series, samples: at least 1"
-        );
-        let series = self.connections.checked_mul(self.series).filter(|series| *series <= SERIES_MAX);
-        ensure!(series.is_some(), "more than {SERIES_MAX} series");
-        ensure!(self.samples <= 1 << NUMBER_BITS, "more than {} samples in a request", 1 << NUMBER_BITS);
-        ensure!((10..=3_600_000).contains(&self.step_ms), "step: from 10 ms to 1 h");
-        ensure!((1 << 35..1 << 42).contains(&self.base_ms), "the base lies before 1971 or after 2109");
-        Ok(())
+            "connections, series, samples: at least 1",
+        )?;
+        ensure(self.connections.saturating_mul(self.series) <= SERIES_MAX, "more than 2^20 series")?;
+        ensure(self.samples <= 1 << NUMBER_BITS, "more than 2^24 samples in a request")?;
+        ensure((10..=3_600_000).contains(&self.step_ms), "step: from 10 ms to 1 h")?;
+        ensure((1 << 35..1 << 42).contains(&self.base_ms), "the base lies before 1971 or after 2109")
     }
 
-    /// Reads the plan of a ledger's folder.
-    pub fn load(folder: &Path) -> Result<Plan> {
-        let file = folder.join(PLAN_FILE);
-        let bytes = std::fs::read(&file).with_context(|| format!("read {}", file.display()))?;
-        let plan: Plan = serde_json::from_slice(&bytes).with_context(|| format!("{}", file.display()))?;
-        plan.check()?;
-        Ok(plan)
+    /// The compressed body of a request, in remote write 1.0.
+    pub fn request_body(&self, connection: u64, request: u64) -> Vec<u8> {
+        let mut message = Vec::new();
+        for key in self.series_of(connection) {
+            put_message(&mut message, 1, |series| {
+                for (name, value) in self.labels(key) {
+                    put_message(series, 1, |label| {
+                        put_bytes(label, 1, name.as_bytes());
+                        put_bytes(label, 2, value.as_bytes());
+                    });
+                }
+                for number in self.numbers_of(request) {
+                    put_message(series, 2, |sample| {
+                        put_fixed64(sample, 1, self.value_of(key, number).to_bits());
+                        put_number(sample, 2, self.time_of(key, number).cast_unsigned());
+                    });
+                }
+            });
+        }
+        remote_write::compress(&message)
+    }
+
+    /// The range selector for the series of a connection.
+    pub fn selector(&self, connection: u64, range_ms: i64) -> String {
+        format!("{METRIC}{{connection=\"{connection}\",run=\"{}\"}}[{range_ms}ms]", self.run)
     }
 
     pub fn series_of(&self, connection: u64) -> impl Iterator<Item = SeriesKey> + use<> {
@@ -152,7 +166,7 @@ impl Plan {
     /// Offset of a series' samples within the step, from 1 to `step_ms - 1`.
     fn shift(&self, key: SeriesKey) -> i64 {
         let mix = self.seed ^ (key.connection << 32) ^ key.index;
-        let within = Random::new(mix).below(self.step_ms.unsigned_abs() - 1);
+        let within = xxh3_64(&mix.to_le_bytes()) % (self.step_ms.unsigned_abs() - 1);
         1 + i64::try_from(within).expect("below the step")
     }
 }

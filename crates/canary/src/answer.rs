@@ -1,0 +1,95 @@
+//! Instant queries and their answers.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+
+use crate::{Classifier, Plan};
+
+pub const QUERY_HEADERS: [(&str, &str); 1] = [("content-type", "application/x-www-form-urlencoded")];
+
+/// The body of an instant query.
+pub fn query_form(query: &str, at_ms: i64) -> String {
+    let query = model::percent::escape(query);
+    // Only VictoriaMetrics knows `nocache`. Others ignore it. A window without any series needs its warning, too.
+    format!("query={query}&time={}.{:03}&nocache=1&partial_response=true", at_ms / 1000, at_ms % 1000)
+}
+
+#[derive(Deserialize)]
+pub struct Answer {
+    status: String,
+    #[serde(default)]
+    data: Results,
+    #[serde(default)]
+    error: String,
+    #[serde(default)]
+    warnings: Vec<String>,
+    /// VictoriaMetrics sets this instead of a warning.
+    #[serde(default, rename = "isPartial")]
+    is_partial: bool,
+}
+
+#[derive(Default, Deserialize)]
+struct Results {
+    result: Vec<Series>,
+}
+
+#[derive(Deserialize)]
+struct Series {
+    metric: BTreeMap<String, String>,
+    #[serde(default)]
+    values: Vec<(f64, String)>,
+    value: Option<(f64, String)>,
+}
+
+impl Answer {
+    pub fn parse(body: &[u8]) -> Result<Answer, String> {
+        let answer: Answer =
+            serde_json::from_slice(body).map_err(|e| format!("not an answer of the query API: {e}"))?;
+        if answer.status == "success" { Ok(answer) } else { Err(format!("the query failed: {:?}", answer.error)) }
+    }
+
+    /// `None` if the answer is complete.
+    pub fn warning(&self) -> Option<String> {
+        self.warnings.first().cloned().or_else(|| self.is_partial.then(|| "the answer is partial".to_owned()))
+    }
+
+    /// Gives the samples of `(start, end]` to the classifier.
+    pub fn add_samples(&self, plan: &Plan, start_ms: i64, end_ms: i64, classifier: &mut Classifier<'_>) {
+        for series in &self.data.result {
+            let key = plan.find(series.metric.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+            for (seconds, text) in &series.values {
+                let at_ms = (seconds * 1000.0).round() as i64;
+                // In Prometheus 2, range selectors include the start.
+                if at_ms <= start_ms || at_ms > end_ms {
+                    continue;
+                }
+                match key {
+                    Some(key) => classifier.add(key, at_ms, number(text)),
+                    None => classifier.add_phantom(&format!("{:?}", series.metric), at_ms, number(text)),
+                }
+            }
+        }
+    }
+
+    /// Servers such as Thanos add their external labels to all series.
+    pub(crate) fn remove_added_labels(&mut self) {
+        for series in &mut self.data.result {
+            series.metric.retain(|name, _| matches!(name.as_str(), "__name__" | "connection" | "run" | "series"));
+        }
+    }
+
+    /// The sum of an instant vector.
+    pub(crate) fn total(&self) -> f64 {
+        self.data
+            .result
+            .iter()
+            .filter_map(|series| series.value.as_ref())
+            .fold(0.0, |total, (_, text)| total + number(text))
+    }
+}
+
+/// No sample of a plan is NaN, so text that is no number counts as a wrong value.
+fn number(text: &str) -> f64 {
+    text.parse().unwrap_or(f64::NAN)
+}

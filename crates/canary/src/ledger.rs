@@ -1,0 +1,177 @@
+//! The ledger of a run without an end. Time is cut into windows, each with a plan and an account of its own. Recent
+//! windows are read again and again, because a failure can lose samples that were found before. Old ones leave only counts.
+
+use std::collections::BTreeMap;
+
+use crate::{Account, Answer, Classifier, Counts, Outcome, Plan, Record, Scope};
+
+pub(crate) const STEP_MS: i64 = 1000;
+/// Enough to reach each of a dozen groups, almost always.
+const SERIES: u64 = 100;
+/// Values repeat in each window. With a prime, samples that are shifted by a minute or an hour have wrong values.
+const WINDOW_MS: i64 = 13 * STEP_MS;
+/// How long a window is kept after its grace. Bounds the memory.
+const KEPT_MS: i64 = 3_600_000;
+/// Bounds the queries of a round after an outage.
+const UNCHECKED_READS_MAX: usize = 6;
+
+pub(crate) struct Ledger {
+    run: String,
+    grace_ms: i64,
+    /// By their start.
+    windows: BTreeMap<i64, Window>,
+    retired: Counts,
+    pub(crate) example: Option<String>,
+}
+
+#[derive(Clone)]
+pub(crate) struct Window {
+    plan: Plan,
+    account: Account,
+    counts: Counts,
+    /// When its last read began.
+    read_ms: i64,
+}
+
+pub(crate) struct Write {
+    pub(crate) plan: Plan,
+    pub(crate) request: u64,
+}
+
+impl Ledger {
+    pub(crate) fn new(run: String, grace_ms: i64) -> Ledger {
+        Ledger { run, grace_ms, windows: BTreeMap::new(), retired: Counts::default(), example: None }
+    }
+
+    pub(crate) fn counts(&self) -> Counts {
+        self.windows.values().map(|window| window.counts).fold(self.retired, Counts::plus)
+    }
+
+    /// The request for the last whole second. `None` if that is written already, as after the clock was set back.
+    pub(crate) fn next_write(&self, now_ms: i64) -> Option<Write> {
+        let at_ms = now_ms - STEP_MS;
+        if self.windows.values().next_back().is_some_and(|newest| at_ms < newest.end_ms()) {
+            return None;
+        }
+        let base_ms = at_ms - at_ms % WINDOW_MS;
+        let run = self.run.clone();
+        let plan = Plan { run, seed: 0, connections: 1, series: SERIES, samples: 1, base_ms, step_ms: STEP_MS };
+        Some(Write { plan, request: ((at_ms - base_ms) / STEP_MS).unsigned_abs() })
+    }
+
+    pub(crate) fn record_write(&mut self, Write { plan, request }: Write, outcome: Outcome, at_ms: i64) {
+        let account = Account { requests: Vec::new(), finished: true };
+        let window =
+            self.windows.entry(plan.base_ms).or_insert(Window { plan, account, counts: Counts::default(), read_ms: 0 });
+        let records = &mut window.account.requests;
+        for skipped in records.len() as u64..request {
+            records.push(Record { outcome: Outcome::GivenUp, attempts: 0, request: skipped, at_ms });
+        }
+        records.push(Record { outcome, attempts: 1, request, at_ms });
+        if outcome == Outcome::Acked {
+            window.counts.acknowledged += SERIES;
+            window.counts.unchecked += SERIES;
+        }
+        while let Some(oldest) =
+            self.windows.first_entry().filter(|oldest| at_ms - oldest.key() - KEPT_MS > self.grace_ms)
+        {
+            self.retired = self.retired.plus(oldest.remove().counts);
+        }
+    }
+
+    /// The starts of the windows for one round: the newest, some unchecked ones, and the one that was read longest ago.
+    pub(crate) fn next_reads(&self) -> Vec<i64> {
+        let mut starts = self.unchecked();
+        starts.truncate(UNCHECKED_READS_MAX);
+        starts.extend(self.windows.keys().next_back());
+        starts.extend(self.windows.keys().min_by_key(|start| self.windows[*start].read_ms));
+        starts.sort_unstable_by(|a, b| b.cmp(a));
+        starts.dedup();
+        starts
+    }
+
+    /// The starts of the unchecked windows, in the order of their last reads.
+    pub(crate) fn unchecked(&self) -> Vec<i64> {
+        let mut windows = Vec::from_iter(self.windows.values().filter(|window| window.counts.unchecked > 0));
+        windows.sort_by_key(|window| window.read_ms);
+        windows.iter().map(|window| window.plan.base_ms).collect()
+    }
+
+    pub(crate) fn mark_all_unchecked(&mut self) {
+        for window in self.windows.values_mut() {
+            window.counts.unchecked = window.counts.acknowledged;
+        }
+    }
+
+    /// Returns a copy of a window, because an answer need not have what is acknowledged while the query runs.
+    pub(crate) fn begin_read(&mut self, start_ms: i64, now_ms: i64) -> Option<Window> {
+        let window = self.windows.get_mut(&start_ms)?;
+        window.read_ms = now_ms;
+        Some(window.clone())
+    }
+
+    /// Takes the answers to [`Window::queries`].
+    pub(crate) fn record_read(&mut self, read: &Window, mut raw: Answer, sum: &Answer) {
+        let plan = &read.plan;
+        let Some(Window { counts, .. }) = self.windows.get_mut(&plan.base_ms) else { return };
+        let is_acked = |record: &Record| record.outcome == Outcome::Acked;
+        let must_have = |answer: &Answer, record: &Record| {
+            is_acked(record) && read.read_ms - record.at_ms >= self.grace_ms && answer.warning().is_none()
+        };
+
+        let mut classifier = Classifier::new(plan, std::slice::from_ref(&read.account), "promql");
+        raw.remove_added_labels();
+        raw.add_samples(plan, plan.base_ms, read.end_ms(), &mut classifier);
+        let mut summary =
+            classifier.finish(&|key, at_ms| match plan.number_at(key, at_ms).and_then(|n| read.account.acked(n)) {
+                Some(record) if must_have(&raw, record) => Scope::Complete,
+                _ => Scope::Warned(String::new()),
+            });
+        summary.examples.remove("warned");
+
+        // The samples of a failed write may be in one answer and not in the next.
+        let allowed = read.sum(|record| must_have(sum, record))..=read.sum(|record| record.attempts > 0);
+        let total = sum.total();
+        if !summary.is_violated() && !allowed.contains(&total) {
+            let [_, query] = read.queries();
+            summary.altered += 1;
+            summary
+                .examples
+                .insert("sum".to_owned(), format!("{query} at {} is {total}, not in {allowed:?}", read.end_ms()));
+        }
+
+        // A sample stays lost if it returns, because a complete answer has lacked it.
+        counts.lost = counts.lost.max(summary.lost);
+        counts.wrong = counts.wrong.max(summary.altered + summary.duplicated + summary.phantom);
+        if summary.warned == 0 && (summary.is_violated() || total >= read.sum(is_acked)) {
+            counts.unchecked = counts.acknowledged - summary.acked;
+            counts.found = summary.found;
+        }
+        // An inconclusive answer does not undo an earlier check.
+        counts.found = counts.found.max(summary.found).min(counts.acknowledged - counts.lost);
+        self.example = self.example.take().or(summary.examples.into_values().next());
+    }
+}
+
+impl Window {
+    /// For the raw samples and for their sum, both at [`Window::end_ms`].
+    pub(crate) fn queries(&self) -> [String; 2] {
+        let raw = self.plan.selector(0, self.end_ms() - self.plan.base_ms);
+        let sum = format!("sum(sum_over_time({raw}))");
+        [raw, sum]
+    }
+
+    /// The end of the last recorded request.
+    pub(crate) fn end_ms(&self) -> i64 {
+        self.plan.base_ms + STEP_MS * self.account.requests_sent().cast_signed()
+    }
+
+    /// Exact in any order of addition, because the values are small integers.
+    fn sum(&self, includes: impl Fn(&Record) -> bool) -> f64 {
+        let records = self.account.requests.iter().filter(|record| includes(record));
+        records.flat_map(|record| self.plan.series_of(0).map(|key| self.plan.value_of(key, record.request))).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests;

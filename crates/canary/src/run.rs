@@ -1,0 +1,214 @@
+//! Sends the writes and queries of a ledger, once a second.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use httpclient::{Client, HeaderMap, HeaderName, HeaderValue, Method};
+use model::DurationMs;
+use parking_lot::Mutex;
+use process::clock;
+
+use crate::ledger::{Ledger, STEP_MS};
+use crate::{Answer, METRIC, Outages, Outcome, QUERY_HEADERS, Verdict, query_form};
+
+const WRITE_HEADERS: [(&str, &str); 3] = [
+    ("content-type", "application/x-protobuf"),
+    ("content-encoding", "snappy"),
+    ("x-prometheus-remote-write-version", "0.1.0"),
+];
+/// A correct answer has about 50 kB.
+const ANSWER_BYTES_MAX: usize = 4 << 20;
+/// Characters of a server's text that an error shows.
+const SHOWN_MAX: usize = 300;
+/// After the grace, the last check goes on for this many timeouts.
+const LAST_CHECK_TIMEOUTS: u32 = 5;
+
+pub struct Options {
+    pub client: Client,
+    /// Added to each request.
+    pub headers: HeaderMap,
+    /// How long an acknowledged sample may be missing from complete answers.
+    pub grace: DurationMs,
+    /// Of one request.
+    pub timeout: Duration,
+}
+
+/// One address of the system under test.
+#[derive(Clone)]
+pub struct Server {
+    pub write_url: String,
+    pub query_url: String,
+}
+
+/// No lock is held while another is taken.
+pub struct Canary {
+    options: Options,
+    run: String,
+    servers: Mutex<Vec<Server>>,
+    /// The index of the server that answered last.
+    preferred: AtomicUsize,
+    ledger: Mutex<Ledger>,
+    writes: Mutex<Outages>,
+    answers: Mutex<Outages>,
+    began: Instant,
+}
+
+impl Canary {
+    pub fn new(options: Options) -> Canary {
+        let run = format!("{:08x}", rand::random::<u32>());
+        Canary {
+            ledger: Mutex::new(Ledger::new(run.clone(), options.grace.0)),
+            options,
+            run,
+            servers: Mutex::default(),
+            preferred: AtomicUsize::new(0),
+            writes: Mutex::default(),
+            answers: Mutex::default(),
+            began: Instant::now(),
+        }
+    }
+
+    /// A failed request is repeated at the next server.
+    pub fn set_servers(&self, servers: Vec<Server>) {
+        *self.servers.lock() = servers;
+    }
+
+    /// Selects the series of this run.
+    pub fn selector(&self) -> String {
+        format!("{METRIC}{{run=\"{}\"}}", self.run)
+    }
+
+    pub fn verdict(&self) -> Verdict {
+        let writes = self.writes.lock().clone();
+        let answers = self.answers.lock().clone();
+        let ledger = self.ledger.lock();
+        Verdict { counts: ledger.counts(), example: ledger.example.clone(), writes, answers }
+    }
+
+    /// Writes at least once, and goes on writing and reading while `work` runs.
+    pub async fn run_during<T>(&self, work: impl Future<Output = T>) -> T {
+        self.write().await;
+        let read = async || {
+            let starts = self.ledger.lock().next_reads();
+            self.read(starts).await;
+        };
+        let result = tokio::select! {
+            // Cancel-safe because no query covers a write that was not recorded.
+            result = work => result,
+            never = each_second(0, async || self.write().await) => never,
+            never = each_second(STEP_MS / 2, read) => never,
+        };
+        // A write that still hangs is part of the longest outage.
+        let mut writes = self.writes.lock();
+        let error = writes.error.take();
+        writes.record(self.began.elapsed(), error);
+        result
+    }
+
+    /// Reads all windows once more, and waits for samples that are late.
+    pub async fn finish(&self) -> Verdict {
+        let patience = self.options.grace.to_std() + self.options.timeout * LAST_CHECK_TIMEOUTS;
+        let began = Instant::now();
+        self.ledger.lock().mark_all_unchecked();
+        loop {
+            let is_last = began.elapsed() >= patience;
+            let starts = self.ledger.lock().unchecked();
+            self.read(starts).await;
+            if is_last || self.ledger.lock().unchecked().is_empty() {
+                return self.verdict();
+            }
+            tokio::time::sleep(DurationMs(STEP_MS).to_std()).await;
+        }
+    }
+
+    async fn write(&self) {
+        let Some(write) = self.ledger.lock().next_write(clock::now().0) else { return };
+        let body = write.plan.request_body(0, write.request);
+        let error = self.post(|server| &server.write_url, &WRITE_HEADERS, &body).await.err();
+        let outcome = if error.is_none() { Outcome::Acked } else { Outcome::GivenUp };
+        self.ledger.lock().record_write(write, outcome, clock::now().0);
+        self.writes.lock().record(self.began.elapsed(), error);
+    }
+
+    /// Stops at the first failed query. After an incomplete answer, those about other windows do not end the outage.
+    async fn read(&self, starts: Vec<i64>) {
+        let mut error = None;
+        for start_ms in starts {
+            let result = self.read_window(start_ms).await;
+            let has_failed = result.is_err();
+            error = result.unwrap_or_else(Some).or(error);
+            self.answers.lock().record(self.began.elapsed(), error.clone());
+            if has_failed {
+                return;
+            }
+        }
+    }
+
+    /// Returns the warning of an incomplete answer.
+    async fn read_window(&self, start_ms: i64) -> Result<Option<String>, String> {
+        let Some(window) = self.ledger.lock().begin_read(start_ms, clock::now().0) else { return Ok(None) };
+        let [raw, sum] = window.queries();
+        let raw = self.query(&raw, window.end_ms()).await?;
+        let sum = self.query(&sum, window.end_ms()).await?;
+        let warning = raw.warning().or(sum.warning());
+        self.ledger.lock().record_read(&window, raw, &sum);
+        Ok(warning.map(|warning| format!("an answer has the warning {}", shown(&warning))))
+    }
+
+    async fn query(&self, query: &str, at_ms: i64) -> Result<Answer, String> {
+        Answer::parse(
+            &self.post(|server| &server.query_url, &QUERY_HEADERS, query_form(query, at_ms).as_bytes()).await?,
+        )
+    }
+
+    /// Tries each server once. Returns the body of the first response with status 2xx, or the last error.
+    async fn post(
+        &self,
+        url: fn(&Server) -> &String,
+        own: &[(&'static str, &'static str)],
+        body: &[u8],
+    ) -> Result<Vec<u8>, String> {
+        let mut headers = self.options.headers.clone();
+        for (name, value) in own {
+            headers.insert(HeaderName::from_static(name), HeaderValue::from_static(value));
+        }
+        let servers = self.servers.lock().clone();
+        let first = self.preferred.load(Ordering::Relaxed);
+        let mut error = "there is no server".to_owned();
+        for (index, server) in servers.iter().enumerate().cycle().skip(first).take(servers.len()) {
+            let name = httpclient::without_password(url(server));
+            let exchange = async {
+                let response =
+                    self.options.client.send(Method::POST, url(server), &headers, body.to_vec().into()).await;
+                let response = response.map_err(|e| e.to_string())?;
+                let status = response.status();
+                let body = response.read(ANSWER_BYTES_MAX, 0).await.map_err(|e| format!("{name}: {e}"))?;
+                if !status.is_success() {
+                    return Err(format!("{name} answers {status}: {}", shown(&String::from_utf8_lossy(&body))));
+                }
+                Ok(body)
+            };
+            match tokio::time::timeout(self.options.timeout, exchange).await {
+                Ok(Ok(body)) => {
+                    self.preferred.store(index, Ordering::Relaxed);
+                    return Ok(body);
+                }
+                Ok(Err(failure)) => error = failure,
+                Err(_) => error = format!("{name} does not answer within {:?}", self.options.timeout),
+            }
+        }
+        Err(error)
+    }
+}
+
+/// Runs `step` at `offset_ms` after each whole second, unless it still runs. Never returns.
+async fn each_second<T>(offset_ms: i64, step: impl AsyncFn()) -> T {
+    loop {
+        tokio::time::sleep(DurationMs(STEP_MS - (clock::now().0 - offset_ms) % STEP_MS).to_std()).await;
+        step().await;
+    }
+}
+
+fn shown(text: &str) -> String {
+    format!("{:?}", String::from_iter(text.trim().chars().take(SHOWN_MAX)))
+}

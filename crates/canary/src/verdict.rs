@@ -1,0 +1,95 @@
+//! What a canary has seen so far.
+
+use std::fmt;
+use std::time::Duration;
+
+/// Numbers of samples.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counts {
+    pub acknowledged: u64,
+    pub found: u64,
+    pub lost: u64,
+    /// Changed, doubled or never sent. A wrong sum counts as one.
+    pub wrong: u64,
+    /// In windows that wait for a conclusive answer.
+    pub unchecked: u64,
+}
+
+/// The times between successes, of writes or of reads.
+#[derive(Clone, Debug, Default)]
+pub struct Outages {
+    /// Since the start of the run.
+    last_success: Duration,
+    pub current: Duration,
+    pub longest: Duration,
+    /// Why the last attempt failed.
+    pub error: Option<String>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Verdict {
+    pub counts: Counts,
+    /// The first lost or wrong sample.
+    pub example: Option<String>,
+    pub writes: Outages,
+    pub answers: Outages,
+}
+
+impl Counts {
+    pub(crate) fn plus(self, other: Counts) -> Counts {
+        Counts {
+            acknowledged: self.acknowledged + other.acknowledged,
+            found: self.found + other.found,
+            lost: self.lost + other.lost,
+            wrong: self.wrong + other.wrong,
+            unchecked: self.unchecked + other.unchecked,
+        }
+    }
+}
+
+impl Outages {
+    pub(crate) fn record(&mut self, since_start: Duration, error: Option<String>) {
+        self.longest = self.longest.max(since_start - self.last_success);
+        if error.is_none() {
+            self.last_success = since_start;
+        }
+        self.current = since_start - self.last_success;
+        self.error = error;
+    }
+}
+
+impl Verdict {
+    pub fn exit_code(&self) -> u8 {
+        self.conclusion().0
+    }
+
+    fn conclusion(&self) -> (u8, String) {
+        let cause = |outages: &Outages| outages.error.clone().unwrap_or("no complete answer came in time".to_owned());
+        if let Some(example) = &self.example {
+            (3, format!("FAILED: {example}"))
+        } else if self.counts.acknowledged == 0 {
+            (1, format!("UNKNOWN: no write was acknowledged: {}", cause(&self.writes)))
+        } else if self.counts.unchecked > 0 {
+            (1, format!("UNKNOWN: {} samples could not be checked: {}", self.counts.unchecked, cause(&self.answers)))
+        } else {
+            (0, "PASSED".to_owned())
+        }
+    }
+}
+
+impl fmt::Display for Counts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Counts { acknowledged, found, lost, wrong, .. } = self;
+        write!(f, "canary: {acknowledged} acknowledged, {found} found, {lost} lost, {wrong} wrong")
+    }
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let writes = self.writes.longest.as_secs_f64();
+        let answers = self.answers.longest.as_secs_f64();
+        writeln!(f, "{}", self.counts)?;
+        writeln!(f, "longest time without writes {writes:.1}s, without complete answers {answers:.1}s")?;
+        f.write_str(&self.conclusion().1)
+    }
+}

@@ -1,0 +1,196 @@
+//! The course of a demo: its start, the commands of a user or of the random schedule, and the verdict.
+
+use std::time::{Duration, Instant};
+
+use canary::{Canary, Server, Verdict};
+use rand::seq::SliceRandom;
+use tokio::time::{sleep, timeout};
+
+use crate::nodes::{Node, Nodes};
+use crate::observer::Observer;
+use crate::screen::Screen;
+use crate::{Error, Options, failed};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// For the start, a repair or a drain.
+const PATIENCE: Duration = Duration::from_secs(120);
+/// Longer than a lease, so that other nodes take over the targets and rules.
+const FAULT_DURATION: Duration = Duration::from_secs(20);
+const CALM_DURATION: Duration = Duration::from_secs(3);
+
+const HELP: &str = "  kill N    ends node N with SIGKILL
+  pause N   freezes it with SIGSTOP
+  wipe N    kills it and deletes its disk
+  start N   starts it again, or lets it continue
+  add       starts a spare; three spares form a new group
+  drain N   moves the samples and the vote of node N to a spare
+  status    lists the nodes
+  quit      prints the verdict and deletes everything";
+
+struct Session<'a> {
+    nodes: Nodes,
+    observer: Observer,
+    screen: &'a Screen,
+    canary: &'a Canary,
+}
+
+/// Runs the demo until it ends or `stop` resolves, and prints the verdict.
+pub async fn run(options: Options, stop: impl Future) -> Result<Verdict, Error> {
+    let mut stop = std::pin::pin!(stop);
+    let screen = Screen::new();
+    let mut nodes = Nodes::start_cluster(options.program, options.address)?;
+    screen.event(&format!("starting {} nodes in {}", nodes.all.len(), nodes.sandbox.path("").display()));
+    let mut observer = Observer::new(options.client);
+    tokio::select! {
+        // Cancel-safe because the cluster is deleted.
+        repaired = until_repaired(&mut nodes, &mut observer, |_| ()) => repaired?,
+        _ = &mut stop => return Err(Error::Stopped),
+    }
+    screen.event(&format!("two groups are ready: http://{}/", nodes.all[0].http));
+
+    let canary = Canary::new(options.canary);
+    let mut session = Session { nodes, observer, screen: &screen, canary: &canary };
+    session.update_servers();
+    let commands = async {
+        match options.chaos {
+            Some(duration) => session.draw_faults(duration).await,
+            None => session.prompt().await,
+        }
+    };
+    let result = tokio::select! {
+        // Cancel-safe because the cluster is only read afterwards.
+        result = canary.run_during(commands) => result,
+        _ = stop => Ok(()),
+    };
+    screen.close_prompt();
+    screen.event("reading the samples once more");
+    let verdict = canary.finish().await;
+    match result {
+        // A lost sample matters more than any other failure.
+        Err(error) if verdict.example.is_none() => return Err(error),
+        Err(error) => screen.text(&error.to_string()),
+        Ok(()) => {}
+    }
+    screen.text(&verdict.to_string());
+    Ok(verdict)
+}
+
+impl Session<'_> {
+    /// Breaks one node at a time, which the cluster promises to survive.
+    async fn draw_faults(&mut self, duration: Duration) -> Result<(), Error> {
+        let began = Instant::now();
+        let mut faults = ["kill", "pause", "wipe"];
+        faults.shuffle(&mut rand::rng());
+        for fault in faults.iter().cycle() {
+            self.watch(CALM_DURATION).await?;
+            let name = self.nodes.all[rand::random_range(0..self.nodes.all.len())].name.clone();
+            self.execute(&format!("{fault} {name}")).await?;
+            self.watch(FAULT_DURATION.min(duration.saturating_sub(began.elapsed()))).await?;
+            self.screen.event(&self.canary.verdict().counts.to_string());
+            self.execute(&format!("start {name}")).await?;
+            until_repaired(&mut self.nodes, &mut self.observer, |change| self.screen.event(change)).await?;
+            if began.elapsed() + CALM_DURATION >= duration {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    async fn prompt(&mut self) -> Result<(), Error> {
+        self.print_nodes();
+        self.screen.text(HELP);
+        let mut lines = self.screen.open_prompt().map_err(failed("read standard input"))?;
+        loop {
+            let result = match timeout(POLL_INTERVAL, lines.recv()).await {
+                Ok(Some(line)) if !matches!(line.trim(), "quit" | "exit") => self.execute(&line).await,
+                Ok(_) => return Ok(()),
+                Err(_) => self.watch(Duration::ZERO).await,
+            };
+            if let Err(error) = result {
+                self.screen.event(&error.to_string());
+            }
+        }
+    }
+
+    async fn execute(&mut self, line: &str) -> Result<(), Error> {
+        self.screen.event(&format!("> {}", line.escape_debug()));
+        let nodes = &mut self.nodes;
+        match Vec::from_iter(line.split_whitespace())[..] {
+            ["kill", name] => nodes.find(name).map(|index| nodes.all[index].kill())?,
+            ["pause", name] => nodes.find(name).and_then(|index| nodes.all[index].pause())?,
+            ["wipe", name] => nodes.wipe(nodes.find(name)?)?,
+            ["start", name] => nodes.start(nodes.find(name)?)?,
+            ["add"] => {
+                let index = nodes.add()?;
+                nodes.start(index)?;
+                self.screen.text(&nodes.all[index].describe());
+            }
+            ["drain", name] => self.drain(self.nodes.find(name)?).await?,
+            [] | ["status"] => {
+                self.print_nodes();
+                self.screen.text(&self.canary.verdict().counts.to_string());
+            }
+            ["help"] => self.screen.text(HELP),
+            _ => return Err(Error::Refused(format!("unknown command; these exist:\n{HELP}"))),
+        }
+        self.update_servers();
+        Ok(())
+    }
+
+    async fn drain(&mut self, index: usize) -> Result<(), Error> {
+        self.watch(Duration::ZERO).await?;
+        let no_spare = || Error::Refused("no spare is up: `add` one, and wait until it is up".to_owned());
+        let spare = self.nodes.all.iter().position(|node| self.observer.is_spare(&node.name)).ok_or_else(no_spare)?;
+        let done = format!("{} has replaced {}", self.nodes.all[spare].name, self.nodes.all[index].name);
+        let unfinished = |_| Error::Refused("the drain is unfinished: start all nodes".to_owned());
+        timeout(PATIENCE, self.nodes.drain(index, spare)).await.map_err(unfinished)??;
+        self.screen.event(&done);
+        Ok(())
+    }
+
+    /// Prints what the cluster does. Looks at least once.
+    async fn watch(&mut self, duration: Duration) -> Result<(), Error> {
+        let began = Instant::now();
+        loop {
+            self.nodes.check_running()?;
+            for change in self.observer.observe(&self.nodes.all).await {
+                self.screen.event(&change);
+            }
+            self.screen.show_counts(self.canary.verdict().counts);
+            if began.elapsed() >= duration {
+                return Ok(());
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn print_nodes(&self) {
+        for node in &self.nodes.all {
+            self.screen.text(&node.describe());
+        }
+    }
+
+    /// Includes broken nodes, so that the canary has to fail over as any client does.
+    fn update_servers(&self) {
+        let server = |node: &Node| Server {
+            write_url: format!("http://{}/api/v1/write", node.http),
+            query_url: format!("http://{}/api/v1/query", node.http),
+        };
+        self.canary.set_servers(self.nodes.all.iter().map(server).collect());
+    }
+}
+
+async fn until_repaired(nodes: &mut Nodes, observer: &mut Observer, report: impl Fn(&str)) -> Result<(), Error> {
+    let began = Instant::now();
+    while began.elapsed() < PATIENCE {
+        sleep(POLL_INTERVAL).await;
+        nodes.check_running()?;
+        for change in observer.observe(&nodes.all).await {
+            report(&change);
+        }
+        if observer.is_repaired {
+            return Ok(());
+        }
+    }
+    Err(Error::NotRepaired(PATIENCE))
+}

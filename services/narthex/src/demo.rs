@@ -1,0 +1,43 @@
+//! `narthex demo`: the command line. The crate `demo` implements it.
+
+use std::net::SocketAddr;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use config::HttpClientConfig;
+use httpclient::{Client, EnvironmentProxy, HeaderMap};
+use model::DurationMs;
+
+use crate::flags::duration;
+use crate::{environment, startup};
+
+/// How long the canary waits for a paused node before it tries the next.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Args, Debug, Clone)]
+pub(crate) struct DemoFlags {
+    /// Instead of a prompt: break nodes at random for this time, such as 2m, and exit with the canary's verdict.
+    #[arg(long = "chaos", value_name = "DURATION", value_parser = duration)]
+    chaos: Option<Duration>,
+    /// A loopback address. The nodes take the free ports from there on.
+    #[arg(long = "web.listen-address", value_name = "IP:PORT", default_value = "127.0.0.1:9090")]
+    address: SocketAddr,
+}
+
+pub(crate) fn run(&DemoFlags { chaos, address }: &DemoFlags) -> anyhow::Result<ExitCode> {
+    ensure!(
+        address.ip().is_loopback() && address.port() > 0,
+        "--web.listen-address must be a loopback address with a port, because the demo has no passwords"
+    );
+    let program = std::env::current_exe().context("find this program")?;
+    startup::block_on(async {
+        let config = HttpClientConfig::parse("follow_redirects: false", "").expect("a valid configuration");
+        let client = || Client::new(&config, &EnvironmentProxy::default(), &environment::user_agent());
+        let canary =
+            canary::Options { client: client()?, headers: HeaderMap::new(), grace: DurationMs::ZERO, timeout: TIMEOUT };
+        let options = demo::Options { program, address, chaos, client: client()?, canary };
+        Ok(demo::run(options, startup::stop_signal()).await?.exit_code().into())
+    })
+}
