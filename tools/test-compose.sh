@@ -138,6 +138,12 @@ tail -n 1 "$work/load.log"
 reconcile ledger
 until_ok "the Alertmanager knows that the sample application is down" is_notified TargetDown
 
+up canary
+until_ok "the canary finds its samples" holds 'narthex_canary_found_samples > 0'
+compose stop canary >/dev/null 2>&1
+compose logs canary | grep PASSED
+compose rm -f canary >/dev/null 2>&1
+
 say "down and up"
 compose down >/dev/null 2>&1
 up

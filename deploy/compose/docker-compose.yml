@@ -3,6 +3,7 @@
 #   docker compose up -d                      # the first time, it builds two images
 #   curl 'localhost:9090/api/v1/query?query=up'
 #   docker compose --profile grafana up -d    # adds a Grafana
+#   docker compose --profile canary up -d     # checks all the time that no sample is lost
 #
 # README.md beside this file says more. Keys are those that docker-compose 1.29 and `docker compose` both know.
 
@@ -207,6 +208,17 @@ services:
     - ../mixin/dashboards:/etc/narthex/dashboards:ro
     - grafana:/var/lib/grafana
     ports: ["127.0.0.1:3000:3000"]
+
+  canary:
+    <<: *narthex
+    profiles: [canary]
+    restart: unless-stopped
+    stop_grace_period: 60s
+    user: "65534"
+    command: [tool, canary, "--url=http://haproxy:9090", --grace=0s, "--web.listen-address=:9090"]
+    # The job `narthex` finds it under this name. A name of its own would not resolve without the profile.
+    networks: {default: {aliases: [scraper]}}
+    depends_on: [haproxy]
 
   # Builds the image that the next two services wait for.
   sample:

@@ -87,6 +87,14 @@ backup:
   extraArgs: []
   resources: {requests: {cpu: 100m, memory: 256Mi}, limits: {memory: 2Gi}}
 
+# Runs `narthex tool canary`: docs/reference/canary.md. The job `pods` scrapes it. Without that job, add a PodMonitor for the
+# label app.kubernetes.io/name=narthex-canary, or its alerts cannot fire.
+canary:
+  enabled: false
+  # Such as [--tenant=canary].
+  extraArgs: []
+  resources: {requests: {cpu: 10m, memory: 32Mi}, limits: {memory: 256Mi}}
+
 ## Scraping and rules
 
 # Your own prometheus.yml, as text or as a map. Empty: files/prometheus.yml. The next three values add to either.
@@ -173,7 +181,7 @@ commonAnnotations: {}
 # Leaves runAsUser, runAsGroup and fsGroup of all pods to OpenShift. The chart was never run there.
 openshift: false
 
-## All pods, with that of the backup
+## All pods, with those of the backup and the canary
 
 serviceAccount:
   # False for an account that exists. The chart grants it the rights for discovery in both cases.
@@ -204,7 +212,7 @@ extraVolumeMounts: []
 
 ## Single roles: all, ruler, ingester, querier, distributor, scraper, store, compactor
 
-# The values of "All pods" for one role, or for `backup`, such as {ingester: {nodeSelector: {disk: ssd}}}. A role's value
+# The values of "All pods" for one role, `backup` or `canary`, such as {ingester: {nodeSelector: {disk: ssd}}}. A role's value
 # changes single keys of a map, adds to a list named extra…, and replaces any other value. A role with `serviceAccount` gets an
 # account of its own, by default narthex-ROLE.
 roles: {}

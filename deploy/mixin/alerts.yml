@@ -446,3 +446,24 @@ groups:
           description: "Running nodes of job {{ $labels.job }} whose heartbeats do not reach the rulers: {{ $value }}. They use an old cluster map."
           runbook: docs/runbooks.md#narthexnodescutoff
           may_be_empty: "true"
+
+  - name: narthex-canary
+    rules:
+      # Not `increase`, which misses a loss before the first scrape.
+      - alert: NarthexCanaryFailed
+        expr: narthex_canary_lost_samples_total + narthex_canary_wrong_samples_total > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The canary {{ $labels.instance }} has found lost or wrong samples"
+          description: "Lost or wrong samples since the canary started: {{ $value }}. Its output names the first."
+          runbook: docs/runbooks.md#narthexcanaryfailed
+          may_be_empty: "true"
+
+      - alert: NarthexCanaryCannotCheck
+        expr: narthex_canary_write_outage_seconds > 600 or narthex_canary_read_outage_seconds > 600
+        labels: {severity: warning}
+        annotations:
+          summary: "The canary {{ $labels.instance }} cannot check its server"
+          description: "Its writes have failed, or answers were incomplete, for {{ $value | humanizeDuration }}."
+          runbook: docs/runbooks.md#narthexcanarycannotcheck
+          may_be_empty: "true"

@@ -467,3 +467,24 @@ tests:
               description: "Running nodes of job any whose heartbeats do not reach the rulers: 2. They use an old cluster map."
               runbook: docs/runbooks.md#narthexnodescutoff
               may_be_empty: "true"
+
+  - name: canaries that fail, that cannot check, and that see a restart
+    interval: 1m
+    input_series:
+      - {series: 'narthex_canary_lost_samples_total{instance="lost"}', values: '1x20'}
+      - {series: 'narthex_canary_wrong_samples_total{instance="lost"}', values: '0x20'}
+      - {series: 'narthex_canary_lost_samples_total{instance="wrong"}', values: '0x20'}
+      - {series: 'narthex_canary_wrong_samples_total{instance="wrong"}', values: '0x9 1x10'}
+      - {series: 'narthex_canary_write_outage_seconds{instance="writes"}', values: '0+60x20'}
+      - {series: 'narthex_canary_read_outage_seconds{instance="reads"}', values: '0+60x20'}
+      - {series: 'narthex_canary_lost_samples_total{instance="restart"}', values: '0x20'}
+      - {series: 'narthex_canary_wrong_samples_total{instance="restart"}', values: '0x20'}
+      - {series: 'narthex_canary_write_outage_seconds{instance="restart"}', values: '0x14 0+60x5'}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 20m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="NarthexCanaryFailed", alertstate="firing", instance="lost", severity="critical"}', value: 1}
+          - {labels: 'ALERTS{alertname="NarthexCanaryFailed", alertstate="firing", instance="wrong", severity="critical"}', value: 1}
+          - {labels: 'ALERTS{alertname="NarthexCanaryCannotCheck", alertstate="firing", instance="writes", severity="warning"}', value: 1}
+          - {labels: 'ALERTS{alertname="NarthexCanaryCannotCheck", alertstate="firing", instance="reads", severity="warning"}', value: 1}

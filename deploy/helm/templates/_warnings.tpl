@@ -33,7 +33,8 @@ WARNING: {{ $groups }} groups share {{ $partitions }} partitions unevenly: some 
   "replicas" $scaled
   "resources" (print $scaled " ruler")
   "extraArgs" (print $scaled " ruler")
-  "roles" (print $scaled " ruler backup")
+  "roles" (print $scaled " ruler backup canary")
+  "canary" "enabled extraArgs resources"
   "backup" "schedule bucketSecret volumeClaim scratchStorage deadlineSeconds failedJobs extraArgs resources"
   "defaultJobs" "narthex pods kubelet cadvisor apiserver"
   "dashboards" "enabled namespace labels annotations"

@@ -1,12 +1,13 @@
-{{- /* The accounts of all pods by name, and those that get rights. The backup needs none. */}}
+{{- /* The accounts of all pods by name, and those that get rights. The backup and the canary need none. */}}
 {{- $accounts := dict }}
 {{- $subjects := list }}
 {{- $roles := include "narthex.roles" . | splitList " " }}
 {{- if (.Values.backup).schedule }}{{ $roles = append $roles "backup" }}{{ end }}
+{{- if (.Values.canary).enabled }}{{ $roles = append $roles "canary" }}{{ end }}
 {{- range $role := $roles }}
 {{- $account := (include "narthex.podValues" (dict "root" $ "role" $role) | fromJson).serviceAccount }}
 {{- $_ := set $accounts $account.name (merge (get $accounts $account.name | default dict) $account) }}
-{{- if ne $role "backup" }}
+{{- if not (has $role (list "backup" "canary")) }}
 {{- $subjects = append $subjects (dict "kind" "ServiceAccount" "name" $account.name "namespace" $.Release.Namespace) | uniq }}
 {{- end }}
 {{- end }}
