@@ -10,8 +10,9 @@ use querier::ApiOptions;
 use serde_json::{Value, json};
 
 use crate::global_view::store;
+use crate::sources::FakeProcess;
 use crate::store::MemoryStore;
-use crate::{client, start_with};
+use crate::{client, start_process, start_with};
 
 /// The time of the queries. Series have a sample every 10 s.
 const NOW: u32 = 900;
@@ -303,6 +304,40 @@ async fn each_reason_has_its_sentence_and_its_corrections() {
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     let whole = post(address, "explain", &format!("query=xxxxxx&start=0&end={NOW}&step=60")).await;
     assert_eq!(whole["data"]["reasons"][0]["kind"], "noMetric", "{whole}");
+}
+
+#[tokio::test]
+async fn an_offered_join_keeps_the_series_that_have_more_labels() {
+    let stored = store(&[
+        r#"busy{job="j", instance="a"} 1x90"#,
+        r#"busy{job="j", instance="b", zone="eu"} 1x90"#,
+        r#"busy{job="j", instance="c", zone="eu"} 1x90"#,
+    ]);
+    let (address, _) = start_with(stored, ApiOptions::default()).await;
+    for (query, text) in [("busy / sum(busy)", "Match on no label"), ("sum by (job) (busy) / busy", "Match on job")] {
+        let found = reasons(address, query).await;
+        let fix = &found[0]["fixes"][0];
+        assert_eq!(fix["text"], text);
+        let form = format!("time={NOW}&query={}", harness::percent(fix["expression"].as_str().unwrap()));
+        assert_eq!(post(address, "query", &form).await["data"]["result"].as_array().unwrap().len(), 3, "{fix}");
+    }
+}
+
+#[tokio::test]
+async fn a_mistyped_alertname_is_a_fault_and_a_quiet_alert_is_none() {
+    let file = "groups: [{name: g, rules: [{alert: HostDown, expr: m}, {alert: HostsDown, expr: m}]}]";
+    let group = rules::load("r.yml", file, &rules::LoadOptions::default()).unwrap().groups.remove(0);
+    let process = FakeProcess { groups: vec![rules::Group::new(group.into()).status().into()], ..Default::default() };
+    let of_sender = store(&[r#"ALERTS{alertname="PostDown"} 1x9"#]);
+    let (address, _) = start_process(of_sender, ApiOptions::default(), process).await;
+    for name in ["HostDown", "PostDown", "Unrelated"] {
+        let found = reasons(address, &format!(r#"ALERTS{{alertname="{name}"}}"#)).await;
+        assert_eq!(found[0]["kind"], "noAlerts", "{name}");
+    }
+    let found = reasons(address, r#"ALERTS{alertname="HostDwn"}"#).await;
+    assert_eq!(found[0]["allIsWell"], false);
+    assert_eq!(found[0]["text"], "No alerting rule here has the name HostDwn. Nearest names: HostDown, HostsDown.");
+    assert_eq!(found[0]["fixes"][0]["expression"], r#"ALERTS{alertname="HostDown"}"#);
 }
 
 #[tokio::test]
