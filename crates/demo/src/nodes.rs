@@ -78,7 +78,7 @@ impl Nodes {
         let grpc = self.free_address(PORTS)?;
         self.added += 1;
         self.all.push(Node { name: format!("node-{}", self.added), http, grpc, child: None, is_paused: false });
-        self.write_targets()?;
+        self.write_targets(None)?;
         Ok(self.all.len() - 1)
     }
 
@@ -126,7 +126,7 @@ impl Nodes {
             *voter = self.all[spare].grpc;
         }
         self.all.remove(index);
-        self.write_targets()
+        Ok(())
     }
 
     /// Fails once for each node that has ended by itself.
@@ -159,12 +159,15 @@ impl Nodes {
         free.ok_or_else(|| Error::Refused(format!("{ip} has no free port near {first}: change --web.listen-address")))
     }
 
-    fn write_targets(&self) -> Result<(), Error> {
+    pub(crate) fn write_targets(&self, except: Option<&str>) -> Result<(), Error> {
         let group = |node: &Node| json!({"targets": [node.http.to_string()], "labels": {"instance": node.name}});
         let unfinished = self.sandbox.path("targets.unfinished");
-        fs::write(&unfinished, Value::from_iter(self.all.iter().map(group)).to_string())
-            .and_then(|()| fs::rename(&unfinished, self.sandbox.path("targets/nodes.json")))
-            .map_err(failed("write the targets"))
+        fs::write(
+            &unfinished,
+            Value::from_iter(self.all.iter().filter(|node| except != Some(node.name.as_str())).map(group)).to_string(),
+        )
+        .and_then(|()| fs::rename(&unfinished, self.sandbox.path("targets/nodes.json")))
+        .map_err(failed("write the targets"))
     }
 }
 

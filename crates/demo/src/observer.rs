@@ -19,11 +19,13 @@ pub(crate) struct Observer {
     status: Value,
     /// Whether all members of all groups say that the next loss is survived.
     pub(crate) is_repaired: bool,
+    /// A member also lacks `repaired` for a moment while it lags behind a write, which is not worth a line.
+    was_disturbed: bool,
 }
 
 impl Observer {
     pub(crate) fn new(client: Client) -> Observer {
-        Observer { client, statements: BTreeMap::new(), status: Value::Null, is_repaired: false }
+        Observer { client, statements: BTreeMap::new(), status: Value::Null, is_repaired: false, was_disturbed: false }
     }
 
     /// Returns a line for each change since the last call.
@@ -38,14 +40,15 @@ impl Observer {
                 self.status = status;
             }
             if alerts.is_none() {
-                alerts = self.get_api(node, "query?query=ALERTS&partial_response=false").await;
+                alerts = self.get_api(node, "alerts").await;
             }
         }
 
         let mut statements = Vec::new();
         for node in items(&self.status["nodes"]) {
             let name = text(&node["name"]);
-            statements.push((name.to_owned(), format!("{name} is {}", text(&node["state"]))));
+            statements
+                .push((name.to_owned(), format!("{name} is {}", text(&node["state"])).replace("is left", "has left")));
         }
         let groups = items(&self.status["groups"]);
         for group in groups {
@@ -53,23 +56,17 @@ impl Observer {
             let name = format!("group {}", group["group"]);
             statements.push((name.clone(), format!("{name} has {}", members.join(", "))));
         }
-        if let Some(alerts) = &alerts {
-            let labels = items(&alerts["result"]).iter().map(|alert| &alert["metric"]);
-            let firing = Vec::from_iter(
-                labels.filter(|labels| labels["alertstate"] == "firing").map(|labels| text(&labels["instance"])),
-            );
-            let state =
-                if firing.is_empty() { "is resolved".to_owned() } else { format!("fires for {}", firing.join(", ")) };
-            statements.push(("alert".to_owned(), format!("alert TargetDown {state}")));
-        }
-        statements
-            .retain(|(subject, line)| self.statements.insert(subject.clone(), line.clone()).as_ref() != Some(line));
-        let mut changes = Vec::from_iter(statements.into_iter().map(|(_, line)| line));
+        let group_count = groups.len();
+        let mut changes = self.keep_changed(statements);
 
-        let was_repaired = self.is_repaired;
-        self.is_repaired = groups.len() >= 2 && repaired >= groups.len() * GROUP_SIZE;
-        if self.is_repaired && !was_repaired {
+        self.is_repaired = group_count >= 2 && repaired >= group_count * GROUP_SIZE;
+        self.was_disturbed |= !changes.is_empty() || !self.is_repaired && !nodes.iter().all(Node::is_running);
+        if self.is_repaired && std::mem::take(&mut self.was_disturbed) {
             changes.push("repaired".to_owned());
+        }
+        if let Some(alerts) = alerts {
+            let statements = nodes.iter().filter_map(|node| self.describe_alert(&node.name, &alerts)).collect();
+            changes.extend(self.keep_changed(statements));
         }
         changes
     }
@@ -81,9 +78,28 @@ impl Observer {
             && !members.any(|member| member["node"] == name)
     }
 
+    fn describe_alert(&self, node: &str, alerts: &Value) -> Option<(String, String)> {
+        let subject = format!("alert TargetDown for {node}");
+        let is_firing = |alert: &&Value| alert["labels"]["instance"] == node && alert["state"] == "firing";
+        let state = match items(&alerts["alerts"]).iter().find(is_firing) {
+            Some(alert) if alert["heldBecause"].is_string() => "is held while data may be missing",
+            Some(_) => "fires",
+            None if self.statements.contains_key(&subject) => "is resolved",
+            None => return None,
+        };
+        Some((subject.clone(), format!("{subject} {state}")))
+    }
+
+    /// Takes subjects with their statements, and returns the statements that are new.
+    fn keep_changed(&mut self, mut statements: Vec<(String, String)>) -> Vec<String> {
+        statements
+            .retain(|(subject, line)| self.statements.insert(subject.clone(), line.clone()).as_ref() != Some(line));
+        statements.into_iter().map(|(_, line)| line).collect()
+    }
+
     async fn get_api(&self, node: &Node, path: &str) -> Option<Value> {
         let answer: Value = serde_json::from_str(&self.get(node, &format!("/api/v1/{path}")).await?).ok()?;
-        answer.get("data").cloned()
+        answer.get("data").filter(|_| answer["warnings"].is_null()).cloned()
     }
 
     async fn get(&self, node: &Node, path: &str) -> Option<String> {

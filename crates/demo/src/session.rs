@@ -143,7 +143,11 @@ impl Session<'_> {
         let spare = self.nodes.all.iter().position(|node| self.observer.is_spare(&node.name)).ok_or_else(no_spare)?;
         let done = format!("{} has replaced {}", self.nodes.all[spare].name, self.nodes.all[index].name);
         let unfinished = |_| Error::Refused("the drain is unfinished: start all nodes".to_owned());
-        timeout(PATIENCE, self.nodes.drain(index, spare)).await.map_err(unfinished)??;
+        // The node ends during its drain, which is no reason for an alert.
+        self.nodes.write_targets(Some(&self.nodes.all[index].name))?;
+        let drained = timeout(PATIENCE, self.nodes.drain(index, spare)).await;
+        self.nodes.write_targets(None)?;
+        drained.map_err(unfinished)??;
         self.screen.event(&done);
         Ok(())
     }

@@ -95,7 +95,8 @@ fn the_cluster_survives_each_command_of_the_prompt() -> Result<()> {
     demo.enter("kill 9", "there is no node \"9\"")?;
     demo.enter("explode", "unknown command")?;
     demo.enter("drain 2", "no spare is up")?;
-    demo.enter("kill 4\npause 1", "alert TargetDown fires for node-1, node-4")?;
+    demo.enter("kill 4\npause 1", "alert TargetDown for node-4 fires")?;
+    demo.until_printed("node-1 is down")?;
     demo.enter("start 1\nstart node-4", "s repaired")?;
     let sandbox =
         fs::read_dir(&demo.folder)?.flatten().find(|entry| entry.path().is_dir()).context("no folder")?.path();
