@@ -7,6 +7,7 @@ use httpclient::{Client, HeaderMap, HeaderName, HeaderValue, Method};
 use model::DurationMs;
 use parking_lot::Mutex;
 use process::clock;
+use tokio::sync::Notify;
 
 use crate::ledger::{Ledger, STEP_MS};
 use crate::{Answer, METRIC, Outages, Outcome, QUERY_HEADERS, Verdict, query_form};
@@ -88,6 +89,12 @@ impl Canary {
     /// Writes at least once, and goes on writing and reading while `work` runs.
     pub async fn run_during<T>(&self, work: impl Future<Output = T>) -> T {
         self.write().await;
+        let written = Notify::new();
+        written.notify_one();
+        let write = async || {
+            self.write().await;
+            written.notify_one();
+        };
         let read = async || {
             let starts = self.ledger.lock().next_reads();
             self.read(starts).await;
@@ -95,8 +102,8 @@ impl Canary {
         let result = tokio::select! {
             // Cancel-safe because no query covers a write that was not recorded.
             result = work => result,
-            never = each_second(0, async || self.write().await) => never,
-            never = each_second(STEP_MS / 2, read) => never,
+            never = each_second(write) => never,
+            never = after_each_write(&written, read) => never,
         };
         // A write that still hangs is part of the longest outage.
         let mut writes = self.writes.lock();
@@ -201,14 +208,47 @@ impl Canary {
     }
 }
 
-/// Runs `step` at `offset_ms` after each whole second, unless it still runs. Never returns.
-async fn each_second<T>(offset_ms: i64, step: impl AsyncFn()) -> T {
+/// Runs `step` at each whole second, unless it still runs. Never returns.
+async fn each_second<T>(step: impl AsyncFn()) -> T {
     loop {
-        tokio::time::sleep(DurationMs(STEP_MS - (clock::now().0 - offset_ms) % STEP_MS).to_std()).await;
+        tokio::time::sleep(DurationMs(STEP_MS - clock::now().0 % STEP_MS).to_std()).await;
         step().await;
+    }
+}
+
+/// Reads at once, because a pause would hide a server that acknowledges too early. Goes on while a write hangs. Never returns.
+async fn after_each_write<T>(written: &Notify, read: impl AsyncFn()) -> T {
+    loop {
+        tokio::time::timeout(DurationMs(STEP_MS).to_std(), written.notified()).await.ok();
+        read().await;
     }
 }
 
 fn shown(text: &str) -> String {
     format!("{:?}", String::from_iter(text.trim().chars().take(SHOWN_MAX)))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_read_follows_a_write_at_once_and_does_not_wait_for_a_hanging_one() {
+        let began = Instant::now();
+        let written = Notify::new();
+        let reads_ms = Mutex::new(Vec::new());
+        let read = async || reads_ms.lock().push(began.elapsed().as_millis());
+        let write_once = async {
+            sleep(Duration::from_millis(30)).await;
+            written.notify_one();
+            sleep(Duration::from_millis(1500)).await;
+        };
+        tokio::select! {
+            () = write_once => {}
+            () = after_each_write::<()>(&written, read) => {}
+        }
+        assert_eq!(*reads_ms.lock(), [30, 1030]);
+    }
 }
