@@ -76,7 +76,6 @@ impl Dialer {
         // With `https`, tonic would add its own TLS to that of the connector.
         let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(fail)?;
         let endpoint = endpoint
-            .connect_timeout(CONNECT_TIMEOUT)
             .timeout(call_timeout)
             .http2_keep_alive_interval(KEEP_ALIVE.0)
             .keep_alive_timeout(KEEP_ALIVE.1)
@@ -97,13 +96,13 @@ impl Dialer {
         let Some(current) = self.tls.clone() else {
             let mut connector = HttpConnector::new();
             connector.set_nodelay(true);
-            // It divides the time among the addresses of a name.
+            // Unlike the endpoint's timeout, this leaves out DNS, and is divided among the addresses of a name.
             connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
             return Ok(channel(endpoint.connect_with_connector_lazy(connector.map_response(corked))));
         };
         let origin = Endpoint::from_shared(format!("https://{address}")).map_err(fail)?.uri().clone();
         let connector = tower::service_fn(move |to| current().connect(to)).map_response(corked);
-        Ok(channel(endpoint.origin(origin).connect_with_connector_lazy(connector)))
+        Ok(channel(endpoint.origin(origin).connect_timeout(CONNECT_TIMEOUT).connect_with_connector_lazy(connector)))
     }
 
     /// Also forgets the addresses without connections.
