@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use harness::Client;
 
+use crate::narthex::Server;
 use crate::process::{Memory, Process};
 
 const INTERVAL: Duration = Duration::from_millis(5);
@@ -27,6 +28,13 @@ pub struct Watchdog {
 impl Watchdog {
     pub fn new(mebibytes: u64) -> Watchdog {
         Watchdog { bytes_max: mebibytes << 20, peak_bytes: Arc::default(), slowest_probe_ms: Arc::default() }
+    }
+
+    /// Probes `server`, and allows it any amount of memory.
+    pub fn probing(server: &Server) -> Watchdog {
+        let watchdog = Watchdog::new(u64::MAX >> 20);
+        watchdog.watch(&server.process, &server.setup.address());
+        watchdog
     }
 
     /// Tells Narthex the limit.

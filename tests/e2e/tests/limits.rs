@@ -48,6 +48,7 @@ fn a_range_query_over_short_lived_series_takes_memory_for_its_points() -> Result
     const SERIES: i64 = 10_000;
     let folder = tempfile::tempdir()?;
     let mut server = Setup::narthex(folder.path())?.with_flag("--memory.limit=512MiB").start()?;
+    let watchdog = Watchdog::probing(&server);
     let now = now_ms() / 1000 * 1000;
     let one =
         |n: i64| Series { samples: vec![(now - n / 4 * 1000, n as f64)], ..Series::new("m", &[("n", &n.to_string())]) };
@@ -60,6 +61,7 @@ fn a_range_query_over_short_lived_series_takes_memory_for_its_points() -> Result
         let times = (1..=3).map(|later| now + (later - n / 4) * 1000).filter(|at| *at <= now);
         ensure!(series.samples == times.map(|at| (at, 2.0 * n as f64)).collect::<Vec<_>>(), "{series:?}");
     }
+    watchdog.check()?;
     server.stop()
 }
 

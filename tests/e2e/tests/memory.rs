@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use e2e::api::seconds;
 use e2e::narthex::{Server, Setup};
+use e2e::watchdog::Watchdog;
 use e2e::write::{self, Series};
 use harness::{now_ms, variable};
 
@@ -43,6 +44,7 @@ fn a_sum_over_many_series_takes_little_memory_and_decodes_each_sample_once() -> 
         Setup::narthex(folder.path())?.with_flag("--wal.sync=interval").with_flag("--query.max-samples=1000000000");
     let base_ms = now_ms() - (steps + WINDOW_SAMPLES) * STEP_MS - 60_000;
     let mut server = setup.start()?;
+    let watchdog = Watchdog::probing(&server);
     let began = Instant::now();
     load(&setup, base_ms, size)?;
     let loaded = began.elapsed();
@@ -78,6 +80,7 @@ fn a_sum_over_many_series_takes_little_memory_and_decodes_each_sample_once() -> 
     ensure!((stored - series as u64..=stored).contains(&read), "{read} samples decoded, {stored} are stored");
     let queryable = stats["totalQueryableSamples"].as_u64().context("no totalQueryableSamples")?;
     ensure!(queryable == series as u64 * (steps * WINDOW_SAMPLES) as u64, "{queryable} samples in all windows");
+    watchdog.check()?;
     server.stop()
 }
 

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::{Context, Result, ensure};
 use e2e::api;
 use e2e::narthex::Setup;
+use e2e::watchdog::Watchdog;
 use e2e::write::{self, Series};
 use harness::now_ms;
 
@@ -27,6 +28,7 @@ fn go_reads_profiles_that_name_the_functions_at_work() -> Result<()> {
     }
     let folder = tempfile::tempdir()?;
     let mut server = Setup::narthex(folder.path())?.with_flag("--web.enable-pprof").start()?;
+    let watchdog = Watchdog::probing(&server);
     let now = now_ms();
     let series = (0..50_000).map(|n| Series::new("m", &[("n", &n.to_string())]).with_sample(now, 1.0));
     write::push(&mut server.client, &Vec::from_iter(series))?;
@@ -52,6 +54,7 @@ fn go_reads_profiles_that_name_the_functions_at_work() -> Result<()> {
     for seconds in ["0", "301", "x"] {
         ensure!(server.client.get(&format!("/debug/pprof/profile?seconds={seconds}"))?.status == 400, "{seconds}");
     }
+    watchdog.check()?;
     server.stop()
 }
 

@@ -133,10 +133,12 @@ fn a_target_with_more_series_than_memory_is_down_and_shows_why() -> Result<()> {
         }
     });
     let mut server = Setup::narthex(folder.path())?.with_flag("--memory.limit=256MiB").with_config(&config).start()?;
+    let watchdog = Watchdog::probing(&server);
     until("the error", || {
         let target = &api::get(&mut server.client, "/api/v1/targets")?["activeTargets"][0];
         Ok(target["lastError"].as_str().is_some_and(|error| error.contains("allows 8 MiB (--memory.limit)")))
     })?;
     ensure!(post(&mut server, &numbered("node", 0..100))? == 204);
+    watchdog.check()?;
     server.stop()
 }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use e2e::narthex::Setup;
+use e2e::watchdog::Watchdog;
 use e2e::write::{self, Series};
 use e2e::{api, wait};
 use harness::now_ms;
@@ -49,6 +50,7 @@ fn ten_thousand_blocks_of_another_cluster_delay_nothing_and_are_kept() -> Result
     let folder = tempfile::tempdir()?;
     let began = Instant::now();
     let mut server = setup(folder.path(), &mock.config(""))?.start()?;
+    let watchdog = Watchdog::probing(&server);
     let ready = began.elapsed();
     let mut fresh = Series::new("fresh", &[]);
     fresh.samples.push((now_ms(), 1.0));
@@ -73,6 +75,7 @@ fn ten_thousand_blocks_of_another_cluster_delay_nothing_and_are_kept() -> Result
         server.process.ensure_running()?;
         Ok(server.process.plain_log().contains("this cluster did not write them").then_some(()))
     })?;
+    watchdog.check()?;
     server.stop()?;
     let left = mock.keys().iter().filter(|key| !key.starts_with("closed/")).count();
     ensure!(left == BLOCKS as usize, "{left} objects are left");

@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use e2e::api::{self, Points, Range};
 use e2e::cluster::Cluster;
 use e2e::narthex::{Server, Setup, binary};
+use e2e::watchdog::Watchdog;
 use e2e::write::{self, Series};
 use e2e::{peer, process, released, wait};
 use harness::{Client, now_ms};
@@ -99,6 +100,7 @@ fn the_printed_lines_shrink_the_bucket_to_a_tenth_and_keep_the_curve_of_the_dash
     let folder = tempfile::tempdir()?;
     let setup = setup_with_files(folder.path())?.with_flag("--storage.removal-delay=0s");
     let mut server = setup.start()?;
+    let watchdog = Watchdog::probing(&server);
     let start = now_ms();
     for part in requests(start).chunks(2000) {
         write::push(&mut server.client, part)?;
@@ -131,6 +133,7 @@ fn the_printed_lines_shrink_the_bucket_to_a_tenth_and_keep_the_curve_of_the_dash
     let curve = recorded(&mut server, start, end)?;
     let report = api::get(&mut server.client, USAGE)?;
     ensure!(metric(&report, "requests_total")?["selectors"].to_string().contains("\"rule\""), "{report}");
+    watchdog.check()?;
     server.stop()?;
 
     // Each day has a sample, because retention counts back from the newest block.
