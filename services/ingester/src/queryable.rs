@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use head::{Head, Order};
-use model::{TimeRange, TimestampMs};
+use model::{Matcher, TimeRange, TimestampMs};
 use storage::{LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest, Selection, SeriesBatch};
 use storage::{Revision, RevisionRequest};
 use tokio::sync::mpsc;
@@ -24,6 +24,8 @@ const INLINE_SELECT_MAX: usize = 8192;
 /// disk.
 const INLINE_READ_MAX: usize = 2048;
 const INLINE_CHUNKS_MAX: usize = 6144;
+/// A larger automaton can take 0.1 ms for each label value.
+const INLINE_PATTERN_BYTES_MAX: usize = 64 << 10;
 
 /// Selects series of the head. The response contains at least everything that was visible at the call.
 /// A damaged chunk is an error, so that the reader asks another member.
@@ -39,7 +41,7 @@ fn select_around_damage(
 ) -> BoxStream<'static, Result<SeriesBatch, SelectError>> {
     let is_few = head.knows_few(&request, INLINE_SELECT_MAX)
         || head.selects_few(&request.tenant, &request.matchers, INLINE_SELECT_MAX);
-    let found = is_few.then(|| head.select(&request, Order::Id));
+    let found = (is_few && are_quick_to_match(&request.matchers)).then(|| head.select(&request, Order::Id));
     let is_small = |found: &head::Selection| found.series_count() <= INLINE_READ_MAX;
     let chunks = found.iter().flatten().find(|found| is_small(found)).map(head::Selection::sealed_chunks);
     let note = move |head: &Head, request: &SelectRequest| {
@@ -63,6 +65,11 @@ fn select_around_damage(
         }
     });
     futures::stream::unfold(receiver, |mut r| async move { r.recv().await.map(|item| (item, r)) }).boxed()
+}
+
+fn are_quick_to_match(matchers: &[Matcher]) -> bool {
+    let mut patterns = matchers.iter().filter_map(Matcher::regexp);
+    patterns.all(|pattern| pattern.literals().is_some() || pattern.memory() <= INLINE_PATTERN_BYTES_MAX)
 }
 
 /// Reads a batch at each call. An error is the last item.
@@ -146,7 +153,11 @@ impl Ingester {
         let warnings = self.lost(query.range);
         async move {
             let values = match &query.matcher_sets[..] {
-                [matchers] if head.selects_few(&query.tenant, matchers, INLINE_SELECT_MAX) => list(&head, &query),
+                [matchers]
+                    if are_quick_to_match(matchers) && head.selects_few(&query.tenant, matchers, INLINE_SELECT_MAX) =>
+                {
+                    list(&head, &query)
+                }
                 _ => {
                     let listed = tokio::task::spawn_blocking(move || list(&head, &query)).await;
                     listed.map_err(|e| SelectError::Unavailable(e.to_string()))?

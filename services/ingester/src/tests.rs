@@ -495,4 +495,14 @@ async fn few_series_need_no_other_thread_unless_their_sealed_chunks_may_be_on_di
     };
     let values = || ingester.label_values("n", query.clone()).now_or_never().unwrap().unwrap().values.len();
     assert_eq!(without_runtime(&values), Some(500));
+
+    // A large automaton needs another thread, however few the series are.
+    for (pattern, expected) in [("[a-f]+x", Some(0)), ("[a-f]+(.?){500}x", None)] {
+        let mut request = request(NOW.0);
+        request.matchers.push(Matcher::new("n", model::MatchOp::Regex, pattern).unwrap());
+        let query = storage::LabelQuery { matcher_sets: vec![request.matchers.clone()], ..query.clone() };
+        let batches = || ingester.select(request.clone()).count().now_or_never().unwrap();
+        let values = || ingester.label_values("n", query.clone()).now_or_never().unwrap().unwrap().values.len();
+        assert_eq!([without_runtime(&batches), without_runtime(&values)], [expected; 2], "{pattern}");
+    }
 }
