@@ -7,6 +7,7 @@ use std::time::Duration;
 use limits::{Budget, Reservation};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
+use tracing::warn;
 
 use crate::TargetGroups;
 use crate::group::{Group, OriginGroups};
@@ -47,6 +48,9 @@ impl Publisher {
         let old = state.by_origin.get(&origin).map_or(&[][..], Vec::as_slice);
         let other_bytes = state.reservation.bytes() - old.iter().map(|group| group.bytes()).sum::<usize>();
         if let Err(error) = state.reservation.resize(other_bytes + groups.iter().map(Group::bytes).sum::<usize>()) {
+            if state.refused.is_empty() {
+                warn!(%error, "new targets wait for memory");
+            }
             self.problem.fail(error);
             state.refused.insert(origin);
             return false;
