@@ -25,6 +25,7 @@ groups_own() {
 }
 # The drain goes on when the command is interrupted.
 drain() { k exec ruler-0 -- timeout 10 narthex admin drain --group=1 --cluster.control-plane=ruler-0.ruler:9095 --grpc.config.file=/etc/grpc/grpc.yml "$@"; }
+is_draining() { drain || true; shows status/cluster ':"draining"'; }
 scale_stateless() {
   k scale deployment/{querier,distributor,scraper} --replicas="$1" >/dev/null
   all_pods_are_up $((12 + 3 * $1))
@@ -111,10 +112,10 @@ until_ok "three more ingesters have taken half of the partitions" groups_own '[3
 scale_stateless 3
 
 # The pods of the group would be needed for two more hours, so the test calls the drain off.
-drain || true
+until_ok "the second group drains" is_draining
 scale_stateless 1
 until_ok "a drain has moved the partitions back" groups_own '[64, 0]'
-drain --cancel
+until_ok "the drain is cancelled" drain --cancel
 scale_stateless 2
 until_ok "the second group has its half again" groups_own '[32, 32]'
 
