@@ -10,6 +10,8 @@ const CELL_NS: usize = 500;
 const SIMPLE_CELL_NS: usize = 20;
 /// Decoding takes a third of this, sorting a long window the rest.
 const BYTE_NS: usize = 16;
+/// Each further byte of the patterns of `label_replace` costs about a nanosecond for each series.
+const SMALL_REGEXP_BYTES: usize = 64 << 10;
 
 /// Functions whose work for a step is small, and does not grow with their window.
 const SIMPLE_FUNCTIONS: [&str; 20] = [
@@ -50,7 +52,9 @@ impl Plan {
     /// Estimated nanoseconds to evaluate this many series with this many bytes of chunks. The estimate is rather too
     /// high.
     pub fn effort_ns(&self, series_count: usize, bytes: usize) -> usize {
-        effort_ns(self.state.planned.cells.saturating_mul(CELL_NS), series_count, bytes)
+        let planned = &self.state.planned;
+        let regexp_ns = planned.regexp_bytes.saturating_sub(SMALL_REGEXP_BYTES);
+        effort_ns(planned.cells.saturating_mul(CELL_NS).saturating_add(regexp_ns), series_count, bytes)
     }
 
     /// Like [`Plan::effort_ns`], for series without histograms.

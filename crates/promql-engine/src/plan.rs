@@ -46,6 +46,8 @@ pub(crate) struct PlanTree {
     pub(crate) cells: usize,
     /// See [`effort::is_simple`].
     pub(crate) is_simple: bool,
+    /// Total size of the regular expressions of `label_replace`.
+    pub(crate) regexp_bytes: usize,
     /// The plan is only valid as long as no series has `__type__` or `__unit__`.
     pub(crate) assumes_one_type: bool,
     /// Some rows conflict even if they have values at different steps ([`Uniqueness::Strict`]).
@@ -221,6 +223,7 @@ pub(crate) fn plan(
         partitioned: Vec::new(),
         cells,
         is_simple: effort::is_simple(expr),
+        regexp_bytes: planner.regexp_bytes,
         assumes_one_type,
         checks_whole_series,
         is_split,
