@@ -26,6 +26,8 @@ const DAY_MS: i64 = 24 * HOUR_MS;
 /// The distance of samples before the last hour.
 const OLD_STEP_MS: i64 = 300_000;
 const RANGE_MS: i64 = 2 * HOUR_MS;
+/// The default window, and five minutes.
+const CLOSED_AFTER_MS: i64 = 3 * HOUR_MS + 300_000;
 const PANEL_STEPS: i64 = 240;
 /// How long idling, writes and rules are measured.
 const DURATION: Duration = Duration::from_secs(10);
@@ -101,7 +103,7 @@ fn start(processes: &mut Processes, groups: usize) -> Result<()> {
         std::fs::write(&node.config_file, &config)?;
         process.signal(Signal::Hup)?;
     }
-    let ranges = (end_ms - HOUR_MS * 3 / 2) / RANGE_MS - (end_ms - DAY_MS) / RANGE_MS;
+    let ranges = (end_ms - CLOSED_AFTER_MS) / RANGE_MS - (end_ms - DAY_MS) / RANGE_MS;
     let blocks = ranges as f64 * groups as f64;
     wait::until("the store has the blocks", PATIENCE, || {
         Ok((total(processes, "store", "narthex_store_blocks")? >= blocks).then_some(()))
