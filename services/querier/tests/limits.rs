@@ -361,7 +361,7 @@ async fn a_query_over_the_concurrency_limit_waits_and_times_out() {
 #[test]
 fn a_large_pattern_of_label_replace_counts_in_the_effort() {
     let effort_ns = |pattern: &str| {
-        let expr = parse_expr(&format!("label_replace(x, 'a', '', 'b', '{pattern}')"), &ParseOptions::ALL).unwrap();
+        let expr = parse_expr(format!("label_replace(x, 'a', '', 'b', '{pattern}')"), &ParseOptions::ALL).unwrap();
         engine::plan(&expr, QueryParams::instant(TimestampMs(0))).unwrap().float_effort_ns(1000, 0)
     };
     assert_eq!(effort_ns("([a-f]+)x"), effort_ns(".*"));
