@@ -46,10 +46,12 @@ pub enum Feature {
     /// Scrapers share targets by job and `instance`, and seed the times of scrapes with the cluster's id. Equal nodes each
     /// scrape their own `localhost`.
     StableTargets = 16,
+    /// The rules API stores more groups, so snapshots are larger. `max_rule_groups` sets the share of a tenant.
+    MoreRules = 18,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 15] = [
+    pub const ALL: [Feature; 16] = [
         Feature::NodeVersions,
         Feature::Rules,
         Feature::Compaction,
@@ -65,6 +67,7 @@ impl Feature {
         Feature::Takeover,
         Feature::CompactFormats,
         Feature::StableTargets,
+        Feature::MoreRules,
     ];
 
     /// The name in API responses and messages.
@@ -85,6 +88,7 @@ impl Feature {
             Feature::Takeover => "takeover",
             Feature::CompactFormats => "compact-formats",
             Feature::StableTargets => "stable-targets",
+            Feature::MoreRules => "more-rules",
         }
     }
 

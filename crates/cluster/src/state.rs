@@ -354,7 +354,7 @@ impl State {
         let shares = if self.map.features.contains(Feature::Tenants) { Shares::On } else { Shares::Off };
         match command {
             Command::SetRuleGroup(group) => {
-                let set = self.stored_rules.set(index, group, shares);
+                let set = self.stored_rules.set(index, group, self.map.features);
                 set.map_or_else(Outcome::Refused, |()| Outcome::Unchanged)
             }
             Command::DeleteRuleGroups { tenant, namespace, name } => {

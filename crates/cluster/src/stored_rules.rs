@@ -8,11 +8,11 @@ use model::TenantId;
 
 use crate::codec::{DecodeError, Decoder, Encoder};
 use crate::map_codec::get_named_tenant;
-use crate::tenant_share::{Shares, is_within_share};
-use crate::{COMMAND_BYTES_MAX, Refusal};
+use crate::tenant_share::is_within_share;
+use crate::{COMMAND_BYTES_MAX, Feature, Features, Refusal, RuleGroups};
 
 /// A namespace, and the name of a group in it.
-type Key = (String, String);
+type Key = (Arc<str>, Arc<str>);
 
 /// The definitions of one tenant.
 type Groups = BTreeMap<Key, Arc<str>>;
@@ -25,7 +25,8 @@ pub struct NewRuleGroup {
     pub name: String,
     /// As YAML.
     pub definition: String,
-    /// `max_rule_groups` of the tenant. It is part of the command, so that concurrent requests cannot exceed it.
+    /// `max_rule_groups` of the tenant. It is part of the command, so that concurrent requests cannot exceed it. With
+    /// [`Feature::MoreRules`], the tenant gets this part of all groups and bytes, however little stays free.
     pub groups_max: Option<u64>,
 }
 
@@ -36,7 +37,7 @@ impl NewRuleGroup {
     }
 }
 
-/// All rule groups that users have created. Clones share the definitions.
+/// All rule groups that users have created. Each change is published as a clone, so clones share all texts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoredRules {
     /// The index of the command that last changed a group.
@@ -46,13 +47,15 @@ pub struct StoredRules {
 }
 
 impl StoredRules {
-    pub const GROUPS_MAX: usize = 2000;
+    pub const GROUPS_MAX: usize = 6000;
     /// Limit of a namespace and of a name.
     pub const NAME_BYTES_MAX: usize = 1000;
     /// Limit of a definition, so that it fits into a command.
     pub const GROUP_BYTES_MAX: usize = 60_000;
     /// Limit of all definitions together, so that a snapshot can be sent to other rulers.
-    pub const BYTES_MAX: usize = 8 << 20;
+    pub const BYTES_MAX: usize = 20 << 20;
+    /// The limits of groups and of bytes until [`Feature::MoreRules`] is enabled.
+    const EARLIER_LIMITS: (usize, usize) = (2000, 8 << 20);
 
     /// Changes with each group.
     pub fn version(&self) -> u64 {
@@ -85,22 +88,27 @@ impl StoredRules {
 
     /// The definition of a group.
     pub fn group(&self, tenant: &TenantId, namespace: &str, name: &str) -> Option<&str> {
-        self.tenants.get(tenant)?.get(&(namespace.to_owned(), name.to_owned())).map(|definition| &**definition)
+        self.tenants.get(tenant)?.get(&(namespace.into(), name.into())).map(|definition| &**definition)
     }
 
     /// Creates or replaces a group. `index` is that of the command.
-    pub(crate) fn set(&mut self, index: u64, group: &NewRuleGroup, shares: Shares) -> Result<(), Refusal> {
+    pub(crate) fn set(&mut self, index: u64, group: &NewRuleGroup, features: Features) -> Result<(), Refusal> {
         let NewRuleGroup { tenant, namespace, name, definition, groups_max } = group;
         let old = self.group(tenant, namespace, name);
         let own = self.tenants.get(tenant);
         if old == Some(definition) {
             return Ok(());
         }
-        let check = |what, own, total, max| {
+        let has_more = features.contains(Feature::MoreRules);
+        let (all_groups_max, all_bytes_max) =
+            if has_more { (StoredRules::GROUPS_MAX, StoredRules::BYTES_MAX) } else { StoredRules::EARLIER_LIMITS };
+        let granted_groups = groups_max.filter(|_| has_more).unwrap_or(0);
+        let check = |what, own: usize, total: usize, max: usize| {
             if total > max {
                 return Err(Refusal::Limit { what, max });
             }
-            let is_allowed = shares == Shares::Off || is_within_share(own, total, max);
+            let is_granted = own as u64 <= granted_groups.saturating_mul(max as u64) / all_groups_max as u64;
+            let is_allowed = !features.contains(Feature::Tenants) || is_granted || is_within_share(own, total, max);
             if is_allowed { Ok(()) } else { Err(Refusal::TenantShare { what }) }
         };
         if old.is_none() {
@@ -109,16 +117,16 @@ impl StoredRules {
             if let Some(max) = groups_max.filter(|max| own as u64 >= *max) {
                 return Err(Refusal::TenantRuleGroups { max });
             }
-            check("stored rule groups", own + 1, total + 1, StoredRules::GROUPS_MAX)?;
+            check("stored rule groups", own + 1, total + 1, all_groups_max)?;
         }
         let growth = definition.len().saturating_sub(old.map_or(0, str::len));
         if growth > 0 {
             let bytes = |groups: &Groups| groups.values().map(|definition| definition.len()).sum::<usize>();
             let own = own.map_or(0, bytes);
             let total = self.tenants.values().map(bytes).sum::<usize>();
-            check("bytes of stored rule groups", own + growth, total + growth, StoredRules::BYTES_MAX)?;
+            check("bytes of stored rule groups", own + growth, total + growth, all_bytes_max)?;
         }
-        let key = (namespace.clone(), name.clone());
+        let key = (namespace.as_str().into(), name.as_str().into());
         self.tenants.entry(tenant.clone()).or_default().insert(key, definition.as_str().into());
         self.version = index;
         Ok(())
@@ -128,7 +136,7 @@ impl StoredRules {
     pub(crate) fn delete(&mut self, index: u64, tenant: &TenantId, namespace: &str, name: Option<&str>) {
         let Some(groups) = self.tenants.get_mut(tenant) else { return };
         let count = groups.len();
-        groups.retain(|(of, own), _| of != namespace || name.is_some_and(|name| name != own));
+        groups.retain(|(of, own), _| **of != *namespace || name.is_some_and(|name| *name != **own));
         if groups.len() != count {
             self.version = index;
         }
@@ -190,7 +198,7 @@ fn put_groups(e: &mut Encoder, groups: &Groups) {
 fn get_groups(d: &mut Decoder<'_>) -> Result<Groups, DecodeError> {
     let mut groups = Groups::new();
     for _ in 0..d.count(6)? {
-        let key = (get_name(d)?, get_name(d)?);
+        let key: Key = (get_name(d)?.into(), get_name(d)?.into());
         if groups.last_key_value().is_some_and(|(last, _)| *last >= key) {
             return Err(DecodeError::Rule { rule: "stored rule groups are in ascending order" });
         }
@@ -203,6 +211,9 @@ fn get_groups(d: &mut Decoder<'_>) -> Result<Groups, DecodeError> {
 const _: () = assert!(
     TenantId::BYTES_MAX + 2 * StoredRules::NAME_BYTES_MAX + StoredRules::GROUP_BYTES_MAX + 64 < COMMAND_BYTES_MAX
 );
+
+/// Rulers also evaluate the groups of files.
+const _: () = assert!(StoredRules::GROUPS_MAX < RuleGroups::GROUPS_MAX);
 
 /// Reads a namespace or the name of a group.
 pub(crate) fn get_name(d: &mut Decoder<'_>) -> Result<String, DecodeError> {
@@ -232,25 +243,43 @@ mod tests {
         let mut rules = StoredRules::default();
         let [a, b] = ["a", "b"].map(|name| TenantId::new(name).unwrap());
         let of_a = |name, definition| NewRuleGroup { groups_max: Some(1), ..group("a", "n", name, definition) };
-        rules.set(1, &group("b", "n", "x", "of b"), Shares::On).unwrap();
-        rules.set(2, &of_a("x", "first"), Shares::On).unwrap();
-        rules.set(3, &of_a("x", "of a"), Shares::On).unwrap();
-        assert_eq!(rules.set(4, &of_a("y", "more"), Shares::On), Err(Refusal::TenantRuleGroups { max: 1 }));
+        rules.set(1, &group("b", "n", "x", "of b"), Features::ALL).unwrap();
+        rules.set(2, &of_a("x", "first"), Features::ALL).unwrap();
+        rules.set(3, &of_a("x", "of a"), Features::ALL).unwrap();
+        assert_eq!(rules.set(4, &of_a("y", "more"), Features::ALL), Err(Refusal::TenantRuleGroups { max: 1 }));
         assert_eq!((rules.group(&a, "n", "x"), rules.group(&b, "n", "x")), (Some("of a"), Some("of b")));
         rules.delete(5, &a, "n", None);
         assert_eq!(Vec::from_iter(rules.tenants()), [&b]);
     }
 
+    /// How many groups of this length three tenants can store, one after the other.
+    fn fill(features: Features, bytes: usize, groups_max: Option<u64>) -> [usize; 3] {
+        let definition = "d".repeat(bytes);
+        let mut rules = StoredRules::default();
+        ["a", "anonymous", "c"].map(|tenant| {
+            let new = |n: usize| NewRuleGroup { groups_max, ..group(tenant, "n", &n.to_string(), &definition) };
+            (0..=StoredRules::GROUPS_MAX).take_while(|n| rules.set(1, &new(*n), features).is_ok()).count()
+        })
+    }
+
     #[test]
     fn a_tenant_leaves_room_for_the_stored_groups_of_others() {
-        let fill = |definition: &str| {
-            let mut rules = StoredRules::default();
-            ["a", "anonymous", "c"].map(|tenant| {
-                (0..).find(|n| rules.set(1, &group(tenant, "n", &n.to_string(), definition), Shares::On).is_err())
-            })
-        };
-        assert_eq!(fill("s"), [1500, 375, 93].map(Some));
-        assert_eq!(fill(&"l".repeat(StoredRules::GROUP_BYTES_MAX)), [104, 26, 7].map(Some));
+        assert_eq!(fill(Features::ALL, 1, None), [4500, 1125, 281]);
+        assert_eq!(fill(Features::ALL, 60_000, None), [262, 65, 16]);
+    }
+
+    #[test]
+    fn the_limit_of_a_tenant_sets_its_share_of_groups_and_bytes() {
+        assert_eq!(fill(Features::ALL, 1, Some(2900)), [2900, 2900, 200]);
+        assert_eq!(fill(Features::ALL, 60_000, Some(5400)), [314, 35, 0]);
+        assert_eq!(fill(Features::ALL, 60_000, Some(u64::MAX)), [349, 0, 0]);
+    }
+
+    #[test]
+    fn without_the_feature_groups_are_refused_as_by_released_rulers() {
+        let features = Features::default().with(Feature::Tenants);
+        assert_eq!(fill(features, 1, Some(2900)), [1500, 375, 93]);
+        assert_eq!(fill(features, 60_000, Some(2900)), [104, 26, 7]);
     }
 
     #[test]
@@ -258,11 +287,11 @@ mod tests {
         let mut rules = StoredRules::default();
         let tenant = &TenantId::anonymous();
         for (index, namespace, name) in [(1, "a", "x"), (2, "a", "y"), (3, "b", "x")] {
-            rules.set(index, &group("anonymous", namespace, name, "first"), Shares::Off).unwrap();
+            rules.set(index, &group("anonymous", namespace, name, "first"), Features::AUTOMATIC).unwrap();
         }
-        rules.set(4, &group("anonymous", "a", "x", "first"), Shares::Off).unwrap();
+        rules.set(4, &group("anonymous", "a", "x", "first"), Features::AUTOMATIC).unwrap();
         assert_eq!(rules.version(), 3, "nothing has changed");
-        rules.set(5, &group("anonymous", "a", "x", "second"), Shares::Off).unwrap();
+        rules.set(5, &group("anonymous", "a", "x", "second"), Features::AUTOMATIC).unwrap();
         assert_eq!(
             (rules.version(), rules.group(tenant, "a", "x"), rules.group(tenant, "a", "z")),
             (5, Some("second"), None)
@@ -275,13 +304,13 @@ mod tests {
 
         let long = "l".repeat(StoredRules::GROUP_BYTES_MAX);
         let full = (0..)
-            .find(|n| rules.set(9, &group("anonymous", "many", &n.to_string(), &long), Shares::Off).is_err())
+            .find(|n| rules.set(9, &group("anonymous", "many", &n.to_string(), &long), Features::AUTOMATIC).is_err())
             .unwrap();
         assert_eq!(full, (StoredRules::BYTES_MAX - 5) / StoredRules::GROUP_BYTES_MAX);
-        rules.set(9, &group("anonymous", "many", "0", &long[1..]), Shares::Off).unwrap();
+        rules.set(9, &group("anonymous", "many", "0", &long[1..]), Features::AUTOMATIC).unwrap();
         rules.delete(9, tenant, "many", None);
         let full = (0..)
-            .find(|n| rules.set(9, &group("anonymous", "many", &n.to_string(), "s"), Shares::Off).is_err())
+            .find(|n| rules.set(9, &group("anonymous", "many", &n.to_string(), "s"), Features::AUTOMATIC).is_err())
             .unwrap();
         assert_eq!(full + 1, StoredRules::GROUPS_MAX);
     }

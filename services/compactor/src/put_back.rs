@@ -28,7 +28,7 @@ impl StateKeeper {
             let own = self.control_plane.rule_groups().await.map_err(StateError::ControlPlane)?;
             let own: Vec<_> = own.into_iter().flatten().map(StoredRuleGroup::new).collect();
             for newer in stored.rule_groups.iter().filter(|group| !own.contains(group)) {
-                self.propose(Command::SetRuleGroup(newer.group().ok_or(StateError::Invalid("rule group"))?)).await?;
+                self.restore_rule_group(newer.group().ok_or(StateError::Invalid("rule group"))?).await?;
             }
         }
         self.report_put_back(stored).await?;

@@ -233,7 +233,9 @@ impl StateKeeper {
     /// Gives the control plane what only `state` has. Then replaces deletions and rule groups of `state` with its own.
     async fn follow_control_plane(&mut self, state: &mut ClusterState) -> Result<(), StateError> {
         let versions = self.catch_up(state).await?;
-        let groups = self.current_rule_groups(&state.rule_groups).await?;
+        // Rule groups can take 20 MiB, so they are fetched only after a change.
+        let is_unchanged = versions.rules > 0 && state.versions == versions && self.written == Some(versions);
+        let groups = if is_unchanged { None } else { Some(self.current_rule_groups(&state.rule_groups).await?) };
         let map = self.map.borrow().clone();
         let restored = self.restore_deletions(state, &deletion_ids(&map).into_iter().collect()).await?;
         // Nodes that join raise the version of an old map. A state without versions may have forgotten deletions.
@@ -241,7 +243,9 @@ impl StateKeeper {
             self.report_put_back(state).await?;
         }
         state.deletions = map.deletions().chain(&restored).map(StoredDeletion::new).collect();
-        state.rule_groups = groups.into_iter().map(StoredRuleGroup::new).collect();
+        if let Some(groups) = groups {
+            state.rule_groups = groups.into_iter().map(StoredRuleGroup::new).collect();
+        }
         state.versions = versions;
         Ok(())
     }
@@ -267,10 +271,17 @@ impl StateKeeper {
             let key = (&group.tenant, &group.namespace, &group.name);
             if !existing.iter().flatten().any(|own| (&own.tenant, &own.namespace, &own.name) == key) {
                 // One that is refused does not keep the others out.
-                added = added.and(self.propose(Command::SetRuleGroup(group)).await);
+                added = added.and(self.restore_rule_group(group).await);
             }
         }
         added
+    }
+
+    /// The group was within the share of its tenant when it was created. In another order it may not be, so the tenant
+    /// gets an unlimited share.
+    pub(crate) async fn restore_rule_group(&self, group: NewRuleGroup) -> Result<(), StateError> {
+        let groups_max = self.map.borrow().features().contains(Feature::Tenants).then_some(u64::MAX);
+        self.propose(Command::SetRuleGroup(NewRuleGroup { groups_max, ..group })).await
     }
 
     pub(crate) async fn propose(&self, command: Command) -> Result<(), StateError> {

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use cluster::{Command, NewRuleGroup, Outcome, StoredRules};
+use cluster::{Command, NewRuleGroup, StoredRules};
 use config::rule_files::{RuleChecks, RuleFileError, parse_rule_group, print_namespaces};
+use control_plane::single;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use limits::{Budget, FairSemaphore, shortened};
@@ -58,12 +59,12 @@ pub(crate) fn propose_to(node: Arc<Node>) -> Propose {
     Box::new(move |command| {
         let node = node.clone();
         async move {
-            match node.propose(command).await {
-                Ok(Outcome::Refused(why)) => Err(StoreError::Refused(why.to_string())),
-                Ok(_) => Ok(()),
-                Err(e @ ProposeError::TooLarge { .. }) => Err(StoreError::Refused(e.to_string())),
-                Err(e) => Err(StoreError::Unavailable(e.to_string())),
-            }
+            single::propose_with(&node, &[], command).await.map_err(|error| match error {
+                single::Error::Refused(_) | single::Error::Propose(ProposeError::TooLarge { .. }) => {
+                    StoreError::Refused(error.to_string())
+                }
+                _ => StoreError::Unavailable(error.to_string()),
+            })
         }
         .boxed()
     })
@@ -236,6 +237,26 @@ mod tests {
         assert!(matches!(store.list(TenantId::anonymous(), None).await, Err(StoreError::Unavailable(_))));
         drop(unsent);
         assert!(store.list(TenantId::anonymous(), None).await.unwrap().len() > 50_000);
+    }
+
+    #[tokio::test]
+    async fn a_single_process_enables_more_rules_only_when_a_group_does_not_fit() {
+        let folder = tempfile::tempdir().unwrap();
+        let features = cluster::Features::default().with(cluster::Feature::Rules);
+        let voter = single::open(folder.path(), cluster::Incarnation(1), features).await.unwrap();
+        let propose = propose_to(voter.clone());
+        for count in 1..=140 {
+            let group = NewRuleGroup {
+                tenant: TenantId::anonymous(),
+                namespace: "n".into(),
+                name: count.to_string(),
+                definition: "d".repeat(60_000),
+                groups_max: None,
+            };
+            assert_eq!(propose(Command::SetRuleGroup(group)).await, Ok(()));
+            assert_eq!(voter.map().borrow().features().contains(cluster::Feature::MoreRules), count == 140);
+        }
+        voter.shutdown().await;
     }
 
     #[tokio::test]

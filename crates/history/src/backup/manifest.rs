@@ -13,7 +13,7 @@ use crate::backup::files::{self, Files};
 
 pub(crate) const VERSION: u32 = 1;
 /// Bounds the manifest where groups are renamed all the time. It is twice what a cluster can store.
-const ABSENT_GROUPS_MAX: usize = 4000;
+const ABSENT_GROUPS_MAX: usize = 12_000;
 /// Ordinary expiry is some hours late, because it counts back from the newest block.
 const EXPIRY_LAG_MAX: DurationMs = DurationMs::hours(24);
 

@@ -6,9 +6,14 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use cluster::{Address, ClusterId, Command, Incarnation, NodeId, Outcome, Roles, Zone};
+use cluster::{
+    Address, ClusterId, Command, Feature, Incarnation, NewRuleGroup, NodeId, Outcome, Replica, Roles, RuleGroupCommit,
+    RuleGroupId, RuleGroups, RulerReport, StoredRules, Zone,
+};
+use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use harness::free_address;
+use model::TenantId;
 use proto::v1::raft_client::RaftClient;
 use proto::v1::{DescribeRequest, Frame, RaftRequest};
 use proto::{Dialer, seal};
@@ -400,6 +405,53 @@ async fn a_wiped_voter_comes_back_as_another_with_a_snapshot() {
     let two = group.others(&leader);
     group.commit(&two, join("by-the-new")).await;
     group.wait_for_node(wiped, "by-the-new").await;
+    group.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_voter_gets_a_snapshot_with_the_most_rule_groups_and_alerts() {
+    let group = Group::initialized(&["a", "b"], &["a"]).await;
+    let leader = group.node("a");
+    group.commit(&["a"], create_cluster()).await;
+    group.commit(&["a"], join("r")).await;
+    for feature in [Feature::Rules, Feature::MoreRules] {
+        let seen = leader.map().borrow().version();
+        group.commit(&["a"], Command::EnableFeature { feature, seen }).await;
+    }
+    let ruler = Replica { node: NodeId::new("r").unwrap(), incarnation: Incarnation(1) };
+    let groups = (0..RuleGroups::GROUPS_MAX as u64).map(RuleGroupId).collect();
+    let report = RulerReport { groups, ..RulerReport::default() };
+    group.commit(&["a"], Command::ReportRuleGroups { ruler: ruler.clone(), report }).await;
+    let term = leader.rule_groups().borrow().version();
+    let alert_bytes = 32 << 10;
+    let alerts = (0..RuleGroups::ALERT_BYTES_MAX / alert_bytes).map(|n| {
+        let changes = vec![(vec![0], Some(vec![1; alert_bytes - 1]))];
+        let commits = vec![RuleGroupCommit { group: RuleGroupId(n as u64), term, evaluated_at: 1, changes }];
+        Command::CommitRuleGroups { ruler: ruler.clone(), sequence: 1, tenant: TenantId::anonymous(), commits }
+    });
+    let definitions = (0..StoredRules::GROUPS_MAX).map(|n| {
+        let name = format!("{n:<0$}", StoredRules::NAME_BYTES_MAX);
+        Command::SetRuleGroup(NewRuleGroup {
+            tenant: TenantId::anonymous(),
+            namespace: name.clone(),
+            name,
+            definition: "d".repeat(StoredRules::BYTES_MAX / StoredRules::GROUPS_MAX),
+            groups_max: None,
+        })
+    });
+    let mut outcomes =
+        futures::stream::iter(definitions.chain(alerts)).map(|command| leader.propose(command)).buffered(100);
+    while let Some(outcome) = outcomes.next().await {
+        assert!(!matches!(outcome.unwrap(), Outcome::Refused(_)));
+    }
+    group.compact("a").await;
+
+    let new = group.node("b");
+    group.admit(&["a"], &new.peer()).await;
+    let snapshot = new.raft.get_snapshot().await.unwrap().unwrap().snapshot;
+    assert!(snapshot.len() > 63 << 20, "{} bytes", snapshot.len());
+    let stored = new.stored_rules().borrow().clone();
+    assert!(stored.all().count() == 6000 && stored == *leader.stored_rules().borrow());
     group.stop_all().await;
 }
 

@@ -107,6 +107,40 @@ async fn the_state_follows_the_control_plane_and_loses_nothing_without_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn rule_groups_are_fetched_only_when_their_version_changes() {
+    let place = Place::new();
+    let (mut keeper, rulers) = place.keeper(Vec::new());
+    for (rules, offered, stored) in [(1, "a", "a"), (1, "b", "a"), (2, "b", "b")] {
+        rulers.versions.lock().rules = rules;
+        *rulers.groups.lock() = Some(vec![group(offered)]);
+        keeper.run_round().await;
+        assert_eq!(place.bucket().state(CLUSTER).await.unwrap().unwrap().rule_groups[0].name, stored);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restored_rule_groups_may_exceed_the_share_of_their_tenant() {
+    let place = Place::new();
+    let (keeper, rulers) = place.keeper(Vec::new());
+    let mut state = State::default();
+    let cluster = ClusterId(7);
+    state.apply(
+        1,
+        &Command::CreateCluster { cluster, partition_count: 1, replication_factor: 1, bootstrap_ingesters: 1 },
+    );
+    for feature in [Feature::Rules, Feature::Tenants, Feature::MoreRules] {
+        state.apply(state.applied() + 1, &Command::EnableFeature { feature, seen: state.map().version() });
+    }
+    place.map.send_replace(Arc::new(state.map().clone()));
+    let large = |n: u32| StoredRuleGroup::new(NewRuleGroup { definition: "d".repeat(60_000), ..group(&n.to_string()) });
+    keeper.add_rule_groups(&Vec::from_iter((0..340).map(large))).await.unwrap();
+    for command in rulers.commands.lock().iter() {
+        state.apply(state.applied() + 1, command);
+    }
+    assert_eq!(state.stored_rules().all().count(), 340);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_unchanged_state_stays_fresh_and_is_written_again_only_for_other_clusters() {
     let place = Place::new();
     let (mut keeper, _) = place.keeper(vec![group("a")]);
