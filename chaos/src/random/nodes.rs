@@ -245,8 +245,6 @@ impl<'a> Nodes<'a> {
             preloaded.push(self.run.programs.libfaketime.display().to_string());
             command.arg(format!("FAKETIME_TIMESTAMP_FILE={name}.clock"));
             command.args(["FAKETIME_CACHE_DURATION=1", "DONT_FAKE_MONOTONIC=1"]);
-            // Under libfaketime, jemalloc's background threads can spin instead of sleeping.
-            command.arg("_RJEM_MALLOC_CONF=background_thread:false");
         }
         if self.run.slows_disks() {
             preloaded.push("./slow_sync.so".to_owned());

@@ -41,6 +41,12 @@ pub fn command(program: &Path) -> Command {
     command
 }
 
+/// Whether the command sets a variable of libfaketime, itself or as an argument of `env`.
+fn uses_faketime(command: &Command) -> bool {
+    let mut words = command.get_envs().map(|(name, _)| name).chain(command.get_args());
+    words.any(|word| word.as_encoded_bytes().starts_with(b"FAKETIME"))
+}
+
 /// The variable that shortens the timers of Narthex.
 pub const SHORT_TIMERS: &str = "NARTHEX_SHORT_TIMERS";
 
@@ -73,6 +79,10 @@ pub struct Process {
 impl Process {
     /// Starts a command and appends its output to `log`.
     pub fn start(mut command: Command, log: &Path) -> Result<Process> {
+        // Under libfaketime, jemalloc's background threads can spin instead of sleeping.
+        if uses_faketime(&command) {
+            command.env("_RJEM_MALLOC_CONF", "background_thread:false");
+        }
         let output = File::options().create(true).append(true).open(log);
         let output = output.with_context(|| format!("open {}", log.display()))?;
         let errors = output.try_clone().context("share the log")?;
