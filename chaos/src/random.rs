@@ -10,6 +10,7 @@ pub(crate) mod config;
 mod end;
 mod formats;
 pub mod history;
+mod homes;
 mod nemesis;
 mod nodes;
 mod refresh;
@@ -75,6 +76,8 @@ pub struct Run {
     pub rounds: Vec<Vec<Step>>,
     /// The number of nodes with all roles at the start. `None` for a cluster of separate roles.
     pub equal_nodes: Option<usize>,
+    /// Whether the named tenants have homes, which change.
+    pub has_homes: bool,
     pub programs: Programs,
     /// An empty folder for data and logs, as an absolute path.
     pub folder: PathBuf,
@@ -108,8 +111,9 @@ impl Run {
         config::write_files(&self.folder, &surroundings)?;
         let mut nodes = Nodes::start(self, host, &surroundings, recorder.clone())?;
         nodes.wait_until_recovered()?;
+        homes::wait(&mut nodes)?;
         let fronts = nodes.fronts();
-        let workload = Workload::start(self.seed, &fronts, recorder);
+        let workload = Workload::start(self, &fronts, recorder);
         nodes.wait_for("the first writes", |_| Ok(workload::has_begun(&recorder.lock())))?;
         config::write_rules(self)?;
         nodes.wait_for("the first alerts", |_| Ok(config::are_rules_firing(&recorder.lock())))?;
@@ -124,6 +128,7 @@ impl Run {
             nemesis.perform(number, steps).with_context(|| format!("round {}", number + 1))?;
         }
         config::narrow_window(&self.folder, &surroundings, usize::MAX)?;
+        homes::finish(&mut nodes, recorder)?;
         // The workload may still need a drained node with all roles as its querier.
         if self.equal_nodes.is_none() {
             nodes.switch_off_drained()?;

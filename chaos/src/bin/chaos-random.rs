@@ -43,6 +43,9 @@ struct Arguments {
     /// Also makes disks hang, and slows disks, links and the bucket: four more main faults. Needs `cc`.
     #[arg(long)]
     slow: bool,
+    /// Also changes the homes of tenants. With separate roles, the cluster begins with three groups.
+    #[arg(long, conflicts_with = "earlier")]
+    homes: bool,
     /// Runs this many nodes with all roles, in the place of separate roles: 3, 6, 9…
     #[arg(long, value_name = "N", value_parser = parse_node_count)]
     equal_nodes: Option<usize>,
@@ -93,8 +96,16 @@ fn run_seed(arguments: &Arguments, programs: &Programs, work: &Path, seed: u64) 
     let rounds = if equal_nodes.is_some() { schedule::for_equal_nodes(rounds) } else { rounds };
     let began = Instant::now();
     let patience = Duration::from_secs(arguments.patience_s);
-    let (history, result) =
-        Run { seed, rounds, equal_nodes, programs: programs.clone(), folder: folder.clone(), patience }.perform();
+    let (history, result) = Run {
+        seed,
+        rounds,
+        equal_nodes,
+        has_homes: arguments.homes,
+        programs: programs.clone(),
+        folder: folder.clone(),
+        patience,
+    }
+    .perform();
 
     let stuck = result.err().map(|error| format!("  the run ended early: {error:#}\n")).unwrap_or_default();
     let problems = stuck.clone() + &describe_violations(&history, SHOWN_MAX);
@@ -118,7 +129,7 @@ fn summarize(history: &History) -> String {
     format!(
         "{} faults, {} samples, {} answers ({warned} warned), {} refreshes, {} deletions, {} notifications, \
          {} samples of named tenants, {} owners of the pair, {} refreshes from skeletons, {} reads of Parquet, \
-         {} switches of the format, {} samples kept by their series' retention; {}",
+         {} changes of homes, {} switches of the format, {} samples kept by their series' retention; {}",
         history.faults.len(),
         history.acknowledged(i64::MAX).count(),
         history.reads.len(),
@@ -129,6 +140,7 @@ fn summarize(history: &History) -> String {
         history.pair.owners.len(),
         history.refreshes.iter().filter(|refresh| refresh.has_skeletons).count(),
         history.parquet_reads,
+        history.home_changes,
         history.format_switches,
         history.kept_by_series(),
         check::sending::summarize(history),

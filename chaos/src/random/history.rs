@@ -382,6 +382,9 @@ pub struct History {
     /// How often the nodes got a broken file of tenants, and how many lines of their logs name its mistake.
     pub broken_reloads: usize,
     pub refused_reloads: usize,
+    /// How often the cluster has given all named tenants other homes.
+    #[serde(default)]
+    pub home_changes: usize,
     pub pair: Pair,
     /// Changes of `--compactor.format`.
     pub format_switches: usize,

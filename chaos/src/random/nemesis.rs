@@ -15,7 +15,7 @@ use super::history::{Fault, Recorder, time_of_day};
 use super::nodes::Nodes;
 use super::schedule::{Kind, Link, OF_LINKS, Role, Step};
 use super::surroundings::Surroundings;
-use super::{Run, formats, tenants};
+use super::{Run, formats, homes, tenants};
 use crate::proxy::Mode;
 
 const TICK: Duration = Duration::from_millis(100);
@@ -57,8 +57,10 @@ impl<'a, 'run> Nemesis<'a, 'run> {
         let is_broken = round % 2 == 1;
         self.log(if is_broken { "reload a broken file of tenants" } else { "reload the file of tenants" })?;
         self.recorder.lock().broken_reloads += usize::from(is_broken);
-        let file = if is_broken { tenants::broken_file } else { tenants::file };
-        self.nodes.reload_tenants(&file(&self.run.programs))
+        if !is_broken {
+            homes::advance(self.nodes);
+        }
+        self.nodes.reload_tenants(if is_broken { tenants::broken_file } else { tenants::file })
     }
 
     pub(super) fn upgrade(&mut self) -> Result<()> {

@@ -23,7 +23,7 @@ use super::history::{ALL_ROLES, Exit, Fault, Readiness, Recorder};
 use super::schedule::{Kind, Role};
 use super::surroundings::Surroundings;
 use super::workload::Fronts;
-use super::{Run, config, tenants};
+use super::{Programs, Run, config, homes, tenants};
 use crate::owner::Owners;
 use crate::proxy::{Mode, TcpProxy};
 
@@ -76,6 +76,8 @@ pub(super) struct Nodes<'a> {
     earlier: Option<PathBuf>,
     /// For compactors that start from now on. `None` if the program has no such flag.
     pub(super) format: Option<Format>,
+    /// How often the file of tenants has got other homes. `None` in a run without homes.
+    pub(super) home_changes: Option<usize>,
 }
 
 impl<'a> Nodes<'a> {
@@ -93,8 +95,17 @@ impl<'a> Nodes<'a> {
         let format = run.programs.is_recent.then_some(Format::Parquet);
         let owners = surroundings.owners.clone();
         let earlier = run.programs.earlier.clone();
-        let mut nodes =
-            Nodes { run, host, recorder, owners, nodes: BTreeMap::new(), voters: Vec::new(), earlier, format };
+        let mut nodes = Nodes {
+            run,
+            host,
+            recorder,
+            owners,
+            nodes: BTreeMap::new(),
+            voters: Vec::new(),
+            earlier,
+            format,
+            home_changes: run.has_homes.then_some(0),
+        };
         if let Some(count) = run.equal_nodes {
             for _ in 0..count {
                 nodes.add(Role::Ingester, String::new(), &[])?;
@@ -106,9 +117,13 @@ impl<'a> Nodes<'a> {
             surroundings.bucket_proxy.set(Mode::Pass);
             return Ok(nodes);
         }
+        let ingesters = 3 * homes::GROUPS;
+        let bootstrap = format!("--cluster.bootstrap-ingesters={ingesters}");
         for (role, count) in Role::COUNTS {
+            let count = if run.has_homes && role == Role::Ingester { ingesters } else { count };
+            let flag = (run.has_homes && role == Role::Ruler).then_some(bootstrap.as_str());
             for number in 1..=count {
-                nodes.add(role, zone_in_turn(number), &[])?;
+                nodes.add(role, zone_in_turn(number), flag.as_slice())?;
             }
         }
         // A compactor that works before this feature is enabled keeps all series for the longest retention for a day.
@@ -231,7 +246,7 @@ impl<'a> Nodes<'a> {
 
     fn launch(&mut self, name: &str) -> Result<()> {
         // A node does not start with a broken file.
-        self.write_tenants(name, &tenants::file(&self.run.programs))?;
+        self.write_tenants(name, &tenants::file(&self.run.programs, self.home_changes))?;
         let node = &self.nodes[name];
         let mut command = process::command(Path::new("bash"));
         command.current_dir(&self.run.folder).args(["-c", WRAPPER, "-", "AWS_EC2_METADATA_DISABLED=true"]);
@@ -408,7 +423,8 @@ impl Nodes<'_> {
     }
 
     /// Replaces the file of tenants of the nodes that are ready, and sends them SIGHUP.
-    pub(super) fn reload_tenants(&self, text: &str) -> Result<()> {
+    pub(super) fn reload_tenants(&self, file: fn(&Programs, Option<usize>) -> String) -> Result<()> {
+        let text = &file(&self.run.programs, self.home_changes);
         for name in self.nodes.keys().filter(|name| self.readiness(name).is_ok_and(|(status, _)| status == 200)) {
             self.write_tenants(name, text)?;
             self.signal(name, Signal::Hup)?;

@@ -42,6 +42,10 @@ pub(super) const PANELS: [(Stream, &str); 15] = [
 
 /// Fails if a query fails or warns, as it may during a fault.
 pub(super) fn refresh(querier: &(String, String), panel: (Stream, &str), timeout: Duration) -> Result<Refresh> {
+    refresh_with(&|| Client::new(&querier.1, timeout), &querier.0, panel)
+}
+
+pub(super) fn refresh_with(connect: &dyn Fn() -> Client, querier: &str, panel: (Stream, &str)) -> Result<Refresh> {
     let stream = panel.0;
     let sent_ms = now_ms();
     // No window reaches the samples that expire: stores notice that at different times.
@@ -56,7 +60,7 @@ pub(super) fn refresh(querier: &(String, String), panel: (Stream, &str), timeout
     let range = Range { start_ms: if is_long { end_ms } else { end_ms - length_ms }, end_ms, step_ms };
     let expression = panel.1.replace('K', &format!("M{{i!=\"{}\"}}", SERIES - 1));
     let expression = expression.replace(['W', 'L'], &format!("{window_ms}ms")).replace('M', stream.metric());
-    let mut client = Client::new(&querier.1, timeout);
+    let mut client = connect();
     let before = points(api::plain_query_range(&mut client, &expression, &range)?)?;
     let mut answers = vec![points(api::query_range_with_tasks(&mut client, &expression, &range)?)?];
     if is_long {
@@ -66,7 +70,7 @@ pub(super) fn refresh(querier: &(String, String), panel: (Stream, &str), timeout
         }
     }
     // The cache has old steps nearly always, and would hide how they are computed.
-    let mut uncached = Client::new(&querier.1, timeout).with_header("Cache-Control", "no-store");
+    let mut uncached = connect().with_header("Cache-Control", "no-store");
     if stream == Stream::Dense {
         answers.push(points(api::query_range(&mut uncached, &expression, &range)?)?);
         answers.push(points(api::query_range_with_tasks(&mut uncached, &expression, &range)?)?);
@@ -89,7 +93,7 @@ pub(super) fn refresh(querier: &(String, String), panel: (Stream, &str), timeout
             }
         }
     }
-    let querier = querier.0.clone();
+    let querier = querier.to_owned();
     let answered_ms = now_ms();
     Ok(Refresh { querier, stream, expression, window_ms, sent_ms, answered_ms, compared, differences, has_skeletons })
 }

@@ -6,9 +6,9 @@ use harness::Client;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use super::Programs;
 use super::check::tenants::LIMITED;
 use super::history::KEPT_SERIES;
+use super::{Programs, homes};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Tenant {
@@ -32,26 +32,29 @@ impl Tenant {
     }
 }
 
-pub(super) fn file(programs: &Programs) -> String {
-    format!("{:#}", settings(programs))
+pub(super) fn file(programs: &Programs, home_changes: Option<usize>) -> String {
+    format!("{:#}", settings(programs, home_changes))
 }
 
 /// If a node used any part of it, two tenants would get each other's samples, and old samples would expire.
-pub(super) fn broken_file(programs: &Programs) -> String {
-    let mut file = settings(programs);
+pub(super) fn broken_file(programs: &Programs, home_changes: Option<usize>) -> String {
+    let mut file = settings(programs, home_changes);
     (file["tenants"]["red"], file["tenants"]["green"]) = (entry("green"), entry("red"));
     file["defaults"] = json!({ "retention": "1d" });
     file["tenants"]["red"][MISTAKE] = 1.into();
     format!("{file:#}")
 }
 
-fn settings(programs: &Programs) -> Value {
+fn settings(programs: &Programs, home_changes: Option<usize>) -> Value {
     let mut file = json!({ "enabled": true, "tenants": {} });
     for tenant in WITH_LEDGER.into_iter().chain([WITH_PAIR]) {
         file["tenants"][tenant.name] = entry(tenant.name);
     }
     file["tenants"][LIMITED]["max_series"] = SERIES_MAX.into();
     file["tenants"][WITH_PAIR.name]["ha_pairs"] = json!({ "enabled": true });
+    for (tenant, size) in home_changes.into_iter().flat_map(homes::sizes) {
+        file["tenants"][tenant]["groups"] = size.into();
+    }
     if programs.is_recent {
         // The first entry holds at once, and decides for its series. The second would take samples from the merged blocks,
         // but not before the day of grace is over.

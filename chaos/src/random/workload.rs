@@ -20,7 +20,7 @@ use super::history::{
 };
 use super::nodes::Nodes;
 use super::refresh::{PANELS, refresh};
-use super::tenants;
+use super::{Run, tenants};
 
 /// After this time a client tries another node.
 const TIMEOUT: Duration = Duration::from_secs(8);
@@ -57,7 +57,7 @@ struct Shared {
 }
 
 impl Workload {
-    pub(super) fn start(seed: u64, fronts: &Fronts, recorder: &Arc<Recorder>) -> Workload {
+    pub(super) fn start(run: &Run, fronts: &Fronts, recorder: &Arc<Recorder>) -> Workload {
         let (is_finishing, is_aborted, stopped_replica) = Default::default();
         let shared = Arc::new(Shared {
             fronts: fronts.clone(),
@@ -66,7 +66,7 @@ impl Workload {
             is_aborted,
             stopped_replica,
         });
-        let mut seeds = Random::new(!seed);
+        let mut seeds = Random::new(!run.seed);
         let mut spawn = |client: Box<dyn FnOnce(&Shared, Random) + Send>| {
             let shared = shared.clone();
             let random = Random::new(seeds.bits());
@@ -83,6 +83,9 @@ impl Workload {
             threads.push(spawn(Box::new(move |shared, random| shared.write_as(random, tenant))));
         }
         threads.push(spawn(Box::new(Shared::read_as_tenants)));
+        if run.has_homes {
+            threads.push(spawn(Box::new(Shared::refresh_as_tenants)));
+        }
         threads.push(spawn(Box::new(Shared::stop_owners)));
         for replica in pair::REPLICAS {
             threads.push(spawn(Box::new(move |shared, random| shared.write_as_replica(random, replica))));

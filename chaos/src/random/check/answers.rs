@@ -34,7 +34,7 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
 }
 
 /// Until a write is acknowledged, any answer may have its samples or lack them. No other difference is allowed.
-fn stale(history: &History, refresh: &Refresh) -> Option<String> {
+pub(super) fn stale(history: &History, refresh: &Refresh) -> Option<String> {
     let is_under_way = |write: &&Write| {
         write.stream == refresh.stream
             && write.sent_ms <= refresh.answered_ms

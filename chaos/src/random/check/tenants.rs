@@ -1,6 +1,6 @@
 //! Tenants are separate.
 
-use super::{Violation, samples};
+use super::{Violation, answers, samples};
 use crate::random::history::{History, Refusal};
 
 /// The tenant that sends more series than it may have.
@@ -12,7 +12,12 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (name, tenant) in &history.tenants {
         let found = samples::check_durable(tenant).into_iter().chain(samples::check_complete(tenant));
+        let stale = tenant.refreshes.iter().filter_map(|refresh| answers::stale(tenant, refresh));
+        let found = found.chain(stale.map(Violation::broken));
         violations.extend(found.map(|one| Violation { text: format!("{name}: {}", one.text), ..one }));
+        if history.home_changes > 0 && tenant.refreshes.iter().all(|refresh| refresh.compared == 0) {
+            violations.push(Violation::broken(format!("{name}: no answer was compared with a plain one")));
+        }
     }
     let is_at_limit = |refusal: &Refusal| refusal.status == 400 && refusal.message.contains("max_series");
     for refusal @ Refusal { tenant, status, message } in &history.refusals {

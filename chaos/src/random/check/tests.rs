@@ -425,6 +425,12 @@ fn samples_of_other_tenants_and_their_deletions_limits_and_mistakes_are_found() 
     check("", "", |h| h.refusals.push(refusal(400, "too far in the future")));
     check("tenants", "at its limit", |h| h.refusals.clear());
     check("tenants", "broken file", |h| h.refused_reloads = 0);
+    check("tenants", "red: no answer was compared", |h| h.home_changes = 2);
+    check("tenants", "without tasks and cache", |h| {
+        let mut refresh = h.refreshes[0].clone();
+        refresh.differences.push(Difference { labels: String::new(), at_ms: at(1), plain: Some(1.0), found: None });
+        h.tenant("red").refreshes.push(refresh);
+    });
 }
 
 #[test]

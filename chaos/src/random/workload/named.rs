@@ -11,6 +11,7 @@ use rig::write::{self, Series};
 use super::{EVERYTHING_MS, Fronts, RETRY_PAUSE, Shared, TIMEOUT, encode, old_times, read_with};
 use crate::random::check::tenants::LIMITED;
 use crate::random::history::{End, Read, Recorder, Refusal, Stream, Write};
+use crate::random::refresh::{PANELS, refresh_with};
 use crate::random::tenants::{SERIES_MAX, Tenant, WITH_LEDGER};
 
 const STREAMS: [Stream; 2] = [Stream::Old, Stream::Doomed];
@@ -41,6 +42,16 @@ impl Shared {
             let querier = &self.fronts.queriers[random.index(self.fronts.queriers.len())];
             let read = read_as(tenant, querier, stream, TIMEOUT);
             self.recorder.lock().tenant(tenant.name).reads.extend(read);
+        }
+    }
+
+    pub(super) fn refresh_as_tenants(&self, mut random: Random) {
+        let panels = Vec::from_iter(PANELS.into_iter().filter(|(stream, _)| STREAMS.contains(stream)));
+        while self.pause(READ_PAUSE / 2) {
+            let tenant = random.pick(&WITH_LEDGER);
+            let (querier, address) = &self.fronts.queriers[random.index(self.fronts.queriers.len())];
+            let refreshed = refresh_with(&|| tenant.client(address, TIMEOUT), querier, random.pick(&panels));
+            self.recorder.lock().tenant(tenant.name).refreshes.extend(refreshed);
         }
     }
 
