@@ -152,6 +152,7 @@ chaos: setup ## make it fail under load, and check its promises: SEEDS=1-4 ROUND
 	$(BUILD) --bins
 	$(if $(RELEASED),NARTHEX_RELEASED=$(RELEASED)) $(TARGET)/debug/chaos-run chaos/scenarios
 	$(TARGET)/debug/chaos-random --links --slow --seeds $(SEEDS) --rounds $(ROUNDS) --jobs $(JOBS)
+	$(TARGET)/debug/chaos-random --homes --seeds $(SEEDS) --jobs $(JOBS)
 	for nodes in 3 6; do $(TARGET)/debug/chaos-random --equal-nodes $$nodes --links --slow --seeds $(SEEDS) --rounds $(ROUNDS) --jobs $(JOBS) || exit; done
 	for layout in one three centre; do $(TEST_DATA) $(TARGET)/debug/chaos-ordinary --layout $$layout --seeds $(LIVES) --jobs 1 || exit; done
 
@@ -223,7 +224,7 @@ bench-check-cluster:
 
 bench-scale: setup ## what writes, panels and rules cost with 1, 4 and 16 groups
 	cargo build --release --quiet -p narthex -p benches
-	$(TARGET)/release/bench --phases scale --systems narthex
+	$(TARGET)/release/bench --phases scale,homes --systems narthex
 
 # The cluster of deploy/compose under docker-compose, with containers killed; as root. deploy/compose/README.md says more.
 test-compose: setup ## test the cluster of deploy/compose, as root

@@ -10,6 +10,7 @@ use crate::system::{Kind, System};
 
 mod groups;
 mod history;
+mod homes;
 mod shapes;
 
 #[derive(Clone, Copy, Debug)]
@@ -119,7 +120,13 @@ pub fn judge(report: &Report, systems: &[System], phases: &[Phase]) -> (String, 
         return ("not met: Narthex was not measured\n".to_string(), false);
     }
     let has_baseline = systems.iter().any(|system| system.kind == Kind::Baseline);
-    for aim in AIMS.iter().chain(&groups::AIMS).chain(&history::AIMS).filter(|aim| phases.contains(&aim.phase)) {
+    for aim in AIMS
+        .iter()
+        .chain(&groups::AIMS)
+        .chain(&history::AIMS)
+        .chain(&homes::AIMS)
+        .filter(|aim| phases.contains(&aim.phase))
+    {
         if aim.peer == Some(Kind::Baseline) && !has_baseline {
             text.push_str(&format!("needs --baseline: {}: {}\n", aim.phase.id(), aim.metric));
             continue;

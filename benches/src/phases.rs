@@ -38,7 +38,7 @@ mod window;
 mod writing;
 
 pub(crate) use churn::MEMORY_GROWTH;
-pub(crate) use cluster::{FAILED_WRITES, FILL_RATE, FILLED, WRITER, WRITER_OF_TWO};
+pub(crate) use cluster::{FAILED_WRITES, FILL_RATE, FILLED, WRITER, WRITER_OF_TWO, homes};
 pub use cluster::{groups, replicas};
 pub(crate) use dashboards::{ALL_PANELS, DIFFERENT as DIFFERENT_PANELS};
 pub(crate) use history::names as history_names;
@@ -109,6 +109,8 @@ pub enum Phase {
     Away,
     /// The same writes, panels and rules in clusters of 1, 4 and 16 groups.
     Scale,
+    /// Tenants with a home of one group, in clusters of 1 and 16 groups.
+    Homes,
     /// One aggregation over more and more groups, in heads and in blocks, and beside Thanos.
     Groups,
     /// Clusters of Narthex, VictoriaMetrics and Thanos with three replicas each.
@@ -116,7 +118,7 @@ pub enum Phase {
 }
 
 impl Phase {
-    pub const ALL: [Phase; 28] = [
+    pub const ALL: [Phase; 29] = [
         Phase::Write1,
         Phase::Query,
         Phase::Dashboards,
@@ -143,6 +145,7 @@ impl Phase {
         Phase::Fill,
         Phase::Away,
         Phase::Scale,
+        Phase::Homes,
         Phase::Groups,
         Phase::Replicas,
     ];
@@ -155,6 +158,7 @@ impl Phase {
                 | Phase::Fill
                 | Phase::Away
                 | Phase::Scale
+                | Phase::Homes
                 | Phase::Groups
                 | Phase::Replicas
         )
@@ -186,6 +190,7 @@ impl Phase {
             Phase::Cluster500 => "cluster500",
             Phase::Fill => "fill",
             Phase::Scale => "scale",
+            Phase::Homes => "homes",
             Phase::Groups => "groups",
             Phase::History => "history",
             Phase::ObjectStore => "object-store",

@@ -19,6 +19,7 @@ use crate::writer::Sent;
 mod away;
 mod fill;
 pub mod groups;
+pub(crate) mod homes;
 mod processes;
 pub mod replicas;
 mod scale;
@@ -55,6 +56,9 @@ pub(super) fn measure(bench: &Bench, run: usize, phase: Phase, report: &mut Repo
     }
     if phase == Phase::Scale {
         return scale::measure(bench, run, report);
+    }
+    if phase == Phase::Homes {
+        return homes::measure(bench, run, report);
     }
     if phase == Phase::Groups {
         return groups::measure(bench, run, report);

@@ -17,15 +17,16 @@ use crate::report::{Report, Unit};
 use crate::system::Kind;
 
 const GROUPS: [usize; 3] = [1, 4, 16];
-const SENDERS: usize = 20;
+pub(super) const SENDERS: usize = 20;
+const DEFAULT_TENANT: &str = "anonymous";
 /// Each panel and each rule reads the series of one instance.
 const INSTANCES: usize = 100;
 const SERIES_PER_INSTANCE: usize = 20;
-const HOUR_MS: i64 = 3_600_000;
-const DAY_MS: i64 = 24 * HOUR_MS;
+pub(super) const HOUR_MS: i64 = 3_600_000;
+pub(super) const DAY_MS: i64 = 24 * HOUR_MS;
 /// The distance of samples before the last hour.
 const OLD_STEP_MS: i64 = 300_000;
-const RANGE_MS: i64 = 2 * HOUR_MS;
+pub(super) const RANGE_MS: i64 = 2 * HOUR_MS;
 /// The default window, and five minutes.
 const CLOSED_AFTER_MS: i64 = 3 * HOUR_MS + 300_000;
 const PANEL_STEPS: i64 = 240;
@@ -33,7 +34,7 @@ const PANEL_STEPS: i64 = 240;
 const DURATION: Duration = Duration::from_secs(10);
 
 /// Does some work, and returns the number of its units.
-type Work = fn(&Processes) -> Result<f64>;
+pub(super) type Work = fn(&Processes) -> Result<f64>;
 
 /// Rules are last, because they keep running.
 const WORKS: [(&str, Work); 5] = [
@@ -45,9 +46,9 @@ const WORKS: [(&str, Work); 5] = [
 ];
 
 #[derive(Clone, Copy, Default)]
-struct Cost {
-    cpu_ms: f64,
-    calls: f64,
+pub(super) struct Cost {
+    pub(super) cpu_ms: f64,
+    pub(super) calls: f64,
 }
 
 pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<()> {
@@ -56,16 +57,14 @@ pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<
     for groups in GROUPS {
         eprintln!("{}: {groups} groups", Phase::Scale.id());
         let mut processes = Processes::new(bench, &system, 3)?;
-        start(&mut processes, groups)?;
+        start(&mut processes, groups, "{}")?;
+        write_day(&processes, &[DEFAULT_TENANT.to_owned()], INSTANCES, groups)?;
         let mut note = |name: &str, cost: Cost| {
             let phase = Phase::Scale.id();
             report.note(run, &system, phase, &format!("{groups} groups: CPU for {name}"), cost.cpu_ms, Unit::Millis)?;
             report.note(run, &system, phase, &format!("{groups} groups: calls for {name}"), cost.calls, Unit::Number)
         };
-        let idle = cost_of(&processes, Cost::default(), |_| {
-            sleep(DURATION);
-            Ok(DURATION.as_secs_f64())
-        })?;
+        let idle = idle_cost(&processes)?;
         note("an idle second", idle)?;
         for ((name, work), line) in WORKS.into_iter().zip(&mut lines) {
             let cost = cost_of(&processes, idle, work)?;
@@ -76,44 +75,65 @@ pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<
     plot::write(&bench.work.join("scale.svg"), "CPU of all nodes, ms", "groups", Spacing::Linear, &lines)
 }
 
-/// Starts a cluster, and writes the day that panels and rules read.
-fn start(processes: &mut Processes, groups: usize) -> Result<()> {
+/// Starts a cluster that accepts old samples. The tenant of each sender has `settings`.
+pub(super) fn start(processes: &mut Processes, groups: usize, settings: &str) -> Result<()> {
     let file = processes.folder.join("tenants.yml");
-    let tenants = Vec::from_iter((0..SENDERS).map(|n| format!("t{n}: {{}}"))).join(", ");
+    let tenants = Vec::from_iter((0..SENDERS).map(|n| format!("t{n}: {settings}"))).join(", ");
     std::fs::create_dir_all(&processes.folder)?;
     std::fs::write(&file, format!("{{enabled: true, trust_header: true, tenants: {{{tenants}}}}}"))?;
     processes.cluster.flags.push(format!("--tenants.file={}", file.display()));
-    let config = format!("rule_files: [{:?}]", processes.folder.join("rules*.yml"));
+    let config = config(processes);
     processes.cluster.config = format!("{config}\nstorage: {{tsdb: {{out_of_order_time_window: 2d}}}}");
     for ruler in processes.cluster.names() {
         processes.cluster.flag(&ruler, format!("--config.file={}", processes.cluster.config_file(&ruler).display()));
     }
     processes.start_cluster(3 * groups)?;
-    processes.cluster.start_all()?;
-    let mut history = series(0..INSTANCES * SERIES_PER_INSTANCE);
+    processes.cluster.start_all()
+}
+
+fn config(processes: &Processes) -> String {
+    format!("rule_files: [{:?}]", processes.folder.join("rules*.yml"))
+}
+
+pub(super) fn client_of(address: &str, tenant: &str) -> Client {
+    Client::new(address, PATIENCE).with_header("X-Scope-OrgID", tenant)
+}
+
+/// Writes the day that panels and rules read, for tenants in so many groups each. Returns the end of its closed ranges.
+pub(super) fn write_day(processes: &Processes, tenants: &[String], instances: usize, groups: usize) -> Result<i64> {
+    let mut history = series(0..instances * SERIES_PER_INSTANCE);
     let end_ms = now_ms();
     let old = (end_ms - DAY_MS..end_ms - HOUR_MS).step_by(OLD_STEP_MS as usize);
     let times = old.chain((end_ms - HOUR_MS..end_ms).step_by(STEP_MS as usize));
     for one in &mut history {
         one.samples = times.clone().map(|at_ms| (at_ms, 1.0)).collect();
     }
-    write::push_in_slices(&mut Client::new(processes.write_address(), PATIENCE), &history, HOUR_MS / 2)?;
+    let address = processes.write_address();
+    at_once(tenants.len(), |n| write::push_in_slices(&mut client_of(address, &tenants[n]), &history, HOUR_MS / 2))?;
     // With the default window, ingesters close the older ranges.
     for (node, process) in processes.cluster.running().filter(|(node, _)| node.role != "store") {
-        std::fs::write(&node.config_file, &config)?;
+        std::fs::write(&node.config_file, config(processes))?;
         process.signal(Signal::Hup)?;
     }
     let ranges = (end_ms - CLOSED_AFTER_MS) / RANGE_MS - (end_ms - DAY_MS) / RANGE_MS;
-    let blocks = ranges as f64 * groups as f64;
+    let blocks = ranges as f64 * (groups * tenants.len()) as f64;
     wait::until("the store has the blocks", PATIENCE, || {
         Ok((total(processes, "store", "narthex_store_blocks")? >= blocks).then_some(()))
     })?;
     // The other members look for the manifests now.
-    processes.cluster.running_as("ingester").try_for_each(|(_, ingester)| ingester.signal(Signal::Hup))
+    processes.cluster.running_as("ingester").try_for_each(|(_, ingester)| ingester.signal(Signal::Hup))?;
+    Ok((end_ms - CLOSED_AFTER_MS) / RANGE_MS * RANGE_MS)
+}
+
+pub(super) fn idle_cost(processes: &Processes) -> Result<Cost> {
+    cost_of(processes, Cost::default(), |_| {
+        sleep(DURATION);
+        Ok(DURATION.as_secs_f64())
+    })
 }
 
 /// The cost of a unit of work, beyond `idle` for each second. A first pass creates series and opens connections.
-fn cost_of(processes: &Processes, idle: Cost, work: Work) -> Result<Cost> {
+pub(super) fn cost_of(processes: &Processes, idle: Cost, work: Work) -> Result<Cost> {
     work(processes)?;
     let counted_from = Instant::now();
     let calls_before = total(processes, "", "narthex_grpc_calls_total")?;
@@ -135,7 +155,7 @@ fn total(processes: &Processes, prefix: &str, metric: &str) -> Result<f64> {
     Ok(sum)
 }
 
-fn series(numbers: std::ops::Range<usize>) -> Vec<Series> {
+pub(super) fn series(numbers: std::ops::Range<usize>) -> Vec<Series> {
     let one =
         |n: usize| Series::new("m", &[("instance", &(n / SERIES_PER_INSTANCE).to_string()), ("n", &n.to_string())]);
     numbers.map(|n| one(n).with_sample(now_ms(), 1.0)).collect()
@@ -146,7 +166,7 @@ fn query_of(instance: usize) -> String {
 }
 
 /// Runs `work` with each number below `count`, all at the same time.
-fn at_once(count: usize, work: impl Fn(usize) -> Result<()> + Sync) -> Result<()> {
+pub(super) fn at_once(count: usize, work: impl Fn(usize) -> Result<()> + Sync) -> Result<()> {
     let work = &work;
     std::thread::scope(|scope| {
         let threads = Vec::from_iter((0..count).map(|number| scope.spawn(move || work(number))));
@@ -155,12 +175,12 @@ fn at_once(count: usize, work: impl Fn(usize) -> Result<()> + Sync) -> Result<()
 }
 
 /// Each sender writes `size` samples in each `interval`. The senders take turns.
-fn send_paced(processes: &Processes, tenants: usize, size: usize, interval: Duration) -> Result<f64> {
+pub(super) fn send_paced(processes: &Processes, tenants: usize, size: usize, interval: Duration) -> Result<f64> {
     let address = processes.write_address();
     let requests = SENDERS * (DURATION.as_millis() / interval.as_millis()) as usize;
     let began = Instant::now();
     at_once(SENDERS, |sender| {
-        let mut client = Client::new(address, PATIENCE).with_header("X-Scope-OrgID", &format!("t{}", sender % tenants));
+        let mut client = client_of(address, &format!("t{}", sender % tenants));
         for request in (sender..requests).step_by(SENDERS) {
             sleep(DURATION.mul_f64(request as f64 / requests as f64).saturating_sub(began.elapsed()));
             write::push(&mut client, &series(sender * size..(sender + 1) * size))?;
@@ -173,18 +193,24 @@ fn send_paced(processes: &Processes, tenants: usize, size: usize, interval: Dura
 /// Six at a time, as a browser asks.
 fn ask_panels(processes: &Processes, range_ms: i64) -> Result<f64> {
     let address = processes.query_address();
-    let range = api::Range { start_ms: now_ms() - range_ms, end_ms: now_ms(), step_ms: range_ms / PANEL_STEPS };
     at_once(6, |browser| {
-        let mut client = Client::new(address, PATIENCE).with_header("Cache-Control", "no-store");
-        for panel in 0..INSTANCES {
-            let found = api::query_range(&mut client, &query_of((panel + 16 * browser) % INSTANCES), &range)?;
-            let values = found.answer.series().iter().flat_map(|series| &series.samples).map(|point| point.1);
-            let is_right = values.eq((0..=PANEL_STEPS).map(|_| SERIES_PER_INSTANCE as f64));
-            ensure!(is_right && found.annotations.is_empty(), "{found:?}");
-        }
-        Ok(())
+        let instances = (0..INSTANCES).map(|panel| (panel + 16 * browser) % INSTANCES);
+        check_panels(client_of(address, DEFAULT_TENANT), instances, range_ms)
     })?;
     Ok((6 * INSTANCES) as f64)
+}
+
+/// Asks for a panel of each instance. Fails at a wrong value or a warning.
+pub(super) fn check_panels(client: Client, instances: impl Iterator<Item = usize>, range_ms: i64) -> Result<()> {
+    let mut client = client.with_header("Cache-Control", "no-store");
+    let range = api::Range { start_ms: now_ms() - range_ms, end_ms: now_ms(), step_ms: range_ms / PANEL_STEPS };
+    for instance in instances {
+        let found = api::query_range(&mut client, &query_of(instance), &range)?;
+        let values = found.answer.series().iter().flat_map(|series| &series.samples).map(|point| point.1);
+        let is_right = values.eq((0..=PANEL_STEPS).map(|_| SERIES_PER_INSTANCE as f64));
+        ensure!(is_right && found.annotations.is_empty(), "{found:?}");
+    }
+    Ok(())
 }
 
 /// Groups of ten rules, which the first pass loads.
