@@ -8,6 +8,7 @@ import { problems } from '../problems/problems';
 import { BucketNote } from './bucket-note';
 import type { ClusterStatus } from './cluster-status';
 import { CompactorNotes } from './compactor-notes';
+import { HomeRows } from './home-rows';
 import { LoadList } from './load-list';
 import { MachineRows } from './machine-rows';
 import { MoveNotes } from './move-notes';
@@ -61,6 +62,7 @@ export function ClusterPage() {
       )}
       <h2>Replicas</h2>
       <ReplicaGroupRows status={status} members={members} />
+      {!!status.homes?.length && <HomeRows homes={status.homes} />}
       <p class="hint">
         {formatCount(machines.length + separate.length, 'node')}, {formatCount(status.partitions ?? 0, 'partition')}.
         Cluster map version {status.version}

@@ -15,6 +15,7 @@ export interface ClusterStatus {
   promise?: string | null;
   replacements?: Replacement[];
   moves?: Move[];
+  homes?: Home[];
   /** Why members are not replaced, partitions do not move, or no group is created. */
   replacementsWaiting?: string[];
   /** Absent under an older leader. */
@@ -41,6 +42,19 @@ export interface GroupLoad {
   share: number | null;
   /** When the series of moved partitions are freed, in milliseconds. */
   freedAt: number | null;
+}
+
+/** The groups of a tenant with the setting `groups`. */
+export interface Home {
+  tenant: string;
+  /** Empty for all groups. */
+  groups: number[];
+  /** Null unless a change is under way. */
+  nextGroups: number[] | null;
+  /** Further groups that queries still ask. */
+  formerGroups: number[];
+  /** Of the memory for series in the fullest group; null without a limit. */
+  share: number | null;
 }
 
 export interface BucketStatus {

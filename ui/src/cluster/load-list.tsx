@@ -10,6 +10,9 @@ const LIMITS: Record<string, string> = {
   scrapes: 'time for scrapes',
 };
 
+/** Where NarthexSeriesNearLimit begins. */
+const SHARE_HIGH = 0.7;
+
 /** How full each role is, and what to add. */
 export function LoadList({ roles }: { roles: RoleLoad[] }) {
   return (
@@ -31,7 +34,12 @@ export function LoadList({ roles }: { roles: RoleLoad[] }) {
   );
 }
 
-export function LoadBar({ share, isHigh }: { share: number; isHigh: boolean }) {
+/** The used share of a group's memory for series. */
+export function SeriesBar({ share }: { share?: number | null }) {
+  return share == null ? null : <LoadBar share={share} isHigh={share >= SHARE_HIGH} />;
+}
+
+function LoadBar({ share, isHigh }: { share: number; isHigh: boolean }) {
   const parts = [
     { size: share, tone: isHigh ? ('warn' as const) : undefined },
     { size: Math.max(0, 1 - share), tone: 'rest' as const },

@@ -34,7 +34,7 @@ function describeMoves({ moves = [], load }: ClusterStatus): string[] {
   return [`${last > Date.now() ? 'Moving' : 'Moved'} ${count} ${way}, the last at ${formatDateTime(last)}.${freed}`];
 }
 
-function nameGroups(groups: number[]): string {
+export function nameGroups(groups: number[]): string {
   const distinct = [...new Set(groups)].sort((a, b) => a - b);
   if (distinct.length > 3) return `${distinct.length} groups`;
   return `${distinct.length > 1 ? 'groups' : 'group'} ${distinct.join(', ')}`;

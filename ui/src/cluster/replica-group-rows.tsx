@@ -3,16 +3,13 @@ import { Rows, type Column } from '../components/rows';
 import { State, type Tone } from '../components/state';
 import { formatPercent } from '../format/number';
 import type { ClusterStatus, ReplicaGroup } from './cluster-status';
-import { LoadBar } from './load-list';
+import { SeriesBar } from './load-list';
 import { quorumOf, type Members, type MemberState } from './members';
 
 interface ReplicaGroupRowsProps {
   status: ClusterStatus;
   members: Members;
 }
-
-/** Where NarthexSeriesNearLimit begins. */
-const SHARE_HIGH = 0.7;
 
 const REMARKS: Record<MemberState, string> = { up: '', down: ' (down)', filling: ' (filling)' };
 
@@ -69,10 +66,7 @@ export function ReplicaGroupRows({ status, members }: ReplicaGroupRowsProps) {
     id: 'memory',
     head: 'memory for series',
     width: '160px',
-    cell: ({ group }) => {
-      const used = status.load?.groups.find((of) => of.group === group)?.share;
-      return used != null && <LoadBar share={used} isHigh={used >= SHARE_HIGH} />;
-    },
+    cell: ({ group }) => <SeriesBar share={status.load?.groups.find((of) => of.group === group)?.share} />,
   };
   return (
     <Rows

@@ -1,6 +1,8 @@
 import { useMemo } from 'preact/hooks';
 import { useApi } from '../api/use-api';
 import { withTenants } from '../app/address';
+import type { ClusterStatus } from '../cluster/cluster-status';
+import { describeHome } from '../cluster/home-rows';
 import { Ago } from '../components/ago';
 import { Failure } from '../components/failure';
 import { useNarrowScreen } from '../components/narrow-screen';
@@ -10,6 +12,7 @@ import { ShareBar } from '../components/share-bar';
 import { State, type Tone } from '../components/state';
 import { textFilter } from '../components/text-filter';
 import { formatCount, formatInteger, formatPercent } from '../format/number';
+import { session } from '../tenants/session';
 import { MemoryBudgets, type Budget } from './memory-budgets';
 import { Fact } from './server-facts';
 
@@ -37,6 +40,8 @@ interface TenantLimits {
   retention: string;
   refused: RefusedMetric[];
   budgets?: Budget[];
+  /** Added from the cluster's status, if any tenant has a home. */
+  home?: string;
 }
 
 interface Limits {
@@ -57,9 +62,10 @@ export function LimitsView({ filter }: { filter: string }) {
   if (!response) return error ? <Failure error={error} subject="limits" /> : null;
   const { tenants, budgets = [] } = response.data;
   const matches = textFilter(filter);
+  const Tenants = session.value?.isOperator ? TenantRowsWithHomes : TenantRows;
   return (
     <>
-      {tenants && <TenantRows tenants={tenants} filter={filter} />}
+      {tenants && <Tenants tenants={tenants} filter={filter} />}
       {budgets.length > 0 && (
         <dl class="pairs">
           <MemoryBudgets budgets={budgets.filter(({ name }) => matches(name))} />
@@ -67,6 +73,17 @@ export function LimitsView({ filter }: { filter: string }) {
       )}
     </>
   );
+}
+
+/** Only operators see homes, because other tenants fill them too. */
+function TenantRowsWithHomes({ tenants, filter }: { tenants: TenantLimits[]; filter: string }) {
+  const homes = useApi<ClusterStatus>('status/cluster', { everyMs: REFRESH_MS }).response?.data.homes;
+  const withHomes = useMemo(() => {
+    if (!homes?.length) return tenants;
+    const byTenant = new Map(homes.map((home) => [home.tenant, home]));
+    return tenants.map((limits) => ({ ...limits, home: describeHome(byTenant.get(limits.tenant)) }));
+  }, [tenants, homes]);
+  return <TenantRows tenants={withHomes} filter={filter} />;
 }
 
 /** How much of its limits each tenant uses. Those with refused metrics come first, then the fullest. */
@@ -77,12 +94,13 @@ function TenantRows({ tenants, filter }: { tenants: TenantLimits[]; filter: stri
   const rows = all.filter(({ tenant, refused }) => matches([tenant, ...refused.map(({ metric }) => metric)].join(' ')));
   if (!rows.length) return <p class="hint">{filter ? `No tenant matches “${filter}”.` : 'No tenant is known.'}</p>;
   if (all.length === 1) return <LimitDetails limits={all[0]} />;
+  const wide = [STATE, TENANT, SERIES, SERIES_BAR, ...(all[0].home ? [HOME] : []), EXEMPLARS, METADATA, RETENTION];
   return (
     <Rows
       name="Limits"
       unit="tenants"
       rows={rows}
-      columns={isNarrow ? [STATE, NARROW_TENANT] : [STATE, TENANT, SERIES, SERIES_BAR, EXEMPLARS, METADATA, RETENTION]}
+      columns={isNarrow ? [STATE, NARROW_TENANT] : wide}
       keyOf={({ tenant }) => tenant}
       detail={(limits) => (
         <>
@@ -141,6 +159,7 @@ function LimitDetails({ limits }: { limits: TenantLimits }) {
       <dl class="pairs">
         <Fact name="Tenant">{limits.tenant}</Fact>
         <Fact name="Series">{use(limits.series, limits.seriesLimit)}</Fact>
+        {limits.home && <Fact name="Home">{limits.home}</Fact>}
         <Fact name="Exemplars">{use(limits.exemplars, limits.exemplarsLimit)}</Fact>
         <Fact name="Metadata">{use(limits.metadata, limits.metadataLimit)}</Fact>
         <Fact name="Samples per second">{atMost(limits.samplesPerSecondLimit)}</Fact>
@@ -193,6 +212,7 @@ const SERIES_BAR: Column<TenantLimits> = {
     return <ShareBar parts={parts} title={formatPercent(shareOf(limits))} />;
   },
 };
+const HOME: Column<TenantLimits> = { id: 'home', head: 'home', width: 'minmax(60px, 3fr)', cell: ({ home }) => home };
 const EXEMPLARS = columnOfUse('exemplars', 'minmax(60px, 2fr)');
 const METADATA = columnOfUse('metadata', 'minmax(60px, 2fr)');
 const RETENTION: Column<TenantLimits> = {
