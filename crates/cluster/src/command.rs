@@ -14,8 +14,8 @@ use crate::pairs::{PairChange, get_changes, put_changes};
 use crate::rule_groups::{get_commit, get_report, put_commit, put_report};
 use crate::stored_rules::{get_definition, get_name};
 use crate::{
-    Address, ClusterId, ClusterMap, Deletion, Feature, GenerationNumber, Group, GroupId, Hole, Incarnation, Learner,
-    MapVersion, NewRuleGroup, NodeId, NodeState, ProgramVersion, Replica, Roles, RuleGroupCommit, RuleGroups,
+    Address, ClusterId, ClusterMap, Deletion, Feature, GenerationNumber, Group, GroupId, Hole, HomeStep, Incarnation,
+    Learner, MapVersion, NewRuleGroup, NodeId, NodeState, ProgramVersion, Replica, Roles, RuleGroupCommit, RuleGroups,
     RulerReport, Zone,
 };
 
@@ -157,13 +157,19 @@ pub enum Command {
     /// Since this time, the bucket has all samples of a single process. Every rule group starts a term, so that its owner
     /// reads the alerts of that process. Belongs to [`Feature::Takeover`].
     RecordTakeover(TimestampMs),
+    /// Belongs to [`Feature::Homes`].
+    ChangeHomes {
+        /// The version of the homes for which the step was decided.
+        seen: MapVersion,
+        step: HomeStep,
+    },
 }
 
 /// Upper limit of an encoded command. Names, lists and addresses are limited.
 pub const COMMAND_BYTES_MAX: usize = 64 << 10;
 /// The same for [`Command::RestoreMap`]. A map of 1024 nodes and 256 groups has less than 1 MiB, and its
 /// pairs less than 1.5 MiB.
-const MAP_COMMAND_BYTES_MAX: usize = 5 << 19;
+const MAP_COMMAND_BYTES_MAX: usize = (5 << 19) + crate::Homes::BYTES_MAX;
 
 /// The largest commands give an owner to all partitions, with 8 bytes each.
 const _: () = assert!(ClusterMap::PARTITIONS_MAX as usize * 8 + 1024 < COMMAND_BYTES_MAX);
@@ -206,6 +212,7 @@ impl Command {
             Command::SetLearner { .. } | Command::DrainNode { .. } => Some(Feature::Learners),
             Command::ChangePairs(_) => Some(Feature::HaPairs),
             Command::RecordTakeover(_) => Some(Feature::Takeover),
+            Command::ChangeHomes { .. } => Some(Feature::Homes),
         }
     }
 
@@ -363,6 +370,11 @@ impl Command {
                 e.u8(65);
                 put_changes(&mut e, changes);
             }
+            Command::ChangeHomes { seen, step } => {
+                e.u8(75);
+                e.u64(seen.0);
+                step.encode(&mut e);
+            }
             Command::RecordTakeover(at) => {
                 e.u8(70);
                 e.i64(at.0);
@@ -477,6 +489,7 @@ impl Command {
             46 => Command::DrainNode { node: get_node_id(&mut d)?, drains: d.bool("drains")? },
             65 => Command::ChangePairs(get_changes(&mut d)?),
             70 => Command::RecordTakeover(TimestampMs(d.i64()?)),
+            75 => Command::ChangeHomes { seen: MapVersion(d.u64()?), step: HomeStep::decode(&mut d)? },
             found => return Err(DecodeError::Unknown { field: "command", found: u64::from(found) }),
         };
         d.finish()?;
@@ -609,6 +622,7 @@ impl fmt::Display for Command {
             Command::DrainNode { node, drains: true } => write!(f, "{node} is drained"),
             Command::DrainNode { node, drains: false } => write!(f, "{node} is not drained any more"),
             Command::RecordTakeover(at) => write!(f, "a single process was taken over at {at}"),
+            Command::ChangeHomes { step, .. } => write!(f, "{step}"),
             Command::ChangePairs(changes) => {
                 f.write_str(&changes.iter().map(PairChange::to_string).collect::<Vec<_>>().join("; "))
             }

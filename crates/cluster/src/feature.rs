@@ -46,12 +46,14 @@ pub enum Feature {
     /// Scrapers share targets by job and `instance`, and seed the times of scrapes with the cluster's id. Equal nodes each
     /// scrape their own `localhost`.
     StableTargets = 16,
+    /// The map records which tenants use only some groups.
+    Homes = 17,
     /// The rules API stores more groups, so snapshots are larger. `max_rule_groups` sets the share of a tenant.
     MoreRules = 18,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 16] = [
+    pub const ALL: [Feature; 17] = [
         Feature::NodeVersions,
         Feature::Rules,
         Feature::Compaction,
@@ -67,6 +69,7 @@ impl Feature {
         Feature::Takeover,
         Feature::CompactFormats,
         Feature::StableTargets,
+        Feature::Homes,
         Feature::MoreRules,
     ];
 
@@ -88,6 +91,7 @@ impl Feature {
             Feature::Takeover => "takeover",
             Feature::CompactFormats => "compact-formats",
             Feature::StableTargets => "stable-targets",
+            Feature::Homes => "homes",
             Feature::MoreRules => "more-rules",
         }
     }
@@ -129,7 +133,8 @@ impl Features {
         .with(Feature::HaPairs)
         .with(Feature::ParquetBlocks)
         .with(Feature::RetentionBySeries)
-        .with(Feature::Takeover);
+        .with(Feature::Takeover)
+        .with(Feature::Homes);
 
     /// Features that are enabled as soon as all nodes can read them.
     pub const AUTOMATIC: Features = Features::ALL.except(Features::ON_DEMAND);

@@ -21,6 +21,7 @@ mod group;
 mod growth;
 mod handover;
 mod hole;
+mod homes;
 mod identity;
 mod leases;
 mod map;
@@ -49,6 +50,7 @@ pub use group::{ChangeError, Generation, GenerationNumber, Group, GroupId, Learn
 pub use growth::{missing_number, next_growth, next_growth_among};
 pub use handover::next_handover;
 pub use hole::{Hole, Holes};
+pub use homes::{Home, HomePlanner, HomeStep, Homes, HomesBlocked, HomesReport};
 pub use identity::{
     Address, ClusterId, Incarnation, NodeId, Replica, Role, Roles, Zone, is_loopback, names, split_port,
 };

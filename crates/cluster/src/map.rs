@@ -7,8 +7,8 @@ use std::sync::Arc;
 use model::{PartitionId, SeriesId, TenantId, TimestampMs};
 
 use crate::{
-    Address, ClusterId, Deletion, Feature, Features, Group, GroupId, Holes, Incarnation, NodeId, Pairs, ProgramVersion,
-    Replica, Role, Roles, Zone,
+    Address, ClusterId, Deletion, Feature, Features, Group, GroupId, Holes, Homes, Incarnation, NodeId, Pairs,
+    ProgramVersion, Replica, Role, Roles, Zone,
 };
 
 /// The index of the command that last changed the map. Of two maps of one cluster, the one with the greater version is
@@ -118,13 +118,15 @@ pub struct ClusterMap {
     pub(crate) pairs: Arc<Pairs>,
     /// Of [`Feature::Takeover`].
     pub(crate) taken_over_at: Option<TimestampMs>,
+    /// Of [`Feature::Homes`]. Copies of the map share them.
+    pub(crate) homes: Arc<Homes>,
 }
 
 /// The group that holds the samples of a series at a timestamp. `None` until the partition has an owner. No other
-/// function decides this. The tenant has no influence yet.
-pub fn owner(_tenant: &TenantId, id: SeriesId, timestamp: TimestampMs, map: &ClusterMap) -> Option<GroupId> {
+/// function decides this.
+pub fn owner(tenant: &TenantId, id: SeriesId, timestamp: TimestampMs, map: &ClusterMap) -> Option<GroupId> {
     let settings = map.fixed.as_ref()?;
-    let owners = map.ownership(id.partition(settings.partition_count));
+    let owners = map.ownership_in(map.homes.get(tenant), id.partition(settings.partition_count));
     let after = owners.partition_point(|o| o.since <= timestamp);
     after.checked_sub(1).map(|last| owners[last].group)
 }
@@ -242,7 +244,8 @@ impl ClusterMap {
     pub fn last_gain(&self, member: &Replica, until: TimestampMs) -> Option<TimestampMs> {
         let group = self.groups().iter().find(|group| group.newest().position(member).is_some())?.id();
         let moves = self.placement.iter().flat_map(|owners| owners.iter().skip(1));
-        moves.filter(|owner| owner.group == group && owner.since <= until).map(|owner| owner.since).max()
+        let gains = moves.filter(|owner| owner.group == group).map(|owner| owner.since);
+        gains.chain(self.homes.gains(group)).filter(|since| *since <= until).max()
     }
 
     /// The partitions without an owner.
@@ -275,6 +278,10 @@ impl ClusterMap {
     /// node has sent a heartbeat.
     pub fn version_of(&self, node: &NodeId) -> Option<&ProgramVersion> {
         self.versions.get(node)
+    }
+
+    pub fn homes(&self) -> &Arc<Homes> {
+        &self.homes
     }
 
     pub fn pairs(&self) -> &Arc<Pairs> {
@@ -353,6 +360,8 @@ impl ClusterMap {
         self.check_learners()?;
         rule(self.features.contains(Feature::HaPairs) || self.pairs.iter().len() == 0, "pairs need their feature")?;
         self.pairs.check(self.version)?;
+        rule(self.features.contains(Feature::Homes) || *self.homes == Homes::default(), "homes need their feature")?;
+        self.homes.check(self)?;
         self.holes.check()
     }
 

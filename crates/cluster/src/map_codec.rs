@@ -72,6 +72,7 @@ impl ClusterMap {
             Feature::MemberReplacement | Feature::SeriesLimits | Feature::CompactFormats => {}
             Feature::Tenants | Feature::ParquetBlocks | Feature::RetentionBySeries => {}
             Feature::HaPairs => self.pairs.encode(e),
+            Feature::Homes => self.homes.encode(e),
             Feature::Takeover => {
                 e.bool(self.taken_over_at.is_some());
                 if let Some(at) = self.taken_over_at {
@@ -117,6 +118,7 @@ impl ClusterMap {
             Feature::MemberReplacement | Feature::SeriesLimits | Feature::CompactFormats => {}
             Feature::Tenants | Feature::ParquetBlocks | Feature::RetentionBySeries => {}
             Feature::HaPairs => self.pairs = crate::Pairs::decode(d)?.into(),
+            Feature::Homes => self.homes = crate::Homes::decode(d)?.into(),
             Feature::Takeover => {
                 self.taken_over_at = d.bool("takeover")?.then(|| d.i64().map(TimestampMs)).transpose()?
             }

@@ -169,7 +169,7 @@ pub fn next_forgotten(
         let before = match map.drains.get(&id) {
             // Queries ask the group until nothing of it is left.
             Some(GroupDrain::Draining) => {
-                let is_due = !is_owner && last.is_none_or(|last| last <= now);
+                let is_due = !is_owner && !map.homes.involve(id) && last.is_none_or(|last| last <= now);
                 let closed = is_due.then(|| closed(group)).flatten()?;
                 (closed.is_empty && last.is_none_or(|last| last <= closed.before)).then_some(now)?
             }

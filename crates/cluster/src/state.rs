@@ -12,7 +12,7 @@ use crate::codec::{DecodeError, Decoder, Encoder};
 use crate::map::FixedSettings;
 use crate::tenant_share::Shares;
 use crate::{
-    ChangeError, ClusterId, ClusterMap, Command, Deletion, Feature, GenerationNumber, Group, GroupId, Hole,
+    ChangeError, ClusterId, ClusterMap, Command, Deletion, Feature, GenerationNumber, Group, GroupId, Hole, Homes,
     Incarnation, MapVersion, Node, NodeId, NodeState, Ownership, ProgramVersion, Replica, Role, RuleGroupId,
     RuleGroups, StoredRules,
 };
@@ -77,6 +77,7 @@ pub enum Event {
     NodeDrained(NodeId, bool),
     PairsChanged,
     TakenOver,
+    HomesChanged,
 }
 
 /// Why a command is illegal.
@@ -149,6 +150,9 @@ pub enum Refusal {
     /// The deletion is invalid.
     #[error("{0}")]
     Deletion(&'static str),
+    /// The step breaks this rule of homes.
+    #[error("{0}")]
+    Homes(&'static str),
     /// The map of an earlier control plane comes too late.
     #[error("the cluster has groups of its own")]
     HasGroups,
@@ -341,6 +345,13 @@ impl State {
                 let pairs = std::sync::Arc::make_mut(&mut self.map.pairs);
                 let applied = changes.iter().filter(|change| pairs.apply(version, change)).count();
                 Ok((applied > 0).then_some(Event::PairsChanged))
+            }
+            Command::ChangeHomes { seen, step } => {
+                if *seen != self.map.homes.version() {
+                    return Err(Refusal::MapChanged { seen: *seen, current: self.map.version });
+                }
+                self.map.homes = Homes::after(&self.map, step, version)?.into();
+                Ok(Some(Event::HomesChanged))
             }
             Command::RecordTakeover(at) => {
                 self.map.taken_over_at = self.map.taken_over_at.max(Some(*at));

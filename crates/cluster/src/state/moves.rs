@@ -61,6 +61,9 @@ impl State {
         if self.map.group(group).is_none() {
             return Err(Refusal::UnknownGroup(group));
         }
+        if self.map.homes.involve(group) && self.map.owners().all(|owner| owner != group) {
+            return Err(Refusal::Homes("a drain waits for homes"));
+        }
         let mut is_changed = false;
         for owners in &mut self.map.placement {
             let kept = without_past(owners, group, before);

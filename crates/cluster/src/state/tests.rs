@@ -469,6 +469,9 @@ fn golden_bytes_do_not_change() {
     assert_eq!(deletion(7, 1, 2).encode(), deleted);
     assert_eq!(dated_deletion(7, "{}").encode(), [&[1, 40][..], &deleted[2..], &[3], &[0; 7]].concat());
     assert_eq!(Command::RecordTakeover(TimestampMs(7)).encode(), [1, 70, 7, 0, 0, 0, 0, 0, 0, 0]);
+    let step = crate::HomeStep::Announce(vec![(TenantId::new("t").unwrap(), vec![GroupId(2)])]);
+    let announced = [&[1, 75, 7][..], &[0; 8], &[1, 0, 0, 0, 1, 0, b't', 1, 0, 0, 0, 2]].concat();
+    assert_eq!(Command::ChangeHomes { seen: MapVersion(7), step }.encode(), announced);
     let forget = Command::ForgetDeletions { ids: vec![7] };
     assert_eq!(forget.encode(), [&[1, 16, 1, 0, 0, 0, 7][..], &[0; 7]].concat());
     let moves = Command::MovePartitions { since: TimestampMs(7), owners: vec![(PartitionId(2), GroupId(1))] };
@@ -532,6 +535,10 @@ fn any_command() -> impl Strategy<Value = Command> {
             Command::ChangePairs(vec![crate::PairChange { key, step }])
         }),
         1 => (0..9_i64).prop_map(|at| Command::RecordTakeover(TimestampMs(at))),
+        1 => (0..3_u32).prop_map(|group| {
+            let step = crate::HomeStep::Announce(vec![(TenantId::new("t").unwrap(), vec![GroupId(group)])]);
+            Command::ChangeHomes { seen: MapVersion(0), step }
+        }),
         2 => (name, any::<bool>()).prop_map(|(name, drains)| Command::DrainNode { node: node(name), drains }),
         1 => (0..3_u32, any::<bool>()).prop_map(|(group, drains)| Command::DrainGroup { group: GroupId(group), drains }),
         1 => (0..3_u32, 0..9_i64)
