@@ -52,6 +52,8 @@ pub enum Pause {
 pub struct Tenant {
     pub tokens: Vec<Token>,
     pub limits: TenantLimits,
+    /// The number of groups in its home, a power of two. `None` if it uses all groups.
+    pub groups: Option<usize>,
     /// `None` if samples of pairs are stored as they come.
     pub ha_pairs: Option<PairLabels>,
     /// Rules for the series that it pushes by remote write and OTLP.
@@ -148,6 +150,12 @@ impl TenantsFile {
     /// whether the caller's cluster map has the feature, which a handle learns a moment later.
     pub fn is_behind(&self, map_has_tenants: bool) -> bool {
         self.pause.is_some() || (map_has_tenants && !self.enabled && !self.switched_off)
+    }
+
+    /// The tenants for which `groups` has an effect.
+    pub fn home_sizes(&self) -> BTreeMap<TenantId, usize> {
+        let named = self.tenants.iter().filter(|(id, _)| self.enabled && !id.is_anonymous());
+        named.filter_map(|(id, tenant)| Some((id.clone(), tenant.groups?))).collect()
     }
 
     /// Whether `ha_pairs` has an effect for some tenant.

@@ -116,6 +116,7 @@ pub(crate) struct Leader {
     settings: ClusterSettings,
     /// How long nodes have to learn that partitions get another owner.
     pub(crate) move_lead: DurationMs,
+    pub(crate) tenants: tenants::Tenants,
     /// Whether this process found an empty log.
     started_empty: bool,
     /// Whether this process created the cluster, or formed the Raft group with the ruler that did. Then the cluster has
@@ -199,6 +200,7 @@ impl Leader {
         downgrade_window: Duration,
         settings: ClusterSettings,
         move_lead: DurationMs,
+        tenants: tenants::Tenants,
     ) -> Leader {
         Leader {
             started_empty: !node.metrics().initialized,
@@ -207,6 +209,7 @@ impl Leader {
             downgrade_window,
             settings,
             move_lead,
+            tenants,
             is_founder: AtomicBool::new(false),
             started: Instant::now(),
             state: Mutex::default(),

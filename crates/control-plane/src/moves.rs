@@ -1,12 +1,13 @@
-//! The leader's work on partitions: it moves them to groups that have fewer, and forgets past owners.
+//! The leader's work on partitions: it moves them to groups that have fewer, changes homes, and forgets past owners.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster::{
-    ClosedRanges, ClusterMap, Command, Drain, Feature, Group, GroupId, MovesBlocked, Refusal, Replica, is_up,
-    next_forgotten, next_move,
+    ClosedRanges, ClusterMap, Command, Drain, Feature, Group, GroupId, HomePlanner, HomeStep, HomesBlocked,
+    HomesReport, MapVersion, MovesBlocked, Refusal, Replica, is_up, next_forgotten, next_move,
 };
-use model::{DurationMs, TimestampMs};
+use model::{DurationMs, TenantId, TimestampMs};
 use process::clock;
 use tracing::warn;
 
@@ -25,15 +26,17 @@ const REBALANCE_GAP: Duration = Duration::from_secs(60);
 enum MovesWait {
     #[error(transparent)]
     Blocked(#[from] MovesBlocked),
+    #[error(transparent)]
+    Homes(#[from] HomesBlocked),
     #[error("partitions do not move: {0}")]
     Room(#[from] NoRoom),
     #[error("partitions do not move to group {group}: {member} has not reported the newest cluster map")]
     OutdatedMap { group: GroupId, member: Replica },
     #[error(
-        "partitions do not move from group {group} until its backlog of remote_write has reached {url}, for at most {} minutes",
+        "{what} do not move from group {group} until its backlog of remote_write has reached {url}, for at most {} minutes",
         BACKLOG_WAIT_MAX.as_secs() / 60
     )]
-    Backlog { group: GroupId, url: String },
+    Backlog { what: &'static str, group: GroupId, url: String },
 }
 
 impl Leader {
@@ -43,15 +46,10 @@ impl Leader {
         let now = clock::now();
         let uptime = self.now();
         let lead = self.move_lead;
-        let command = self.with_settled_reports(|reports| {
-            let moves = reports.next_move(&map, now, lead).and_then(|next| {
-                next.iter().try_for_each(|command| reports.check_backlog(&map, command, uptime, lead))?;
-                Ok(next)
-            });
-            reports.set_moves_blocked(moves.as_ref().err().map(ToString::to_string));
-            let moves = moves.ok().flatten();
-            moves.or_else(|| next_forgotten(&map, now, &|group| reports.closed_ranges(group)))
-        });
+        let file = self.tenants.current();
+        // A ruler that lacks the file must not remove homes.
+        let sizes = (file.enabled || file.switched_off).then(|| file.home_sizes());
+        let command = self.with_settled_reports(|reports| reports.next_step(&map, sizes.as_ref(), now, uptime, lead));
         match command.flatten() {
             Some(command) => self.propose(command).await.map(drop),
             None => Ok(()),
@@ -85,6 +83,42 @@ impl Leader {
 }
 
 impl ReplicationReports {
+    /// The next command about homes or partitions. Records why others wait.
+    fn next_step(
+        &mut self,
+        map: &ClusterMap,
+        sizes: Option<&BTreeMap<TenantId, usize>>,
+        now: TimestampMs,
+        uptime: Duration,
+        lead: DurationMs,
+    ) -> Option<Command> {
+        let report = |member: &Replica| self.homes_report(member);
+        let load = |group: &Group| self.load_of(group).share.unwrap_or(0.0);
+        let homes = HomePlanner { map, sizes, report: &report, load: &load };
+        let closed = |group: &Group| self.closed_ranges(group).filter(|_| homes.is_known_to(group));
+        let forgotten = homes.next_forgotten().or_else(|| next_forgotten(map, now, &closed));
+        let steps = [homes.next_change(now, lead).map_err(MovesWait::from), self.next_move(map, now, lead)];
+        let mut due = None;
+        let mut waiting = Vec::new();
+        for step in steps.into_iter().filter_map(Result::transpose) {
+            match step.and_then(|command| self.check_backlog(map, &command, uptime, lead).map(|()| command)) {
+                Ok(command) => due = due.or(Some(command)),
+                Err(wait) => waiting.push(wait.to_string()),
+            }
+        }
+        self.set_moves_blocked(waiting);
+        due.or(forgotten)
+    }
+
+    fn homes_report(&self, member: &Replica) -> Option<HomesReport> {
+        let report = self.report_of(member)?.homes.as_ref()?;
+        Some(HomesReport {
+            version: MapVersion(report.version),
+            vacated: report.vacated.iter().filter_map(|name| TenantId::new(name)).collect(),
+            closed_before: TimestampMs(report.closed_before_ms),
+        })
+    }
+
     /// A group gets its first partitions only when the members of the other groups hold a map in which it can take
     /// them. Queries ask such a group (`role_api::new_groups`), and each member tells a querier whose map is older. So no
     /// query misses the group unawares, however late the move itself reaches queriers and members.
@@ -111,17 +145,28 @@ impl ReplicationReports {
         uptime: Duration,
         lead: DurationMs,
     ) -> Result<(), MovesWait> {
-        let Command::MovePartitions { owners, .. } = command else { return Ok(()) };
+        let (what, givers): (_, Vec<&Group>) = match command {
+            Command::MovePartitions { owners, .. } => {
+                let givers =
+                    owners.iter().filter_map(|(partition, _)| map.group(map.ownership(*partition).last()?.group));
+                ("partitions", givers.collect())
+            }
+            Command::ChangeHomes { step: HomeStep::Begin(_), .. } => {
+                let takes_part = |group: &&Group| map.homes().changing().any(|home| home.writes_to(group.id()));
+                ("homes", map.groups_with_samples().filter(takes_part).collect())
+            }
+            _ => return Ok(()),
+        };
         let current = self.rebalance.filter(|(_, last)| uptime < *last + lead.to_std() + REBALANCE_GAP);
         let began = current.map_or(uptime, |(first, _)| first);
         self.rebalance = Some((began, uptime));
-        for group in owners.iter().filter_map(|(partition, _)| map.group(map.ownership(*partition).last()?.group)) {
+        for group in givers {
             let members = group.newest().members.iter().filter(|member| is_up(map, &member.replica));
             let mut urls =
                 members.filter_map(|member| Some(&self.status_of(&member.replica)?.destination_with_backlog));
             let Some(url) = urls.find(|url| !url.is_empty()) else { continue };
             if uptime < began + BACKLOG_WAIT_MAX {
-                return Err(MovesWait::Backlog { group: group.id(), url: url.clone() });
+                return Err(MovesWait::Backlog { what, group: group.id(), url: url.clone() });
             }
             warn!(group = %group.id(), url, "partitions move although remote_write has a backlog; the destination may refuse it");
             break;
@@ -143,7 +188,7 @@ impl ReplicationReports {
 
 #[cfg(test)]
 mod tests {
-    use cluster::{Address, ClusterId, Incarnation, MapVersion, NodeId, Role, Roles, State, Zone, next_growth_among};
+    use cluster::{Address, ClusterId, Incarnation, NodeId, Role, Roles, State, Zone, next_growth_among};
     use proto::v1::{IngesterStatus, MemberStatus};
 
     use super::*;
@@ -190,6 +235,29 @@ mod tests {
         decide(&mut state, &first);
         let second = reports.next_move(state.map(), TimestampMs(0) + lead, lead);
         assert!(matches!(second, Ok(Some(_))), "later moves wait for no report: {second:?}");
+    }
+
+    #[test]
+    fn a_home_begins_when_members_have_stored_it_and_have_no_backlog() {
+        let mut cluster = crate::test_cluster::TestCluster::new(1, [0; 4]);
+        cluster.apply(&Command::EnableFeature { feature: Feature::Homes, seen: cluster.map().version() });
+        let step = HomeStep::Announce(vec![(TenantId::new("t").unwrap(), vec![GroupId(0)])]);
+        cluster.apply(&Command::ChangeHomes { seen: MapVersion(0), step });
+        let map = cluster.map().clone();
+        for (behind, url, expected) in [
+            (1, "", "homes do not change until n0"),
+            (0, "u", "homes do not move from group 0"),
+            (0, "", "homes change from"),
+        ] {
+            let member = Some(MemberStatus { destination_with_backlog: url.to_owned(), ..Default::default() });
+            let homes = Some(proto::v1::HomesReport { version: map.version().0 - behind, ..Default::default() });
+            cluster
+                .reports
+                .on_report(&crate::test_cluster::replica(0), IngesterStatus { member, homes, ..Default::default() });
+            let step = cluster.reports.next_step(&map, None, TimestampMs(0), Duration::ZERO, DurationMs::mins(2));
+            let found = step.map_or(cluster.reports.all(&map).waiting.concat(), |step| step.to_string());
+            assert!(found.starts_with(expected), "{found}");
+        }
     }
 
     #[test]

@@ -47,6 +47,8 @@ pub struct Config {
     pub downgrade_window: Duration,
     /// How long nodes have to learn that partitions get another owner.
     pub move_lead: DurationMs,
+    /// The leader gives tenants the homes that its own file asks for.
+    pub tenants: tenants::Tenants,
     /// Whether the process evaluates the rules that the cluster assigns to it.
     pub evaluates_rules: bool,
     /// Whether the node has the other roles, too.
@@ -106,6 +108,7 @@ impl ControlPlaneNode {
             config.downgrade_window,
             settings,
             config.move_lead,
+            config.tenants,
         ));
         let (stop, stopped) = watch::channel(false);
         let redirects = Arc::new(Redirects::default());

@@ -27,8 +27,8 @@ pub(crate) struct ReplicationReports {
     map_versions: BTreeMap<Replica, MapVersion>,
     joins: RecentJoins,
     blocked: Vec<Obstacle>,
-    /// Why partitions do not move that should.
-    moves_blocked: Option<String>,
+    /// Why partitions and homes do not move that should.
+    moves_blocked: Vec<String>,
     /// When a move of the current rebalance was first and last due, by the leader's monotonic clock.
     pub(crate) rebalance: Option<(Duration, Duration)>,
     /// The number of the ingester for which a new group waits, and since when it waits.
@@ -108,11 +108,11 @@ impl ReplicationReports {
     }
 
     /// Records why partitions do not move. Logs a new reason.
-    pub(crate) fn set_moves_blocked(&mut self, reason: Option<String>) {
-        if let Some(reason) = reason.as_ref().filter(|reason| self.moves_blocked.as_ref() != Some(*reason)) {
+    pub(crate) fn set_moves_blocked(&mut self, reasons: Vec<String>) {
+        for reason in reasons.iter().filter(|reason| !self.moves_blocked.contains(reason)) {
             tracing::info!(reason, "partitions wait");
         }
-        self.moves_blocked = reason;
+        self.moves_blocked = reasons;
     }
 
     /// What a member has reported about itself.

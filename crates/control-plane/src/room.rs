@@ -44,6 +44,7 @@ impl ReplicationReports {
         let givers = map.groups().iter().filter(|group| gain(group.id()) < 0);
         let share_max = givers.filter_map(|group| self.load_of(group).share).fold(SHARE_MAX, f64::max);
         let sizes = self.partition_bytes(map);
+        let arriving_homes = self.arriving_home_bytes(map, &drains);
         let owned_by_givers = map.owners().filter(|owner| gain(*owner) < 0).count() as f64;
         for group in map.groups().iter().filter(|group| gain(group.id()) > 0) {
             // Which of the givers' partitions it gets is not decided yet.
@@ -57,6 +58,7 @@ impl ReplicationReports {
                 let bytes: f64 = partitions
                     .map(|((owner, size), held)| *held as f64 + chance(owner) * size.saturating_sub(*held) as f64)
                     .sum();
+                let bytes = bytes + member.home_bytes as f64 + arriving_homes;
                 let bytes_max = member.bytes_max as f64;
                 if bytes > share_max * bytes_max {
                     return Err(NoRoom::Full { group: group.id(), bytes, bytes_max });
@@ -74,13 +76,22 @@ impl ReplicationReports {
         }
     }
 
-    /// The share of its memory for series that some partitions take in the fullest member.
+    /// The share of its memory for series that homes and some partitions take in the fullest member.
     pub(crate) fn share_of(&self, group: &Group, counts: impl Fn(usize) -> bool) -> Option<f64> {
         let share = |member: &SeriesMemory| {
             let counted = member.bytes.iter().enumerate().filter(|(partition, _)| counts(*partition));
-            counted.map(|(_, bytes)| *bytes as f64).sum::<f64>() / member.bytes_max as f64
+            (counted.map(|(_, bytes)| *bytes as f64).sum::<f64>() + member.home_bytes as f64) / member.bytes_max as f64
         };
         self.series_in(group).filter(|member| member.bytes_max > 0).map(share).reduce(f64::max)
+    }
+
+    /// What a group gets of the homes in drained groups: an even share, but at least the largest.
+    fn arriving_home_bytes(&self, map: &ClusterMap, drains: &BTreeSet<GroupId>) -> f64 {
+        let takers = BTreeSet::from_iter(map.owners()).difference(drains).count().max(1);
+        let fullest = |group: &GroupId| self.series_in(map.group(*group)?).max_by_key(|member| member.home_bytes);
+        let leaving = Vec::from_iter(drains.iter().filter_map(fullest));
+        let even = leaving.iter().map(|member| member.home_bytes as f64).sum::<f64>() / takers as f64;
+        leaving.iter().map(|member| member.largest_home_bytes as f64).fold(even, f64::max)
     }
 
     /// The most that any group holds of each partition. Its new owner may not have got its series yet.
@@ -124,6 +135,25 @@ mod tests {
         check(&cluster, Some(1), "group 0 would take 124 of 100 MiB (124 %)");
         cluster.reports.forced_drains.insert(GroupId(1));
         check(&cluster, Some(1), "fits");
+    }
+
+    #[test]
+    fn a_home_moves_as_a_whole() {
+        let mut cluster = TestCluster::new(3, [0, 0, 1, 2]);
+        for number in 0..3 {
+            let home_bytes = 45 << 20;
+            let series = Some(SeriesMemory {
+                bytes_max: 100 << 20,
+                home_bytes,
+                largest_home_bytes: home_bytes,
+                ..Default::default()
+            });
+            cluster.reports.on_report(
+                &crate::test_cluster::replica(number),
+                proto::v1::IngesterStatus { series, ..Default::default() },
+            );
+        }
+        check(&cluster, Some(2), "would take 90 of 100 MiB");
     }
 
     #[test]

@@ -55,8 +55,12 @@ impl TestCluster {
     }
 
     pub(crate) fn report(&mut self, number: u32, mib: [u64; 4], mib_max: u64) {
-        let series =
-            SeriesMemory { bytes: mib.map(|mib| mib << 20).into(), bytes_max: mib_max << 20, freed_at_ms: Some(0) };
+        let series = SeriesMemory {
+            bytes: mib.map(|mib| mib << 20).into(),
+            bytes_max: mib_max << 20,
+            freed_at_ms: Some(0),
+            ..Default::default()
+        };
         let status = IngesterStatus { series: Some(series), member: Some(Default::default()), ..Default::default() };
         self.reports.on_report(&replica(number), status);
     }

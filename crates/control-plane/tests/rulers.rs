@@ -65,6 +65,7 @@ impl Rulers {
             lease_times: LeaseTimes::default(),
             downgrade_window: Duration::ZERO,
             move_lead: DurationMs::secs(2),
+            tenants: Default::default(),
             evaluates_rules: false,
             has_all_roles: false,
             dialer: Default::default(),

@@ -19,22 +19,28 @@ impl Cluster {
     /// The cardinality of one filled replica per group, so that no series is counted twice, and a warning for each
     /// group that did not answer. A replica may be a second behind its group.
     pub async fn cardinality(&self, tenant: TenantId) -> (Vec<Cardinality>, Vec<String>) {
-        let (found, warnings) = self.of_each_group(|member| member.cardinality(tenant.clone())).await;
+        let (found, warnings) =
+            self.of_each_group(std::slice::from_ref(&tenant), |member| member.cardinality(tenant.clone())).await;
         (found.into_iter().map(|(_, cardinality)| cardinality).collect(), warnings)
     }
 
     /// The same for the limits of series.
     pub async fn limits(&self) -> (Vec<(GroupId, LimitStatus)>, Vec<String>) {
-        self.of_each_group(|member| member.limits()).await
+        self.of_each_group(&[], |member| member.limits()).await
     }
 
     /// The same for these tenants, or for all if the list is empty: a tenant is listed once for each group.
     pub async fn tenant_limits(&self, tenants: Vec<TenantId>) -> (Vec<TenantStatus>, Vec<String>) {
-        let (found, warnings) = self.of_each_group(|member| member.tenant_limits(tenants.clone())).await;
+        let (found, warnings) = self.of_each_group(&tenants, |member| member.tenant_limits(tenants.clone())).await;
         (found.into_iter().flat_map(|(_, tenants)| tenants).collect(), warnings)
     }
 
-    async fn of_each_group<T>(&self, call: impl Fn(&dyn Member) -> Answer<T>) -> (Vec<(GroupId, T)>, Vec<String>) {
+    /// Asks the groups of these tenants, or all if the list is empty.
+    async fn of_each_group<T>(
+        &self,
+        tenants: &[TenantId],
+        call: impl Fn(&dyn Member) -> Answer<T>,
+    ) -> (Vec<(GroupId, T)>, Vec<String>) {
         let map = self.shared().map();
         let mut warnings = Vec::new();
         if map.groups().is_empty() {
@@ -42,7 +48,9 @@ impl Cluster {
         }
         let mut requests = Vec::with_capacity(map.groups().len());
         for group in map.groups_with_samples() {
-            requests.push(async { (group.id(), self.of_group(group, &call).await) });
+            if tenants.is_empty() || tenants.iter().any(|tenant| map.homes().may_hold(tenant, group.id())) {
+                requests.push(async { (group.id(), self.of_group(group, &call).await) });
+            }
         }
         let mut found = Vec::new();
         let mut answers = stream::iter(requests).buffered(CONCURRENT_GROUPS_MAX);

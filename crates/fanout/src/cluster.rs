@@ -8,7 +8,7 @@ use std::time::Duration;
 use cluster::{ClusterMap, Group, MapVersion, NodeId, NodeState, Replica as ReplicaId, Ring};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use model::{Clock, DurationMs, TimeRange, TimestampMs};
+use model::{Clock, DurationMs, TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use replication::latency::Latencies;
 use replication::live_members;
@@ -222,6 +222,12 @@ impl Shared {
     /// The number of groups with samples, at least 1.
     pub(crate) fn group_count(&self) -> usize {
         self.map.borrow().groups_with_samples().count().max(1)
+    }
+
+    /// The number of groups among which the series of a tenant are divided.
+    pub(crate) fn group_count_of(&self, tenant: &TenantId) -> usize {
+        let of_home = self.map().homes().get(tenant).map(|home| home.newest().len());
+        of_home.filter(|count| *count > 0).unwrap_or_else(|| self.group_count())
     }
 
     /// This node, if it reads a range as a single process would: it has all roles, and is a member of the only group.

@@ -123,7 +123,7 @@ fn join(all: &mut Vec<SourceSet>, mut source: SourceSet) {
 fn tasks_of(shared: &Arc<Shared>, request: &SelectRequest, gathered: AnswerSources<HeadReply>) -> Tasks {
     let missing = Missing::new();
     gathered.missing.iter().for_each(|data| data.add_to(&missing));
-    if is_outage(shared, &gathered.missing, &gathered.contents, request.range) {
+    if is_outage(shared, &request.tenant, &gathered.missing, &gathered.contents, request.range) {
         missing.mark_outage();
     }
     gathered.foreign.iter().for_each(|blocks| missing.add_permanent(blocks.to_string()));
@@ -161,13 +161,14 @@ fn tasks_of(shared: &Arc<Shared>, request: &SelectRequest, gathered: AnswerSourc
         })
     };
     // Each slice would repeat a warning, and wait for the same nodes.
-    let cuts = if missing.temporary().is_empty() { cuts(&shared.map(), request.range, &gathered) } else { Vec::new() };
+    let cuts = if missing.temporary().is_empty() { cuts(&shared.map(), request, &gathered) } else { Vec::new() };
     Tasks { tasks: joined.into_iter().map(task).collect(), missing, cuts }
 }
 
 /// Between the blocks of different days, where heads alone have the samples, and around moves of partitions. Cuts only
 /// change the speed, so the map may tell the moves.
-fn cuts(map: &ClusterMap, range: TimeRange, gathered: &AnswerSources<HeadReply>) -> Vec<Cut> {
+fn cuts(map: &ClusterMap, request: &SelectRequest, gathered: &AnswerSources<HeadReply>) -> Vec<Cut> {
+    let range = request.range;
     let mut days: BTreeMap<i64, TimestampMs> = BTreeMap::new();
     for outline in gathered.outlines.values() {
         let first = days.entry(day_of(outline)).or_insert(outline.range.mint);
@@ -178,8 +179,13 @@ fn cuts(map: &ClusterMap, range: TimeRange, gathered: &AnswerSources<HeadReply>)
         gathered.members.iter().any(|(_, _, held)| held.as_ref().is_some_and(|held| held.1.lowest().is_some()));
     let end_of_blocks = gathered.outlines.values().map(|outline| outline.range.maxt).max();
     cuts.extend(end_of_blocks.filter(|_| has_head).map(Cut::Beyond));
-    let owners = (0..map.partition_count()).flat_map(|partition| map.ownership(PartitionId(partition)));
-    let moves = owners.map(|owner| owner.since).filter(|since| range.mint < *since && *since < range.maxt);
+    let home = map.homes().get(&request.tenant);
+    let owners =
+        (0..map.partition_count()).flat_map(|partition| map.ownership_in(home, PartitionId(partition)).into_owned());
+    let moves = owners
+        .map(|owner| owner.since)
+        .chain(home.and_then(|home| home.since))
+        .filter(|since| range.mint < *since && *since < range.maxt);
     cuts.extend(moves.flat_map(|since| [Cut::Reaching(since), Cut::Beyond(since)]));
     cuts.into_iter().collect()
 }

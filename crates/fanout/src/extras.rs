@@ -32,7 +32,7 @@ impl Cluster {
     /// Exemplars of series that match one of the sets of matchers: the union of all replicas that answer, at most
     /// 100,000.
     pub async fn exemplars(&self, tenant: TenantId, range: TimeRange, sets: Vec<Vec<Matcher>>) -> Vec<ExemplarSeries> {
-        let answers = self.query_all(|member| member.exemplars(tenant.clone(), range, sets.clone())).await;
+        let answers = self.query_all(&tenant, |member| member.exemplars(tenant.clone(), range, sets.clone())).await;
         let mut by_series: BTreeMap<Labels, Vec<Exemplar>> = BTreeMap::new();
         for series in answers.into_iter().flatten() {
             by_series.entry(series.labels).or_default().extend(series.exemplars);
@@ -49,7 +49,7 @@ impl Cluster {
 
     /// Metadata of metric families by name, each from one of the replicas that answer.
     pub async fn metadata(&self, tenant: TenantId) -> BTreeMap<String, Metadata> {
-        let answers = self.query_all(|member| member.metadata(tenant.clone())).await;
+        let answers = self.query_all(&tenant, |member| member.metadata(tenant.clone())).await;
         let mut all = BTreeMap::new();
         for (family, metadata) in answers.into_iter().flatten() {
             if all.len() < FAMILIES_MAX {
@@ -61,11 +61,12 @@ impl Cluster {
 
     /// Queries all replicas. Returns the answers in the order of groups and members. Once one replica of each group has
     /// answered, it waits for the others only as long as for slow replicas.
-    async fn query_all<T: Send + 'static>(&self, call: impl Fn(&dyn Member) -> Answer<T>) -> Vec<T> {
+    async fn query_all<T: Send + 'static>(&self, tenant: &TenantId, call: impl Fn(&dyn Member) -> Answer<T>) -> Vec<T> {
         let shared = self.shared();
         let map = shared.map();
         let mut calls = FuturesUnordered::new();
-        for group in map.groups_with_samples() {
+        let groups = Vec::from_iter(map.groups_with_samples().filter(|group| map.homes().may_hold(tenant, group.id())));
+        for group in &groups {
             for (rank, replica) in live_members(group).into_iter().enumerate() {
                 let Some(member) = shared.members.member(&replica) else { continue };
                 let answer = call(&*member);
@@ -77,7 +78,7 @@ impl Cluster {
         let begun = Instant::now();
         let end = begun + shared.timing.give_up_after;
         loop {
-            let each = map.groups_with_samples().all(|group| found.keys().any(|(of, _)| *of == group.id()));
+            let each = groups.iter().all(|group| found.keys().any(|(of, _)| *of == group.id()));
             let until = if each { begun + shared.timing.hedge_after } else { end };
             match tokio::time::timeout_at(until, calls.next()).await {
                 Ok(Some((place, Ok(answer)))) => drop(found.insert(place, answer)),

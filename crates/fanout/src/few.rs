@@ -36,7 +36,7 @@ pub(crate) async fn select_if_few(shared: &Arc<Shared>, request: &SelectRequest)
     let length = request.range.maxt.0.saturating_sub(request.range.mint.0).max(FEW_RANGE.0);
     let few = usize::try_from(FEW_SERIES as i64 * FEW_RANGE.0 / length).unwrap_or(0).max(FEW_SERIES_MIN);
     // Few series are spread unevenly.
-    let share = (few / shared.group_count() + FEW_SERIES_MIN).min(few);
+    let share = (few / shared.group_count_of(&request.tenant) + FEW_SERIES_MIN).min(few);
     let limited =
         |series_max: usize| SelectRequest { series_max: series_max.min(request.series_max), ..request.clone() };
     let probe = Probe { select: Select(limited(share)), has_many: Arc::default() };

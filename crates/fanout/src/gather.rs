@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cluster::{ClusterMap, Group, GroupDrain, GroupId, NodeId, Replica as ReplicaId};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use model::{TimeRange, TimestampMs};
+use model::{TenantId, TimeRange, TimestampMs};
 use replication::manifest::BlockName;
 use replication::reader::{self, Ask, Reader};
 use role_api::{Index, MapSummary, groups_to_read, new_groups};
@@ -70,7 +70,9 @@ pub(crate) async fn gather<Q: Request>(shared: &Shared, request: &Q) -> AnswerSo
     let newer = shared.members.newest_map().filter(|newest| newest.version > map.version());
     if let Some(newer) = &newer {
         let before = std::mem::replace(&mut map, shared.wait_for_map(newer.version).await);
-        if group_ids(&before) != group_ids(&map) {
+        let sources =
+            |map: &ClusterMap| (group_ids(map, request.tenant()), map.homes().listed_before(request.tenant()));
+        if sources(&before) != sources(&map) {
             drop(round);
             round = query_groups(shared, request, &map).await;
         }
@@ -83,8 +85,13 @@ pub(crate) async fn gather<Q: Request>(shared: &Shared, request: &Q) -> AnswerSo
     AnswerSources { foreign, ..gathering.finish(groups, ImportedBlocks::Include, &BTreeSet::new()).await }
 }
 
-fn group_ids(map: &ClusterMap) -> BTreeSet<GroupId> {
-    groups_to_read(map).map(Group::id).collect()
+fn group_ids(map: &ClusterMap, tenant: &TenantId) -> BTreeSet<GroupId> {
+    groups_to_read(map).map(Group::id).filter(|group| map.homes().may_hold(tenant, *group)).collect()
+}
+
+/// Whether a group is not asked, so that the listing has its blocks and the map its holes.
+fn is_drained_for(map: &ClusterMap, tenant: &TenantId, group: GroupId) -> bool {
+    map.is_drained(group) || !map.homes().may_hold(tenant, group)
 }
 
 /// The first replies of all groups of a map.
@@ -105,13 +112,15 @@ async fn query_groups<Q: Request>(shared: &Shared, request: &Q, map: &ClusterMap
         GroupDrain::Draining => None,
         GroupDrain::Drained { until } => Some(until),
     });
+    let drained = drained.chain(map.homes().listed_before(request.tenant()));
     let open_since = drained.fold((shared.clock)() - shared.timing.recent, TimestampMs::max);
     // Bounded by the number of groups in the cluster.
     let mut pending = FuturesUnordered::new();
-    for group in map.groups_with_samples() {
+    let may_hold = |group: &&Group| map.homes().may_hold(request.tenant(), group.id());
+    for group in map.groups_with_samples().filter(may_hold) {
         pending.push(query_group(shared, Arc::new(group.clone()), request, &[]).left_future());
     }
-    for group in new_groups(map) {
+    for group in new_groups(map).filter(may_hold) {
         pending.push(query_new_group(shared, Arc::new(group.clone()), request).right_future());
     }
     let groups = async {
@@ -183,9 +192,14 @@ impl<Q: Request> SourceCollector<'_, Q> {
         } else if self.map.unplaced().next().is_some() {
             self.add_missing(range, Reason::Placement);
         } else if let Some(newer) = of_members.filter(|newest| newest.version > self.map.version()) {
-            let asked = group_ids(self.map);
-            let left_out = newer.groups.iter().filter(|group| !asked.contains(group));
-            self.missing.extend(left_out.map(|group| MissingData {
+            let tenant = self.request.tenant();
+            let asked = group_ids(self.map, tenant);
+            let may_hold =
+                |group: GroupId| self.map.homes().may_hold(tenant, group) || newer.homes_widened > self.map.version();
+            let mut left_out = BTreeSet::from_iter(groups_to_read(self.map).map(Group::id));
+            left_out.extend(&newer.groups);
+            left_out.retain(|group| !asked.contains(group) && may_hold(*group));
+            self.missing.extend(left_out.iter().map(|group| MissingData {
                 group: Some(*group),
                 range,
                 reason: Reason::OutdatedMap,
@@ -196,7 +210,8 @@ impl<Q: Request> SourceCollector<'_, Q> {
     /// Time ranges that drained groups have lost.
     fn check_drained(&mut self) {
         let range = self.request.range();
-        for (group, _) in self.map.drains().filter(|(group, _)| self.map.is_drained(*group)) {
+        let tenant = self.request.tenant();
+        for group in self.map.groups().iter().map(Group::id).filter(|group| is_drained_for(self.map, tenant, *group)) {
             let holes = self.map.holes().of(group).iter().filter(|hole| hole.overlaps(&range));
             let missing = |hole: &TimeRange| {
                 let range = TimeRange::new(hole.mint.max(range.mint), hole.maxt.min(range.maxt));
@@ -252,7 +267,8 @@ impl<Q: Request> SourceCollector<'_, Q> {
         }
         let of_imported = served.unserved.iter().flat_map(|block| without_block(&contents, *block));
         // The readers report the blocks of other groups.
-        self.missing.extend(of_imported.filter(|missing| missing.group.is_none_or(|group| self.map.is_drained(group))));
+        let is_drained = |group| is_drained_for(self.map, self.request.tenant(), group);
+        self.missing.extend(of_imported.filter(|missing| missing.group.is_none_or(is_drained)));
         AnswerSources {
             members,
             stores: served.parts,
@@ -332,7 +348,7 @@ impl<Q: Request> SourceCollector<'_, Q> {
         let overlap = |of: TimeRange| TimeRange::new(of.mint.max(range.mint), of.maxt.min(range.maxt));
         for entry in index.entries.iter() {
             let group = entry.origin.map(|(group, _)| group);
-            let is_imported = group.is_none_or(|group| self.map.is_drained(group))
+            let is_imported = group.is_none_or(|group| is_drained_for(self.map, self.request.tenant(), group))
                 && imported == ImportedBlocks::Include
                 && entry.range.overlaps(&range);
             let is_unreadable = entry.unreadable.is_some();

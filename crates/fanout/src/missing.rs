@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use cluster::{ClusterMap, GroupId};
-use model::{PartitionId, TimeRange};
+use model::{PartitionId, TenantId, TimeRange};
 use replication::manifest::BlockName;
 use replication::reader::{Cause, MissingRange};
 use role_api::IndexEntry;
@@ -71,16 +71,22 @@ impl MissingData {
 }
 
 /// Whether nothing of `range` could be read. `blocks` are those that stores were asked for.
-pub(crate) fn is_outage(shared: &Shared, missing: &[MissingData], blocks: &BlockContents, range: TimeRange) -> bool {
+pub(crate) fn is_outage(
+    shared: &Shared,
+    tenant: &TenantId,
+    missing: &[MissingData],
+    blocks: &BlockContents,
+    range: TimeRange,
+) -> bool {
     let lacks_block = missing.iter().any(|data| matches!(data.reason, Reason::Block(_)));
     let has_failed = |block: &BlockName| missing.iter().any(|data| data.reason == Reason::Block(*block));
     // The time before and between old blocks is not missing, but nothing was read of it either.
     let is_old = range.maxt <= (shared.clock)() - shared.timing.recent;
-    is_old && lacks_block && blocks.keys().all(has_failed) || covers_all_groups(missing, &shared.map(), range)
+    is_old && lacks_block && blocks.keys().all(has_failed) || covers_all_groups(missing, &shared.map(), tenant, range)
 }
 
 /// Whether every group is unavailable for all of `range` in which it owns partitions.
-fn covers_all_groups(missing: &[MissingData], map: &ClusterMap, range: TimeRange) -> bool {
+fn covers_all_groups(missing: &[MissingData], map: &ClusterMap, tenant: &TenantId, range: TimeRange) -> bool {
     let mut unavailable = Vec::from_iter(missing.iter().filter(|data| data.reason != Reason::Hole));
     if unavailable.is_empty() {
         return false;
@@ -89,7 +95,7 @@ fn covers_all_groups(missing: &[MissingData], map: &ClusterMap, range: TimeRange
     let mut owned = BTreeSet::new();
     for partition in 0..map.partition_count() {
         let mut until = range.maxt;
-        for owner in map.ownership(PartitionId(partition)).iter().rev() {
+        for owner in map.ownership_in(map.homes().get(tenant), PartitionId(partition)).iter().rev() {
             owned.insert((owner.group, owner.since.max(range.mint), until));
             until = until.min(owner.since);
         }

@@ -15,7 +15,7 @@ use replication::manifest::BlockName;
 use replication::reader::{Reader, Timing};
 use replication::{Entry, Rules};
 use role_api::{Answer, ChangesReply, ChangesRequest, Member, ReadScope, Store};
-use storage::{Revision, RevisionRequest};
+use storage::{Part, Revision, RevisionRequest};
 use tokio::sync::Notify;
 
 use crate::barrier;
@@ -51,6 +51,10 @@ async fn of_all_groups(shared: &Shared, changes: &Changes) -> Option<Revision> {
     }
     let mut revision = Revision { parts: shared.seen_written.parts(tenant, *range), ..Revision::default() };
     revision.parts.extend(shared.seen_imported.parts(tenant, *range));
+    if let Some(since) = shared.map().homes().get(tenant).and_then(|home| home.since) {
+        let range = TimeRange::new(TimestampMs::MIN, TimestampMs::MAX);
+        revision.parts.insert(Part { kind: "home", id: 0, version: since.0.cast_unsigned(), range });
+    }
     let mut replies: Vec<(GroupId, ReplicaId, (Entry, ChangesReply))> =
         gathered.members.into_iter().filter_map(|(group, from, part)| Some((group, from, part?))).collect();
     replies.sort_by_key(|(group, ..)| *group);

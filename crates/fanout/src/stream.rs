@@ -249,7 +249,9 @@ impl AnswerStream {
 
     fn is_outage(&self) -> bool {
         match self.weight_returned {
-            Some(_) => is_outage(&self.shared, &self.reported, &self.contents, self.request.range()),
+            Some(_) => {
+                is_outage(&self.shared, self.request.tenant(), &self.reported, &self.contents, self.request.range())
+            }
             // The other sources of the selection may have failed, too.
             None => self.reported.iter().any(|data| data.reason != Reason::Hole),
         }
@@ -265,7 +267,9 @@ impl AnswerStream {
                     if let Some(weight) = &mut self.weight_returned {
                         *weight += small::weight(&batch);
                         if batch.is_empty() {
-                            self.shared.small.note(&self.request.0, *weight / self.shared.group_count());
+                            self.shared
+                                .small
+                                .note(&self.request.0, *weight / self.shared.group_count_of(self.request.tenant()));
                         }
                     }
                     let limit = self.request.0.series_max;

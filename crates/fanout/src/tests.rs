@@ -5,6 +5,7 @@ mod barrier;
 mod down;
 mod dropped;
 mod fake_cluster;
+mod homes;
 mod latency;
 mod outdated_map;
 mod revision;

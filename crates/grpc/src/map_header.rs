@@ -13,10 +13,11 @@ use crate::service::AdmittedCall;
 const HEADER: &str = "narthex-map";
 
 pub(crate) fn write(map: &ClusterMap, call: &mut AdmittedCall) {
-    let MapSummary { version, groups } = MapSummary::of(map);
+    let MapSummary { version, groups, homes_widened } = MapSummary::of(map);
     if call.request_fields.is_some() {
         let groups = groups.iter().map(|group| group.0).collect();
-        call.reply_fields.get_or_insert_default().map = Some(v1::MapSummary { version: version.0, groups });
+        call.reply_fields.get_or_insert_default().map =
+            Some(v1::MapSummary { version: version.0, groups, homes_widened: homes_widened.0 });
         return;
     }
     let text = groups.iter().fold(version.to_string(), |text, group| text + " " + &group.to_string());
@@ -35,7 +36,8 @@ impl NewestMap {
     pub(crate) fn record_fields(&self, fields: Option<&ReplyFields>) {
         if let Some(map) = fields.and_then(|fields| fields.map.as_ref()) {
             let groups = map.groups.iter().copied().take(ClusterMap::GROUPS_MAX).map(GroupId).collect();
-            self.record(MapSummary { version: MapVersion(map.version), groups });
+            let homes_widened = MapVersion(map.homes_widened);
+            self.record(MapSummary { version: MapVersion(map.version), groups, homes_widened });
         }
     }
 
@@ -58,7 +60,7 @@ fn parse(text: &str) -> Option<MapSummary> {
     let version = MapVersion(words.next()?.parse().ok()?);
     let groups =
         words.take(ClusterMap::GROUPS_MAX).map(|word| word.parse().ok().map(GroupId)).collect::<Option<_>>()?;
-    Some(MapSummary { version, groups })
+    Some(MapSummary { version, groups, homes_widened: MapVersion(0) })
 }
 
 #[cfg(test)]
@@ -74,7 +76,8 @@ mod tests {
             newest.record_header(&headers);
         }
         newest.record_header(&MetadataMap::new());
-        let expected = MapSummary { version: MapVersion(9), groups: vec![GroupId(0), GroupId(2)] };
+        let expected =
+            MapSummary { version: MapVersion(9), groups: vec![GroupId(0), GroupId(2)], homes_widened: MapVersion(0) };
         assert_eq!(newest.get().as_deref(), Some(&expected));
     }
 }

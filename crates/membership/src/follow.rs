@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use cluster::{ClusterMap, MapVersion, Node, NodeId, NodeState, Role};
@@ -152,6 +153,7 @@ async fn load(held: &HeldMap, file: MapFile, clock: fn() -> TimestampMs) {
         Ok(Ok(Some((map, as_of)))) => {
             let age = Duration::from_millis(u64::try_from(clock().0.saturating_sub(as_of.0)).unwrap_or(0));
             let version = map.version();
+            held.saved.store(version.0, Ordering::Relaxed);
             match held.adopt(map, age) {
                 Ok(_) => tracing::info!(%version, age_seconds = age.as_secs(), "cluster map read from disk"),
                 Err(error) => tracing::error!(%error, "cluster map on disk was refused"),
@@ -308,9 +310,10 @@ impl FollowTask {
         let file = locked.clone();
         let map = self.held.map().borrow().clone();
         let as_of = (self.clock)().0.saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
+        let version = map.version();
         let saved = tokio::task::spawn_blocking(move || file.save(&map, TimestampMs(as_of))).await;
         match saved {
-            Ok(Ok(())) => {}
+            Ok(Ok(())) => self.held.saved.store(version.0, Ordering::Relaxed),
             Ok(Err(error)) => tracing::error!(error = %chain(&error), "cannot write the cluster map to disk"),
             Err(error) => tracing::error!(%error, "the task that writes the cluster map failed"),
         }

@@ -1,6 +1,7 @@
 //! The newest map that a node has, and when the control plane confirmed it.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use cluster::{ClusterId, ClusterMap, MapVersion};
@@ -14,6 +15,11 @@ pub trait MapSource: Send + Sync + 'static {
 
     /// How long ago the control plane is known to have had this map. `None` without a map.
     fn age(&self) -> Option<Duration>;
+
+    /// After a restart, the node has at least this version.
+    fn saved(&self) -> MapVersion {
+        MapVersion::default()
+    }
 }
 
 /// Why a map was refused.
@@ -34,6 +40,8 @@ pub struct HeldMap {
     map: watch::Sender<Arc<ClusterMap>>,
     /// The lock guards two numbers. No other lock is taken while it is held.
     confirmation: Mutex<Option<Confirmation>>,
+    /// The version of the copy on disk.
+    pub(crate) saved: AtomicU64,
 }
 
 /// When the last confirmation arrived, and how old it was then.
@@ -45,7 +53,7 @@ struct Confirmation {
 
 impl Default for HeldMap {
     fn default() -> HeldMap {
-        HeldMap { map: watch::Sender::new(Arc::default()), confirmation: Mutex::new(None) }
+        HeldMap { map: watch::Sender::new(Arc::default()), confirmation: Mutex::new(None), saved: AtomicU64::new(0) }
     }
 }
 
@@ -90,6 +98,10 @@ impl HeldMap {
 }
 
 impl MapSource for HeldMap {
+    fn saved(&self) -> MapVersion {
+        MapVersion(self.saved.load(Ordering::Relaxed))
+    }
+
     fn map(&self) -> watch::Receiver<Arc<ClusterMap>> {
         self.map.subscribe()
     }

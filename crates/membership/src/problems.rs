@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use crate::ClusterClock;
 
 pub use flags::{flags_notice, flags_problem};
-pub use judge::{lacks_quorum, promise_in_force, scraper_missing};
+pub use judge::{groups_without_quorum, lacks_quorum, promise_in_force, scraper_missing};
 pub use reports::ProblemReports;
 
 /// The problem of a node that knows nothing about the problems of others.

@@ -243,12 +243,15 @@ pub struct MapSummary {
     pub version: MapVersion,
     /// The groups that queries ask.
     pub groups: Vec<GroupId>,
+    /// See [`cluster::Homes::widened`].
+    pub homes_widened: MapVersion,
 }
 
 impl MapSummary {
     /// The summary of this map.
     pub fn of(map: &ClusterMap) -> MapSummary {
-        MapSummary { version: map.version(), groups: groups_to_read(map).map(Group::id).collect() }
+        let groups = groups_to_read(map).map(Group::id).collect();
+        MapSummary { version: map.version(), groups, homes_widened: map.homes().widened() }
     }
 }
 

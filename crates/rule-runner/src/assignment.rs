@@ -120,8 +120,12 @@ impl ClusterGroups {
             }
             let loses_scrapes = self.ruler.control_plane.loses_scrapes();
             outages.observe(&map.borrow(), is_current, loses_scrapes, runner.now(), runner.gaps());
-            if is_current && membership::lacks_quorum(&map.borrow()) {
-                runner.shared.senders.backlogs.lock().record_lost_quorum(runner.now());
+            if is_current {
+                let map = map.borrow().clone();
+                for group in membership::groups_without_quorum(&map) {
+                    let is_held_up = |tenant: &model::TenantId| map.homes().writes_to(tenant, group);
+                    runner.shared.senders.backlogs.lock().record_lost_quorum(is_held_up, runner.now());
+                }
             }
             let is_paused = defined.as_ref().is_some_and(|defined| defined.tenants.pause == Some(Pause::FileMissing));
             if is_paused {

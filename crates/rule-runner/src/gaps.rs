@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use cluster::RuleGroupId;
+use cluster::{GroupId, Homes, RuleGroupId};
 use model::{MatchOp, Matcher, TenantId};
 use parking_lot::Mutex;
 use rules::{Gap, GroupDefinition, RuleDefinition, RuleKey, TimeNs};
@@ -24,8 +24,10 @@ pub(crate) struct Gaps {
 
 #[derive(Default)]
 struct State {
-    /// The last outage, which concerns all rules.
+    /// The last outage, which concerns all tenants without a home.
     outage: Option<Gap>,
+    /// The same for each tenant with a home, without the outages of other groups.
+    home_outages: HashMap<TenantId, Option<Gap>>,
     /// The last outage that the rules of a named tenant have met. Its own load may be the cause, so it concerns no other.
     tenant_outages: HashMap<TenantId, Gap>,
     recorders: Arc<Recorders>,
@@ -69,30 +71,41 @@ impl Gaps {
 
     /// Records a time in which samples were not scraped or not stored.
     pub(crate) fn add_outage(&self, gap: Gap) {
-        let outage = &mut self.state.lock().outage;
-        *outage = Some(gap.join(*outage));
+        for outage in self.state.lock().outages() {
+            *outage = Some(gap.join(*outage));
+        }
     }
 
     /// Records an outage that has ended, and that the rules of a tenant have met.
     pub(crate) fn add_outage_of(&self, tenant: &TenantId, gap: Gap) {
+        let mut state = self.state.lock();
         if tenant.is_anonymous() {
-            return self.add_outage(gap);
+            state.outage = Some(gap.join(state.outage));
+        } else {
+            let outages = &mut state.tenant_outages;
+            outages.insert(tenant.clone(), gap.join(outages.get(tenant).copied()));
         }
-        let outages = &mut self.state.lock().tenant_outages;
-        outages.insert(tenant.clone(), gap.join(outages.get(tenant).copied()));
     }
 
     /// A clock that jumps ahead looks like an outage, which must not last until that time comes.
     pub(crate) fn set_back(&self, now: TimeNs) {
-        let outage = &mut self.state.lock().outage;
-        *outage = outage.map(|outage| outage.not_after(now));
+        for outage in self.state.lock().outages().flatten() {
+            *outage = outage.not_after(now);
+        }
     }
 
-    /// Ends an open outage.
-    pub(crate) fn end_outage(&self, now: TimeNs) {
-        if let Some(outage) = &mut self.state.lock().outage {
-            outage.until.get_or_insert(now);
-        }
+    /// Opens an outage at `since` for the tenants that write to one of the `failed` groups. Ends that of the others.
+    pub(crate) fn set_failed_groups(&self, homes: &Homes, failed: &[GroupId], since: TimeNs, now: TimeNs) {
+        let update = |outage: Option<Gap>, has_failed: bool| match has_failed {
+            true => Some(Gap::open(since).join(outage)),
+            false => outage.map(|gap| Gap { until: gap.until.or(Some(now)), ..gap }),
+        };
+        let mut state = self.state.lock();
+        let of_homes = homes.iter().map(|(tenant, home)| {
+            (tenant.clone(), update(state.outage_of(tenant), failed.iter().any(|group| home.writes_to(*group))))
+        });
+        state.home_outages = of_homes.collect();
+        state.outage = update(state.outage, !failed.is_empty());
     }
 
     pub(crate) fn group(self: &Arc<Gaps>, definition: &GroupDefinition) -> GroupGaps {
@@ -106,7 +119,7 @@ impl Gaps {
     pub(crate) fn of_input(&self, tenant: &TenantId, rule: &RuleDefinition) -> Vec<Gap> {
         let (outages, recorders) = {
             let state = self.state.lock();
-            ([state.outage, state.tenant_outages.get(tenant).copied()], Arc::clone(&state.recorders))
+            ([state.outage_of(tenant), state.tenant_outages.get(tenant).copied()], Arc::clone(&state.recorders))
         };
         let read = recorders.read_by(tenant, rule);
         outages
@@ -122,6 +135,16 @@ impl Gaps {
             let key = Gap::entry_key(*key);
             Gap::from_entry(&key, &self.control_plane.get()?.committed(*group, &key)?)
         })
+    }
+}
+
+impl State {
+    fn outages(&mut self) -> impl Iterator<Item = &mut Option<Gap>> {
+        self.home_outages.values_mut().chain([&mut self.outage])
+    }
+
+    fn outage_of(&self, tenant: &TenantId) -> Option<Gap> {
+        self.home_outages.get(tenant).copied().unwrap_or(self.outage)
     }
 }
 

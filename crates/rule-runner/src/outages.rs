@@ -51,12 +51,13 @@ impl Outages {
             gaps.add_outage(Gap::closed(now - LEASE, now));
         }
         let is_unscraped = self.scrapers.is_empty() && (!failed.is_empty() || is_last_stopped);
+        let without_quorum = if is_current { membership::groups_without_quorum(map) } else { Vec::new() };
         if map.features().contains(Feature::Takeover) && map.unplaced().next().is_some() {
             gaps.add_outage(Gap::open(now - TAKEOVER_LEAD));
-        } else if is_unscraped || loses_scrapes || is_current && membership::lacks_quorum(map) {
+        } else if is_unscraped || loses_scrapes && without_quorum.is_empty() {
             gaps.add_outage(Gap::open(now - LEASE));
         } else {
-            gaps.end_outage(now);
+            gaps.set_failed_groups(map.homes(), &without_quorum, now - LEASE, now);
         }
     }
 }

@@ -191,7 +191,12 @@ impl Access {
 impl TenantsReporter for Access {
     fn report(&self) -> TenantsReport {
         let newest = self.in_force().newest;
-        TenantsReport { wanted: wanted_features(&newest.file), checksum: newest.checksum }
+        let mut wanted = wanted_features(&newest.file);
+        // A single process has one group, and needs no homes.
+        if self.0.has_peers.load(Ordering::Relaxed) && !newest.file.home_sizes().is_empty() {
+            wanted = wanted.with(Feature::Homes);
+        }
+        TenantsReport { wanted, checksum: newest.checksum }
     }
 
     fn on_news(&self, news: TenantsNews) {

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{ClusterMap, Group};
+use cluster::{ClusterMap, Group, GroupId};
 use futures::stream::FuturesUnordered;
-use futures::{StreamExt, TryStreamExt};
-use model::{DurationMs, TimestampMs};
+use futures::{FutureExt, StreamExt};
+use model::{DurationMs, TenantId, TimestampMs};
 use parking_lot::Mutex;
 use role_api::{Members, Unanswered};
 use tokio::sync::watch;
@@ -21,6 +21,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 const CONFIRM_INTERVAL: DurationMs = DurationMs::secs(30);
 
 type OutageStart = Result<Option<TimestampMs>, Unanswered>;
+type Answers = Vec<(GroupId, OutageStart)>;
 
 /// The start of the outage that most members of a group report. A member that was away alone reports one, too, but
 /// is outvoted. Members that do not answer contradict no outage.
@@ -50,7 +51,7 @@ pub(crate) struct Backlog {
     map: watch::Receiver<Arc<ClusterMap>>,
     members: Arc<dyn Members>,
     /// The last answer and its time. Held while the ingesters are asked, and taken before `known`.
-    answer: tokio::sync::Mutex<Option<(Instant, OutageStart)>>,
+    answer: tokio::sync::Mutex<Option<(Instant, Answers)>>,
     known: Mutex<Option<KnownOutage>>,
 }
 
@@ -78,29 +79,40 @@ impl Backlog {
         let is_due = self.known.lock().is_some_and(|known| known.confirm_at <= now);
         if is_due && self.answer.try_lock().is_ok() {
             // After an error, the outage still counts. Ingesters reject samples of closed ranges in any case.
-            drop(self.ask(now).await);
+            drop(self.ask_all(now).await);
         }
     }
 
-    /// The start of the earliest outage of any group: a sender cannot go on while one group refuses its request.
-    pub(crate) async fn ask(&self, now: TimestampMs) -> OutageStart {
+    /// The start of the earliest outage of the tenant's groups: a sender cannot go on while one refuses its request.
+    pub(crate) async fn ask(&self, tenant: &TenantId, now: TimestampMs) -> OutageStart {
+        let homes = self.map.borrow().homes().clone();
+        let own = self.ask_all(now).await.into_iter().filter(|(group, _)| homes.writes_to(tenant, *group));
+        let starts: Vec<_> = own.map(|(_, start)| start).collect::<Result<_, _>>()?;
+        Ok(starts.into_iter().flatten().min())
+    }
+
+    async fn ask_all(&self, now: TimestampMs) -> Answers {
         let began = Instant::now();
         let mut answer = self.answer.lock().await;
-        if let Some((_, start)) = answer.as_ref().filter(|(at, _)| at.elapsed() < ASK_INTERVAL) {
-            return start.clone();
+        if let Some((_, answers)) = answer.as_ref().filter(|(at, _)| at.elapsed() < ASK_INTERVAL) {
+            return answers.clone();
         }
         let map = self.map.borrow().clone();
         // Bounded by the number of groups.
-        let calls: FuturesUnordered<_> =
-            map.groups_with_samples().map(|group| outage_of(group, &*self.members)).collect();
-        let start = calls.try_collect::<Vec<_>>().await.map(|starts| starts.into_iter().flatten().min());
-        if let Ok(start) = start {
+        let calls: FuturesUnordered<_> = map
+            .groups_with_samples()
+            .map(|group| outage_of(group, &*self.members).map(move |start| (group.id(), start)))
+            .collect();
+        let answers: Answers = calls.collect().await;
+        let start = answers.iter().filter_map(|(_, start)| *start.as_ref().ok()?).min();
+        // The backlog of a tenant with a home must not wait for the other groups.
+        if answers.iter().all(|(_, start)| start.is_ok()) || start.is_some() && map.homes().iter().len() > 0 {
             let answered = now + DurationMs(i64::try_from(began.elapsed().as_millis()).unwrap_or(0) + 1);
             let mut known = self.known.lock();
             let counts_from = known.map_or(answered, |known| known.counts_from.min(answered));
             *known = start.map(|start| KnownOutage { start, counts_from, confirm_at: answered + CONFIRM_INTERVAL });
         }
-        *answer = Some((Instant::now(), start.clone()));
-        start
+        *answer = Some((Instant::now(), answers.clone()));
+        answers
     }
 }

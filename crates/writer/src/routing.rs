@@ -1,10 +1,10 @@
 //! Which group owns each partition at which time, from the cluster map.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use cluster::{ClusterMap, GroupId, Ownership};
-use model::PartitionId;
+use cluster::{ClusterMap, GroupId, Home, MapVersion, Ownership};
+use model::{PartitionId, TenantId};
 
 use crate::known::KnownSeries;
 
@@ -14,6 +14,9 @@ pub(crate) struct Routing {
     /// The number of groups that own partitions at the newest time.
     pub(crate) owner_count: usize,
     owners: Owners,
+    /// The routings of tenants with a home. Equal homes share one.
+    homes: HashMap<TenantId, Arc<Routing>>,
+    homes_version: MapVersion,
     pub(crate) known: Arc<KnownSeries>,
 }
 
@@ -45,6 +48,22 @@ impl Routing {
         if partition_count == 0 {
             return Err(NoRouting::Empty);
         }
+        let same = before.filter(|before| before.partition_count == partition_count);
+        let known = same.map(|before| before.known.clone());
+        let known = known.unwrap_or_else(|| Arc::new(KnownSeries::new(partition_count, known_max)));
+        let mut routing = Routing::of_home(map, None, known)?;
+        let mut distinct = HashMap::new();
+        for (tenant, home) in map.homes().iter() {
+            let of_home = distinct
+                .entry((&home.groups, home.next.as_ref().zip(home.since)))
+                .or_insert_with(|| Routing::of_home(map, Some(home), routing.known.clone()).map(Arc::new));
+            routing.homes.insert(tenant.clone(), of_home.clone()?);
+        }
+        Ok(routing)
+    }
+
+    fn of_home(map: &ClusterMap, home: Option<&Home>, known: Arc<KnownSeries>) -> Result<Routing, NoRouting> {
+        let partition_count = map.partition_count();
         let mut groups = Vec::new();
         let mut slot = |group: GroupId| {
             let slot = groups.iter().position(|known| *known == group).unwrap_or_else(|| {
@@ -57,7 +76,7 @@ impl Routing {
         let mut several = Vec::new();
         let mut settled_since = i64::MIN;
         for partition in (0..partition_count).map(PartitionId) {
-            let owners = map.ownership(partition);
+            let owners = map.ownership_in(home, partition);
             let Some(last) = owners.last() else { return Err(NoRouting::Unplaced { partition, partition_count }) };
             settled_since = settled_since.max(last.since.0);
             newest.push(slot(last.group));
@@ -66,15 +85,17 @@ impl Routing {
         }
         let owner_count = BTreeSet::from_iter(&newest).len();
         let owners = Owners { groups, newest: newest.into(), settled_since, several: several.into() };
-        let same = before.filter(|before| before.partition_count == partition_count);
-        let known = same.map(|before| before.known.clone());
-        let known = known.unwrap_or_else(|| Arc::new(KnownSeries::new(partition_count, known_max)));
-        Ok(Routing { partition_count, owner_count, owners, known })
+        let homes_version = map.homes().version();
+        Ok(Routing { partition_count, owner_count, owners, homes: HashMap::new(), homes_version, known })
+    }
+
+    pub(crate) fn for_tenant(self: &Arc<Routing>, tenant: &TenantId) -> Arc<Routing> {
+        self.homes.get(tenant).unwrap_or(self).clone()
     }
 
     /// Whether both send each sample to the same group.
     pub(crate) fn has_owners_of(&self, other: &Routing) -> bool {
-        self.owners == other.owners
+        self.owners == other.owners && self.homes_version == other.homes_version
     }
 
     /// The groups that own partitions; slots are indexes into this list.

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use batch::Batch;
 use cluster::{
-    Address, ClusterId, ClusterMap, Command, Feature, GroupId, Incarnation, NodeId, Outcome, Replica as ReplicaId,
-    Role, Roles, State, Zone,
+    Address, ClusterId, ClusterMap, Command, Feature, GroupId, HomeStep, Incarnation, NodeId, Outcome,
+    Replica as ReplicaId, Role, Roles, State, Zone,
 };
 use futures::stream::FuturesOrdered;
 use futures::{FutureExt, TryStreamExt};
@@ -62,6 +62,19 @@ impl ControlPlaneModel {
         let owner = |partition| self.state.map().ownership(partition).last().map(|owner| owner.group);
         let owners = partitions.filter(|p| owner(*p) != Some(to)).map(|partition| (partition, to)).collect();
         self.decide(&Command::MovePartitions { since, owners });
+    }
+
+    /// Gives a tenant a home in these groups, for all timestamps.
+    pub fn set_home(&mut self, tenant: &TenantId, groups: &[u32]) {
+        if !self.state.map().features().contains(Feature::Homes) {
+            for feature in [Feature::PartitionMoves, Feature::SeriesLimits, Feature::Homes] {
+                self.decide(&Command::EnableFeature { feature, seen: self.state.map().version() });
+            }
+        }
+        let announce = HomeStep::Announce(vec![(tenant.clone(), groups.iter().copied().map(GroupId).collect())]);
+        for step in [announce, HomeStep::Begin(TimestampMs(0)), HomeStep::Settle] {
+            self.decide(&Command::ChangeHomes { seen: self.state.map().homes().version(), step });
+        }
     }
 
     /// Adds an ingester.

@@ -252,12 +252,13 @@ impl Writer {
         let mut when_full = WhenFull::AssumeKnown;
         let mut failure = "a replica keeps asking for definitions of series that the request no longer has";
         for _ in 0..ATTEMPTS_MAX {
-            let routing = self.outgoing.routing().map_err(|e| AppendError::Unavailable(e.to_string()))?;
+            let of_cluster = self.outgoing.routing().map_err(|e| AppendError::Unavailable(e.to_string()))?;
+            let routing = of_cluster.for_tenant(tenant);
             let mut encoding = Some(self.outgoing.encoding_started(tenant));
             let encoded = self.encode(&routing, tenant, source, admission, when_full)?;
             if encoded.rejections.iter().any(|rejection| rejection.reason == RejectReason::TooOld) {
                 drop(encoding.take());
-                self.check_for_outage(admission).await?;
+                self.check_for_outage(tenant, admission).await?;
             }
             let mut outcome = AppendOutcome {
                 stored_samples: 0,
@@ -299,7 +300,7 @@ impl Writer {
                     }
                     Err(NotDelivered::Moved) => {
                         failure = "partitions move to another group, and not all nodes know it yet";
-                        self.outgoing.routing_changed(&routing).await;
+                        self.outgoing.routing_changed(&of_cluster).await;
                         break;
                     }
                 }
@@ -309,9 +310,9 @@ impl Writer {
     }
 
     /// Fails if samples that `admission` rejects may be the backlog of an outage. The sender then repeats them.
-    async fn check_for_outage(&self, admission: AcceptedRange) -> Result<(), AppendError> {
+    async fn check_for_outage(&self, tenant: &TenantId, admission: AcceptedRange) -> Result<(), AppendError> {
         let window = DurationMs(self.window_ms.load(Ordering::Relaxed));
-        match self.backlog.ask(admission.newest - self.limits.ahead).await {
+        match self.backlog.ask(tenant, admission.newest - self.limits.ahead).await {
             Ok(Some(start)) if start - window < admission.oldest => Err(AppendError::Unavailable(
                 "the backlog of an outage is accepted from now on; send the request again".to_owned(),
             )),

@@ -19,6 +19,7 @@ mod fill;
 #[doc(hidden)]
 pub mod fuzzing;
 mod group;
+mod homes;
 mod id_tables;
 mod ingester;
 mod last_blocks;

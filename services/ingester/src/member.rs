@@ -36,7 +36,7 @@ impl Ingester {
     }
 
     /// Fails if the head could not apply all logged records, or the log has lost its end.
-    fn check_complete(&self) -> Result<(), Unanswered> {
+    pub(crate) fn check_complete(&self) -> Result<(), Unanswered> {
         self.check_end(0)?;
         self.shared.failures.lock().apply.clone().map_or(Ok(()), |why| Err(Unanswered(why)))
     }

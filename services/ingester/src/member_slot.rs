@@ -31,6 +31,8 @@ pub(crate) struct MemberSlot {
     /// Set while this is a new member of a group that has lost all its disks: the end of the closed ranges that it has
     /// taken over from the bucket, or why it could not.
     pub(crate) inherited: Arc<Mutex<Option<Result<TimestampMs, String>>>>,
+    /// The last report about homes. Its map may not be on disk yet.
+    pub(crate) homes: Arc<Mutex<Option<proto::v1::HomesReport>>>,
     /// How far the members have come with `remote_write`.
     pub(crate) statuses: Arc<Statuses>,
 }

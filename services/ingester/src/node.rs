@@ -10,12 +10,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bucket::Bucket;
-use cluster::{ClusterMap, Command, Replica};
+use cluster::{ClusterMap, Command, MapVersion, Replica};
 use data_dir::{SettledTime, unsynced};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use process::{Process, task};
-use proto::v1::{MemberStatus, Replication, SeriesMemory};
+use proto::v1::{HomesReport, MemberStatus, Replication, SeriesMemory};
 use remote_write_sender::Transport;
 use role_api::{Answer, Member, Members};
 use storage::chain;
@@ -181,6 +181,11 @@ impl Node {
     pub fn series_memory(&self) -> Option<SeriesMemory> {
         let map = self.context.config.map.borrow().clone();
         Some(self.context.slot.ingester()?.series_memory(&map))
+    }
+
+    /// For heartbeats. `saved` is the version of the cluster map on disk.
+    pub fn homes_report(&self, saved: MapVersion) -> Option<HomesReport> {
+        self.context.slot.homes.lock().clone().filter(|report| report.version <= saved.0)
     }
 
     /// Ends a member of a drained group that an operator has admitted again. A spare needs a new data directory.

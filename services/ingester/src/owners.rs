@@ -15,6 +15,8 @@ use replication::replica::{NotNow, PushReply};
 pub(crate) struct Owners {
     group: GroupId,
     pub(crate) map: Arc<ClusterMap>,
+    /// When this process saw the last home leave the group. The largest timestamp while there is one.
+    homes_until: TimestampMs,
 }
 
 /// What to do with a sample.
@@ -29,8 +31,12 @@ enum Verdict {
 }
 
 impl Owners {
-    pub(crate) fn new(group: GroupId, map: Arc<ClusterMap>) -> Owners {
-        Owners { group, map }
+    pub(crate) fn new(group: GroupId, map: Arc<ClusterMap>, before: Option<&Owners>, now: TimestampMs) -> Owners {
+        let homes_until = match map.homes().involve(group) {
+            true => TimestampMs::MAX,
+            false => before.map_or(TimestampMs::MIN, |before| before.homes_until.min(now)),
+        };
+        Owners { group, map, homes_until }
     }
 
     /// Whether all writers read the reply that refuses new series.
@@ -38,19 +44,13 @@ impl Owners {
         self.map.features().contains(Feature::SeriesLimits)
     }
 
-    /// The partitions whose newest owner is this group.
-    pub(crate) fn partitions(&self) -> Vec<model::PartitionId> {
-        let all = (0..self.map.partition_count()).map(model::PartitionId);
-        all.filter(|partition| self.map.ownership(*partition).last().is_some_and(|last| last.group == self.group))
-            .collect()
-    }
-
     /// Why a batch is not accepted. `None` if all of its samples belong here.
     pub(crate) fn refusal(&self, batch: &Batch, time: impl Fn() -> (TimestampMs, DurationMs)) -> Option<PushReply> {
         let (mint, maxt) = batch.time_bounds().filter(|_| self.map.features().contains(Feature::PartitionMoves))?;
+        let home = self.map.homes().get(batch.tenant());
         let mut over = None;
         for section in batch.sections() {
-            let owners = self.map.ownership(section.partition);
+            let owners = &*self.map.ownership_in(home, section.partition);
             let verdict = |at: i64| {
                 let (now, window) = time();
                 self.verdict(owners, TimestampMs(at), now, window)
@@ -93,11 +93,12 @@ impl Owners {
     /// Whether the group owns nothing any more, and accepts no late samples of before either.
     pub(crate) fn are_over(&self, now: TimestampMs, window: DurationMs) -> bool {
         let partitions = (0..self.map.partition_count()).map(model::PartitionId);
-        partitions.map(|partition| self.map.ownership(partition)).all(|owners| {
-            let ends = owners.windows(2).filter(|pair| pair[0].group == self.group).map(|pair| pair[1].since);
-            owners.last().is_some_and(|last| last.group != self.group)
-                && ends.into_iter().all(|end| is_over(end, now, window))
-        })
+        self.homes_until <= now
+            && partitions.map(|partition| self.map.ownership(partition)).all(|owners| {
+                let ends = owners.windows(2).filter(|pair| pair[0].group == self.group).map(|pair| pair[1].since);
+                owners.last().is_some_and(|last| last.group != self.group)
+                    && ends.into_iter().all(|end| is_over(end, now, window))
+            })
     }
 }
 

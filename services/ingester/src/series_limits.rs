@@ -26,7 +26,7 @@ use role_api::{LimitStatus, TenantStatus};
 use crate::Ingester;
 use crate::owners::Owners;
 use culprits::{Culprits, Limit, Refusal};
-pub(crate) use shares::Shares;
+pub(crate) use shares::{OwnedPartitions, Shares};
 pub(crate) use watch::warn_while_replaying;
 
 const METRIC_FACTOR: usize = 4;
@@ -216,7 +216,7 @@ impl Ingester {
         let is_shared = shares.tenants.are_enabled();
         let own_size = own.size + own_pending;
         let own_series = own.series_in_partitions + own_pending.series;
-        let of_tenant = shares.tenants.limits(tenant).max_series.map(|max| (max, shares.of(max)));
+        let of_tenant = shares.tenants.limits(tenant).max_series.map(|max| (max, shares.of_tenant(tenant, max)));
         let of_tenant = of_tenant
             .filter(|(_, share)| *share > 0)
             .map(|(max, share)| Budget::of_series(Limit::TenantSeries(max), share, own_series, None));
@@ -238,7 +238,7 @@ impl Ingester {
         let shares = &self.admission.shares;
         let head = &self.shared.head;
         LimitStatus {
-            series: head.series_in(&shares.owned()),
+            series: shares.owned().series(head),
             series_max: self.admission.series_max.map_or(0, |max| shares.of(max)),
             bytes: head.size().bytes,
             bytes_max: self.admission.bytes_max().unwrap_or(0),

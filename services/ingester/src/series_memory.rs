@@ -11,8 +11,22 @@ impl Ingester {
     pub(crate) fn series_memory(&self, map: &ClusterMap) -> SeriesMemory {
         let partitions = (0..map.partition_count()).map(PartitionId);
         let series_bytes = self.mean_series_bytes();
+        let mut bytes = Vec::from_iter(partitions.map(|partition| self.head().series_in(&[partition]) * series_bytes));
+        let mut homes = Vec::new();
+        for (tenant, owned) in self.admission.shares.owned().of_homes() {
+            let mut of_home = 0;
+            for partition in owned {
+                let Some(left) = bytes.get_mut(partition.0 as usize) else { continue };
+                let part = (self.head().usage_of(tenant, &[*partition]).series_in_partitions * series_bytes).min(*left);
+                *left -= part;
+                of_home += part;
+            }
+            homes.push(of_home);
+        }
         SeriesMemory {
-            bytes: partitions.map(|partition| self.head().series_in(&[partition]) * series_bytes).collect(),
+            bytes,
+            home_bytes: homes.iter().sum(),
+            largest_home_bytes: homes.into_iter().max().unwrap_or(0),
             bytes_max: self.usage().bytes_max,
             freed_at_ms: self.moved_series(map).map(|(_, freed_at)| freed_at.0),
         }
@@ -21,15 +35,19 @@ impl Ingester {
     /// The bytes of the series in partitions that have moved away, and about when they are freed.
     pub(crate) fn moved_series(&self, map: &ClusterMap) -> Option<(u64, TimestampMs)> {
         let group = self.entry().id();
-        let of_others = (0..).map(PartitionId).zip(map.owners()).filter(|(_, owner)| *owner != group);
-        let series = self.head().series_in(&Vec::from_iter(of_others.map(|(partition, _)| partition)));
+        // In this order, so that series which are added meanwhile do not count as moved.
+        let series = self.head().size().series.saturating_sub(self.admission.shares.owned().series(self.head()));
+        let moves = cluster::moves(map).filter(|moved| moved.from == group).map(|moved| moved.last);
+        let homes = map.homes().iter().filter(|(tenant, _)| series > 0 && map.homes().may_hold(tenant, group));
         let window = self.accepted_age();
-        let last_move = match cluster::moves(map).filter(|moved| moved.from == group).map(|moved| moved.last).max() {
-            Some(at) => at,
-            // The map forgets a move when its range is closed, which is before it is freed.
-            None if series > 0 => self.now() - window - SLACK - RANGE,
-            None => return None,
-        };
+        // The map forgets a move when its range is closed, which is before it is freed.
+        let forgotten = self.now() - window - SLACK - RANGE;
+        let last_move =
+            match moves.chain(homes.filter_map(|(_, home)| home.since).filter(|since| *since > forgotten)).max() {
+                Some(at) => at,
+                None if series > 0 => forgotten,
+                None => return None,
+            };
         Some((series * self.mean_series_bytes(), due_at(range_of(last_move), window, 0) + HELD_AFTER_DROP))
     }
 

@@ -67,6 +67,7 @@ record! {
         max_metadata: Option<Count> = "max_metadata" [];
         max_rule_groups: Option<Count> = "max_rule_groups" [];
         max_samples_per_query: Option<Count> = "max_samples_per_query" [];
+        groups: Option<Count> = "groups" [];
         retention: Option<DurationMs> = "retention" [];
         retention_by_series: Option<Vec<Option<RawEntry>>> = "retention_by_series" [];
         blocked_queries: Option<Vec<Option<RawBlockedQuery>>> = "blocked_queries" [];
@@ -147,6 +148,9 @@ impl RawFile {
             };
             if self.switched_off && !id.is_anonymous() {
                 return refuse(&[name.at], format!("switched_off: true allows no other tenants: remove {id}"));
+            }
+            if id.is_anonymous() && raw.settings.groups.is_some_and(|count| count.0 > 0) {
+                return refuse(&[name.at], "the default tenant always uses all groups: remove its `groups`");
             }
             let mut tenant = raw.check(name.at, &self.defaults, dir)?;
             if raw.settings.retention_by_series.is_none() {
@@ -263,6 +267,7 @@ impl RawTenant {
         Ok(Tenant {
             tokens: self.tokens.iter().map(token).collect::<Result<_, _>>()?,
             limits: self.settings.limits(defaults),
+            groups: self.settings.groups(at, defaults)?,
             ha_pairs: self.settings.ha_pairs.check(&defaults.ha_pairs)?,
             metric_relabel_configs: self.settings.metric_relabel_configs(at, defaults)?,
             retention_by_series: series_retention::check(own_list, at)?,
@@ -298,6 +303,17 @@ impl RawSettings {
             None => refuse(&[owner.at, at], "metric_relabel_configs has an empty entry"),
         };
         owner.metric_relabel_configs.iter().flatten().map(check).collect()
+    }
+
+    fn groups(&self, at: Position, defaults: &RawSettings) -> Result<Option<usize>, TextError> {
+        match self.groups.or(defaults.groups) {
+            None | Some(Count(0)) => Ok(None),
+            Some(Count(count @ ..=256)) if count.is_power_of_two() => Ok(Some(count as usize)),
+            Some(Count(count)) => {
+                let at = if self.groups.is_some() { at } else { defaults.at };
+                refuse(&[at], format!("groups cannot be {count}: use 1, 2, 4, … 256, or 0 for all groups"))
+            }
+        }
     }
 
     fn replica_labels(&self, defaults: &RawSettings) -> Result<Vec<String>, TextError> {

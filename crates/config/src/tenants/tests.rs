@@ -139,3 +139,19 @@ fn what_opens_data_must_be_written_out() {
         }
     }
 }
+
+#[test]
+fn groups_is_a_power_of_two_and_only_for_named_tenants() {
+    let parse =
+        |tenants: &str| parse_tenants(&format!("enabled: true\ndefaults: {{groups: 1}}\ntenants: {tenants}"), "");
+    let file = parse("{a: {}, b: {groups: 4}, c: {groups: 0}}").unwrap();
+    assert_eq!(file.home_sizes(), BTreeMap::from([(id("a"), 1), (id("b"), 4)]));
+    for (tenants, expected) in [
+        ("{a: {groups: 3}}", "groups cannot be 3"),
+        ("{a: {groups: 512}}", "groups cannot be 512"),
+        ("{anonymous: {groups: 1}}", "always uses all groups"),
+    ] {
+        let error = parse(tenants).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}

@@ -106,7 +106,7 @@ const SETTINGS: ClusterSettings =
 /// A ruler whose leases never expire in a test.
 fn start_ruler(node: Arc<Node>) -> Leader {
     let times = LeaseTimes { lease: PATIENCE * 10, ..LeaseTimes::default() };
-    Leader::new(node, times, DOWNGRADE_WINDOW, SETTINGS, DurationMs::mins(2))
+    Leader::new(node, times, DOWNGRADE_WINDOW, SETTINGS, DurationMs::mins(2), Default::default())
 }
 
 /// Three rulers that form a group.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cluster::{ClusterMap, Group, Member, NodeId, NodeState, Promise, Role, Shortcoming, shortcomings};
+use cluster::{ClusterMap, Group, GroupId, Member, NodeId, NodeState, Promise, Role, Shortcoming, shortcomings};
 use health::{Problem, Severity};
 
 const ROLE_DOWN: &str = "NarthexRoleDown";
@@ -15,7 +15,12 @@ pub fn promise_in_force(map: &ClusterMap) -> Option<Promise> {
 
 /// Whether writes to some group of ingesters fail.
 pub fn lacks_quorum(map: &ClusterMap) -> bool {
-    map.groups_in_use().any(|group| complete_copies(map, group) <= usize::from(map.replication_factor()) / 2)
+    !groups_without_quorum(map).is_empty()
+}
+
+pub fn groups_without_quorum(map: &ClusterMap) -> Vec<GroupId> {
+    let lacks = |group: &&Group| complete_copies(map, group) <= usize::from(map.replication_factor()) / 2;
+    map.groups_in_use().filter(lacks).map(Group::id).collect()
 }
 
 /// For a node whose configuration has jobs. The map alone does not show that a scraper is needed, unless one has failed.

@@ -70,8 +70,8 @@ impl Backlogs {
         }
     }
 
-    pub(crate) fn record_lost_quorum(&mut self, now: TimeNs) {
-        for tenant in Vec::from_iter(self.receivers.keys().cloned()) {
+    pub(crate) fn record_lost_quorum(&mut self, is_held_up: impl Fn(&TenantId) -> bool, now: TimeNs) {
+        for tenant in Vec::from_iter(self.receivers.keys().filter(|tenant| is_held_up(tenant)).cloned()) {
             self.begin(&tenant, now);
         }
     }
@@ -222,6 +222,6 @@ mod tests {
 
     #[test]
     fn writes_from_before_the_loss_of_a_quorum_end_no_outage() {
-        assert_eq!(end(|backlogs| backlogs.record_lost_quorum(TimeNs(0)), |s| [writing(s, 1), unused()]), 60);
+        assert_eq!(end(|backlogs| backlogs.record_lost_quorum(|_| true, TimeNs(0)), |s| [writing(s, 1), unused()]), 60);
     }
 }

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use bucket::Blocks;
-use cluster::{ClusterId, Command, Feature, Hole, has_lost_all_disks};
+use cluster::{ClusterId, Command, Feature, Hole, Homes, has_lost_all_disks};
 use deletions::Deletions;
 use model::TimeRange;
 use process::{stopped, task};
 use remote_write_sender::{GroupMember, Sender, send_for_group};
 use replication::takes_part;
+use tokio::sync::watch;
 use tracing::{error, warn};
 
 use super::{Context, NodeError, REPORT_INTERVAL, RESTART_HINT};
@@ -193,12 +194,35 @@ async fn watch_for_damage(ingester: Arc<Ingester>, context: Arc<Context>) {
 
 /// Passes newer entries of the ingester's group to it. Ends the node when the group does not need it any more.
 async fn follow_map(ingester: Arc<Ingester>, context: Arc<Context>) {
+    let (followed, homes) = watch::channel(None);
+    tokio::select! {
+        // Cancel-safe because a report changes nothing.
+        () = follow_entries(&ingester, &context, &followed) => {}
+        () = report_homes(&ingester, &context, homes) => {}
+    }
+}
+
+/// Renews the report when the homes change, and as often as ranges are freed. Never returns.
+async fn report_homes(ingester: &Ingester, context: &Context, mut homes: watch::Receiver<Option<Arc<Homes>>>) {
+    loop {
+        let seen = homes.borrow().clone();
+        if seen.is_some() {
+            let report = ingester.homes_report().await;
+            *context.slot.homes.lock() = report;
+        }
+        drop(tokio::time::timeout(context.config.process.timers.upkeep, homes.wait_for(|homes| *homes != seen)).await);
+    }
+}
+
+/// `followed` gets the homes by which the ingester refuses samples, once their feature is enabled.
+async fn follow_entries(ingester: &Ingester, context: &Context, followed: &watch::Sender<Option<Arc<Homes>>>) {
     let mut map = context.config.map.clone();
     let mut stop = context.stopped();
     let group = ingester.entry().id();
     loop {
         let held = map.borrow_and_update().clone();
         ingester.follow_owners(held.clone());
+        followed.send_replace(held.features().contains(Feature::Homes).then(|| held.homes().clone()));
         if held.features().contains(Feature::MemberReplacement) {
             ingester.limit_log_for_peers();
         }

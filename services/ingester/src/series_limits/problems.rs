@@ -82,7 +82,9 @@ impl Ingester {
         let problem = |tenant| {
             let max = file.limits(tenant).max_series?;
             let used = shares.usage_of(self.head(), tenant).series_in_partitions;
-            let percent = (used * 100).checked_div(shares.of(max)).filter(|percent| *percent >= TENANT_NEAR_PERCENT)?;
+            let percent = (used * 100)
+                .checked_div(shares.of_tenant(tenant, max))
+                .filter(|percent| *percent >= TENANT_NEAR_PERCENT)?;
             let name = file.name(tenant);
             let consequence = if percent >= 100 { " Its new series are refused." } else { "" };
             let description = format!("Tenant {name:?} uses {percent} % of its max_series of {max}.{consequence}");

@@ -173,3 +173,26 @@ async fn a_replica_whose_file_lacks_a_tenant_admits_none_of_its_new_series() {
         assert_eq!(write(&ingester, "other", "api", 10..20).await, (0, "not now".to_owned()));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_home_has_the_whole_limit_and_a_former_group_refuses_the_tenant() {
+    let mut file = file(None);
+    file.tenants.get_mut(&named("other")).unwrap().limits.max_series = Some(100);
+    let ingester = open(&Tenants::new(file), Memory::default());
+    let mut plane = writer::testing::ControlPlaneModel::new(4, 1, 16);
+    plane.place();
+    plane.set_home(&named("other"), &[0]);
+    ingester.follow_owners(plane.map());
+    assert_eq!(write(&ingester, "other", "api", 0..1000).await.0, 100);
+    let memory = ingester.series_memory(&plane.map());
+    assert!(memory.home_bytes > 0 && memory.bytes == [0; 16] && memory.freed_at_ms.is_none(), "{memory:?}");
+    assert_eq!(ingester.usage().series, 100);
+
+    for tenant in ["other", "unused"] {
+        plane.set_home(&named(tenant), &[1]);
+    }
+    ingester.follow_owners(plane.map());
+    assert_eq!(write(&ingester, "other", "api", 0..1).await.1, "not now");
+    assert_eq!(ingester.usage().series, 0);
+    assert_eq!(ingester.homes_report().await.unwrap().vacated, ["unused"]);
+}

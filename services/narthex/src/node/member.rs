@@ -172,7 +172,7 @@ async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
     let mut services = Routes::builder();
     let mut ruler = None;
     if let Some(voter) = &setup.voter {
-        let config = voter_config(setup, voter, &identity, dialer.clone());
+        let config = voter_config(setup, voter, &identity, dialer.clone(), access.tenants().clone());
         ruler = Some(Ruler::start(config, own.clone(), &mut services, process).await?);
     }
     let voter = ruler.as_ref().map(|ruler| &ruler.control_plane);
@@ -239,7 +239,13 @@ async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
     Ok((node, Host { running, grpc, follower, identity, caller, noticed, membership }))
 }
 
-fn voter_config(setup: &Setup, flags: &VoterFlags, identity: &Identity, dialer: Dialer) -> control_plane::Config {
+fn voter_config(
+    setup: &Setup,
+    flags: &VoterFlags,
+    identity: &Identity,
+    dialer: Dialer,
+    tenants: tenants::Tenants,
+) -> control_plane::Config {
     control_plane::Config {
         cluster: identity.cluster.clone(),
         node: identity.joining.node.clone(),
@@ -252,6 +258,7 @@ fn voter_config(setup: &Setup, flags: &VoterFlags, identity: &Identity, dialer: 
         lease_times: flags.lease_times(),
         downgrade_window: flags.downgrade_window,
         move_lead: DurationMs(i64::try_from(flags.move_after.as_millis()).unwrap_or(i64::MAX)),
+        tenants,
         evaluates_rules: setup.config.is_some(),
         has_all_roles: setup.roles == Roles::ALL,
         dialer,

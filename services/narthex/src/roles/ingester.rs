@@ -88,13 +88,15 @@ pub(super) async fn add(node: &mut Node, flags: &IngesterFlags) -> anyhow::Resul
     let stays_spare = flags.member.spare;
     let name = member.own.replica.node.to_string();
     let replication = member.replication.clone();
+    let held = member.held.clone();
     node.parts.status.push(Box::new(move |status| {
         if let Some(news) = replication.get().and_then(|news| news.borrow().clone()) {
             for_status.end_if_readmitted(&news);
         }
         let series = for_status.series_memory();
         let bucket = bound_bucket(&binding, &name);
-        status.ingester = Some(IngesterStatus { stays_spare, member: for_status.status(), bucket, series });
+        let homes = for_status.homes_report(held.saved());
+        status.ingester = Some(IngesterStatus { stays_spare, member: for_status.status(), bucket, series, homes });
     }));
     node.parts.is_replaced = Some(Box::new(move || for_leaving.is_replaced()));
     node.parts.stop.push(Box::pin(async move { Ok(ingester.stop().await?) }));

@@ -46,6 +46,7 @@ impl Cluster {
             lease_times: LeaseTimes::default(),
             downgrade_window: Duration::ZERO,
             move_lead: DurationMs::mins(2),
+            tenants: Default::default(),
             evaluates_rules: false,
             has_all_roles: false,
             dialer: Default::default(),
