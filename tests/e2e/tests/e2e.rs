@@ -48,6 +48,7 @@ mod garage;
 mod global_view;
 mod haproxy;
 mod history;
+mod homes;
 mod importing;
 mod install;
 mod isolation;

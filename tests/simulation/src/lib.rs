@@ -23,6 +23,8 @@ mod check;
 mod clients;
 mod control;
 mod data;
+#[cfg(test)]
+mod homes;
 mod message;
 mod node;
 mod profile;
