@@ -127,12 +127,18 @@ fn changes_of_homes_lose_nothing_and_a_home_makes_one_block() -> Result<()> {
     let home = groups_of(&cluster, "narrow")?[0];
     push(&cluster, "one", now_ms() - 8 * HOUR_MS, 1.0)?;
 
-    start_hours_ago(&mut cluster, 1)?;
+    // The ranges are closed, then freed, and then the drain ends.
+    start_hours_ago(&mut cluster, 2)?;
     for number in 1..=4 {
         cluster.until_metric(&format!("ingester-{number}"), "prometheus_tsdb_compactions_total", 2.0)?;
     }
-    start_hours_ago(&mut cluster, 0)?;
+    start_hours_ago(&mut cluster, 1)?;
     let logged = cluster.log("ruler-1").len();
+    for other in (0..4).filter(|other| *other != home) {
+        let forgotten = format!("group {other} holds no more");
+        wait::until(&forgotten, PATIENCE, || Ok(cluster.log("ruler-1")[logged..].find(&forgotten)))?;
+    }
+    start_hours_ago(&mut cluster, 0)?;
     wait::until("the group is drained", PATIENCE, || {
         let groups = cluster.metric("ruler-1", "narthex_cluster_groups")?;
         Ok((groups == [3.0]).then_some(()))
@@ -146,8 +152,6 @@ fn changes_of_homes_lose_nothing_and_a_home_makes_one_block() -> Result<()> {
 
     // The samples that other groups once took come from their blocks.
     for other in (0..4).filter(|other| ![home, group].contains(other)) {
-        let forgotten = format!("group {other} holds no more");
-        wait::until(&forgotten, PATIENCE, || Ok(cluster.log("ruler-1")[logged..].find(&forgotten)))?;
         cluster.kill(&format!("ingester-{}", other + 1))?;
     }
     wait::until_ok("all samples", PATIENCE, || check(&cluster, "narrow", COUNT, written))
