@@ -87,6 +87,22 @@ check('queries across tenants, and asks for one where a page needs one', async (
   assert.deepEqual(refused, []);
 });
 
+check('shows an operator the homes of tenants', async (page, { trusting: { url } }) => {
+  const homes = [
+    { tenant: 'team-a', groups: [3], nextGroups: [3, 5], formerGroups: [], share: 0.75 },
+    { tenant: ODD_TENANT, groups: [1, 2], nextGroups: null, formerGroups: [0], share: null },
+  ];
+  const json = { status: 'success', data: { mode: 'cluster', homes } };
+  await page.route('**/api/v1/status/cluster', (route) => route.fulfill({ json }));
+  await page.goto(`${url}status`);
+  await part(page, 'Limits').click();
+  await row(page, /team-a .*group 3, 75.*% full/).waitFor();
+  await row(page, /team-b .*all groups/).waitFor();
+  await area(page, 'Cluster').click();
+  await row(page, /team-a 3 moving to groups 3, 5 75/).waitFor();
+  await row(page, `${ODD_TENANT} 1, 2 queries still ask group 0`).waitFor();
+});
+
 check('shows an operator the server, and the limits and pairs of all', async (page, { trusting: { url } }) => {
   const withTenant = new Set();
   page.on('request', (request) => request.headers()['x-scope-orgid'] && withTenant.add(request.url().split('/v1/')[1]));

@@ -21,8 +21,8 @@ impl ControlPlane {
                 Some((_, GroupDrain::Drained { .. })) => break print(&switched_off(&snapshot.map, group)),
                 None => return Err(Error::Cancelled(group)),
             };
-            let has_partitions = snapshot.map.owners().any(|owner| owner == group);
-            for reason in snapshot.replication.waiting.iter().filter(|_| has_partitions) {
+            let has_to_move = snapshot.map.owners().any(|owner| owner == group) || homes_in(&snapshot.map, group) > 0;
+            for reason in snapshot.replication.waiting.iter().filter(|_| has_to_move) {
                 progress.push_str(&format!("\nwaiting: {reason}"));
             }
             if progress != last {
@@ -40,6 +40,10 @@ impl ControlPlane {
     }
 }
 
+fn homes_in(map: &ClusterMap, group: GroupId) -> usize {
+    map.homes().iter().filter(|(_, home)| home.groups.contains(&group)).count()
+}
+
 fn progress(map: &ClusterMap, group: GroupId, replication: &Replication, now: TimestampMs) -> String {
     let left = map.owners().filter(|owner| *owner == group).count();
     if left > 0 {
@@ -49,6 +53,9 @@ fn progress(map: &ClusterMap, group: GroupId, replication: &Replication, now: Ti
         moves(map).filter(|moved| moved.from == group).map(|moved| moved.last).max().filter(|at| *at > now)
     {
         return format!("group {group}: all partitions have another group from {} on", date::format(last));
+    }
+    if let homes @ 1.. = homes_in(map, group) {
+        return format!("group {group}: {homes} homes of tenants have not moved yet");
     }
     let mut loads = replication.load.iter().flat_map(|load| &load.groups);
     let end = loads.find(|load| load.group == group.0).and_then(|load| load.freed_at_ms);
@@ -96,10 +103,10 @@ pub(crate) fn lines(map: &ClusterMap, replication: &Replication, now: TimestampM
 #[cfg(test)]
 mod tests {
     use cluster::{
-        Address, ClusterId, Command, Feature, Incarnation, NodeId, Outcome, Replica, Role, Roles, State, Zone,
+        Address, ClusterId, Command, Feature, HomeStep, Incarnation, NodeId, Outcome, Replica, Role, Roles, State, Zone,
     };
-    use model::PartitionId;
-    use proto::v1::{MemberReport, MemberStatus};
+    use model::{PartitionId, TenantId};
+    use proto::v1::{GroupLoad, Load, MemberReport, MemberStatus};
 
     use super::*;
 
@@ -130,6 +137,45 @@ mod tests {
     fn decide(state: &mut State, command: &Command) {
         let outcome = state.apply(state.applied() + 1, command);
         assert!(matches!(outcome, Outcome::Changed(_)), "{command}: {outcome:?}");
+    }
+
+    #[test]
+    fn the_status_shows_homes_and_a_drain_that_waits_for_them() {
+        let mut state = two_groups();
+        let seen = state.map().version();
+        decide(&mut state, &Command::EnableFeature { feature: Feature::Homes, seen });
+        let group = GroupId(1);
+        let since = TimestampMs(1);
+        let home = |name: char, group| (TenantId::new(&name.to_string()).unwrap(), vec![group]);
+        for step in [
+            HomeStep::Announce(('a'..='m').map(|name| home(name, group)).collect()),
+            HomeStep::Begin(since),
+            HomeStep::Settle,
+            HomeStep::Announce(vec![home('a', GroupId(0))]),
+        ] {
+            let seen = state.map().version();
+            decide(&mut state, &Command::ChangeHomes { seen, step });
+        }
+        let load = |group, share| GroupLoad { group, share: Some(share), freed_at_ms: None };
+        let load = Load { roles: Vec::new(), groups: vec![load(0, 0.9), load(1, 0.25)] };
+        let replication = Replication { load: Some(load), ..Replication::default() };
+        let expected = [
+            "",
+            "HOME     FULL  CHANGE                     TENANTS",
+            "group 1  25 %  queries still ask group 0  b, c, d, e, f, g, h, i, j, k and 2 more",
+            "group 1  25 %  moving to group 0          a",
+        ];
+        assert_eq!(Vec::from_iter(crate::homes::table(state.map(), &replication).lines()), expected);
+        let mut data = serde_json::json!({});
+        membership::add_replication(&mut data, state.map(), Some(&replication));
+        let expected =
+            serde_json::json!({"tenant": "a", "groups": [1], "nextGroups": [0], "formerGroups": [0], "share": 0.25});
+        assert_eq!(data["homes"][0], expected);
+
+        decide(&mut state, &Command::DrainGroup { group, drains: true });
+        let owners = vec![(PartitionId(2), GroupId(0)), (PartitionId(3), GroupId(0))];
+        decide(&mut state, &Command::MovePartitions { since, owners });
+        assert_eq!(lines(state.map(), &replication, since), ["group 1: 13 homes of tenants have not moved yet"]);
     }
 
     #[test]

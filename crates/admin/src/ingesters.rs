@@ -12,7 +12,7 @@ use process::clock;
 use proto::v1::{CompactorReport, MemberStatus, NodeSummary, Replication};
 use serde_json::json;
 
-use crate::{ControlPlane, Error, groups, print, problems};
+use crate::{ControlPlane, Error, groups, homes, print, problems};
 
 /// How often the progress of a replacement is read.
 pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -138,7 +138,11 @@ fn as_table(snapshot: &Snapshot) -> String {
         text.push_str(&format!("group {}: samples {} may be missing\n", hole.group, hole.range));
     }
     let others = if map.has_only_equal_nodes() { String::new() } else { other_nodes(map) + &versions(map) };
-    text + &formats(&snapshot.compactors) + &load(replication) + &equal_nodes(snapshot) + &others
+    text + &formats(&snapshot.compactors)
+        + &load(replication)
+        + &homes::table(map, replication)
+        + &equal_nodes(snapshot)
+        + &others
 }
 
 /// A paragraph with the fullest node of each role. Empty under an older leader.
@@ -214,7 +218,7 @@ fn other_nodes(map: &ClusterMap) -> String {
     if rows.len() > 1 { format!("\n{}", aligned(&rows)) } else { String::new() }
 }
 
-fn aligned<const N: usize>(rows: &[[String; N]]) -> String {
+pub(crate) fn aligned<const N: usize>(rows: &[[String; N]]) -> String {
     let widths: [usize; N] = std::array::from_fn(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
     let line = |row: &[String; N]| {
         let cells = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}  "));

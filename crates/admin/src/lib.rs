@@ -6,6 +6,7 @@
 mod control_plane;
 mod drain;
 mod groups;
+mod homes;
 mod ingesters;
 mod machines;
 mod problems;

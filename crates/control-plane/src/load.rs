@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-use cluster::{ClusterMap, NodeId, Role};
+use cluster::{ClusterMap, Group, NodeId, Role};
 use health::Problem;
 use model::{TimestampMs, date};
 use process::Limit;
@@ -16,6 +16,10 @@ const HIGH: f64 = 0.7;
 /// A role is a problem if it stays above this share for `FULL_TIME`. Catching up after a restart takes less.
 const FULL: f64 = 0.85;
 const FULL_TIME: Duration = Duration::from_secs(15 * 60);
+
+/// In the problem about a group.
+const TENANT_NAMES_MAX: usize = 5;
+const HOME_ADVICE: &str = "Raise `groups` of its largest tenants in --tenants.file, or add memory.";
 
 /// What nodes have reported to this leader.
 #[derive(Default)]
@@ -54,7 +58,7 @@ impl LoadReports {
         }
         let groups = map.groups_in_use().map(|group| ingesters.load_of(group)).collect();
         self.summary = v1::Load { roles: Vec::new(), groups };
-        self.problems.clear();
+        self.problems = map.groups_in_use().filter_map(|group| full_home(map, ingesters, group)).collect();
         let full_before = std::mem::take(&mut self.full_since);
         for (role, mut usages) in by_role {
             let nodes = u32::try_from(usages.chunk_by(|a, b| a.node == b.node).count()).unwrap_or(u32::MAX);
@@ -62,6 +66,7 @@ impl LoadReports {
             let Some(largest) = usages.first() else { continue };
             let mut high = usages.iter().take_while(|usage| usage.share >= HIGH);
             let advice = match high.find(|usage| usage.ends_at(map, ingesters).is_none()) {
+                Some(lasting) if lasting.is_of_homes(map, ingesters) => Some(HOME_ADVICE.to_owned()),
                 Some(lasting) => Some(lasting.advice().to_owned()),
                 None => largest
                     .ends_at(map, ingesters)
@@ -86,6 +91,29 @@ impl LoadReports {
     }
 }
 
+/// The share of its memory for series that a group uses without those of moved partitions.
+fn staying_share(map: &ClusterMap, ingesters: &ReplicationReports, group: &Group) -> Option<f64> {
+    let owners = Vec::from_iter(map.owners());
+    ingesters.share_of(group, |partition| owners.get(partition) == Some(&group.id()))
+}
+
+/// A group that is full, mostly of homes. A further group would take none of their series.
+fn full_home(map: &ClusterMap, ingesters: &ReplicationReports, group: &Group) -> Option<Problem> {
+    let of_homes = ingesters.share_of(group, |_| false).filter(|share| *share >= HIGH / 2.0)?;
+    let share = staying_share(map, ingesters, group).filter(|share| *share >= HIGH)?;
+    let id = group.id();
+    let homes = map.homes().iter().filter(|(_, home)| home.newest().contains(&id));
+    let mut tenants = homes.map(|(tenant, _)| tenant.as_str());
+    let names = Vec::from_iter(tenants.by_ref().take(TENANT_NAMES_MAX)).join(", ");
+    let more = if tenants.next().is_some() { " and more" } else { "" };
+    let description = format!(
+        "Group {id} uses {:.0} % of its memory for series, and {:.0} % as the home of {names}{more}.",
+        100.0 * share,
+        100.0 * of_homes
+    );
+    (!names.is_empty()).then(|| Problem::warning("NarthexHomeFull", format!("group {id}"), description, HOME_ADVICE))
+}
+
 impl Usage<'_> {
     fn is_overload(&self) -> bool {
         match (self.limit, self.role) {
@@ -102,9 +130,12 @@ impl Usage<'_> {
         let group = map.group_of(self.node).filter(|_| matches!(self.limit, Limit::Series | Limit::Memory))?;
         let load = ingesters.load_of(group);
         let freed_at = load.freed_at_ms.filter(|_| load.share >= Some(HIGH))?;
-        let owners = Vec::from_iter(map.owners());
-        let staying = ingesters.share_of(group, |partition| owners.get(partition) == Some(&group.id()))?;
-        (staying < HIGH).then_some(TimestampMs(freed_at))
+        (staying_share(map, ingesters, group)? < HIGH).then_some(TimestampMs(freed_at))
+    }
+
+    fn is_of_homes(&self, map: &ClusterMap, ingesters: &ReplicationReports) -> bool {
+        let group = map.group_of(self.node).filter(|_| matches!(self.limit, Limit::Series | Limit::Memory));
+        group.is_some_and(|group| full_home(map, ingesters, group).is_some())
     }
 
     fn advice(&self) -> &'static str {
@@ -138,6 +169,8 @@ impl Usage<'_> {
 
 #[cfg(test)]
 mod tests {
+    use cluster::{Command, Feature, GroupId, HomeStep};
+
     use super::*;
     use crate::test_cluster::{TestCluster, replica};
 
@@ -166,6 +199,30 @@ mod tests {
         let rows =
             loads.summary.roles.iter().map(|row| format!("{} {} {} {}", row.nodes, row.role, row.limit, row.advice));
         assert_eq!(Vec::from_iter(rows), ["1 compactor cpu ", "2 querier queries Add a querier."]);
+    }
+
+    #[test]
+    fn a_group_that_homes_fill_is_a_problem_that_names_the_setting() {
+        let mut cluster = TestCluster::new(2, [0, 0, 1, 1]);
+        cluster.apply(&Command::EnableFeature { feature: Feature::Homes, seen: cluster.map().version() });
+        let homes = [("a", 0), ("b", 1)].map(|(name, n)| (model::TenantId::new(name).unwrap(), vec![GroupId(n)]));
+        for step in [HomeStep::Announce(homes.into()), HomeStep::Begin(TimestampMs(1)), HomeStep::Settle] {
+            cluster.apply(&Command::ChangeHomes { seen: cluster.map().version(), step });
+        }
+        let mut loads = LoadReports::default();
+        report(&mut loads, 0, "series", 0.8);
+        for (owned, moved, home_bytes, is_full) in [(70, 0, 10, false), (0, 20, 60, false), (20, 0, 60, true)] {
+            let bytes = vec![owned, 0, moved, 0];
+            let series = Some(v1::SeriesMemory { bytes, bytes_max: 100, home_bytes, ..Default::default() });
+            let status = v1::IngesterStatus { series, member: Some(Default::default()), ..Default::default() };
+            cluster.reports.on_report(&replica(0), status);
+            loads.update(cluster.map(), &cluster.reports, Duration::ZERO);
+            assert_eq!(loads.problems.len(), usize::from(is_full));
+            assert_eq!(loads.summary.roles[0].advice.contains("`groups`"), is_full);
+        }
+        let problem = &loads.problems[0];
+        assert_eq!(problem.description, "Group 0 uses 80 % of its memory for series, and 60 % as the home of a.");
+        assert!(problem.advice.contains("`groups`"));
     }
 
     #[test]

@@ -28,6 +28,7 @@ const SHARED: &[&str] = &[
     "NarthexEndpointFailing",
     "NarthexFlagWithoutEffect",
     "NarthexForeignBucketUnreadable",
+    "NarthexHomeFull",
     "NarthexMapNotRestored",
     "NarthexMetadataDropped",
     "NarthexMonitorsMayReadFiles",

@@ -40,6 +40,6 @@ pub use problems::{
 };
 pub use reach::{Job, Reach};
 pub use serve::{MAP_BYTES_MAX, MapService};
-pub use status_json::{Own, add_compactors, add_replication, add_status, map_as_json};
+pub use status_json::{Own, add_compactors, add_replication, add_status, home_share, map_as_json};
 pub use stored_rules::stored_rules_page;
 pub use upgrade::upgrade;

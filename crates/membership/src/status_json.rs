@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster::{
-    ClusterMap, Group, GroupDrain, GroupId, NodeId, ProgramVersion, Promise, Role, Roles, Shortcoming, shortcomings,
+    ClusterMap, Group, GroupDrain, GroupId, Home, NodeId, ProgramVersion, Promise, Role, Roles, Shortcoming,
+    shortcomings,
 };
 use model::TimestampMs;
 use proto::v1::CompactorReport;
@@ -42,8 +43,8 @@ pub fn add_status(data: &mut Value, map: &ClusterMap, noticed: &ShortcomingTimes
     data["problems"] = shortcomings(map).iter().map(problem).collect();
 }
 
-/// Adds the members that are being filled, why others are not replaced, which samples are in the bucket, and the load.
-/// `report` is the last one of the leader.
+/// Adds the members that are being filled, why others are not replaced, which samples are in the bucket, the load, and
+/// the homes. `report` is the last one of the leader.
 pub fn add_replication(data: &mut Value, map: &ClusterMap, report: Option<&proto::v1::Replication>) {
     let replacements = map.groups_in_use().filter_map(|group| replacement(group, report));
     data["replacements"] = replacements.collect();
@@ -53,6 +54,23 @@ pub fn add_replication(data: &mut Value, map: &ClusterMap, report: Option<&proto
     if let Some(load) = report.and_then(|report| report.load.as_ref()) {
         data["load"] = load_as_json(load);
     }
+    let numbers = |groups: &[GroupId]| Vec::from_iter(groups.iter().map(|group| group.0));
+    let homes = map.homes().iter().map(|(tenant, home)| {
+        json!({
+            "tenant": tenant.as_str(),
+            "groups": numbers(&home.groups),
+            "nextGroups": home.next.as_deref().map(numbers),
+            "formerGroups": Vec::from_iter(home.former.iter().map(|group| group.0)),
+            "share": report.and_then(|report| home_share(home, report)),
+        })
+    });
+    data["homes"] = homes.collect();
+}
+
+/// The share of its memory for series that the fullest group of a home uses.
+pub fn home_share(home: &Home, report: &proto::v1::Replication) -> Option<f64> {
+    let loads = report.load.as_ref()?.groups.iter().filter(|load| home.groups.contains(&GroupId(load.group)));
+    loads.filter_map(|load| load.share).reduce(f64::max)
 }
 
 fn load_as_json(load: &proto::v1::Load) -> Value {
@@ -246,7 +264,7 @@ mod tests {
         });
         assert_eq!(
             data,
-            json!({ "replacements": [expected], "replacementsWaiting": ["why"], "bucket": { "completeBefore": 7 } })
+            json!({ "replacements": [expected], "replacementsWaiting": ["why"], "bucket": { "completeBefore": 7 }, "homes": [] })
         );
     }
 

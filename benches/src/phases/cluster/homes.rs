@@ -79,7 +79,7 @@ fn start(processes: &mut Processes, groups: usize) -> Result<()> {
     }
     scale::start(processes, groups, &format!("{{groups: 1, rule_files: ['{RULES_FILE}*']}}"))?;
     for node in ["distributor-1", "querier-1"] {
-        wait::until_ok("the tenants have their homes", 3 * PATIENCE, || {
+        wait::until_ok("the tenants have their homes", PATIENCE, || {
             let status = status(processes, node)?;
             let is_complete = |home: &&Value| home["nextGroups"].is_null() && home["formerGroups"][0].is_null();
             let complete = status["homes"].as_array().into_iter().flatten().filter(is_complete).count();
