@@ -153,7 +153,7 @@ mod tests {
             HomeStep::Settle,
             HomeStep::Announce(vec![home('a', GroupId(0))]),
         ] {
-            let seen = state.map().version();
+            let seen = state.map().homes().version();
             decide(&mut state, &Command::ChangeHomes { seen, step });
         }
         let load = |group, share| GroupLoad { group, share: Some(share), freed_at_ms: None };

@@ -207,7 +207,7 @@ mod tests {
         cluster.apply(&Command::EnableFeature { feature: Feature::Homes, seen: cluster.map().version() });
         let homes = [("a", 0), ("b", 1)].map(|(name, n)| (model::TenantId::new(name).unwrap(), vec![GroupId(n)]));
         for step in [HomeStep::Announce(homes.into()), HomeStep::Begin(TimestampMs(1)), HomeStep::Settle] {
-            cluster.apply(&Command::ChangeHomes { seen: cluster.map().version(), step });
+            cluster.apply(&Command::ChangeHomes { seen: cluster.map().homes().version(), step });
         }
         let mut loads = LoadReports::default();
         report(&mut loads, 0, "series", 0.8);
