@@ -126,12 +126,6 @@ impl Homes {
         self.by_tenant.values().filter(|home| home.next.is_some())
     }
 
-    /// When the group got partitions of tenants.
-    pub(crate) fn gains(&self, group: GroupId) -> impl Iterator<Item = TimestampMs> {
-        let gains = move |home: &&Home| home.newest().is_empty() || home.newest().contains(&group);
-        self.by_tenant.values().filter(gains).filter_map(|home| home.since)
-    }
-
     fn bytes(&self) -> usize {
         self.iter().map(|(tenant, home)| entry_bytes(tenant, home.width())).sum()
     }

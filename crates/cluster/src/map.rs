@@ -244,8 +244,7 @@ impl ClusterMap {
     pub fn last_gain(&self, member: &Replica, until: TimestampMs) -> Option<TimestampMs> {
         let group = self.groups().iter().find(|group| group.newest().position(member).is_some())?.id();
         let moves = self.placement.iter().flat_map(|owners| owners.iter().skip(1));
-        let gains = moves.filter(|owner| owner.group == group).map(|owner| owner.since);
-        gains.chain(self.homes.gains(group)).filter(|since| *since <= until).max()
+        moves.filter(|owner| owner.group == group && owner.since <= until).map(|owner| owner.since).max()
     }
 
     /// The partitions without an owner.

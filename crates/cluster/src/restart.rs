@@ -62,11 +62,13 @@ pub fn has_lost_all_disks(map: &ClusterMap, group: &Group) -> bool {
 }
 
 /// The time of the samples that a group has lost. `in_bucket_before` is the end of its last closed range. `open` is the
-/// time for which its new member accepts samples. A group has no samples from before it owned a partition.
+/// time for which its new member accepts samples. A group has no samples from before it owned a partition, except late
+/// ones of a home.
 pub fn lost_time(map: &ClusterMap, group: GroupId, in_bucket_before: TimestampMs, open: TimeRange) -> TimeRange {
     let owned = map.placement.iter().flatten().filter(|owner| owner.group == group);
     let first_owned = owned.map(|owner| owner.since).fold(open.mint, TimestampMs::min);
-    TimeRange::new(in_bucket_before.max(first_owned), open.maxt)
+    let first = if map.homes.version() == crate::MapVersion::default() { first_owned } else { TimestampMs::MIN };
+    TimeRange::new(in_bucket_before.max(first), open.maxt)
 }
 
 fn members(group: &Group) -> impl Iterator<Item = &Member> {

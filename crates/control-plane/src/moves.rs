@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster::{
-    ClosedRanges, ClusterMap, Command, Drain, Feature, Group, GroupId, HomePlanner, HomeStep, HomesBlocked,
-    HomesReport, MapVersion, MovesBlocked, Refusal, Replica, is_up, next_forgotten, next_move,
+    ClosedRanges, ClusterMap, Command, Drain, Feature, Group, GroupId, HomePlanner, HomesBlocked, HomesReport,
+    MapVersion, MovesBlocked, Refusal, Replica, is_up, next_forgotten, next_move,
 };
 use model::{DurationMs, TenantId, TimestampMs};
 use process::clock;
@@ -33,10 +33,10 @@ enum MovesWait {
     #[error("partitions do not move to group {group}: {member} has not reported the newest cluster map")]
     OutdatedMap { group: GroupId, member: Replica },
     #[error(
-        "{what} do not move from group {group} until its backlog of remote_write has reached {url}, for at most {} minutes",
+        "partitions do not move from group {group} until its backlog of remote_write has reached {url}, for at most {} minutes",
         BACKLOG_WAIT_MAX.as_secs() / 60
     )]
-    Backlog { what: &'static str, group: GroupId, url: String },
+    Backlog { group: GroupId, url: String },
 }
 
 impl Leader {
@@ -145,28 +145,17 @@ impl ReplicationReports {
         uptime: Duration,
         lead: DurationMs,
     ) -> Result<(), MovesWait> {
-        let (what, givers): (_, Vec<&Group>) = match command {
-            Command::MovePartitions { owners, .. } => {
-                let givers =
-                    owners.iter().filter_map(|(partition, _)| map.group(map.ownership(*partition).last()?.group));
-                ("partitions", givers.collect())
-            }
-            Command::ChangeHomes { step: HomeStep::Begin(_), .. } => {
-                let takes_part = |group: &&Group| map.homes().changing().any(|home| home.writes_to(group.id()));
-                ("homes", map.groups_with_samples().filter(takes_part).collect())
-            }
-            _ => return Ok(()),
-        };
+        let Command::MovePartitions { owners, .. } = command else { return Ok(()) };
         let current = self.rebalance.filter(|(_, last)| uptime < *last + lead.to_std() + REBALANCE_GAP);
         let began = current.map_or(uptime, |(first, _)| first);
         self.rebalance = Some((began, uptime));
-        for group in givers {
+        for group in owners.iter().filter_map(|(partition, _)| map.group(map.ownership(*partition).last()?.group)) {
             let members = group.newest().members.iter().filter(|member| is_up(map, &member.replica));
             let mut urls =
                 members.filter_map(|member| Some(&self.status_of(&member.replica)?.destination_with_backlog));
             let Some(url) = urls.find(|url| !url.is_empty()) else { continue };
             if uptime < began + BACKLOG_WAIT_MAX {
-                return Err(MovesWait::Backlog { what, group: group.id(), url: url.clone() });
+                return Err(MovesWait::Backlog { group: group.id(), url: url.clone() });
             }
             warn!(group = %group.id(), url, "partitions move although remote_write has a backlog; the destination may refuse it");
             break;
@@ -238,18 +227,14 @@ mod tests {
     }
 
     #[test]
-    fn a_home_begins_when_members_have_stored_it_and_have_no_backlog() {
+    fn a_home_begins_when_members_have_stored_it_and_waits_for_no_backlog() {
         let mut cluster = crate::test_cluster::TestCluster::new(1, [0; 4]);
         cluster.apply(&Command::EnableFeature { feature: Feature::Homes, seen: cluster.map().version() });
-        let step = HomeStep::Announce(vec![(TenantId::new("t").unwrap(), vec![GroupId(0)])]);
+        let step = cluster::HomeStep::Announce(vec![(TenantId::new("t").unwrap(), vec![GroupId(0)])]);
         cluster.apply(&Command::ChangeHomes { seen: MapVersion(0), step });
         let map = cluster.map().clone();
-        for (behind, url, expected) in [
-            (1, "", "homes do not change until n0"),
-            (0, "u", "homes do not move from group 0"),
-            (0, "", "homes change from"),
-        ] {
-            let member = Some(MemberStatus { destination_with_backlog: url.to_owned(), ..Default::default() });
+        for (behind, expected) in [(1, "homes do not change until n0"), (0, "homes change from")] {
+            let member = Some(MemberStatus { destination_with_backlog: "http://d".to_owned(), ..Default::default() });
             let homes = Some(proto::v1::HomesReport { version: map.version().0 - behind, ..Default::default() });
             cluster
                 .reports

@@ -50,10 +50,6 @@ fn a_home_is_halved_among_the_emptiest_groups() {
     }
     change(&mut cluster, Some(&sizes(3, 1))).unwrap();
     assert_eq!(owners(&cluster), "11111111 22222222 33333333");
-    let gain = |group: usize| {
-        cluster.map().last_gain(&cluster.map().groups()[group].newest().members[0].replica, TimestampMs::MAX)
-    };
-    assert!(gain(0).is_none() && gain(1).is_some());
 }
 
 #[test]

@@ -117,4 +117,8 @@ fn the_lost_time_begins_after_the_closed_ranges_and_when_the_group_owned_a_parti
     assert_eq!(lost(&cluster, 1, TimestampMs::MIN), OPEN.mint);
     cluster.apply(&Command::MovePartitions { since: TimestampMs(20), owners: vec![(PartitionId(0), GroupId(1))] });
     assert_eq!(lost(&cluster, 1, TimestampMs::MIN), TimestampMs(20));
+    cluster.apply(&Command::EnableFeature { feature: crate::Feature::Homes, seen: cluster.map().version() });
+    let step = crate::HomeStep::Announce(vec![(model::TenantId::new("t").unwrap(), vec![GroupId(1)])]);
+    cluster.apply(&Command::ChangeHomes { seen: crate::MapVersion(0), step });
+    assert_eq!(lost(&cluster, 1, TimestampMs(10)), TimestampMs(10), "a home takes late samples");
 }
