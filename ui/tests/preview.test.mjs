@@ -1,5 +1,7 @@
 // Trying an alert on the past, and rules that read nothing, before a real server.
 import assert from 'node:assert/strict';
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { Narthex } from './lab/narthex.mjs';
 import { describePage, isWiderThanScreen, PHONE, queryPath, see, seeGraph, until } from './lab/page-test.mjs';
 import { remoteWrite } from './lab/remote-write.mjs';
@@ -22,7 +24,7 @@ groups:
 
 async function start() {
   const narthex = await Narthex.start({
-    files: { 'rules.yml': RULES },
+    files: { 'rules.yml': 'groups: []' },
     configuration: () => 'global: { evaluation_interval: 1s }\nrule_files: [rules.yml]',
   });
   // A sample each minute. The queue is long for 2, 7 and 10 minutes.
@@ -33,10 +35,13 @@ async function start() {
   samples.push([{ __name__: 'orders_open' }, 1, nowMs - 600e3], [{ __name__: 'orders_opened' }, 1, nowMs]);
   samples.push([{ __name__: 'orders_open_max' }, 1, nowMs - 600e3]);
   assert.ok((await remoteWrite(narthex.api, samples)).ok);
+  // The rules come after the samples, because the first diagnosis of a rule stays for a minute.
+  writeFileSync(join(narthex.folder, 'rules.yml'), RULES);
+  narthex.process.kill('SIGHUP');
   await until(async () => {
     await remoteWrite(narthex.api, [[{ __name__: 'heartbeat' }, 1]]);
-    const { rules } = (await (await fetch(`${narthex.api}/api/v1/rules`)).json()).data.groups[0];
-    return rules[1].health === 'ok' && !rules[1].emptySelectors;
+    const gone = (await (await fetch(`${narthex.api}/api/v1/rules`)).json()).data.groups[0]?.rules[1];
+    return gone?.health === 'ok' && !gone.emptySelectors;
   });
   return narthex;
 }
