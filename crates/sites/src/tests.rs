@@ -13,6 +13,7 @@ use process::Process;
 use role_api::{Answer, ScrapingNode};
 use storage::{LabelQuery, LabelQueryAnswer, Queryable, SelectError, SelectRequest, Selection, Series};
 use target_status::{ActiveTarget, NextScrape, NextScrapeRequest, TargetFilter, TargetMetadata, TargetsSnapshot};
+use tenants::{Tenant, Tenants, TenantsFile};
 use tokio::time::{Instant, timeout_at};
 
 use crate::{DEFAULT_LABELS, Options, Sites, Survey};
@@ -78,6 +79,7 @@ struct Centre {
     outside: Arc<Outside>,
     sites: Sites,
     process: Process,
+    tenants: Tenants,
     began: Instant,
     pushing: Vec<TenantId>,
 }
@@ -99,10 +101,11 @@ impl Centre {
         let outside = Arc::new(Outside::default());
         let site_labels = DEFAULT_LABELS.split(',').map(str::to_owned).collect();
         let options = Options { site_labels, replica_labels: vec!["prometheus_replica".to_owned()], data_directory };
-        let sites = Sites::new(options, outside.clone(), tenants::Tenants::default(), &process);
+        let tenants = Tenants::default();
+        let sites = Sites::new(options, outside.clone(), tenants.clone(), &process);
         let scraper: Arc<dyn ScrapingNode> = outside.clone();
         sites.set_scrapers(Box::new(move || vec![scraper.clone()]));
-        Centre { outside, sites, process, began, pushing: vec![TenantId::anonymous()] }
+        Centre { outside, sites, process, tenants, began, pushing: vec![TenantId::anonymous()] }
     }
 
     fn store(&self, series: &str, seconds: &[i64], value: f64) {
@@ -261,4 +264,19 @@ async fn a_slow_reading_delays_only_one_evaluation() {
     *centre.outside.delay.lock() = Duration::ZERO;
     centre.run_until(45).await;
     assert_eq!(centre.sites.status(&TenantId::anonymous()).await.warning, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn small_tenants_are_read_together_and_large_ones_alone() {
+    for (series, at_once) in [(1, 16), (1001, 1)] {
+        let pushing = Vec::from_iter((0..20).map(|n| TenantId::new(&format!("t{n}")).unwrap()));
+        let tenants = pushing.iter().map(|tenant| (tenant.clone(), Tenant::default())).collect();
+        let centre = Centre { pushing, ..Centre::new() };
+        centre.tenants.set(Arc::new(TenantsFile { enabled: true, tenants, ..TenantsFile::default() }));
+        (0..series).for_each(|n| centre.store(&format!("cluster=eu instance={n}"), &[0], 1.0));
+        centre.run_until(1).await;
+        *centre.outside.delay.lock() = Duration::from_millis(1500);
+        centre.run_until(17).await;
+        assert_eq!(centre.outside.selections.load(Ordering::Relaxed), 20 + at_once);
+    }
 }

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::StreamExt;
+use futures::future::join_all;
 use health::Problem;
 use model::{Clock, DurationMs, METRIC_NAME, Matcher, TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
@@ -32,6 +33,9 @@ const READ_TIMEOUT: Duration = Duration::from_secs(20);
 /// Limits of one tenant. They bound the time of a reading, and the size of the status.
 const SERIES_MAX: usize = 500_000;
 const SITES_MAX: usize = 10_000;
+/// So many tenants with at most so many series are read at once. In a cluster, their selections then share calls.
+const SMALL_TENANTS_MAX: usize = 16;
+const SMALL_SERIES_MAX: usize = 1000;
 /// The clock of a site may be ahead by as much as the writer accepts.
 const AHEAD_MAX: DurationMs = DurationMs::mins(10);
 
@@ -86,6 +90,10 @@ struct Reading {
 }
 
 impl Reading {
+    fn is_small(&self) -> bool {
+        self.began.is_some() && !self.is_slow && self.series <= SMALL_SERIES_MAX
+    }
+
     fn is_due(&self, freshness: Freshness, has_pushed: bool) -> bool {
         let Some(began) = self.began else { return true };
         let pause = PAUSE_MIN + PAUSE_PER_SERIES * u32::try_from(self.series).unwrap_or(u32::MAX);
@@ -163,10 +171,17 @@ impl Sites {
         self.watches.lock().retain(|tenant, _| file.runs(tenant));
         let mut tenants = BTreeSet::from_iter(file.tenants.keys().cloned().chain([TenantId::anonymous()]));
         tenants.retain(|tenant| file.runs(tenant));
+        let is_due = |tenant| self.watch(tenant).last.lock().is_due(Freshness::Usual, self.pushed.contains(tenant));
+        let (small, large): (Vec<_>, Vec<_>) = tenants
+            .iter()
+            .filter(|tenant| is_due(tenant))
+            .partition(|tenant| self.watch(tenant).last.lock().is_small());
+        for together in small.chunks(SMALL_TENANTS_MAX).chain(large.chunks(1)) {
+            join_all(together.iter().map(|tenant| self.refresh(tenant, Freshness::Usual))).await;
+        }
         let mut problems = Vec::new();
         let mut values = HashMap::new();
         for tenant in &tenants {
-            self.refresh(tenant, Freshness::Usual).await;
             let Reading { survey, error, .. } = self.watch(tenant).last.lock().clone();
             // Other errors are those of the storage, which reports them itself.
             if let Some(error) = error.filter(|error| error.class() == ErrorClass::Caller) {
