@@ -14,6 +14,8 @@ use crate::exporter::read_request;
 const SERIES_PER_POD: i64 = 50;
 /// The share of the pods that is replaced each second.
 const ROLL_OUT_RATE: f64 = 0.002;
+/// Further connections are closed after one response. Each has a thread, and Linux maps the stacks of about 16,000.
+const KEPT_CONNECTIONS_MAX: usize = 10_000;
 
 pub(super) struct MockCluster {
     pub(super) address: String,
@@ -54,7 +56,7 @@ impl MockCluster {
         (seconds * ROLL_OUT_RATE * self.pods as f64).ceil() as usize
     }
 
-    fn serve(&self, mut stream: &TcpStream) -> Result<()> {
+    fn serve(self: Arc<Self>, mut stream: &TcpStream) -> Result<()> {
         stream.set_nodelay(true)?;
         let mut reader = BufReader::new(stream);
         while let Some(path) = read_request(&mut reader)? {
@@ -72,7 +74,9 @@ impl MockCluster {
             } else {
                 ("200 OK", "application/json", self.list().to_string())
             };
-            let head = format!("HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {}\r\n\r\n", body.len());
+            let close = if Arc::strong_count(&self) > KEPT_CONNECTIONS_MAX { "Connection: close\r\n" } else { "" };
+            let head =
+                format!("HTTP/1.1 {status}\r\n{close}Content-Type: {kind}\r\nContent-Length: {}\r\n\r\n", body.len());
             stream.write_all((head + &body).as_bytes())?;
         }
         Ok(())
