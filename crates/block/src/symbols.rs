@@ -71,7 +71,10 @@ impl Texts {
 /// Sorted strings that can be looked up by content. A writer needs them.
 #[derive(Debug, Default)]
 pub struct Symbols {
+    /// In the order of their arrival, because sorting them would need a second copy.
     texts: Texts,
+    /// The place of each symbol in `texts`.
+    places: Vec<u32>,
     numbers: HashTable<u32>,
 }
 
@@ -94,7 +97,7 @@ impl Symbols {
     }
 
     pub fn number(&self, text: &str) -> Option<u32> {
-        self.numbers.find(HASHER.hash_one(text), |n| self.texts.get(*n as usize) == Some(text)).copied()
+        self.numbers.find(HASHER.hash_one(text), |n| self.text(*n) == text).copied()
     }
 
     pub fn len(&self) -> usize {
@@ -105,8 +108,12 @@ impl Symbols {
         self.texts.len() == 0
     }
 
-    pub(crate) fn texts(&self) -> &Texts {
-        &self.texts
+    pub(crate) fn text(&self, number: u32) -> &str {
+        self.texts.get(self.places[number as usize] as usize).expect("a valid place")
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &str> {
+        (0..).take(self.len()).map(|number| self.text(number))
     }
 
     fn insert_new(&mut self, text: &str) -> Result<(), WriteError> {
@@ -114,6 +121,7 @@ impl Symbols {
         if !self.texts.push(text) {
             return Err(WriteError::SymbolsTooLarge);
         }
+        self.places.push(number);
         let texts = &self.texts;
         let hash_of = |n: &u32| HASHER.hash_one(texts.get(*n as usize).expect("inserted before"));
         self.numbers.insert_unique(HASHER.hash_one(text), number, hash_of);
@@ -145,11 +153,15 @@ impl SymbolsBuilder {
 
     /// Sorts the symbols.
     pub fn finish(self) -> Symbols {
-        drop(self.0.numbers);
-        let texts = self.0.texts;
-        let mut sorted: Vec<&str> = texts.iter().collect();
-        sorted.sort_unstable();
-        Symbols::from_sorted(sorted).expect("unique and sorted, and as large as before")
+        let Symbols { mut texts, mut places, mut numbers } = self.0;
+        texts.shrink();
+        places.sort_unstable_by_key(|place| texts.get(*place as usize));
+        let hash_of = |n: &u32| HASHER.hash_one(texts.get(places[*n as usize] as usize).expect("a valid place"));
+        numbers.clear();
+        for number in (0..).take(places.len()) {
+            numbers.insert_unique(hash_of(&number), number, hash_of);
+        }
+        Symbols { texts, places, numbers }
     }
 }
 
@@ -164,9 +176,11 @@ mod tests {
         builder.add_labels(&labels).unwrap();
         builder.add_labels(&labels).unwrap();
         let symbols = builder.finish();
-        assert_eq!(symbols.texts().iter().collect::<Vec<_>>(), ["a", "b", "z"]);
+        assert_eq!(symbols.iter().collect::<Vec<_>>(), ["a", "b", "z"]);
+        assert_eq!(symbols.texts.text, "azb", "the text is not copied");
         assert_eq!((symbols.number("z"), symbols.number("y"), symbols.len()), (Some(2), None, 3));
-        let found = ["", "a", "ab", "b", "z", "zz"].map(|text| symbols.texts().find(text));
+        let sorted = Symbols::from_sorted(symbols.iter()).unwrap();
+        let found = ["", "a", "ab", "b", "z", "zz"].map(|text| sorted.texts.find(text));
         assert_eq!(found, [None, Some(0), None, Some(1), Some(2), None]);
         assert!(matches!(Symbols::from_sorted(["b", "a"]), Err(WriteError::SymbolOrder)));
         assert!(matches!(Symbols::from_sorted(["a", "a"]), Err(WriteError::SymbolOrder)));

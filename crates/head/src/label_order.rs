@@ -13,12 +13,19 @@ pub(crate) fn sorted_by_labels(
     series: &[(u32, SelectedSeries)],
     range: TimeRange,
 ) -> Vec<(u32, SelectedSeries)> {
+    // A list that grows is copied, while unused capacity takes no memory.
+    let mut text_bytes = 0;
+    let mut label_count = 0;
+    for index in tenant.walk() {
+        text_bytes += index.postings().symbols().all_bytes().len();
+        label_count += index.postings().series_symbols().len();
+    }
     // Each partition has its own symbols. These are common to all.
-    let mut common = Symbols::default();
-    let mut keys = Vec::new();
-    let mut ends = Vec::new();
+    let mut common = Symbols::with_text_capacity(text_bytes);
+    let mut keys = Vec::with_capacity(label_count);
+    let mut ends = Vec::with_capacity(series.len());
     // The place in `series` of each key.
-    let mut places: Vec<u32> = Vec::new();
+    let mut places: Vec<u32> = Vec::with_capacity(series.len());
     let mut first = series.len();
     // Backwards, as `Tenant::walk`.
     for of_partition in series.chunk_by(|a, b| a.0 == b.0).rev() {
@@ -44,6 +51,7 @@ pub(crate) fn sorted_by_labels(
         }
     }
     let ranks = ranks(&common);
+    drop(common);
     keys.iter_mut().for_each(|symbol| *symbol = ranks[*symbol as usize]);
     let mut order: Vec<u32> = (0..).take(places.len()).collect();
     order.sort_unstable_by_key(|number| part(&keys, &ends, *number));

@@ -22,6 +22,10 @@ pub(crate) struct Symbols {
 }
 
 impl Symbols {
+    pub(crate) fn with_text_capacity(bytes: usize) -> Symbols {
+        Symbols { bytes: Vec::with_capacity(bytes), ..Symbols::default() }
+    }
+
     /// The reverse of [`Symbols::all_bytes`]. `None` unless `bytes` are `count` valid and distinct labels.
     pub(crate) fn restore(count: usize, bytes: &[u8]) -> Option<Symbols> {
         // A label takes at least four bytes.

@@ -5,13 +5,18 @@ use std::sync::Arc;
 
 use block::{BlockMeta, LocalDirectory, Origin, SymbolsBuilder, WriterLimits};
 use deletions::DeletedSeries;
-use head::{Head, Order};
+use head::{Head, Order, Selection};
 use model::{DurationMs, TenantId, TimeRange, TimestampMs};
 use replication::range::end_of;
 use storage::{Chunk, SelectError, SelectRequest, Series, Shard, WantedLabels, WantedSamples};
 use ulid::Ulid;
 
 use crate::Ingester;
+
+/// Bounds the memory for writing an index by the number of series, which the memory limit bounds.
+const POSTINGS_PER_SERIES: usize = 4;
+/// Saves passes over few series with many labels.
+const POSTINGS_PER_PASS_MIN: usize = 1 << 18;
 
 /// Why no block was cut.
 #[derive(Debug, thiserror::Error)]
@@ -91,9 +96,11 @@ impl Cut<'_> {
         folder: &Path,
         ulid: Ulid,
     ) -> Result<CutOutcome, CutError> {
+        // Sorting copies the text of the labels, so it ends before the symbols copy it.
+        let sorted = self.select(WantedSamples::All, Order::Labels)?;
         let mut symbols = SymbolsBuilder::default();
-        let mut known = Vec::new();
-        self.for_each_series(WantedSamples::None, Order::Any, |s| {
+        let mut known = Vec::with_capacity(sorted.series_count());
+        for_each_series(self.select(WantedSamples::None, Order::Any)?, |s| {
             if deleted.ranges(&s.labels).iter().any(|all| all.mint <= self.range.mint && self.range.maxt <= all.maxt) {
                 return Ok(());
             }
@@ -106,12 +113,12 @@ impl Cut<'_> {
         }
         known.sort_unstable();
         let disk = Arc::new(LocalDirectory);
-        let limits = WriterLimits::default();
+        let limits = writer_limits(known.len());
         let mut writer = block::Writer::create(disk, folder, ulid, self.range, symbols.finish(), limits)?;
         let mut written = 0;
         let mut undecodable = 0;
-        let added = self.for_each_series(WantedSamples::All, Order::Labels, |s| {
-            // A range that is not sealed may get new series meanwhile. The block lacks their symbols.
+        let added = for_each_series(sorted, |s| {
+            // The block lacks the symbols of deleted series, and of those that got their first sample of the range meanwhile.
             if known.binary_search(&s.id).is_err() {
                 return Ok(());
             }
@@ -152,13 +159,7 @@ impl Cut<'_> {
         Ok(CutOutcome { block: Some(writer.finish(origin)?), skipped_chunks })
     }
 
-    /// Returns the number of damaged chunks that were skipped.
-    fn for_each_series(
-        &self,
-        samples: WantedSamples,
-        order: Order,
-        mut f: impl FnMut(Series) -> Result<(), CutError>,
-    ) -> Result<usize, CutError> {
+    fn select(&self, samples: WantedSamples, order: Order) -> Result<Selection, SelectError> {
         let request = SelectRequest {
             tenant: self.tenant.clone(),
             range: self.range,
@@ -170,15 +171,26 @@ impl Cut<'_> {
             deadline: None,
             sources: None,
         };
-        let mut selection = self.head.select(&request, order)?;
-        if self.skip_damaged {
-            selection = selection.without_damaged();
-        }
-        while let Some(batch) = selection.next_batch()? {
-            batch.into_iter().try_for_each(&mut f)?;
-        }
-        Ok(selection.skipped_chunks())
+        let selection = self.head.select(&request, order)?;
+        Ok(if self.skip_damaged { selection.without_damaged() } else { selection })
     }
+}
+
+/// Returns the number of damaged chunks that were skipped.
+fn for_each_series(
+    mut selection: Selection,
+    mut f: impl FnMut(Series) -> Result<(), CutError>,
+) -> Result<usize, CutError> {
+    while let Some(batch) = selection.next_batch()? {
+        batch.into_iter().try_for_each(&mut f)?;
+    }
+    Ok(selection.skipped_chunks())
+}
+
+fn writer_limits(series_count: usize) -> WriterLimits {
+    let limits = WriterLimits::default();
+    let postings_per_pass = (series_count * POSTINGS_PER_SERIES).clamp(POSTINGS_PER_PASS_MIN, limits.postings_per_pass);
+    WriterLimits { postings_per_pass, ..limits }
 }
 
 /// Returns the samples of `chunks` that are in the range and not `deleted`, in chunks that do not overlap. Encodes them
@@ -233,6 +245,12 @@ mod tests {
             }
         }
         out
+    }
+
+    #[test]
+    fn a_small_head_collects_few_postings_at_once() {
+        let postings = [1, 90_000, 9_000_000].map(|series| writer_limits(series).postings_per_pass);
+        assert_eq!(postings, [262_144, 360_000, 4_194_304]);
     }
 
     #[test]

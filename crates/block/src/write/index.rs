@@ -166,14 +166,17 @@ impl IndexWriter {
         let reader = disk.open(path).map_err(|source| WriteError::Io { path: path.to_owned(), source })?;
         let file = OpenFile::new(reader, BlockFile::Index, Checksums::Compared).map_err(WriteError::ReadBack)?;
         let room = self.postings_per_pass.max(all.len());
+        let posting_count: usize = self.name_uses.values().sum();
         let mut names = std::mem::take(&mut self.name_uses).into_iter().peekable();
+        // One buffer for all passes, because the allocator keeps freed ones for seconds.
+        let mut postings = Vec::with_capacity(room.min(posting_count));
         while let Some((first, mut taken)) = names.next() {
             let mut last = first;
             while let Some((name, uses)) = names.next_if(|(_, uses)| taken + uses <= room) {
                 last = name;
                 taken += uses;
             }
-            let mut postings = Vec::with_capacity(taken);
+            postings.clear();
             collect_postings(&file, all, series_end, first..=last, &mut postings).map_err(WriteError::ReadBack)?;
             postings.sort_unstable();
             for list in postings.chunk_by(|a, b| (a.name, a.value) == (b.name, b.value)) {
@@ -187,8 +190,7 @@ impl IndexWriter {
 
     /// Writes the postings offset table. The order of names and values is that of their symbols.
     fn write_table(&mut self, lists: &[ListOffset]) -> Result<(), WriteError> {
-        let texts = self.symbols.texts();
-        let text = |number: u32| texts.get(number as usize).expect("a valid symbol");
+        let text = |number: u32| self.symbols.text(number);
         let put = |out: &mut Vec<u8>, list: &ListOffset| {
             let (name, value) = list.label.map_or(("", ""), |(name, value)| (text(name), text(value)));
             put_uvarint(out, 2);
@@ -261,21 +263,20 @@ fn collect_postings(
 }
 
 fn write_symbols(out: &mut Output, symbols: &Symbols) -> Result<(), WriteError> {
-    let texts = symbols.texts();
     let mut scratch = Vec::new();
     let mut length_bytes = |text: &str| {
         scratch.clear();
         put_uvarint(&mut scratch, text.len() as u64);
         (scratch.len() + text.len()) as u64
     };
-    let bytes = 4 + texts.iter().map(&mut length_bytes).sum::<u64>();
+    let bytes = 4 + symbols.iter().map(&mut length_bytes).sum::<u64>();
     let bytes = u32::try_from(bytes).map_err(|_| WriteError::SymbolsTooLarge)?;
-    let count = u32::try_from(texts.len()).map_err(|_| WriteError::SymbolsTooLarge)?.to_be_bytes();
+    let count = u32::try_from(symbols.len()).map_err(|_| WriteError::SymbolsTooLarge)?.to_be_bytes();
     out.append(&bytes.to_be_bytes())?;
     out.append(&count)?;
     let mut crc = crc32c::crc32c(&count);
     let mut entry = Vec::new();
-    for text in texts.iter() {
+    for text in symbols.iter() {
         entry.clear();
         put_text(&mut entry, text);
         crc = crc32c::crc32c_append(crc, &entry);
