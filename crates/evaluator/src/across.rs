@@ -142,7 +142,8 @@ impl Queryable for AcrossTenants {
             let added = (!names.is_empty()).then(|| TENANT_LABEL.to_owned());
             names.into_iter().map(|name| prefixed(&name).unwrap_or(name)).chain(added).collect()
         };
-        self.texts(query, |store, query| store.label_names(query), shown)
+        // A prefix changes which names are the first.
+        self.texts(LabelQuery { limit: None, ..query }, |store, query| store.label_names(query), shown)
     }
 
     fn label_values(&self, name: &str, query: LabelQuery) -> Answer {

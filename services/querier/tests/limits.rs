@@ -122,8 +122,10 @@ impl Queryable for Finite {
         stream::iter([Ok(batch)]).boxed().into()
     }
 
-    fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
-        Box::pin(async { Ok(LabelQueryAnswer::default()) })
+    /// The only name shows the limit of the query.
+    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+        let values = Vec::from_iter(query.limit.map(|limit| format!("limit_{limit}")));
+        Box::pin(async { Ok(LabelQueryAnswer { values, warnings: Vec::new() }) })
     }
 
     fn label_values(&self, _: &str, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
@@ -434,4 +436,12 @@ async fn parsed_patterns_count_in_their_budget() {
         let (status, _, text) = error_of(address, &format!("/api/v1/{route}={selector}")).await;
         assert!(status == 400 && text.contains("allows for patterns"), "{route}: {text}");
     }
+}
+
+#[tokio::test]
+async fn the_limit_of_label_names_reaches_the_store() {
+    let address = start(Finite(1), Limits::default(), ApiOptions::default()).await;
+    let mut received = String::new();
+    ask(address, "/api/v1/labels?limit=5").await.read_to_string(&mut received).await.unwrap();
+    assert!(received.contains(r#"["limit_6"]"#), "{received}");
 }

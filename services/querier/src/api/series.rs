@@ -138,7 +138,7 @@ async fn select(
 /// The endpoint `labels`.
 pub(crate) async fn names(api: &Api, form: &Form) -> ApiResult {
     let limit = params::limit(form)?;
-    let query = label_query(api, form).await?;
+    let query = label_query(api, form, limit).await?;
     let view = View::of(api, form)?;
     let found = view.store().label_names(query).await?;
     view.check(&found.warnings)?;
@@ -157,20 +157,21 @@ pub(crate) async fn values(api: &Api, form: &Form) -> ApiResult {
         return Err(refused(b""));
     }
     let limit = params::limit(form)?;
-    // One more than the limit, to know whether there are more.
-    let query = LabelQuery { limit: limit.map(|limit| limit.saturating_add(1)), ..label_query(api, form).await? };
+    let query = label_query(api, form, limit).await?;
     let view = View::of(api, form)?;
     let found = view.store().label_values(&name, query).await?;
     view.check(&found.warnings)?;
     texts(api, form, found.values, found.warnings, limit).await
 }
 
-async fn label_query(api: &Api, form: &Form) -> Result<LabelQuery, ApiError> {
+async fn label_query(api: &Api, form: &Form, limit: Option<usize>) -> Result<LabelQuery, ApiError> {
     let (start, end) = params::start_and_end(form)?;
     let matcher_sets = params::matcher_sets(api, form, ApiError::bad_data).await?;
     let range = normalized_range(start, end);
     super::usage::record_lookup(api, form, &matcher_sets, range);
-    Ok(LabelQuery { tenant: account(&form.caller).clone(), range, matcher_sets, limit: None })
+    // One more than the limit, to know whether there are more.
+    let limit = limit.map(|limit| limit.saturating_add(1));
+    Ok(LabelQuery { tenant: account(&form.caller).clone(), range, matcher_sets, limit })
 }
 
 /// Prometheus only checks whether two ranges overlap here. So a range that ends before it starts counts as its reverse.
