@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use foldhash::fast::RandomState;
-use model::{SeriesId, TimestampMs, stale_nan};
+use model::{DurationMs, SeriesId, TimestampMs, stale_nan};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -47,13 +47,18 @@ struct Ending {
     markers: oneshot::Sender<Scrape>,
 }
 
+/// How long after the last scrape [`run`] starts its write at the latest.
+pub(crate) fn duration_max(interval: DurationMs) -> DurationMs {
+    DurationMs(interval.0.saturating_mul(3))
+}
+
 /// Waits, then ends all series of `ended` that no other loop writes now. `last` is the last tick that was scraped.
 pub(crate) async fn run(ended: Arc<ScrapeLoop>, last: Option<TimestampMs>) {
     // No scrape, so no series.
     let Some(last) = last else { return };
     let interval = ended.schedule.interval();
     let stale_at = last + interval;
-    let due = stale_at + interval + model::DurationMs(interval.0 / 10);
+    let due = stale_at + interval + DurationMs(interval.0 / 10);
     tokio::time::sleep((due - (ended.shared.clock)()).to_std()).await;
     let shared = ended.shared.clone();
     let number = ended.number;

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use discovery::{Discovery, Group, TargetGroups};
 use futures::FutureExt;
-use model::{Labels, TenantId, TimestampMs};
+use model::{DurationMs, Labels, TenantId, TimestampMs};
 use parking_lot::Mutex;
 use process::task;
 use proto::v1::JobTargets;
@@ -32,6 +32,9 @@ use crate::share::{Duty, Share};
 use crate::snapshot::PoolSnapshot;
 use crate::target::{self, Host, Target};
 
+/// The cluster map shows a failed scraper within this time, even if the leader has failed with it.
+const FAILOVER_MAX: DurationMs = DurationMs::secs(30);
+
 pub(crate) struct Pool {
     shared: Arc<Shared>,
     settings: Arc<JobSettings>,
@@ -45,14 +48,17 @@ pub(crate) struct Pool {
     loops: HashMap<u64, RunningTarget>,
     /// Loops whose targets now belong to another scraper. They run until that scraper must have taken over.
     handed_over: HashMap<u64, RunningTarget>,
-    /// Targets of other scrapers: the hash of each, and the hash of the labels of its series.
-    remote: HashMap<u64, u64>,
+    /// Targets of other scrapers, by hash.
+    remote: HashMap<u64, Target>,
     /// How many of them no scraper reports, although nothing is wrong.
     unreported_count: usize,
+    /// Removed targets of other scrapers, each with the time by which its scraper has ended it or is known to be gone.
+    removed_remote: Vec<(Target, TimestampMs)>,
     /// Targets that cannot be scraped. Each scraper reports all of them.
     refused: RefusedTargets,
     /// The job owns it, so that it ends with the job.
     pub(crate) discovery: Weak<Discovery>,
+    has_other_scrapers: bool,
     has_pinned_targets: bool,
     mixes_machines: bool,
     /// Counts configurations, so that results of discovery for an earlier one are ignored.
@@ -77,7 +83,7 @@ struct RunningTarget {
     discovered: Labels,
     task: JoinHandle<Option<TimestampMs>>,
     /// The last tick that the previous scraper of the target may scrape. Staleness markers must come after it.
-    shared_until: TimestampMs,
+    shared_until: Option<TimestampMs>,
 }
 
 /// A loop that another one replaces.
@@ -108,8 +114,10 @@ impl Pool {
             handed_over: HashMap::new(),
             remote: HashMap::new(),
             unreported_count: 0,
+            removed_remote: Vec::new(),
             refused: RefusedTargets::default(),
             discovery: Weak::new(),
+            has_other_scrapers: false,
             has_pinned_targets: false,
             mixes_machines: false,
             epoch: Epoch::default(),
@@ -202,6 +210,7 @@ impl Pool {
         }
         let Some(tenant) = tenant else { return self.after_change() };
         let share = self.shared.share.lock().clone();
+        let was_shared = std::mem::replace(&mut self.has_other_scrapers, share.has_others()) || share.has_others();
         let mut held = std::mem::take(&mut self.loops);
         let mut handed_over = std::mem::take(&mut self.handed_over);
         let was_remote = std::mem::take(&mut self.remote);
@@ -228,7 +237,7 @@ impl Pool {
                 Duty::Scrape => over_limit.clone(),
                 Duty::ReportDown(error) => Some((ErrorKind::NodeDown, error)),
                 Duty::Remote => {
-                    self.remote.insert(hash, series_hash(&target.labels));
+                    self.remote.insert(hash, target);
                     self.handed_over.extend(previous.map(|previous| (hash, previous)));
                     continue;
                 }
@@ -253,15 +262,37 @@ impl Pool {
                 }
             }
         }
-        if share.has_others() {
-            let now = (self.shared.clock)();
-            for (_, running) in self.loops.iter_mut().filter(|(hash, _)| was_remote.contains_key(hash)) {
-                running.shared_until = self.shared.overlap.last_tick_max(now, running.scrape_loop.schedule.interval());
+        let now = (self.shared.clock)();
+        for (hash, target) in was_remote {
+            if let Some(running) = self.loops.get_mut(&hash) {
+                running.shared_until = was_shared.then(|| self.shared.overlap.last_tick_max(now, target.interval));
+            } else if was_shared && !self.remote.contains_key(&hash) {
+                let until = now + end_of_run::duration_max(target.interval) + FAILOVER_MAX;
+                self.removed_remote.push((Target { discovered: Labels::empty(), ..target }, until));
             }
         }
-        // The next scraper of a target that was handed over may not have scraped it yet, and then ends no series.
+        self.end_inherited(&tenant, &share, now);
+        // The next scraper of a target that was handed over may not have scraped it yet, and then knows few of its series.
         held.into_values().chain(handed_over.into_values()).for_each(Pool::end);
         self.after_change();
+    }
+
+    /// Ends `up` and the other report series of removed targets that would now belong to this scraper. Their scraper may
+    /// have stopped before it wrote their staleness markers.
+    fn end_inherited(&mut self, tenant: &TenantId, share: &Share, now: TimestampMs) {
+        for (target, until) in std::mem::take(&mut self.removed_remote) {
+            if now > until || self.loops.contains_key(&target.hash) || self.remote.contains_key(&target.hash) {
+                continue;
+            }
+            if share.duty(&target) == Duty::Scrape {
+                let last = self.shared.overlap.last_tick_max(now, target.interval);
+                let schedule = share.schedule(&target);
+                let ended = self.new_loop(tenant, target, schedule, None, None);
+                self.shared.spawn_write(end_of_run::run(ended, Some(last)));
+            } else {
+                self.removed_remote.push((target, until));
+            }
+        }
     }
 
     /// Records what becomes of the job's loopback targets.
@@ -309,11 +340,6 @@ impl Pool {
         !self.handed_over.is_empty()
     }
 
-    /// Removes the loops that were handed over and returns their tasks, so that the caller can wait for them.
-    pub(crate) fn take_handed_over(&mut self) -> Vec<JoinHandle<Option<TimestampMs>>> {
-        self.handed_over.drain().map(|(_, running)| running.task).collect()
-    }
-
     /// Ends all loops because the job was removed from the configuration.
     pub(crate) fn end_all(&mut self) {
         self.epoch.0 += 1;
@@ -326,6 +352,7 @@ impl Pool {
     fn end_loops(&mut self) {
         self.loops.drain().chain(self.handed_over.drain()).for_each(|(_, running)| Pool::end(running));
         self.remote.clear();
+        self.removed_remote.clear();
     }
 
     /// Stops all loops because the process ends. Running scrapes are finished, and no series is ended. Returns the
@@ -365,16 +392,32 @@ impl Pool {
         predecessor: Option<Predecessor>,
         forced_error: Option<ForcedError>,
     ) {
+        let hash = target.hash;
+        let discovered = target.discovered.clone();
+        let shared_until = predecessor.as_ref().and_then(|p| p.running.shared_until);
+        let scrape_loop = self.new_loop(tenant, target, schedule, predecessor.as_ref(), forced_error);
+        self.shared.loops.add(&scrape_loop);
+        let run = self.shared.until_shutdown(run_after(predecessor, scrape_loop.clone()));
+        let task = task::spawn_on(&self.shared.threads.next(), "target", run.map(Option::flatten));
+        self.loops.insert(hash, RunningTarget { scrape_loop, discovered, task, shared_until });
+    }
+
+    fn new_loop(
+        &self,
+        tenant: &TenantId,
+        target: Target,
+        schedule: Schedule,
+        predecessor: Option<&Predecessor>,
+        forced_error: Option<ForcedError>,
+    ) -> Arc<ScrapeLoop> {
         let rules = SampleRules { job: self.settings.clone(), target_labels: target.labels.clone() };
-        let memory = match &predecessor {
+        let memory = match predecessor {
             Some(Predecessor { running, continues_series: true, .. }) => running.scrape_loop.memory.clone(),
             _ => Arc::new(Mutex::new(Memory::new(&rules))),
         };
-        let status = predecessor.as_ref().map(|p| p.running.scrape_loop.status.lock().clone());
-        let hash = target.hash;
-        let discovered = target.discovered.clone();
+        let status = predecessor.map(|p| p.running.scrape_loop.status.lock().clone());
         let label = JobLabel { scrape_job: self.settings.config.job_name.clone() };
-        let scrape_loop = Arc::new(ScrapeLoop {
+        Arc::new(ScrapeLoop {
             report: Arc::new(ReportSeries::new(&rules, tenant)),
             tenant: tenant.clone(),
             schedule,
@@ -389,11 +432,7 @@ impl Pool {
             number: self.shared.loops.next_number(),
             stop: watch::channel(Stop::No).0,
             target,
-        });
-        self.shared.loops.add(&scrape_loop);
-        let run = self.shared.until_shutdown(run_after(predecessor, scrape_loop.clone()));
-        let task = task::spawn_on(&self.shared.threads.next(), "target", run.map(Option::flatten));
-        self.loops.insert(hash, RunningTarget { scrape_loop, discovered, task, shared_until: TimestampMs::MIN });
+        })
     }
 
     /// Ends a loop because its target is gone. The current scrape is finished, and the series are ended later.
@@ -403,7 +442,7 @@ impl Pool {
         let shared = scrape_loop.shared.clone();
         shared.spawn_write(async move {
             let last = task.await.ok().flatten();
-            end_of_run::run(scrape_loop, last.map(|last| last.max(shared_until))).await;
+            end_of_run::run(scrape_loop, last.max(shared_until)).await;
         });
     }
 
@@ -415,7 +454,8 @@ impl Pool {
         metrics.pool_targets.get_or_create(&label).set(i64::try_from(count).unwrap_or(i64::MAX));
         metrics.target_limits.get_or_create(&label).set(i64::try_from(job.limits.targets).unwrap_or(i64::MAX));
         self.count_discovered();
-        self.shared.remote_targets.set(&job.job_name, self.tenant.clone(), self.remote.values().copied().collect());
+        let remote = self.remote.values().map(|target| series_hash(&target.labels)).collect();
+        self.shared.remote_targets.set(&job.job_name, self.tenant.clone(), remote);
         let targets = JobTargets {
             job: job.job_name.clone(),
             known: u32::try_from(count + self.remote.len().saturating_sub(self.unreported_count)).unwrap_or(u32::MAX),

@@ -38,6 +38,7 @@ use crate::threads::Threads;
 
 /// How often ended loops that were handed over are removed.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
+const LEAVE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Pools that relabel at once. A new pod wakes all jobs, and a thread for each would starve the scrapes.
 const SYNCS_MAX: usize = 2;
@@ -285,23 +286,17 @@ impl Scraper {
         self.left.send_replace(true);
         if self.shared.share.lock().has_others() {
             self.shared.share.lock().leave();
-            let mut handed_over = Vec::new();
-            for job in self.jobs.lock().await.values() {
-                let pool = job.pool.clone();
-                handed_over.extend(
-                    run_blocking(move || {
-                        let mut pool = pool.lock();
-                        pool.update_share();
-                        pool.take_handed_over()
-                    })
-                    .await,
-                );
+            info!("handing targets over to the other scrapers");
+            let pools = Vec::from_iter(self.jobs.lock().await.values().map(|job| job.pool.clone()));
+            for pool in pools.iter().cloned() {
+                run_blocking(move || pool.lock().update_share()).await;
             }
-            info!(targets = handed_over.len(), "handing targets over to the other scrapers");
+            // The loops stay in their pools, so that a target that is removed meanwhile is not reported as down.
             let all_ended = async {
-                for task in handed_over {
-                    // A loop that panicked has ended as well.
-                    drop(task.await);
+                for pool in pools {
+                    while pool.try_lock().is_none_or(|mut pool| pool.remove_ended()) {
+                        tokio::time::sleep(LEAVE_POLL_INTERVAL).await;
+                    }
                 }
             };
             if tokio::time::timeout(self.limits.handover_max + self.limits.stop_timeout, all_ended).await.is_err() {

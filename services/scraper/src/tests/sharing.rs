@@ -450,6 +450,48 @@ async fn targets_that_are_removed_while_they_move_are_ended() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn up_ends_for_targets_that_are_removed_around_the_stop_of_their_scraper() {
+    for is_removed_first in [true, false] {
+        let mut cluster = Cluster::start(&["s0", "s1"]).await;
+        cluster.until_each_has("a tick of each", &["s1"], 1).await.unwrap();
+        cluster.node("s1").fixture.scraper.stop().await;
+        cluster.control_plane.set("s1", NodeState::Left);
+        let orphans = Vec::from_iter((0..TARGETS).filter(|n| !cluster.node("s1").ticks(*n).is_empty()));
+        if !is_removed_first {
+            cluster.publish(&[]);
+            until("the other holds all", || cluster.held("s0").len() == TARGETS).await.unwrap();
+        }
+        let heir = &cluster.node("s0").fixture;
+        heir.apply(&cluster.yaml(0)).await;
+        until("they are removed", || cluster.held("s0").is_empty()).await.unwrap();
+        cluster.publish(&[]);
+        let is_ended =
+            |n: &usize| heir.replica.values(&[("__name__", "up"), ("n", &n.to_string())]).last() == Some(&None);
+        until("the end of each", || !orphans.is_empty() && orphans.iter().all(is_ended)).await.unwrap();
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_scraper_that_leaves_does_not_scrape_removed_targets() {
+    retry_after_stalls(|| async {
+        let cluster = Cluster::start(&["s0", "s1"]).await;
+        cluster.until_each_has("a tick of each", &["s1"], 1).await?;
+        let leaving = cluster.node("s1");
+        let remove = async {
+            until("it has begun", || cluster.held("s1").is_empty()).await.unwrap();
+            leaving.fixture.apply(&cluster.yaml(0)).await;
+            process::clock::now().0
+        };
+        let ((), removed_at) = tokio::join!(leaving.fixture.scraper.leave(), remove);
+        cluster.stop().await;
+        let late = (0..TARGETS).flat_map(|n| leaving.ticks(n)).max().unwrap() - removed_at;
+        check(late < INTERVAL_MS / 2, || format!("a scrape {late} ms after the removal"))
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_states_of_all_scrapers_contain_all_targets() {
     let cluster = Cluster::start(&["s0", "s1", "s2"]).await;
     let yaml = cluster.yaml(TARGETS).replace(
