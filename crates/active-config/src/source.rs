@@ -52,7 +52,7 @@ impl Source {
     }
 
     /// The name in the first `%{NAME}` that stays as written because `--config.expand-env` is off.
-    pub(crate) fn unexpanded_variable(&self) -> Option<String> {
+    pub fn unexpanded_variable(&self) -> Option<String> {
         if self.expanded_variable.is_some() {
             return None;
         }

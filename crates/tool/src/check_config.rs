@@ -1,6 +1,5 @@
 //! `check config`: validates a configuration and the files that it names.
 
-use std::cell::OnceCell;
 use std::io;
 use std::path::Path;
 
@@ -26,6 +25,8 @@ pub struct TargetChecks<'a> {
     pub supported: &'a dyn Fn(&Config) -> Result<(), String>,
     /// The blocks of a configuration that are valid, and that the server does not act on.
     pub without_effect: &'a dyn Fn(&Config) -> Vec<UnsupportedBlock>,
+    /// The name in the first `%{NAME}` of a configuration file.
+    pub first_variable: &'a dyn Fn(&str) -> Option<String>,
     /// Reads an environment variable.
     pub variable: &'a dyn Fn(&str) -> Option<String>,
 }
@@ -66,7 +67,7 @@ pub fn run(
         });
         if checked.is_ok()
             && !checks.expands_variables
-            && let Some(name) = first_variable(file, checks.syntax_only)
+            && let Some(name) = (targets.first_variable)(file)
         {
             warnings.push(format!("%{{{name}}} is not replaced without --config.expand-env"));
         }
@@ -172,17 +173,6 @@ pub(crate) fn load(
         LoadError::Read { file, source } => format!("open {file}: {}", files::reason(source)),
         _ => e.prometheus_text(),
     })
-}
-
-/// The name in the first `%{NAME}` of a configuration.
-fn first_variable(file: &str, syntax_only: bool) -> Option<String> {
-    let first = OnceCell::new();
-    let record = |name: &str| -> Option<String> {
-        first.get_or_init(|| name.to_owned());
-        None
-    };
-    load(file, syntax_only, &|_| None, Some(&record)).err()?;
-    first.into_inner()
 }
 
 /// The rule files that exist. A name without a pattern must exist.

@@ -135,6 +135,7 @@ fn check_config_of(folder: &Folder, file: &str, syntax_only: bool, for_agent: bo
             Some(target) => Err(format!("{target} in group {source}")),
             None => Ok(()),
         },
+        first_variable: &|_| None,
         variable: &|_| None,
     };
     folder.run(|console| {
@@ -323,14 +324,6 @@ fn web_configurations_are_checked() {
                   DIR/bad.yml FAILED: crypto/bcrypt: hashedSecret too short to be a bcrypted password\n\
                   DIR/tls.yml FAILED: failed to read cert_file (DIR/a.pem): open DIR/a.pem: no such file or directory\n";
     assert_eq!(found, (Outcome::Failed, String::new(), errors.to_owned()));
-}
-
-#[test]
-fn a_variable_without_its_flag_gets_a_warning() {
-    let folder = Folder::with(&[("a.yml", "global: {external_labels: {site: '%{SITE}'}}")]);
-    let (outcome, out, _) = check_config(&folder, "a.yml", false);
-    assert_eq!(outcome, Outcome::Good);
-    assert!(out.contains("  WARNING: %{SITE} is not replaced without --config.expand-env\n"), "{out}");
 }
 
 #[test]

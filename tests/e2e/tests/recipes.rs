@@ -164,6 +164,12 @@ impl Site {
         for file in ["unset.yml", "url.yml"] {
             self.tool.check(&format!("check config {file}"), 1, &["add --config.expand-env"])?;
         }
+        fs::write(self.tool.path("site.yml"), "global: {external_labels: {site: '%{SITE}'}}")?;
+        self.tool.check(
+            "check config site.yml",
+            0,
+            &["WARNING: %{SITE} is not replaced without --config.expand-env"],
+        )?;
         let unset = "line 2: the environment variable SHOP_ADDRESS is not set";
         self.tool.check("check config --config.expand-env unset.yml", 1, &[unset])
     }
