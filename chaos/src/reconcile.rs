@@ -58,8 +58,7 @@ fn query_connection(
     while start_ms < last_ms {
         let end_ms = start_ms + window_ms;
         let query = plan.selector(connection, window_ms);
-        let answer =
-            query_body(client, &query, end_ms).and_then(|body| Answer::parse(&body).map_err(anyhow::Error::msg));
+        let answer = query_body(client, &query, end_ms).and_then(|body| Ok(Answer::parse(&body)?));
         let answer = answer.with_context(|| format!("{query} at {end_ms}"))?;
         answer.add_samples(plan, start_ms, end_ms, classifier);
         if let Some(warning) = answer.warning() {

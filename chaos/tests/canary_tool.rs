@@ -2,6 +2,7 @@
 
 use std::process::Command;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Result, ensure};
 use chaos::fault::{Fault, FaultProxy};
@@ -79,10 +80,31 @@ fn a_run_that_cannot_write_or_read_exits_with_1_and_names_the_cause() -> Result<
         })
     }))?;
     let url = server.address();
-    check(&url, &[], 1, "/api/v1/write answers 401 Unauthorized: \"who?\"")?;
+    check(&url, &[], 1, "/api/v1/write answers 401: \"who?\"")?;
     let token = tempfile::NamedTempFile::new()?;
     std::fs::write(&token, "fake")?;
     let token_flag = format!("--token-file={}", token.path().display());
     let flags = ["--tenant=a", &token_flag, "--timeout=2s", &format!("--write-url={url}/push")];
     check(&url, &flags, 1, "00 samples could not be checked: an answer has the warning \"half\"")
+}
+
+#[test]
+fn a_redirect_acknowledges_nothing_and_a_missing_query_api_ends_the_run_at_once() -> Result<()> {
+    let queries = Arc::new(AtomicUsize::new(0));
+    let counted = queries.clone();
+    let server = Server::start(Arc::new(move |request: &Request| {
+        Some(match request.path.as_str() {
+            "/guarded" => Reply { headers: vec![("location".to_owned(), "/login".to_owned())], ..Reply::text(302, "") },
+            "/login" | "/api/v1/write" => Reply::text(200, ""),
+            _ => {
+                counted.fetch_add(1, Ordering::Relaxed);
+                Reply::text(404, "")
+            }
+        })
+    }))?;
+    let url = server.address();
+    check(&url, &[&format!("--write-url={url}/guarded")], 1, "/guarded redirects to \"/login\"")?;
+    check(&url, &[], 1, "/api/v1/query answers 404")?;
+    ensure!(queries.load(Ordering::Relaxed) < 10, "{queries:?}");
+    Ok(())
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-use crate::{Classifier, Plan};
+use crate::{Classifier, Plan, RequestError};
 
 pub const QUERY_HEADERS: [(&str, &str); 1] = [("content-type", "application/x-www-form-urlencoded")];
 
@@ -43,10 +43,9 @@ struct Series {
 }
 
 impl Answer {
-    pub fn parse(body: &[u8]) -> Result<Answer, String> {
-        let answer: Answer =
-            serde_json::from_slice(body).map_err(|e| format!("not an answer of the query API: {e}"))?;
-        if answer.status == "success" { Ok(answer) } else { Err(format!("the query failed: {:?}", answer.error)) }
+    pub fn parse(body: &[u8]) -> Result<Answer, RequestError> {
+        let answer: Answer = serde_json::from_slice(body)?;
+        if answer.status == "success" { Ok(answer) } else { Err(RequestError::Query(answer.error)) }
     }
 
     /// `None` if the answer is complete.

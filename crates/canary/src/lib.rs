@@ -7,6 +7,7 @@
 mod account;
 mod answer;
 mod classes;
+mod error;
 mod ledger;
 mod metrics;
 mod plan;
@@ -16,6 +17,7 @@ mod verdict;
 pub use account::{Account, Outcome, Record};
 pub use answer::{Answer, QUERY_HEADERS, query_form};
 pub use classes::{Classifier, Scope, Summary};
+pub use error::RequestError;
 pub use plan::{METRIC, Plan, SeriesKey};
 pub use run::{Canary, Options, Server};
 pub use verdict::{Counts, Outages, Verdict};

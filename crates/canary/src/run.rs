@@ -3,14 +3,15 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use httpclient::{Client, HeaderMap, HeaderName, HeaderValue, Method};
+use httpclient::{Client, HeaderMap, HeaderName, HeaderValue, Method, header};
 use model::DurationMs;
 use parking_lot::Mutex;
 use process::clock;
 use tokio::sync::Notify;
 
+use crate::error::shown;
 use crate::ledger::{Ledger, STEP_MS};
-use crate::{Answer, METRIC, Outages, Outcome, QUERY_HEADERS, Verdict, query_form};
+use crate::{Answer, METRIC, Outages, Outcome, QUERY_HEADERS, RequestError, Verdict, query_form};
 
 const WRITE_HEADERS: [(&str, &str); 3] = [
     ("content-type", "application/x-protobuf"),
@@ -19,12 +20,11 @@ const WRITE_HEADERS: [(&str, &str); 3] = [
 ];
 /// A correct answer has about 50 kB.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
-/// Characters of a server's text that an error shows.
-const SHOWN_MAX: usize = 300;
 /// After the grace, the last check goes on for this many timeouts.
 const LAST_CHECK_TIMEOUTS: u32 = 5;
 
 pub struct Options {
+    /// Must not follow redirects: a login page would acknowledge writes.
     pub client: Client,
     /// Added to each request.
     pub headers: HeaderMap,
@@ -120,8 +120,8 @@ impl Canary {
         loop {
             let is_last = began.elapsed() >= patience;
             let starts = self.ledger.lock().unchecked();
-            self.read(starts).await;
-            if is_last || self.ledger.lock().unchecked().is_empty() {
+            let is_refused = self.read(starts).await.is_some_and(|error| !error.is_transient());
+            if is_last || is_refused || self.ledger.lock().unchecked().is_empty() {
                 return self.verdict();
             }
             tokio::time::sleep(DurationMs(STEP_MS).to_std()).await;
@@ -134,25 +134,29 @@ impl Canary {
         let error = self.post(|server| &server.write_url, &WRITE_HEADERS, &body).await.err();
         let outcome = if error.is_none() { Outcome::Acked } else { Outcome::GivenUp };
         self.ledger.lock().record_write(write, outcome, clock::now().0);
-        self.writes.lock().record(self.began.elapsed(), error);
+        self.writes.lock().record(self.began.elapsed(), error.map(|error| error.to_string()));
     }
 
-    /// Stops at the first failed query. After an incomplete answer, those about other windows do not end the outage.
-    async fn read(&self, starts: Vec<i64>) {
-        let mut error = None;
+    /// Stops at the first failed query, and returns its error. After an incomplete answer, those about other windows do not
+    /// end the outage.
+    async fn read(&self, starts: Vec<i64>) -> Option<RequestError> {
+        let mut problem = None;
         for start_ms in starts {
             let result = self.read_window(start_ms).await;
-            let has_failed = result.is_err();
-            error = result.unwrap_or_else(Some).or(error);
-            self.answers.lock().record(self.began.elapsed(), error.clone());
-            if has_failed {
-                return;
+            problem = match &result {
+                Ok(warning) => warning.clone().or(problem),
+                Err(error) => Some(error.to_string()),
+            };
+            self.answers.lock().record(self.began.elapsed(), problem.clone());
+            if let Err(error) = result {
+                return Some(error);
             }
         }
+        None
     }
 
     /// Returns the warning of an incomplete answer.
-    async fn read_window(&self, start_ms: i64) -> Result<Option<String>, String> {
+    async fn read_window(&self, start_ms: i64) -> Result<Option<String>, RequestError> {
         let Some(window) = self.ledger.lock().begin_read(start_ms, clock::now().0) else { return Ok(None) };
         let [raw, sum] = window.queries();
         let raw = self.query(&raw, window.end_ms()).await?;
@@ -162,49 +166,60 @@ impl Canary {
         Ok(warning.map(|warning| format!("an answer has the warning {}", shown(&warning))))
     }
 
-    async fn query(&self, query: &str, at_ms: i64) -> Result<Answer, String> {
+    async fn query(&self, query: &str, at_ms: i64) -> Result<Answer, RequestError> {
         Answer::parse(
             &self.post(|server| &server.query_url, &QUERY_HEADERS, query_form(query, at_ms).as_bytes()).await?,
         )
     }
 
-    /// Tries each server once. Returns the body of the first response with status 2xx, or the last error.
+    /// Tries each server once. Returns the body of the first response with status 2xx, or an error, if possible a transient one.
     async fn post(
         &self,
         url: fn(&Server) -> &String,
         own: &[(&'static str, &'static str)],
         body: &[u8],
-    ) -> Result<Vec<u8>, String> {
+    ) -> Result<Vec<u8>, RequestError> {
         let mut headers = self.options.headers.clone();
         for (name, value) in own {
             headers.insert(HeaderName::from_static(name), HeaderValue::from_static(value));
         }
         let servers = self.servers.lock().clone();
         let first = self.preferred.load(Ordering::Relaxed);
-        let mut error = "there is no server".to_owned();
+        let timeout = self.options.timeout;
+        let mut errors = Vec::new();
         for (index, server) in servers.iter().enumerate().cycle().skip(first).take(servers.len()) {
-            let name = httpclient::without_password(url(server));
-            let exchange = async {
-                let response =
-                    self.options.client.send(Method::POST, url(server), &headers, body.to_vec().into()).await;
-                let response = response.map_err(|e| e.to_string())?;
-                let status = response.status();
-                let body = response.read(ANSWER_BYTES_MAX, 0).await.map_err(|e| format!("{name}: {e}"))?;
-                if !status.is_success() {
-                    return Err(format!("{name} answers {status}: {}", shown(&String::from_utf8_lossy(&body))));
-                }
-                Ok(body)
-            };
-            match tokio::time::timeout(self.options.timeout, exchange).await {
+            match tokio::time::timeout(timeout, self.exchange(url(server), &headers, body)).await {
                 Ok(Ok(body)) => {
                     self.preferred.store(index, Ordering::Relaxed);
                     return Ok(body);
                 }
-                Ok(Err(failure)) => error = failure,
-                Err(_) => error = format!("{name} does not answer within {:?}", self.options.timeout),
+                Ok(Err(error)) => errors.push(error),
+                Err(_) => {
+                    errors.push(RequestError::Timeout { url: httpclient::without_password(url(server)), timeout })
+                }
             }
         }
-        Err(error)
+        Err(errors.into_iter().max_by_key(RequestError::is_transient).unwrap_or(RequestError::NoServer))
+    }
+
+    async fn exchange(&self, url: &str, headers: &HeaderMap, body: &[u8]) -> Result<Vec<u8>, RequestError> {
+        let response = self.options.client.send(Method::POST, url, headers, body.to_vec().into()).await;
+        let response = response.map_err(|error| RequestError::Send(Box::new(error)))?;
+        let url = httpclient::without_password(url);
+        let status = response.status();
+        if status.is_redirection() {
+            let location = httpclient::without_password(response.header(&header::LOCATION));
+            return Err(RequestError::Redirect { url, location });
+        }
+        match response.read(ANSWER_BYTES_MAX, 0).await {
+            Ok(body) if status.is_success() => Ok(body),
+            Ok(body) => Err(RequestError::Status {
+                url,
+                status: status.as_u16(),
+                body: String::from_utf8_lossy(&body).into_owned(),
+            }),
+            Err(source) => Err(RequestError::Body { url, source }),
+        }
     }
 }
 
@@ -222,10 +237,6 @@ async fn after_each_write<T>(written: &Notify, read: impl AsyncFn()) -> T {
         tokio::time::timeout(DurationMs(STEP_MS).to_std(), written.notified()).await.ok();
         read().await;
     }
-}
-
-fn shown(text: &str) -> String {
-    format!("{:?}", String::from_iter(text.trim().chars().take(SHOWN_MAX)))
 }
 
 #[cfg(test)]

@@ -71,6 +71,8 @@ impl Verdict {
             (1, format!("UNKNOWN: no write was acknowledged: {}", cause(&self.writes)))
         } else if self.counts.unchecked > 0 {
             (1, format!("UNKNOWN: {} samples could not be checked: {}", self.counts.unchecked, cause(&self.answers)))
+        } else if let Some(error) = &self.writes.error {
+            (1, format!("UNKNOWN: writes failed for the last {:.1}s: {error}", self.writes.current.as_secs_f64()))
         } else {
             (0, "PASSED".to_owned())
         }
@@ -91,5 +93,21 @@ impl fmt::Display for Verdict {
         writeln!(f, "{}", self.counts)?;
         writeln!(f, "longest time without writes {writes:.1}s, without complete answers {answers:.1}s")?;
         f.write_str(&self.conclusion().1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_passes_only_if_writes_have_recovered() {
+        let counts = Counts { acknowledged: 100, found: 100, ..Counts::default() };
+        let mut verdict = Verdict { counts, ..Verdict::default() };
+        verdict.writes.record(Duration::from_secs(1), None);
+        verdict.writes.record(Duration::from_secs(9), Some("401".to_owned()));
+        assert_eq!(verdict.conclusion(), (1, "UNKNOWN: writes failed for the last 8.0s: 401".to_owned()));
+        verdict.writes.record(Duration::from_secs(10), None);
+        assert_eq!(verdict.exit_code(), 0);
     }
 }

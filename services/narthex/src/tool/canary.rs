@@ -69,10 +69,12 @@ impl CanaryFlags {
                 }
             };
             canary.run_during(until_end).await?;
+            writeln!(io::stderr(), "reading the samples once more")?;
             let verdict = tokio::select! {
                 // Cancel-safe because the process ends.
                 verdict = canary.finish() => verdict,
                 _ = startup::stop_signal() => canary.verdict(),
+                Err(error) = print_progress(&canary) => return Err(error),
             };
             writeln!(io::stdout(), "{verdict}")?;
             Ok(verdict.exit_code().into())
@@ -80,7 +82,7 @@ impl CanaryFlags {
     }
 
     fn connect(&self) -> anyhow::Result<Canary> {
-        let client = self.connection.client().context("load the HTTP configuration")?;
+        let client = self.connection.client_without_redirects().context("load the HTTP configuration")?;
         let headers = HeaderMap::from_iter(self.connection.tenant_headers()?);
         let canary = Canary::new(Options { client, headers, grace: self.grace, timeout: self.timeout });
         let endpoint = |url: &str, path| Endpoint::new(url, path).with_query("");

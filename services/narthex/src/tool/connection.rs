@@ -122,6 +122,16 @@ impl ConnectionFlags {
     }
 
     pub(super) fn client(&self) -> anyhow::Result<Client> {
+        Ok(Client::new(&self.http_config()?, &environment::proxies(), &environment::user_agent())?)
+    }
+
+    pub(super) fn client_without_redirects(&self) -> anyhow::Result<Client> {
+        let mut config = self.http_config()?;
+        config.follow_redirects = false;
+        Ok(Client::new(&config, &environment::proxies(), &environment::user_agent())?)
+    }
+
+    fn http_config(&self) -> anyhow::Result<HttpClientConfig> {
         let config = match &self.http_config_file {
             None => HttpClientConfig::parse("proxy_from_environment: true", ""),
             Some(file) => {
@@ -129,8 +139,7 @@ impl ConnectionFlags {
                 HttpClientConfig::parse(&text, &file.parent().unwrap_or(Path::new("")).to_string_lossy())
             }
         };
-        let config = config.map_err(|e| anyhow::anyhow!("{e}"))?;
-        Ok(Client::new(&config, &environment::proxies(), &environment::user_agent())?)
+        config.map_err(|e| anyhow::anyhow!("{e}"))
     }
 }
 
