@@ -136,6 +136,7 @@ fn correct() -> History {
         refusals: vec![Refusal { tenant: LIMITED.to_owned(), status: 400, message: "max_series is 100".to_owned() }],
         broken_reloads: 1,
         refused_reloads: 14,
+        home_changes: 0,
         pair: Pair {
             stored_ms: vec![at(60), at(61)],
             owners: vec!["a".to_owned(), "b".to_owned()],
