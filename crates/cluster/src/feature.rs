@@ -127,12 +127,13 @@ impl Features {
         all
     };
 
-    /// Features that are enabled only when the tenants file or a flag of a node asks for them.
+    /// Features that are enabled only when the tenants file or a flag of a node asks for them, or when stored rules need room.
     pub const ON_DEMAND: Features = Features(0)
         .with(Feature::Tenants)
         .with(Feature::HaPairs)
         .with(Feature::ParquetBlocks)
         .with(Feature::RetentionBySeries)
+        .with(Feature::MoreRules)
         .with(Feature::Takeover)
         .with(Feature::Homes);
 

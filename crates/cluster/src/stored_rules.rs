@@ -31,6 +31,13 @@ pub struct NewRuleGroup {
 }
 
 impl NewRuleGroup {
+    /// For a cluster with these features that gets a copy of all groups. They were within the shares of their tenants,
+    /// but in another order they may not be. So the share is unlimited.
+    #[must_use]
+    pub fn restored(self, features: Features) -> NewRuleGroup {
+        NewRuleGroup { groups_max: features.contains(Feature::Tenants).then_some(u64::MAX), ..self }
+    }
+
     /// Whether programs without tenants cannot read the command.
     pub(crate) fn needs_tenants(&self) -> bool {
         !self.tenant.is_anonymous() || self.groups_max.is_some()
@@ -60,6 +67,14 @@ impl StoredRules {
     /// Changes with each group.
     pub fn version(&self) -> u64 {
         self.version
+    }
+
+    /// Whether it is time for [`Feature::MoreRules`]: half of an earlier limit is used. Shares refuse groups from three
+    /// quarters on.
+    pub fn needs_more_room(&self) -> bool {
+        let (groups_max, bytes_max) = StoredRules::EARLIER_LIMITS;
+        let lengths = self.tenants.values().flat_map(Groups::values).map(|definition| definition.len());
+        self.tenants.values().map(Groups::len).sum::<usize>() > groups_max / 2 || lengths.sum::<usize>() > bytes_max / 2
     }
 
     /// The tenants that have groups, in ascending order.
@@ -286,12 +301,13 @@ mod tests {
     fn groups_are_replaced_deleted_and_limited() {
         let mut rules = StoredRules::default();
         let tenant = &TenantId::anonymous();
+        let features = Features::default().with(Feature::MoreRules);
         for (index, namespace, name) in [(1, "a", "x"), (2, "a", "y"), (3, "b", "x")] {
-            rules.set(index, &group("anonymous", namespace, name, "first"), Features::AUTOMATIC).unwrap();
+            rules.set(index, &group("anonymous", namespace, name, "first"), features).unwrap();
         }
-        rules.set(4, &group("anonymous", "a", "x", "first"), Features::AUTOMATIC).unwrap();
+        rules.set(4, &group("anonymous", "a", "x", "first"), features).unwrap();
         assert_eq!(rules.version(), 3, "nothing has changed");
-        rules.set(5, &group("anonymous", "a", "x", "second"), Features::AUTOMATIC).unwrap();
+        rules.set(5, &group("anonymous", "a", "x", "second"), features).unwrap();
         assert_eq!(
             (rules.version(), rules.group(tenant, "a", "x"), rules.group(tenant, "a", "z")),
             (5, Some("second"), None)
@@ -304,14 +320,13 @@ mod tests {
 
         let long = "l".repeat(StoredRules::GROUP_BYTES_MAX);
         let full = (0..)
-            .find(|n| rules.set(9, &group("anonymous", "many", &n.to_string(), &long), Features::AUTOMATIC).is_err())
+            .find(|n| rules.set(9, &group("anonymous", "many", &n.to_string(), &long), features).is_err())
             .unwrap();
         assert_eq!(full, (StoredRules::BYTES_MAX - 5) / StoredRules::GROUP_BYTES_MAX);
-        rules.set(9, &group("anonymous", "many", "0", &long[1..]), Features::AUTOMATIC).unwrap();
+        rules.set(9, &group("anonymous", "many", "0", &long[1..]), features).unwrap();
         rules.delete(9, tenant, "many", None);
-        let full = (0..)
-            .find(|n| rules.set(9, &group("anonymous", "many", &n.to_string(), "s"), Features::AUTOMATIC).is_err())
-            .unwrap();
+        let full =
+            (0..).find(|n| rules.set(9, &group("anonymous", "many", &n.to_string(), "s"), features).is_err()).unwrap();
         assert_eq!(full + 1, StoredRules::GROUPS_MAX);
     }
 }

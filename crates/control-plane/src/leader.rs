@@ -461,8 +461,11 @@ impl Leader {
         }
     }
 
-    /// Records which features the tenants file of a node needs.
-    pub(crate) fn on_demand(&self, node: &NodeId, wanted: Features) {
+    /// Records which features the tenants file of a node needs, and adds the one that stored rules need.
+    pub(crate) fn on_demand(&self, node: &NodeId, mut wanted: Features) {
+        if self.node.stored_rules().borrow().needs_more_room() {
+            wanted = wanted.with(Feature::MoreRules);
+        }
         if let Some(state) = self.state.lock().as_mut() {
             state.programs.on_demand(node, wanted);
         }

@@ -91,19 +91,14 @@ pub async fn propose(node: &Node, command: Command) -> Result<(), Error> {
     }
 }
 
-/// Applies a command that needs features. Enables them first. A rule group that does not fit also needs
+/// Applies a command that needs features. Enables them first. One of many rule groups also needs
 /// [`Feature::MoreRules`].
 pub async fn propose_with(node: &Node, features: &[Feature], command: Command) -> Result<(), Error> {
     enable(node, features).await?;
-    match propose(node, command.clone()).await {
-        Err(Error::Refused(Refusal::Limit { .. } | Refusal::TenantShare { .. }))
-            if matches!(command, Command::SetRuleGroup(_)) =>
-        {
-            enable(node, &[Feature::MoreRules]).await?;
-            propose(node, command).await
-        }
-        outcome => outcome,
+    if matches!(command, Command::SetRuleGroup(_)) && node.stored_rules().borrow().needs_more_room() {
+        enable(node, &[Feature::MoreRules]).await?;
     }
+    propose(node, command).await
 }
 
 /// Enables the compact formats when this process has run for `downgrade_window`. Ends early when `stop` is true.

@@ -94,8 +94,11 @@ impl Takeover {
                 node.reporter.report(&Command::DeleteSeries(deletion)).await?;
             }
         }
-        let has_rule_groups =
-            add_rule_groups(state.rule_groups.iter().filter_map(|stored| stored.group()), node).await?;
+        let has_rule_groups = add_rule_groups(
+            state.rule_groups.iter().filter_map(|stored| Some(stored.group()?.restored(map.features()))),
+            node,
+        )
+        .await?;
         let rules_version = node.reporter.committed_versions().await?.version;
         if !node.rules.inherit_alerts(alerts, rules_version).await {
             *alert_attempts += 1;

@@ -277,11 +277,9 @@ impl StateKeeper {
         added
     }
 
-    /// The group was within the share of its tenant when it was created. In another order it may not be, so the tenant
-    /// gets an unlimited share.
     pub(crate) async fn restore_rule_group(&self, group: NewRuleGroup) -> Result<(), StateError> {
-        let groups_max = self.map.borrow().features().contains(Feature::Tenants).then_some(u64::MAX);
-        self.propose(Command::SetRuleGroup(NewRuleGroup { groups_max, ..group })).await
+        let features = self.map.borrow().features();
+        self.propose(Command::SetRuleGroup(group.restored(features))).await
     }
 
     pub(crate) async fn propose(&self, command: Command) -> Result<(), StateError> {

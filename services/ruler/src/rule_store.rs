@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_single_process_enables_more_rules_only_when_a_group_does_not_fit() {
+    async fn a_single_process_enables_more_rules_only_when_it_needs_room() {
         let folder = tempfile::tempdir().unwrap();
         let features = cluster::Features::default().with(cluster::Feature::Rules);
         let voter = single::open(folder.path(), cluster::Incarnation(1), features).await.unwrap();
@@ -254,7 +254,7 @@ mod tests {
                 groups_max: None,
             };
             assert_eq!(propose(Command::SetRuleGroup(group)).await, Ok(()));
-            assert_eq!(voter.map().borrow().features().contains(cluster::Feature::MoreRules), count == 140);
+            assert_eq!(voter.map().borrow().features().contains(cluster::Feature::MoreRules), count > 70);
         }
         voter.shutdown().await;
     }

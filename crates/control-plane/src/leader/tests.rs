@@ -307,3 +307,34 @@ async fn a_new_cluster_has_no_downgrade_window_under_its_second_leader() {
         ruler.node.shutdown().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn more_rules_is_enabled_only_when_stored_rules_need_room() {
+    let dirs = TempDir::new().unwrap();
+    let rulers = three_rulers(&dirs, &Arc::default()).await;
+    let leader = wait_for_leader(&rulers).await;
+    check_cluster(&leader).await;
+    for name in NAMES {
+        join(&leader, name, Program::this()).await.unwrap();
+    }
+    while leader.map().features() != Features::AUTOMATIC {
+        check_cluster(&leader).await;
+    }
+    for count in 1..=70 {
+        let group = cluster::NewRuleGroup {
+            tenant: model::TenantId::anonymous(),
+            namespace: "n".into(),
+            name: count.to_string(),
+            definition: "d".repeat(60_000),
+            groups_max: None,
+        };
+        leader.node.propose(Command::SetRuleGroup(group)).await.unwrap();
+        join(&leader, "a", Program::this()).await.unwrap();
+        leader.on_demand(&NodeId::new("a").unwrap(), Features::default());
+        check_cluster(&leader).await;
+        assert_eq!(leader.map().features().contains(Feature::MoreRules), count == 70);
+    }
+    for ruler in &rulers {
+        ruler.node.shutdown().await;
+    }
+}
