@@ -105,10 +105,7 @@ impl Canary {
             never = each_second(write) => never,
             never = after_each_write(&written, read) => never,
         };
-        // A write that still hangs is part of the longest outage.
-        let mut writes = self.writes.lock();
-        let error = writes.error.take();
-        writes.record(self.began.elapsed(), error);
+        self.writes.lock().end(self.began.elapsed(), self.options.timeout + DurationMs(STEP_MS).to_std());
         result
     }
 

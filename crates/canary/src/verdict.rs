@@ -56,6 +56,13 @@ impl Outages {
         self.current = since_start - self.last_success;
         self.error = error;
     }
+
+    /// Counts an attempt that still hangs. It has failed if the last success is older than `patience`.
+    pub(crate) fn end(&mut self, since_start: Duration, patience: Duration) {
+        let hangs = since_start - self.last_success > patience;
+        let error = self.error.take().or_else(|| hangs.then(|| "no answer came in time".to_owned()));
+        self.record(since_start, error);
+    }
 }
 
 impl Verdict {
@@ -108,6 +115,10 @@ mod tests {
         verdict.writes.record(Duration::from_secs(9), Some("401".to_owned()));
         assert_eq!(verdict.conclusion(), (1, "UNKNOWN: writes failed for the last 8.0s: 401".to_owned()));
         verdict.writes.record(Duration::from_secs(10), None);
-        assert_eq!(verdict.exit_code(), 0);
+        for (seconds, code) in [(11, 0), (20, 1)] {
+            let mut ended = verdict.clone();
+            ended.writes.end(Duration::from_secs(seconds), Duration::from_secs(4));
+            assert_eq!(ended.exit_code(), code);
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Asks the nodes what the cluster does, and reports the changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use httpclient::{Client, HeaderMap};
@@ -21,17 +21,28 @@ pub(crate) struct Observer {
     pub(crate) is_repaired: bool,
     /// A member also lacks `repaired` for a moment while it lags behind a write, which is not worth a line.
     was_disturbed: bool,
+    /// The nodes whose alert has fired, including drained ones.
+    alerted: BTreeSet<String>,
+    do_writes_fail: bool,
 }
 
 impl Observer {
     pub(crate) fn new(client: Client) -> Observer {
-        Observer { client, statements: BTreeMap::new(), status: Value::Null, is_repaired: false, was_disturbed: false }
+        Observer {
+            client,
+            statements: BTreeMap::new(),
+            status: Value::Null,
+            is_repaired: false,
+            was_disturbed: false,
+            alerted: BTreeSet::new(),
+            do_writes_fail: false,
+        }
     }
 
     /// Returns a line for each change since the last call.
     pub(crate) async fn observe(&mut self, nodes: &[Node]) -> Vec<String> {
         let mut repaired = 0;
-        let mut alerts = None;
+        let mut rules = None;
         for node in nodes.iter().filter(|node| node.is_running()) {
             let page = self.get(node, "/-/ready").await.unwrap_or_default();
             repaired += usize::from(page.lines().any(|line| line == "repaired"));
@@ -39,8 +50,8 @@ impl Observer {
             if status["version"].as_u64() > self.status["version"].as_u64() {
                 self.status = status;
             }
-            if alerts.is_none() {
-                alerts = self.get_api(node, "alerts").await;
+            if rules.is_none() {
+                rules = self.get_api(node, "rules").await;
             }
         }
 
@@ -64,11 +75,17 @@ impl Observer {
         if self.is_repaired && std::mem::take(&mut self.was_disturbed) {
             changes.push("repaired".to_owned());
         }
-        if let Some(alerts) = alerts {
-            let statements = nodes.iter().filter_map(|node| self.describe_alert(&node.name, &alerts)).collect();
-            changes.extend(self.keep_changed(statements));
-        }
+        changes.extend(self.observe_alerts(&rules.unwrap_or_default()));
         changes
+    }
+
+    /// Returns a line when the canary's writes begin or cease to fail.
+    pub(crate) fn observe_writes(&mut self, writes: &canary::Outages) -> Option<String> {
+        let have_failed = std::mem::replace(&mut self.do_writes_fail, writes.error.is_some());
+        match &writes.error {
+            Some(error) => (!have_failed).then(|| format!("writes fail: {error}")),
+            None => have_failed.then(|| "writes succeed again".to_owned()),
+        }
     }
 
     /// Whether the node is up and in no group.
@@ -78,16 +95,26 @@ impl Observer {
             && !members.any(|member| member["node"] == name)
     }
 
-    fn describe_alert(&self, node: &str, alerts: &Value) -> Option<(String, String)> {
-        let subject = format!("alert TargetDown for {node}");
-        let is_firing = |alert: &&Value| alert["labels"]["instance"] == node && alert["state"] == "firing";
-        let state = match items(&alerts["alerts"]).iter().find(is_firing) {
-            Some(alert) if alert["heldBecause"].is_string() => "is held while data may be missing",
-            Some(_) => "fires",
-            None if self.statements.contains_key(&subject) => "is resolved",
-            None => return None,
-        };
-        Some((subject.clone(), format!("{subject} {state}")))
+    fn observe_alerts(&mut self, rules: &Value) -> Vec<String> {
+        let rule = &rules["groups"][0]["rules"][0];
+        // A group that moves to another ruler is missing for a moment, and then not evaluated yet.
+        if rule["health"] != "ok" {
+            return Vec::new();
+        }
+        let firing = items(&rule["alerts"]).iter().filter(|alert| alert["state"] == "firing");
+        let firing = BTreeMap::from_iter(firing.map(|alert| (text(&alert["labels"]["instance"]).to_owned(), alert)));
+        self.alerted.extend(firing.keys().cloned());
+        let mut statements = Vec::new();
+        for node in &self.alerted {
+            let state = match firing.get(node) {
+                Some(alert) if alert["heldBecause"].is_string() => "is held while data may be missing",
+                Some(_) => "fires",
+                None => "is resolved",
+            };
+            let subject = format!("alert TargetDown for {node}");
+            statements.push((subject.clone(), format!("{subject} {state}")));
+        }
+        self.keep_changed(statements)
     }
 
     /// Takes subjects with their statements, and returns the statements that are new.
@@ -117,4 +144,42 @@ fn items(list: &Value) -> &[Value] {
 
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn observer() -> Observer {
+        let config = config::HttpClientConfig::parse("follow_redirects: false", "").unwrap();
+        Observer::new(Client::new(&config, &httpclient::EnvironmentProxy::default(), "test").unwrap())
+    }
+
+    #[tokio::test]
+    async fn only_an_evaluated_rule_resolves_an_alert() {
+        let mut observer = observer();
+        let rules = |health, alerts: Value| json!({"groups": [{"rules": [{"health": health, "alerts": alerts}]}]});
+        let firing = json!([{"state": "firing", "labels": {"instance": "a"}}]);
+        for (answer, expected) in [
+            (rules("ok", firing), "alert TargetDown for a fires"),
+            (json!({"groups": []}), ""),
+            (rules("unknown", json!([])), ""),
+            (rules("ok", json!([])), "alert TargetDown for a is resolved"),
+        ] {
+            assert_eq!(observer.observe_alerts(&answer).concat(), expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn an_outage_of_writes_is_reported_once() {
+        let mut observer = observer();
+        let mut writes = canary::Outages::default();
+        let lines = [None, Some("a"), Some("b"), None].map(|error| {
+            writes.error = error.map(str::to_owned);
+            observer.observe_writes(&writes).unwrap_or_default()
+        });
+        assert_eq!(lines, ["", "writes fail: a", "", "writes succeed again"]);
+    }
 }

@@ -57,11 +57,14 @@ pub async fn run(options: Options, stop: impl Future) -> Result<Verdict, Error> 
             None => session.prompt().await,
         }
     };
-    let result = tokio::select! {
-        // Cancel-safe because the cluster is only read afterwards.
-        result = canary.run_during(commands) => result,
-        _ = stop => Ok(()),
+    let until_stopped = async {
+        tokio::select! {
+            // Cancel-safe because the cluster is only read afterwards.
+            result = commands => result,
+            _ = stop => Ok(()),
+        }
     };
+    let result = canary.run_during(until_stopped).await;
     screen.close_prompt();
     screen.event("reading the samples once more");
     let verdict = canary.finish().await;
@@ -130,6 +133,9 @@ impl Session<'_> {
                 self.print_nodes();
                 self.screen.text(&self.canary.verdict().counts.to_string());
             }
+            [command @ ("kill" | "pause" | "wipe" | "start" | "drain"), ..] => {
+                return Err(Error::Refused(format!("name one node, as in `{command} 2`")));
+            }
             ["help"] => self.screen.text(HELP),
             _ => return Err(Error::Refused(format!("unknown command; these exist:\n{HELP}"))),
         }
@@ -139,6 +145,10 @@ impl Session<'_> {
 
     async fn drain(&mut self, index: usize) -> Result<(), Error> {
         self.watch(Duration::ZERO).await?;
+        let name = &self.nodes.all[index].name;
+        if self.observer.is_spare(name) {
+            return Err(Error::Refused(format!("{name} is a spare: drain a member of a group")));
+        }
         let no_spare = || Error::Refused("no spare is up: `add` one, and wait until it is up".to_owned());
         let spare = self.nodes.all.iter().position(|node| self.observer.is_spare(&node.name)).ok_or_else(no_spare)?;
         let done = format!("{} has replaced {}", self.nodes.all[spare].name, self.nodes.all[index].name);
@@ -160,7 +170,11 @@ impl Session<'_> {
             for change in self.observer.observe(&self.nodes.all).await {
                 self.screen.event(&change);
             }
-            self.screen.show_counts(self.canary.verdict().counts);
+            let verdict = self.canary.verdict();
+            if let Some(change) = self.observer.observe_writes(&verdict.writes) {
+                self.screen.event(&change);
+            }
+            self.screen.show_counts(verdict.counts);
             if began.elapsed() >= duration {
                 return Ok(());
             }

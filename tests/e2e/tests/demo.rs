@@ -93,6 +93,7 @@ impl Drop for Demo {
 fn the_cluster_survives_each_command_of_the_prompt() -> Result<()> {
     let mut demo = Demo::start(11, &[])?;
     demo.enter("kill 9", "there is no node \"9\"")?;
+    demo.enter("kill", "name one node")?;
     demo.enter("explode", "unknown command")?;
     demo.enter("drain 2", "no spare is up")?;
     demo.enter("kill 4\npause 1", "alert TargetDown for node-4 fires")?;
@@ -100,7 +101,8 @@ fn the_cluster_survives_each_command_of_the_prompt() -> Result<()> {
     demo.enter("start 1\nstart node-4", "s repaired")?;
     let sandbox =
         fs::read_dir(&demo.folder)?.flatten().find(|entry| entry.path().is_dir()).context("no folder")?.path();
-    demo.enter("wipe 5\nadd", "node-7 is up")?;
+    demo.enter("add", "node-7 is up")?;
+    demo.enter("wipe 5\ndrain 7", "node-7 is a spare")?;
     ensure!(sandbox.join("node-4").exists() && !sandbox.join("node-5").exists());
     demo.enter("drain 2", "node-7 has replaced node-2")?;
     demo.enter("start 5", "s repaired")?;
