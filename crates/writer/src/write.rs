@@ -276,8 +276,8 @@ impl Writer {
                 }
                 // A request waits only once.
                 let of_step = match std::mem::replace(&mut urgency, Urgency::Urgent) {
-                    Urgency::CanWait => Coalesce::Hold,
-                    Urgency::Urgent => coalesce,
+                    Urgency::CanWait if routing.owner_count > 1 => Coalesce::Hold,
+                    Urgency::CanWait | Urgency::Urgent => coalesce,
                 };
                 let delivery = Delivery::begin(&self.outgoing, &routing, step, of_step)?;
                 drop(encoding.take());

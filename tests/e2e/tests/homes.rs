@@ -106,7 +106,7 @@ fn changes_of_homes_lose_nothing_and_a_home_makes_one_block() -> Result<()> {
             written += 150.0;
             for tenant in TENANTS {
                 // Late, current and early samples.
-                for offset_ms in [-HOUR_MS, 0, 540_000] {
+                for offset_ms in [-2 * HOUR_MS, 0, 540_000] {
                     push(&cluster, tenant, now_ms() - 8 * HOUR_MS + offset_ms, 1.0)?;
                 }
                 check(&cluster, tenant, COUNT, written)?;
@@ -130,7 +130,10 @@ fn changes_of_homes_lose_nothing_and_a_home_makes_one_block() -> Result<()> {
     // The ranges are closed, then freed, and then the drain ends.
     start_hours_ago(&mut cluster, 2)?;
     for number in 1..=4 {
-        cluster.until_metric(&format!("ingester-{number}"), "prometheus_tsdb_compactions_total", 2.0)?;
+        wait::until("closed ranges", PATIENCE, || {
+            let closed = cluster.metric(&format!("ingester-{number}"), "prometheus_tsdb_compactions_total");
+            Ok(closed.ok().filter(|closed| closed[0] >= 2.0))
+        })?;
     }
     start_hours_ago(&mut cluster, 1)?;
     let logged = cluster.log("ruler-1").len();
@@ -160,14 +163,22 @@ fn changes_of_homes_lose_nothing_and_a_home_makes_one_block() -> Result<()> {
 #[test]
 fn another_group_without_a_quorum_fails_no_write_query_or_rule() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = cluster(folder.path(), 2, "a: {groups: 1, rule_files: [rules.yml]}, spread: {}")?;
+    let mut cluster =
+        cluster(folder.path(), 2, "a: {groups: 1, rule_files: [rules.yml], scrape_jobs: [own]}, spread: {}")?;
     std::fs::write(
         folder.path().join("rules.yml"),
         "groups: [{name: g, interval: 1s, rules: [{alert: A, expr: sum(m) > 0}]}]",
     )?;
     cluster.flag("ruler-1", format!("--config.file={}", cluster.config_file("ruler-1").display()));
-    cluster.start_all()?;
+    cluster.add("scraper", "z1")?;
+    let job = format!("scrape_interval: 1s, static_configs: [{{targets: ['{}']}}]", cluster.http("querier-1"));
+    cluster.config = format!("scrape_configs: [{{job_name: own, {job}}}, {{job_name: other, {job}}}]");
+    // Scrapes before the home would keep the other group in its queries.
+    for name in ["ruler-1", "ingester-1", "ingester-2", "querier-1"] {
+        cluster.launch(name)?;
+    }
     cluster.until_logged("ruler-1", &["holds no more samples of 1 tenants"])?;
+    cluster.start_all()?;
     cluster.kill(&format!("ingester-{}", 2 - groups_of(&cluster, "a")?[0]))?;
     cluster.until_logged("ruler-1", &["ingester-", "is down"])?;
     ensure!(push(&cluster, "spread", now_ms(), 1.0).is_err());
@@ -177,6 +188,7 @@ fn another_group_without_a_quorum_fails_no_write_query_or_rule() -> Result<()> {
         check(&cluster, "a", "avg(m)", value)?;
         wait::until_ok("the alert follows", PATIENCE, || check(&cluster, "a", "count(ALERTS) or vector(0)", value))?;
     }
+    wait::until_ok("scrapes go on", PATIENCE, || check(&cluster, "a", "count_over_time(up[3s])", 3.0))?;
     let too_old = push(&cluster, "a", now_ms() - 9 * HOUR_MS, 1.0).err().context("an old sample is stored")?;
     ensure!(format!("{too_old:#}").contains("older than"), "{too_old:#}");
     for path in ["/api/v1/labels?start=2100-01-01T00:00:00Z", "/api/v1/status/tsdb"] {

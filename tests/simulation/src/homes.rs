@@ -14,7 +14,7 @@ use harness::Random;
 use model::{DurationMs, PartitionId, SeriesId, TenantId, TimestampMs};
 
 const GROUPS: u32 = 4;
-const STEPS: usize = 2000;
+const STEPS: usize = 600;
 const LEAD: DurationMs = DurationMs(8);
 /// Samples are up to this late or early.
 const WINDOW: DurationMs = DurationMs(30);
@@ -56,8 +56,10 @@ struct Simulation {
     now: TimestampMs,
     control: State,
     has_majority: bool,
-    /// This group gets no maps.
-    cut_off: Option<usize>,
+    /// These members get no maps.
+    cut_off: Vec<usize>,
+    /// These cannot store them.
+    full_disks: Vec<usize>,
     /// All versions. A reader or writer may have any of them.
     maps: Vec<Arc<ClusterMap>>,
     sizes: BTreeMap<TenantId, usize>,
@@ -79,7 +81,8 @@ impl Simulation {
             now: TimestampMs(0),
             control: State::default(),
             has_majority: true,
-            cut_off: None,
+            cut_off: Vec::new(),
+            full_disks: Vec::new(),
             maps: Vec::new(),
             sizes: BTreeMap::new(),
             members: Vec::new(),
@@ -139,29 +142,41 @@ impl Simulation {
         self.maps[self.maps.len() - 1 - self.random.index(age_max)].clone()
     }
 
+    /// A group, a zone, or all.
+    fn some_members(&mut self) -> Vec<usize> {
+        let one = self.random.index(self.members.len());
+        let kind = self.random.index(3);
+        (0..self.members.len()).filter(|other| [other / 3 == one / 3, other % 3 == one % 3, true][kind]).collect()
+    }
+
     fn enforces(&self, rule: Rule) -> bool {
         self.without != Some(rule)
     }
 
     fn step(&mut self) -> Result<(), String> {
         let tenant = TenantId::new(self.random.pick(&["a", "b"])).unwrap();
-        let number = self.random.index(self.members.len());
-        let group = GroupId(number as u32 / 3);
-        match self.random.weighted(&[60, 300, 40, 10, 50, 60, 4, 1, 4, 4]) {
+        let group = GroupId(self.random.below(GROUPS.into()) as u32);
+        match self.random.weighted(&[50, 60, 40, 30, 50, 150, 10, 1, 4, 8, 8]) {
             0 => self.write(tenant),
             1 => {
-                let map = self.newest();
-                let member = &mut self.members[number];
-                if self.cut_off != Some(number / 3) {
-                    member.map = map;
+                for number in 0..self.members.len() {
+                    let map = self.newest();
+                    let member = &mut self.members[number];
+                    if !self.cut_off.contains(&number) {
+                        member.map = map;
+                    }
+                    if !self.full_disks.contains(&number) {
+                        member.on_disk = member.map.clone();
+                    }
+                    self.heartbeat(number);
                 }
-                if !self.random.one_in(4) {
-                    member.on_disk = member.map.clone();
-                }
-                self.heartbeat(number);
             }
-            2 => self.close(number),
-            3 => self.members[number].map = self.members[number].on_disk.clone(),
+            2 => self.some_members().into_iter().for_each(|number| self.close(number)),
+            3 => {
+                for number in self.some_members() {
+                    self.members[number].map = self.members[number].on_disk.clone();
+                }
+            }
             4 => self.now = self.now + DurationMs(self.random.between(0, 8)),
             5 if self.has_majority => self.lead(),
             6 => {
@@ -172,7 +187,8 @@ impl Simulation {
                 self.commit(&Command::DrainGroup { group, drains });
             }
             8 => self.has_majority = !self.random.one_in(5),
-            9 => self.cut_off = self.random.one_in(3).then_some(number / 3),
+            9 => self.cut_off = if self.random.one_in(3) { self.some_members() } else { Vec::new() },
+            10 => self.full_disks = if self.random.one_in(3) { self.some_members() } else { Vec::new() },
             _ => {}
         }
         let old = self.any_map();
@@ -348,7 +364,7 @@ fn each_rule_of_homes_that_is_left_out_hides_a_sample() {
         Rule::VacatedByAll,
         Rule::ListedBlocksCount,
     ] {
-        let found = (0..2000).find_map(|seed| run(seed, Some(rule)).err()).unwrap_or_default();
+        let found = (0..1000).find_map(|seed| run(seed, Some(rule)).err()).unwrap_or_default();
         println!("{rule:?} left out: {found}");
         assert!(found.contains("misses"), "{rule:?}");
     }

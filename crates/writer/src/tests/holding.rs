@@ -91,3 +91,12 @@ async fn a_barrier_outlives_a_write_only_if_its_replica_has_acknowledged_it() {
     };
     ReadScope::run(Reads::OfRuleGroup, rules).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_home_of_one_group_waits_for_no_request_and_no_other_group() {
+    let mut fixture = Fixture::new(2, 3, Limits::default());
+    fixture.plane.set_home(&TenantId::new("a").unwrap(), &[1]);
+    fixture.publish();
+    (0..3).for_each(|n| fixture.nodes.set(n, Mode::Stopped));
+    assert_eq!(write(&fixture, (10, "a", 200, CanWait)).await, 10);
+}
