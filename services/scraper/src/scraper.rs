@@ -288,7 +288,7 @@ impl Scraper {
             self.shared.share.lock().leave();
             info!("handing targets over to the other scrapers");
             let pools = Vec::from_iter(self.jobs.lock().await.values().map(|job| job.pool.clone()));
-            for pool in pools.iter().cloned() {
+            for pool in pools.clone() {
                 run_blocking(move || pool.lock().update_share()).await;
             }
             // The loops stay in their pools, so that a target that is removed meanwhile is not reported as down.
