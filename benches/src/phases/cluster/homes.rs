@@ -87,10 +87,7 @@ fn start(processes: &mut Processes, groups: usize) -> Result<()> {
             Ok(())
         })?;
     }
-    let closed_ms = scale::write_day(processes, &tenants(), INSTANCES, 1)?;
-    wait::until("all groups have closed the ranges", PATIENCE, || {
-        Ok((status(processes, "querier-1")?["bucket"]["completeBefore"].as_i64() >= Some(closed_ms)).then_some(()))
-    })
+    scale::write_day(processes, &tenants(), INSTANCES, 1)
 }
 
 /// One tenant after the other opens a dashboard.
@@ -105,6 +102,7 @@ fn ask_panels(processes: &Processes, range_ms: i64) -> Result<f64> {
     Ok((SENDERS * PANELS_AT_ONCE * INSTANCES) as f64)
 }
 
+/// Called after the measurements, so that all groups have had the time to close their ranges.
 fn most_blocks(processes: &Processes) -> Result<usize> {
     let mut blocks = BTreeMap::<(String, i64), usize>::new();
     for entry in std::fs::read_dir(processes.cluster.bucket())? {

@@ -99,8 +99,8 @@ pub(super) fn client_of(address: &str, tenant: &str) -> Client {
     Client::new(address, PATIENCE).with_header("X-Scope-OrgID", tenant)
 }
 
-/// Writes the day that panels and rules read, for tenants in so many groups each. Returns the end of its closed ranges.
-pub(super) fn write_day(processes: &Processes, tenants: &[String], instances: usize, groups: usize) -> Result<i64> {
+/// Writes the day that panels and rules read, for tenants in so many groups each.
+pub(super) fn write_day(processes: &Processes, tenants: &[String], instances: usize, groups: usize) -> Result<()> {
     let mut history = series(0..instances * SERIES_PER_INSTANCE);
     let end_ms = now_ms();
     let old = (end_ms - DAY_MS..end_ms - HOUR_MS).step_by(OLD_STEP_MS as usize);
@@ -121,8 +121,7 @@ pub(super) fn write_day(processes: &Processes, tenants: &[String], instances: us
         Ok((total(processes, "store", "narthex_store_blocks")? >= blocks).then_some(()))
     })?;
     // The other members look for the manifests now.
-    processes.cluster.running_as("ingester").try_for_each(|(_, ingester)| ingester.signal(Signal::Hup))?;
-    Ok((end_ms - CLOSED_AFTER_MS) / RANGE_MS * RANGE_MS)
+    processes.cluster.running_as("ingester").try_for_each(|(_, ingester)| ingester.signal(Signal::Hup))
 }
 
 pub(super) fn idle_cost(processes: &Processes) -> Result<Cost> {
