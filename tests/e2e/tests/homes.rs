@@ -23,8 +23,10 @@ fn set_tenants(folder: &Path, tenants: &str) -> Result<String> {
 }
 
 fn cluster(folder: &Path, groups: usize, tenants: &str) -> Result<Cluster> {
-    let mut cluster = Cluster::of_factor(folder, 1)?;
-    for _ in 1..groups {
+    let mut cluster = Cluster::new(folder, 1)?;
+    cluster.flag("ruler-1", "--cluster.replication-factor=1".to_owned());
+    cluster.add("querier", "z1")?;
+    for _ in 0..groups {
         cluster.add("ingester", "z1")?;
     }
     cluster.flag("ruler-1", format!("--cluster.bootstrap-ingesters={groups}"));
