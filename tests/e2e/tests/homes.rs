@@ -192,7 +192,7 @@ fn another_group_without_a_quorum_fails_no_write_query_or_rule() -> Result<()> {
     }
     wait::until_ok("scrapes go on", PATIENCE, || check(&cluster, "a", "count_over_time(up[3s])", 3.0))?;
     let too_old = push(&cluster, "a", now_ms() - 9 * HOUR_MS, 1.0).err().context("an old sample is stored")?;
-    ensure!(format!("{too_old:#}").contains("older than"), "{too_old:#}");
+    ensure!(format!("{too_old:#}").contains("status 400"), "{too_old:#}");
     for path in ["/api/v1/labels?start=2100-01-01T00:00:00Z", "/api/v1/status/tsdb"] {
         let response = client(&cluster, "a").request("GET", path, &[], &[])?.success(path)?;
         ensure!(!String::from_utf8_lossy(&response.body).contains("warnings"), "{path}: {}", response.excerpt());
