@@ -138,6 +138,13 @@ impl SymbolsBuilder {
         SymbolsBuilder::default()
     }
 
+    /// A text that grows leaves copies behind, which the allocator keeps for seconds.
+    pub fn with_text_capacity(bytes: usize) -> SymbolsBuilder {
+        let mut builder = SymbolsBuilder::default();
+        builder.0.texts.text.reserve_exact(bytes);
+        builder
+    }
+
     /// Adds a string if it is new.
     pub fn add(&mut self, text: &str) -> Result<(), WriteError> {
         if self.0.number(text).is_some() { Ok(()) } else { self.0.insert_new(text) }

@@ -14,14 +14,9 @@ pub(crate) fn sorted_by_labels(
     range: TimeRange,
 ) -> Vec<(u32, SelectedSeries)> {
     // A list that grows is copied, while unused capacity takes no memory.
-    let mut text_bytes = 0;
-    let mut label_count = 0;
-    for index in tenant.walk() {
-        text_bytes += index.postings().symbols().all_bytes().len();
-        label_count += index.postings().series_symbols().len();
-    }
+    let label_count = tenant.walk().map(|index| index.postings().series_symbols().len()).sum();
     // Each partition has its own symbols. These are common to all.
-    let mut common = Symbols::with_text_capacity(text_bytes);
+    let mut common = Symbols::with_text_capacity(tenant.symbol_bytes());
     let mut keys = Vec::with_capacity(label_count);
     let mut ends = Vec::with_capacity(series.len());
     // The place in `series` of each key.

@@ -473,6 +473,11 @@ impl Selection {
         self.series.len()
     }
 
+    /// Maximum length of the distinct labels of the series.
+    pub fn symbol_bytes(&self) -> usize {
+        self.tenant.as_ref().map_or(0, |tenant| tenant.symbol_bytes())
+    }
+
     /// About how many sealed chunks must be read, which may require disk access.
     pub fn sealed_chunks(&self) -> usize {
         let Some(tenant) = self.tenant.as_ref().filter(|_| self.samples != WantedSamples::None) else { return 0 };

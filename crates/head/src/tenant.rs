@@ -202,6 +202,11 @@ impl Tenant {
         shared.into_iter().chain((0..own).map(|partition| self.lock(partition)))
     }
 
+    /// The length of the distinct labels of each index, summed.
+    pub(crate) fn symbol_bytes(&self) -> usize {
+        self.walk().map(|index| index.postings().symbols().all_bytes().len()).sum()
+    }
+
     pub(crate) fn is_split(&self) -> bool {
         self.split.get().is_some()
     }

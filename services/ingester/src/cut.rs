@@ -98,7 +98,7 @@ impl Cut<'_> {
     ) -> Result<CutOutcome, CutError> {
         // Sorting copies the text of the labels, so it ends before the symbols copy it.
         let sorted = self.select(WantedSamples::All, Order::Labels)?;
-        let mut symbols = SymbolsBuilder::default();
+        let mut symbols = SymbolsBuilder::with_text_capacity(sorted.symbol_bytes());
         let mut known = Vec::with_capacity(sorted.series_count());
         for_each_series(self.select(WantedSamples::None, Order::Any)?, |s| {
             if deleted.ranges(&s.labels).iter().any(|all| all.mint <= self.range.mint && self.range.maxt <= all.maxt) {
