@@ -96,7 +96,7 @@ check('shows an operator the homes of tenants', async (page, { trusting: { url }
   await page.route('**/api/v1/status/cluster', (route) => route.fulfill({ json }));
   await page.goto(`${url}status`);
   await part(page, 'Limits').click();
-  await row(page, /team-a .*group 3, 75.*% full/).waitFor();
+  await row(page, /team-a .*group 3 \(75.*% full/).waitFor();
   await row(page, /team-b .*all groups/).waitFor();
   await area(page, 'Cluster').click();
   await row(page, /team-a 3 moving to groups 3, 5 75/).waitFor();

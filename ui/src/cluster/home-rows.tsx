@@ -23,10 +23,10 @@ export function HomeRows({ homes }: { homes: Home[] }) {
   );
 }
 
-/** Such as "group 3, 42 % full". */
+/** Such as "group 3 (42 % full)". */
 export function describeHome(home?: Home): string {
   if (!home?.groups.length) return 'all groups';
-  return nameGroups(home.groups) + (home.share == null ? '' : `, ${formatPercent(home.share)} full`);
+  return nameGroups(home.groups) + (home.share == null ? '' : ` (${formatPercent(home.share)} full)`);
 }
 
 function describeChange({ nextGroups, formerGroups }: Home): string {

@@ -57,7 +57,7 @@ export function ReplicaGroupRows({ status, members }: ReplicaGroupRowsProps) {
   ];
   const share: Column<ReplicaGroup> = {
     id: 'share',
-    head: 'share of series',
+    head: status.homes?.length ? 'partitions' : 'share of series',
     width: '100px',
     alignRight: true,
     cell: (group) => (group.drain ? '' : formatPercent(group.partitions / partitions)),
