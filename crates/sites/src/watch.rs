@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::StreamExt;
-use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use health::Problem;
 use model::{Clock, DurationMs, METRIC_NAME, Matcher, TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
@@ -177,7 +177,8 @@ impl Sites {
             .filter(|tenant| is_due(tenant))
             .partition(|tenant| self.watch(tenant).last.lock().is_small());
         for together in small.chunks(SMALL_TENANTS_MAX).chain(large.chunks(1)) {
-            join_all(together.iter().map(|tenant| self.refresh(tenant, Freshness::Usual))).await;
+            let readings = together.iter().map(|tenant| self.refresh(tenant, Freshness::Usual));
+            FuturesUnordered::from_iter(readings).collect::<()>().await;
         }
         let mut problems = Vec::new();
         let mut values = HashMap::new();
