@@ -20,6 +20,7 @@ mod outgoing;
 mod refusals;
 mod rejections;
 mod routing;
+mod shedding;
 mod split;
 #[doc(hidden)]
 pub mod testing;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use batch::Batch;
 use cluster::{
-    Address, ClusterId, ClusterMap, Command, Feature, GroupId, HomeStep, Incarnation, NodeId, Outcome,
+    Address, ClusterId, ClusterMap, Command, Feature, GroupId, HomeStep, Incarnation, NodeId, NodeState, Outcome,
     Replica as ReplicaId, Role, Roles, State, Zone,
 };
 use futures::stream::FuturesOrdered;
@@ -75,6 +75,11 @@ impl ControlPlaneModel {
         for step in [announce, HomeStep::Begin(TimestampMs(0)), HomeStep::Settle] {
             self.decide(&Command::ChangeHomes { seen: self.state.map().homes().version(), step });
         }
+    }
+
+    pub fn mark_down(&mut self, number: u32) {
+        let node = NodeId::new(&format!("n{number}")).expect("a name");
+        self.decide(&Command::SetNodeState { node, incarnation: Incarnation(1), state: NodeState::Down });
     }
 
     /// Adds an ingester.

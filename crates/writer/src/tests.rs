@@ -5,6 +5,7 @@ mod faults;
 mod groups;
 mod holding;
 mod moves;
+mod shedding;
 mod support;
 
 use std::collections::BTreeMap;

@@ -27,6 +27,7 @@ use crate::known::WhenFull;
 use crate::outgoing::{Coalesce, LimitedSeries, Outgoing, Shortage, Stats};
 use crate::rejections::{Origin, RejectionReports};
 use crate::routing::Routing;
+use crate::shedding::Shedding;
 
 /// How often a request is encoded: again after a replica asked for series that the source no longer has, after
 /// partitions have moved, and once after a combined batch failed.
@@ -130,6 +131,7 @@ pub struct Writer {
     window_ms: AtomicI64,
     settled: Option<Clock>,
     backlog: Backlog,
+    shedding: Shedding,
     rejections: RejectionReports,
     buffers: Mutex<Vec<Buffers>>,
     clock: AbortHandle,
@@ -148,6 +150,7 @@ impl Writer {
     pub fn new(id: u64, map: watch::Receiver<Arc<ClusterMap>>, members: Arc<dyn Members>, limits: Limits) -> Writer {
         limits.validate();
         let backlog = Backlog::new(map.clone(), members.clone());
+        let shedding = Shedding::new(map.clone());
         let outgoing = Arc::new(Outgoing::new(id, members, limits.clone(), Handle::current()));
         let mut map = map;
         let first = map.borrow_and_update().clone();
@@ -160,6 +163,7 @@ impl Writer {
             window_ms,
             settled: None,
             backlog,
+            shedding,
             rejections: RejectionReports::default(),
             limits,
             buffers: Mutex::default(),
@@ -236,7 +240,12 @@ impl Writer {
         now: TimestampMs,
     ) -> Result<AppendOutcome, AppendError> {
         self.backlog.confirm(now).await;
-        let outcome = self.write_admitted(urgency, tenant, source, self.admission(now)).await?;
+        let outcome = tokio::select! {
+            // Cancel-safe because a dropped delivery abandons its request, and the sender retries.
+            biased;
+            refusal = self.shedding.refusal(tenant), if sender.is_some() => return Err(refusal),
+            outcome = self.write_admitted(urgency, tenant, source, self.admission(now)) => outcome?,
+        };
         self.rejections.report(&outcome.rejections, &Origin { tenant, source, sender }, now);
         Ok(outcome)
     }

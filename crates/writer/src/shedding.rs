@@ -1,0 +1,56 @@
+//! Limits the requests that wait for a group without a quorum. They keep a distributor's threads and memory, which
+//! tenants with a home in other groups need.
+
+use std::sync::Arc;
+
+use cluster::{ClusterMap, Group, GroupId, is_up};
+use model::TenantId;
+use replication::acks_needed;
+use storage::AppendError;
+use tokio::sync::{Semaphore, watch};
+
+/// Not zero, because the group may answer although the map shows it as down.
+const WAITING_MAX: usize = 8;
+
+pub(crate) struct Shedding {
+    map: watch::Receiver<Arc<ClusterMap>>,
+    waiting: Semaphore,
+}
+
+impl Shedding {
+    pub(crate) fn new(map: watch::Receiver<Arc<ClusterMap>>) -> Shedding {
+        Shedding { map, waiting: Semaphore::new(WAITING_MAX) }
+    }
+
+    /// Resolves only if a request of the tenant must fail now.
+    pub(crate) async fn refusal(&self, tenant: &TenantId) -> AppendError {
+        let group = self.wait_for_failed_group(tenant).await;
+        let Ok(_permit) = self.waiting.try_acquire() else {
+            return AppendError::Unavailable(format!("not enough replicas of group {group} are up"));
+        };
+        std::future::pending().await
+    }
+
+    async fn wait_for_failed_group(&self, tenant: &TenantId) -> GroupId {
+        let mut map = self.map.clone();
+        loop {
+            let failed = failed_group(&map.borrow_and_update(), tenant);
+            if let Some(group) = failed {
+                return group;
+            }
+            if map.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+        }
+    }
+}
+
+/// A group without a quorum that gets current samples of the tenant. `None` in a cluster without homes.
+fn failed_group(map: &ClusterMap, tenant: &TenantId) -> Option<GroupId> {
+    map.homes().iter().next()?;
+    let lacks_quorum = |group: &&Group| {
+        group.newest().members.iter().filter(|member| is_up(map, &member.replica)).count() < acks_needed(group)
+    };
+    let own = map.groups().iter().filter(|group| map.homes().writes_to(tenant, group.id()));
+    own.filter(lacks_quorum).map(Group::id).find(|group| map.owners().any(|owner| owner == *group))
+}
