@@ -31,7 +31,7 @@ impl Shedding {
         std::future::pending().await
     }
 
-    async fn wait_for_failed_group(&self, tenant: &TenantId) -> GroupId {
+    pub(crate) async fn wait_for_failed_group(&self, tenant: &TenantId) -> GroupId {
         let mut map = self.map.clone();
         loop {
             let failed = failed_group(&map.borrow_and_update(), tenant);

@@ -214,6 +214,11 @@ impl Writer {
         self.outgoing.shortage()
     }
 
+    /// Resolves when the map shows a group of the tenant without a quorum. Never resolves in a cluster without homes.
+    pub async fn wait_for_failed_group(&self, tenant: &TenantId) {
+        self.shedding.wait_for_failed_group(tenant).await;
+    }
+
     pub fn stats(&self) -> Stats {
         self.outgoing.stats()
     }

@@ -66,6 +66,22 @@ impl Room {
     }
 }
 
+/// Holds a turn until the write ends or its group fails. The write then waits for a whole interval, and tenants with a
+/// home in other groups need the turn.
+pub(crate) async fn hold_turn<T>(
+    turn: Option<FairReservation>,
+    write: impl Future<Output = T>,
+    group_failure: impl Future<Output = ()>,
+) -> T {
+    let mut write = std::pin::pin!(write);
+    tokio::select! {
+        // Cancel-safe because the write continues below.
+        written = &mut write => return written,
+        () = group_failure, if turn.is_some() => drop(turn),
+    }
+    write.await
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -79,6 +95,16 @@ mod tests {
     /// Of a process with 100 MiB, and so 3.125 MiB for bodies.
     fn room(measure: fn() -> usize) -> Room {
         Room::new(&Memory::measured_by(MemoryPlan::new(Some(100 << 20), Role::All), measure))
+    }
+
+    #[tokio::test]
+    async fn a_write_gives_its_turn_up_when_its_group_fails() {
+        let room = room(|| 0);
+        let admit = async |wait: Duration| room.admit(2 * MIB, &mut { 2 * MIB }, Instant::now() + wait).await;
+        let turn = admit(Duration::ZERO).await.unwrap();
+        assert!(hold_turn(turn, admit(Duration::from_millis(10)), std::future::pending()).await.is_err());
+        let turn = admit(Duration::ZERO).await.unwrap();
+        assert!(hold_turn(turn, admit(Duration::from_secs(60)), std::future::ready(())).await.is_ok());
     }
 
     #[test]

@@ -27,7 +27,7 @@ use crate::owners::JobOwners;
 use crate::refusals;
 use crate::remote_targets::RemoteTargets;
 use crate::report::{Report, ReportSeries};
-use crate::room::Room;
+use crate::room::{Room, hold_turn};
 use crate::sample_rules::SampleRules;
 use crate::schedule::Schedule;
 use crate::scrape_error::{ForcedError, ScrapeError};
@@ -299,8 +299,8 @@ impl ScrapeLoop {
         // Only definitions take much memory while they are written.
         let turn = turn.filter(|_| scrape.may_define_many());
         let deadline = (started + self.schedule.interval().to_std()).max(Instant::now() + WRITE_TIME_MIN);
-        let written = coalesce::write_coalesced(&self.shared, scrape.clone(), self.schedule.interval(), deadline).await;
-        drop(turn);
+        let write = coalesce::write_coalesced(&self.shared, scrape.clone(), self.schedule.interval(), deadline);
+        let written = hold_turn(turn, write, self.shared.writer.wait_for_failed_group(&self.tenant)).await;
         if written.is_none() {
             self.memory.lock().families.forget_written();
         }
