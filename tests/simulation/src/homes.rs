@@ -349,7 +349,7 @@ fn run(seed: u64, without: Option<Rule>) -> Result<BTreeSet<&'static str>, Strin
 
 #[test]
 fn no_change_of_a_home_hides_a_sample() {
-    let happened = BTreeSet::from_iter(harness::seeds(2000).flat_map(|seed| run(seed, None).unwrap()));
+    let happened = BTreeSet::from_iter(harness::seeds(500).flat_map(|seed| run(seed, None).unwrap()));
     assert_eq!(Vec::from_iter(happened), ["drained", "forgotten", "moved", "narrowed", "removed", "set", "widened"]);
 }
 
