@@ -134,12 +134,18 @@ impl Shared {
     /// Waits until the log has a record after `position`, or for `timeout`.
     pub(crate) async fn until_appended(&self, position: Position, timeout: Duration) {
         let appended = self.lock().appended.clone();
-        // Created before the check, so that no append in between is missed.
-        let next_append = appended.notified();
-        if self.lock().core.appended_position() == position {
-            // Cancel-safe because it only waits.
-            tokio::time::timeout(timeout, next_append).await.ok();
-        }
+        let wait = async {
+            loop {
+                // Created before the check, so that no append in between is missed.
+                let next_append = appended.notified();
+                if self.lock().core.appended_position() > position {
+                    return;
+                }
+                next_append.await;
+            }
+        };
+        // Cancel-safe because it only waits.
+        tokio::time::timeout(timeout, wait).await.ok();
     }
 
     /// The age of the oldest work of the two threads.

@@ -1,8 +1,8 @@
-//! Copies batches that this replica missed from its peers (*Pull*), about once a second from each.
+//! Copies batches that this replica missed from its peers (*Pull*), every one to three seconds from each.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -32,8 +32,11 @@ use crate::ingester::log_failed;
 /// A replica that has not pulled a peer's log for this long is behind.
 const PULL_AGE_MAX: DurationMs = DurationMs::secs(10);
 
-/// While nothing is logged and no pull fails, the pause between pulls is this many times as long.
-const IDLE_FACTOR: u32 = 3;
+/// While little is logged and no pull fails, the pause between pulls is this many times as long.
+const QUIET_FACTOR: u32 = 3;
+
+/// More records since the last pulls end the longer pause. For fewer, the pulls would cost as much as the writes.
+const QUIET_RECORDS_MAX: Position = 16;
 
 /// How often a pull is started while a task waits for it.
 const AWAITED_INTERVAL: Duration = Duration::from_millis(20);
@@ -126,6 +129,8 @@ pub(crate) struct Pulls {
     /// Of lists and vouchers. Lists keep it current without queries. No other lock is taken while it is held.
     pub(crate) latencies: Mutex<Latencies>,
     pub(crate) vouching: Rounds<Entry, TimeRange, Vouchers>,
+    /// Whether a pull has found missing records since the last pause.
+    has_missed: AtomicBool,
     /// Starts the next pulls early.
     soon: Notify,
     /// Ends the pause that pulls make after a list.
@@ -298,10 +303,13 @@ impl Ingester {
     }
 
     /// Waits for the next pulls. `position` is the end of the log before the last ones.
-    async fn pause_pulls(&self, interval: Duration, position: Position) {
+    pub(crate) async fn pause_pulls(&self, interval: Duration, position: Position) {
         tokio::time::sleep(interval).await;
-        if self.peers().values().all(|peer| peer.is_held(self.now())) {
-            self.shared.until_appended(position, interval * (IDLE_FACTOR - 1)).await;
+        let has_missed = self.pulls.has_missed.swap(false, Ordering::Relaxed);
+        if !has_missed && self.peers().values().all(|peer| peer.is_held(self.now())) {
+            // `remote_write` holds each sample back until a pull has shown that no older one is missing.
+            let records = if self.held_from().is_some() { 0 } else { QUIET_RECORDS_MAX };
+            self.shared.until_appended(position + records, interval * (QUIET_FACTOR - 1)).await;
         }
     }
 
@@ -353,7 +361,7 @@ impl Ingester {
     }
 
     /// Pulls until the peer has no more records, a call fails, or the maximum number of rounds is reached.
-    async fn pull_from(self: &Arc<Ingester>, members: &dyn Members, peer: &ReplicaId, limits: PullLimits) {
+    pub(crate) async fn pull_from(self: &Arc<Ingester>, members: &dyn Members, peer: &ReplicaId, limits: PullLimits) {
         let began = Instant::now();
         let mut result = Ok(true);
         for round in 0..limits.rounds_max {
@@ -417,6 +425,7 @@ impl Ingester {
         }
         let mut step = self.step(|puller, core| puller.listed(core, peer, id, reply));
         while let Some((id, request)) = step {
+            self.pulls.has_missed.store(true, Ordering::Relaxed);
             step =
                 self.fetch_missing(&member, peer, id, request, limits).await.inspect_err(|_| self.failed(peer, id))?;
         }

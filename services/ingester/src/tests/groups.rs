@@ -456,6 +456,30 @@ async fn an_idle_member_pulls_every_three_seconds_and_every_second_from_a_peer_t
     assert_eq!(lists_in(30).await, 2 * 30);
 }
 
+#[tokio::test]
+async fn a_few_writes_cause_no_more_pulls_unless_one_was_missed_or_is_to_be_sent() {
+    let mut group = TestGroup::new();
+    let node = group.node(0);
+    let mut pause_after = async |writes, to: &[usize]| {
+        let position = node.shared.lock().core.appended_position();
+        for n in 0..writes {
+            assert!(group.write(to, &[(n, NOW, 1.0)]).await);
+        }
+        group.pull_once(0).await;
+        tokio::time::pause();
+        let began = tokio::time::Instant::now();
+        node.pause_pulls(Duration::from_secs(1), position).await;
+        let seconds = began.elapsed().as_secs();
+        tokio::time::resume();
+        seconds
+    };
+    assert_eq!(pause_after(20, &[0, 1, 2]).await, 1);
+    assert_eq!(pause_after(1, &[1, 2]).await, 1);
+    assert_eq!(pause_after(3, &[0, 1, 2]).await, 3);
+    node.hold_log("remote write", Some(1));
+    assert_eq!(pause_after(1, &[0, 1, 2]).await, 1);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn members_notice_a_peer_whose_disk_is_full() {
     let mut group = TestGroup::new();

@@ -227,6 +227,14 @@ impl TestGroup {
         self.stops.insert(n, stop);
     }
 
+    pub(super) async fn pull_once(&self, n: usize) {
+        let members = MembersFrom { network: self.network.clone(), from: n };
+        let node = self.node(n);
+        for peer in node.peers().keys() {
+            node.pull_from(&members, peer, PullLimits { delay: Duration::ZERO, ..PullLimits::default() }).await;
+        }
+    }
+
     /// Starts to fill a node, which reports to `control`.
     pub(super) fn fill(&mut self, n: usize, control: &Arc<Mutex<ControlPlaneModel>>) {
         let (stop, stopped) = watch::channel(false);
