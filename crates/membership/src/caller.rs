@@ -1,6 +1,6 @@
 //! Calls to the control plane. Only the ruler that leads can answer them. The caller finds it by asking any ruler.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use proto::v1::control_plane_client::ControlPlaneClient;
 use proto::{Channel, Dialer, LEADER_HEADER, SMALL_BYTES_MAX};
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tonic::{Code, Status};
 
 /// Time for one ruler to answer, if the call does not set less. Admitting a voter takes longest.
@@ -19,6 +20,9 @@ pub const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Limit of rulers asked in one call, including those that only name the leader.
 const ATTEMPTS_MAX: usize = 16;
+
+/// How long the search for a leader reuses a connection. Behind a load balancer, a new one may reach another ruler.
+const REUSE_TIME: Duration = Duration::from_secs(10);
 
 /// Why a call failed.
 #[derive(Debug, thiserror::Error)]
@@ -56,6 +60,9 @@ pub struct Caller {
     map: watch::Receiver<Arc<ClusterMap>>,
     /// The ruler that answered last. The lock guards a copy, and is never held over an await.
     leader: Arc<Mutex<Option<(String, Channel)>>>,
+    /// Connections of the search for a leader, and when each was opened. Without them, all nodes would make TLS handshakes
+    /// with all rulers each second of an election. The lock is never held over an await.
+    candidates: Arc<Mutex<BTreeMap<String, (Channel, Instant)>>>,
     /// Rulers that did not answer in time when they were last asked. A process that hangs can only be found this way.
     /// The lock is never held over an await.
     unresponsive: Arc<Mutex<BTreeSet<String>>>,
@@ -64,7 +71,14 @@ pub struct Caller {
 impl Caller {
     /// Finds rulers at these addresses, and in the map once there is one.
     pub fn new(dialer: Dialer, control_plane: &[String], map: watch::Receiver<Arc<ClusterMap>>) -> Caller {
-        Caller { dialer, configured: control_plane.into(), map, leader: Arc::default(), unresponsive: Arc::default() }
+        Caller {
+            dialer,
+            configured: control_plane.into(),
+            map,
+            leader: Arc::default(),
+            candidates: Arc::default(),
+            unresponsive: Arc::default(),
+        }
     }
 
     /// Makes a call until the leader answers. Asks each ruler once, including those that others name as the leader.
@@ -107,6 +121,7 @@ impl Caller {
             // Cancel-safe because a ruler that does not answer may have processed the request, as when a reply is lost.
             let Ok(reply) = tokio::time::timeout(timeout, &mut request).await else {
                 self.leader.lock().take_if(|(known, _)| *known == address);
+                self.candidates.lock().remove(&address);
                 if timed_out.is_empty() && slow_leader == SlowLeader::KeepOpen {
                     queue.push_back(address.clone());
                     kept_open = Some((address.clone(), channel, request));
@@ -120,6 +135,7 @@ impl Caller {
             match reply {
                 Ok(reply) => {
                     *self.leader.lock() = Some((address, channel));
+                    self.candidates.lock().clear();
                     return Ok(reply.into_inner());
                 }
                 Err(status) if is_refusal(&status) => return Err(CallError::Refused(status)),
@@ -179,7 +195,14 @@ impl Caller {
         {
             return Ok(channel.clone());
         }
-        self.dialer.dial(address, CALL_TIMEOUT)
+        let mut candidates = self.candidates.lock();
+        candidates.retain(|_, (_, opened)| opened.elapsed() < REUSE_TIME);
+        if let Some((channel, _)) = candidates.get(address) {
+            return Ok(channel.clone());
+        }
+        let channel = self.dialer.dial(address, CALL_TIMEOUT)?;
+        candidates.insert(address.to_owned(), (channel.clone(), Instant::now()));
+        Ok(channel)
     }
 }
 
@@ -210,6 +233,11 @@ fn is_refusal(status: &Status) -> bool {
 #[cfg(test)]
 mod tests {
     use std::convert::Infallible;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use futures::StreamExt;
+    use tonic::service::Routes;
+    use tonic::transport::server::{Server, TcpIncoming};
 
     use super::*;
 
@@ -282,6 +310,32 @@ mod tests {
                 }
             });
             assert_eq!(answer.await.is_ok(), is_answered, "{seconds} s");
+        }
+    }
+
+    #[tokio::test]
+    async fn the_search_for_a_leader_reuses_its_connections_for_a_while() {
+        let incoming = TcpIncoming::bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let (_, map) = watch::channel(Arc::default());
+        let caller = Caller::new(Dialer::default(), &[incoming.local_addr().unwrap().to_string()], map);
+        let accepted = AtomicUsize::new(0);
+        let incoming = incoming.inspect(|_| _ = accepted.fetch_add(1, Ordering::Relaxed));
+        let search = async {
+            for connections in 1..=2 {
+                for _ in 0..5 {
+                    let status = caller
+                        .call(|mut client| async move { client.status(proto::v1::StatusRequest::default()).await });
+                    assert!(matches!(status.await, Err(CallError::Unavailable(_))));
+                }
+                assert_eq!(accepted.load(Ordering::Relaxed), connections);
+                tokio::time::pause();
+                tokio::time::advance(REUSE_TIME).await;
+                tokio::time::resume();
+            }
+        };
+        tokio::select! {
+            () = search => {}
+            ended = Server::builder().add_routes(Routes::default()).serve_with_incoming(incoming) => panic!("{ended:?}"),
         }
     }
 
