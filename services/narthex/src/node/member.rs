@@ -358,17 +358,25 @@ fn join(node: &mut Node, host: &mut Host, setup: &Setup) -> Presence {
     presence
 }
 
-/// Resolves with the latest reason when the cluster has refused the node for [`REFUSAL_TIMEOUT`].
+/// Resolves with the latest reason when the cluster has refused the node again and again for [`REFUSAL_TIMEOUT`]. After
+/// an outage of the rulers that time begins anew, because a new leader renews the lease of the node's predecessor.
 async fn permanent_refusal(mut join_state: watch::Receiver<JoinState>) -> String {
+    let mut since = None;
     loop {
-        if join_state.wait_for(|join_state| matches!(join_state, JoinState::Refused(_))).await.is_err() {
+        let Ok(changed) = tokio::time::timeout(REFUSAL_TIMEOUT / 2, join_state.changed()).await else {
+            since = None;
+            continue;
+        };
+        if changed.is_err() {
             // The node has stopped sending heartbeats.
             return std::future::pending().await;
         }
-        let other = join_state.wait_for(|join_state| !matches!(join_state, JoinState::Refused(_)));
-        let has_lasted = tokio::time::timeout(REFUSAL_TIMEOUT, other).await.is_err();
-        if has_lasted && let JoinState::Refused(reason) = &*join_state.borrow() {
-            return reason.clone();
+        let JoinState::Refused(reason) = join_state.borrow_and_update().clone() else {
+            since = None;
+            continue;
+        };
+        if since.get_or_insert_with(tokio::time::Instant::now).elapsed() >= REFUSAL_TIMEOUT {
+            return reason;
         }
     }
 }

@@ -314,14 +314,18 @@ async fn a_node_that_the_cluster_refuses_permanently_ends_with_the_reason() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refused_node_ends_with_the_latest_reason() {
-    let (publish, join_state) = watch::channel(JoinState::Refused("first".into()));
-    let refuse_again = async {
-        tokio::time::sleep(REFUSAL_TIMEOUT / 2).await;
-        publish.send_replace(JoinState::Refused("latest".into()));
+async fn a_node_ends_only_if_the_rulers_repeat_their_refusal() {
+    let (publish, join_state) = watch::channel(JoinState::Joining);
+    let refuse = async {
+        publish.send_replace(JoinState::Refused("before an outage".into()));
+        tokio::time::sleep(2 * REFUSAL_TIMEOUT).await;
+        for second in 0..30 {
+            publish.send_replace(JoinState::Refused(format!("second {second}")));
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
     };
-    let (reason, ()) = tokio::join!(permanent_refusal(join_state), refuse_again);
-    assert_eq!(reason, "latest");
+    let (reason, ()) = tokio::join!(permanent_refusal(join_state), refuse);
+    assert_eq!(reason, "second 20");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 6)]
