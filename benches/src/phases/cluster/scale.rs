@@ -31,7 +31,8 @@ pub(super) const RANGE_MS: i64 = 2 * HOUR_MS;
 const CLOSED_AFTER_MS: i64 = 3 * HOUR_MS + 300_000;
 const PANEL_STEPS: i64 = 240;
 /// How long idling, writes and rules are measured.
-const DURATION: Duration = Duration::from_secs(10);
+/// A multiple of the periods of heartbeats, pulls and probes. Otherwise the idle calls that are subtracted are off by a round.
+const DURATION: Duration = Duration::from_secs(30);
 
 /// Does some work, and returns the number of its units.
 pub(super) type Work = fn(&Processes) -> Result<f64>;
@@ -142,6 +143,7 @@ pub(super) fn cost_of(processes: &Processes, idle: Cost, work: Work) -> Result<C
     let cpu_ms = (processes.cpu()? - cpu_before) * 1e3 - idle.cpu_ms * began.elapsed().as_secs_f64();
     let idle_calls = idle.calls * counted_from.elapsed().as_secs_f64();
     let calls = total(processes, "", "narthex_grpc_calls_total")? - calls_before - idle_calls;
+    ensure!(calls > 0.0, "the work made fewer calls than the idle cluster; measure again on a quiet machine");
     Ok(Cost { cpu_ms: cpu_ms / units, calls: calls / units })
 }
 
