@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# `make test-k8s`: starts a Kubernetes with three nodes (tools/k8s.sh) and installs both overlays of deploy/k8s in turn. Writes
+# `make test-k8s`: starts a Kubernetes with three nodes (tools/k8s.sh) and installs the chart and both overlays of deploy/k8s in turn. Writes
 # to the cluster while pods are deleted, a node loses power, an ingester loses its volume, everything is restarted, and the
 # cluster goes out, in and out again. Checks with the ledger that nothing acknowledged was lost. Needs root, and micromamba for Kubernetes'
 # programs. What it downloads stays in K8S_DIR for the next run.
@@ -46,6 +46,12 @@ k8s kubectl apply -f tools/k8s-definitions.yaml >/dev/null
 k8s kubectl wait --for=condition=Established customresourcedefinitions --all >/dev/null
 k8s kubectl apply -f tools/k8s-objects.yaml >/dev/null
 say "image and monitoring objects"
+
+k8s run helm install narthex deploy/helm --namespace=narthex --create-namespace --wait \
+  --set=image=registry.example.com/narthex:test,canary.enabled=true >/dev/null
+until_ok "the canary of the chart finds its samples" holds 'narthex_canary_found_samples > 0 and narthex_canary_lost_samples_total == 0'
+k8s run helm uninstall narthex --namespace=narthex >/dev/null
+k delete namespace narthex >/dev/null
 
 k apply -k "$work/k8s/single" >/dev/null
 rolled_out statefulset/narthex
