@@ -335,7 +335,7 @@ pub struct VectorSelector {
     /// All matchers including that of the name. As Prometheus: those in braces come first, then the name.
     pub matchers: Vec<Matcher>,
     /// For values that are not UTF-8, the index into `matchers` and the exact bytes, for the printer. The matcher
-    /// itself contains U+FFFD instead.
+    /// itself contains U+FFFD instead. Sorted by index.
     pub inexact: Vec<(usize, Box<[u8]>)>,
     /// The modifier `offset`. As Prometheus: `None` for `offset 0`.
     pub offset: Option<DurationExpr>,

@@ -64,8 +64,8 @@ impl StringLiteral {
 impl VectorSelector {
     /// The exact bytes of the value of matcher `m`, which is at `index`.
     pub(crate) fn value_bytes<'a>(&'a self, index: usize, m: &'a Matcher) -> &'a [u8] {
-        let exact = self.inexact.iter().find(|(i, _)| *i == index);
-        exact.map_or(m.value().as_bytes(), |(_, bytes)| bytes)
+        let exact = self.inexact.binary_search_by_key(&index, |(i, _)| *i);
+        exact.map_or(m.value().as_bytes(), |at| &self.inexact[at].1)
     }
 }
 

@@ -236,10 +236,10 @@ fn the_merged_rate_of_one_true_counter_is_only_as_wrong_as_delays_and_clocks_exp
 fn the_cost_is_linear_in_the_number_of_replicas() {
     // Each adds a run and leaves a gap. A pass over the result for each replica would take minutes.
     let replica = |number: i64| chunks(&Samples::from_iter((0..4).map(|i| (number * 100_000 + i * 10_000, 1.0))));
-    let started = std::time::Instant::now();
-    let merged = merge_for(Some(SampleUse::Counter), (0..30_000).map(replica).collect()).unwrap();
-    assert_eq!(merged.len(), 30_000);
-    assert!(started.elapsed().as_secs() < 30);
+    assert!(harness::takes_linear_time(30_000, |count| {
+        let merged = merge_for(Some(SampleUse::Counter), (0..).take(count).map(replica).collect()).unwrap();
+        assert_eq!(merged.len(), count);
+    }));
 }
 
 const INTERVAL_MS: i64 = 15_000;

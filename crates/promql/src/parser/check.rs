@@ -2,7 +2,7 @@
 
 use model::METRIC_NAME;
 
-use super::Parser;
+use super::{ERRORS_MAX, Parser};
 use crate::ast::{
     Aggregate, AggregateOp, Binary, BinaryOp, Call, Cardinality, Expr, ExprKind, Pos, ValueType, VectorMatching,
     VectorSelector,
@@ -67,7 +67,9 @@ fn check_vector(parser: &mut Parser<'_>, vector: &VectorSelector, pos: Pos, empt
     }
     // The last matcher is the name before the braces.
     let written = vector.matchers.len() - 1;
-    for (i, m) in vector.matchers[..written].iter().enumerate().filter(|(_, m)| m.name() == METRIC_NAME) {
+    let names = vector.matchers[..written].iter().enumerate().filter(|(_, m)| m.name() == METRIC_NAME);
+    // Each message copies the name, which can be as long as the query.
+    for (i, m) in names.take(ERRORS_MAX) {
         let name = quoted(vector.name.as_bytes());
         let value = quoted(vector.value_bytes(i, m));
         parser.error(pos, format!("metric name must not be set twice: {name} or {value}"));

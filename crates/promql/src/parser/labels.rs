@@ -1,5 +1,6 @@
 //! Metrics in a description: `name{label="value"}`.
 
+use std::collections::BTreeSet;
 use std::fmt::{self, Display, Formatter};
 
 use model::{Labels, METRIC_NAME, is_legacy_label_name};
@@ -29,7 +30,7 @@ impl MetricDesc {
     /// Sets the name that comes before the braces. As Prometheus: only this drops empty labels, and it replaces the
     /// first name within the braces.
     fn set_name(&mut self, name: &str) {
-        let empty: Vec<String> = self.pairs.iter().filter(|(_, v)| v.is_empty()).map(|(n, _)| n.clone()).collect();
+        let empty = BTreeSet::from_iter(self.pairs.iter().filter(|(_, v)| v.is_empty()).map(|(n, _)| n.clone()));
         self.pairs.retain(|(n, _)| !empty.contains(n));
         match self.pairs.iter_mut().find(|(n, _)| n == METRIC_NAME) {
             Some((_, v)) => name.clone_into(v),

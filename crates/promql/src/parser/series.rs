@@ -4,9 +4,10 @@
 
 mod histogram;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::{FloatHistogram, Labels, LabelsBuilder, stale_nan};
+use model::{FloatHistogram, Labels, stale_nan};
 
 use super::labels::MetricDesc;
 use super::{ParseResult, Parser, caught};
@@ -74,11 +75,10 @@ impl Parser<'_> {
                 values.clear();
             }
         }
-        let mut labels = LabelsBuilder::default();
-        for (name, value) in metric.iter().filter(|(name, _)| !name.is_empty()) {
-            labels.set(name, value);
-        }
-        Ok(SeriesDesc { labels: labels.build(), metric, values })
+        // The last value of a name counts.
+        let unique = BTreeMap::from_iter(metric.iter().filter(|(name, _)| !name.is_empty()));
+        let labels = Labels::from_pairs(unique).expect("the names are unique and not empty");
+        Ok(SeriesDesc { labels, metric, values })
     }
 
     /// Parses a value or repetition. Adds nothing if another space follows.

@@ -1,8 +1,5 @@
 //! Tests for limits, error recovery and arbitrary input, which the conformance cases do not cover.
 
-use std::fmt::Write;
-use std::time::{Duration, Instant};
-
 use harness::Random;
 
 use super::{DEPTH_MAX, ParseOptions, parse_expr, parse_metric, parse_selector, parse_series_desc};
@@ -144,34 +141,35 @@ fn regular_expressions_of_a_query_share_a_memory_limit() {
 
 #[test]
 fn long_inputs_take_linear_time() {
-    let started = Instant::now();
-    let mut inputs = vec![
-        "a ".repeat(200_000),
-        "(".repeat(200_000),
-        "sum(".repeat(200_000),
-        "foo(,".repeat(100_000),
-        format!("foo({}1)", ",".repeat(200_000)),
-        format!("sum by ({}) (a)", "a b,".repeat(100_000)),
-        format!("{{{}}}", "a b,".repeat(100_000)),
-        format!("abs({})", "a,".repeat(200_000)),
-        format!("\"{}\"", "\\n".repeat(200_000)),
-        format!("a[{}", "5m + ".repeat(100_000)),
-        "foo offset ".repeat(100_000),
-        "fill ".repeat(200_000),
-    ];
-    let mut selector = "a{".to_owned();
-    for i in 0..20_000 {
-        write!(selector, "a{i}=\"b\",").unwrap();
+    fn selector(count: usize, value: &str) -> String {
+        format!("a{{{}}}", Vec::from_iter((0..count).map(|i| format!("a{i}='{value}'"))).join(","))
     }
-    selector.push('}');
-    inputs.push(selector);
-    for text in &inputs {
+    let inputs: &[fn(usize) -> String] = &[
+        |n| "a ".repeat(n),
+        |n| "(".repeat(n),
+        |n| "sum(".repeat(n),
+        |n| "foo(,".repeat(n / 2),
+        |n| format!("foo({}1)", ",".repeat(n)),
+        |n| format!("sum by ({}) (a)", "a b,".repeat(n / 2)),
+        |n| format!("{{{}}}", "a b,".repeat(n / 2)),
+        |n| format!("abs({})", "a,".repeat(n)),
+        |n| format!("\"{}\"", "\\n".repeat(n)),
+        |n| format!("a[{}", "5m + ".repeat(n / 2)),
+        |n| "foo offset ".repeat(n / 2),
+        |n| "fill ".repeat(n),
+        |n| selector(n / 4, "b"),
+        |n| selector(n / 4, ""),
+        |n| selector(n / 4, "\\xff"),
+        |n| format!("{}{{{}}}", "a".repeat(n / 10), "__name__='b',".repeat(n / 40)),
+    ];
+    let parse = |text: &str| {
         drop(parse_expr(text, &ParseOptions::ALL).map(|e| (e.to_string(), pretty(&e))));
         drop(parse_selector(text));
         drop(parse_metric(text));
         drop(parse_series_desc(text, &|a, _, _| Ok(a.clone())));
-    }
-    assert!(started.elapsed() < Duration::from_secs(20), "{:?}", started.elapsed());
+    };
+    let slow = inputs.iter().filter(|input| !harness::takes_linear_time(200_000, |n| parse(&input(n))));
+    assert_eq!(Vec::from_iter(slow.map(|input| input(40))), [""; 0]);
 }
 
 #[test]
