@@ -6,7 +6,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 /// The large input is this many times the small one.
 const FACTOR: u32 = 32;
-/// Sorting and cache misses make each item of the large input dearer, at most by this.
+/// Sorting and cache misses make each item of the large input slower, by at most this factor.
 const SLOWDOWN_MAX: u32 = 4;
 /// Shorter times are mostly noise.
 const TIME_MIN: Duration = Duration::from_micros(200);
@@ -22,8 +22,9 @@ pub fn takes_linear_time(size: usize, work: impl Fn(usize)) -> bool {
         used().saturating_sub(before)
     };
     (0..ATTEMPTS).any(|_| {
-        // The large input comes first, and pays for what is set up once.
-        let (large, small) = (time(size), time(size / FACTOR as usize));
+        // The large input comes first, and includes one-time initialization.
+        let large = time(size);
+        let small = time(size / FACTOR as usize);
         eprintln!("{FACTOR} times the input takes {large:?} instead of {small:?}");
         large <= small.max(TIME_MIN) * FACTOR * SLOWDOWN_MAX
     })
