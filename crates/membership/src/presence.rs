@@ -237,7 +237,7 @@ impl Presence {
         self.reach.get_or_init(|| reach);
     }
 
-    /// The node's state, with a notification of each change.
+    /// The node's state, with a notification of each change and of each repeated refusal.
     pub fn join_state(&self) -> watch::Receiver<JoinState> {
         self.join_state.clone()
     }

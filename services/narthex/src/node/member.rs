@@ -39,9 +39,12 @@ use crate::startup::{CloseListeners, RunningProcess, block_on, listen_http, own_
 use crate::startup_router::prepared;
 use crate::status::{CompactorReports, problem_routes};
 
-/// A refusal that lasts longer than a lease is permanent. A node that was killed and restarts with another address is
-/// refused until its old lease has expired; a node with a wrong cluster, zone or name is always refused.
-const REFUSAL_TIMEOUT: Duration = Duration::from_secs(20);
+/// A refusal that lasts this long is permanent, as for a wrong cluster, zone or name. A node that was killed and restarts
+/// with another address is refused until its old lease has expired. A new leader renews that lease, so this time covers
+/// two leases and an election shorter than [`OUTAGE_MIN`].
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(35);
+/// This long without an answer is an outage of the rulers.
+const OUTAGE_MIN: Duration = Duration::from_secs(10);
 
 /// How a node reaches its cluster.
 pub(crate) struct Member {
@@ -359,11 +362,11 @@ fn join(node: &mut Node, host: &mut Host, setup: &Setup) -> Presence {
 }
 
 /// Resolves with the latest reason when the cluster has refused the node again and again for [`REFUSAL_TIMEOUT`]. After
-/// an outage of the rulers that time begins anew, because a new leader renews the lease of the node's predecessor.
+/// an outage of the rulers that time begins anew.
 async fn permanent_refusal(mut join_state: watch::Receiver<JoinState>) -> String {
     let mut since = None;
     loop {
-        let Ok(changed) = tokio::time::timeout(REFUSAL_TIMEOUT / 2, join_state.changed()).await else {
+        let Ok(changed) = tokio::time::timeout(OUTAGE_MIN, join_state.changed()).await else {
             since = None;
             continue;
         };

@@ -319,13 +319,30 @@ async fn a_node_ends_only_if_the_rulers_repeat_their_refusal() {
     let refuse = async {
         publish.send_replace(JoinState::Refused("before an outage".into()));
         tokio::time::sleep(2 * REFUSAL_TIMEOUT).await;
-        for second in 0..30 {
+        for second in 0..40 {
             publish.send_replace(JoinState::Refused(format!("second {second}")));
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
     };
     let (reason, ()) = tokio::join!(permanent_refusal(join_state), refuse);
-    assert_eq!(reason, "second 20");
+    assert_eq!(reason, "second 35");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_node_outlasts_a_lease_that_a_new_leader_renews() {
+    let (publish, join_state) = watch::channel(JoinState::Joining);
+    let refuse = async {
+        for _leader in 0..2 {
+            for _ in 0..=cluster::LeaseTimes::default().lease.as_secs() {
+                publish.send_replace(JoinState::Refused("the name is in use".into()));
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+            tokio::time::sleep(Duration::from_secs(8)).await;
+        }
+        publish.send_replace(JoinState::Joined);
+    };
+    let (ended, ()) = tokio::join!(tokio::time::timeout(TIMEOUT, permanent_refusal(join_state)), refuse);
+    assert_eq!(ended.ok(), None);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 6)]
