@@ -7,18 +7,23 @@ use std::time::Duration;
 use cluster::Program;
 use membership::wire::program_message;
 use membership::{CallError, Caller};
+use model::DurationMs;
 use proto::Dialer;
 use proto::v1::AdmitVoterRequest;
 use raft::{Bootstrap, Node};
 use tokio::sync::watch;
 
 use crate::founders::{self, Verdict};
+use crate::problems::vote_taken;
 
 /// Pause between attempts.
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// A ruler without a leader for this long looks for voters at new addresses, and again at this interval.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A lost vote is listed until the next search has ended, even if a ruler does not reply.
+const PROBLEM_DURATION: DurationMs = DurationMs::secs(15);
 
 /// Whether a ruler is a voter. `/-/ready` shows the text.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +40,7 @@ pub(crate) struct VoterAdmission {
     pub(crate) node: Arc<Node>,
     pub(crate) dialer: Dialer,
     pub(crate) caller: Caller,
+    pub(crate) health: health::Registry,
     pub(crate) listed: Vec<String>,
     /// For a node with all roles: the least number of nodes that found a cluster.
     pub(crate) founders_min: Option<usize>,
@@ -45,29 +51,38 @@ impl VoterAdmission {
     pub(crate) async fn run(self, publish: watch::Sender<Admission>) {
         let admit = async {
             self.join(&publish).await;
-            if self.founders_min.is_some() {
-                self.notice_removal(&publish).await;
-            }
+            self.notice_removal(&publish).await;
         };
         tokio::join!(admit, self.follow_moved_voters());
     }
 
-    /// A voter that is removed gets no more entries, so it has to ask the others. A separate ruler is stopped then, but
-    /// an equal node has other work.
+    /// A voter that is removed gets no more entries, so it has to ask the others. An equal node continues without a
+    /// vote. Any voter reports a problem if another one with its name has replaced it.
     async fn notice_removal(&self, publish: &watch::Sender<Admission>) {
+        let own = self.node.peer();
+        let problem = vote_taken(&own);
         loop {
             tokio::time::sleep(SEARCH_INTERVAL).await;
             if self.node.map_age().is_some_and(|age| age <= SEARCH_INTERVAL) {
+                self.health.resolve(&problem.name, &problem.subject);
                 publish.send_replace(Admission::Member);
                 continue;
             }
             let raft = self.node.metrics();
+            let had_vote = raft.voters.iter().any(|voter| voter.id == raft.id);
             let addresses = raft.voters.into_iter().map(|voter| voter.address).chain(self.listed.iter().cloned());
             let addresses = Vec::from_iter(BTreeSet::from_iter(addresses));
             let replies = founders::ask(&self.dialer, &self.cluster, &addresses).await;
             let newest = replies.iter().flatten().filter(|reply| reply.initialized).max_by_key(|reply| reply.last_log);
-            if newest.is_some_and(|reply| reply.voters.iter().all(|voter| voter.id != raft.id.0)) {
+            let Some(newest) = newest.filter(|reply| reply.voters.iter().all(|voter| voter.id != raft.id.0)) else {
+                continue;
+            };
+            if self.founders_min.is_some() {
                 publish.send_replace(Admission::NoVote);
+            }
+            // This ruler does not request the vote: two running processes with one name would take it from each other.
+            if had_vote && newest.voters.iter().any(|voter| voter.name == own.name) {
+                self.health.report(problem.clone(), process::clock::now(), PROBLEM_DURATION);
             }
         }
     }

@@ -143,8 +143,15 @@ impl ControlPlaneNode {
         crate::waiting_nodes::report(&leader, &process.health);
         let (publish, admitted) = watch::channel(Admission::Waiting("starting".into()));
         let founders_min = config.has_all_roles.then_some(usize::from(config.replication_factor));
-        let admission =
-            VoterAdmission { cluster: config.cluster, node: node.clone(), dialer, caller, listed, founders_min };
+        let admission = VoterAdmission {
+            cluster: config.cluster,
+            node: node.clone(),
+            dialer,
+            caller,
+            health: process.health.clone(),
+            listed,
+            founders_min,
+        };
         let _threads = threads.enter();
         let admission = task::spawn("voter admission", admission.run(publish));
         task::spawn_loop("leader", &stopped.clone(), async move {

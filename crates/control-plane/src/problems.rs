@@ -52,3 +52,11 @@ fn missing_voter(map: &ClusterMap, voter: &Peer) -> Option<Problem> {
     let advice = format!("Start it again. If it is gone for good, run {remedy}.");
     Some(Problem::warning("NarthexNodeDown", format!("voter {name}"), description, advice))
 }
+
+/// Reported by the replaced voter. The leader misses no voter, because a node with that name is up.
+pub(crate) fn vote_taken(own: &Peer) -> Problem {
+    let Peer { name, address, .. } = own;
+    let description = format!("The node {name} has no vote: it went to another data directory with that node name.");
+    let advice = format!("Make sure that only one {name} runs, then run `narthex admin add-voter {address}`.");
+    Problem::warning("NarthexNodeDown", format!("voter {name}"), description, advice)
+}

@@ -263,7 +263,9 @@ async fn a_wiped_ruler_is_admitted_as_a_new_voter() {
     rulers.map(wiped, "it has the map", |map| map.cluster().is_some()).await;
     let old = rulers.ruler(wiped).node().peer().id;
     rulers.stop(wiped).await;
-    std::fs::remove_dir_all(rulers.dirs.path().join(format!("{wiped}"))).unwrap();
+    let directory = rulers.dirs.path().join(format!("{wiped}"));
+    let old_directory = rulers.dirs.path().join("old");
+    std::fs::rename(&directory, &old_directory).unwrap();
     rulers.open(wiped).await;
     let new = rulers.ruler(wiped).node().peer().id;
     assert_ne!(old, new);
@@ -277,6 +279,29 @@ async fn a_wiped_ruler_is_admitted_as_a_new_voter() {
         assert!(Instant::now() < deadline, "{voters:?}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
+    let advises_add_voter = |rulers: &Rulers| {
+        let problems = rulers.processes[wiped].health.own(process::clock::now());
+        let command = format!("`narthex admin add-voter {}`", rulers.addresses[wiped]);
+        problems.iter().any(|listed| listed.problem.advice.contains(&command))
+    };
+    assert!(!advises_add_voter(&rulers));
+    // The old directory comes back, and has no vote.
+    rulers.stop(wiped).await;
+    std::fs::remove_dir_all(&directory).unwrap();
+    std::fs::rename(&old_directory, &directory).unwrap();
+    rulers.open(wiped).await;
+    let peer = rulers.ruler(wiped).node().peer();
+    let deadline = Instant::now() + PATIENCE;
+    while !advises_add_voter(&rulers) {
+        assert!(Instant::now() < deadline, "the lost vote is not reported");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    while advises_add_voter(&rulers) {
+        let admitted = rulers.ruler(rulers.leader().await).node().admit_voter(&peer, Duration::ZERO).await;
+        assert!(Instant::now() < deadline, "the problem does not end: {admitted:?}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    rulers.wait_for_leader_metric(wiped, 1).await;
     rulers.stop_all().await;
 }
 
