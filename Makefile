@@ -3,75 +3,7 @@ SHELL := /bin/bash
 CACHE := $(if $(XDG_CACHE_HOME),$(XDG_CACHE_HOME),$(HOME)/.cache)
 TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
 
-.PHONY: help build build-benchmark build-profiling install deb archive run demo setup setup-tests check check-dependencies test test-all just-test test-changed test-seeds test-upgrades check-skipped test-e2e doc differential overload chaos fmt fuzz sim bench bench-check bench-check-process bench-check-promql bench-instructions bench-check-cluster bench-scale test-compose test-k8s test-portable test-arm64 test-debian13
-
-# Lists the targets that have a description behind `##`.
-help:
-	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
-
-build: setup ## build the program
-	@echo "Building Narthex. The first build takes many minutes."
-	cargo build --release -p narthex
-	@tools/strip.sh $(TARGET)/release/narthex
-
-build-benchmark: setup ## build it for measurements: like a release, but quickly again after a change
-	cargo build --profile benchmark -p narthex
-	@echo "built $(TARGET)/benchmark/narthex"
-
-build-profiling: setup ## build it with the lines of the source, for perf and debuggers
-	cargo build --profile profiling --quiet -p narthex
-	@echo "built $(TARGET)/profiling/narthex"
-
-# Only the copy needs the rights of root, so that the build stays the user's. PREFIX and DESTDIR are as usual.
-PREFIX ?= /usr/local
-install: build ## put it on the path: /usr/local/bin/narthex, or PREFIX=… make install
-	@bin="$(DESTDIR)$(PREFIX)/bin"; mkdir -p "$$bin" 2>/dev/null; [ -w "$$bin" ] || sudo=sudo; \
-		$$sudo mkdir -p "$$bin" && $$sudo install -m 755 $(TARGET)/release/narthex "$$bin/narthex" && echo "installed $$bin/narthex"
-
-deb: build ## build a Debian package, for apt install ./narthex_….deb
-	@tools/deb.sh $(TARGET)/release/narthex .
-
-archive: build ## build a tar archive with the program, man pages and completions
-	@tools/archive.sh $(TARGET)/release/narthex .
-
-run: setup ## build it quickly and start everything in one process, with data in ./data
-	@echo "Building Narthex to try it out. The first time takes many minutes; make build optimises it fully."
-	cargo build --profile quick -p narthex
-	@echo
-	@echo "Narthex is at http://localhost:9090 (Ctrl-C stops it; data is in ./data). Try, in another terminal:"
-	@echo "  curl 'localhost:9090/api/v1/query?query=up'"
-	@echo "  curl 'localhost:9090/api/v1/query?query=rate(process_cpu_seconds_total%5B1m%5D)'"
-	@echo "  curl 'localhost:9090/api/v1/targets'"
-	@echo
-	$(TARGET)/quick/narthex all --config.file=deploy/config/prometheus.yml --storage.path=data --web.enable-lifecycle
-
-demo: setup ## build it quickly and start a cluster that you can break; CHAOS=2m breaks it for you
-	@echo "Building Narthex to try it out. The first time takes many minutes."
-	cargo build --profile quick -p narthex
-	$(TARGET)/quick/narthex demo $(if $(CHAOS),--chaos=$(CHAOS))
-
-# Installs what the build needs, or names what is missing.
-setup:
-	@tools/setup.sh
-
-setup-tests:
-	@tools/setup.sh --tests
-
-check: setup-tests check-ui ## format, lints and unused dependencies, warnings as errors
-	cargo fmt --all --check
-	@tools/check-features.sh
-	@PATH="$$PATH:$(CACHE)/narthex-tools/bin"; ! command -v cargo-machete >/dev/null || cargo-machete
-	cargo clippy --workspace --all-targets --quiet -- -D warnings
-
-check-dependencies: ## licences, sources and duplicate versions of crates, by deny.toml
-	@command -v cargo-deny >/dev/null || { echo "cargo-deny is missing; get it with: cargo install --locked cargo-deny"; exit 1; }
-	cargo deny --locked check licenses bans sources
-
-test: ## the tests within one process, and those of the main job with real processes
-	@tools/setup.sh --runner
-	@$(TEST_DATA) tools/test.sh --quick
-
-test-all: check test-ui just-test ## format, lints, the page, all tests
+.PHONY: help build build-benchmark build-profiling install deb archive run demo setup setup-tests check check-dependencies test test-all just-test test-changed test-seeds test-upgrades check-skipped test-e2e doc differential overload chaos fmt fuzz sim bench bench-check bench-check-process bench-check-promql bench-instructions bench-check-cluster bench-scale test-compose test-k8s test-portable test-arm64 test-debian13 ui check-ui test-ui
 
 # Answers decided by Prometheus, where they lie beside the checkout.
 CONFORMANCE := $(or $(NARTHEX_CONFORMANCE),$(realpath ../shared/conformance))
@@ -83,62 +15,114 @@ TEST_DATA := $(if $(CONFORMANCE),NARTHEX_CONFORMANCE=$(CONFORMANCE)) $(if $(RELE
 # Selects the same features as the tests do, so that nothing is compiled twice.
 BUILD := cargo build --quiet --workspace
 
+# Lists the headings behind `##@`, and the targets that have a description behind `##`.
+help:
+	@awk -F ':.*## ' '/^##@ / { printf "%s%s\n", gap, substr($$0, 5); gap = "\n" } \
+		/^[a-z0-9-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
+
+##@ Run and install
+
+demo: setup ## start a cluster that you can break; CHAOS=2m breaks it for you
+	@echo "Building the binary that make test also uses. It is not optimised, so do not measure its speed."
+	@echo "The first build takes about a quarter of an hour on two cores."
+	cargo build --workspace --bin narthex
+	$(TARGET)/debug/narthex demo $(if $(CHAOS),--chaos=$(CHAOS))
+
+run: setup ## build a faster binary and start all roles in one process, with data in ./data
+	@echo "Building a partly optimised binary. The first build takes about 20 minutes on two cores, also after make demo."
+	cargo build --profile quick -p narthex
+	@echo
+	@echo "Narthex is at http://localhost:9090 (Ctrl-C stops it; data is in ./data). Try, in another terminal:"
+	@echo "  curl 'localhost:9090/api/v1/query?query=up'"
+	@echo "  curl 'localhost:9090/api/v1/query?query=rate(process_cpu_seconds_total%5B1m%5D)'"
+	@echo "  curl 'localhost:9090/api/v1/targets'"
+	@echo
+	$(TARGET)/quick/narthex all --config.file=deploy/config/prometheus.yml --storage.path=data --web.enable-lifecycle
+
+# Only the copy needs the rights of root, so that the build stays the user's. PREFIX and DESTDIR are as usual.
+PREFIX ?= /usr/local
+install: build ## build and install /usr/local/bin/narthex, or PREFIX=… make install
+	@bin="$(DESTDIR)$(PREFIX)/bin"; mkdir -p "$$bin" 2>/dev/null; [ -w "$$bin" ] || sudo=sudo; \
+		$$sudo mkdir -p "$$bin" && $$sudo install -m 755 $(TARGET)/release/narthex "$$bin/narthex" && echo "installed $$bin/narthex"
+
+build: setup ## build the release binary
+	@tools/build/announce-release.sh
+	cargo build --release -p narthex
+	@tools/build/strip.sh $(TARGET)/release/narthex
+
+deb: build ## build a Debian package, for apt install ./narthex_….deb
+	@tools/release/deb.sh $(TARGET)/release/narthex .
+
+archive: build ## build a tar archive with the binary, man pages and completions
+	@tools/release/archive.sh $(TARGET)/release/narthex .
+
+# Installs what the build needs, or names what is missing.
+setup:
+	@tools/setup.sh
+
+setup-tests:
+	@tools/setup.sh --tests
+
+##@ Develop
+
+test: ## the tests within one process, and those of the main job with real processes
+	@tools/setup.sh --runner
+	@$(TEST_DATA) tools/test.sh --quick
+
+BASE := main
+test-changed: setup-tests ## the tests of crates that have changed since BASE=main, and of their users
+	@crates=$$(tools/tests/changed.sh $(BASE)) || exit; [ -n "$$crates" ] || { echo "no crate has changed since $(BASE)"; exit; }; \
+		echo "testing $$crates"; tools/peers.sh >/dev/null; $(TEST_DATA) tools/test.sh $$crates
+
+test-all: check test-ui just-test ## format, lints, the web UI, all tests
+
 # The end-to-end tests run the binary, which cargo builds for the tests of its own package before any test begins, beside the programs
 # that tools/peers.sh unpacks; it says which of them cannot be had.
 just-test: setup-tests
 	@tools/peers.sh | grep '^#'
 	@$(TEST_DATA) tools/test.sh --workspace
 
-BASE := main
-test-changed: setup-tests ## the tests of crates that have changed since BASE=main, and of their users
-	@crates=$$(tools/changed.sh $(BASE)) || exit; [ -n "$$crates" ] || { echo "no crate has changed since $(BASE)"; exit; }; \
-		echo "testing $$crates"; tools/peers.sh >/dev/null; $(TEST_DATA) tools/test.sh $$crates
-
-ONLY := all()
-test-seeds: COUNT := 200
-test-seeds: just-test ## all seeded tests with other seeds: FIRST=… COUNT=200 ONLY='not package(e2e)'
-	@$(TEST_DATA) tools/test-seeds.sh $(FIRST) $(COUNT) '$(ONLY)'
-
-test-upgrades: setup-tests ## build the last release from the git history, and upgrade from it: VERSIONS="0.4 0.5"
+test-e2e: setup-tests ## end-to-end tests only: the binary beside Prometheus and others
 	@tools/peers.sh | grep '^#'
-	$(BUILD) --bins
-	@released=$$(tools/released.sh $(VERSIONS)) && NARTHEX_RELEASED=$$released tools/test.sh -p e2e -p chaos -- upgrade released
+	$(BUILD) --bin narthex
+	@$(TEST_DATA) tools/test.sh -p e2e
 
 # Fails if the last run skipped a test that has to run in CI.
 check-skipped:
 	@$(TEST_DATA) tools/skipped.sh --judge $(SKIPPED)
 
-test-e2e: setup-tests ## end-to-end tests only: the program beside Prometheus and others
-	@tools/peers.sh | grep '^#'
-	$(BUILD) --bin narthex
-	@$(TEST_DATA) tools/test.sh -p e2e
+check: setup-tests check-ui ## format, lints and unused dependencies, warnings as errors
+	cargo fmt --all --check
+	@tools/build/check-features.sh
+	@PATH="$$PATH:$(CACHE)/narthex-tools/bin"; ! command -v cargo-machete >/dev/null || cargo-machete
+	cargo clippy --workspace --all-targets --quiet -- -D warnings
 
-# The feature `portable` turns off the code that only Linux has.
-test-portable: setup-tests ## test on Linux the code that macOS gets
-	@$(TEST_DATA) tools/test.sh --features narthex/portable -p narthex -p process -p data-dir -p prometheus-import
+check-dependencies: ## licences, sources and duplicate versions of crates, by deny.toml
+	@command -v cargo-deny >/dev/null || { echo "cargo-deny is missing; get it with: cargo install --locked cargo-deny"; exit 1; }
+	cargo deny --locked check licenses bans sources
 
-test-arm64: setup-tests ## build it for arm64, and test formats, PromQL and upgrades under QEMU
-	@[ -n "$(RELEASED)" ] || { echo "NARTHEX_RELEASED must name a folder of released versions; tools/released.sh makes one"; exit 1; }
-	@$(TEST_DATA) tools/test-arm64.sh
-
-test-debian13: ## make run and make test in a fresh Debian 13, as root
-	@root=$$(mktemp -d -p /var/tmp) && trap 'rm -rf --one-file-system "$$root"' EXIT && \
-		tools/in-debian.sh trixie "$$root/debian" user tools/test-readme.sh
+fmt: ## format the code
+	cargo fmt --all
 
 doc: setup ## documentation of the code, as HTML
 	cargo doc --workspace --no-deps --quiet
 	@echo "open $(TARGET)/doc/narthex/index.html"
 
-# Ten thousand random expressions, errors, samples at the edges of windows, native histograms and start timestamps, against a Prometheus 3,
-# whose program PROMETHEUS names; and the memory of a sum over a million series. 25 minutes. `make test-all` compares with Debian's 2.42.
-differential: setup ## random queries against a Prometheus 3: PROMETHEUS=<its program>
-	@[ -x "$(PROMETHEUS)" ] || { echo "say which: make differential PROMETHEUS=<the program of a Prometheus 3>"; exit 1; }
-	$(BUILD) --bin narthex
-	NARTHEX_FULL=1 NARTHEX_PROMETHEUS=$(realpath $(PROMETHEUS)) cargo test --quiet -p e2e --test e2e -- --nocapture --test-threads=1 differential errors agree native memory
+# Builds ui/dist, which is committed and embedded into the binary.
+ui:
+	tools/build/ui-setup.sh
+	cd ui && npm run format --silent -- --log-level warn && npx tsc --noEmit && npm run build --silent
 
-overload: setup ## at 512 MiB: five million new series, large targets, heavy queries, a greedy tenant
-	$(BUILD) --bin narthex
-	NARTHEX_FULL=1 cargo test --quiet -p e2e --test e2e -- --nocapture --include-ignored --test-threads=1 overload::
+# Fails when ui/dist is not what the formatted, type-checked sources build.
+check-ui:
+	@tools/build/ui-setup.sh || { [ $$? -eq 3 ] && exit 0; exit 1; }; ui/check.sh
+
+# The page in Debian's Chromium before the binary. A minute or two.
+test-ui: setup
+	@tools/build/ui-setup.sh --browser || { [ $$? -eq 3 ] && exit 0; exit 1; }; \
+		{ [ -n "$$CI" ] || $(BUILD) --bin narthex; } && cd ui && npm test --silent
+
+##@ Test in depth
 
 # All scenarios of chaos/scenarios, Debian's Prometheus and VictoriaMetrics among them; about ten minutes. Then random
 # faults with every feature switched on: on separate roles (twenty minutes), and on three and on six nodes with all roles.
@@ -156,13 +140,21 @@ chaos: setup ## make it fail under load, and check its promises: SEEDS=1-4 ROUND
 	for nodes in 3 6; do $(TARGET)/debug/chaos-random --equal-nodes $$nodes --links --slow --seeds $(SEEDS) --rounds $(ROUNDS) --jobs $(JOBS) || exit; done
 	for layout in one three centre; do $(TEST_DATA) $(TARGET)/debug/chaos-ordinary --layout $$layout --seeds $(LIVES) --jobs 1 || exit; done
 
-fmt: ## format the code
-	cargo fmt --all
+overload: setup ## at 512 MiB: five million new series, large targets, heavy queries, a greedy tenant
+	$(BUILD) --bin narthex
+	NARTHEX_FULL=1 cargo test --quiet -p e2e --test e2e -- --nocapture --include-ignored --test-threads=1 overload::
+
+# The replication protocol under ten thousand fresh seeds. A failure prints its seed and events; FIRST=<seed> COUNT=1 repeats it.
+FIRST := $(shell date +%s)0000
+COUNT := 10000
+sim: setup ## the replication protocol under random faults: FIRST=… COUNT=…
+	$(BUILD) --bin simulation
+	@echo "seeds $(FIRST) and on"
+	$(TARGET)/debug/simulation $(FIRST) $(COUNT)
 
 # How long each target is fuzzed, and which. fuzz/README.md says more; `make test` runs their corpora.
 SECONDS := 60
 TARGETS := $(notdir $(wildcard fuzz/corpus/*))
-
 fuzz: setup ## fuzz every decoder: SECONDS=60 TARGETS="…"
 	@command -v cargo-fuzz >/dev/null || { echo "cargo-fuzz is missing; get it with: cargo install cargo-fuzz"; exit 1; }
 	@command -v g++ >/dev/null || { echo "g++ is missing, which libFuzzer is built with; get it with: apt-get install g++"; exit 1; }
@@ -173,13 +165,46 @@ fuzz: setup ## fuzz every decoder: SECONDS=60 TARGETS="…"
 			-max_total_time=$(SECONDS) -timeout=10 -rss_limit_mb=2048 -verbosity=0 -print_final_stats=1 || exit 1; \
 	done
 
-# The replication protocol under ten thousand fresh seeds. A failure prints its seed and events; FIRST=<seed> COUNT=1 repeats it.
-FIRST := $(shell date +%s)0000
-COUNT := 10000
-sim: setup ## the replication protocol under random faults: FIRST=… COUNT=…
-	$(BUILD) --bin simulation
-	@echo "seeds $(FIRST) and on"
-	$(TARGET)/debug/simulation $(FIRST) $(COUNT)
+# Ten thousand random expressions, errors, samples at the edges of windows, native histograms and start timestamps, against a Prometheus 3,
+# whose program PROMETHEUS names; and the memory of a sum over a million series. 25 minutes. `make test-all` compares with Debian's 2.42.
+differential: setup ## random queries against a Prometheus 3: PROMETHEUS=<its program>
+	@[ -x "$(PROMETHEUS)" ] || { echo "say which: make differential PROMETHEUS=<the program of a Prometheus 3>"; exit 1; }
+	$(BUILD) --bin narthex
+	NARTHEX_FULL=1 NARTHEX_PROMETHEUS=$(realpath $(PROMETHEUS)) cargo test --quiet -p e2e --test e2e -- --nocapture --test-threads=1 differential errors agree native memory
+
+ONLY := all()
+test-seeds: COUNT := 200
+test-seeds: just-test ## all seeded tests with other seeds: FIRST=… COUNT=200 ONLY='not package(e2e)'
+	@$(TEST_DATA) tools/tests/test-seeds.sh $(FIRST) $(COUNT) '$(ONLY)'
+
+test-upgrades: setup-tests ## build the last release from the git history, and upgrade from it: VERSIONS="0.4 0.5"
+	@tools/peers.sh | grep '^#'
+	$(BUILD) --bins
+	@released=$$(tools/released.sh $(VERSIONS)) && NARTHEX_RELEASED=$$released tools/test.sh -p e2e -p chaos -- upgrade released
+
+# The cluster of deploy/compose under docker-compose, with containers killed; as root. deploy/compose/README.md says more.
+test-compose: setup ## test the cluster of deploy/compose, as root
+	cargo build --release --quiet -p narthex -p chaos
+	tools/deploy-tests/test-compose.sh $(TARGET)/release/narthex $(TARGET)/release/chaos-ledger
+
+# deploy/k8s on a Kubernetes with three nodes, which it starts: pods are deleted, and a node loses power. docs/start/kubernetes.md says more.
+test-k8s: setup ## test the manifests of deploy/k8s, as root
+	cargo build --profile quick --quiet -p narthex -p chaos
+	tools/deploy-tests/test-k8s.sh $(TARGET)/quick/narthex $(TARGET)/quick/chaos-ledger
+
+# The feature `portable` turns off the code that only Linux has.
+test-portable: setup-tests ## test on Linux the code that macOS gets
+	@$(TEST_DATA) tools/test.sh --features narthex/portable -p narthex -p process -p data-dir -p prometheus-import
+
+test-arm64: setup-tests ## build it for arm64, and test formats, PromQL and upgrades under QEMU
+	@[ -n "$(RELEASED)" ] || { echo "NARTHEX_RELEASED must name a folder of released versions; tools/released.sh makes one"; exit 1; }
+	@$(TEST_DATA) tools/tests/test-arm64.sh
+
+test-debian13: ## make run and make test in a fresh Debian 13, as root
+	@root=$$(mktemp -d -p /var/tmp) && trap 'rm -rf --one-file-system "$$root"' EXIT && \
+		tools/tests/in-debian.sh trixie "$$root/debian" user tools/tests/test-readme.sh
+
+##@ Benchmark
 
 # Beside Prometheus and VictoriaMetrics, in one run: Debian's, or those that NARTHEX_PROMETHEUS and NARTHEX_VICTORIA_METRICS name.
 # benches/README.md says what is measured.
@@ -187,6 +212,10 @@ bench: setup ## compare its speed with Prometheus and VictoriaMetrics; two hours
 	tools/peers.sh prometheus victoria-metrics libfaketime >/dev/null
 	cargo build --release --quiet -p narthex -p benches
 	$(TARGET)/release/bench --scale full
+
+bench-scale: setup ## what writes, panels and rules cost with 1, 4 and 16 groups
+	cargo build --release --quiet -p narthex -p benches
+	$(TARGET)/release/bench --phases scale,homes --systems narthex
 
 # Everything that is aimed at, and the instructions of the inner loops; fails where something is below its aim. Two to three hours, of
 # which each part can be had by itself.
@@ -222,33 +251,10 @@ bench-instructions: setup
 bench-check-cluster:
 	$(MAKE) bench-check-process PHASES=cluster,cluster500
 
-bench-scale: setup ## what writes, panels and rules cost with 1, 4 and 16 groups
-	cargo build --release --quiet -p narthex -p benches
-	$(TARGET)/release/bench --phases scale,homes --systems narthex
+build-benchmark: setup ## build for measurements: like a release, but quickly again after a change
+	cargo build --profile benchmark -p narthex
+	@echo "built $(TARGET)/benchmark/narthex"
 
-# The cluster of deploy/compose under docker-compose, with containers killed; as root. deploy/compose/README.md says more.
-test-compose: setup ## test the cluster of deploy/compose, as root
-	cargo build --release --quiet -p narthex -p chaos
-	tools/test-compose.sh $(TARGET)/release/narthex $(TARGET)/release/chaos-ledger
-
-# deploy/k8s on a Kubernetes with three nodes, which it starts: pods are deleted, and a node loses power. docs/start/kubernetes.md says more.
-test-k8s: setup ## test the manifests of deploy/k8s, as root
-	cargo build --profile quick --quiet -p narthex -p chaos
-	tools/test-k8s.sh $(TARGET)/quick/narthex $(TARGET)/quick/chaos-ledger
-
-# The web page.
-.PHONY: ui check-ui test-ui
-
-# Builds ui/dist, which is committed and embedded into the binary.
-ui:
-	tools/ui-setup.sh
-	cd ui && npm run format --silent -- --log-level warn && npx tsc --noEmit && npm run build --silent
-
-# Fails when ui/dist is not what the formatted, type-checked sources build.
-check-ui:
-	@tools/ui-setup.sh || { [ $$? -eq 3 ] && exit 0; exit 1; }; ui/check.sh
-
-# The page in Debian's Chromium before the binary. A minute or two.
-test-ui: setup
-	@tools/ui-setup.sh --browser || { [ $$? -eq 3 ] && exit 0; exit 1; }; \
-		{ [ -n "$$CI" ] || $(BUILD) --bin narthex; } && cd ui && npm test --silent
+build-profiling: setup ## build with line numbers, for perf and debuggers
+	cargo build --profile profiling --quiet -p narthex
+	@echo "built $(TARGET)/profiling/narthex"

@@ -1,12 +1,13 @@
 # The images of Narthex and of the sample applications of deploy/compose.
 #
 #   docker build -f deploy/Dockerfile -t narthex .                        # builds the binary, too
+#   docker build -f deploy/Dockerfile -t narthex --build-arg PROFILE=quick .
 #   docker build -f deploy/Dockerfile -t narthex-sample --target sample .
 #
 # The first one takes the place of prom/prometheus in a compose file; deploy/image/entrypoint.sh says how.
 #
 # BINARY is a stage or an image that holds /narthex and, for an image that is passed on, /narthex.licenses. BASE is a Debian 12.
-# What BASE has already is not installed again, so that tools/compose-images.sh can build both where no image can be pulled.
+# What BASE has already is not installed again, so that tools/deploy-tests/compose-images.sh can build both where no image can be pulled.
 ARG BASE=debian:bookworm-slim
 ARG RUST=rust:1.95-bookworm
 ARG BINARY=build
@@ -15,12 +16,16 @@ FROM ${RUST} AS build
 ARG BINARY
 # The checkout is copied without .git, so the commit for `narthex --version` has to be given.
 ARG NARTHEX_COMMIT
+# `quick` builds a slower binary in less time, for trials.
+ARG PROFILE=release
 WORKDIR /source
 COPY . .
 # Where a binary is given there is nothing to do: the classic builder builds stages that nobody needs, too.
-RUN [ "$BINARY" != build ] || { tools/setup.sh && cargo build --release --locked -p narthex && \
-    cp target/release/narthex /narthex && tools/strip.sh /narthex && \
-    tools/licenses.sh >/narthex.licenses; }
+RUN [ "$BINARY" != build ] || { tools/setup.sh && \
+    { [ "$PROFILE" != release ] || tools/build/announce-release.sh; } && \
+    cargo build --profile "$PROFILE" --locked -p narthex && \
+    cp "target/$PROFILE/narthex" /narthex && tools/build/strip.sh /narthex && \
+    tools/release/licenses.sh >/narthex.licenses; }
 
 # Applications with the instrumentation of Prometheus and of OpenTelemetry, and a node_exporter.
 FROM ${BASE} AS sample

@@ -115,4 +115,4 @@ if has apt-get && has dpkg-query; then install_with_apt; else name_what_is_missi
 mkdir -p .cargo
 write_cargo_config
 if [ $# -gt 0 ]; then fetch_test_tools; fi
-tools/rocksdb.sh "$libraries"
+tools/build/rocksdb.sh "$libraries"

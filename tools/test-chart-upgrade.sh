@@ -11,7 +11,7 @@
 set -euo pipefail
 binary=$(realpath "$1") ledger=$(realpath "$2") release=$(realpath "$3") manifests=$(realpath "$4/manifests") state_metrics=$(realpath "$5")
 cd "$(dirname "$0")/.."
-. tools/k8s-checks.sh
+. tools/deploy-tests/k8s-checks.sh
 
 upgrade() { k8s run helm upgrade narthex deploy/helm --namespace=narthex --wait --timeout=10m "$@"; }
 # api PATH FILTER: the filter of jq gives true for the data of this route.
@@ -81,7 +81,7 @@ deploy/certificate.sh "$work/tls" 2>/dev/null
 echo 'tls_server_config: {cert_file: tls.crt, key_file: tls.key}' >"$work/tls/web.yml"
 k8s kubectl --namespace=monitoring create secret generic tls --from-file="$work/tls" >/dev/null
 files=("$manifests"/*-{serviceMonitor*,prometheusRule}.yaml "$manifests"/{nodeExporter,kubeStateMetrics}-service{,Account}.yaml
-  "$manifests"/kubeStateMetrics-clusterRole*.yaml tools/k8s-exporters.yaml)
+  "$manifests"/kubeStateMetrics-clusterRole*.yaml tools/deploy-tests/k8s-exporters.yaml)
 k8s kubectl create "${files[@]/#/--filename=}" >/dev/null
 
 # Not by `up`: the two targets of the API server have the same labels, and so share that series.

@@ -3,7 +3,7 @@
 # runs one test program after the other.
 #
 #   tools/test.sh --quick       those of `make test`: all within one process but tests/slow.txt, and tests/main-job.txt
-#   tools/test.sh --rest        all others
+#   tools/test.sh --rest        all others, including those of chaos/ and benches/
 #   tools/test.sh --workspace
 #   tools/test.sh -p head -p wal
 set -uo pipefail
@@ -35,11 +35,14 @@ for name in $(listed main-job); do
   grep -q "fn ${name#*::}" "tests/e2e/tests/${name%::*}.rs" || { echo "FAILED: tests/main-job.txt has the unknown test $name"; exit 1; }
 done
 
+# --quick runs no test of these packages, so it does not build them.
+without_rest=(--workspace --exclude chaos --exclude benches --exclude instructions)
+
 with_nextest() {
   local quick examples
-  quick="(not (package(e2e) | package(chaos) | $(filter slow))) | $(filter main-job)"
+  quick="(not (package(e2e) | package(chaos) | package(benches) | package(instructions) | $(filter slow))) | $(filter main-job)"
   case ${1:-} in
-    --quick) set -- --workspace -E "$quick" ;;
+    --quick) set -- "${without_rest[@]}" -E "$quick" ;;
     --rest) set -- --workspace -E "not ($quick)" && examples=$(with_examples --workspace) ;;
     *) examples=$(with_examples "$@") ;;
   esac
@@ -50,15 +53,15 @@ with_nextest() {
 
 # shellcheck disable=SC2046  # lists of words
 with_cargo() {
-  local within=(--workspace --exclude e2e --exclude chaos)
+  local within=("${without_rest[@]}" --exclude e2e)
   case ${1:-} in
     --quick)
       cargo test --quiet "${within[@]}" --tests -- $(listed slow | sed 's/^/--skip /') &&
-        cargo test --quiet -p e2e -p chaos --tests -- --test-threads 6 $(listed main-job) ;;
+        cargo test --quiet -p e2e --tests -- --test-threads 6 $(listed main-job) ;;
     --rest)
       cargo test --quiet "${within[@]}" --tests -- $(listed slow) && cargo test --quiet --doc $(with_examples --workspace) &&
         cargo test --quiet -p e2e -- $(listed main-job | sed 's/^/--skip /') &&
-        cargo test --quiet -p chaos -- --test-threads 1 $(listed main-job | sed 's/^/--skip /') ;;
+        cargo test --quiet -p benches -p instructions --tests && cargo test --quiet -p chaos -- --test-threads 1 ;;
     *) cargo test --quiet "$@" ;;
   esac
 }

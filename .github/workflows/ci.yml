@@ -70,7 +70,7 @@ jobs:
       - uses: actions/checkout@v5
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - name: make run, until Narthex has scraped itself
-        run: tools/test-readme.sh --run-only
+        run: tools/tests/test-readme.sh --run-only
 
   portable:
     runs-on: ubuntu-24.04

@@ -112,7 +112,7 @@ jobs:
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
           docker buildx imagetools create --tag "$image" "$image-amd64" "$image-arm64"
       - name: A bill of materials for each archive
-        run: for archive in dist/*.tar.gz; do tools/sbom.sh "$archive" >"${archive%.tar.gz}.cdx.json"; done
+        run: for archive in dist/*.tar.gz; do tools/release/sbom.sh "$archive" >"${archive%.tar.gz}.cdx.json"; done
       - name: The chart, with that image as its default
         run: |
           chart=$RUNNER_TEMP/chart image=ghcr.io/${GITHUB_REPOSITORY,,}:$GITHUB_REF_NAME

@@ -1,6 +1,7 @@
 # A cluster of Narthex in three zones, with an S3 server, an Alertmanager and applications to monitor.
 #
 #   docker compose up -d                      # the first time, it builds two images
+#   NARTHEX_PROFILE=quick docker compose up -d   # builds a slower binary in less time, for trials
 #   curl 'localhost:9090/api/v1/query?query=up'
 #   docker compose --profile grafana up -d    # adds a Grafana
 #   docker compose --profile canary up -d     # checks all the time that no sample is lost
@@ -60,7 +61,7 @@ services:
   # Builds the image of the nodes. Makes their certificate at the first start, and ends.
   certificate:
     <<: *narthex
-    build: {context: ../.., dockerfile: deploy/Dockerfile}
+    build: {context: ../.., dockerfile: deploy/Dockerfile, args: &build-args {PROFILE: "${NARTHEX_PROFILE:-release}"}}
     command: [tool, certificate, /etc/tls]
     volumes: ["${NARTHEX_TLS:-tls}:/etc/tls"]
 
@@ -223,7 +224,8 @@ services:
   # Builds the image that the next two services wait for.
   sample:
     <<: *sample
-    build: {context: ../.., dockerfile: deploy/Dockerfile, target: sample}
+    # With other arguments, the classic builder would compile Narthex again for this image.
+    build: {context: ../.., dockerfile: deploy/Dockerfile, target: sample, args: *build-args}
     command: [python, -m, uvicorn, "app:app", --host=0.0.0.0, --port=8000]
     healthcheck:
       <<: *health

@@ -6,7 +6,7 @@
 //! ids, and the newest snapshot. The column family `log` has the entries by index, in big-endian order.
 //!
 //! The version of RocksDB depends on the machine that builds the program. Each C function that this file reaches must be in
-//! `tools/rocksdb-functions.txt`, against which `tools/rocksdb.sh` checks a distribution's library.
+//! `tools/build/rocksdb-functions.txt`, against which `tools/build/rocksdb.sh` checks a distribution's library.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};

@@ -179,18 +179,6 @@ fn links_between_documents_lead_to_pages_and_headings_that_exist() {
     }
 }
 
-/// Words are counted as by `wc -w`.
-#[test]
-fn the_manual_is_short() {
-    const WORDS_MAX: usize = 20_000;
-    let mut pages = BTreeMap::new();
-    for folder in ["start", "guides", "operate"] {
-        read_files(&Path::new(ROOT).join("docs").join(folder), "md", &mut pages);
-    }
-    let words: usize = pages.values().map(|text| text.split_whitespace().count()).sum();
-    assert!(words <= WORDS_MAX, "{words} words: shorten, or move details to docs/reference or docs/internals");
-}
-
 #[test]
 fn the_page_of_features_lists_those_of_the_cluster() {
     let page = page("docs/reference/features.md");

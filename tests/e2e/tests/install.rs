@@ -62,7 +62,7 @@ fn the_debian_package_has_what_its_unit_names_and_works() -> Result<()> {
         return Ok(());
     }
     let folder = tempfile::tempdir()?;
-    let package = run(Command::new(checkout().join("tools/deb.sh")).arg(binary()?).arg(folder.path()))?;
+    let package = run(Command::new(checkout().join("tools/release/deb.sh")).arg(binary()?).arg(folder.path()))?;
     let root = folder.path().join("root");
     run(Command::new("dpkg-deb").arg("-x").arg(package.trim()).arg(&root))?;
     let read = |path: &str| std::fs::read_to_string(root.join(path)).with_context(|| path.to_owned());

@@ -22,8 +22,8 @@ const NOT_RUN: [(&str, &str); 5] = [
     // No test runs systemd. This one checks the unit, and starts its program.
     ("systemctl ", "tests/e2e/tests/install.rs"),
     // That test makes its images in another way, because it can pull none.
-    (DOCKER, "tools/test-compose.sh"),
-    ("kubectl ", "tools/test-k8s.sh"),
+    (DOCKER, "tools/deploy-tests/test-compose.sh"),
+    ("kubectl ", "tools/deploy-tests/test-k8s.sh"),
     ("helm ", "tools/test-chart-upgrade.sh"),
 ];
 

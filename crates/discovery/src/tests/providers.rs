@@ -1,5 +1,5 @@
 //! Providers against mocks. The targets in their files are those that Prometheus 3.14 finds at the same mocks, as
-//! `tools/record-discovery.py` has recorded them. Fixed endpoints are reached through the mock as a proxy.
+//! `tools/tests/record-discovery.py` has recorded them. Fixed endpoints are reached through the mock as a proxy.
 
 use config::discovery::KeystoneLogin;
 use serde_json::{Value, json};

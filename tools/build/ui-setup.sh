@@ -3,7 +3,7 @@
 # to be done. Without Node, or without a browser that can be installed, it says so and exits with 3: `make` then skips what needs it,
 # except in CI.
 set -euo pipefail
-cd "$(dirname "$0")/../ui"
+cd "$(dirname "$0")/../../ui"
 
 missing() {
   echo "$1" >&2

@@ -2,15 +2,15 @@
 # Prepares a folder from which every profile links RocksDB (ROCKSDB_LIB_DIR). It takes the distribution's static library if that
 # fits. Otherwise it compiles the version that the Rust binding bundles, once. tools/setup.sh calls it.
 #
-#   tools/rocksdb.sh FOLDER                              quick if nothing has changed
-#   NARTHEX_ROCKSDB=bundled tools/rocksdb.sh FOLDER      never takes the distribution's
+#   tools/build/rocksdb.sh FOLDER                              quick if nothing has changed
+#   NARTHEX_ROCKSDB=bundled tools/build/rocksdb.sh FOLDER      never takes the distribution's
 #
 # The binding is always generated from the bundled header. So a library fits if it has each function of
-# tools/rocksdb-functions.txt with the signature of that header.
+# tools/build/rocksdb-functions.txt with the signature of that header.
 set -euo pipefail
 folder=$1
-cd "$(dirname "$0")/.."
-functions=tools/rocksdb-functions.txt
+cd "$(dirname "$0")/../.."
+functions=tools/build/rocksdb-functions.txt
 header=/usr/include/rocksdb/c.h
 version=$(sed -n '/^name = "librocksdb-sys"/{n;s/version = "\(.*\)"/\1/p;}' Cargo.lock)
 
@@ -79,7 +79,7 @@ compile_bundled() {
 
 inputs=$({
   echo "$version ${NARTHEX_ROCKSDB:-} $(archive stdc++)"
-  cat tools/rocksdb.sh "$functions" "$header" 2>/dev/null || true
+  cat tools/build/rocksdb.sh "$functions" "$header" 2>/dev/null || true
   archive rocksdb | xargs -I {} ls -ln {} | awk '{ print $5 }'
 } | cksum)
 if [ "$(cat "$folder/inputs" 2>/dev/null)" = "$inputs" ]; then exit 0; fi

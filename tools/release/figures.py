@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Writes the tables of README.md and docs/concepts/performance.md from one run of kube-load and app-load.
 
-    tools/figures.py KUBE_OUTPUT KUBE_WORK APP_WORK
+    tools/release/figures.py KUBE_OUTPUT KUBE_WORK APP_WORK
 
 KUBE_OUTPUT is a file with all that kube-load has printed. The others are the folders `WORK` of the two workloads.
 """
@@ -12,7 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, NamedTuple
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 SYSTEMS = ("narthex", "prometheus", "victoria")
 Request = dict[str, Any]
 

@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# Prints the bill of materials of an archive of tools/archive.sh, in CycloneDX' JSON: the crates and the distribution's static
+# Prints the bill of materials of an archive of tools/release/archive.sh, in CycloneDX' JSON: the crates and the distribution's static
 # libraries that its licences list, and the packages of the web page. Run it in a checkout of the same version. Needs jq.
 #
-#   tools/sbom.sh ARCHIVE
+#   tools/release/sbom.sh ARCHIVE
 set -euo pipefail
 archive=${1:?give an archive}
 name=$(basename "$archive" .tar.gz)
 version=${name#narthex-}
 tar -xzOf "$archive" "$name/share/doc/narthex/third-party-licenses" |
-  jq --raw-input --slurp --arg version "${version%.*}" --slurpfile lock "$(dirname "$0")/../ui/package-lock.json" '
+  jq --raw-input --slurp --arg version "${version%.*}" --slurpfile lock "$(dirname "$0")/../../ui/package-lock.json" '
     def library($type; $name; $version): {
       type: "library", name: $name, version: $version,
       purl: "pkg:\($type)/\($name | sub("^@"; "%40"))@\($version | @uri)"

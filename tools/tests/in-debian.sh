@@ -2,11 +2,11 @@
 # Runs a command in a copy of this checkout, in a Debian that has nothing but make, git, sudo and this machine's Rust.
 # As root; needs debootstrap.
 #
-#   tools/in-debian.sh SUITE FOLDER USER COMMAND…
+#   tools/tests/in-debian.sh SUITE FOLDER USER COMMAND…
 #
 # FOLDER is the root of that Debian. It is created if it does not exist, and kept. USER is root, or "user", who may use sudo.
 set -euo pipefail
-[ $# -ge 4 ] || { echo "usage: tools/in-debian.sh SUITE FOLDER root|user COMMAND…" >&2; exit 2; }
+[ $# -ge 4 ] || { echo "usage: tools/tests/in-debian.sh SUITE FOLDER root|user COMMAND…" >&2; exit 2; }
 [ "$(id -u)" -eq 0 ] || { echo "this needs root, for debootstrap and chroot" >&2; exit 1; }
 # In namespaces of its own, no mount and no process outlives the command.
 if [ $$ -ne 1 ]; then exec unshare --mount --pid --fork --kill-child "$0" "$@"; fi
@@ -14,7 +14,7 @@ suite=$1
 root=$(realpath -m "$2")
 user=$3
 shift 3
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 if [ ! -d "$root" ]; then
   command -v debootstrap >/dev/null || { echo "debootstrap is missing; get it with: apt-get install debootstrap" >&2; exit 1; }

@@ -1,4 +1,4 @@
-# What tools/test-k8s.sh monitors: two pods with metrics, and one without.
+# What tools/deploy-tests/test-k8s.sh monitors: two pods with metrics, and one without.
 apiVersion: v1
 kind: Pod
 metadata: {name: port, namespace: default, labels: {app: shop}}

@@ -6,11 +6,11 @@
 #
 # With K8S_BUILD=kube-router, network policies are enforced and tested, too.
 #
-#   tools/test-k8s.sh PATH-TO-NARTHEX PATH-TO-CHAOS-LEDGER
+#   tools/deploy-tests/test-k8s.sh PATH-TO-NARTHEX PATH-TO-CHAOS-LEDGER
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 binary=$(realpath "$1") ledger=$(realpath "$2")
-. tools/k8s-checks.sh
+. tools/deploy-tests/k8s-checks.sh
 
 # A pod that is ready says so for a moment after it was deleted; `rollout status` looks at numbers only.
 rolled_out() { k rollout status --timeout=180s "$1" >/dev/null; }
@@ -42,9 +42,9 @@ cp -r deploy/k8s deploy/mixin "$work"
 sed -i -e 's|newName: .*|newName: registry.example.com/narthex|' -e 's|newTag: .*|newTag: test|' "$work/k8s/pods/kustomization.yaml"
 sed -i 's|^# - ../monitors.*|- ../monitors|' "$work"/k8s/{single,cluster}/kustomization.yaml
 sed -i 's|scrape_interval: .*|scrape_interval: 5s|' "$work/k8s/base/prometheus.yml" # a scraper that leaves waits for an interval
-k8s kubectl apply -f tools/k8s-definitions.yaml >/dev/null
+k8s kubectl apply -f tools/deploy-tests/k8s-definitions.yaml >/dev/null
 k8s kubectl wait --for=condition=Established customresourcedefinitions --all >/dev/null
-k8s kubectl apply -f tools/k8s-objects.yaml >/dev/null
+k8s kubectl apply -f tools/deploy-tests/k8s-objects.yaml >/dev/null
 say "image and monitoring objects"
 
 k8s run helm install narthex deploy/helm --namespace=narthex --create-namespace --wait \

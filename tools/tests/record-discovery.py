@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Lets Prometheus find the targets of mocks in crates/discovery/src/tests/rest/, and writes them into their files.
 
-    unshare -rn sh -c 'ip link set lo up && tools/record-discovery.py PROMETHEUS FILE...'
+    unshare -rn sh -c 'ip link set lo up && tools/tests/record-discovery.py PROMETHEUS FILE...'
 
 Each mock is also a proxy that answers by itself. `recorder_exchanges` are requests that only Prometheus sends.
 """

@@ -2,7 +2,7 @@
 # Builds Narthex for arm64 on a Debian for amd64, and tests it under QEMU: formats, PromQL, the data of released versions, and a
 # cluster with nodes of both architectures. It needs the packages g++-aarch64-linux-gnu and qemu-user.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 triple=aarch64-unknown-linux-gnu
 folder=${XDG_CACHE_HOME:-$HOME/.cache}/narthex-arm64
 libraries=$folder/debian/usr/lib/aarch64-linux-gnu
@@ -23,7 +23,7 @@ if [ ! -e "$libraries/librocksdb.a" ]; then
 fi
 printf '#!/bin/sh\nexec aarch64-linux-gnu-gcc -B "%s" "$@"\n' "$libraries" >"$folder/bin/cc"
 chmod +x "$folder/bin/cc"
-PATH=$folder/bin:$PATH tools/rocksdb.sh "$folder/static-libraries"
+PATH=$folder/bin:$PATH tools/build/rocksdb.sh "$folder/static-libraries"
 
 # conda-forge has the standard library for arm64 only up to Rust 1.94, in which some features of 1.95 must be switched on.
 toolchain=()

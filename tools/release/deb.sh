@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Packs a built program as a Debian package: the program, a systemd unit, /etc/narthex, /etc/default/narthex, and what
-# tools/share.sh writes.
+# tools/release/share.sh writes.
 #
-#   tools/deb.sh PATH-TO-NARTHEX FOLDER       prints the path of the package
+#   tools/release/deb.sh PATH-TO-NARTHEX FOLDER       prints the path of the package
 set -euo pipefail
 program=$(realpath "$1")
 folder=$(realpath "$2")
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 command -v dpkg-deb >/dev/null || { echo "dpkg-deb is missing: packages can be built on Debian and Ubuntu" >&2; exit 1; }
 version=$(sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' Cargo.toml)
 architecture=$(dpkg --print-architecture)
@@ -22,7 +22,7 @@ install -D -m 644 deploy/config/prometheus.yml "$work/etc/narthex/prometheus.yml
 install -D -m 644 deploy/config/rules.yml "$work/etc/narthex/rules.yml"
 install -D -m 644 deploy/mixin/alerts.yml "$work/etc/narthex/alerts.yml"
 sed -i 's/^rule_files: \[/&"alerts.yml", /' "$work/etc/narthex/prometheus.yml"
-tools/share.sh "$program" "$work/usr/share"
+tools/release/share.sh "$program" "$work/usr/share"
 mkdir "$work/DEBIAN"
 for script in postinst prerm postrm; do install -m 755 deploy/debian/$script "$work/DEBIAN/$script"; done
 printf '%s\n' /etc/default/narthex /etc/narthex/{prometheus,rules,alerts}.yml >"$work/DEBIAN/conffiles"

@@ -2,9 +2,9 @@
 # Runs the seeded tests with many seeds, and prints the command that repeats each failure. It reads from the report of
 # the last `make just-test` which tests have printed a seed.
 #
-#   tools/test-seeds.sh FIRST COUNT [FILTER]      a filter of nextest, such as 'not package(e2e)'
+#   tools/tests/test-seeds.sh FIRST COUNT [FILTER]      a filter of nextest, such as 'not package(e2e)'
 set -uo pipefail
-cd "$(dirname "$0")/.." || exit
+cd "$(dirname "$0")/../.." || exit
 export PATH=$PATH:${XDG_CACHE_HOME:-$HOME/.cache}/narthex-tools/bin
 first=$1 count=$2 filter=${3:-all()}
 report=target/nextest/default/junit.xml

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Makes stand-ins for the images that deploy/compose pulls, so that tools/test-compose.sh needs no registry. Needs root.
+# Makes stand-ins for the images that deploy/compose pulls, so that tools/deploy-tests/test-compose.sh needs no registry. Needs root.
 #
 #   narthex-base                 Debian by debootstrap, with the packages that deploy/Dockerfile would install
 #   narthex-binary               a binary that is already built
@@ -7,9 +7,9 @@
 #   narthex-test-alertmanager    Debian's Alertmanager
 #   narthex-test-haproxy         Debian's HAProxy
 #
-#   tools/compose-images.sh PATH-TO-NARTHEX
+#   tools/deploy-tests/compose-images.sh PATH-TO-NARTHEX
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 binary=$(realpath "$1")
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT

@@ -3,9 +3,9 @@
 # role in turn, scales out, in and out, closes a range, and goes down and up. The ledger checks that nothing acknowledged was
 # lost. Needs root and micromamba; starts dockerd where none runs.
 #
-#   tools/test-compose.sh PATH-TO-NARTHEX PATH-TO-CHAOS-LEDGER
+#   tools/deploy-tests/test-compose.sh PATH-TO-NARTHEX PATH-TO-CHAOS-LEDGER
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 binary=$1 ledger=$(realpath "$2")
 work=$(mktemp -d)
 folder=$work/checkout/deploy/compose
@@ -77,7 +77,7 @@ reconcile() {
 }
 
 say "images"
-tools/compose-images.sh "$binary" >/dev/null
+tools/deploy-tests/compose-images.sh "$binary" >/dev/null
 mkdir "$work/checkout"
 cp -r deploy .dockerignore "$work/checkout"
 cat >"$folder/docker-compose.override.yml" <<'END'

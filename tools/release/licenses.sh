@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Prints the licences of all code that is linked into the program: crates with the C and C++ that they bundle, and the static
-# libraries of the distribution that tools/rocksdb.sh has chosen. Equal texts are printed once. tools/sbom.sh reads
+# libraries of the distribution that tools/build/rocksdb.sh has chosen. Equal texts are printed once. tools/release/sbom.sh reads
 # this format.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 registry=${CARGO_HOME:-$HOME/.cargo}/registry/src
 libraries=${XDG_CACHE_HOME:-$HOME/.cache}/narthex-libraries/static
 crates=$(cargo tree --locked --quiet -p narthex --edges normal,no-proc-macro --prefix none --format '{p} [{l}]' |

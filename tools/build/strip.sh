@@ -1,7 +1,7 @@
 #!/bin/sh
 # Strips a release build in place. It keeps the names of functions, which profiles need.
 #
-#   tools/strip.sh PROGRAM
+#   tools/build/strip.sh PROGRAM
 set -eu
 if strip --version 2>/dev/null | grep -q GNU; then
   # Rust's two manglings, and the C libraries that use CPU or memory. mold adds a second name for many functions.

@@ -2,9 +2,9 @@
 # Prints, as arguments of cargo, the crates with changes since BASE and all crates that use them. Changes that are not
 # committed count too.
 #
-#   tools/changed.sh [BASE]    default: main
+#   tools/tests/changed.sh [BASE]    default: main
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 base=$(git merge-base "${1:-main}" HEAD)
 
 crate_of() {

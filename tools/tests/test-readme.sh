@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Runs the commands of the README as a new user would, and prints their times. `make test-debian13` runs it in a fresh Debian.
 #
-#   tools/test-readme.sh [--run-only]
+#   tools/tests/test-readme.sh [--run-only]
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 get() { (exec 3<>/dev/tcp/127.0.0.1/9090 && printf 'GET %s HTTP/1.0\r\n\r\n' "$1" >&3 && cat <&3) 2>/dev/null; }
 if (: </dev/tcp/127.0.0.1/9090) 2>/dev/null; then echo "port 9090 is in use" >&2 && exit 1; fi
 
