@@ -6,7 +6,9 @@
 //! It allocates nothing for others and frees nothing: all sizes are its callers' estimates. Only the [`Mark`]s look at
 //! what the kernel counts.
 
+mod activity;
 mod budget;
+mod cores;
 mod fair_budget;
 mod memory;
 mod plan;
@@ -16,7 +18,9 @@ mod semaphore;
 mod share;
 mod stepwise;
 
+pub use activity::{Activity, Busy};
 pub use budget::{Budget, Exceeded, Reservation};
+pub use cores::Cores;
 pub use fair_budget::{FairBudget, FairReservation};
 pub use memory::{Memory, Usage};
 pub use plan::{Mark, MemoryPlan, Purpose, Role};

@@ -138,6 +138,7 @@ impl ComputePool {
     /// Runs `f` on the pool. Returns `None` if it panicked, which is logged. If the future is dropped while `f` is in the
     /// queue, `f` does not run.
     pub async fn run<T: Send + 'static>(&self, f: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+        let _busy = limits::Busy::begin();
         let QueueSender { queue, room } = &self.queues[self.priority as usize];
         let permit = room.clone().acquire_owned().await.ok()?;
         let (sender, result) = oneshot::channel();
