@@ -5,6 +5,7 @@
 #![expect(unsafe_code, reason = "`&str` from bytes that came from `&str`; checking again costs two thirds of a decode")]
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
@@ -402,7 +403,7 @@ pub fn is_legacy_metric_name(name: &str) -> bool {
 /// Changes a label set. Later changes replace earlier ones, and empty values delete a label.
 #[derive(Clone, Debug, Default)]
 pub struct LabelsBuilder {
-    labels: Vec<(String, String)>,
+    labels: BTreeMap<String, String>,
 }
 
 impl LabelsBuilder {
@@ -413,7 +414,7 @@ impl LabelsBuilder {
 
     /// Returns the current value of `name`, or an empty text.
     pub fn get(&self, name: &str) -> &str {
-        self.labels.iter().find(|(n, _)| n == name).map_or("", |(_, v)| v)
+        self.labels.get(name).map_or("", String::as_str)
     }
 
     /// Sets the label `name`. An empty value deletes it.
@@ -421,29 +422,24 @@ impl LabelsBuilder {
         if value.is_empty() {
             return self.del(name);
         }
-        match self.labels.iter_mut().find(|(n, _)| n == name) {
-            Some((_, v)) => value.clone_into(v),
-            None => self.labels.push((name.to_owned(), value.to_owned())),
-        }
+        self.labels.insert(name.to_owned(), value.to_owned());
         self
     }
 
     /// Deletes the label `name`, if it exists.
     pub fn del(&mut self, name: &str) -> &mut LabelsBuilder {
-        self.labels.retain(|(n, _)| n != name);
+        self.labels.remove(name);
         self
     }
 
-    /// Iterates over the current labels, unordered.
+    /// Iterates over the current labels, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.labels.iter().map(|(n, v)| (n.as_str(), v.as_str()))
     }
 
     /// Returns the label set.
     pub fn build(&self) -> Labels {
-        let mut pairs: Vec<(&str, &str)> = self.iter().collect();
-        pairs.sort_unstable();
-        Labels::from_sorted(pairs)
+        Labels::from_sorted(self.iter())
     }
 }
 

@@ -481,8 +481,14 @@ impl ResultLabels {
         }
         let mut all = LabelsWriter::default();
         let mut included = self.included.iter().peekable();
-        // The writer skips empty values.
-        let include = |all: &mut LabelsWriter, name: &String| all.push(name, one.get(name).unwrap_or(""));
+        let mut of_one = one.iter().peekable();
+        // Names are included in their order.
+        let mut include = |all: &mut LabelsWriter, name: &String| {
+            while of_one.next_if(|label| label.name < name.as_str()).is_some() {}
+            if let Some(label) = of_one.next_if(|label| label.name == name.as_str()) {
+                all.push(name, label.value);
+            }
+        };
         for label in &kept {
             while let Some(name) = included.next_if(|name| name.as_str() < label.name) {
                 include(&mut all, name);

@@ -230,7 +230,7 @@ fn is_matched(matching: &VectorMatching, name: &str) -> bool {
 }
 
 fn is_grouped_by(groups: &Groups, name: &str) -> bool {
-    groups.names.iter().any(|listed| listed == name) != groups.without
+    groups.names.binary_search_by(|listed| listed.as_str().cmp(name)).is_ok() != groups.without
 }
 
 /// Whether the rows of the sink have the label of the rows that they come from.

@@ -9,6 +9,7 @@ mod labels;
 mod scalar;
 mod selector;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::{DurationMs, Labels, LabelsBuilder, METRIC_NAME, MatchOp, Matcher, TimeRange, TimestampMs};
@@ -434,10 +435,11 @@ impl Planner<'_> {
             self.cut_leaves.push(self.leaves.len());
             return self.new_leaf(matchers, storage_range.restrict(range), samples, None);
         }
+        let wanted: BTreeSet<_> = matchers.iter().map(matcher_key).collect();
         let same = |leaf: &Leaf| {
-            let both_ways = |a: &[Matcher], b: &[Matcher]| a.iter().all(|m| b.contains(m));
-            both_ways(&leaf.matchers, &matchers)
-                && both_ways(&matchers, &leaf.matchers)
+            let keys = || leaf.matchers.iter().map(matcher_key);
+            keys().all(|key| wanted.contains(&key))
+                && BTreeSet::from_iter(keys()).len() == wanted.len()
                 && leaf.range.mint <= range.maxt
                 && range.mint <= leaf.range.maxt
         };
@@ -577,19 +579,22 @@ enum Changes<'a> {
 /// to the end.
 fn absent_labels(matchers: &[Matcher]) -> Labels {
     let mut builder = LabelsBuilder::default();
-    let mut seen: Vec<&str> = Vec::new();
-    let needs_label = |name: &str| matchers.iter().any(|m| m.name() == name && !m.matches_empty());
+    let mut seen = BTreeSet::new();
+    let required: BTreeSet<&str> = matchers.iter().filter(|m| !m.matches_empty()).map(Matcher::name).collect();
     let only_excludes = |m: &&Matcher| {
-        !needs_label(m.name()) || matches!(m.op(), MatchOp::NotEqual | MatchOp::NotRegex) && m.matches_empty()
+        !required.contains(m.name()) || matches!(m.op(), MatchOp::NotEqual | MatchOp::NotRegex) && m.matches_empty()
     };
     let (last, first): (Vec<&Matcher>, Vec<&Matcher>) = matchers.iter().partition(only_excludes);
     for m in first.into_iter().chain(last).filter(|m| m.name() != METRIC_NAME) {
-        if m.op() == MatchOp::Equal && !seen.contains(&m.name()) {
+        if m.op() == MatchOp::Equal && seen.insert(m.name()) {
             builder.set(m.name(), m.value());
-            seen.push(m.name());
         } else {
             builder.del(m.name());
         }
     }
     builder.build()
+}
+
+fn matcher_key(matcher: &Matcher) -> (&str, MatchOp, &str) {
+    (matcher.name(), matcher.op(), matcher.value())
 }

@@ -49,7 +49,7 @@ impl Expr {
         self.nodes().map(of_node).sum()
     }
 
-    fn selector(&self) -> Option<&VectorSelector> {
+    pub(crate) fn selector(&self) -> Option<&VectorSelector> {
         match &self.kind {
             ExprKind::Vector(selector) => Some(selector),
             ExprKind::Matrix(matrix) => Some(&matrix.selector),

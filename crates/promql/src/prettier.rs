@@ -30,7 +30,19 @@ impl Write for Line {
 }
 
 fn needs_split(expr: &Expr) -> bool {
-    printer::write_expr(&mut Line { left: LINE_BYTES_MAX }, expr).is_err()
+    // Each node takes at least one byte.
+    let is_long = expr.nodes().enumerate().any(|(count, node)| count >= LINE_BYTES_MAX || is_long_selector(node));
+    is_long || printer::write_expr(&mut Line { left: LINE_BYTES_MAX }, expr).is_err()
+}
+
+/// The printer sorts all matchers before it writes one, so it cannot stop early within a selector.
+fn is_long_selector(expr: &Expr) -> bool {
+    expr.selector().is_some_and(|selector| {
+        selector.matchers.len() > LINE_BYTES_MAX
+            || selector.matchers.iter().enumerate().any(|(index, matcher)| {
+                matcher.name().len().max(selector.value_bytes(index, matcher).len()) > LINE_BYTES_MAX
+            })
+    })
 }
 
 fn indent(out: &mut String, level: usize) {

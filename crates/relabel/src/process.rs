@@ -1,5 +1,7 @@
 //! Applies rules to label sets.
 
+use std::collections::BTreeMap;
+
 use config::RelabelAction;
 use md5::{Digest, Md5};
 use model::{Labels, LabelsBuilder};
@@ -28,7 +30,8 @@ pub fn process(rules: &[Rule], builder: &mut LabelsBuilder) -> Verdict {
 
 /// Applies `rules` as [`process`] does. Returns the index of the rule that drops the labels, if one does.
 pub fn dropping_rule(rules: &[Rule], builder: &mut LabelsBuilder) -> Option<usize> {
-    let mut work = Work { builder, value: String::new(), changed: Vec::new(), tracks_changes: false };
+    let mut work =
+        Work { builder, value: String::new(), changed: BTreeMap::new(), set_count: 0, tracks_changes: false };
     work.tracks_changes = rules.iter().any(|rule| rule.action == RelabelAction::LabelMap);
     rules.iter().position(|rule| work.apply(rule) == Verdict::Drop)
 }
@@ -49,8 +52,9 @@ struct Work<'b> {
     builder: &'b mut LabelsBuilder,
     /// The joined values of the source labels.
     value: String,
-    /// Names set by rules, in order. `labelmap` visits them last, and if several names become one, the last wins.
-    changed: Vec<String>,
+    /// Names set by rules, with their order. `labelmap` visits them last, and if several names become one, the last wins.
+    changed: BTreeMap<String, usize>,
+    set_count: usize,
     /// Whether a rule needs `changed`.
     tracks_changes: bool,
 }
@@ -114,11 +118,12 @@ impl Work<'_> {
     }
 
     fn map_labels(&mut self, rule: &Rule) {
-        let is_old = |name: &str| !self.changed.iter().any(|changed| changed == name);
+        let is_old = |name: &str| !self.changed.contains_key(name);
         let matching = self.builder.iter().filter(|(name, _)| rule.regex.is_match(name) && is_old(name));
         let mut mapped: Vec<(String, String)> = matching.map(|(n, v)| (n.to_owned(), v.to_owned())).collect();
-        mapped.sort_unstable();
-        for name in self.changed.iter().filter(|name| rule.regex.is_match(name)) {
+        let mut changed = Vec::from_iter(self.changed.iter().filter(|(name, _)| rule.regex.is_match(name)));
+        changed.sort_unstable_by_key(|(_, order)| **order);
+        for (name, _) in changed {
             mapped.push((name.clone(), self.builder.get(name).to_owned()));
         }
         for (name, value) in mapped {
@@ -136,13 +141,11 @@ impl Work<'_> {
 
     /// Sets a label. An empty value deletes it.
     fn set(&mut self, name: &str, value: &str) {
-        if self.tracks_changes {
-            let at = self.changed.iter().position(|changed| changed == name);
-            match at {
-                Some(at) if value.is_empty() => drop(self.changed.remove(at)),
-                None if !value.is_empty() => self.changed.push(name.to_owned()),
-                _ => {}
-            }
+        if value.is_empty() {
+            self.changed.remove(name);
+        } else if self.tracks_changes {
+            self.changed.entry(name.to_owned()).or_insert(self.set_count);
+            self.set_count += 1;
         }
         self.builder.set(name, value);
     }

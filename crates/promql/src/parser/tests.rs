@@ -158,6 +158,7 @@ fn long_inputs_take_linear_time() {
         |n| "foo offset ".repeat(n / 2),
         |n| "fill ".repeat(n),
         |n| selector(n / 4, "b"),
+        |n| selector(n / 20, "b") + &"+1".repeat(n / 1000),
         |n| selector(n / 4, ""),
         |n| selector(n / 4, "\\xff"),
         |n| format!("{}{{{}}}", "a".repeat(n / 10), "__name__='b',".repeat(n / 40)),

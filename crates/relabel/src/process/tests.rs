@@ -117,3 +117,13 @@ fn applying_random_rules_never_panics() {
         crate::fuzzing::fuzz_relabel(&bytes);
     }
 }
+
+#[test]
+fn mapping_and_dropping_many_labels_takes_linear_time() {
+    let rules = ["labelmap - a(.*) - b$1", "labelmap - b(.*) - c$1", "labeldrop - [ab].* - -"].map(rule);
+    assert!(harness::takes_linear_time(15_000, |count| {
+        let names = Vec::from_iter((0..count).map(|i| format!("a{i}")));
+        let before = Labels::from_pairs(names.iter().map(|name| (name.as_str(), "1"))).unwrap();
+        assert_eq!(relabel(&rules, &before).unwrap().len(), count);
+    }));
+}
