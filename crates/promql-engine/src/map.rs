@@ -250,7 +250,10 @@ fn label_join(arguments: &LabelJoin, key: &mut Key, delayed: bool) -> Result<(),
     if !delayed {
         key.apply_name_drop();
     }
-    let values: Vec<&str> = arguments.srcs.iter().map(|src| source_label(&key.labels, src)).collect();
+    // Like `source_label`, but without a scan of all labels for each source.
+    let labels = Vec::from_iter(key.labels.iter().filter(|label| !label.name.is_empty()));
+    let value_of = |src: &str| labels.binary_search_by(|label| label.name.cmp(src)).map_or("", |at| labels[at].value);
+    let values: Vec<&str> = arguments.srcs.iter().map(|src| value_of(src)).collect();
     let separators = values.len().saturating_sub(1).saturating_mul(arguments.separator.len());
     check_length("label_join", values.iter().map(|value| value.len()).fold(separators, usize::saturating_add))?;
     let value = values.join(&arguments.separator);

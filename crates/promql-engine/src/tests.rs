@@ -93,6 +93,7 @@ mod finish;
 mod histogram_edges;
 mod interrupt;
 mod limit;
+mod many_labels;
 mod monotonicity;
 mod narrow;
 mod order;
