@@ -25,6 +25,7 @@ mod reset;
 mod restoration;
 mod room;
 pub mod single;
+mod stalled_voters;
 mod status;
 mod tenants_files;
 #[cfg(test)]

@@ -1,20 +1,31 @@
 //! What does not work in a voter.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use cluster::{ClusterMap, NodeId, NodeState, Role};
 use health::{Problem, Registry};
+use parking_lot::Mutex;
 use raft::{Node, Peer};
 
-/// Reports a problem while the voter cannot write its log, or only slowly. The leader also reports missing voters.
+use crate::stalled_voters::StalledVoters;
+
+/// Reports a problem while the voter cannot write its log, or only slowly. The leader also reports missing and
+/// stalled voters.
 pub fn report_problems(node: &Arc<Node>, health: &Registry) {
     let weak = Arc::downgrade(node);
+    let stalled = Mutex::new(StalledVoters::default());
     health.add_source(move || {
         let Some(node) = weak.upgrade() else { return Vec::new() };
         let raft = node.metrics();
         let map = node.map().borrow().clone();
         let others = raft.voters.iter().filter(|voter| raft.is_leader && voter.id != raft.id);
-        others.filter_map(|voter| missing_voter(&map, voter)).collect()
+        let mut lagging = node.lagging_voters();
+        // A voter that is down has its own problem.
+        lagging.retain(|id, _| others.clone().any(|voter| voter.id == *id && is_up(&map, voter)));
+        let stalled = stalled.lock().update(lagging, Instant::now());
+        let behind = others.clone().filter(|voter| stalled.contains(&voter.id)).map(stalled_voter);
+        others.filter_map(|voter| missing_voter(&map, voter)).chain(behind).collect()
     });
     let weak = Arc::downgrade(node);
     health.add_source(move || {
@@ -29,6 +40,17 @@ pub fn report_problems(node: &Arc<Node>, health: &Registry) {
         let advice = "Free space on its disk, or repair it. The process continues by itself.";
         Some(Problem::warning("NarthexRaftLogFailing", "", description, advice))
     });
+}
+
+fn is_up(map: &ClusterMap, voter: &Peer) -> bool {
+    NodeId::new(&voter.name).and_then(|name| map.node(&name)).is_some_and(|node| node.state == NodeState::Up)
+}
+
+fn stalled_voter(voter: &Peer) -> Problem {
+    let name = &voter.name;
+    let description = format!("The voter {name} is behind the Raft log, and has made no progress for a minute.");
+    let advice = "Check its disk and its link to the leader. Stop no other voter until it has caught up.";
+    Problem::warning("NarthexVoterBehind", name, description, advice)
 }
 
 /// A vote outlasts its node: a spare takes only the samples, and the cluster forgets a node that is lost.

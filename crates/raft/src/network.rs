@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use cluster::codec::{DecodeError, Decoder, Encoder};
@@ -25,6 +26,10 @@ use crate::types::{
 };
 
 type RpcError = RPCError<TypeConfig>;
+
+/// openraft allows an append less than a heartbeat interval, which is too short for 1 MiB on a slow link. It accepts
+/// later replies, but does not promise to, so a test checks that.
+const APPEND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Creates the connections from this voter to the others.
 pub(crate) struct Network {
@@ -87,12 +92,13 @@ impl Link {
             return Err(RPCError::Unreachable(Unreachable::new(&error)));
         }
         let request = codec::encode_request(self.peer.id.0, put);
-        let timeout = option.soft_ttl();
+        let timeout = if call == Call::AppendEntries { APPEND_TIMEOUT } else { option.soft_ttl() };
         // The transport has to respect the timeout. This second timeout protects elections if it does not.
+        let hard_timeout = option.hard_ttl().max(timeout);
         let sent = self.transport.send(&self.moved.locate(&self.peer), call, request, timeout);
-        let reply = match tokio::time::timeout(option.hard_ttl(), sent).await {
+        let reply = match tokio::time::timeout(hard_timeout, sent).await {
             Ok(reply) => reply.map_err(|e| self.rpc_error(call, e))?,
-            Err(_) => return Err(self.rpc_error(call, TransportError::TimedOut { timeout: option.hard_ttl() })),
+            Err(_) => return Err(self.rpc_error(call, TransportError::TimedOut { timeout: hard_timeout })),
         };
         codec::decode_reply(&reply, get).map_err(|e| RPCError::Network(NetworkError::new(&e)))
     }

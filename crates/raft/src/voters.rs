@@ -205,6 +205,14 @@ impl Node {
         }
     }
 
+    /// The voters that lack entries of this node's log, with the last index that each has. Empty unless this node leads.
+    pub fn lagging_voters(&self) -> BTreeMap<VoterId, Option<u64>> {
+        let metrics = self.raft.metrics().borrow_watched().clone();
+        let replicated = metrics.replication.into_iter().flatten();
+        let indexes = replicated.map(|(id, last)| (VoterId(id), last.map(|log_id| log_id.index)));
+        indexes.filter(|(id, index)| *id != self.id && *index < metrics.last_log_index).collect()
+    }
+
     /// Sends the log to a peer that does not vote yet, and waits until the peer holds the entry that added it. openraft's
     /// own wait ends thousands of entries earlier, so in a young group even for a peer that has received nothing.
     async fn add_learner(&self, peer: &Peer, timeout: Duration) -> Result<(), ChangeVotersError> {

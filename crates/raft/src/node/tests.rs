@@ -25,6 +25,8 @@ struct NetworkState {
     nodes: BTreeMap<String, Arc<Node>>,
     /// Addresses that are disconnected in both directions.
     cut: BTreeSet<String>,
+    /// The time that entries need to reach a peer.
+    append_delay: Duration,
 }
 
 /// The transport of one node.
@@ -39,7 +41,7 @@ impl Transport for FakeTransport {
         peer: &Peer,
         call: Call,
         request: Bytes,
-        _: Duration,
+        timeout: Duration,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
         self.network.calls.send_modify(|calls| {
             calls.insert((self.own.clone(), call.as_str()));
@@ -48,7 +50,12 @@ impl Transport for FakeTransport {
         let cut = state.cut.contains(&self.own) || state.cut.contains(&peer.address);
         let node = state.nodes.get(&peer.address).filter(|_| !cut).cloned();
         let peer = peer.clone();
+        let delay = state.append_delay;
         Box::pin(async move {
+            if call == Call::AppendEntries && !delay.is_zero() {
+                let sent = tokio::time::timeout(timeout, tokio::time::sleep(delay)).await;
+                sent.map_err(|_| TransportError::TimedOut { timeout })?;
+            }
             let Some(node) = node else {
                 let source = "cut".into();
                 return Err(TransportError::Unreachable { peer: peer.name, address: peer.address, source });
@@ -459,4 +466,19 @@ async fn nonsense_from_a_peer_is_refused() {
         }
     }
     node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn entries_are_committed_over_a_link_that_is_slower_than_heartbeats() {
+    let three = ThreeNodes::start().await;
+    let leader = three.node(&three.leader_seen_by(&three.node("a"), &[]).await);
+    propose_change(&leader, create_cluster()).await;
+    let absent = NAMES.into_iter().find(|name| *name != leader.peer().name).unwrap();
+    three.cut(absent);
+    three.network.state.lock().unwrap().append_delay = Duration::from_millis(3 * HEARTBEAT_MS);
+    tokio::time::timeout(PATIENCE, propose_change(&leader, join("late"))).await.unwrap();
+    assert!(leader.lagging_voters().contains_key(&three.node(absent).id));
+    for name in NAMES {
+        three.stop(name).await;
+    }
 }
