@@ -27,7 +27,7 @@ pub use client::{Client, TokenName, short_header};
 pub use connections::{ListenerMetrics, Pause, default_connections_max};
 pub use foreign_pages::{refuse_foreign_pages, refuse_foreign_writes};
 pub use host::{host_name, reachable_address};
-pub use listen::{Limits, ListenError, Probes, Server, status_only};
+pub use listen::{CONNECTION_AGE_MAX, Limits, ListenError, Probes, Server, status_only};
 pub use login::{Login, Tokens};
 pub use metrics_page::metrics_page;
 pub use offload::Offload;

@@ -1,6 +1,7 @@
 //! Accepts HTTP connections, with or without TLS, until it is stopped.
 
 use std::convert::Infallible;
+use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
@@ -22,7 +23,7 @@ use process::{stopped, task};
 use request_id::{RequestId, trace};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio_rustls::TlsAcceptor;
 use tower::ServiceExt;
 use tracing::{Instrument, Span, debug, error, warn};
@@ -41,6 +42,9 @@ const FRAME_BYTES_MAX: u32 = 256 << 10;
 /// How often an idle HTTP/2 connection is pinged.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The usual value for [`Server::with_connection_age_max`].
+pub const CONNECTION_AGE_MAX: Duration = Duration::from_secs(300);
 
 /// Limits of a listener.
 #[derive(Clone, Copy, Debug)]
@@ -115,6 +119,7 @@ struct Settings {
     web: Option<Arc<Web>>,
     tokens: Option<Arc<dyn Tokens>>,
     limits: Limits,
+    connection_age_max: Option<Duration>,
     probes: Probes,
     metrics: ListenerMetrics,
     refused_certificates: Throttle,
@@ -143,6 +148,7 @@ impl Server {
                     web: None,
                     tokens: None,
                     limits,
+                    connection_age_max: None,
                     probes,
                     metrics,
                     refused_certificates: Throttle::default(),
@@ -161,6 +167,13 @@ impl Server {
     /// Leaves requests without a password to the router, while it checks tokens.
     pub fn with_tokens(mut self, tokens: Arc<dyn Tokens>) -> Server {
         self.settings.tokens = Some(tokens);
+        self
+    }
+
+    /// Closes each connection after a response once it is about this old. A Kubernetes Service balances connections and
+    /// not requests, so a new node would otherwise get no traffic.
+    pub fn with_connection_age_max(mut self, age: Duration) -> Server {
+        self.settings.connection_age_max = Some(age);
         self
     }
 
@@ -211,6 +224,8 @@ impl Server {
                     stall: Stall::new(ReadTimeout(settings.limits.read_timeout).of_stall()),
                     settings: settings.clone(),
                     slot,
+                    expires_at: settings.connection_age_max.map(|age| Instant::now() + with_jitter(age)),
+                    expired: Notify::new(),
                 };
                 task::spawn_short(Arc::new(connection).run(stream, draining.subscribe(), evicted));
             }
@@ -223,6 +238,11 @@ impl Server {
     }
 }
 
+/// Between 80 and 120 % of `age`, so that clients do not all reconnect at once.
+fn with_jitter(age: Duration) -> Duration {
+    age * (800 + RandomState::new().hash_one(age) % 400) as u32 / 1000
+}
+
 /// An accepted connection.
 struct Connection {
     peer: SocketAddr,
@@ -230,6 +250,9 @@ struct Connection {
     settings: Arc<Settings>,
     slot: Arc<Slot>,
     stall: Stall,
+    expires_at: Option<Instant>,
+    /// Notified by an HTTP/2 response after `expires_at`.
+    expired: Notify,
 }
 
 impl Connection {
@@ -286,7 +309,8 @@ impl Connection {
     ) {
         let peer = self.peer;
         let Limits { read_timeout, cancelled_requests_max, streams_max, .. } = self.settings.limits;
-        let slot = self.slot.clone();
+        let this = self.clone();
+        let Connection { slot, expired, .. } = &*this;
         let service = service_fn(move |mut request: hyper::Request<Incoming>| {
             request.extensions_mut().insert(ConnectInfo(peer));
             request.extensions_mut().insert(self.slot.pause());
@@ -310,6 +334,7 @@ impl Connection {
             // Cancel-safe because the connection is kept, and the others only wait.
             ended = &mut connection => Some(ended),
             () = stopped(&mut draining) => None,
+            () = expired.notified() => None,
             // A graceful shutdown would wait for the rest of a first request's head.
             () = slot.is_needed() => if slot.has_had_request() { None } else { return },
         };
@@ -341,7 +366,11 @@ impl Connection {
             let elapsed_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
             debug!(status = response.status().as_u16(), elapsed_ms, "answered");
         });
-        if version < Version::HTTP_2 && !self.slot.may_keep_alive() {
+        let is_expired = self.expires_at.is_some_and(|at| at <= Instant::now());
+        if version == Version::HTTP_2 && is_expired {
+            self.expired.notify_one();
+        }
+        if version < Version::HTTP_2 && (is_expired || !self.slot.may_keep_alive()) {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         // Calls between nodes have deadlines, and share their connection.

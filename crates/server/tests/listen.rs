@@ -161,3 +161,19 @@ async fn an_address_without_host_takes_both_families() {
         assert_eq!(TcpStream::connect(("::1", port)).await.is_ok(), has_ipv6, "{address}");
     }
 }
+
+#[tokio::test]
+async fn an_old_connection_is_closed_after_its_next_response() {
+    for (age_max, responses) in [(Duration::ZERO, 1), (server::CONNECTION_AGE_MAX, 2)] {
+        let server = Server::bind("127.0.0.1:0", None, Limits::default()).await.unwrap();
+        let mut stream = TcpStream::connect(server.address().unwrap()).await.unwrap();
+        let (_stop, stopped) = watch::channel(false);
+        tokio::spawn(server.with_connection_age_max(age_max).serve(Router::new(), stopped));
+        let requests = "GET / HTTP/1.1\r\nHost: h\r\n\r\nGET / HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n";
+        stream.write_all(requests.as_bytes()).await.unwrap();
+        let mut text = String::new();
+        stream.read_to_string(&mut text).await.unwrap();
+        assert_eq!(text.matches("HTTP/1.1 404").count(), responses, "{text}");
+        assert!(text.contains("connection: close"), "{text}");
+    }
+}

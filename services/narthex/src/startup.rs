@@ -100,6 +100,16 @@ pub(crate) struct HttpListeners {
     profiles: Option<Router>,
 }
 
+impl HttpListeners {
+    /// For a node of a cluster; see [`Server::with_connection_age_max`].
+    pub(crate) fn behind_load_balancer(mut self) -> HttpListeners {
+        let limited =
+            self.listeners.into_iter().map(|listener| listener.with_connection_age_max(server::CONNECTION_AGE_MAX));
+        self.listeners = limited.collect();
+        self
+    }
+}
+
 /// Binds the addresses.
 pub(crate) async fn listen_http(flags: &WebFlags, access: &Access, process: &Process) -> anyhow::Result<HttpListeners> {
     let prefix = RoutePrefix::new(flags.route_prefix.as_deref(), flags.external_url.as_deref());
@@ -152,7 +162,7 @@ pub(crate) async fn listen_otlp(
     )))
 }
 
-fn listener_limits(flags: &WebFlags, process: &Process) -> server::Limits {
+pub(crate) fn listener_limits(flags: &WebFlags, process: &Process) -> server::Limits {
     let connections_max = match flags.max_connections {
         0 => server::default_connections_max(
             process::ProcessStats::read().open_fds_max,

@@ -159,7 +159,7 @@ async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
     let Basics { process, access, .. } = &basics;
     let incarnation = basics.incarnation;
     let (server_tls, dialer) = cluster.grpc_tls(process)?;
-    let http = listen_http(&flags.web, access, process).await?;
+    let http = listen_http(&flags.web, access, process).await?.behind_load_balancer();
 
     let file = (data.is_some() && *roles != RULER).then(|| MapFile::of(storage));
     let had_map = file.as_ref().is_some_and(MapFile::exists);
