@@ -60,3 +60,8 @@ pub(crate) fn joined_at(group: &Group, replica: &ReplicaId) -> Option<Generation
 pub fn acks_needed(group: &Group) -> usize {
     group.newest().members.len().min(2)
 }
+
+/// Whether the map shows enough members as up to acknowledge a write.
+pub fn has_quorum_up(map: &cluster::ClusterMap, group: &Group) -> bool {
+    group.newest().members.iter().filter(|member| cluster::is_up(map, &member.replica)).count() >= acks_needed(group)
+}

@@ -26,7 +26,7 @@ mod state;
 mod tests_support;
 pub mod writer;
 
-pub use entry::{Entry, acks_needed, is_live, is_newer, live_members, takes_part};
+pub use entry::{Entry, acks_needed, has_quorum_up, is_live, is_newer, live_members, takes_part};
 pub use payload::{BatchKey, Payload};
 pub use rule::{Rule, Rules};
 pub use state::{Drop, ManifestName, MergedSnapshot, PositionContent, Record, State};

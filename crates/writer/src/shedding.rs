@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use cluster::{ClusterMap, Group, GroupId, is_up};
+use cluster::{ClusterMap, Group, GroupId};
 use model::TenantId;
-use replication::acks_needed;
+use replication::has_quorum_up;
 use storage::AppendError;
 use tokio::sync::{Semaphore, watch};
 
@@ -31,10 +31,19 @@ impl Shedding {
         std::future::pending().await
     }
 
+    /// Never resolves in a cluster without homes.
     pub(crate) async fn wait_for_failed_group(&self, tenant: &TenantId) -> GroupId {
+        self.wait_for(|map| map.homes().iter().next().and_then(|_| failed_group(map, tenant))).await
+    }
+
+    pub(crate) async fn wait_for_lost_quorum(&self, tenant: &TenantId) {
+        self.wait_for(|map| failed_group(map, tenant)).await;
+    }
+
+    async fn wait_for(&self, find: impl Fn(&ClusterMap) -> Option<GroupId>) -> GroupId {
         let mut map = self.map.clone();
         loop {
-            let failed = failed_group(&map.borrow_and_update(), tenant);
+            let failed = find(&map.borrow_and_update());
             if let Some(group) = failed {
                 return group;
             }
@@ -45,12 +54,9 @@ impl Shedding {
     }
 }
 
-/// A group without a quorum that gets current samples of the tenant. `None` in a cluster without homes.
+/// A group without a quorum that gets current samples of the tenant.
 fn failed_group(map: &ClusterMap, tenant: &TenantId) -> Option<GroupId> {
-    map.homes().iter().next()?;
-    let lacks_quorum = |group: &&Group| {
-        group.newest().members.iter().filter(|member| is_up(map, &member.replica)).count() < acks_needed(group)
-    };
+    let lacks_quorum = |group: &&Group| !has_quorum_up(map, group);
     let own = map.groups().iter().filter(|group| map.homes().writes_to(tenant, group.id()));
     own.filter(lacks_quorum).map(Group::id).find(|group| map.owners().any(|owner| owner == *group))
 }

@@ -219,6 +219,11 @@ impl Writer {
         self.shedding.wait_for_failed_group(tenant).await;
     }
 
+    /// Like [`Writer::wait_for_failed_group`], in any cluster.
+    pub async fn wait_for_lost_quorum(&self, tenant: &TenantId) {
+        self.shedding.wait_for_lost_quorum(tenant).await;
+    }
+
     pub fn stats(&self) -> Stats {
         self.outgoing.stats()
     }

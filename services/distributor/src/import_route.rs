@@ -14,13 +14,13 @@ use model::{METRIC_NAME, TimestampMs, percent};
 use process::clock;
 use server::{Client, short_header};
 use storage::{AppendError, AppendOutcome};
-use tokio::runtime::Handle;
 use writer::Urgency;
 
 use crate::Distributor;
 use crate::content::Message;
 use crate::otlp_route::encoding::Compression;
 use crate::tenancy::TenantState;
+use crate::worker::Worker;
 use crate::write::{Refusal, Stored, USUAL_EXPANSION, rejections_text, text};
 use page::{Checked, Page};
 
@@ -85,9 +85,10 @@ async fn receive(
     let body = distributor.upload(request, &mut share).await?;
     distributor.states.check_rate(&tenant)?;
     let compression = if body.starts_with(&GZIP_MAGIC) { Compression::Gzip } else { announced };
-    distributor.reserve(&mut share, body.capacity() + USUAL_EXPANSION * compression.expected_len(&body)).await?;
-    let work = move |distributor: &Distributor, tenant: &TenantState, runtime: &Handle| {
-        let mut reserve = |bytes| runtime.block_on(distributor.reserve(&mut share, bytes));
+    let len = compression.expected_len(&body);
+    distributor.reserve(&mut share, body.capacity() + USUAL_EXPANSION * len).await?;
+    let work = move |distributor: &Distributor, tenant: &TenantState, worker: &Worker| {
+        let mut reserve = |bytes| worker.block_on(distributor.reserve(&mut share, bytes));
         let body = compression.undo(body, &mut reserve)?;
         reserve(USUAL_EXPANSION * body.len())?;
         let now = clock::now();
@@ -104,11 +105,11 @@ async fn receive(
         let Checked { write_bytes, warning } = page.check(distributor.accepted(now)).map_err(AppendError::Malformed)?;
         admit(parsing_bytes + write_bytes)?;
         let Stored { outcome, dropped_samples } =
-            runtime.block_on(distributor.store(tenant, &client, Urgency::Urgent, &page, now))?;
+            worker.block_on(distributor.store(tenant, &client, Urgency::Urgent, &page, now))?;
         distributor.states.count_dropped(&tenant.id, dropped_samples);
         Ok((outcome, parameters.warning.into_iter().chain(warning).collect()))
     };
-    distributor.on_thread(tenant, work).await
+    distributor.on_thread(tenant, len, work).await
 }
 
 impl Parameters {

@@ -13,6 +13,7 @@ mod pairs;
 mod relabelling;
 mod tenancy;
 mod urgency;
+mod worker;
 mod write;
 
 pub use otlp::Deltas;

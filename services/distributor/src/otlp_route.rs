@@ -25,12 +25,12 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use server::Client;
 use storage::{AppendError, AppendOutcome};
-use tokio::runtime::Handle;
 
 use crate::Distributor;
 use crate::content::Message;
 use crate::tenancy::TenantState;
 use crate::urgency::Sender;
+use crate::worker::Worker;
 use crate::write::{Refusal, Stored, USUAL_EXPANSION, rejections_text, text};
 pub use answers::{otlp_over_grpc, with_otlp_answers};
 use encoding::{Encoding, Format};
@@ -191,13 +191,13 @@ impl OtlpReceiver {
         let compression = encoding.remove_frame(&mut body).map_err(AppendError::Malformed)?;
         let len = compression.expected_len(&body);
         distributor.reserve(&mut share, body.capacity() + USUAL_EXPANSION * len).await?;
-        let work = move |distributor: &Distributor, tenant: &TenantState, runtime: &Handle| {
-            let mut reserve = |bytes| runtime.block_on(distributor.reserve(&mut share, bytes));
+        let work = move |distributor: &Distributor, tenant: &TenantState, worker: &Worker| {
+            let mut reserve = |bytes| worker.block_on(distributor.reserve(&mut share, bytes));
             let body = compression.undo(body, &mut reserve)?;
             let upload = Upload { sender: &sender, body: &body, format: encoding.format };
-            self.write(distributor, tenant, runtime, &upload, &mut reserve)
+            self.write(distributor, tenant, worker, &upload, &mut reserve)
         };
-        distributor.on_thread(tenant, work).await
+        distributor.on_thread(tenant, len, work).await
     }
 
     /// Blocks the thread. `reserve` raises the request's share of the budget.
@@ -205,7 +205,7 @@ impl OtlpReceiver {
         &self,
         distributor: &Distributor,
         tenant: &TenantState,
-        runtime: &Handle,
+        worker: &Worker,
         upload: &Upload<'_>,
         reserve: &mut dyn FnMut(usize) -> Result<(), Refusal>,
     ) -> Result<(AppendOutcome, Report), Refusal> {
@@ -253,7 +253,7 @@ impl OtlpReceiver {
             !known.has(hash) && new_families.insert(hash)
         });
         let Stored { mut outcome, dropped_samples } =
-            runtime.block_on(distributor.store(tenant, &sender.client, sender.urgency(lag), &samples, now))?;
+            worker.block_on(distributor.store(tenant, &sender.client, sender.urgency(lag), &samples, now))?;
         distributor.states.count_dropped(&tenant.id, dropped_samples);
         distributor.states.record_lag(tenant, lag, &outcome);
         known.remember(new_families);

@@ -24,6 +24,7 @@ const LIMITS: Limits = Limits {
     requests_max: 1,
     request_memory_bytes_max: 5000,
     wait_max: Duration::from_millis(100),
+    cores: None,
 };
 
 fn small_process() -> Process {

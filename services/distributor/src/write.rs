@@ -21,8 +21,6 @@ use server::{BodyError, BodyReader, Client};
 use storage::start_zeros::{NewestSamples, StartZeros};
 use storage::{AppendError, AppendOutcome, ErrorClass, RejectReason, Rejection, SampleSource};
 use tenant_access::Caller;
-use tenants::FairSemaphore;
-use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 use writer::{Urgency, Writer};
 
@@ -34,6 +32,7 @@ use crate::pairs::{PairRequest, Pairs, ReceiveOutcome};
 use crate::relabelling::{RelabelledRequest, Relabelling};
 use crate::tenancy::{Tenancy, TenantState, TenantStates};
 use crate::urgency::{Sender, acquire};
+use crate::worker::{Worker, Workers};
 
 /// Headers of a response to 2.0, with the numbers of stored samples, histograms and exemplars.
 const WRITTEN: [&str; 3] = [
@@ -60,6 +59,8 @@ pub struct Limits {
     pub request_memory_bytes_max: usize,
     /// How long a request waits for memory or a thread, before it gets a 503.
     pub wait_max: Duration,
+    /// Reads the cores of the node, which limit the bytes in progress. `None` in a single process.
+    pub cores: Option<fn() -> f64>,
 }
 
 impl Default for Limits {
@@ -69,6 +70,7 @@ impl Default for Limits {
             requests_max: 64,
             request_memory_bytes_max: 128 << 20,
             wait_max: Duration::from_secs(2),
+            cores: None,
         }
     }
 }
@@ -170,7 +172,7 @@ pub struct Distributor {
     pub(crate) writer: Arc<Writer>,
     pub(crate) limits: Limits,
     pub(crate) options: Options,
-    running: FairSemaphore,
+    workers: Workers,
     pub(crate) budget: FairBudget,
     pub(crate) tenancy: Tenancy,
     pub(crate) states: TenantStates,
@@ -209,14 +211,14 @@ impl Distributor {
             let name = "narthex_distributor_rejected_samples";
             r.register(name, "Samples that were refused for good, by reason", rejected.clone());
         });
-        let running = FairSemaphore::new(limits.requests_max, tenancy.tenants.clone());
+        let workers = Workers::new(writer.clone(), &limits, &tenancy.tenants);
         let budget = FairBudget::new(process.memory.budget(Purpose::Writes), tenancy.tenants.clone());
         let listed = tenancy.clone();
         process.health.add_source(move || listed.writes.problems(&listed.tenants.current()));
         Arc::new(Distributor {
             writer,
             limits,
-            running,
+            workers,
             budget,
             states: TenantStates::new(tenancy.clone(), process),
             relabelling: Relabelling::new(tenancy.tenants.clone(), process),
@@ -266,8 +268,8 @@ impl Distributor {
         self.states.check_rate(&tenant)?;
         let len = remote_write::decompressed_len(&body).map_err(|e| AppendError::Malformed(e.to_string()))?;
         self.reserve(&mut share, body.capacity() + USUAL_EXPANSION * len).await?;
-        self.on_thread(tenant, move |this, tenant, runtime| {
-            runtime.block_on(this.decode_and_write(tenant, &sender, message, body, &mut share))
+        self.on_thread(tenant, len, move |this, tenant, worker| {
+            worker.block_on(this.decode_and_write(worker, tenant, &sender, message, body, &mut share))
         })
         .await
     }
@@ -291,23 +293,24 @@ impl Distributor {
         }
     }
 
-    /// Runs `work` on a thread that may block. It is finished even if the client has gone.
+    /// Runs `work` on a thread that may block. It is finished even if the client has gone. `bytes` is the
+    /// decompressed size of the request.
     pub(crate) async fn on_thread<T: Send + 'static>(
         self: Arc<Distributor>,
         tenant: Arc<TenantState>,
-        work: impl FnOnce(&Distributor, &TenantState, &Handle) -> Result<T, Refusal> + Send + 'static,
+        bytes: usize,
+        work: impl FnOnce(&Distributor, &TenantState, &Worker) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Refusal> {
-        let waited = timeout(self.limits.wait_max, acquire(&self.writer, self.running.acquire(&tenant.id, 1))).await;
-        let permit = waited.map_err(|_| Refusal::Busy)?;
+        let waited =
+            timeout(self.limits.wait_max, acquire(&self.writer, self.workers.acquire(&tenant.id, bytes))).await;
+        let worker = waited.map_err(|_| Refusal::Busy)?;
         // Requests that were stored during the wait may have used the rate up.
         self.states.check_rate(&tenant)?;
         // Decoding and hashing 5,000 series takes milliseconds, too long for the threads that serve sockets.
-        let runtime = Handle::current();
         let span = tracing::Span::current();
         let done = tokio::task::spawn_blocking(move || {
             let _within = span.enter();
-            let _permit = permit;
-            work(&self, &tenant, &runtime)
+            work(&self, &tenant, &worker)
         });
         done.await.unwrap_or_else(|e| {
             tracing::error!(error = %e, "a write request panicked");
@@ -343,6 +346,7 @@ impl Distributor {
     /// Blocks the thread.
     async fn decode_and_write(
         &self,
+        worker: &Worker,
         tenant: &TenantState,
         sender: &Sender,
         message: Message,
@@ -369,7 +373,7 @@ impl Distributor {
                 reserve(request.memory_bytes()).await?;
                 let lag = request.first_timestamp().map(|first| now - first);
                 let _backlog = self.states.admit_backlog(tenant, lag, || sample_count(request.validate()))?;
-                pairs.admit(self, &request, now).await?;
+                worker.release_cpu_if_pending(pairs.admit(self, &request, now)).await?;
                 let stored =
                     self.store(tenant, &sender.client, sender.urgency(lag), &pairs.filter(&request), now).await?;
                 self.states.record_lag(tenant, lag, &stored.outcome);
@@ -388,7 +392,7 @@ impl Distributor {
                 reserve(request.memory_bytes()).await?;
                 let lag = request.first_timestamp().map(|first| now - first);
                 let _backlog = self.states.admit_backlog(tenant, lag, || sample_count(request.validate()))?;
-                pairs.admit(self, &request, now).await?;
+                worker.release_cpu_if_pending(pairs.admit(self, &request, now)).await?;
                 if let Some(zeros) = &zeros {
                     request.add_zeros(zeros);
                 }

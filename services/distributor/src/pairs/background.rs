@@ -19,6 +19,7 @@ use super::{HeldRequest, status};
 use crate::Distributor;
 use crate::content::Message;
 use crate::tenancy::TenantState;
+use crate::worker::Worker;
 use crate::write::{Refusal, USUAL_EXPANSION};
 
 /// How often the leader gets reports, and held requests are reviewed.
@@ -147,17 +148,17 @@ impl Distributor {
         let mut share = self.budget.reservation(&due.tenant);
         let len = remote_write::decompressed_len(&body).map_err(malformed)?;
         self.reserve(&mut share, USUAL_EXPANSION * len).await?;
-        let work = move |this: &Distributor, tenant: &TenantState, runtime: &tokio::runtime::Handle| {
+        let work = move |this: &Distributor, tenant: &TenantState, worker: &Worker| {
             let bytes = remote_write::decompress(&body).map_err(malformed)?;
             let now = clock::now();
             let plan = Some(&plan);
             let client = server::Client::default();
-            let mut reserve = |more: usize| runtime.block_on(this.reserve(&mut share, bytes.len() + more));
+            let mut reserve = |more: usize| worker.block_on(this.reserve(&mut share, bytes.len() + more));
             let outcome = match message {
                 Message::V1 => {
                     let source = &WriteRequest::new(&bytes);
                     reserve(source.memory_bytes())?;
-                    runtime
+                    worker
                         .block_on(this.store(tenant, &client, Urgency::Urgent, &FilteredRequest { source, plan }, now))?
                         .outcome
                 }
@@ -171,7 +172,7 @@ impl Distributor {
                     zeros.iter().for_each(|zeros| request.add_zeros(zeros));
                     let filtered = FilteredRequest { source: &request, plan };
                     let mut outcome =
-                        runtime.block_on(this.store(tenant, &client, Urgency::Urgent, &filtered, now))?.outcome;
+                        worker.block_on(this.store(tenant, &client, Urgency::Urgent, &filtered, now))?.outcome;
                     zeros.iter().for_each(|zeros| zeros.finish(&mut outcome));
                     outcome
                 }
@@ -179,6 +180,6 @@ impl Distributor {
             this.count(&tenant.id, &outcome);
             Ok(())
         };
-        self.clone().on_thread(self.states.get(&due.tenant), work).await
+        self.clone().on_thread(self.states.get(&due.tenant), len, work).await
     }
 }

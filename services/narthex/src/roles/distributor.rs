@@ -54,7 +54,8 @@ pub(super) async fn add(
         Mode::Single(_) => (flags.options(features, lookback)?, alone),
         Mode::Cluster(_) => (flags.of_node(features, lookback)?, share_rates(node, alone)),
     };
-    let limits = distributor::Limits::within(node.process.memory.plan());
+    let cores = node.mode.member().map(|_| limits::usable_cores as fn() -> f64);
+    let limits = distributor::Limits { cores, ..distributor::Limits::within(node.process.memory.plan()) };
     let distributor = Distributor::with_options(node.writer(), limits, options, tenancy, &node.process);
     let reloaded = distributor.clone();
     node.reload(|reloaders| reloaders.with_fn("otlp", move |config| reloaded.apply(config)));
