@@ -359,6 +359,12 @@ impl Evaluator {
         &self.store
     }
 
+    /// Counts a query in `prometheus_engine_queries` while it waits outside of the evaluator.
+    pub async fn count_as_waiting<T>(&self, wait: impl Future<Output = T>) -> T {
+        let _counted = GaugeGuard::new(&self.metrics.queries);
+        wait.await
+    }
+
     /// Evaluates `expr` within `timeout`. Dropping the future stops the query, on all nodes that read for it.
     pub async fn evaluate(
         &self,

@@ -86,7 +86,7 @@ pub struct Cluster {
 
 /// State shared by all queries.
 pub(crate) struct Shared {
-    map: watch::Receiver<Arc<ClusterMap>>,
+    pub(crate) map: watch::Receiver<Arc<ClusterMap>>,
     pub(crate) members: Arc<dyn Members>,
     pub(crate) stores: Arc<dyn Stores>,
     pub(crate) timing: Timing,

@@ -1,6 +1,6 @@
 //! Queries the replicas of one group until a quorum has answered.
 
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -125,6 +125,7 @@ pub(crate) async fn query_group<Q: Request>(
     let hedge_after = requests.asked.iter().map(|to| shared.hedge_after(&to.node)).max().unwrap_or_default();
     let mut hedge_timer: Pin<Box<tokio::time::Sleep>> = Box::pin(tokio::time::sleep_until(began + hedge_after));
     let mut end_timer = Box::pin(tokio::time::sleep_until(began + shared.timing.give_up_after));
+    let mut busy = pin!(shared.mark_busy(entry.id()));
     let mut hedge_due = false;
     while !reader.replicas_done() {
         if requests.calls.is_empty() {
@@ -186,6 +187,7 @@ pub(crate) async fn query_group<Q: Request>(
                 requests.hedge(&mut reader);
             }
             () = &mut end_timer => break,
+            () = &mut busy => {}
         }
     }
     GroupReplies { reader, parts }

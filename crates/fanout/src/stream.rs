@@ -11,6 +11,7 @@ use role_api::Store;
 use storage::{Merge, Missing, SelectError, SelectRequest, Selection, SeriesBatch, SourceError};
 use tracing::warn;
 
+use crate::busy::stream_of_group;
 use crate::cluster::Shared;
 use crate::gather::{AnswerSources, BlockContents, BlockList, gather, gather_group, without_block};
 use crate::missing::{MissingData, Reason, is_outage};
@@ -210,7 +211,7 @@ impl AnswerStream {
 
     fn add_sources(&mut self, gathered: AnswerSources<<Select as Request>::Part>) {
         for (group, replica, series) in gathered.members {
-            let series = self.counted(&replica.node, series);
+            let series = stream_of_group(self.shared.clone(), group, self.counted(&replica.node, series));
             self.merge.add(Origin::Member { group, replica }, series);
         }
         for (node, blocks, series) in gathered.stores {

@@ -106,7 +106,11 @@ impl Task for ClusterTask {
         async move {
             let (input, nodes) = nodes?;
             let request = TaskRequest { tenant, query, partitions, input, deleted, series_max, is_rule, deadline };
-            let mut result = first_result(&shared, nodes, &request, &*has_room).await?;
+            let call = first_result(&shared, nodes, &request, &*has_room);
+            let mut result = match &request.input {
+                TaskInput::Head(head) => shared.wait_for_group(head.entry.id(), call).await?,
+                TaskInput::Blocks { .. } => call.await?,
+            };
             shared.metrics.remote_tasks.inc();
             shared.metrics.task_bytes.inc_by(result.state.len() as u64);
             // A replica may have lost samples since the tasks were made.

@@ -126,6 +126,10 @@ pub struct ApiOptions {
     pub receivers: receivers::Receivers,
     /// Maximum size of a form in a request body, in bytes. Prometheus allows 10 MiB.
     pub body_bytes_max: usize,
+    /// Each waiting query holds one of these (`--web.max-connections`).
+    pub connections_max: usize,
+    /// Reads the cores of the process. Below one core, fewer queries start at once. `None` keeps the configured number.
+    pub cores: Option<fn() -> f64>,
 }
 
 impl Default for ApiOptions {
@@ -151,6 +155,8 @@ impl Default for ApiOptions {
             usage: Arc::default(),
             receivers: receivers::Receivers::default(),
             body_bytes_max: 10 << 20,
+            connections_max: server::Limits::default().connections_max,
+            cores: None,
         }
     }
 }
@@ -255,7 +261,8 @@ impl Api {
         let remote_reads = FairSemaphore::new(slots.unwrap_or(usize::MAX), tenants.clone());
         let pattern_bytes_max = sources.process.memory.plan().bytes_max(::limits::Purpose::Patterns);
         let parser_count = admission::parser_count(evaluator.pool().threads(), pattern_bytes_max);
-        let admission = Admission::new(&tenants, evaluator.limits().concurrency_max, parser_count);
+        let admission =
+            Admission::new(&tenants, evaluator.limits().concurrency_max, parser_count, &options, &sources.process);
         let metrics = HttpMetrics::register(&sources.process.metrics);
         evaluator.register(&sources.process);
         let cache = ResultCache::new(options.cache, &sources.process.memory);

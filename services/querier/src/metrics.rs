@@ -64,3 +64,22 @@ impl HttpMetrics {
         self.requests.get_or_create(&HandlerAndCode { code, handler }).inc();
     }
 }
+
+pub(crate) struct GateMetrics {
+    pub(crate) delay: Histogram,
+    pub(crate) shed: Counter,
+}
+
+impl GateMetrics {
+    pub(crate) fn register(metrics: &Metrics) -> GateMetrics {
+        let delay = Histogram::new([0.01, 0.1, 1.0, 5.0, 10.0, 30.0, 120.0]);
+        let shed = Counter::default();
+        metrics.register(|registry| {
+            let help = "Time that queries waited before they started, were shed or were cancelled";
+            registry.register("narthex_querier_queue_delay_seconds", help, delay.clone());
+            let help = "Queries that got 503 because too many newer ones waited";
+            registry.register("narthex_querier_shed_queries", help, shed.clone());
+        });
+        GateMetrics { delay, shed }
+    }
+}

@@ -8,6 +8,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use futures::task::AtomicWaker;
+use limits::Busy;
 use model::TenantId;
 use tenants::Permit;
 use tokio::time::{Instant, sleep};
@@ -22,6 +23,7 @@ const WAIT_MAX: Duration = Duration::from_millis(100);
 pub(super) struct Slot {
     _entry: Option<ActiveQuery>,
     _permit: Permit,
+    _busy: Busy,
 }
 
 /// Counts the jobs of one query that run on the pool or wait for it. Clones share the count.
@@ -50,9 +52,10 @@ impl Drop for Job<'_> {
 
 impl Evaluator {
     pub(super) async fn take_slot(&self, tenant: &TenantId, text: &str) -> Slot {
+        let _busy = Busy::begin();
         let _permit = self.running.acquire(tenant, 1).await;
         let _entry = self.active.as_ref().and_then(|active| active.begin(text, process::clock::now()));
-        Slot { _entry, _permit }
+        Slot { _entry, _permit, _busy }
     }
 }
 

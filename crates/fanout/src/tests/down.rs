@@ -50,3 +50,31 @@ async fn a_store_that_is_down_is_asked_only_if_no_other_answers() {
         assert_eq!((found.len(), warnings, calls(&fake, "blocks s0")), (20, vec![], from_down));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_query_that_waits_for_a_group_is_busy_until_the_group_loses_its_quorum() {
+    let fake = plain(|fake_cluster| (0..3).for_each(|number| fault(fake_cluster, number, Fault::NeverAnswers)));
+    let map = fake.fake_cluster.lock().map();
+    let (cluster, _, maps) = cluster(&fake, map);
+    let activity = limits::Activity::default();
+    let mut query = Box::pin(activity.track(read(&cluster, request(RECENT))));
+    for (number, is_busy) in [(0, true), (1, false)] {
+        let cluster::Replica { node, incarnation } = replica(0, number);
+        fake.fake_cluster.lock().decide(&Command::SetNodeState { node, incarnation, state: NodeState::Down });
+        maps.send_replace(fake.fake_cluster.lock().map());
+        assert!(tokio::time::timeout(Duration::from_secs(5), &mut query).await.is_err());
+        assert_eq!(activity.is_busy(), is_busy);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_query_that_waits_for_a_hung_store_is_not_busy() {
+    let fake =
+        plain(|fake_cluster| fake_cluster.stores.values_mut().for_each(|store| store.fault = Fault::NeverAnswers));
+    let map = fake.fake_cluster.lock().map();
+    let (cluster, _, _sender) = cluster(&fake, map);
+    let activity = limits::Activity::default();
+    let mut query = Box::pin(activity.track(read(&cluster, request(span(BASE, NOW)))));
+    assert!(tokio::time::timeout(Duration::from_secs(1), &mut query).await.is_err());
+    assert!(!activity.is_busy());
+}

@@ -89,7 +89,10 @@ pub(super) async fn add(node: &mut Node, flags: &QuerierFlags) -> anyhow::Result
     let cors_origin = flags.api.cors_origin()?;
     let lifecycle_enabled = flags.config.enable_lifecycle;
     let cache = flags.api.cache(&node.process.memory);
+    let has_fixed_concurrency = flags.node.web.given.names.iter().any(|name| name == "query.max-concurrency");
     let options = ApiOptions {
+        connections_max: crate::startup::listener_limits(&flags.node.web, &node.process).connections_max,
+        cores: if has_fixed_concurrency { None } else { Some(limits::usable_cores) },
         cache,
         cors_origin,
         administration,

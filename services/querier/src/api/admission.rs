@@ -1,20 +1,28 @@
-//! Keeps the requests of one tenant from delaying those of others. The evaluator has the permits of PromQL queries.
+//! Admission control for reads. It keeps the requests of one tenant from delaying those of others.
 //!
 //! A request across tenants counts as one of the first of them.
 
-use std::collections::HashMap;
+mod gate;
 
-use evaluator::{Jobs, run_in_slot};
+use std::collections::HashMap;
+use std::time::Duration;
+
+use evaluator::{EvaluateError, Jobs, run_in_slot};
+use limits::Cores;
 use model::TenantId;
 use parking_lot::Mutex;
+use process::Process;
 use tenant_access::Caller;
 use tenants::{FairSemaphore, Permit, Tenants};
 
-use super::Api;
 use super::error::{ApiError, ErrorType};
+use super::{Api, ApiOptions};
+use gate::{Gate, GateLimits, Shed, Ticket};
 
 /// Requests of one tenant beyond `--query.max-concurrency`. Each holds one of the connections that all tenants share.
 const WAITING_MAX: usize = 100;
+/// Queries that wait at the gate while tenants are off.
+const SINGLE_TENANT_WAITING_MAX: usize = 1000;
 
 tokio::task_local! {
     /// What the request has on the pool, while it runs within [`Api::in_turn`].
@@ -26,12 +34,15 @@ pub(super) fn jobs_of_request() -> Jobs {
     JOBS.try_with(Jobs::clone).unwrap_or_default()
 }
 
-/// While tenants are off, it admits everything at once.
+/// While tenants are off, only the gate applies.
 pub(crate) struct Admission {
     tenants: Tenants,
     /// Requests that run or wait, of the tenants that have some. Held for one look-up.
     requests: Mutex<HashMap<TenantId, usize>>,
     requests_max: usize,
+    gate: Gate,
+    /// Queries of all tenants that wait at the gate. They leave a quarter of the connections to other requests.
+    waiting_max: usize,
     /// For series, labels, exemplars, metadata and federation.
     lookups: FairSemaphore,
     parsers: FairSemaphore,
@@ -54,12 +65,20 @@ pub(crate) fn parser_count(threads: usize, pattern_bytes_max: usize) -> usize {
 }
 
 impl Admission {
-    pub(crate) fn new(tenants: &Tenants, concurrency_max: usize, parser_count: usize) -> Admission {
+    pub(crate) fn new(
+        tenants: &Tenants,
+        concurrency_max: usize,
+        parser_count: usize,
+        options: &ApiOptions,
+        process: &Process,
+    ) -> Admission {
         let [lookups, parsers, deletions] =
             [concurrency_max, parser_count, 1].map(|count| FairSemaphore::new(count, tenants.clone()));
         let requests = Mutex::default();
         let requests_max = concurrency_max.saturating_add(WAITING_MAX);
-        Admission { tenants: tenants.clone(), requests, requests_max, lookups, parsers, deletions }
+        let gate = Gate::new(GateLimits { concurrency_max, cores: options.cores.map(Cores::new) }, process);
+        let waiting_max = options.connections_max / 4 * 3;
+        Admission { tenants: tenants.clone(), requests, requests_max, gate, waiting_max, lookups, parsers, deletions }
     }
 
     pub(crate) fn admit<'a>(&'a self, caller: &'a Caller) -> Result<Option<AdmissionGuard<'a>>, ApiError> {
@@ -69,15 +88,39 @@ impl Admission {
         let tenant = account(caller);
         let mut requests = self.requests.lock();
         let count = requests.entry(tenant.clone()).or_default();
-        if *count >= self.requests_max {
-            let text = format!(
-                "tenant {} has {count} queries that run or wait: try again",
-                self.tenants.current().name(tenant)
-            );
-            return Err(ApiError::new(ErrorType::Overloaded, text));
+        if *count >= self.requests_max && !self.gate.shed_oldest(tenant) {
+            return Err(self.tenant_overloaded(tenant, *count));
         }
         *count += 1;
         Ok(Some(AdmissionGuard(self, tenant)))
+    }
+
+    /// Waits until a PromQL query of a client may start.
+    pub(crate) async fn start_query<'a>(
+        &'a self,
+        tenant: &'a TenantId,
+        timeout: Duration,
+    ) -> Result<Ticket<'a>, ApiError> {
+        let has_tenants = self.tenants.are_enabled();
+        let waiting_max = if has_tenants { self.waiting_max } else { self.waiting_max.min(SINGLE_TENANT_WAITING_MAX) };
+        match tokio::time::timeout(timeout, self.gate.enter(tenant, waiting_max)).await {
+            Ok(Ok(ticket)) => Ok(ticket),
+            Ok(Err(Shed)) if has_tenants => {
+                let count = self.requests.lock().get(tenant).copied().unwrap_or(0);
+                Err(self.tenant_overloaded(tenant, count.min(self.requests_max)))
+            }
+            Ok(Err(Shed)) => {
+                let text = format!("the server is overloaded, and {waiting_max} newer queries wait: try again");
+                Err(ApiError::new(ErrorType::Overloaded, text))
+            }
+            Err(_) => Err(EvaluateError::TimedOut { stage: "query execution" }.into()),
+        }
+    }
+
+    fn tenant_overloaded(&self, tenant: &TenantId, count: usize) -> ApiError {
+        let file = self.tenants.current();
+        let text = format!("tenant {} has {count} queries that run or wait: try again", file.name(tenant));
+        ApiError::new(ErrorType::Overloaded, text)
     }
 
     pub(crate) async fn parser(&self, caller: &Caller) -> Option<Permit> {

@@ -11,7 +11,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
-use evaluator::{Progress, Step};
+use evaluator::Progress;
 use json::{put_list, put_number, put_text, put_uint};
 use model::{DurationMs, TenantId, TimestampMs, date};
 use parking_lot::Mutex;
@@ -114,7 +114,6 @@ impl Queries {
         let started_at = process::clock::now();
         let started = Instant::now();
         let calls = CallTimes::default();
-        progress.steps.begin(Step::Cache);
         let _entry = {
             let mut lists = self.lists.lock();
             lists.last_number += 1;

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use evaluator::{Evaluator, Pushdown, QueryOutcome, Timings};
+use evaluator::{Evaluator, Pushdown, QueryOutcome, Step, Timings};
 use json::{put_labels, put_list, put_number, put_text, put_timestamp, put_tree, put_uint, put_value};
 use model::{DurationMs, ExemplarSeries, Matcher, TimestampMs};
 use promql::ast::{Expr, ExprKind};
 use promql::numbers::ApiTime;
 use promql::{ParseErrors, tree_json};
 use promql_engine::{Limits, QueryError, QueryParams, QueryStats, Severity, StepStats, Value};
+use tokio::time::Instant;
 
 use super::admission::account;
 use super::answer::{Answer, ApiResult, put_envelope_end};
@@ -139,10 +140,20 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
     let view = View::of(api, form)?;
     let evaluator = view.evaluator(&evaluator(api, form)?).counting(progress.clone());
     let execution = Execution { range: params.end - params.start, step: params.step, origin: form.origin.clone() };
-    let query = evaluator::result_cache::Query { tenant, expr: &expr, params, timeout };
-    let evaluation = super::cached::evaluate(api, form, &evaluator, query);
+    let evaluation = async {
+        let received = Instant::now();
+        progress.steps.begin(Step::Queue);
+        let ticket = evaluator.count_as_waiting(api.admission.start_query(tenant, timeout)).await?;
+        let waited = received.elapsed();
+        progress.steps.begin(Step::Cache);
+        let query =
+            evaluator::result_cache::Query { tenant, expr: &expr, params, timeout: timeout.saturating_sub(waited) };
+        let (mut outcome, _) = ticket.run(Box::pin(super::cached::evaluate(api, form, &evaluator, query))).await?;
+        outcome.timings.queue += waited;
+        Ok::<_, ApiError>(outcome)
+    };
     let evaluated = api.queries.run(&form.caller, &text, execution, progress.clone(), evaluation).await;
-    let (QueryOutcome { mut result, timings, missing, missing_for_now, is_outage, memory, .. }, _) =
+    let QueryOutcome { mut result, timings, missing, missing_for_now, is_outage, memory, .. } =
         evaluated.ok_or(QueryError::Canceled)??;
 
     view.check(&missing)?;

@@ -1,0 +1,209 @@
+//! Limits the started queries of each tenant, so that an overloaded cluster finishes some queries instead of none.
+//!
+//! The evaluator's slots cannot do that: a query gives its slot up while it waits, also for busy ingesters. Here a
+//! query counts while it is [`limits::Busy`]. A started query is never paused, so the count can exceed the limit.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::future::poll_fn;
+use std::pin::pin;
+use std::time::Duration;
+
+use health::Problem;
+use limits::{Activity, Cores};
+use model::{DurationMs, TenantId};
+use parking_lot::Mutex;
+use process::Process;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use crate::metrics::GateMetrics;
+
+/// Once the oldest query has waited this long, the newest starts first. Otherwise each would start as its client gives up.
+const NEWEST_FIRST_AFTER: Duration = Duration::from_secs(5);
+/// A shorter overload is usually one large dashboard.
+const REPORT_AFTER: Duration = Duration::from_secs(30);
+/// The limit on the smallest nodes. Fewer queries would leave the node idle during round trips.
+const SCALED_CONCURRENCY_MIN: usize = 4;
+
+pub(crate) struct GateLimits {
+    /// Busy queries of one tenant.
+    pub(crate) concurrency_max: usize,
+    /// If set, `concurrency_max` is scaled down below one core.
+    pub(crate) cores: Option<Cores>,
+}
+
+pub(crate) struct Gate {
+    limits: GateLimits,
+    /// Taken after the lock of `Admission`.
+    state: Mutex<State>,
+    metrics: GateMetrics,
+    health: health::Registry,
+}
+
+/// The query was removed from a full queue.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Shed;
+
+/// A started query.
+pub(crate) struct Ticket<'a> {
+    gate: &'a Gate,
+    tenant: &'a TenantId,
+    number: u64,
+}
+
+#[derive(Default)]
+struct State {
+    last_number: u64,
+    /// Only tenants with busy or waiting queries.
+    queues: HashMap<TenantId, Queue>,
+}
+
+#[derive(Default)]
+struct Queue {
+    busy: BTreeSet<u64>,
+    /// By number, so the oldest comes first.
+    waiting: BTreeMap<u64, Waiter>,
+    /// When the first query was shed or overtaken since the queue was last empty.
+    overloaded_since: Option<Instant>,
+}
+
+struct Waiter {
+    since: Instant,
+    /// Dropping it sheds the query.
+    start: oneshot::Sender<()>,
+}
+
+impl GateLimits {
+    fn busy_max(&self) -> usize {
+        let share = self.cores.as_ref().map_or(1.0, Cores::get);
+        let scaled = (self.concurrency_max as f64 * share).round() as usize;
+        scaled.max(SCALED_CONCURRENCY_MIN).min(self.concurrency_max).max(1)
+    }
+}
+
+impl Gate {
+    pub(crate) fn new(limits: GateLimits, process: &Process) -> Gate {
+        let metrics = GateMetrics::register(&process.metrics);
+        Gate { limits, state: Mutex::default(), metrics, health: process.health.clone() }
+    }
+
+    /// Waits until the query may start. If over `waiting_max` queries of all tenants wait, the longest queue loses its
+    /// oldest. Cancel-safe.
+    pub(crate) async fn enter<'a>(&'a self, tenant: &'a TenantId, waiting_max: usize) -> Result<Ticket<'a>, Shed> {
+        let (start, started) = oneshot::channel();
+        let ticket = {
+            let mut state = self.state.lock();
+            state.last_number += 1;
+            let number = state.last_number;
+            self.update(&mut state, tenant, |queue| {
+                queue.waiting.insert(number, Waiter { since: Instant::now(), start });
+            });
+            if state.queues.values().map(|queue| queue.waiting.len()).sum::<usize>() > waiting_max
+                && let Some(longest) = state.queues.values_mut().max_by_key(|queue| queue.waiting.len())
+            {
+                self.shed(longest);
+            }
+            Ticket { gate: self, tenant, number }
+        };
+        started.await.map_err(|_| Shed)?;
+        Ok(ticket)
+    }
+
+    /// Returns false if no query of the tenant waits.
+    pub(crate) fn shed_oldest(&self, tenant: &TenantId) -> bool {
+        self.state.lock().queues.get_mut(tenant).is_some_and(|queue| self.shed(queue))
+    }
+
+    fn shed(&self, queue: &mut Queue) -> bool {
+        let Some((_, oldest)) = queue.waiting.pop_first() else { return false };
+        self.record_delay(&oldest);
+        self.metrics.shed.inc();
+        self.record_overload(queue);
+        true
+    }
+
+    /// Applies `change` to the tenant's queue, and starts the queries that then fit.
+    fn update(&self, state: &mut State, tenant: &TenantId, change: impl FnOnce(&mut Queue)) {
+        let queue = state.queues.entry(tenant.clone()).or_default();
+        change(queue);
+        let busy_max = self.limits.busy_max();
+        while queue.busy.len() < busy_max
+            && let Some((number, waiter)) = self.pop_next(queue)
+        {
+            self.record_delay(&waiter);
+            queue.busy.insert(number);
+            // If the query was cancelled, its ticket removes it.
+            waiter.start.send(()).unwrap_or_default();
+        }
+        if queue.waiting.is_empty() {
+            queue.overloaded_since = None;
+            if queue.busy.is_empty() {
+                state.queues.remove(tenant);
+            }
+        }
+    }
+
+    fn pop_next(&self, queue: &mut Queue) -> Option<(u64, Waiter)> {
+        let (_, oldest) = queue.waiting.first_key_value()?;
+        if oldest.since.elapsed() < NEWEST_FIRST_AFTER {
+            return queue.waiting.pop_first();
+        }
+        self.record_overload(queue);
+        queue.waiting.pop_last()
+    }
+
+    fn record_delay(&self, waiter: &Waiter) {
+        self.metrics.delay.observe(waiter.since.elapsed().as_secs_f64());
+    }
+
+    fn record_overload(&self, queue: &mut Queue) {
+        if queue.overloaded_since.get_or_insert_with(Instant::now).elapsed() >= REPORT_AFTER {
+            let description = "More queries arrive than this node can serve. The oldest ones time out or get 503.";
+            let advice = "Find their source in /api/v1/status/queries, or add CPU to the busiest role.";
+            let problem = Problem::warning("NarthexQueriesOverloaded", "", description, advice);
+            self.health.report(problem, process::clock::now(), DurationMs::mins(1));
+        }
+    }
+}
+
+impl Ticket<'_> {
+    /// Runs the query. Others may start while it waits without being busy.
+    pub(crate) async fn run<T>(self, query: impl Future<Output = T>) -> T {
+        let activity = Activity::default();
+        let mut query = pin!(activity.track(query));
+        let mut is_counted = true;
+        poll_fn(|cx| {
+            let polled = query.as_mut().poll(cx);
+            if polled.is_pending() && activity.is_busy() != is_counted {
+                is_counted = !is_counted;
+                self.update(|queue| {
+                    if is_counted {
+                        queue.busy.insert(self.number);
+                    } else {
+                        queue.busy.remove(&self.number);
+                    }
+                });
+            }
+            polled
+        })
+        .await
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Queue)) {
+        self.gate.update(&mut self.gate.state.lock(), self.tenant, change);
+    }
+}
+
+impl Drop for Ticket<'_> {
+    fn drop(&mut self) {
+        self.update(|queue| {
+            queue.busy.remove(&self.number);
+            if let Some(waiter) = queue.waiting.remove(&self.number) {
+                self.gate.record_delay(&waiter);
+            }
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,116 @@
+use std::sync::Arc;
+
+use futures::FutureExt;
+use futures::future::join_all;
+use limits::Busy;
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+
+use super::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn gate(concurrency_max: usize) -> Gate {
+    Gate::new(GateLimits { concurrency_max, cores: None }, &Process::default())
+}
+
+fn tenant(name: &str) -> TenantId {
+    TenantId::new(name).unwrap()
+}
+
+fn problems(gate: &Gate) -> Vec<String> {
+    gate.health.own(process::clock::now()).into_iter().map(|listed| listed.problem.name).collect()
+}
+
+/// Sends queries to ingesters that can serve ten a second, and share their time among all started queries. Clients give
+/// up after 30 s. Returns when each successful query has ended.
+async fn offer(gate: &Arc<Gate>, count: u32, interval: Duration) -> Vec<Duration> {
+    let began = Instant::now();
+    let ingesters = Arc::new(Semaphore::new(1));
+    let mut clients = Vec::new();
+    for _ in 0..count {
+        let gate = gate.clone();
+        let ingesters = ingesters.clone();
+        let query = async move {
+            let _busy = Busy::begin();
+            for _ in 0..10 {
+                let _cpu = ingesters.acquire().await.unwrap();
+                sleep(Duration::from_millis(10)).await;
+            }
+            began.elapsed()
+        };
+        let request = async move { Some(gate.enter(&tenant("a"), 1000).await.ok()?.run(query).await) };
+        clients.push(tokio::spawn(timeout(30 * SECOND, request)));
+        sleep(interval).await;
+    }
+    join_all(clients).await.into_iter().filter_map(|client| client.unwrap().ok()?).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_storm_is_served_at_capacity_and_reported() {
+    let in_second_minute = |ends: Vec<Duration>| ends.iter().filter(|end| end.as_secs() / 60 == 1).count();
+    assert_eq!(in_second_minute(offer(&Arc::new(gate(100_000)), 6000, SECOND / 50).await), 0, "without a limit");
+    // The queue never fills at the first rate, so only the order helps.
+    for per_second in [25, 100] {
+        let gate = Arc::new(gate(20));
+        let served = in_second_minute(offer(&gate, 120 * per_second, SECOND / per_second).await);
+        assert!(served >= 570, "{served} of 600 at {per_second} a second");
+        assert_eq!(gate.metrics.shed.get() > 0, per_second == 100);
+        assert_eq!(problems(&gate), ["NarthexQueriesOverloaded"]);
+        assert!(gate.state.lock().queues.is_empty());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_dashboards_load_completely_and_raise_no_problem() {
+    let gate = Arc::new(gate(20));
+    for _ in 0..3 {
+        assert_eq!(offer(&gate, 280, Duration::ZERO).await.len(), 280);
+    }
+    assert_eq!(problems(&gate), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_query_that_waits_for_a_hung_store_does_not_count_until_it_continues() {
+    let gate = gate(1);
+    let a = tenant("a");
+    let mut query = pin!(gate.enter(&a, 10).await.unwrap().run(async {
+        sleep(30 * SECOND).await;
+        let _busy = Busy::begin();
+        sleep(30 * SECOND).await;
+    }));
+    for is_open in [true, false, true] {
+        timeout(25 * SECOND, &mut query).await.unwrap_or_default();
+        assert_eq!(gate.enter(&a, 10).now_or_never().is_some(), is_open);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_gate_sheds_the_oldest_query_of_the_longest_queue() {
+    let gate = gate(1);
+    let [a, b] = ["a", "b"].map(tenant);
+    let running = [gate.enter(&a, 2).await.unwrap(), gate.enter(&b, 2).await.unwrap()];
+    let mut waiting = [&b, &a, &a].map(|tenant| Box::pin(gate.enter(tenant, 2)));
+    assert!(waiting.iter_mut().all(|query| query.now_or_never().is_none()));
+    drop(running);
+    assert_eq!(waiting.map(|query| query.now_or_never().unwrap().is_ok()), [true, false, true]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_leaves_as_its_query_starts_frees_its_place() {
+    let gate = gate(1);
+    let a = tenant("a");
+    let running = gate.enter(&a, 10).await.unwrap();
+    let mut cancelled = Box::pin(gate.enter(&a, 10));
+    assert!((&mut cancelled).now_or_never().is_none());
+    drop(running);
+    drop(cancelled);
+    assert!(gate.state.lock().queues.is_empty());
+}
+
+#[test]
+fn the_limit_is_scaled_below_one_core() {
+    let cores: [fn() -> f64; 4] = [|| 0.05, || 0.5, || 1.0, || 16.0];
+    let limits = cores.map(|read| GateLimits { concurrency_max: 20, cores: Some(Cores::new(read)) }.busy_max());
+    assert_eq!(limits, [4, 10, 20, 20]);
+}
