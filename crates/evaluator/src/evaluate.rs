@@ -98,6 +98,8 @@ pub struct Evaluator {
     memory: Budget,
     log: Option<Arc<QueryLog>>,
     progress: Option<Progress>,
+    /// Time that the query has waited before it reached the evaluator.
+    queued_for: Duration,
     pushdown: Pushdown,
     trace: Option<Trace>,
     rule_usage: Option<usage::Table>,
@@ -204,6 +206,7 @@ impl Evaluator {
             memory: Budget::default(),
             log: None,
             progress: None,
+            queued_for: Duration::ZERO,
             pushdown: Pushdown::default(),
             trace: None,
             rule_usage: None,
@@ -359,6 +362,11 @@ impl Evaluator {
         &self.store
     }
 
+    /// Adds to the queue time in statistics, metrics and the query log.
+    pub fn queued_for(self, queued_for: Duration) -> Evaluator {
+        Evaluator { queued_for, ..self }
+    }
+
     /// Counts a query in `prometheus_engine_queries` while it waits outside of the evaluator.
     pub async fn count_as_waiting<T>(&self, wait: impl Future<Output = T>) -> T {
         let _counted = GaugeGuard::new(&self.metrics.queries);
@@ -428,7 +436,7 @@ impl Evaluator {
             Ok(result) => {
                 let (result, missing) = result?;
                 let timings = Timings {
-                    queue: started - received,
+                    queue: self.queued_for + (started - received),
                     preparation: planned - started,
                     evaluation: planned.elapsed(),
                 };

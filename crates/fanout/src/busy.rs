@@ -1,6 +1,7 @@
 //! Marks a query as [`Busy`] while it waits for ingesters, so that queriers start no more queries than these can serve.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cluster::GroupId;
 use futures::StreamExt;
@@ -10,17 +11,25 @@ use replication::has_quorum_up;
 use crate::cluster::Shared;
 use crate::stream::SeriesStream;
 
+/// A group that has given no read a quorum for this long is hung, and not busy. The map does not show that while there
+/// is no Raft leader, or if only this node is cut off.
+const HUNG_AFTER: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
 impl Shared {
     /// Never resolves. A wait for a group without a quorum is no load, and must not keep other queries from starting.
     pub(crate) async fn mark_busy<T>(&self, group: GroupId) -> T {
-        let mut map = self.map.clone();
-        loop {
-            let current = map.borrow_and_update().clone();
-            let _busy = current.group(group).is_some_and(|group| has_quorum_up(&current, group)).then(Busy::begin);
-            if map.changed().await.is_err() {
-                return std::future::pending().await;
-            }
+        while self.has_quorum(group) {
+            let _busy = Busy::begin();
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
+        std::future::pending().await
+    }
+
+    fn has_quorum(&self, group: GroupId) -> bool {
+        let map = self.map();
+        let is_hung = self.unanswered_since.lock().get(&group).is_some_and(|since| since.elapsed() >= HUNG_AFTER);
+        !is_hung && map.group(group).is_some_and(|group| has_quorum_up(&map, group))
     }
 
     pub(crate) async fn wait_for_group<T>(&self, group: GroupId, call: impl Future<Output = T>) -> T {

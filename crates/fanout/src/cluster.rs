@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use cluster::{ClusterMap, Group, MapVersion, NodeId, NodeState, Replica as ReplicaId, Ring};
+use cluster::{ClusterMap, Group, GroupId, MapVersion, NodeId, NodeState, Replica as ReplicaId, Ring};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use model::{Clock, DurationMs, TenantId, TimeRange, TimestampMs};
@@ -86,7 +86,7 @@ pub struct Cluster {
 
 /// State shared by all queries.
 pub(crate) struct Shared {
-    pub(crate) map: watch::Receiver<Arc<ClusterMap>>,
+    map: watch::Receiver<Arc<ClusterMap>>,
     pub(crate) members: Arc<dyn Members>,
     pub(crate) stores: Arc<dyn Stores>,
     pub(crate) timing: Timing,
@@ -102,6 +102,8 @@ pub(crate) struct Shared {
     first_turn: usize,
     /// When each unresponsive replica last failed to answer.
     unresponsive: Mutex<BTreeMap<ReplicaId, Instant>>,
+    /// When each group got the first read since it last responded with a quorum.
+    pub(crate) unanswered_since: Mutex<BTreeMap<GroupId, Instant>>,
     /// No other lock is taken while it is held.
     pub(crate) latencies: Arc<Mutex<Latencies>>,
     /// The ring of the stores that were live at the last query.
@@ -142,6 +144,7 @@ impl Cluster {
             missed_map,
             turn,
             unresponsive,
+            unanswered_since: Mutex::default(),
             latencies: Arc::default(),
             ring,
             outlines: KnownOutlines::default(),

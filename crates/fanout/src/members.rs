@@ -125,6 +125,7 @@ pub(crate) async fn query_group<Q: Request>(
     let hedge_after = requests.asked.iter().map(|to| shared.hedge_after(&to.node)).max().unwrap_or_default();
     let mut hedge_timer: Pin<Box<tokio::time::Sleep>> = Box::pin(tokio::time::sleep_until(began + hedge_after));
     let mut end_timer = Box::pin(tokio::time::sleep_until(began + shared.timing.give_up_after));
+    shared.unanswered_since.lock().entry(entry.id()).or_insert(began);
     let mut busy = pin!(shared.mark_busy(entry.id()));
     let mut hedge_due = false;
     while !reader.replicas_done() {
@@ -189,6 +190,9 @@ pub(crate) async fn query_group<Q: Request>(
             () = &mut end_timer => break,
             () = &mut busy => {}
         }
+    }
+    if reader.replicas_done() {
+        shared.unanswered_since.lock().remove(&entry.id());
     }
     GroupReplies { reader, parts }
 }

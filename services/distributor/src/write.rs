@@ -361,7 +361,7 @@ impl Distributor {
             if bytes > bytes_max {
                 return Err(Refusal::TooLarge { bytes, bytes_max });
             }
-            self.reserve(share, decompressed.len() + bytes).await
+            worker.release_cpu_if_pending(self.reserve(share, decompressed.len() + bytes)).await
         };
         let now = clock::now();
         // The write reports a malformed request.

@@ -62,7 +62,7 @@ async fn a_query_that_waits_for_a_group_is_busy_until_the_group_loses_its_quorum
         let cluster::Replica { node, incarnation } = replica(0, number);
         fake.fake_cluster.lock().decide(&Command::SetNodeState { node, incarnation, state: NodeState::Down });
         maps.send_replace(fake.fake_cluster.lock().map());
-        assert!(tokio::time::timeout(Duration::from_secs(5), &mut query).await.is_err());
+        assert!(tokio::time::timeout(Duration::from_secs(2), &mut query).await.is_err());
         assert_eq!(activity.is_busy(), is_busy);
     }
 }
@@ -77,4 +77,19 @@ async fn a_query_that_waits_for_a_hung_store_is_not_busy() {
     let mut query = Box::pin(activity.track(read(&cluster, request(span(BASE, NOW)))));
     assert!(tokio::time::timeout(Duration::from_secs(1), &mut query).await.is_err());
     assert!(!activity.is_busy());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hung_group_keeps_no_query_busy_although_the_map_shows_it_as_up() {
+    let fake = plain(|_| {});
+    let map = fake.fake_cluster.lock().map();
+    let (cluster, _, _sender) = cluster(&fake, map);
+    let hung = Fault::NeverAnswers;
+    for (trouble, seconds, is_busy) in [(hung, 7, false), (hung, 1, false), (Fault::None, 5, false), (hung, 1, true)] {
+        (0..3).for_each(|number| fault(&mut fake.fake_cluster.lock(), number, trouble));
+        let activity = limits::Activity::default();
+        let mut query = Box::pin(activity.track(read(&cluster, request(RECENT))));
+        drop(tokio::time::timeout(Duration::from_secs(seconds), &mut query).await);
+        assert_eq!(activity.is_busy(), is_busy, "{trouble:?} for {seconds} s");
+    }
 }

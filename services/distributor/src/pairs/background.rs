@@ -153,7 +153,9 @@ impl Distributor {
             let now = clock::now();
             let plan = Some(&plan);
             let client = server::Client::default();
-            let mut reserve = |more: usize| worker.block_on(this.reserve(&mut share, bytes.len() + more));
+            let mut reserve = |more: usize| {
+                worker.block_on(worker.release_cpu_if_pending(this.reserve(&mut share, bytes.len() + more)))
+            };
             let outcome = match message {
                 Message::V1 => {
                     let source = &WriteRequest::new(&bytes);

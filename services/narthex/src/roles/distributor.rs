@@ -66,7 +66,11 @@ pub(super) async fn add(
         None => distributor.router(),
     };
     node.route(router.merge(pairs));
-    node.parts.otlp = listen_otlp(flags, &node.flags.web, &node.access, &distributor, &node.process).await?;
+    let otlp = listen_otlp(flags, &node.flags.web, &node.access, &distributor, &node.process).await?;
+    node.parts.otlp = otlp.map(|(listener, routes)| match node.mode {
+        Mode::Single(_) => (listener, routes),
+        Mode::Cluster(_) => (listener.with_connection_age_max(server::CONNECTION_AGE_MAX), routes),
+    });
     Ok(())
 }
 

@@ -5,9 +5,8 @@
 mod gate;
 
 use std::collections::HashMap;
-use std::time::Duration;
 
-use evaluator::{EvaluateError, Jobs, run_in_slot};
+use evaluator::{Jobs, run_in_slot};
 use limits::Cores;
 use model::TenantId;
 use parking_lot::Mutex;
@@ -77,7 +76,7 @@ impl Admission {
         let requests = Mutex::default();
         let requests_max = concurrency_max.saturating_add(WAITING_MAX);
         let gate = Gate::new(GateLimits { concurrency_max, cores: options.cores.map(Cores::new) }, process);
-        let waiting_max = options.connections_max / 4 * 3;
+        let waiting_max = options.connections_max.saturating_mul(3) / 4;
         Admission { tenants: tenants.clone(), requests, requests_max, gate, waiting_max, lookups, parsers, deletions }
     }
 
@@ -96,24 +95,19 @@ impl Admission {
     }
 
     /// Waits until a PromQL query of a client may start.
-    pub(crate) async fn start_query<'a>(
-        &'a self,
-        tenant: &'a TenantId,
-        timeout: Duration,
-    ) -> Result<Ticket<'a>, ApiError> {
+    pub(crate) async fn start_query<'a>(&'a self, tenant: &'a TenantId) -> Result<Ticket<'a>, ApiError> {
         let has_tenants = self.tenants.are_enabled();
         let waiting_max = if has_tenants { self.waiting_max } else { self.waiting_max.min(SINGLE_TENANT_WAITING_MAX) };
-        match tokio::time::timeout(timeout, self.gate.enter(tenant, waiting_max)).await {
-            Ok(Ok(ticket)) => Ok(ticket),
-            Ok(Err(Shed)) if has_tenants => {
+        match self.gate.enter(tenant, waiting_max).await {
+            Ok(ticket) => Ok(ticket),
+            Err(Shed) if has_tenants => {
                 let count = self.requests.lock().get(tenant).copied().unwrap_or(0);
                 Err(self.tenant_overloaded(tenant, count.min(self.requests_max)))
             }
-            Ok(Err(Shed)) => {
+            Err(Shed) => {
                 let text = format!("the server is overloaded, and {waiting_max} newer queries wait: try again");
                 Err(ApiError::new(ErrorType::Overloaded, text))
             }
-            Err(_) => Err(EvaluateError::TimedOut { stage: "query execution" }.into()),
         }
     }
 

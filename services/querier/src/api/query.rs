@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evaluator::{Evaluator, Pushdown, QueryOutcome, Step, Timings};
+use evaluator::{EvaluateError, Evaluator, Pushdown, QueryOutcome, Step, Timings};
 use json::{put_labels, put_list, put_number, put_text, put_timestamp, put_tree, put_uint, put_value};
 use model::{DurationMs, ExemplarSeries, Matcher, TimestampMs};
 use promql::ast::{Expr, ExprKind};
@@ -143,14 +143,19 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
     let evaluation = async {
         let received = Instant::now();
         progress.steps.begin(Step::Queue);
-        let ticket = evaluator.count_as_waiting(api.admission.start_query(tenant, timeout)).await?;
+        let start = evaluator.count_as_waiting(api.admission.start_query(tenant));
+        let Ok(ticket) = tokio::time::timeout(timeout, start).await else {
+            let timed_out = || EvaluateError::TimedOut { stage: "query execution" };
+            evaluator.log_query(tenant, &params, &Err(timed_out()));
+            return Err(ApiError::from(timed_out()));
+        };
         let waited = received.elapsed();
         progress.steps.begin(Step::Cache);
         let query =
             evaluator::result_cache::Query { tenant, expr: &expr, params, timeout: timeout.saturating_sub(waited) };
-        let (mut outcome, _) = ticket.run(Box::pin(super::cached::evaluate(api, form, &evaluator, query))).await?;
-        outcome.timings.queue += waited;
-        Ok::<_, ApiError>(outcome)
+        let evaluator = evaluator.queued_for(waited);
+        let (outcome, _) = ticket?.run(Box::pin(super::cached::evaluate(api, form, &evaluator, query))).await?;
+        Ok(outcome)
     };
     let evaluated = api.queries.run(&form.caller, &text, execution, progress.clone(), evaluation).await;
     let QueryOutcome { mut result, timings, missing, missing_for_now, is_outage, memory, .. } =

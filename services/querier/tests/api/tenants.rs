@@ -361,8 +361,8 @@ async fn until(holds: impl Fn() -> bool) {
 
 #[tokio::test]
 async fn while_one_tenant_floods_queries_another_waits_for_at_most_one_permit() {
-    // With four permits the flood leaves one free. With one, it gets the next and then the other tenant does.
-    for (route, permits, before) in [("query?query=x", 4, 3), ("query?query=x", 1, 2), ("series?match[]=x", 4, 3)] {
+    // With four permits the flood leaves one free. With one, the other tenant gets the next.
+    for (route, permits, before) in [("query?query=x", 4, 3), ("query?query=x", 1, 1), ("series?match[]=x", 4, 3)] {
         let gate = Arc::new(Semaphore::new(0));
         let stores = Arc::new(Stores { gate: Some(gate.clone()), is_busy: true, ..three() });
         let router = api(&stores, evaluator(&stores, permits), ApiOptions::default()).router();

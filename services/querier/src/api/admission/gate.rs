@@ -63,7 +63,7 @@ struct Queue {
     busy: BTreeSet<u64>,
     /// By number, so the oldest comes first.
     waiting: BTreeMap<u64, Waiter>,
-    /// When the first query was shed or overtaken since the queue was last empty.
+    /// When the first query was shed, overtaken or given up since the queue was last empty.
     overloaded_since: Option<Instant>,
 }
 
@@ -200,6 +200,9 @@ impl Drop for Ticket<'_> {
             queue.busy.remove(&self.number);
             if let Some(waiter) = queue.waiting.remove(&self.number) {
                 self.gate.record_delay(&waiter);
+                if waiter.since.elapsed() >= NEWEST_FIRST_AFTER {
+                    self.gate.record_overload(queue);
+                }
             }
         });
     }
