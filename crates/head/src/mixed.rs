@@ -1,5 +1,6 @@
 //! Finds counters that two senders write. Their samples arrive out of order, and sorted by time they jump between two
 //! rising rows of values. The late samples of retries and backlogs fit between the timely ones.
+//! A sender whose clock steps back mixes its new samples with its old ones in the same way, but only for the length of the step.
 
 use chunkenc::XorDecoder;
 use model::{DurationMs, Labels, TenantId, TimestampMs};
@@ -21,6 +22,8 @@ const WINDOW: DurationMs = DurationMs::mins(30);
 /// The last fall must be this recent.
 const FALL_AGE_MAX: DurationMs = DurationMs::mins(10);
 const FALLS_MIN: u32 = 10;
+/// So many timely samples must not fall up to the step of a clock. That tells a counter from a gauge.
+const MONOTONIC_MIN: usize = 8;
 
 const COUNTER_SUFFIXES: [&str; 3] = ["_total", "_count", "_bucket"];
 
@@ -40,7 +43,7 @@ struct Candidate {
 }
 
 impl Head {
-    /// Examines some counters with late samples, and returns those that have two senders. `seed` chooses where the search
+    /// Examines some counters with late samples, and returns those that are mixed. `seed` chooses where the search
     /// begins, so that calls with random seeds reach all series. May read the disk.
     pub fn mixed_series(&self, now: TimestampMs, seed: u32) -> Vec<(TenantId, Labels)> {
         let since = (now - WINDOW).0;
@@ -61,7 +64,10 @@ impl Head {
         for (id, mut candidate) in candidates {
             candidate.read_sealed(&self.files);
             candidate.samples.retain(|(t, _, value)| *t >= since && !value.is_nan());
-            if last_jump(candidate.samples).is_some_and(|at| at >= (now - FALL_AGE_MAX).0) {
+            candidate.samples.sort_by_key(|(t, arrival, _)| (*t, *arrival));
+            candidate.samples.dedup_by_key(|(t, ..)| *t);
+            let last_fall = last_jump(&candidate.samples).max(last_clock_step(&candidate.samples));
+            if last_fall.is_some_and(|at| at >= (now - FALL_AGE_MAX).0) {
                 mixed.push((id.clone(), candidate.labels));
             }
         }
@@ -117,9 +123,7 @@ fn decode(chunk: &[u8], arrival: Arrival, samples: &mut Vec<Sample>) {
 
 /// The time of the last fall between a late and a timely sample, if there are enough of them. A gauge with the name of a
 /// counter falls too, so the values must also form two rows that never fall, and that rise.
-fn last_jump(mut samples: Vec<Sample>) -> Option<i64> {
-    samples.sort_by_key(|(t, arrival, _)| (*t, *arrival));
-    samples.dedup_by_key(|(t, ..)| *t);
+fn last_jump(samples: &[Sample]) -> Option<i64> {
     // The last values of the two rows.
     let mut high = samples.first()?.2;
     let mut low: Option<f64> = None;
@@ -146,4 +150,21 @@ fn last_jump(mut samples: Vec<Sample>) -> Option<i64> {
         }
     }
     last_fall.filter(|_| falls >= FALLS_MIN && rises >= FALLS_MIN)
+}
+
+/// The time of the last sample of a clock that then stepped back. The late sample before it was taken later, so it is
+/// higher, and the counter continues from there. After a reset, the timely samples would fall too.
+fn last_clock_step(samples: &[Sample]) -> Option<i64> {
+    use Arrival::{Late, Timely};
+    (0..=samples.len()).rev().find_map(|end| {
+        let [.., (_, Timely, before), (_, Late, late), (t, Timely, last), (_, Timely, next)] = samples[..end] else {
+            return None;
+        };
+        // Two scrapes at almost the same time, as in a failover, can be swapped by much less than an interval's rise.
+        let is_step = before < last && late - last >= (last - before) / 2.0 && late <= next;
+        let timely = samples[..end].iter().rev().filter(|(_, arrival, _)| *arrival == Timely);
+        let newest_first = Vec::from_iter(timely.take(MONOTONIC_MIN).map(|(.., value)| *value));
+        let is_counter = newest_first.len() == MONOTONIC_MIN && newest_first.iter().rev().is_sorted();
+        (is_step && is_counter).then_some(t)
+    })
 }

@@ -1,4 +1,5 @@
-//! Lists series that two senders write. Samples are accepted in any order, so no sender gets an error for them.
+//! Lists series that two senders write, or one whose clock has stepped back.
+//! Samples are accepted in any order, so no sender gets an error for them.
 
 use std::time::Duration;
 
@@ -32,8 +33,9 @@ fn problem(tenant: &TenantId, labels: &Labels) -> Problem {
     let of_job = labels.get("job").map(|job| format!(" of job {job}")).unwrap_or_default();
     let of_tenant = if tenant.is_anonymous() { String::new() } else { format!(" of tenant {tenant}") };
     let subject = format!("senders{of_job}{of_tenant}");
-    let description =
-        format!("Two {subject} write the same series, whose values jump between theirs, such as {labels}.");
-    let advice = "Give each sender its own external_labels, or each target its own instance.";
+    let description = format!(
+        "Two {subject} write the same series, or a sender's clock has stepped back. Values jump, as in {labels}."
+    );
+    let advice = "Give each sender its own external_labels, or each target its own instance. Keep clocks synchronised.";
     Problem::warning("NarthexSeriesMixed", subject, description, advice)
 }

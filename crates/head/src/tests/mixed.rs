@@ -39,3 +39,32 @@ fn retries_backlogs_pairs_and_gauges_are_not_mixed() {
     check("gauge_count", 100, 2000, |n| n * 7 % 11, |n| n * 5 % 13, false);
     check("switch_count", 100, 2000, |_| 1, |_| 0, false);
 }
+
+/// The samples are seconds and values, in the order of their arrival.
+fn is_mixed(samples: impl Iterator<Item = (i64, i64)>) -> bool {
+    let (head, _) = open(&SimDisk::new());
+    let series = labels("a_total", 1);
+    for (second, value) in samples {
+        apply(&head, head.applied() + 1, &batch_of(&[(&series, second * 1000, value as f64)]));
+    }
+    !head.mixed_series(TimestampMs(600_000), 7).is_empty()
+}
+
+#[test]
+fn a_clock_that_steps_back_mixes_a_counter() {
+    for (step, expected) in [(20, true), (40, true), (100, true), (250, true), (10, false), (-40, false)] {
+        let samples = (0..40).map(|n| (n * 15 - if n < 20 { 0 } else { step }, 5000 + n));
+        assert_eq!(is_mixed(samples), expected, "{step}");
+    }
+}
+
+#[test]
+fn a_reset_near_a_replayed_backlog_is_no_step_of_a_clock() {
+    for late in [20..21, 20..25] {
+        for reset in 18..28 {
+            let order = (0..40).filter(|n| !late.contains(n)).chain(late.clone()).chain(10..30);
+            assert!(!is_mixed(order.map(|n| (n * 15, if n < reset { n } else { n - reset }))), "{late:?} {reset}");
+        }
+    }
+    assert!(!is_mixed((0..40).map(|n| (n * 15, n * 15)).chain([(299, 301)])), "a slow scrape of a standby");
+}
