@@ -42,6 +42,7 @@ const SHARED: &[&str] = &[
     "NarthexSeriesMixed",
     "NarthexSeriesRefused",
     "NarthexSettingWithoutEffect",
+    "NarthexSiteClockSkewed",
     "NarthexSiteOverdue",
     "NarthexSitesNotWatched",
     "NarthexTenantHeaderIgnored",

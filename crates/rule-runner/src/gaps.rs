@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use cluster::{GroupId, Homes, RuleGroupId};
-use model::{MatchOp, Matcher, TenantId};
+use model::{DurationMs, MatchOp, Matcher, TenantId};
 use parking_lot::Mutex;
+use promql::ast::{DurationExpr, ExprKind};
 use rules::{Gap, GroupDefinition, RuleDefinition, RuleKey, TimeNs};
 
 use crate::assignment::{ControlPlane, id_of};
@@ -43,6 +44,14 @@ struct Recorder {
     group: RuleGroupId,
     key: RuleKey,
     reads: Vec<NameMatchers>,
+    windows: Vec<Window>,
+}
+
+/// How far back a selector or subquery reads.
+#[derive(Clone, Copy)]
+enum Window {
+    Lookback,
+    Range(DurationMs),
 }
 
 /// The matchers of a selector for the name of the metric. Never empty.
@@ -129,6 +138,18 @@ impl Gaps {
             .collect()
     }
 
+    /// The shortest range or lookback of `rule` and of the recording rules that it reads, directly or through others.
+    pub(crate) fn shortest_window(&self, tenant: &TenantId, rule: &RuleDefinition, lookback: DurationMs) -> DurationMs {
+        let recorders = Arc::clone(&self.state.lock().recorders);
+        let mut all = windows(rule);
+        all.extend(recorders.read_by(tenant, rule).into_iter().flat_map(|recorder| &recorder.windows));
+        let length = |window| match window {
+            Window::Lookback => lookback,
+            Window::Range(range) => range,
+        };
+        all.into_iter().map(length).min().unwrap_or(lookback)
+    }
+
     fn of_recorder(&self, Recorder { group, key, .. }: &Recorder) -> Option<Gap> {
         let local = self.state.lock().groups.get(group).map(|(_, gaps)| gaps.get(key).copied());
         local.unwrap_or_else(|| {
@@ -155,7 +176,8 @@ impl Recorders {
             let group = id_of(definition);
             let by_name = recorders.0.entry(definition.tenant.clone()).or_default();
             for (index, rule) in definition.rules.iter().enumerate().filter(|(_, rule)| rule.alerting().is_none()) {
-                let recorder = Recorder { group, key: definition.rule_key(index), reads: reads(rule) };
+                let recorder =
+                    Recorder { group, key: definition.rule_key(index), reads: reads(rule), windows: windows(rule) };
                 by_name.entry(rule.name.clone()).or_default().push(recorder);
             }
         }
@@ -188,6 +210,21 @@ fn reads(rule: &RuleDefinition) -> Vec<NameMatchers> {
     named.map(|matchers| matchers.into_iter().cloned().collect()).collect()
 }
 
+fn windows(rule: &RuleDefinition) -> Vec<Window> {
+    let of_range = |range: &DurationExpr| match range {
+        DurationExpr::Literal(nanos) => Window::Range(DurationMs(nanos / 1_000_000)),
+        // Only the engine knows its length.
+        DurationExpr::Computed(_) => Window::Range(DurationMs::ZERO),
+    };
+    let windows = rule.expr.nodes().filter_map(|node| match &node.kind {
+        ExprKind::Vector(_) => Some(Window::Lookback),
+        ExprKind::Matrix(matrix) => Some(of_range(&matrix.range)),
+        ExprKind::Subquery(subquery) => Some(of_range(&subquery.range)),
+        _ => None,
+    });
+    windows.collect()
+}
+
 impl GroupGaps {
     pub(crate) fn set(&self, rule: RuleKey, gap: Option<Gap>) {
         let mut state = self.all.state.lock();
@@ -214,6 +251,17 @@ mod tests {
     use rules::{LoadOptions, load_group};
 
     use super::*;
+
+    #[test]
+    fn the_shortest_window_includes_the_lookback_and_recording_rules() {
+        let text = "{name: g, rules: [{record: a, expr: 'rate(x[1m])'}, {record: b, expr: a}, {alert: A, expr: b}, \
+                    {alert: B, expr: 'rate(x[1h])'}, {alert: C, expr: 'rate(x[1h]) > y'}, {alert: D, expr: 'rate(x[2m:])'}]}";
+        let group = load_group("n", text, &LoadOptions::default()).unwrap().0;
+        let gaps = Gaps::default();
+        gaps.set_recorders(Arc::new(Recorders::new(std::slice::from_ref(&group))));
+        let windows = group.rules.iter().map(|rule| gaps.shortest_window(&group.tenant, rule, DurationMs::mins(5)));
+        assert_eq!(Vec::from_iter(windows), [1, 1, 1, 60, 5, 2].map(DurationMs::mins));
+    }
 
     #[test]
     fn gaps_of_one_tenant_hold_no_alerts_of_another() {

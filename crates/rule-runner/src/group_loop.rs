@@ -1,5 +1,6 @@
 //! Evaluates a group according to its schedule.
 
+mod held_alerts;
 mod missing_data;
 mod shares;
 mod small_rules;
@@ -20,8 +21,8 @@ use promql::{parse_expr, quoted};
 use promql_engine::Value;
 use role_api::{ReadScope, Reads};
 use rules::{
-    AlertChange, EVALUATION_STEPS_MAX, ForState, Group, GroupDefinition, GroupStatus, Holds, RuleDefinition,
-    RuleResult, Schedule, SharedSelector, Slot, TimeNs, Timing, Write,
+    AlertChange, EVALUATION_STEPS_MAX, ForState, Group, GroupDefinition, GroupStatus, RuleDefinition, RuleResult,
+    Schedule, SharedSelector, Slot, TimeNs, Timing, Write,
 };
 use template::ExternalUrl;
 use tokio::sync::watch;
@@ -40,6 +41,7 @@ use crate::pace::Pace;
 use crate::problems::named;
 use crate::retries::Retries;
 use crate::runner::Shared;
+use crate::senders::{Announcement, SenderHolds};
 use crate::storage::keep_usage_recorded;
 use crate::{Storage, StorageError};
 
@@ -137,7 +139,8 @@ pub(crate) struct GroupLoop {
     blind: BlindGroup,
     gaps: GroupGaps,
     /// Those of the current evaluation.
-    holds: Option<Arc<dyn Holds>>,
+    holds: Option<SenderHolds>,
+    announcement: Announcement,
     keep_firing: KeepFiring,
 }
 
@@ -208,6 +211,7 @@ impl GroupLoop {
             stop,
             delay: 0,
             holds: None,
+            announcement: Announcement::default(),
             template_steps_left: 0,
             is_repeating: false,
         }
@@ -446,12 +450,13 @@ impl GroupLoop {
     /// Evaluates the rules in `scope`. Returns false if another ruler evaluates the group.
     async fn evaluate(&mut self, slot: Slot, scope: Scope) -> bool {
         if scope.alerts {
-            let began = self.shared.now();
-            let query_offset = self.query_offset(slot.at);
-            self.holds = self.shared.holds(&self.group, slot.at, query_offset).await;
-            self.add_delay(began);
+            self.update_holds(slot.at).await;
         }
-        ReadScope::run(Reads::OfRuleGroup, self.evaluate_rules(slot, scope)).await
+        let is_owner = ReadScope::run(Reads::OfRuleGroup, self.evaluate_rules(slot, scope)).await;
+        if is_owner && scope.alerts && scope.notifies {
+            self.announce_holds(slot.at).await;
+        }
+        is_owner
     }
 
     async fn evaluate_rules(&mut self, slot: Slot, scope: Scope) -> bool {
@@ -707,8 +712,8 @@ impl GroupLoop {
     /// Processes the result of a query: stores changes of alerts, adds samples to the pending writes, and sends alerts.
     /// In a cluster, alerts are sent at the end of the evaluation.
     async fn act_on(&mut self, rule: usize, at: TimeNs, result: Result<Value, StorageError>, has_queries: bool) {
-        let result =
-            RuleResult::new(Arc::clone(self.group.definition()), rule, at, result).with_holds(self.holds.clone());
+        let holds = self.holds_of(rule).map(|holds| Arc::new(holds) as _);
+        let result = RuleResult::new(Arc::clone(self.group.definition()), rule, at, result).with_holds(holds);
         let result = result.within(&self.shared.alerts_budget.of_tenant(&self.tenant), &self.group);
         let decision = self.decide(result, at, has_queries).await;
         let has_changes = !decision.changes.is_empty();

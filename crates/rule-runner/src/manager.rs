@@ -90,8 +90,6 @@ pub struct Options {
     pub settings: Settings,
     pub notifier: notifier::Options,
     pub queries: QueryOptions,
-    /// Whether the problems of Narthex are sent as alerts.
-    pub sends_problems: bool,
 }
 
 /// What rules need from the process.
@@ -112,7 +110,7 @@ pub struct Components<'a> {
 impl Manager {
     /// Opens the state of alerts. The first configuration starts the evaluation.
     pub fn open(options: Options, components: Components<'_>) -> Result<Arc<Manager>, OpenError> {
-        let Options { settings, notifier, queries, sends_problems } = options;
+        let Options { settings, notifier, queries } = options;
         let Components { state, active_config, evaluator, writer, stored, tenants, receivers, discovery, process } =
             components;
         let clock = match &state {
@@ -137,7 +135,7 @@ impl Manager {
         report_problems(process, &notifier);
         let problems = ProblemAlerts {
             health: process.health.clone(),
-            notifier: sends_problems.then(|| notifier.clone()),
+            notifier: settings.sends_problems.then(|| notifier.clone()),
             clock: clock.clone(),
             external_url: settings.external_url.clone(),
         };

@@ -16,6 +16,8 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
+use crate::senders::ALERTS_HELD;
+
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The process has stalled if a task waits for this many checks. Unlike time, they do not pass while it is suspended.
 const STALLED_AFTER_CHECKS: u32 = 5;
@@ -141,6 +143,10 @@ impl FiringProblems {
     }
 
     fn observe(&mut self, listed: ListedProblem, now: TimestampMs) {
+        // Its rule group sends it, to the tenant that owns the group.
+        if listed.problem.name == ALERTS_HELD {
+            return;
+        }
         let after = match listed.problem.severity {
             Severity::Critical => CRITICAL_AFTER,
             Severity::Warning => WARNING_AFTER,
@@ -172,19 +178,23 @@ fn labels(ListedProblem { problem, node, .. }: &ListedProblem) -> Option<Labels>
     Labels::from_pairs(pairs.into_iter().filter(|(_, value)| !value.is_empty()))
 }
 
+pub(crate) fn annotations(problem: &Problem) -> BTreeMap<String, String> {
+    BTreeMap::from([
+        ("summary".to_owned(), problem.description.clone()),
+        ("description".to_owned(), format!("{} {}", problem.description, problem.advice)),
+        ("runbook".to_owned(), format!("docs/runbooks.md#{}", problem.name.to_lowercase())),
+    ])
+}
+
 impl Alert {
     fn notification(&self, labels: &Labels, ends_at: TimestampMs, link: &Arc<str>) -> Notification {
-        let problem = &self.listed.problem;
-        let annotations = [
-            ("summary", problem.description.clone()),
-            ("description", format!("{} {}", problem.description, problem.advice)),
-            ("runbook", format!("docs/runbooks.md#{}", problem.name.to_lowercase())),
-            ("nodes", self.listed.reporters.join(", ")),
-        ];
-        let annotations = annotations.into_iter().filter(|(_, text)| !text.is_empty());
+        let mut annotations = annotations(&self.listed.problem);
+        if !self.listed.reporters.is_empty() {
+            annotations.insert("nodes".to_owned(), self.listed.reporters.join(", "));
+        }
         Notification {
             labels: labels.clone(),
-            annotations: Arc::new(annotations.map(|(name, text)| (name.to_owned(), text)).collect()),
+            annotations: Arc::new(annotations),
             starts_at: TimeNs::from(self.starts_at.min(ends_at)),
             ends_at: TimeNs::from(ends_at),
             generator_url: link.clone(),
@@ -224,6 +234,7 @@ mod tests {
         assert_eq!(sent(&[(critical("A"), 0..100)]), ["A 30-270", "A 90-330", "A 114-114"]);
         assert_eq!(sent(&[(Problem::warning("W", "", "", ""), 0..310)]), ["W 300-540", "W 324-324"]);
         assert_eq!(sent(&[(critical("A"), 0..30), (Problem::info("I", "", "", ""), 0..600)]), [""; 0]);
+        assert_eq!(sent(&[(Problem::warning(ALERTS_HELD, "", "", ""), 0..600)]), [""; 0]);
     }
 
     #[test]

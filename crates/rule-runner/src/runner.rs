@@ -58,6 +58,12 @@ pub struct Settings {
     pub concurrent_rules_max: usize,
     /// Expands templates without queries on the task of the group. Threads would keep a simulation from repeating.
     pub expands_inline: bool,
+    /// The lookback of queries.
+    pub lookback: DurationMs,
+    /// Whether alerts wait for samples that senders have not delivered yet.
+    pub holds_alerts: bool,
+    /// Whether the problems of Narthex are sent as alerts.
+    pub sends_problems: bool,
 }
 
 impl Default for Settings {
@@ -70,6 +76,9 @@ impl Default for Settings {
             parse: ParseOptions::STABLE,
             concurrent_rules_max: 0,
             expands_inline: false,
+            lookback: DurationMs::mins(5),
+            holds_alerts: true,
+            sends_problems: true,
         }
     }
 }
@@ -235,7 +244,7 @@ impl Runner {
             late,
             diagnosis_budget: DiagnosisBudget::default(),
             gaps: Arc::default(),
-            senders: Senders::default(),
+            senders: Senders::new(&process.health),
             started_at: (dependencies.now)(),
             is_alone: AtomicBool::new(false),
             external_url: external_url(&settings.external_url),

@@ -1,6 +1,6 @@
 //! Condenses `up` series into one entry for each job of each site. Of most series, it reads only the bounds of the chunks.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 
 use model::{DurationMs, Labels, TimeRange, TimestampMs};
@@ -12,7 +12,7 @@ const INSTANCE: &str = "instance";
 pub(crate) const REPLICA_LABELS: [&str; 3] = ["__replica__", "prometheus_replica", "replica"];
 
 /// Limits the memory of one tenant's jobs. That is about 100,000 of them.
-const BYTES_MAX: usize = 16 << 20;
+const BYTES_MAX: usize = 20 << 20;
 /// The newest chunks of a series that are decoded.
 const CHUNKS_MAX: usize = 4;
 /// The interval is the median of so many distances between the newest samples.
@@ -22,6 +22,7 @@ const REPLICA_AGE_MAX: DurationMs = DurationMs::mins(2);
 
 #[derive(Debug, Default)]
 pub(crate) struct Job {
+    pub(crate) name: Option<String>,
     pub(crate) newest: TimestampMs,
     pub(crate) series: usize,
     /// The newest sample of the series that stands for the job. `None` if all end in a staleness marker.
@@ -69,7 +70,7 @@ impl Jobs {
         let replica_label = if is_recent { self.differing_replica_label(&key, &series.labels) } else { None };
         let job = self.by_key.entry(key).or_insert_with_key(|key| {
             self.bytes += key.as_packed().len() + size_of::<Job>();
-            Job::default()
+            Job { name: key.get(JOB).map(str::to_owned), ..Job::default() }
         });
         if self.bytes > BYTES_MAX {
             return Err(SelectError::Limit(format!("the jobs of the sites take more than {BYTES_MAX} bytes")));
@@ -81,6 +82,12 @@ impl Jobs {
             job.read_samples(series.chunks)?;
         }
         Ok(())
+    }
+
+    /// Adds the jobs of the sites that only `older` has.
+    pub(crate) fn add_other_sites(&mut self, older: Jobs) {
+        let known: HashSet<Labels> = self.by_key.keys().map(|key| key.only(&self.site_labels)).collect();
+        self.by_key.extend(older.by_key.into_iter().filter(|(key, _)| !known.contains(&key.only(&self.site_labels))));
     }
 
     /// The replica label in which an earlier series of the same target differs.

@@ -4,17 +4,21 @@
 //! Sites are read from stored data, so they survive restarts and need nothing in Raft. [`Sites`] reads them when that is due.
 //! `jobs.rs` condenses the series, `own_targets.rs` tells which are ours, and the result is a [`Survey`].
 
+mod delays;
 mod jobs;
 mod metrics;
 mod own_targets;
 mod pushed;
 mod site;
+mod skew;
 mod status;
 mod survey;
 mod watch;
 
+pub use delays::{ALLOWED_LAG_MAX, Delays};
 pub use own_targets::Scrapers;
 pub use site::{SILENCE_MAX, Site, State};
+pub use skew::Skew;
 pub use status::Status;
 pub use survey::Survey;
 pub use watch::{Freshness, Options, Sites};

@@ -2,6 +2,7 @@
 //! removed during a stop, would look like a site too.
 
 use std::collections::HashSet;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use model::TenantId;
@@ -11,14 +12,21 @@ use parking_lot::Mutex;
 pub(crate) struct PushedTenants {
     folder: Option<PathBuf>,
     tenants: Mutex<HashSet<TenantId>>,
+    /// Whether the list of an earlier process was read. Otherwise any tenant may have pushed before the start.
+    pub(crate) is_restored: bool,
 }
 
 impl PushedTenants {
     pub(crate) fn open(data_directory: Option<&Path>) -> PushedTenants {
         let folder = data_directory.map(|directory| directory.join("pushed"));
-        let files = folder.iter().flat_map(std::fs::read_dir).flatten().flatten();
-        let tenants = files.filter_map(|file| TenantId::new(file.file_name().to_str()?)).collect();
-        PushedTenants { folder, tenants: Mutex::new(tenants) }
+        let restored = folder.as_deref().and_then(|folder| match read_or_create(folder) {
+            Ok(tenants) => tenants,
+            Err(error) => {
+                tracing::warn!(folder = %folder.display(), %error, "reading the tenants that have pushed failed");
+                None
+            }
+        });
+        PushedTenants { folder, is_restored: restored.is_some(), tenants: Mutex::new(restored.unwrap_or_default()) }
     }
 
     pub(crate) fn contains(&self, tenant: &TenantId) -> bool {
@@ -34,4 +42,21 @@ impl PushedTenants {
             tracing::debug!(%tenant, %error, "remembering a tenant with pushes failed");
         }
     }
+}
+
+/// `None` if the folder was missing. An empty one tells the next process that no tenant has pushed.
+fn read_or_create(folder: &Path) -> io::Result<Option<HashSet<TenantId>>> {
+    let files = match std::fs::read_dir(folder) {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            // A querier may have no data directory.
+            std::fs::create_dir(folder).ok();
+            return Ok(None);
+        }
+        files => files?,
+    };
+    let mut tenants = HashSet::new();
+    for file in files {
+        tenants.extend(file?.file_name().to_str().and_then(TenantId::new));
+    }
+    Ok(Some(tenants))
 }

@@ -1,13 +1,21 @@
 //! A site and its state.
 
+use std::collections::BTreeSet;
+
 use model::{DurationMs, Labels, TimeRange, TimestampMs, date};
 
+use crate::Delays;
 use crate::jobs::Job;
+use crate::skew::Skew;
 
 /// A site that is silent for this long has ended, and is no longer listed.
 pub const SILENCE_MAX: DurationMs = DurationMs::hours(1);
 /// Covers the batches and retries of a healthy sender.
 const OVERDUE_AFTER_MIN: DurationMs = DurationMs::secs(30);
+/// A site that is overdue for this long is a problem. The restart of a sender takes less.
+const PROBLEM_AFTER: DurationMs = DurationMs::mins(2);
+/// A site that lags by more than [`SILENCE_MAX`] is listed for this long after it has sent something.
+pub(crate) const FAR_BEHIND_FOR: DurationMs = DurationMs::mins(5);
 /// Prometheus' default, for a site that has sent only one scrape.
 const DEFAULT_INTERVAL: DurationMs = DurationMs::mins(1);
 
@@ -40,6 +48,8 @@ impl State {
 #[derive(Clone, Debug, Default)]
 pub struct Site {
     pub labels: Labels,
+    /// The values of `job` on its `up` series.
+    pub jobs: BTreeSet<String>,
     /// The timestamp of its newest `up`.
     pub newest: TimestampMs,
     /// The shortest scrape interval of its jobs.
@@ -50,10 +60,8 @@ pub struct Site {
     pub is_stale: bool,
     /// The last time without scrapes after which it went on.
     pub hole: Option<TimeRange>,
-    /// The last time in which it was overdue: from its newest `up` then, to the survey that found it current again.
-    pub delay: Option<TimeRange>,
-    /// Its newest `up` when it became overdue. `None` while it is not.
-    pub overdue_from: Option<TimestampMs>,
+    pub delays: Delays,
+    pub skew: Skew,
     /// When `newest` last advanced although the site was overdue.
     pub advanced_at: Option<TimestampMs>,
     /// A label in which copies of its targets differ.
@@ -62,7 +70,13 @@ pub struct Site {
 
 impl Site {
     /// `before` is the same site in the previous survey.
-    pub(crate) fn new(labels: Labels, jobs: &[Job], before: Option<&Site>, now: TimestampMs) -> Site {
+    pub(crate) fn new(
+        labels: Labels,
+        jobs: &[Job],
+        before: Option<&Site>,
+        lookback: DurationMs,
+        now: TimestampMs,
+    ) -> Site {
         let newest = jobs.iter().map(|job| job.newest).max().unwrap_or_default();
         // A job that was removed without staleness markers must not set the pace.
         let intervals = jobs
@@ -70,28 +84,31 @@ impl Site {
             .filter_map(|job| job.interval.filter(|interval| newest - job.newest < overdue_after(*interval)));
         let mut site = Site {
             labels,
+            jobs: jobs.iter().filter_map(|job| job.name.clone()).collect(),
             newest,
             interval: intervals.min().unwrap_or(DEFAULT_INTERVAL),
             series: jobs.iter().map(|job| job.series).sum(),
             is_stale: jobs.iter().all(|job| job.live_at.is_none()),
             hole: jobs.iter().filter_map(|job| job.hole).max_by_key(|hole| hole.maxt),
-            delay: before.and_then(|before| before.delay),
-            overdue_from: None,
+            delays: Delays::default(),
+            skew: before.map(|before| before.skew.clone()).unwrap_or_default(),
             advanced_at: None,
             replica_label: jobs.iter().find_map(|job| job.replica_label),
         };
-        let overdue_from = before.and_then(|before| before.overdue_from);
-        if site.state(now).is_overdue() {
-            site.overdue_from = overdue_from.or(Some(newest));
+        if now >= site.due_at() {
             site.advanced_at = before.and_then(|old| if newest > old.newest { Some(now) } else { old.advanced_at });
-        } else if let Some(from) = overdue_from {
-            site.delay = Some(TimeRange::new(from.min(now), now));
+        }
+        let overdue_newest = site.state(now).is_overdue().then_some(newest);
+        site.delays = before.map_or(&site.delays, |before| &before.delays).next(overdue_newest, now);
+        site.skew.forget_if_silent(site.interval, now);
+        if before.is_none_or(|before| newest > before.newest) {
+            site.skew.record_advance(now - newest, lookback, now);
         }
         site
     }
 
     pub fn state(&self, now: TimestampMs) -> State {
-        if self.is_stale || now - self.newest >= SILENCE_MAX {
+        if self.is_stale || !self.is_listed(now) {
             State::Ended
         } else if now < self.due_at() {
             State::Current
@@ -102,8 +119,22 @@ impl Site {
         }
     }
 
+    /// Whether it has the problem `NarthexSiteOverdue`.
+    pub fn is_long_overdue(&self, now: TimestampMs) -> bool {
+        self.state(now).is_overdue() && now - self.due_at() >= PROBLEM_AFTER
+    }
+
+    /// Whether its newest `up` is recent enough for it to hold alerts.
+    pub fn is_recent(&self, now: TimestampMs) -> bool {
+        now - self.newest < SILENCE_MAX
+    }
+
+    pub(crate) fn is_listed(&self, now: TimestampMs) -> bool {
+        self.is_recent(now) || self.advanced_at.is_some_and(|at| now - at < FAR_BEHIND_FOR)
+    }
+
     /// The site is overdue from then on, unless it sends more.
-    pub(crate) fn due_at(&self) -> TimestampMs {
+    pub fn due_at(&self) -> TimestampMs {
         self.newest + overdue_after(self.interval)
     }
 

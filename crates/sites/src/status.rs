@@ -6,8 +6,6 @@ use serde_json::{Value, json};
 
 use crate::{Site, Survey};
 
-/// A site that is overdue for this long is a problem. The restart of a sender takes less.
-const PROBLEM_AFTER: DurationMs = DurationMs::mins(2);
 /// Limits the problems and the series of metrics for one tenant.
 const REPORTED_MAX: usize = 100;
 
@@ -22,8 +20,16 @@ pub struct Status {
     pub warning: Option<String>,
 }
 
-pub(crate) fn as_json(survey: &Survey) -> Vec<Value> {
-    worst_first(survey).into_iter().map(|site| site_as_json(site, survey.at)).collect()
+/// `unconfirmed_for` is the age of the survey, if the last read has failed.
+pub(crate) fn as_json(survey: &Survey, unconfirmed_for: Option<DurationMs>) -> Vec<Value> {
+    let as_json = |site| {
+        let mut value = site_as_json(site, survey.at);
+        if let Some(age) = unconfirmed_for {
+            value["unconfirmedSeconds"] = json!(age.as_secs_f64());
+        }
+        value
+    };
+    worst_first(survey).into_iter().map(as_json).collect()
 }
 
 /// The worst of the overdue sites.
@@ -36,10 +42,27 @@ pub(crate) fn problems(tenant: &TenantId, survey: &Survey) -> Vec<Problem> {
         "Check its Prometheus and its link. Its alerts stay as they are. A retired site is forgotten after an hour.";
     let problem = |site: &Site| {
         let description = site.describe(survey.at) + &naming(tenant);
-        let subject = if tenant.is_anonymous() { site.labels.to_string() } else { format!("{tenant} {}", site.labels) };
-        Problem::info("NarthexSiteOverdue", subject, description, advice)
+        Problem::info("NarthexSiteOverdue", subject(tenant, site), description, advice)
     };
-    overdue(survey).filter(|site| survey.at - site.due_at() >= PROBLEM_AFTER).map(problem).collect()
+    let skewed = survey.sites().iter().filter_map(|site| clock_skewed(tenant, site)).take(REPORTED_MAX);
+    overdue(survey).filter(|site| site.is_long_overdue(survey.at)).map(problem).chain(skewed).collect()
+}
+
+fn clock_skewed(tenant: &TenantId, site: &Site) -> Option<Problem> {
+    let lag = site.skew.lag()?;
+    let amount = DurationMs::secs(lag.0.abs() / 1000);
+    let effect = match lag > DurationMs::ZERO {
+        true => "in the past, so alerts and instant queries do not see them",
+        false => "in the future, so alerts and queries see them that much later",
+    };
+    let description =
+        format!("Site {} keeps sending samples that are {amount} {effect}.{}", site.labels, naming(tenant));
+    let advice = "Synchronise the sender's clock. If it is right, check whether its remote write keeps up.";
+    Some(Problem::warning("NarthexSiteClockSkewed", subject(tenant, site), description, advice))
+}
+
+fn subject(tenant: &TenantId, site: &Site) -> String {
+    if tenant.is_anonymous() { site.labels.to_string() } else { format!("{tenant} {}", site.labels) }
 }
 
 pub(crate) fn too_many(tenant: &TenantId, error: &str) -> Problem {
@@ -54,7 +77,7 @@ fn naming(tenant: &TenantId) -> String {
 
 /// Current sites keep the order of their labels, so that a page does not reorder them at each refresh.
 fn worst_first(survey: &Survey) -> Vec<&Site> {
-    let mut sites = Vec::from_iter(survey.sites());
+    let mut sites = Vec::from_iter(survey.sites().iter().filter(|site| site.is_listed(survey.at)));
     sites.sort_by_key(|site| {
         let state = site.state(survey.at);
         (state, state.is_overdue().then_some(site.newest))
@@ -65,8 +88,8 @@ fn worst_first(survey: &Survey) -> Vec<&Site> {
 fn site_as_json(site: &Site, now: TimestampMs) -> Value {
     let hint = site.replica_label.map(|label| {
         format!(
-            "Its targets are stored more than once, and differ in the label {label}. Turn ha_pairs on with that \
-             replica_label, or give --query.replica-label={label}."
+            "Its targets are stored more than once, and differ in the label {label}. Give --query.replica-label={label}, \
+             or turn ha_pairs on with that replica_label. ha_pairs only deduplicates remote write that has its cluster_label."
         )
     });
     json!({
@@ -74,7 +97,7 @@ fn site_as_json(site: &Site, now: TimestampMs) -> Value {
         "selector": format!("up{}", site.labels),
         "state": site.state(now).as_str(),
         "newest": DurationMs(site.newest.0).as_secs_f64(),
-        "lagSeconds": (now - site.newest).max(DurationMs::ZERO).as_secs_f64(),
+        "lagSeconds": (now - site.newest).as_secs_f64(),
         "intervalSeconds": site.interval.as_secs_f64(),
         "targets": site.series,
         "hint": hint,

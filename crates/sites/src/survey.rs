@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use model::{Labels, TimestampMs};
+use model::{DurationMs, Labels, TimestampMs};
 use parking_lot::Mutex;
 
 use crate::Site;
@@ -21,7 +21,7 @@ pub struct Survey {
     sites: Vec<Site>,
     /// The site labels and `job` of Narthex' own targets.
     own: HashSet<Labels>,
-    /// Indexes of `sites` by site labels. In an outage, thousands of alerts ask for the same ones.
+    /// Indexes of `sites` by site labels and `job`. In an outage, thousands of alerts ask for the same ones.
     look_ups: Mutex<HashMap<Labels, Vec<usize>>>,
 }
 
@@ -40,6 +40,7 @@ impl Survey {
         site_labels: Vec<String>,
         jobs: HashMap<Labels, Job>,
         own: HashSet<Labels>,
+        lookback: DurationMs,
     ) -> Survey {
         let mut by_site = BTreeMap::<Labels, Vec<Job>>::new();
         for (key, job) in jobs.into_iter().filter(|(key, _)| !own.contains(key)) {
@@ -48,7 +49,7 @@ impl Survey {
         by_site.remove(&Labels::empty());
         let sites = by_site.into_iter().map(|(labels, jobs)| {
             let before = self.sites.binary_search_by(|site| site.labels.cmp(&labels)).ok();
-            Site::new(labels, &jobs, before.map(|index| &self.sites[index]), at)
+            Site::new(labels, &jobs, before.map(|index| &self.sites[index]), lookback, at)
         });
         Survey::new(at, site_labels, sites.collect(), own)
     }
@@ -57,7 +58,7 @@ impl Survey {
         &self.sites
     }
 
-    /// The sites that contradict none of these labels, and have the most of them.
+    /// The sites that contradict none of these labels, and have the most of them. With a `job`, only sites that have it.
     pub fn sites_of(&self, labels: &Labels) -> Vec<&Site> {
         let wanted = labels.only(&self.site_labels);
         if wanted.is_empty() || self.is_own(labels) {
@@ -67,8 +68,11 @@ impl Survey {
         if look_ups.len() >= LOOK_UPS_MAX {
             look_ups.clear();
         }
-        let indexes = look_ups.entry(wanted).or_insert_with_key(|wanted| {
-            let counts = Vec::from_iter(self.sites.iter().map(|site| agreeing_labels(&site.labels, wanted)));
+        let indexes = look_ups.entry(key_of(labels, &self.site_labels)).or_insert_with(|| {
+            let job = labels.get(JOB);
+            let is_candidate = |site: &Site| site.is_recent(self.at) && job.is_none_or(|job| site.jobs.contains(job));
+            let count = |site: &Site| if is_candidate(site) { agreeing_labels(&site.labels, &wanted) } else { 0 };
+            let counts = Vec::from_iter(self.sites.iter().map(count));
             let most = counts.iter().copied().max().unwrap_or(0).max(1);
             (0..counts.len()).filter(|index| counts[*index] == most).collect()
         });

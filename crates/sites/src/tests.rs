@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, pending, ready};
 use futures::{FutureExt, StreamExt, stream};
-use model::{Labels, SampleValue, SeriesId, TenantId, TimeRange, TimestampMs, stale_nan};
+use model::{DurationMs, Labels, SampleValue, SeriesId, TenantId, TimeRange, TimestampMs, stale_nan};
 use parking_lot::Mutex;
 use process::Process;
 use role_api::{Answer, ScrapingNode};
@@ -16,7 +16,7 @@ use target_status::{ActiveTarget, NextScrape, NextScrapeRequest, TargetFilter, T
 use tenants::{Tenant, Tenants, TenantsFile};
 use tokio::time::{Instant, timeout_at};
 
-use crate::{DEFAULT_LABELS, Options, Sites, Survey};
+use crate::{DEFAULT_LABELS, Delays, Options, Sites, Survey};
 
 /// The storage and a scraper.
 #[derive(Default)]
@@ -82,6 +82,7 @@ struct Centre {
     tenants: Tenants,
     began: Instant,
     pushing: Vec<TenantId>,
+    write_lag: Option<DurationMs>,
 }
 
 /// `a=b c=d`
@@ -100,12 +101,17 @@ impl Centre {
         let process = Process { clock, ..Process::default() };
         let outside = Arc::new(Outside::default());
         let site_labels = DEFAULT_LABELS.split(',').map(str::to_owned).collect();
-        let options = Options { site_labels, replica_labels: vec!["prometheus_replica".to_owned()], data_directory };
+        let options = Options {
+            site_labels,
+            replica_labels: vec!["prometheus_replica".to_owned()],
+            lookback: DurationMs::mins(5),
+            data_directory,
+        };
         let tenants = Tenants::default();
         let sites = Sites::new(options, outside.clone(), tenants.clone(), &process);
         let scraper: Arc<dyn ScrapingNode> = outside.clone();
         sites.set_scrapers(Box::new(move || vec![scraper.clone()]));
-        Centre { outside, sites, process, tenants, began, pushing: vec![TenantId::anonymous()] }
+        Centre { outside, sites, process, tenants, began, pushing: vec![TenantId::anonymous()], write_lag: None }
     }
 
     fn store(&self, series: &str, seconds: &[i64], value: f64) {
@@ -114,7 +120,9 @@ impl Centre {
     }
 
     async fn run_until(&self, second: u64) -> Arc<Survey> {
-        let run = self.sites.run(|| ready(self.pushing.clone()));
+        let run = self
+            .sites
+            .run(|| ready(Vec::from_iter(self.pushing.iter().map(|tenant| (tenant.clone(), self.write_lag)))));
         timeout_at(self.began + Duration::from_secs(second), run).await.unwrap_err();
         self.sites.last_survey(&TenantId::anonymous())
     }
@@ -125,6 +133,10 @@ impl Centre {
         let sites = self.sites.status(&TenantId::anonymous()).await.sites;
         let states = sites.iter().map(|site| format!("{} {}", site["labels"]["cluster"], site["state"]));
         Vec::from_iter(states).join(", ").replace('"', "")
+    }
+
+    async fn first_site(&self) -> serde_json::Value {
+        self.sites.status(&TenantId::anonymous()).await.sites.remove(0)
     }
 
     fn problems(&self) -> Vec<String> {
@@ -183,7 +195,10 @@ async fn a_silent_site_is_an_info_and_a_metric_until_it_returns() {
     centre.store("cluster=e\"u", &[180, 185], 1.0);
     let survey = centre.run_until(199).await;
     assert_eq!(survey.sites()[0].hole, Some(TimeRange::new(TimestampMs(10_000), TimestampMs(180_000))));
-    assert_eq!(survey.sites()[0].delay, Some(TimeRange::new(TimestampMs(10_000), survey.at)));
+    assert_eq!(
+        survey.sites()[0].delays.last_beyond(DurationMs::ZERO),
+        Some(TimeRange::new(TimestampMs(10_000), survey.at))
+    );
     assert_eq!(centre.problems(), [""; 0]);
     assert!(!centre.process.metrics.encode().contains("sender="));
 }
@@ -197,6 +212,13 @@ async fn an_incomplete_reading_changes_no_site() {
     assert_eq!(centre.states_at(600).await, "eu current");
     assert!(centre.sites.status(&TenantId::anonymous()).await.warning.unwrap().contains("group 0"));
     assert_eq!(centre.problems(), [""; 0]);
+    assert_eq!(centre.first_site().await["unconfirmedSeconds"], 600.0);
+    centre.outside.missing.lock().clear();
+    centre.run_until(601).await;
+    assert_eq!(centre.first_site().await.get("unconfirmedSeconds"), None);
+    centre.run_until(602).await;
+    *centre.outside.delay.lock() = Duration::from_secs(60);
+    assert_eq!(centre.first_site().await["unconfirmedSeconds"], 3.0, "a read that hangs");
 }
 
 #[tokio::test(start_paused = true)]
@@ -212,7 +234,7 @@ async fn a_tenant_that_only_scrapes_has_no_sites_and_is_not_read() {
 async fn labels_belong_to_the_sites_that_agree_with_most_of_them() {
     let centre = Centre::new();
     centre.outside.targets.lock().push(labels("cluster=a job=own instance=1"));
-    for series in ["cluster=a region=x", "cluster=b region=x", "region=x", "cluster=a job=own instance=gone"] {
+    for series in ["cluster=a region=x job=db", "cluster=b region=x", "region=x", "cluster=a job=own instance=gone"] {
         centre.store(series, &[0], 1.0);
     }
     let survey = centre.run_until(1).await;
@@ -225,20 +247,24 @@ async fn labels_belong_to_the_sites_that_agree_with_most_of_them() {
     check("region=x", &["cluster=a region=x", "cluster=b region=x", "region=x"]);
     check("cluster=a region=y", &[]);
     check("cluster=a job=own", &[]);
+    check("region=x job=db", &["cluster=a region=x"]);
+    check("region=x job=app", &[]);
     check("job=db", &[]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn copies_of_a_target_get_a_hint_unless_queries_merge_them() {
     let centre = Centre::new();
+    centre.tenants.set(Arc::new(config::tenants::parse_tenants("defaults: {ha_pairs: {enabled: true}}", "").unwrap()));
     for n in 0..2 {
+        centre.store(&format!("cluster=d instance=1 __replica__={n}"), &[0], 1.0);
         centre.store(&format!("cluster=a instance=1 replica={n}"), &[0], 1.0);
         centre.store(&format!("cluster=b instance={n} replica={n}"), &[0], 1.0);
         centre.store(&format!("cluster=c instance=1 prometheus_replica={n}"), &[0], 1.0);
     }
     centre.run_until(1).await;
     let sites = centre.sites.status(&TenantId::anonymous()).await.sites;
-    assert_eq!(Vec::from_iter(sites.iter().map(|site| site["hint"].is_string())), [true, false, false]);
+    assert_eq!(Vec::from_iter(sites.iter().map(|site| site["hint"].is_string())), [true, false, false, true]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -279,4 +305,78 @@ async fn small_tenants_are_read_together_and_large_ones_alone() {
         centre.run_until(17).await;
         assert_eq!(centre.outside.selections.load(Ordering::Relaxed), 20 + at_once);
     }
+}
+
+/// The second at which [`watch_clock`] begins. It keeps timestamps positive.
+const START: i64 = 20_000;
+
+/// At each second of five minutes, a site has delivered its scrapes up to `sent_until`. Also returns the seconds with the warning.
+async fn watch_clock(interval: i64, sent_until: impl Fn(i64) -> i64) -> (Centre, Vec<i64>) {
+    let centre = Centre { write_lag: Some(DurationMs::secs(-sent_until(0))), ..Centre::new() };
+    tokio::time::sleep(Duration::from_secs(START.unsigned_abs())).await;
+    let mut next = sent_until(0) - interval;
+    let mut warned = Vec::new();
+    for second in 0..300 {
+        while next <= sent_until(second) {
+            centre.store("cluster=ship", &[START + next], 1.0);
+            next += interval;
+        }
+        centre.run_until((START + second + 1).unsigned_abs()).await;
+        let is_warning = |line: &String| line.starts_with("warning: NarthexSiteClockSkewed") && line.contains("ship");
+        warned.extend(centre.problems().iter().any(is_warning).then_some(second));
+    }
+    (centre, warned)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wrong_clock_is_a_warning_within_two_minutes_and_its_lag_has_a_sign() {
+    for behind in [-480, -70, 320, 3590, 3900, 10_000] {
+        for (interval, batch) in [(5, 1), (15, 5), (20, 7), (60, 5), (15, 60)] {
+            let (centre, warned) = watch_clock(interval, |second| second - second % batch - behind).await;
+            assert!(warned.ends_with(&Vec::from_iter(120..300)), "{behind} {interval} {batch}: {warned:?}");
+            let lag = centre.first_site().await["lagSeconds"].as_f64().unwrap() as i64;
+            assert!((behind..=behind + interval + batch).contains(&lag), "{behind} {lag}");
+            centre.run_until(START.unsigned_abs() + 450).await;
+            assert!(!centre.problems().concat().contains("Skewed"), "the site has fallen silent");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn silence_backlogs_and_small_offsets_are_no_wrong_clock() {
+    for (behind, percent) in
+        [(600, 0), (-480, 0), (3900, 0), (600, 50), (1200, 125), (3900, 200), (3000, 1000), (280, 100), (-55, 100)]
+    {
+        for interval in [5, 15] {
+            let (_, warned) = watch_clock(interval, |second| second * percent / 100 - behind).await;
+            assert!(warned.is_empty(), "{behind} {percent} {interval}: {warned:?}");
+        }
+    }
+    assert_eq!(
+        watch_clock(15, |_| -3900).await.0.states_at(START.unsigned_abs() + 301).await,
+        "",
+        "old writes revive no retired site"
+    );
+}
+
+#[test]
+fn each_allowed_lag_has_its_own_last_delay() {
+    let time = |second: i64| TimestampMs(second * 1000);
+    let surveys = [(Some(0), 40), (Some(10), 300), (Some(230), 310), (None, 320), (Some(320), 370), (Some(345), 380)];
+    let delays =
+        surveys.into_iter().fold(Delays::default(), |delays, (newest, now)| delays.next(newest.map(time), time(now)));
+    for (allowed, expected) in [(30, None), (50, Some((320, 380))), (60, Some((10, 320))), (150, Some((10, 310)))] {
+        let expected = expected.map(|(from, to)| TimeRange::new(time(from), time(to)));
+        assert_eq!(delays.last_beyond(DurationMs::secs(allowed)), expected, "{allowed}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_missing_or_unreadable_list_of_pushes_is_not_an_empty_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let remembers = || Centre::open(Some(folder.path().to_owned())).sites.remembers_pushes();
+    assert_eq!([remembers(), remembers()], [false, true]);
+    std::fs::remove_dir(folder.path().join("pushed")).unwrap();
+    std::fs::write(folder.path().join("pushed"), "").unwrap();
+    assert!(!remembers());
 }

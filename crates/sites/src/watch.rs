@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use crate::jobs::{Jobs, REPLICA_LABELS};
 use crate::metrics::{self, Metrics};
 use crate::own_targets::{OwnTargets, Scrapers};
 use crate::pushed::PushedTenants;
+use crate::site::FAR_BEHIND_FOR;
 use crate::{SILENCE_MAX, Status, Survey, status};
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(5);
@@ -38,6 +40,8 @@ const SMALL_TENANTS_MAX: usize = 16;
 const SMALL_SERIES_MAX: usize = 1000;
 /// The clock of a site may be ahead by as much as the writer accepts.
 const AHEAD_MAX: DurationMs = DurationMs::mins(10);
+/// It may be behind by as much as the writer accepts by default.
+const BEHIND_MAX: DurationMs = DurationMs::hours(3);
 
 #[derive(Clone, Debug, Default)]
 pub struct Options {
@@ -45,6 +49,8 @@ pub struct Options {
     pub site_labels: Vec<String>,
     /// `--query.replica-label`
     pub replica_labels: Vec<String>,
+    /// `--query.lookback-delta`
+    pub lookback: DurationMs,
     pub data_directory: Option<PathBuf>,
 }
 
@@ -64,6 +70,7 @@ pub struct Sites {
     clock: Clock,
     scrapers: OnceLock<Scrapers>,
     pushed: PushedTenants,
+    started: Instant,
     /// These locks are held only briefly, and one at a time.
     watches: Mutex<HashMap<TenantId, Arc<Watch>>>,
     metrics: Mutex<Metrics>,
@@ -76,6 +83,10 @@ struct Watch {
     /// Held during a reading, and taken before `last`.
     own_targets: tokio::sync::Mutex<OwnTargets>,
     last: Mutex<Reading>,
+    /// See [`Sites::assume_pushes`].
+    may_have_pushed: AtomicBool,
+    /// When a write last had samples that the usual selection would soon miss.
+    old_write_at: Mutex<Option<Instant>>,
 }
 
 #[derive(Clone, Default)]
@@ -83,6 +94,8 @@ struct Reading {
     survey: Arc<Survey>,
     began: Option<Instant>,
     series: usize,
+    /// Whether `survey` comes from a selection of `up`, or from one that exceeded a limit.
+    has_selected: bool,
     /// Why the last reading has not replaced `survey`.
     error: Option<SelectError>,
     /// Whether a reading has exceeded `WAIT_MAX`. Only [`Sites::run`] reads then, until it finds one quick again.
@@ -96,6 +109,9 @@ impl Reading {
 
     fn is_due(&self, freshness: Freshness, has_pushed: bool) -> bool {
         let Some(began) = self.began else { return true };
+        if has_pushed && !self.has_selected && self.error.is_none() {
+            return true;
+        }
         let pause = PAUSE_MIN + PAUSE_PER_SERIES * u32::try_from(self.series).unwrap_or(u32::MAX);
         let is_watched = has_pushed || self.is_slow || self.error.is_some();
         match freshness {
@@ -112,6 +128,7 @@ impl Sites {
         process.health.add_source(move || listed.lock().clone());
         Sites {
             pushed: PushedTenants::open(options.data_directory.as_deref()),
+            started: Instant::now(),
             options,
             store,
             tenants,
@@ -136,6 +153,28 @@ impl Sites {
         BTreeSet::from_iter(names).into_iter().cloned().collect()
     }
 
+    /// Whether this node knows which tenants had pushed before it started. With an empty disk it does not.
+    pub fn remembers_pushes(&self) -> bool {
+        self.pushed.is_restored
+    }
+
+    /// Reads the tenant's `up` although no push is known, until all sites from before the start have ended.
+    pub fn assume_pushes(&self, tenant: &TenantId) {
+        self.watch(tenant).may_have_pushed.store(true, Ordering::Relaxed);
+    }
+
+    /// The last survey, unless the tenant may have sites and its `up` has not been read yet.
+    pub fn complete_survey(&self, tenant: &TenantId) -> Option<Arc<Survey>> {
+        let Reading { survey, has_selected, .. } = self.watch(tenant).last.lock().clone();
+        (has_selected || !self.has_pushed(tenant)).then_some(survey)
+    }
+
+    fn has_pushed(&self, tenant: &TenantId) -> bool {
+        self.pushed.contains(tenant)
+            || self.started.elapsed() < SILENCE_MAX.to_std()
+                && self.watch(tenant).may_have_pushed.load(Ordering::Relaxed)
+    }
+
     /// Returns the previous survey if the storage fails or is slow.
     pub async fn survey(&self, tenant: &TenantId, freshness: Freshness) -> Arc<Survey> {
         self.refresh_unless_slow(tenant, freshness).await;
@@ -150,15 +189,20 @@ impl Sites {
     pub async fn status(&self, tenant: &TenantId) -> Status {
         self.refresh_unless_slow(tenant, Freshness::Newest).await;
         let Reading { survey, error, is_slow, .. } = self.watch(tenant).last.lock().clone();
+        let unconfirmed_for = error.is_some().then(|| ((self.clock)() - survey.at).max(DurationMs::ZERO));
         let why = if is_slow { Some("reading it takes long".to_owned()) } else { error.map(|error| error.to_string()) };
         let warning = why.map(|why| format!("the list of sites may be outdated: {why}"));
-        Status { sites: status::as_json(&survey), labels: self.labels(tenant), warning }
+        Status { sites: status::as_json(&survey, unconfirmed_for), labels: self.labels(tenant), warning }
     }
 
-    /// Keeps surveys, problems and metrics up to date. `pushing` returns the tenants that have pushed lately. It never ends.
-    pub async fn run<F: Future<Output = Vec<TenantId>>>(&self, pushing: impl Fn() -> F) {
+    /// Keeps surveys, problems and metrics up to date. `pushing` returns the tenants that have pushed lately, each with the
+    /// age of its oldest recent write. It never ends.
+    pub async fn run<F: Future<Output = Vec<(TenantId, Option<DurationMs>)>>>(&self, pushing: impl Fn() -> F) {
         loop {
-            for tenant in pushing().await {
+            for (tenant, lag) in pushing().await {
+                if lag.is_some_and(|lag| lag.0 > SILENCE_MAX.0 - FAR_BEHIND_FOR.0) {
+                    *self.watch(&tenant).old_write_at.lock() = Some(Instant::now());
+                }
                 self.pushed.insert(tenant).await;
             }
             self.refresh_all().await;
@@ -171,7 +215,10 @@ impl Sites {
         self.watches.lock().retain(|tenant, _| file.runs(tenant));
         let mut tenants = BTreeSet::from_iter(file.tenants.keys().cloned().chain([TenantId::anonymous()]));
         tenants.retain(|tenant| file.runs(tenant));
-        let is_due = |tenant| self.watch(tenant).last.lock().is_due(Freshness::Usual, self.pushed.contains(tenant));
+        let is_due = |tenant| {
+            let has_pushed = self.has_pushed(tenant);
+            self.watch(tenant).last.lock().is_due(Freshness::Usual, has_pushed)
+        };
         let (small, large): (Vec<_>, Vec<_>) = tenants
             .iter()
             .filter(|tenant| is_due(tenant))
@@ -204,13 +251,15 @@ impl Sites {
         let is_slow = watch.last.lock().is_slow;
         // Cancel-safe because a reading is published as a whole.
         if !is_slow && timeout(WAIT_MAX, self.refresh(tenant, freshness)).await.is_err() {
-            watch.last.lock().is_slow = true;
+            let mut last = watch.last.lock();
+            last.is_slow = true;
+            last.error.get_or_insert_with(timed_out);
         }
     }
 
     async fn refresh(&self, tenant: &TenantId, freshness: Freshness) {
         let watch = self.watch(tenant);
-        let has_pushed = self.pushed.contains(tenant);
+        let has_pushed = self.has_pushed(tenant);
         if !watch.last.lock().is_due(freshness, has_pushed) {
             return;
         }
@@ -221,8 +270,8 @@ impl Sites {
         }
         let began = Instant::now();
         // Cancel-safe because it only reads.
-        let read = timeout(READ_TIMEOUT, self.read(tenant, &before, &mut own_targets)).await;
-        let read = read.unwrap_or_else(|_| Err(SelectError::Unavailable("the storage".to_owned())));
+        let read = timeout(READ_TIMEOUT, self.read(tenant, has_pushed, &before, &mut own_targets)).await;
+        let read = read.unwrap_or_else(|_| Err(timed_out()));
         let mut last = watch.last.lock();
         last.began = Some(began);
         last.is_slow = began.elapsed() > WAIT_MAX;
@@ -231,11 +280,13 @@ impl Sites {
             Ok((survey, series)) => {
                 last.survey = Arc::new(survey);
                 last.series = series;
+                last.has_selected = has_pushed;
             }
             // A survey that cannot be renewed would keep alerts from ending.
             Err(error) if error.class() == ErrorClass::Caller => {
                 last.survey = Arc::default();
                 last.series = SERIES_MAX;
+                last.has_selected = true;
             }
             Err(error) => tracing::debug!(%tenant, %error, "reading sites failed"),
         }
@@ -245,30 +296,52 @@ impl Sites {
     async fn read(
         &self,
         tenant: &TenantId,
+        has_pushed: bool,
         before: &Reading,
         own_targets: &mut OwnTargets,
     ) -> Result<(Survey, usize), SelectError> {
         let now = (self.clock)();
         let labels = self.labels(tenant);
         let mut jobs = Jobs::new(labels.clone(), self.unmerged_replica_labels(tenant));
-        if !labels.is_empty() && self.pushed.contains(tenant) {
-            self.select(tenant, now, &mut jobs).await?;
+        let mut older = Jobs::new(labels.clone(), Vec::new());
+        if !labels.is_empty() && has_pushed {
+            self.select(tenant, TimeRange::new(now - SILENCE_MAX, now + AHEAD_MAX), now, &mut jobs).await?;
+            self.select_far_behind(tenant, now, &mut older).await;
         }
+        let series = jobs.by_key.values().chain(older.by_key.values()).map(|job| job.series).sum();
+        jobs.add_other_sites(older);
         let jobs = jobs.by_key;
-        let series = jobs.values().map(|job| job.series).sum();
         let scrapers = self.scrapers.get().map_or_else(Vec::new, |scrapers| scrapers());
         let own = own_targets.keys(scrapers, tenant, &labels, &jobs).await;
-        let survey = before.survey.next(now, labels, jobs, own);
-        if survey.sites().len() > SITES_MAX {
+        let survey = before.survey.next(now, labels, jobs, own, self.options.lookback);
+        if survey.sites().iter().filter(|site| site.is_listed(now)).count() > SITES_MAX {
             return Err(SelectError::Limit(format!("there are more than {SITES_MAX} sites")));
         }
         Ok((survey, series))
     }
 
-    async fn select(&self, tenant: &TenantId, now: TimestampMs, jobs: &mut Jobs) -> Result<(), SelectError> {
+    /// Selects older `up` series while writes of that age arrive. They hold no alerts, so a failure does not fail the survey.
+    async fn select_far_behind(&self, tenant: &TenantId, now: TimestampMs, jobs: &mut Jobs) {
+        let old_write_at = *self.watch(tenant).old_write_at.lock();
+        if old_write_at.is_some_and(|at| at.elapsed() < FAR_BEHIND_FOR.to_std())
+            && let Err(error) =
+                self.select(tenant, TimeRange::new(now - BEHIND_MAX, now - SILENCE_MAX), now, jobs).await
+        {
+            tracing::debug!(%tenant, %error, "reading sites that are far behind failed");
+            jobs.by_key.clear();
+        }
+    }
+
+    async fn select(
+        &self,
+        tenant: &TenantId,
+        range: TimeRange,
+        now: TimestampMs,
+        jobs: &mut Jobs,
+    ) -> Result<(), SelectError> {
         let mut selection = self.store.select(SelectRequest {
             tenant: tenant.clone(),
-            range: TimeRange::new(now - SILENCE_MAX, now + AHEAD_MAX),
+            range,
             matchers: vec![Matcher::equal(METRIC_NAME, "up")],
             shard: Shard::ALL,
             samples: WantedSamples::All,
@@ -289,14 +362,17 @@ impl Sites {
             .map_or(Ok(()), |reason| Err(SelectError::Unreadable { what: "up".to_owned(), reason }))
     }
 
-    /// The usual replica labels that neither `ha_pairs` nor queries remove.
+    /// The usual replica labels that queries do not remove. A stored series that has the one of `ha_pairs` was not deduplicated.
     fn unmerged_replica_labels(&self, tenant: &TenantId) -> Vec<&'static str> {
         let file = self.tenants.current();
         let mut merged = Vec::from_iter(&self.options.replica_labels);
         if let Some(tenant) = file.tenants.get(tenant) {
-            merged
-                .extend(tenant.replica_labels.iter().chain(tenant.ha_pairs.as_ref().map(|pairs| &pairs.replica_label)));
+            merged.extend(&tenant.replica_labels);
         }
         REPLICA_LABELS.into_iter().filter(|name| !merged.iter().any(|merged| merged.as_str() == *name)).collect()
     }
+}
+
+fn timed_out() -> SelectError {
+    SelectError::Unavailable("the storage".to_owned())
 }

@@ -7,6 +7,8 @@ use model::{DurationMs, TenantId};
 use receivers::{NoAnswer, Report, TenantWrites};
 use rules::TimeNs;
 
+use super::announcement::ANNOUNCE_AFTER;
+
 /// The loss of a node concerns the tenants that have written to it within this time.
 const RECENT: DurationMs = DurationMs::mins(2);
 const OUTAGE_MAX: DurationMs = DurationMs::mins(30);
@@ -20,9 +22,10 @@ const PROGRESS_TIMEOUT: DurationMs = DurationMs::secs(30);
 
 type Reports = [(NodeId, Result<Report, NoAnswer>)];
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Backlog {
     /// Narthex was off, and does not know whether the tenant has senders.
+    #[default]
     Possible,
     Expected,
 }
@@ -33,11 +36,21 @@ pub(crate) struct Backlogs {
     /// The tenants in the last reports, each with the nodes that have recently received its writes.
     receivers: HashMap<TenantId, BTreeSet<NodeId>>,
     outages: HashMap<TenantId, Outage>,
+    /// When each tenant was last [recovering](Backlogs::is_recovering), for as long as that delays an announcement.
+    recovering_at: HashMap<TenantId, TimeNs>,
 }
 
+#[derive(Default)]
 struct Outage {
     /// When senders were last known to be held up.
     since: TimeNs,
+    /// The start of the minute in which `absent` waits.
+    first_minute_from: TimeNs,
+    /// When Narthex was last off or could not store samples. `None` if it has only lost receivers.
+    down_at: Option<TimeNs>,
+    /// Whether no receiver has been up since `down_at`.
+    awaits_receiver: bool,
+    shrank_at: Option<TimeNs>,
     backlog: Backlog,
     lost_nodes: BTreeSet<NodeId>,
     /// When a receiver was last down, the first write arrived, or the lag last shrank.
@@ -58,21 +71,41 @@ impl Backlogs {
         self.outages.get(tenant).map(|outage| outage.backlog)
     }
 
-    /// Records that Narthex was off until `now`.
+    /// Whether alerts on absent series wait: in the first minute of an outage, and while its backlog shrinks.
+    pub(crate) fn holds_absent(&self, tenant: &TenantId, now: TimeNs) -> bool {
+        self.outages
+            .get(tenant)
+            .is_some_and(|outage| outage.is_draining(now) || !now.is_past(outage.first_minute_from, QUIET_MAX))
+    }
+
+    /// Whether senders drain a backlog that Narthex has caused, or have had no time to begin after its downtime.
+    pub(crate) fn is_recovering(&self, tenant: &TenantId, now: TimeNs) -> bool {
+        self.outages.get(tenant).is_some_and(|outage| outage.is_recovering(now))
+    }
+
+    pub(crate) fn recovering_at(&self, tenant: &TenantId) -> Option<TimeNs> {
+        self.recovering_at.get(tenant).copied()
+    }
+
+    /// Records that Narthex accepted no writes until `now`.
     pub(crate) fn record_stop(&mut self, tenant: &TenantId, now: TimeNs) {
-        self.begin(tenant, now);
+        let outage = self.begin(tenant, now);
+        outage.first_minute_from = now;
+        outage.down_at = Some(now);
+        outage.awaits_receiver = true;
     }
 
     /// Records that the storage takes no samples of a tenant.
     pub(crate) fn record_failed_write(&mut self, tenant: &TenantId, now: TimeNs) {
-        if self.receivers.contains_key(tenant) {
-            self.begin(tenant, now);
+        if self.receivers.contains_key(tenant) || self.outages.contains_key(tenant) {
+            self.record_stop(tenant, now);
         }
     }
 
     pub(crate) fn record_lost_quorum(&mut self, is_held_up: impl Fn(&TenantId) -> bool, now: TimeNs) {
-        for tenant in Vec::from_iter(self.receivers.keys().filter(|tenant| is_held_up(tenant)).cloned()) {
-            self.begin(&tenant, now);
+        let tenants = self.receivers.keys().chain(self.outages.keys());
+        for tenant in BTreeSet::from_iter(tenants.filter(|tenant| is_held_up(tenant)).cloned()) {
+            self.record_stop(&tenant, now);
         }
     }
 
@@ -100,22 +133,39 @@ impl Backlogs {
             }
         }
         self.outages.retain(|tenant, outage| outage.goes_on(tenant, reports, now));
+        self.recovering_at.retain(|_, at| *at <= now && !now.is_past(*at, ANNOUNCE_AFTER));
+        let recovering = self.outages.iter().filter(|(_, outage)| outage.is_recovering(now));
+        self.recovering_at.extend(recovering.map(|(tenant, _)| (tenant.clone(), now)));
     }
 
     fn begin(&mut self, tenant: &TenantId, now: TimeNs) -> &mut Outage {
         let is_known = self.receivers.contains_key(tenant) || self.of(tenant) == Some(Backlog::Expected);
         let backlog = if is_known { Backlog::Expected } else { Backlog::Possible };
-        let lost_nodes = self.outages.remove(tenant).map(|outage| outage.lost_nodes).unwrap_or_default();
-        let outage = Outage { since: now, backlog, lost_nodes, changed_at: now, lags: None };
+        // The loss of another receiver does not renew the first minute.
+        let new = || Outage { first_minute_from: now, ..Outage::default() };
+        let before = self.outages.remove(tenant).unwrap_or_else(new);
+        let outage = Outage { since: now, backlog, changed_at: now, lags: None, ..before };
         self.outages.entry(tenant.clone()).or_insert(outage)
     }
 }
 
 impl Outage {
+    fn is_draining(&self, now: TimeNs) -> bool {
+        self.shrank_at.is_some_and(|at| !now.is_past(at, PROGRESS_TIMEOUT))
+    }
+
+    fn is_recovering(&self, now: TimeNs) -> bool {
+        self.is_draining(now) || self.down_at.is_some_and(|at| !now.is_past(at, QUIET_MAX))
+    }
+
     fn goes_on(&mut self, tenant: &TenantId, reports: &Reports, now: TimeNs) -> bool {
         // The clock may have been set back.
         self.since = self.since.min(now);
         self.changed_at = self.changed_at.min(now);
+        self.down_at = self.down_at.min(Some(now));
+        self.shrank_at = self.shrank_at.min(Some(now));
+        self.first_minute_from = if self.awaits_receiver { now } else { self.first_minute_from.min(now) };
+        self.awaits_receiver &= nodes_up(reports).is_empty();
         let arrived = writes_of(reports, tenant).filter(|(_, writes)| now - writes.idle > self.since);
         match arrived.map(|(_, writes)| writes.lag.unwrap_or_default()).max() {
             Some(lag) => self.record_lag(lag, now),
@@ -136,6 +186,7 @@ impl Outage {
         let lag = lag.max(USUAL_LAG);
         if self.lags.is_none_or(|lags| lags.low_since_peak.0 - lag.0 >= PROGRESS_MIN.0) {
             self.changed_at = now;
+            self.shrank_at = self.lags.map(|_| now).or(self.shrank_at);
             self.lags = Some(Lags { peak: self.lags.map_or(lag, |lags| lags.peak), low_since_peak: lag });
         } else if self.lags.is_some_and(|lags| lag > lags.peak) {
             self.lags = Some(Lags { peak: lag, low_since_peak: lag });
@@ -143,10 +194,14 @@ impl Outage {
     }
 
     fn lacks_receivers(&self, reports: &Reports) -> bool {
-        let up = reports.iter().filter(|(_, report)| matches!(report, Ok(_) | Err(NoAnswer::OldVersion)));
-        let up = BTreeSet::from_iter(up.map(|(node, _)| node));
+        let up = nodes_up(reports);
         up.is_empty() || self.lost_nodes.iter().any(|node| !up.contains(node))
     }
+}
+
+fn nodes_up(reports: &Reports) -> BTreeSet<&NodeId> {
+    let up = reports.iter().filter(|(_, report)| matches!(report, Ok(_) | Err(NoAnswer::OldVersion)));
+    up.map(|(node, _)| node).collect()
 }
 
 fn writes_of<'a>(reports: &'a Reports, tenant: &'a TenantId) -> impl Iterator<Item = (&'a NodeId, &'a TenantWrites)> {
@@ -171,6 +226,14 @@ mod tests {
 
     /// The first second without an outage, if two nodes give these answers from second 1 on. Before, the first got writes.
     fn end(cause: impl Fn(&mut Backlogs), answers: impl Fn(i64) -> [Answer; 2]) -> i64 {
+        first_second(cause, answers, |backlogs, _| backlogs.of(&TenantId::anonymous()).is_none())
+    }
+
+    fn first_second(
+        cause: impl Fn(&mut Backlogs),
+        answers: impl Fn(i64) -> [Answer; 2],
+        is_reached: impl Fn(&Backlogs, TimeNs) -> bool,
+    ) -> i64 {
         let named = |answers: [Answer; 2]| {
             Vec::from_iter(["a", "b"].map(|name| NodeId::new(name).unwrap()).into_iter().zip(answers))
         };
@@ -180,9 +243,25 @@ mod tests {
         let has_ended = |second: &i64| {
             backlogs.observe(&named(answers(*second)), TimeNs(0) + DurationMs::secs(*second));
             assert_eq!(backlogs.of(&TenantId::new("other").unwrap()), None);
-            backlogs.of(&TenantId::anonymous()).is_none()
+            is_reached(&backlogs, TimeNs(0) + DurationMs::secs(*second))
         };
         (1..4000).find(has_ended).unwrap()
+    }
+
+    #[test]
+    fn absent_waits_for_a_minute_and_while_a_backlog_shrinks() {
+        let down = || Err(NoAnswer::Down);
+        let fires = |backlogs: &Backlogs, now| !backlogs.holds_absent(&TenantId::anonymous(), now);
+        let stop = |backlogs: &mut Backlogs| backlogs.record_stop(&TenantId::anonymous(), TimeNs(0));
+        assert_eq!(first_second(|_| (), |_| [down(), unused()], fires), 61);
+        assert_eq!(first_second(|_| (), |_| [down(), down()], fires), 61);
+        assert_eq!(
+            first_second(|_| (), |s| [if s % 20 < 15 { down() } else { writing(0, 1) }, unused()], fires),
+            61,
+            "crash loop"
+        );
+        assert_eq!(first_second(stop, |s| [down(), if s < 100 { down() } else { unused() }], fires), 160);
+        assert_eq!(first_second(stop, |s| [writing(0, (1210 - 10 * s).max(1)), unused()], fires), 150);
     }
 
     #[test]

@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
-use model::{DurationMs, Labels, LabelsBuilder, MatchOp};
+use model::{DurationMs, Labels, LabelsBuilder, MatchOp, TimestampMs};
 use promql::ast::{Expr, ExprKind, VectorSelector};
-use rules::{Gap, Holds, TimeNs};
-use sites::{SILENCE_MAX, Site, State, Survey};
+use rules::{Alert, AlertState, Gap, Holds, RuleDefinition, TimeNs};
+use sites::{ALLOWED_LAG_MAX, SILENCE_MAX, Site, State, Survey};
+
+use super::HeldAlert;
 
 /// Beside its timeout, a failover takes a scrape and a batch of the standby, and the pause. A timeout covers the first
 /// two, unless it is very short.
@@ -14,62 +16,138 @@ const FAILOVER_EXTRA_MIN: DurationMs = DurationMs::secs(15);
 const BACKOFF: DurationMs = DurationMs::secs(5);
 
 const BACKLOG: &str = "Narthex did not take writes for a while, and senders may still have a backlog.";
+const UNREAD: &str = "This ruler has not been able to read the sites since it started.";
 
 /// What one evaluation of a group knows about the senders of its tenant.
-#[derive(Debug, Default)]
-pub(super) struct SenderHolds {
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SenderHolds {
     pub(super) survey: Arc<Survey>,
+    /// The site labels, while restored alerts wait for the first read of `up`. Otherwise empty.
+    pub(super) unread_site_labels: Vec<String>,
     pub(super) at: TimeNs,
     pub(super) query_offset: DurationMs,
     pub(super) interval: DurationMs,
+    /// With less lag, the rule still sees the samples of an overdue site.
+    pub(super) allowed_lag: DurationMs,
     pub(super) has_backlog: bool,
+    pub(super) holds_absent: bool,
     /// `None` without HA pairs.
     pub(super) failover_timeout: Option<DurationMs>,
 }
 
+/// Why an alert is held.
+enum Cause<'a> {
+    /// None of its sites confirms the resolution. This one is the least overdue.
+    Site(&'a Site),
+    Other(&'static str),
+}
+
 impl Holds for SenderHolds {
     fn keeps_firing(&self, alert: &Labels, missed_at: TimeNs) -> Option<Arc<str>> {
-        // A site that is always late must not keep its alerts for ever.
-        if self.survey.is_own(alert) || self.at.is_past(missed_at, SILENCE_MAX) {
-            return None;
-        }
-        let query_time = (self.at - self.query_offset).to_ms();
-        let mut sites = self.survey.sites_of(alert);
-        // A newer survey would not list the others.
-        sites.retain(|site| query_time - site.newest < SILENCE_MAX);
-        if sites.is_empty() {
-            return self.without_site(missed_at).map(Arc::from);
-        }
-        sites.retain(|site| !site.is_stale);
-        if sites.iter().any(|site| self.confirms_end(site, missed_at)) {
-            return None;
-        }
-        let state = sites.first()?.describe(query_time.min(self.survey.at));
-        Some(format!("{state} The alert ends when newer samples of the site confirm that.").into())
+        Some(match self.cause(alert, missed_at)? {
+            Cause::Site(site) => {
+                let state = site.describe(self.judged_at());
+                format!("{state} The alert resolves when newer samples of the site confirm that.").into()
+            }
+            Cause::Other(reason) => reason.into(),
+        })
     }
 
     fn keeps_pending(&self, expr: &Expr) -> Option<Arc<str>> {
         let is_absent = |node: &&Expr| matches!(&node.kind, ExprKind::Call(call) if matches!(call.function, "absent" | "absent_over_time"));
         let mut selectors = expr.nodes().filter(is_absent).flat_map(Expr::selectors);
-        (self.has_backlog && selectors.any(|selector| !self.survey.is_own(&equalities(selector))))
+        (self.holds_absent && selectors.any(|selector| !self.survey.is_own(&equalities(selector))))
             .then(|| BACKLOG.into())
     }
 }
 
 impl SenderHolds {
+    /// The holds of a rule with this shortest range or lookback.
+    pub(crate) fn with_window(self, window: DurationMs) -> SenderHolds {
+        SenderHolds { allowed_lag: DurationMs::secs(window.0 / 2000).min(ALLOWED_LAG_MAX), ..self }
+    }
+
+    /// `None` if the held alert does not wait for senders, but only for a [`Gap`].
+    pub(crate) fn held_alert(&self, rule: &RuleDefinition, alert: &Alert) -> Option<HeldAlert> {
+        let alerting = rule.alerting()?;
+        let (since, cause) = if alert.state == AlertState::Pending {
+            self.keeps_pending(&rule.expr)?;
+            (alert.active_at + alerting.hold, Cause::Other(BACKLOG))
+        } else {
+            let missed_at = alert.keep_firing_since?;
+            (missed_at + alerting.keep_firing_for, self.cause(&alert.labels, missed_at)?)
+        };
+        let (reason, is_overdue) = match cause {
+            Cause::Site(site) => (site.describe(self.judged_at()), site.is_long_overdue(self.survey.at)),
+            Cause::Other(reason) => (reason.to_owned(), false),
+        };
+        Some(HeldAlert {
+            labels: alert.labels.clone(),
+            reason,
+            since,
+            overdue_at: is_overdue.then(|| self.survey.at.into()),
+        })
+    }
+
+    fn cause(&self, alert: &Labels, missed_at: TimeNs) -> Option<Cause<'_>> {
+        // A site that is always late must not keep its alerts for ever.
+        if self.survey.is_own(alert) || self.at.is_past(missed_at, SILENCE_MAX) {
+            return None;
+        }
+        if self.unread_site_labels.iter().any(|name| alert.get(name).is_some()) {
+            return Some(Cause::Other(UNREAD));
+        }
+        let mut sites = self.survey.sites_of(alert);
+        // A newer survey would not list the others.
+        sites.retain(|site| site.is_recent(self.query_time().to_ms()));
+        if sites.is_empty() {
+            return self.without_site(missed_at).map(Cause::Other);
+        }
+        sites.retain(|site| !site.is_stale);
+        if sites.iter().any(|site| self.confirms_end(site, missed_at)) {
+            return None;
+        }
+        sites.into_iter().max_by_key(|site| site.due_at()).map(Cause::Site)
+    }
+
+    fn query_time(&self) -> TimeNs {
+        self.at - self.query_offset
+    }
+
+    /// The time at which the lag of sites is measured. An old survey does not make them overdue.
+    fn judged_at(&self) -> TimestampMs {
+        self.query_time().to_ms().min(self.survey.at)
+    }
+
     fn confirms_end(&self, site: &Site, missed_at: TimeNs) -> bool {
-        let query_time = self.at - self.query_offset;
         let missed = (missed_at - self.query_offset).to_ms();
+        let has_newer_scrape = site.newest > missed;
+        has_newer_scrape
+            && self.is_lag_allowed(site)
+            && !self.may_be_taking_over(site, missed_at)
+            && self.has_hole_settled(site, missed)
+            && self.has_delay_settled(site, missed)
+    }
+
+    fn is_lag_allowed(&self, site: &Site) -> bool {
+        site.state(self.judged_at()) == State::Current || self.judged_at() - site.newest < self.allowed_lag
+    }
+
+    /// A standby that takes over delivers in steps, and may never be overdue.
+    fn may_be_taking_over(&self, site: &Site, missed_at: TimeNs) -> bool {
+        let is_behind = (self.query_time().to_ms() - site.newest).0 / 3 > site.interval.0 / 2;
+        is_behind && self.may_fail_over(missed_at)
+    }
+
+    fn has_hole_settled(&self, site: &Site, missed: TimestampMs) -> bool {
         let hole = site.hole.filter(|hole| hole.mint <= missed);
-        let delay = site.delay.filter(|delay| delay.contains(missed));
-        // A standby that takes over delivers in steps, and may never be overdue.
-        let is_behind = (query_time.to_ms() - site.newest).0 / 3 > site.interval.0 / 2;
-        site.state(query_time.to_ms().min(self.survey.at)) == State::Current
-            && site.newest > missed
-            && !(is_behind && self.may_fail_over(missed_at))
-            && hole.is_none_or(|hole| Gap::closed(hole.mint.into(), hole.maxt.into()).is_settled(query_time))
-            // Other series may arrive after `up`, and recording rules need an evaluation.
-            && delay.is_none_or(|delay| self.at.is_past((delay.maxt + BACKOFF).into(), self.interval))
+        hole.is_none_or(|hole| Gap::closed(hole.mint.into(), hole.maxt.into()).is_settled(self.query_time()))
+    }
+
+    /// After a backlog, other series may arrive later than `up`, and recording rules need an evaluation.
+    fn has_delay_settled(&self, site: &Site, missed: TimestampMs) -> bool {
+        let delay = site.delays.last_beyond(self.allowed_lag).filter(|delay| delay.contains(missed));
+        delay.is_none_or(|delay| self.at.is_past((delay.maxt + BACKOFF).into(), self.interval))
     }
 
     /// Any sender may have the samples of an alert that belongs to no site.
@@ -98,8 +176,9 @@ fn equalities(selector: &VectorSelector) -> Labels {
 
 #[cfg(test)]
 mod tests {
-    use model::{TimeRange, TimestampMs};
+    use model::TimeRange;
     use promql::{ParseOptions, parse_expr};
+    use sites::Delays;
 
     use super::*;
 
@@ -112,7 +191,13 @@ mod tests {
     }
 
     fn site(name: &str, newest: i64) -> Site {
-        Site { labels: labels(name), newest: time(newest), interval: DurationMs::secs(15), ..Site::default() }
+        Site {
+            labels: labels(name),
+            jobs: ["db".to_owned()].into(),
+            newest: time(newest),
+            interval: DurationMs::secs(15),
+            ..Site::default()
+        }
     }
 
     fn holds(second: i64, sites: Vec<Site>) -> SenderHolds {
@@ -124,6 +209,31 @@ mod tests {
     /// The alert was first missed at second 1000.
     fn keeps(holds: &SenderHolds, alert: &str) -> bool {
         holds.keeps_firing(&labels(alert), time(1000).into()).is_some()
+    }
+
+    /// Nothing newer than `from` arrived before `to`.
+    fn delayed(from: i64, to: i64) -> Delays {
+        Delays::default().next(Some(time(from)), time(to - 1)).next(None, time(to))
+    }
+
+    #[test]
+    fn a_site_may_lag_by_half_the_window_of_the_rule() {
+        for (window, lag, is_kept) in
+            [(20, 29, false), (20, 30, true), (120, 59, false), (120, 60, true), (900, 149, false), (900, 150, true)]
+        {
+            let lagging = site("cluster=eu", 1200 - lag);
+            let after_batch = Site { delays: delayed(1000, 1001 + lag), ..site("cluster=eu", 1001 + lag) };
+            let window = DurationMs::secs(window);
+            assert_eq!(keeps(&holds(1200, vec![lagging]).with_window(window), "cluster=eu"), is_kept, "{window} {lag}");
+            // With less, the site was never overdue.
+            if lag >= 30 {
+                assert_eq!(
+                    keeps(&holds(1001 + lag, vec![after_batch]).with_window(window), "cluster=eu"),
+                    is_kept,
+                    "{window} {lag}"
+                );
+            }
+        }
     }
 
     #[test]
@@ -141,8 +251,8 @@ mod tests {
             ("back with a hole", 1320, Site { hole: range(950, 1200), ..eu(1319) }, true),
             ("the hole has settled", 1321, Site { hole: range(950, 1200), ..eu(1319) }, false),
             ("a later hole", 1210, Site { hole: range(1100, 1200), ..eu(1200) }, false),
-            ("just caught up", 1215, Site { delay: range(950, 1200), ..eu(1210) }, true),
-            ("caught up", 1220, Site { delay: range(950, 1200), ..eu(1210) }, false),
+            ("just caught up", 1215, Site { delays: delayed(950, 1200), ..eu(1210) }, true),
+            ("caught up", 1220, Site { delays: delayed(950, 1200), ..eu(1210) }, false),
         ] {
             // The backlog of other senders delays nothing.
             let holds = SenderHolds { has_backlog: true, ..holds(second, vec![site]) };
@@ -164,7 +274,7 @@ mod tests {
 
     #[test]
     fn a_backlog_holds_all_alerts_but_those_of_own_targets() {
-        let holds = SenderHolds { has_backlog: true, ..holds(1000, vec![site("region=x", 900)]) };
+        let holds = SenderHolds { has_backlog: true, holds_absent: true, ..holds(1000, vec![site("region=x", 900)]) };
         let alerts = ["", "job=db", "job=own cluster=eu", "job=own", "job=own region=x"];
         assert_eq!(alerts.map(|alert| keeps(&holds, alert)), [true, true, true, false, false]);
         for (text, is_held) in [

@@ -25,6 +25,17 @@ pub(crate) struct RuleFlags {
     /// How long an alert that fires on is not sent again.
     #[arg(long = "rules.alert.resend-delay", value_name = "DURATION", default_value = "1m", value_parser = model_duration)]
     pub(crate) resend_delay: DurationMs,
+    /// Whether alerts are held while the samples of a remote write sender are missing.
+    #[arg(
+        long = "rules.hold-alerts",
+        value_name = "BOOL",
+        default_value_t = true,
+        action = ArgAction::Set,
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
+    pub(crate) holds_alerts: bool,
     /// With --enable-feature=concurrent-rule-eval: rules that run at the same time, besides one of each group.
     #[arg(long = "rules.max-concurrent-evals", value_name = "N", default_value_t = 4)]
     pub(crate) max_concurrent_evals: usize,
@@ -69,6 +80,9 @@ impl RuleFlags {
             parse: api.parse,
             concurrent_rules_max: if query.enables(CONCURRENT_RULES) { self.max_concurrent_evals } else { 0 },
             expands_inline: false,
+            lookback: api.lookback,
+            holds_alerts: self.holds_alerts,
+            sends_problems: self.sends_problems,
         };
         let notifier = notifier::Options {
             queue_capacity: self.queue_capacity.max(1),
@@ -83,6 +97,6 @@ impl RuleFlags {
             limits: api.query_limits,
             engine: api.engine,
         };
-        rule_runner::Options { settings, notifier, queries, sends_problems: self.sends_problems }
+        rule_runner::Options { settings, notifier, queries }
     }
 }

@@ -16,6 +16,7 @@ impl Node {
         let options = sites::Options {
             site_labels: flags.site_labels.split(',').map(|name| name.trim().to_owned()).collect(),
             replica_labels: flags.endpoints.replica_labels.clone(),
+            lookback: flags.lookback_delta,
             data_directory: Some(self.flags.storage.path.clone()),
         };
         let mut process = self.process.clone();
@@ -44,7 +45,7 @@ impl Node {
             let pushing = || {
                 receivers.reports().map(|reports| {
                     let reports = reports.into_iter().filter_map(|(_, report)| report.ok());
-                    reports.flat_map(|report| report.into_keys()).collect()
+                    reports.flatten().map(|(tenant, writes)| (tenant, writes.lag)).collect()
                 })
             };
             tokio::select! {

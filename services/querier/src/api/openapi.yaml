@@ -1849,7 +1849,8 @@ paths:
                             selector: {type: string}
                             state: {enum: [silent, late, current, ended]}
                             newest: {type: number}
-                            lagSeconds: {type: number}
+                            lagSeconds: {type: number, description: Negative if the site's clock is ahead.}
+                            unconfirmedSeconds: {type: number, description: The age of the last successful read. Absent while reads succeed.}
                             intervalSeconds: {type: number}
                             targets: {type: integer}
                             hint: {type: [string, "null"]}

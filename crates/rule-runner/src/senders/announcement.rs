@@ -1,0 +1,130 @@
+//! Tells a tenant that alerts of one of its rule groups are held.
+//!
+//! The warning belongs to the group, so it keeps its labels when the group moves, and no ruler resolves that of another.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use health::Problem;
+use model::{DurationMs, Labels, LabelsBuilder};
+use rules::{GroupDefinition, Notification, TimeNs};
+use tracing::warn;
+
+use crate::problem_alerts::annotations;
+use crate::problems::group_name;
+use crate::runner::Shared;
+
+pub(crate) const ALERTS_HELD: &str = "NarthexAlertsHeld";
+pub(super) const ANNOUNCE_AFTER: DurationMs = DurationMs::mins(4);
+/// The description names at most so many rules, and gives as many reasons.
+const EXAMPLES_MAX: usize = 3;
+
+/// An alert that waits for senders.
+pub(crate) struct HeldAlert {
+    pub(super) labels: Labels,
+    pub(super) reason: String,
+    /// When it would have changed without the hold.
+    pub(super) since: TimeNs,
+    /// The time of the survey, if all its sites have `NarthexSiteOverdue` there.
+    pub(crate) overdue_at: Option<TimeNs>,
+}
+
+#[derive(Default)]
+pub(crate) struct Announcement(Option<Warning>);
+
+struct Warning {
+    /// It is listed until it is dropped.
+    problem: Arc<Problem>,
+    count: usize,
+    starts_at: TimeNs,
+    sent_at: TimeNs,
+}
+
+impl Announcement {
+    pub(crate) fn is_active(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Raises, repeats or resolves the warning after the evaluation at `at`.
+    pub(crate) fn update(&mut self, shared: &Shared, group: &GroupDefinition, mut held: Vec<HeldAlert>, at: TimeNs) {
+        self.retain_due(shared, group, &mut held, at);
+        let before = self.0.take();
+        if held.is_empty() {
+            if let Some(warning) = before {
+                warning.send(shared, group, at);
+            }
+            return;
+        }
+        let problem = shared.senders.list(problem(group, &held));
+        let starts_at = before.as_ref().map_or(at, |before| before.starts_at);
+        if before.is_none() {
+            warn!(description = problem.description, "alerts are held");
+        }
+        let is_fresh = |sent_at: &TimeNs| *sent_at <= at && !at.is_past(*sent_at, shared.settings.resend_delay);
+        let sent_at = before.filter(|before| before.count == held.len()).map(|before| before.sent_at).filter(is_fresh);
+        let warning = self.0.insert(Warning { problem, count: held.len(), starts_at, sent_at: sent_at.unwrap_or(at) });
+        if sent_at.is_none() {
+            // It expires like the alerts of the group.
+            warning.send(shared, group, shared.now() + DurationMs(shared.period(group.interval).0.saturating_mul(4)));
+        }
+    }
+
+    fn retain_due(&self, shared: &Shared, group: &GroupDefinition, held: &mut Vec<HeldAlert>, at: TimeNs) {
+        let (is_recovering, recovering_at) = {
+            let backlogs = shared.senders.backlogs.lock();
+            (backlogs.is_recovering(&group.tenant, shared.now()), backlogs.recovering_at(&group.tenant))
+        };
+        held.retain(|alert| {
+            let since = recovering_at.map_or(alert.since, |recovering_at| recovering_at.max(alert.since));
+            let is_overdue = alert.overdue_at.is_some_and(|overdue_at| overdue_at.to_ms() >= since.to_ms());
+            match &self.0 {
+                Some(warning) => {
+                    alert.since <= warning.starts_at
+                        || alert.overdue_at.is_some()
+                        || at.is_past(alert.since, ANNOUNCE_AFTER)
+                }
+                None => !is_recovering && (is_overdue || at.is_past(since, ANNOUNCE_AFTER)),
+            }
+        });
+    }
+}
+
+impl Warning {
+    fn send(&self, shared: &Shared, group: &GroupDefinition, ends_at: TimeNs) {
+        if !shared.settings.sends_problems {
+            return;
+        }
+        let mut labels = LabelsBuilder::default();
+        labels.set("alertname", ALERTS_HELD).set("severity", self.problem.severity.as_str());
+        labels.set("subject", &self.problem.subject);
+        let mut annotations = annotations(&self.problem);
+        annotations.insert("count".to_owned(), self.count.to_string());
+        shared.notify(&group.tenant, |sending| {
+            vec![Notification {
+                labels: labels.build(),
+                annotations: Arc::new(annotations),
+                starts_at: self.starts_at.min(ends_at),
+                ends_at,
+                // The tenant is appended to the query string.
+                generator_url: format!("{}/alerts?", sending.external_url).into(),
+                delivery: Default::default(),
+            }]
+        });
+    }
+}
+
+fn problem(group: &GroupDefinition, held: &[HeldAlert]) -> Problem {
+    let name = group_name(&group.tenant, &group.name);
+    let count = if held.len() == 1 { "1 alert".to_owned() } else { format!("{} alerts", held.len()) };
+    let rules = examples(held.iter().filter_map(|alert| alert.labels.get("alertname")), ", ");
+    let reasons = examples(held.iter().map(|alert| alert.reason.as_str()), " ");
+    let description = format!("Rule group {name} holds {count} ({rules}), because samples are missing. {reasons}");
+    let advice = "Check the senders and their links. The state of a held alert may be outdated.";
+    Problem::warning(ALERTS_HELD, format!("{};{name}", group.file), description, advice)
+}
+
+fn examples<'a>(texts: impl Iterator<Item = &'a str>, separator: &str) -> String {
+    let distinct = BTreeSet::from_iter(texts);
+    let more = (distinct.len() > EXAMPLES_MAX).then_some("…");
+    Vec::from_iter(distinct.into_iter().take(EXAMPLES_MAX).chain(more)).join(separator)
+}
