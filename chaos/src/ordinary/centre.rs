@@ -19,7 +19,7 @@ use super::probes::list_problems;
 use super::{PATIENCE, wait_for};
 use crate::proxy::Mode;
 use crate::random::config::replace;
-use fleet::{Fleet, PAIR, RENAMED, RETIRED, STEADY};
+use fleet::{Fleet, LAGGING, PAIR, RENAMED, RETIRED, STEADY};
 
 const QUERIER: &str = "querier-1";
 const RECEIVERS: [&str; 2] = ["distributor-1", QUERIER];
@@ -30,6 +30,8 @@ const LISTED_AFTER_MS: i64 = 180_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub enum Kind {
+    /// The fault at the batching and the skewed site ends.
+    Recover,
     /// The server of a site stops for good.
     Retire,
     /// A site gets another external label.
@@ -79,7 +81,7 @@ pub fn life(seed: u64) -> Vec<Kind> {
     let mut drawn = [Kind::CutLink, Kind::Rename, Kind::FailOver, Kind::KillReceivers, Kind::CutPair];
     let first = seed as usize % drawn.len();
     drawn.rotate_left(first);
-    [&[Kind::Retire], &drawn[..], &[Kind::StopCentre]].concat()
+    [&[Kind::Retire, Kind::Recover], &drawn[..], &[Kind::StopCentre]].concat()
 }
 
 /// Fails if the life cannot be played to its end. Paths are absolute.
@@ -92,6 +94,7 @@ pub fn perform(kinds: &[Kind], program: &Path, folder: &Path) -> Result<History>
         run.recorder.lock().events.push(Event { kind: *kind, began_ms, ended_ms: now_ms() });
         run.watch(match kind {
             Kind::Retire | Kind::Rename => 0,
+            Kind::Recover => check::LAGGING_RESOLUTION_MS,
             Kind::StopCentre => 160_000,
             _ => 8000,
         })?;
@@ -134,6 +137,12 @@ impl Run {
 
     fn perform(&mut self, kind: Kind) -> Result<()> {
         match kind {
+            // The targets recover once the event is recorded.
+            Kind::Recover => wait_for("the alerts of the lagging sites", PATIENCE, || {
+                let firing = self.cluster.query(QUERIER, "count(ALERTS{alertname='LongFault'})")?.answer.number();
+                ensure!(firing == Some(LAGGING.len() as f64), "{firing:?} fire");
+                Ok(())
+            }),
             Kind::Retire => self.fleet.retire(RETIRED),
             Kind::Rename => self.fleet.rename(RENAMED),
             Kind::CutLink => self.cut(&[STEADY], OUTAGE_MS),

@@ -4,15 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::fleet::{FAULT_MS, INTERVAL_MS, PAIR, RENAMED, RETIRED, SEND_DEADLINE_MS, STEADY, site_of};
+use super::fleet::{FAULT_MS, INTERVAL_MS, LAG_MS, LAGGING, PAIR, RENAMED, RETIRED, SEND_DEADLINE_MS, STEADY, site_of};
 use super::{Event, History, Kind, LISTED_AFTER_MS};
 use crate::ordinary::check::{EXCUSED_PERCENT_MAX, Verdict};
-use crate::ordinary::history::Notification;
+use crate::ordinary::history::{Notification, Problem};
 
 /// Servers scrape and evaluate at different times, and the machine adds delays.
 const MARGIN_MS: i64 = 2500;
 /// A scrape, the sender's deadline and two evaluations.
 const RESOLUTION_MS: i64 = INTERVAL_MS + SEND_DEADLINE_MS + 2 * INTERVAL_MS;
+/// One batch brings the recovery, and the next one confirms it.
+pub(super) const LAGGING_RESOLUTION_MS: i64 = 2 * LAG_MS + RESOLUTION_MS + MARGIN_MS;
+const ALERTS_HELD: &str = "NarthexAlertsHeld";
+/// A site that is silent for this long has been overdue for two minutes.
+const WARNED_AFTER_MS: i64 = 150_000;
 
 /// The end of an alert.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -46,7 +51,9 @@ fn describe_violations(history: &History, shown_max: usize) -> String {
         ("false ends", false_ends(history)),
         ("false starts", false_starts(history)),
         ("late ends", late_ends(history)),
+        ("lagging sites", late_ends_of_lagging_sites(history)),
         ("problems", problems(history)),
+        ("held alerts", Vec::from_iter(unannounced_hold(history))),
     ];
     let mut violations = String::new();
     for (name, found) in checks {
@@ -80,9 +87,9 @@ fn false_ends(history: &History) -> Vec<String> {
         let mut reloads = history.events.iter().filter(|event| event.kind == Kind::Rename && event.concerns(&end.site));
         end.name == "Fault" && reloads.any(|event| event.overlaps(end.at_ms, end.at_ms))
     };
-    let judged = ends(&history.of_centre)
-        .into_iter()
-        .filter(|end| end.started_ms > history.began_ms || matches!(&*end.name, "Errors" | "Total"));
+    let judged = ends(&history.of_centre).into_iter().filter(|end| {
+        end.started_ms > history.began_ms || matches!(&*end.name, "Errors" | "Total" | "LongErrors" | "LongFault")
+    });
     judged
         .filter(|end| end.name != "Gone" && !is_true(end) && !lacks_reference(end))
         .map(|end| history.describe(&end))
@@ -103,13 +110,40 @@ fn late_ends(history: &History) -> Vec<String> {
     late.map(|(end, delay)| format!("{}, and at the centre after {delay:?} ms", history.describe(&end))).collect()
 }
 
-/// Only failures of the centre itself are warnings. A retired site is an info.
+fn late_ends_of_lagging_sites(history: &History) -> Vec<String> {
+    let Some(recovery) = history.events.iter().find(|event| event.kind == Kind::Recover) else { return Vec::new() };
+    let due_ms = recovery.ended_ms + LAGGING_RESOLUTION_MS;
+    let is_stalled = history.events.iter().any(|event| event.kind == Kind::Stall && event.overlaps(due_ms, due_ms));
+    let of_centre = ends(&history.of_centre);
+    let has_ended = |site: &str| {
+        of_centre.iter().any(|end| end.name == "LongFault" && end.site == site && (end.at_ms <= due_ms || is_stalled))
+    };
+    let late = LAGGING.into_iter().filter(|site| !has_ended(site));
+    late.map(|site| format!("LongFault of site {site:?} still fires at {} s", history.second(due_ms))).collect()
+}
+
+/// The alerts of a retired or renamed site are held, so the Alertmanager must have the warning at the end.
+fn unannounced_hold(history: &History) -> Option<String> {
+    let is_due = history.first_site_gone_ms()? + LISTED_AFTER_MS < history.ended_ms;
+    let is_firing = history.of_centre.iter().any(|alert| alert.name == ALERTS_HELD && alert.ends_ms > history.ended_ms);
+    (is_due && !is_firing).then(|| format!("{ALERTS_HELD} does not fire at the end"))
+}
+
+/// Only failures of the centre itself are warnings, and the held alerts of a site that is gone. That site is an info.
 fn problems(history: &History) -> Vec<String> {
     let is_explained = |at_ms: i64| {
         let is_of_centre = |event: &&Event| matches!(event.kind, Kind::KillReceivers | Kind::StopCentre | Kind::Stall);
         history.events.iter().filter(is_of_centre).any(|event| event.overlaps(at_ms, at_ms))
     };
-    let unexplained = history.problems.iter().rev().filter(|problem| !is_explained(problem.listed_ms));
+    let is_of_gone_site = |problem: &Problem| {
+        problem.name == ALERTS_HELD
+            && history
+                .first_site_gone_ms()
+                .is_some_and(|at_ms| problem.listed_ms >= at_ms + WARNED_AFTER_MS - MARGIN_MS)
+            && [RETIRED, RENAMED].iter().any(|site| problem.description.contains(&format!("{site:?}")))
+    };
+    let unexplained =
+        history.problems.iter().rev().filter(|problem| !is_explained(problem.listed_ms) && !is_of_gone_site(problem));
     let firsts = BTreeMap::from_iter(unexplained.map(|problem| (&problem.name, problem)));
     let mut found = Vec::from_iter(
         firsts
@@ -153,6 +187,10 @@ fn ends(notifications: &[Notification]) -> BTreeSet<End> {
 }
 
 impl History {
+    fn first_site_gone_ms(&self) -> Option<i64> {
+        self.events.iter().find(|event| matches!(event.kind, Kind::Retire | Kind::Rename)).map(|event| event.began_ms)
+    }
+
     fn second(&self, at_ms: i64) -> i64 {
         (at_ms - self.began_ms) / 1000
     }
@@ -165,6 +203,7 @@ impl History {
 impl Event {
     fn concerns(&self, site: &str) -> bool {
         match self.kind {
+            Kind::Recover => false,
             Kind::Retire => site == RETIRED,
             Kind::Rename => site.starts_with(RENAMED),
             Kind::CutLink => site == STEADY,
@@ -176,6 +215,7 @@ impl Event {
     /// Includes the time that the centre may take to settle.
     fn overlaps(&self, from_ms: i64, to_ms: i64) -> bool {
         let settling_ms = match self.kind {
+            Kind::Recover => 0,
             Kind::Retire | Kind::Rename | Kind::CutLink => 10_000,
             // A failover can leave a hole.
             Kind::CutPair | Kind::FailOver | Kind::KillReceivers => 30_000,

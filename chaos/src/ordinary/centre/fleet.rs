@@ -21,6 +21,11 @@ pub(super) const STEADY: &str = "steady";
 pub(super) const RETIRED: &str = "retired";
 pub(super) const RENAMED: &str = "renamed";
 pub(super) const PAIR: [&str; 2] = ["pair/0", "pair/1"];
+const BATCHING: &str = "batching";
+const SKEWED: &str = "skewed";
+/// These are healthy, but lag by up to `LAG_MS`, which makes a site overdue. Their rules have windows that allow it.
+pub(super) const LAGGING: [&str; 2] = [BATCHING, SKEWED];
+pub(super) const LAG_MS: i64 = 40_000;
 
 /// Of scrapes and evaluations.
 pub(super) const INTERVAL_MS: i64 = 1000;
@@ -56,6 +61,8 @@ impl Fleet {
         let rules = json!([
             {"alert": "Errors", "expr": "rate(errors_total[10s]) > 0"},
             {"alert": "Fault", "expr": "fault == 1"},
+            {"alert": "LongErrors", "expr": "rate(long_errors_total[2m]) > 0"},
+            {"alert": "LongFault", "expr": "long_fault == 1"},
             // At the centre, these two have no site label.
             {"alert": "Total", "expr": "sum(rate(errors_total[10s])) > 0"},
             {"alert": "Gone", "expr": "absent_over_time(errors_total[20s])"},
@@ -74,7 +81,9 @@ impl Fleet {
 
     /// The servers write to the `receivers` in turn.
     pub(super) fn start(&mut self, receivers: [&str; 2]) -> Result<()> {
-        for (name, receiver) in [STEADY, RETIRED, RENAMED].into_iter().chain(PAIR).zip(receivers.iter().cycle()) {
+        for (name, receiver) in
+            [STEADY, RETIRED, RENAMED].into_iter().chain(PAIR).chain(LAGGING).zip(receivers.iter().cycle())
+        {
             let link = TcpProxy::start(receiver, Arc::default())?;
             let setup =
                 Setup::prometheus(&self.folder.join(name))?.context("Prometheus is missing: run tools/peers.sh")?;
@@ -124,11 +133,20 @@ impl Fleet {
             "metrics_path": format!("/metrics/{server}"),
             "static_configs": [{"targets": [self.surroundings.address()]}],
         }]);
+        let deadline_ms = if server == BATCHING { LAG_MS } else { SEND_DEADLINE_MS };
+        // They would mix with the series of the centre's alerts.
+        let mut relabelling = vec![json!({"source_labels": ["__name__"], "regex": "ALERTS.*", "action": "drop"})];
+        if server == SKEWED {
+            // Go ignores libfaketime, so the target supplies all timestamps, including those of `up`.
+            relabelling.extend([
+                json!({"source_labels": ["__name__"], "regex": "up|scrape_.*", "action": "drop"}),
+                json!({"source_labels": ["__name__"], "regex": "skewed_(up)", "target_label": "__name__"}),
+            ]);
+        }
         config["remote_write"] = json!([{
             "url": format!("http://{}/api/v1/write", link.address()),
-            "queue_config": {"batch_send_deadline": format!("{SEND_DEADLINE_MS}ms"), "max_backoff": "2s"},
-            // They would mix with the series of the centre's alerts.
-            "write_relabel_configs": [{"source_labels": ["__name__"], "regex": "ALERTS.*", "action": "drop"}],
+            "queue_config": {"batch_send_deadline": format!("{deadline_ms}ms"), "max_backoff": "2s"},
+            "write_relabel_configs": relabelling,
         }]);
         config.to_string()
     }
@@ -151,6 +169,14 @@ impl Routes {
         if let Some(began_ms) = last_ms.filter(|last_ms| at_ms - last_ms > INTERVAL_MS * 5 / 2) {
             self.recorder.lock().events.push(Event { kind: Kind::Stall, began_ms, ended_ms: at_ms });
         }
-        format!("errors_total {at_ms}\nfault {}\n", u8::from(at_ms % PERIOD_MS < FAULT_MS))
+        let long_fault = u8::from(!self.recorder.lock().events.iter().any(|event| event.kind == Kind::Recover));
+        let skewed_ms = at_ms - LAG_MS;
+        match path.trim_start_matches("/metrics/") {
+            BATCHING => format!("long_errors_total {at_ms}\nlong_fault {long_fault}\n"),
+            SKEWED => format!(
+                "long_errors_total {at_ms} {skewed_ms}\nlong_fault {long_fault} {skewed_ms}\nskewed_up 1 {skewed_ms}\n"
+            ),
+            _ => format!("errors_total {at_ms}\nfault {}\n", u8::from(at_ms % PERIOD_MS < FAULT_MS)),
+        }
     }
 }
