@@ -15,7 +15,10 @@ const BUDGET_MAX: u32 = 128;
 /// The budget grows by one per interval.
 const BUDGET_INTERVAL: Duration = Duration::from_secs(5);
 
-type Parts = Vec<Vec<QueueEntry>>;
+pub(crate) type Parts = Vec<Vec<QueueEntry>>;
+
+/// A request could be halved, but the budget is used up.
+pub(crate) struct Exhausted;
 
 /// Limits how often the shards of a queue halve requests.
 #[derive(Default)]
@@ -34,14 +37,34 @@ impl Budget {
     }
 }
 
-/// Divides samples that the store may have already. Halving would send each of them alone.
-pub(crate) fn divide_repeat(samples: &[QueueEntry]) -> Option<Parts> {
-    by_age_or_batch(samples).or_else(|| by_rank(samples, |tag| tag.at))
+/// Divides samples that the store may have already. It accepts a repeat of the newest sample of a series, so dividing
+/// by timestamp saves halvings. `None` for a single sample.
+pub(crate) fn divide_repeat(
+    samples: &[QueueEntry],
+    budget: &mut Budget,
+    now: Duration,
+) -> Result<Option<Parts>, Exhausted> {
+    match by_age_or_batch(samples).or_else(|| by_rank(samples, |tag| tag.at)) {
+        None => halve(samples, budget, now),
+        parts => Ok(parts),
+    }
 }
 
-/// Divides samples that the store has not got before.
-pub(crate) fn divide_new(samples: &[QueueEntry], budget: &mut Budget, now: Duration) -> Option<Parts> {
-    by_age_or_batch(samples).or_else(|| halves(samples).filter(|_| budget.take(now)))
+/// Divides samples that the store has not got before. `None` for a single sample.
+pub(crate) fn divide_new(
+    samples: &[QueueEntry],
+    budget: &mut Budget,
+    now: Duration,
+) -> Result<Option<Parts>, Exhausted> {
+    match by_age_or_batch(samples) {
+        None => halve(samples, budget, now),
+        parts => Ok(parts),
+    }
+}
+
+fn halve(samples: &[QueueEntry], budget: &mut Budget, now: Duration) -> Result<Option<Parts>, Exhausted> {
+    let parts = halves(samples);
+    if parts.is_some() && !budget.take(now) { Err(Exhausted) } else { Ok(parts) }
 }
 
 fn by_age_or_batch(samples: &[QueueEntry]) -> Option<Parts> {

@@ -10,7 +10,7 @@ use remote_write::SentItem;
 
 use crate::load::{self, Load, next_shards};
 use crate::order::Sorter;
-use crate::parts::{Budget, divide_new, divide_repeat};
+use crate::parts::{Budget, Exhausted, Parts, divide_new, divide_repeat};
 use crate::request::{OpenRequest, Refusal, Step};
 use crate::response::Response;
 use crate::shard::{QueueEntry, QueuedItem, Shard, Tag, shard_of};
@@ -73,6 +73,8 @@ pub struct Queue {
     deadline: Duration,
     sorter: Sorter,
     budget: Budget,
+    /// Separate, because one lost response can use it up.
+    repeat_budget: Budget,
     shards: Vec<Shard>,
     /// Differs from the length of `shards` while the shards send what they have, before their number changes.
     shards_wanted: usize,
@@ -107,6 +109,7 @@ impl Queue {
             message,
             sorter: Sorter::new(Duration::ZERO),
             budget: Budget::default(),
+            repeat_budget: Budget::default(),
             shards: (0..shards).map(|_| Shard::new(now.elapsed)).collect(),
             shards_wanted: shards,
             shards_desired: shards as f64,
@@ -243,7 +246,9 @@ impl Queue {
         };
         let (closed, took) = self.shards[shard].close(now.elapsed);
         self.finished_at = Some(now.elapsed);
-        if let Some(parts) = refusal.as_ref().and_then(|refusal| self.divide(now.elapsed, &closed, refusal)) {
+        let divided = refusal.as_ref().map_or(Ok(None), |refusal| self.divide(now.elapsed, &closed, refusal));
+        let is_halving_exhausted = divided.is_err();
+        if let Ok(Some(parts)) = divided {
             for part in parts.into_iter().rev() {
                 self.shards[shard].requests.push_front(closed.part(part, &self.config));
             }
@@ -259,7 +264,7 @@ impl Queue {
         } else {
             self.report.failed += refusal.counts;
         }
-        Verdict::Refused(refusal)
+        Verdict::Refused(Refusal { is_halving_exhausted, ..refusal })
     }
 
     /// Calculates the number of shards every 10 seconds. `delay` says how far the newest sample that was sent is behind
@@ -330,11 +335,11 @@ impl Queue {
     }
 
     /// The parts in which a refused request is sent again; `None` if the refusal is final.
-    fn divide(&mut self, now: Duration, request: &OpenRequest, refusal: &Refusal) -> Option<Vec<Vec<QueueEntry>>> {
+    fn divide(&mut self, now: Duration, request: &OpenRequest, refusal: &Refusal) -> Result<Option<Parts>, Exhausted> {
         if !refusal.lacks_version_2 || request.tags.iter().all(|tag| tag.is_late) {
-            None
+            Ok(None)
         } else if refusal.is_unconfirmed {
-            divide_repeat(&request.samples())
+            divide_repeat(&request.samples(), &mut self.repeat_budget, now)
         } else {
             divide_new(&request.samples(), &mut self.budget, now)
         }

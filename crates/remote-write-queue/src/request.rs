@@ -25,6 +25,8 @@ pub struct Refusal {
     pub is_unconfirmed: bool,
     /// Whether the store has no remote write 2.0, and may have refused valid samples because of others.
     pub lacks_version_2: bool,
+    /// Whether the budget for halving ran out before the rejected samples were isolated.
+    pub is_halving_exhausted: bool,
 }
 
 /// What follows a response.
@@ -132,12 +134,13 @@ impl OpenRequest {
         if let Some(first) = first
             && (response.status == 415 || is_accepted && response.written().is_none())
         {
-            return Step::Refused(Refusal { lacks_version_2: true, ..self.refusal(first, inherited_until) });
+            let lacks_version_2 = first.allows_splitting();
+            return Step::Refused(Refusal { lacks_version_2, ..self.refusal(first, inherited_until) });
         }
         if response.status == 400 && message == RemoteWriteMessage::V1 && !response.has_kept_valid_samples() {
             if self.is_part {
                 let refusal = self.refusal(response.clone(), inherited_until);
-                return Step::Refused(Refusal { lacks_version_2: true, ..refusal });
+                return Step::Refused(Refusal { lacks_version_2: response.allows_splitting(), ..refusal });
             }
             self.first_response = Some(response.clone());
             self.second_requests += 1;
@@ -164,6 +167,7 @@ impl OpenRequest {
             // Thanos refuses repeats with 409.
             is_unconfirmed: may_be_repeat && matches!(response.status, 400 | 409),
             lacks_version_2: false,
+            is_halving_exhausted: false,
             response,
         }
     }

@@ -11,6 +11,11 @@ use crate::Counts;
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 /// Minimum pause before a retry. The configuration allows zero, which would repeat a failing request without end.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
+/// How Prometheus' response begins if it has rejected a whole request because of one sample.
+const PROMETHEUS_ERRORS: [&str; 4] =
+    ["out of order sample", "out of bounds", "too old sample", "duplicate sample for timestamp"];
+/// Starts the ids of Mimir's errors about the size of a request.
+const MIMIR_SIZE_ERROR: &str = "err-mimir-distributor-max-write-";
 
 /// The parts of an HTTP response that matter. Missing headers are empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -61,6 +66,15 @@ impl Response {
         }
         // Their ingesters name the tenant. A label of that name has its value in quotes.
         message.contains("err-mimir-") || message.split("user=").skip(1).any(|tenant| !tenant.starts_with(['"', '\\']))
+    }
+
+    /// Whether the destination may accept parts of the request to which it has responded with 400. Other destinations
+    /// have stored the valid samples, and parts would only use up their rate limit.
+    pub(crate) fn allows_splitting(&self) -> bool {
+        let message = self.message.trim();
+        message.is_empty()
+            || PROMETHEUS_ERRORS.iter().any(|error| message.starts_with(error))
+            || message.contains(MIMIR_SIZE_ERROR)
     }
 
     /// Whether the message says that samples are too old. Prometheus says "out of bounds".

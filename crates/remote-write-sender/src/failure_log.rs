@@ -33,7 +33,8 @@ pub(crate) enum Loss {
     Refused,
     TooOld,
     CustomBuckets,
-    /// Refused samples that may be repeats, but whose age or duration speaks against that.
+    /// Refused samples that may be repeats, but whose age or duration speaks against that, or that halving could not
+    /// separate from valid ones.
     Unconfirmed,
     /// Other refused samples that may be repeats. They are no problem.
     Repeated,
@@ -124,7 +125,8 @@ impl FailureLog {
             let ongoing = state.unconfirmed.take().filter(|times| now - times.end < DROP_SHOWN_FOR);
             let since = ongoing.map_or(now, |times| times.start);
             state.unconfirmed = Some(since..now);
-            let is_problem = now - since >= UNCONFIRMED_FOR_MAX || refusal.response.is_about_age();
+            let is_problem =
+                now - since >= UNCONFIRMED_FOR_MAX || refusal.response.is_about_age() || refusal.is_halving_exhausted;
             if is_problem { Loss::Unconfirmed } else { Loss::Repeated }
         } else {
             Loss::Refused

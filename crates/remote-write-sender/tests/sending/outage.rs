@@ -233,3 +233,23 @@ async fn unconfirmed_samples_are_a_problem_if_they_are_too_old_or_keep_arising()
         assert!(sender.problems().is_empty());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_possible_repeat_is_a_problem_only_if_halving_gives_up_and_then_too_briefly_for_an_alert() {
+    for (series, problems) in [(100, 0), (500, 1)] {
+        let answer =
+            |status| Answer { response: Some(Response { status, ..Response::default() }), ..Answer::default() };
+        let mut process = Process::new(FakeLog::new());
+        process.store = Arc::new(Store::new([502, 400, 415, 400].map(answer).into()));
+        let sender = process.start("{url: 'http://store', metadata_config: {send: false}}");
+        seconds(1).await;
+        let now = process.now();
+        let labels = |n| Labels::from_pairs([("__name__", format!("m{n}").as_str())]).unwrap();
+        let batch = Vec::from_iter((0..series).map(|n| (labels(n), vec![(now.0, SampleValue::Float(1.0))])));
+        process.log.write(now, &batch);
+        seconds(10).await;
+        assert_eq!(sender.problems().len(), problems);
+        seconds(120).await;
+        assert!(sender.problems().is_empty());
+    }
+}

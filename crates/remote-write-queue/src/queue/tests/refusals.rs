@@ -76,8 +76,8 @@ fn only_what_is_logged_within_the_sorting_delay_of_a_takeover_may_be_a_repeat() 
 }
 
 #[test]
-fn a_lost_response_costs_few_requests_and_reports_no_loss() {
-    for (kind, requests) in [(Kind::Prometheus, 4), (Kind::OldPrometheus, 14)] {
+fn a_lost_response_costs_a_bounded_number_of_requests_and_counts_no_failure() {
+    for (kind, requests) in [(Kind::Prometheus, 4), (Kind::OldPrometheus, 14 + 2 * 128)] {
         let mut queue = queue("");
         push_rounds(&mut queue, 200, 15);
         let mut store = Store::new(kind);
@@ -111,15 +111,15 @@ fn late_samples_get_requests_of_their_own_and_so_do_old_ones_of_a_refused_reques
 }
 
 #[test]
-fn a_possible_repeat_is_divided_by_batch_and_timestamp_and_no_further() {
+fn a_possible_repeat_is_divided_by_batch_and_timestamp_and_then_halved() {
     let mut queue = queue("").resuming(1, 2);
     let mut store = Store::new(Kind::OldPrometheus);
     store.newest.insert(0, 2);
     push(&mut queue, at(0), 1, vec![item(0, 1), item(0, 2), item(1, 1), item(1, 2)]);
     push(&mut queue, at(0), 2, vec![item(2, 1)]);
     store.serve(&mut queue, at(9000));
-    assert_eq!(store.requests[2..], [vec![1, 2, 1, 2], vec![1, 1], vec![2, 2], vec![1]]);
-    assert_eq!(refused(&mut queue), [0, 2]);
+    assert_eq!(store.requests[2..], [vec![1, 2, 1, 2], vec![1, 1], vec![1], vec![1], vec![2, 2], vec![1]]);
+    assert_eq!(refused(&mut queue), [0, 1]);
 }
 
 #[test]
@@ -137,4 +137,52 @@ fn halving_isolates_a_bad_sample_as_long_as_its_budget_lasts() {
         assert_eq!((store.requests.len(), refused(&mut queue)), (2 + 2 * splits, [failed, 0]), "{position}");
         assert_eq!(store.has.len() as u64, 1024 - failed);
     }
+}
+
+#[test]
+fn only_known_rejections_of_a_whole_request_split_it() {
+    for (message, is_split) in [
+        ("\n", true),
+        ("out of order sample\n", true),
+        ("out of bounds: timestamp is too far in the future", true),
+        ("too old sample", true),
+        ("duplicate sample for timestamp 5; overrides not allowed", true),
+        ("too large (err-mimir-distributor-max-write-message-size)", true),
+        ("too large (err-mimir-distributor-max-write-request-data-item-size)", true),
+        (r#"label value too long for metric: "odd" label value: "out of bounds""#, false),
+        ("series has too many labels (actual: 44, limit: 30)", false),
+        ("<html>Bad Request</html>", false),
+    ] {
+        let mut queue = queue("");
+        push_rounds(&mut queue, 2, 2);
+        let mut requests = 0;
+        while let Some(request) = queue.next_request(at(0)) {
+            let status = if request.message == RemoteWriteMessage::V1 { 400 } else { 200 };
+            queue.answered(at(0), 0, Some(&Response { message: message.to_owned(), ..response(status) }));
+            requests += 1;
+        }
+        assert_eq!((requests, refused(&mut queue)), (if is_split { 8 } else { 2 }, [4, 0]), "{message}");
+    }
+}
+
+#[test]
+fn a_bad_series_in_an_inherited_backlog_costs_no_valid_sample() {
+    let mut queue = queue("").resuming(1, 10);
+    let mut store = Store::new(Kind::OldPrometheus);
+    store.newest.insert(500, 99);
+    push_rounds(&mut queue, 501, 10);
+    store.serve(&mut queue, at(0));
+    assert_eq!((store.has.len(), refused(&mut queue)), (5000, [0, 10]));
+}
+
+#[test]
+fn repeats_do_not_use_up_the_halvings_of_new_samples() {
+    let mut queue = queue("").resuming(1, 1);
+    let mut store = Store::new(Kind::OldPrometheus);
+    store.newest.extend((0..500).map(|key| (key, 2)));
+    store.invalid.insert((7, 3));
+    push_rounds(&mut queue, 500, 1);
+    push(&mut queue, at(0), 2, (0..500).map(|key| item(key, 3)).collect());
+    store.serve(&mut queue, at(0));
+    assert_eq!(refused(&mut queue), [1, 500]);
 }
