@@ -8,7 +8,8 @@ use std::ops::Range;
 
 use config::cloud_login::AzureAd;
 use config::{AzureDiscovery, CloudLogin};
-use futures::future::try_join_all;
+use futures::StreamExt;
+use futures::stream::FuturesOrdered;
 use httpclient::UnsupportedOption;
 use hyper::StatusCode;
 use model::{Labels, LabelsBuilder};
@@ -17,6 +18,7 @@ use serde::de::DeserializeOwned;
 use crate::Dependencies;
 use crate::group::OriginTargets;
 use crate::label_names::{host_and_port, sanitized};
+use crate::listing::Listing;
 use crate::query::{path, query, split_at_path};
 use crate::rest::{Fault, PAGES_MAX, RestClient, RestError};
 use resources::{Interface, IpProperties, Machine, Page, ScaleSet};
@@ -66,9 +68,10 @@ impl Azure {
     }
 
     /// All targets.
-    pub(crate) async fn ask(&mut self) -> Result<Vec<OriginTargets>, AzureError> {
+    pub(crate) async fn ask(&mut self) -> Result<Listing, AzureError> {
         let api = self.api.as_ref().ok_or_else(|| AzureError::Environment(self.discovery.environment.clone()))?;
-        let machines = api.machines(&self.discovery).await?;
+        let mut listing = Listing::default();
+        let machines = api.machines(&self.discovery, &mut listing).await?;
         let ids: BTreeSet<&str> = machines.iter().flat_map(interface_ids).collect();
         self.interfaces.retain(|id, cached| {
             cached.refreshes_left -= 1;
@@ -77,22 +80,33 @@ impl Azure {
         let missing: Vec<&str> = ids.into_iter().filter(|id| !self.interfaces.contains_key(*id)).collect();
         // Interfaces are cached as they arrive, so that a refresh that meets a rate limit helps the next one.
         for ids in missing.chunks(REQUESTS_MAX) {
-            let interfaces = try_join_all(ids.iter().map(|id| api.interface(id))).await?;
+            let requests = FuturesOrdered::from_iter(ids.iter().map(|id| api.interface(id)));
+            let interfaces: Vec<_> = requests.collect().await;
             for (id, interface) in ids.iter().zip(interfaces) {
+                let Some(interface) = listing.tolerate("network interface", interface)? else { continue };
                 // A machine that starts must show at the next refresh.
                 let is_running = interface.properties.primary.is_some();
                 let refreshes_left = if is_running { rand::random_range(CACHED_REFRESHES) } else { 1 };
                 self.interfaces.insert((*id).to_owned(), CachedInterface { interface, refreshes_left });
             }
         }
-        let mut targets = Vec::new();
         for machine in &machines {
+            let origin = format!("{}/{}", scale_set_origin(&machine.scale_set), machine.id);
+            if !interface_ids(machine).all(|id| self.interfaces.contains_key(id)) {
+                listing.keep(origin);
+                continue;
+            }
             let interfaces = interface_ids(machine).map(|id| &self.interfaces[id].interface);
-            if let Some(addresses) = primary_addresses(interfaces) {
-                targets.push(self.target(machine, addresses)?);
+            let Some(addresses) = primary_addresses(interfaces) else { continue };
+            match self.target(machine, addresses) {
+                Ok(target) => listing.found.push(OriginTargets { origin, targets: vec![target] }),
+                Err(error) => {
+                    listing.report(error);
+                    listing.keep(origin);
+                }
             }
         }
-        Ok(vec![OriginTargets { origin: "Azure".to_owned(), targets }])
+        Ok(listing)
     }
 
     fn target(&self, machine: &Machine, addresses: &IpProperties) -> Result<Labels, AzureError> {
@@ -123,6 +137,11 @@ impl Azure {
     }
 }
 
+/// The origins of a scale set's machines are below this one. The name is empty for other machines.
+fn scale_set_origin(name: &str) -> String {
+    format!("scale set {name}")
+}
+
 fn interface_ids(machine: &Machine) -> impl Iterator<Item = &str> {
     machine.properties.network_profile.network_interfaces.iter().map(|interface| interface.id.as_str())
 }
@@ -140,7 +159,7 @@ struct ResourceManager {
 }
 
 impl ResourceManager {
-    async fn machines(&self, discovery: &AzureDiscovery) -> Result<Vec<Machine>, RestError> {
+    async fn machines(&self, discovery: &AzureDiscovery, listing: &mut Listing) -> Result<Vec<Machine>, RestError> {
         let mut scope = format!("subscriptions/{}", discovery.subscription_id);
         if !discovery.resource_group.is_empty() {
             scope = format!("{scope}/resourceGroups/{}", discovery.resource_group);
@@ -152,7 +171,8 @@ impl ResourceManager {
             if scale_set.properties.orchestration_mode == "Flexible" {
                 continue;
             }
-            for machine in self.list(&format!("{}/virtualMachines", scale_set.id)).await? {
+            let result = self.list::<Machine>(&format!("{}/virtualMachines", scale_set.id)).await;
+            for machine in listing.tolerate(&scale_set_origin(&scale_set.name), result)?.unwrap_or_default() {
                 machines.push(Machine { scale_set: scale_set.name.clone(), ..machine });
             }
         }
@@ -162,12 +182,16 @@ impl ResourceManager {
     async fn list<T: DeserializeOwned>(&self, resource: &str) -> Result<Vec<T>, RestError> {
         let mut url = self.url_of(resource, &[("api-version", COMPUTE_VERSION)]);
         let mut items = Vec::new();
+        let mut followed = BTreeSet::new();
         for _ in 0..PAGES_MAX {
             let page: Page<T> = self.client.get_json(&url).await?;
             items.extend(page.value);
             let Some(link) = page.next_link.filter(|link| !link.is_empty()) else { return Ok(items) };
             // The token goes only to our endpoint, whichever host the link names.
             url = format!("{}{}", split_at_path(&self.url).0, split_at_path(&link).1);
+            if !followed.insert(link) {
+                return Err(Fault::RepeatedPage.at(&url));
+            }
         }
         Err(Fault::TooManyPages.at(&url))
     }

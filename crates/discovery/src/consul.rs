@@ -205,7 +205,7 @@ impl Consul {
 
     fn failed(&self, what: &str, error: &ConsulError) {
         self.metrics.consul_failures.inc();
-        self.problem.fail(format_args!("{what}: {error}"));
+        self.problem.fail_refresh(format_args!("{what}: {error}"));
         error!(server = httpclient::without_password(&self.discovery.server), %error, "{what} from Consul failed, known targets stay");
     }
 }

@@ -57,7 +57,7 @@ pub(crate) async fn look_up(
             Err(error) => {
                 metrics.dns_failures.inc();
                 error!(%error, "DNS lookup failed, the last good targets stay");
-                problem.fail(error);
+                problem.fail_refresh(error);
                 None
             }
         }

@@ -2,7 +2,7 @@
 
 pub(crate) mod answer;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -44,6 +44,8 @@ pub(crate) enum Ec2Error {
     Timeout,
     #[error("the list has more than {PAGES_MAX} pages")]
     TooLong,
+    #[error("the next page is one that was already read")]
+    RepeatedPage,
 }
 
 /// A client of the EC2 API.
@@ -82,6 +84,7 @@ impl Ec2 {
         }
         let mut targets = Vec::new();
         let mut page = String::new();
+        let mut followed = HashSet::new();
         for _ in 0..PAGES_MAX {
             let mut parameters = filters(&self.discovery.filters);
             if !page.is_empty() {
@@ -95,6 +98,9 @@ impl Ec2 {
             page = instances.next_token;
             if page.is_empty() {
                 return Ok(vec![OriginTargets { origin: region, targets }]);
+            }
+            if !followed.insert(page.clone()) {
+                return Err(Ec2Error::RepeatedPage);
             }
         }
         Err(Ec2Error::TooLong)

@@ -1,6 +1,6 @@
 //! `gce_sd_configs`: instances of Google Compute Engine become targets. Source: `instances.list` of its REST API v1.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use config::{CloudLogin, GceDiscovery};
 use httpclient::UnsupportedOption;
@@ -71,6 +71,7 @@ impl Gce {
         let GceDiscovery { project, zone, filter, port, tag_separator, .. } = &self.discovery;
         let mut targets = Vec::new();
         let mut page_token = String::new();
+        let mut followed = HashSet::new();
         for _ in 0..PAGES_MAX {
             let parameters = [("filter", filter.as_str()), ("pageToken", &page_token)];
             let query = query(parameters.into_iter().filter(|(_, value)| !value.is_empty()));
@@ -80,6 +81,9 @@ impl Gce {
             page_token = page.next_page_token;
             if page_token.is_empty() {
                 return Ok(vec![OriginTargets { origin: format!("GCE_{project}_{zone}"), targets }]);
+            }
+            if !followed.insert(page_token.clone()) {
+                return Err(Fault::RepeatedPage.at(&self.url));
             }
         }
         Err(Fault::TooManyPages.at(&self.url))

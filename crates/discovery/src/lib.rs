@@ -23,6 +23,7 @@ mod group;
 mod http;
 mod kubernetes;
 mod label_names;
+mod listing;
 mod metrics;
 mod monitors;
 mod nomad;

@@ -10,6 +10,7 @@ use serde::Deserialize;
 use crate::Dependencies;
 use crate::group::OriginTargets;
 use crate::label_names::{enclosed, host_and_port};
+use crate::listing::Listing;
 use crate::query::{path, query, split_at_path};
 use crate::rest::{RestClient, RestError};
 
@@ -55,19 +56,23 @@ impl Nomad {
     }
 
     /// All targets.
-    pub(crate) async fn ask(&self) -> Result<Vec<OriginTargets>, RestError> {
+    pub(crate) async fn ask(&self) -> Result<Listing, RestError> {
         let namespaces: List<Namespace> =
             self.client.get_json(&self.url("services", &self.discovery.namespace)).await?;
-        let mut targets = Vec::new();
+        let mut listing = Listing::default();
         for Namespace { namespace, services } in namespaces.unwrap_or_default() {
             for service in services.unwrap_or_default() {
                 // The namespace of the service, because the configured one may be `*`.
                 let url = self.url(&format!("service/{}", service.service_name), &namespace);
-                let registrations: List<Registration> = self.client.get_json(&url).await?;
-                targets.extend(registrations.iter().flatten().map(|one| target(one, &self.discovery.tag_separator)));
+                let origin = format!("service {namespace}/{}", service.service_name);
+                let result = self.client.get_json::<List<Registration>>(&url).await;
+                if let Some(registrations) = listing.tolerate(&origin, result)? {
+                    let targets = registrations.iter().flatten().map(|one| target(one, &self.discovery.tag_separator));
+                    listing.found.push(OriginTargets { origin, targets: targets.collect() });
+                }
             }
         }
-        Ok(vec![OriginTargets { origin: "Nomad".to_owned(), targets }])
+        Ok(listing)
     }
 
     fn url(&self, resource: &str, namespace: &str) -> String {

@@ -1,5 +1,6 @@
 //! Mechanisms that ask at each refresh interval.
 
+use std::collections::HashSet;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use tracing::error;
 use crate::DiscoveryMetrics;
 use crate::feed::Subscribers;
 use crate::group::OriginGroups;
+use crate::listing::Listing;
 use crate::problems::ProblemSlot;
 use crate::publisher::Publisher;
 
@@ -27,6 +29,36 @@ impl<E: Display> From<E> for Failure {
     }
 }
 
+/// What a refresh has found.
+pub(crate) trait Refreshed {
+    /// `Err` if a part of the refresh has failed.
+    fn publish(self, publisher: &Publisher) -> Result<(), Failure>;
+}
+
+/// For a fixed set of origins. Those that are left out keep their targets.
+impl<T: Into<OriginGroups>> Refreshed for Vec<T> {
+    fn publish(self, publisher: &Publisher) -> Result<(), Failure> {
+        for found in self {
+            publisher.replace(found);
+        }
+        Ok(())
+    }
+}
+
+impl Refreshed for Listing {
+    fn publish(self, publisher: &Publisher) -> Result<(), Failure> {
+        let found: HashSet<&String> = self.found.iter().map(|found| &found.origin).collect();
+        for origin in publisher.origins() {
+            if !found.contains(&origin) && !self.keeps(&origin) {
+                publisher.replace(OriginGroups { origin, groups: Vec::new() });
+            }
+        }
+        let error = self.error();
+        self.found.publish(publisher)?;
+        error.map_or(Ok(()), |error| Err(error.into()))
+    }
+}
+
 /// How a mechanism is asked.
 pub(crate) struct Poller {
     pub(crate) name: &'static str,
@@ -40,11 +72,8 @@ pub(crate) struct Poller {
 }
 
 impl Poller {
-    /// Never returns. What an origin had last stays while there is no answer for it, so origins must be a fixed set.
-    pub(crate) async fn run<T: Into<OriginGroups>, E: Into<Failure>>(
-        self,
-        mut ask: impl AsyncFnMut() -> Result<Vec<T>, E>,
-    ) {
+    /// Never returns.
+    pub(crate) async fn run<T: Refreshed, E: Into<Failure>>(self, mut ask: impl AsyncFnMut() -> Result<T, E>) {
         let mut retry_delay = self.retry_delay_min;
         loop {
             let mut next = Instant::now() + self.interval;
@@ -52,11 +81,8 @@ impl Poller {
                 Some(answer) => answer.map_err(Into::into),
                 None => Err(Failure::from("the refresh has panicked")),
             };
-            match answer {
-                Ok(origins) => {
-                    for found in origins {
-                        self.publisher.replace(found);
-                    }
+            match answer.and_then(|found| found.publish(&self.publisher)) {
+                Ok(()) => {
                     self.problem.clear();
                     retry_delay = self.retry_delay_min;
                 }
@@ -75,7 +101,7 @@ impl Poller {
     fn report(&self, error: &str) {
         let mechanism = format!("{}_sd_configs", self.name);
         error!(mechanism, %error, "refresh targets failed, the last good ones stay");
-        self.problem.fail(error);
+        self.problem.fail_refresh(error);
         for job in self.subscribers.names() {
             self.metrics.refresh_failures(self.name, &job).inc();
         }

@@ -32,7 +32,10 @@ struct Slot {
 }
 
 enum State {
+    Starting,
     Working,
+    /// No refresh has succeeded yet, so there are no last targets to keep.
+    NeverWorked(String),
     Failed(String),
     Other(Problem),
 }
@@ -49,7 +52,7 @@ impl Problems {
 
     /// A slot that the process does not list.
     pub(crate) fn own_slot(&self, subject: String) -> ProblemSlot {
-        let state = Mutex::new(State::Working);
+        let state = Mutex::new(State::Starting);
         let slot = ProblemSlot(Arc::new(Slot { subject, subscribers: self.subscribers.clone(), state }));
         self.include(&slot);
         slot
@@ -78,15 +81,17 @@ impl Problems {
     fn list(&self, jobs: impl Fn(&Subscribers) -> BTreeSet<Arc<str>>) -> Vec<Problem> {
         let mut all = Vec::new();
         for slot in self.own.lock().iter().filter_map(Weak::upgrade) {
-            match (&*slot.state.lock(), &slot.subscribers) {
-                (State::Working, _) => {}
-                (State::Other(problem), _) => all.push(problem.clone()),
-                (State::Failed(error), None) => all.push(failure(&slot.subject, error)),
-                (State::Failed(error), Some(subscribers)) => {
-                    all.extend(
-                        jobs(subscribers).iter().map(|job| failure(&format!("{} of {job:?}", slot.subject), error)),
-                    );
+            let subjects = || match &slot.subscribers {
+                None => vec![slot.subject.clone()],
+                Some(subscribers) => {
+                    jobs(subscribers).iter().map(|job| format!("{} of {job:?}", slot.subject)).collect()
                 }
+            };
+            match &*slot.state.lock() {
+                State::Starting | State::Working => {}
+                State::Other(problem) => all.push(problem.clone()),
+                State::Failed(error) => all.extend(subjects().iter().map(|subject| failure(subject, error))),
+                State::NeverWorked(error) => all.extend(subjects().iter().map(|subject| first_failure(subject, error))),
             }
         }
         let by_subject = all.into_iter().map(|one| ((one.name.clone(), one.subject.clone()), one));
@@ -105,7 +110,26 @@ fn failure(subject: &str, error: &str) -> Problem {
     Problem::warning("NarthexDiscoveryFailing", subject, format!("Discovery of {subject} fails: {error}."), advice)
 }
 
+/// Has its own subject, so that the cluster does not merge it with the failure of scrapers that know their targets.
+fn first_failure(subject: &str, error: &str) -> Problem {
+    let description = format!(
+        "Discovery of {subject} fails: {error}. It has failed since it started, so targets may be unknown and not scraped."
+    );
+    let advice = "Remove the cause. Until then, restart no other scraper: a scraper takes over its share of the targets \
+                  even if it cannot discover them.";
+    Problem::warning("NarthexDiscoveryFailing", format!("{subject}, since its start"), description, advice)
+}
+
 impl ProblemSlot {
+    /// Like [`ProblemSlot::fail`], for a task that calls [`ProblemSlot::clear`] after each successful refresh.
+    pub(crate) fn fail_refresh(&self, error: impl Display) {
+        let mut state = self.0.state.lock();
+        *state = match *state {
+            State::Starting | State::NeverWorked(_) => State::NeverWorked(error.to_string()),
+            State::Working | State::Failed(_) | State::Other(_) => State::Failed(error.to_string()),
+        };
+    }
+
     pub(crate) fn fail(&self, error: impl Display) {
         *self.0.state.lock() = State::Failed(error.to_string());
     }

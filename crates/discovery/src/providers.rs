@@ -26,6 +26,7 @@ use limits::Budget;
 use crate::Dependencies;
 use crate::ec2::{self, Ec2};
 use crate::group::OriginTargets;
+use crate::listing::Listing;
 use crate::poll::Poller;
 use crate::rest::RestClient;
 use aws::Aws;
@@ -71,7 +72,7 @@ impl ProviderClient {
         })
     }
 
-    async fn ask(&self) -> Result<Vec<OriginTargets>> {
+    async fn ask(&self) -> Result<Listing> {
         let refresh = &Refresh::new(&self.client, &self.budget, self.discovery.port);
         match &self.discovery.provider {
             Provider::DigitalOceanDatabases => digitalocean::databases(refresh).await?,
@@ -92,6 +93,7 @@ impl ProviderClient {
             Provider::ScalewayInstances(config) => scaleway::instances(refresh, config).await?,
             Provider::Vultr => vultr::instances(refresh).await?,
         }
-        Ok(vec![OriginTargets { origin: self.discovery.provider.name().to_owned(), targets: refresh.take_targets() }])
+        refresh.finish_origin(self.discovery.provider.name().to_owned(), Ok(()))?;
+        Ok(std::mem::take(&mut *refresh.listing.lock()))
     }
 }

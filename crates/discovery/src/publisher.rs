@@ -72,6 +72,12 @@ impl Publisher {
         true
     }
 
+    /// The origins that have groups, or wait for memory.
+    pub(crate) fn origins(&self) -> Vec<String> {
+        let state = self.state.lock();
+        state.by_origin.keys().chain(&state.refused).cloned().collect()
+    }
+
     pub(crate) fn has_refused(&self) -> bool {
         !self.state.lock().refused.is_empty()
     }

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use crate::Dependencies;
 
-/// Maximum number of pages of a list. Ends a list whose pages form a circle.
+/// Maximum number of pages of a list. Ends a list that never names a last page.
 pub(crate) const PAGES_MAX: usize = 1000;
 /// Maximum length of a response. Protects memory.
 const BODY_BYTES_MAX: usize = 256 << 20;
@@ -81,6 +81,12 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
+    pub(crate) fn is_rate_limit(&self) -> bool {
+        // Amazon reports a rate limit with status 400.
+        matches!(self, Fault::Status { message, .. } if message.contains("ThrottlingException"))
+            || matches!(self, Fault::Paused | Fault::Status { status: StatusCode::TOO_MANY_REQUESTS, .. })
+    }
+
     pub(crate) fn at(self, url: &str) -> RestError {
         Request::get(url).error(self)
     }
@@ -152,12 +158,11 @@ impl RestClient {
         loop {
             let result = tokio::time::timeout(REQUEST_TIMEOUT, self.send_once(request)).await;
             let result = result.unwrap_or_else(|_| Err(request.error(Fault::Timeout)));
-            let Err(RestError::Response { fault: Fault::Status { status, retry_after, message }, .. }) = &result else {
+            let Err(RestError::Response { fault: fault @ Fault::Status { status, retry_after, .. }, .. }) = &result
+            else {
                 return result;
             };
-            // Amazon reports a rate limit with status 400.
-            let is_throttled = *status == StatusCode::TOO_MANY_REQUESTS || message.contains("ThrottlingException");
-            let is_transient = is_throttled || status.is_server_error();
+            let is_transient = fault.is_rate_limit() || status.is_server_error();
             let delay = retry_after.unwrap_or(self.retry_delay_min * (1 << retries));
             if is_transient && delay > RETRY_DELAY_MAX {
                 *self.paused_until.lock() = Some(Instant::now() + delay.min(PAUSE_MAX));

@@ -232,7 +232,7 @@ impl Reflector {
             let advice = "Install it if you want to use such objects.";
             self.problem.set(Problem::info("NarthexDiscoveryFailing", self.selection.to_string(), description, advice));
         } else {
-            self.problem.fail(error);
+            self.problem.fail_refresh(error);
         }
         if error.is_silence() {
             if !self.api.is_away.swap(true, Ordering::Relaxed) {

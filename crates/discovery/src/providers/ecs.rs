@@ -28,23 +28,38 @@ pub(super) async fn tasks(aws: &Aws<'_>, config: &Ecs) -> Result {
     if names.is_empty() {
         names = distinct(&aws.list(&ECS, "ListClusters", json!({"maxResults": 100}), "clusterArns").await?, text);
     }
-    for cluster in &api.describe("DescribeClusters", &json!({"include": ["TAGS"]}), "clusters", &names).await? {
-        let input = json!({"cluster": cluster["clusterArn"], "maxResults": 100});
-        let arns = distinct(&aws.list(&ECS, "ListTasks", input, "taskArns").await?, text);
-        let scope = json!({"cluster": cluster["clusterArn"], "include": ["TAGS"]});
-        let tasks = api.describe("DescribeTasks", &scope, "tasks", &arns).await?;
-        let related = api.related(&scope, &tasks).await?;
-        for task in &tasks {
-            let mut meta = Meta::new("ecs");
-            meta.set("region", &aws.region);
-            meta.copy(cluster, &[("cluster", "/clusterName"), ("cluster_arn", "/clusterArn")]);
-            meta.set_tags("tag_cluster", &cluster["tags"]);
-            related.add_task(&mut meta, task);
-            let host = related.add_network(&mut meta, task);
-            if !host.is_empty() {
-                meta.set("ip_address", host);
-                aws.refresh.add(meta, aws.refresh.address(host))?;
-            }
+    let mut clusters = api.describe("DescribeClusters", &json!({"include": ["TAGS"]}), "clusters", &names).await?;
+    // The response has status 200 even if a cluster is unknown, or was deleted.
+    clusters.retain(|cluster| cluster["status"] != "INACTIVE");
+    for name in &config.clusters {
+        if !clusters.iter().any(|cluster| cluster["clusterName"] == *name || cluster["clusterArn"] == *name) {
+            aws.refresh.listing.lock().report(format!("cluster {name:?} does not exist in region {}", aws.region));
+        }
+    }
+    for cluster in &clusters {
+        let result = add_tasks(&api, cluster).await;
+        aws.refresh.finish_origin(text(&cluster["clusterArn"]).to_owned(), result)?;
+    }
+    Ok(())
+}
+
+async fn add_tasks(api: &Api<'_>, cluster: &Value) -> Result {
+    let aws = api.aws;
+    let input = json!({"cluster": cluster["clusterArn"], "maxResults": 100});
+    let arns = distinct(&aws.list(&ECS, "ListTasks", input, "taskArns").await?, text);
+    let scope = json!({"cluster": cluster["clusterArn"], "include": ["TAGS"]});
+    let tasks = api.describe("DescribeTasks", &scope, "tasks", &arns).await?;
+    let related = api.related(&scope, &tasks).await?;
+    for task in &tasks {
+        let mut meta = Meta::new("ecs");
+        meta.set("region", &aws.region);
+        meta.copy(cluster, &[("cluster", "/clusterName"), ("cluster_arn", "/clusterArn")]);
+        meta.set_tags("tag_cluster", &cluster["tags"]);
+        related.add_task(&mut meta, task);
+        let host = related.add_network(&mut meta, task);
+        if !host.is_empty() {
+            meta.set("ip_address", host);
+            aws.refresh.add(meta, aws.refresh.address(host))?;
         }
     }
     Ok(())

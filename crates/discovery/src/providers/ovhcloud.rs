@@ -24,7 +24,7 @@ const HOSTS: [(&str, &str); 7] = [
 ];
 
 pub(super) async fn vps(refresh: &Refresh<'_>, config: &OvhCloud) -> Result {
-    for (server, addresses) in &servers(refresh, config, "vps").await? {
+    add_servers(refresh, config, "vps", |server| {
         let mut meta = Meta::new("ovhcloud_vps");
         meta.copy(
             server,
@@ -51,13 +51,13 @@ pub(super) async fn vps(refresh: &Refresh<'_>, config: &OvhCloud) -> Result {
             ],
         );
         meta.set("datacenter", format!("[{}]", texts(&server["model"]["datacenter"]).join(" ")));
-        add(refresh, meta, server, addresses)?;
-    }
-    Ok(())
+        meta
+    })
+    .await
 }
 
 pub(super) async fn dedicated_servers(refresh: &Refresh<'_>, config: &OvhCloud) -> Result {
-    for (server, addresses) in &servers(refresh, config, "dedicated/server").await? {
+    add_servers(refresh, config, "dedicated/server", |server| {
         let mut meta = Meta::new("ovhcloud_dedicated_server");
         meta.copy(
             server,
@@ -72,9 +72,9 @@ pub(super) async fn dedicated_servers(refresh: &Refresh<'_>, config: &OvhCloud) 
         );
         meta.copy_integers(server, &[("link_speed", "/linkSpeed"), ("server_id", "/serverId")]);
         meta.set("no_intervention", server["noIntervention"] == true);
-        add(refresh, meta, server, addresses)?;
-    }
-    Ok(())
+        meta
+    })
+    .await
 }
 
 /// The last single address of each family counts. A server without one is no target.
@@ -90,31 +90,35 @@ fn add(refresh: &Refresh<'_>, mut meta: Meta, server: &Value, addresses: &[Value
     refresh.add(meta, address.to_string())
 }
 
-/// Each server with its addresses.
-async fn servers(refresh: &Refresh<'_>, config: &OvhCloud, service: &str) -> Result<Vec<(Value, Vec<Value>)>> {
+/// Each server is an origin.
+async fn add_servers(refresh: &Refresh<'_>, config: &OvhCloud, service: &str, meta_of: fn(&Value) -> Meta) -> Result {
     let base = base_url(&config.endpoint)?;
     let server_time_s = refresh.client.get_json(&format!("{base}/auth/time")).await?;
     let signer = Signer { config, server_time_s, received: Instant::now() };
-    let mut servers = Vec::new();
+    let mut has_left_out = false;
     let list_url = format!("{base}/{service}");
     let names = refresh.array(&signer.get(&list_url)?).await?;
     for name in &names {
         let url = format!("{list_url}/{}", escape(text(name)));
         let details = async {
             let server = refresh.json(&signer.get(&url)?).await?;
-            Ok::<_, RefreshError>((server, refresh.array(&signer.get(&format!("{url}/ips"))?).await?))
+            let addresses = refresh.array(&signer.get(&format!("{url}/ips"))?).await?;
+            add(refresh, meta_of(&server), &server, &addresses)
         };
         match details.await {
             // The key has no right for this server, or the server is deleted or expired.
-            Err(error) if matches!(error.status(), Some(403 | 404 | 460)) => warn!(%error, "a server is left out"),
-            details => servers.push(details?),
+            Err(error) if matches!(error.status(), Some(403 | 404 | 460)) => {
+                warn!(%error, "a server is left out");
+                has_left_out = true;
+            }
+            result => refresh.finish_origin(format!("server {}", text(name)), result)?,
         }
     }
-    if servers.len() < names.len() {
+    if has_left_out {
         // A key that has just expired also gets status 403. Then this request fails, and the old targets stay.
         refresh.client.send(&signer.get(&list_url)?).await?;
     }
-    Ok(servers)
+    Ok(())
 }
 
 fn base_url(endpoint: &str) -> Result<String> {

@@ -9,7 +9,9 @@ use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::fields::{Meta, find, integer, scalar, text};
+use crate::group::OriginTargets;
 use crate::label_names::host_and_port;
+use crate::listing::Listing;
 use crate::query::query;
 use crate::rest::{Fault, PAGES_MAX, Request, RestClient, RestError};
 
@@ -45,7 +47,7 @@ pub(super) enum Paging {
     Token { pointer: &'static str, parameter: &'static str },
     /// A URL, in the form of DigitalOcean or OpenStack.
     Link,
-    /// `page` counts from 1: up to the field `pages`, or to `total_count` items, or until a page brings nothing new.
+    /// `page` counts from 1: up to the field `pages`, or to `total_count` items, or until a page has no new id.
     Numbers,
 }
 
@@ -64,12 +66,20 @@ pub(super) struct Refresh<'a> {
     pub(super) client: &'a RestClient,
     port: i64,
     reservation: Mutex<Reservation>,
+    /// Those of the current origin.
     targets: Mutex<Vec<Labels>>,
+    pub(super) listing: Mutex<Listing>,
 }
 
 impl<'a> Refresh<'a> {
     pub(super) fn new(client: &'a RestClient, budget: &Budget, port: i64) -> Refresh<'a> {
-        Refresh { client, port, reservation: Mutex::new(budget.reservation()), targets: Mutex::default() }
+        Refresh {
+            client,
+            port,
+            reservation: Mutex::new(budget.reservation()),
+            targets: Mutex::default(),
+            listing: Mutex::default(),
+        }
     }
 
     /// `host` with the configured port.
@@ -85,8 +95,19 @@ impl<'a> Refresh<'a> {
         Ok(())
     }
 
-    pub(super) fn take_targets(&self) -> Vec<Labels> {
-        std::mem::take(&mut *self.targets.lock())
+    /// Gives an origin the targets that were added since the last call. If its requests have failed, it keeps its last ones.
+    pub(super) fn finish_origin(&self, origin: String, result: Result) -> Result {
+        let targets = std::mem::take(&mut *self.targets.lock());
+        let result = match result {
+            Err(RefreshError::Request(error)) => Err(error),
+            Err(error) => return Err(error),
+            Ok(()) => Ok(()),
+        };
+        let mut listing = self.listing.lock();
+        if listing.tolerate(&origin, result)?.is_some() {
+            listing.found.push(OriginTargets { origin, targets });
+        }
+        Ok(())
     }
 
     pub(super) async fn json(&self, request: &Request<'_>) -> Result<Value> {
@@ -118,15 +139,19 @@ impl<'a> Refresh<'a> {
         let mut url = list.url_with("", "");
         let mut all = Vec::new();
         let mut followed = HashSet::new();
+        let mut ids = HashSet::new();
         for number in 1..=PAGES_MAX {
             let request = Request { url: &url, headers: headers.clone(), body: None };
             let mut page = self.json(&request).await?;
-            let items = take_items(&mut page, list.key).map_err(|fault| request.error(fault))?;
+            let mut items = take_items(&mut page, list.key).map_err(|fault| request.error(fault))?;
             let is_past_end = match list.paging {
                 Paging::Token { .. } => false,
                 Paging::Link => items.is_empty(),
-                // A server that ignores `page` repeats the first one.
-                Paging::Numbers => items.is_empty() || items == all,
+                // A server that ignores `page` repeats its items, whose other fields may have changed.
+                Paging::Numbers => {
+                    items.retain(|item| ids.insert(item.get("id").unwrap_or(item).to_string()));
+                    items.is_empty()
+                }
             };
             if is_past_end {
                 return Ok(all);

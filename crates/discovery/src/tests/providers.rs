@@ -209,3 +209,35 @@ async fn the_secrets_of_providers_are_not_printed() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_missing_or_failing_cluster_of_ecs_is_reported_and_hides_no_other() {
+    let other = |status| json!({"clusterName": "other", "clusterArn": "arn:cluster/other", "status": status});
+    let missing = r#"cluster "other" does not exist in region eu-west-1"#;
+    for (described, expected) in
+        [(None, missing), (Some(other("INACTIVE")), missing), (Some(other("ACTIVE")), "arn:cluster/other: ")]
+    {
+        let mock = Mock::start("ecs", &[]).await;
+        let mut exchanges = mock.case["exchanges"].as_array().unwrap().iter();
+        let mut exchange = exchanges.find(|one| one["body"]["clusters"].is_array()).unwrap().clone();
+        exchange["contains"] = json!([r#""clusters":["#]);
+        exchange["body"]["clusters"].as_array_mut().unwrap().extend(described);
+        mock.server.prefer(exchange);
+        mock.server.prefer(mock.changed("", json!({"contains": ["arn:cluster/other"], "status": 400})));
+        check_case(&mock.discover(json!({"clusters": ["shop", "other"]})), &mock.case, expected).await;
+        let _discovery = mock.discover(json!({"clusters": ["arn:cluster/shop", "other"]}));
+        mock.until(expected, || mock.problem().contains(expected) && !mock.problem().contains("more)")).await;
+    }
+}
+
+#[tokio::test]
+async fn a_list_that_ignores_the_page_ends_although_its_items_change() {
+    let mock = Mock::start("digitalocean-databases", &[]).await;
+    for (page, status) in [("page=2", "creating"), ("page=3", "online")] {
+        let databases = ["d1", "new"].map(|id| json!({"id": id, "status": status}));
+        mock.server.prefer(mock.changed(page, json!({"body": {"databases": databases}})));
+    }
+    let discovery = mock.discover(json!({}));
+    wait_for(&mut discovery.known(), "the refresh", |known| known.is_complete).await;
+    assert_eq!((mock.requests("databases"), targets(&discovery.known().borrow()).len()), (3, 2));
+}

@@ -191,7 +191,7 @@ async fn a_token_that_expires_between_pages_is_renewed() {
 }
 
 #[tokio::test]
-async fn pages_that_form_a_circle_end_at_the_limit() {
+async fn pages_that_form_a_circle_fail_at_once() {
     let link = "http://127.0.0.1:1/subscriptions/s/resourceGroups/g/providers/Microsoft.Compute/virtualMachines\
                 ?api-version=2024-03-01&$skiptoken=2";
     for (mechanism, part, body) in [
@@ -201,7 +201,7 @@ async fn pages_that_form_a_circle_end_at_the_limit() {
         let mock = Mock::start(mechanism, &[]).await;
         mock.server.prefer(mock.changed(part, json!({"body": body})));
         let _discovery = mock.discover(json!({}));
-        mock.until("the limit", || mock.problem().contains("more than 1000 pages")).await;
+        mock.until("a problem", || mock.problem().contains("already read")).await;
     }
 }
 
@@ -261,4 +261,59 @@ async fn wrong_settings_of_azure_are_named_and_nothing_is_sent() {
         mock.until(expected, || mock.problem().contains(expected)).await;
         assert!(mock.server.heads().is_empty());
     }
+}
+
+#[tokio::test]
+async fn one_failing_resource_is_reported_and_hides_no_other() {
+    let without_address = json!({"body": {"properties": {"primary": true, "ipConfigurations": [{}]}}});
+    for (name, part, fields, expected, count) in [
+        ("ovhcloud-vps", "vps/a", json!({"status": 500}), "server a: ", 1),
+        ("ovhcloud-dedicated", "server/a/ips", json!({"status": 400}), "server a: ", 1),
+        ("azure", "networkInterfaces/a?", json!({"status": 403}), "networkInterfaces/a?", 1),
+        ("azure", "networkInterfaces/a?", without_address, "no private IP address", 1),
+        ("azure", "set/virtualMachines?", json!({"status": 500}), "scale set set: ", 1),
+        ("nomad", "service/gone", json!({"status": 500}), "service shop/gone: ", 2),
+    ] {
+        let mock = Mock::start(name, &[]).await;
+        mock.server.prefer(mock.changed(part, fields.clone()));
+        let discovery = mock.discover(often());
+        wait_for(&mut discovery.known(), name, |known| known.is_complete).await;
+        assert_eq!(targets(&discovery.known().borrow()).len(), count, "{name} {part}");
+        assert!(mock.problem().contains(expected), "{}", mock.problem());
+
+        mock.server.prefer(mock.changed(part, json!({})));
+        mock.until("recovery", || mock.problem().is_empty()).await;
+        let failures = mock.dependencies.metrics.refresh_failures(mock.mechanism, "");
+        let before = failures.get();
+        mock.server.prefer(mock.changed(part, fields));
+        mock.until("more failures", || failures.get() >= before + 8).await;
+        check_case(&discovery, &mock.case, "the last targets stay").await;
+    }
+}
+
+#[tokio::test]
+async fn an_outage_or_a_rate_limit_ends_the_requests_for_single_resources() {
+    for (status, requests) in [(500, 40), (429, 4), (400, 30)] {
+        let mut mock = Mock::start("ovhcloud-vps", &[]).await;
+        mock.dependencies.delays.refresh_retry_min = Duration::from_secs(60);
+        mock.server.prefer(json!({"request": "GET /1.0/vps", "status": 200, "body": vec!["a"; 30]}));
+        mock.server.prefer(mock.changed("vps/a", json!({"status": status})));
+        let _discovery = mock.discover(json!({}));
+        mock.until("a problem", || !mock.problem().is_empty()).await;
+        assert_eq!(mock.requests("vps/a"), requests, "{status}");
+    }
+}
+
+#[tokio::test]
+async fn a_scraper_that_starts_during_an_outage_reports_that_targets_are_not_scraped() {
+    let mock = Mock::start("nomad", &[]).await;
+    let running = mock.discover(often());
+    check_case(&running, &mock.case, "nomad").await;
+    mock.server.prefer(mock.changed("services", json!({"status": 503})));
+    mock.until("a problem", || !mock.problem().is_empty()).await;
+    assert!(!mock.problem().contains("not scraped"), "{}", mock.problem());
+    let restarted = mock.discover(json!({}));
+    wait_for(&mut restarted.known(), "the first refresh", |known| known.is_complete).await;
+    assert!(mock.problem().contains("not scraped"), "{}", mock.problem());
+    assert_eq!(mock.dependencies.shared.problems.current().len(), 2);
 }
