@@ -73,8 +73,13 @@ impl ControlPlaneModel {
         }
         let announce = HomeStep::Announce(vec![(tenant.clone(), groups.iter().copied().map(GroupId).collect())]);
         for step in [announce, HomeStep::Begin(TimestampMs(0)), HomeStep::Settle] {
-            self.decide(&Command::ChangeHomes { seen: self.state.map().homes().version(), step });
+            self.change_homes(step);
         }
+    }
+
+    /// Needs an earlier [`ControlPlaneModel::set_home`], which enables the feature.
+    pub fn change_homes(&mut self, step: HomeStep) {
+        self.decide(&Command::ChangeHomes { seen: self.state.map().homes().version(), step });
     }
 
     pub fn mark_down(&mut self, number: u32) {

@@ -35,7 +35,7 @@ use crate::pull::{PeerStatus, Pulls};
 use crate::record_encoder::RecordEncoder;
 use crate::records::{self, RecordError};
 use crate::recover::{self, Damage, Recovery};
-use crate::series_limits::{OwnedPartitions, SeriesLimiter, Shares};
+use crate::series_limits::{SeriesLimiter, Shares};
 use crate::waiting::WaitTimer;
 
 /// Maximum distance of a timestamp from 1970, in ms. Chunk references store timestamps in 48 bits.
@@ -292,9 +292,8 @@ impl Ingester {
 
     /// From now on, refuses samples that belong to another group by this cluster map.
     pub fn follow_owners(&self, map: Arc<ClusterMap>) {
-        let owned = OwnedPartitions::new(self.group, &map);
+        self.admission.shares.follow(self.group, &map, self.head());
         let mut owners = self.owners.write();
-        self.admission.shares.set_owned(owned);
         *owners = Some(Owners::new(self.group, map, owners.as_ref(), self.now()));
     }
 

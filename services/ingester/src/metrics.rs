@@ -152,7 +152,7 @@ fn encode_tenants(ingester: &Ingester, encoder: &mut DescriptorEncoder<'_>) -> R
     let help = "Series of a tenant in the partitions that the group owns";
     gauge("narthex_ingester_tenant_series", help, &|_, usage| usage.series_in_partitions)?;
     let share = |tenant: &TenantId, _: &TenantUsage| {
-        file.limits(tenant).max_series.map_or(0, |max| shares.of_tenant(tenant, max))
+        file.limits(tenant).max_series.map_or(0, |max| shares.shown_of_tenant(tenant, max))
     };
     gauge("narthex_ingester_tenant_series_limit", "The group's share of a tenant's max_series; 0 is none", &share)?;
     let name = "narthex_ingester_tenant_dropped_metadata";

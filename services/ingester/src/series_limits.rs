@@ -26,7 +26,7 @@ use role_api::{LimitStatus, TenantStatus};
 use crate::Ingester;
 use crate::owners::Owners;
 use culprits::{Culprits, Limit, Refusal};
-pub(crate) use shares::{OwnedPartitions, Shares};
+pub(crate) use shares::Shares;
 pub(crate) use watch::warn_while_replaying;
 
 const METRIC_FACTOR: usize = 4;
@@ -185,7 +185,7 @@ impl Ingester {
         let size = new.iter().fold(Size::default(), |all, series| all + series.size);
         let mut pending = admission.pending.lock();
         let own_pending = pending.by_tenant.get(tenant).copied().unwrap_or_default();
-        let (budgets, held) = self.budgets(tenant, pending.all, own_pending);
+        let (budgets, held) = self.budgets(tenant, &pending).ok_or(PushReply::NotNow(NotNow::Moved))?;
         let everything = SeriesCounts { metric: held + size, job: held + size, is_vital: false };
         if !budgets.iter().all(|budget| budget.admits(size, everything))
             && let Some((limit, refused)) = refused(head, tenant, &budgets, own_pending, new)
@@ -208,30 +208,34 @@ impl Ingester {
         self.admission.has_caught_up.load(Ordering::Relaxed)
     }
 
-    /// The budgets for new series of a tenant, and the size of all its series.
-    fn budgets(&self, tenant: &TenantId, pending: Size, own_pending: Size) -> (Vec<Budget>, Size) {
-        let LimitStatus { series, series_max, bytes, bytes_max, .. } = self.usage();
+    /// The budgets for new series of a tenant, and the size of all its series. `None` if the group has no share of a
+    /// limit, because other groups own all partitions of the tenant.
+    fn budgets(&self, tenant: &TenantId, pending: &Pending) -> Option<(Vec<Budget>, Size)> {
+        let head = self.head();
         let shares = &self.admission.shares;
-        let own = shares.usage_of(self.head(), tenant);
         let is_shared = shares.tenants.are_enabled();
-        let own_size = own.size + own_pending;
-        let own_series = own.series_in_partitions + own_pending.series;
-        let of_tenant = shares.tenants.limits(tenant).max_series.map(|max| (max, shares.of_tenant(tenant, max)));
-        let of_tenant = of_tenant
-            .filter(|(_, share)| *share > 0)
-            .map(|(max, share)| Budget::of_series(Limit::TenantSeries(max), share, own_series, None));
-        let of_series = self.admission.series_max.filter(|_| series_max > 0).map(|max| {
-            Budget::of_series(Limit::Series(max), series_max, series + pending.series, is_shared.then_some(own_series))
-        });
+        let own_pending = pending.by_tenant.get(tenant).copied().unwrap_or_default();
+        let own_size = shares.usage_of(head, tenant).size + own_pending;
+        let mut budgets = Vec::new();
+        if let Some(max) = shares.tenants.limits(tenant).max_series {
+            let share = shares.of_tenant(head, tenant, max, own_pending.series)?;
+            budgets.push(Budget::of_series(Limit::TenantSeries(max), share.max, share.used, None));
+        }
+        if let Some(max) = self.admission.series_max {
+            let share = shares.of_cluster(head, tenant, max, &pending.by_tenant)?;
+            let used_by_tenant = is_shared.then_some(share.used_by_tenant);
+            budgets.push(Budget::of_series(Limit::Series(max), share.max, share.used, used_by_tenant));
+        }
         let measured_max = self.admission.measured_bytes_max.load(Ordering::Relaxed);
-        let of_bytes = self.admission.bytes_max().map(|_| Budget {
+        let of_bytes = self.admission.bytes_max().map(|bytes_max| Budget {
             limit: if measured_max < bytes_max { Limit::MeasuredBytes(measured_max) } else { Limit::Bytes(bytes_max) },
             max: bytes_max.min(measured_max),
-            used: bytes + pending.bytes,
+            used: head.size().bytes + pending.all.bytes,
             used_by_tenant: is_shared.then_some(own_size.bytes),
             unit: |size| size.bytes,
         });
-        (of_tenant.into_iter().chain(of_series).chain(of_bytes).collect(), own_size)
+        budgets.extend(of_bytes);
+        Some((budgets, own_size))
     }
 
     pub(crate) fn usage(&self) -> LimitStatus {
@@ -239,7 +243,7 @@ impl Ingester {
         let head = &self.shared.head;
         LimitStatus {
             series: shares.owned().series(head),
-            series_max: self.admission.series_max.map_or(0, |max| shares.of(max)),
+            series_max: self.admission.series_max.map_or(0, |max| shares.shown_of_cluster(head, max)),
             bytes: head.size().bytes,
             bytes_max: self.admission.bytes_max().unwrap_or(0),
             refused: Vec::new(),

@@ -10,6 +10,7 @@ mod histograms;
 mod log_reader;
 mod owners;
 mod series_limits;
+mod shuffle_sharding;
 mod snapshots;
 mod tenant_limits;
 mod test_group;

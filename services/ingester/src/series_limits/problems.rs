@@ -81,10 +81,9 @@ impl Ingester {
         let file = self.admission.shares.tenants.current();
         let problem = |tenant| {
             let max = file.limits(tenant).max_series?;
-            let used = shares.usage_of(self.head(), tenant).series_in_partitions;
-            let percent = (used * 100)
-                .checked_div(shares.of_tenant(tenant, max))
-                .filter(|percent| *percent >= TENANT_NEAR_PERCENT)?;
+            let share = shares.of_tenant(self.head(), tenant, max, 0)?;
+            let percent =
+                (share.used * 100).checked_div(share.max).filter(|percent| *percent >= TENANT_NEAR_PERCENT)?;
             let name = file.name(tenant);
             let consequence = if percent >= 100 { " Its new series are refused." } else { "" };
             let description = format!("Tenant {name:?} uses {percent} % of its max_series of {max}.{consequence}");

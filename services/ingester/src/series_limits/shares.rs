@@ -1,18 +1,19 @@
 //! The part of each limit that is this group's.
 //!
-//! A group has the share of the partitions that it owns now, and counts only their series. Otherwise a growing cluster
-//! would refuse series below the limit. For a tenant with a home, these are the partitions that the home gives it.
+//! Series are spread evenly over partitions. So a group has the share of the partitions for which it accepts samples, and
+//! counts only their series. While a partition moves, both groups have its share: the old owner accepts the samples
+//! before the move, and the new one those after it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use cluster::{ClusterMap, GroupId, Home};
-use head::{Head, TenantUsage};
-use model::{PartitionId, TenantId};
+use cluster::{ClusterMap, GroupId, Home, Ownership};
+use head::{Head, Size, TenantUsage};
+use model::{Labels, METRIC_NAME, PartitionId, SeriesId, TenantId};
 use parking_lot::Mutex;
 use tenants::Tenants;
 
-/// The partitions whose newest owner is this group.
+/// The partitions of this group.
 pub(crate) struct OwnedPartitions {
     /// For tenants without a home.
     usual: Vec<PartitionId>,
@@ -21,17 +22,16 @@ pub(crate) struct OwnedPartitions {
 }
 
 impl OwnedPartitions {
-    pub(crate) fn new(group: GroupId, map: &ClusterMap) -> OwnedPartitions {
+    fn new(group: GroupId, map: &ClusterMap, includes: impl Fn(&[Ownership]) -> bool) -> OwnedPartitions {
         let owned = |home: Option<&Home>| {
-            let is_own = |partition: &PartitionId| {
-                map.ownership_in(home, *partition).last().is_some_and(|last| last.group == group)
-            };
+            let is_own = |partition: &PartitionId| includes(&map.ownership_in(home, *partition));
             Vec::from_iter((0..map.partition_count()).map(PartitionId).filter(is_own))
         };
-        let homes = map.homes().iter().filter(|(_, home)| !home.newest().is_empty());
+        let usual = owned(None);
+        let homes = map.homes().iter().filter(|(_, home)| !home.newest().is_empty() || owned(Some(home)) != usual);
         let by_home = homes
             .map(|(tenant, home)| (tenant.clone(), map.homes().may_hold(tenant, group).then(|| owned(Some(home)))));
-        OwnedPartitions { usual: owned(None), by_home: by_home.collect() }
+        OwnedPartitions { by_home: by_home.collect(), usual }
     }
 
     /// The tenants with a home of which the group may have samples.
@@ -47,43 +47,150 @@ impl OwnedPartitions {
         })
     }
 
+    /// Estimates the series that all tenants have in `width` partitions. A tenant with one of four groups has all its
+    /// series here, and a tenant with all groups a quarter. Tenants that use only other groups are unknown.
+    fn series_per(&self, width: usize, head: &Head) -> f64 {
+        let mut usual = head.series_in(&self.usual);
+        let mut of_homes = 0.0;
+        for (tenant, owned) in self.of_homes() {
+            usual = usual.saturating_sub(head.usage_of(tenant, &self.usual).series_in_partitions);
+            of_homes += scaled(head.usage_of(tenant, owned).series_in_partitions, owned, width);
+        }
+        of_homes + scaled(usual, &self.usual, width)
+    }
+
     fn of(&self, tenant: &TenantId) -> &[PartitionId] {
         self.by_home.get(tenant).map_or(&self.usual[..], |owned| owned.as_deref().unwrap_or_default())
     }
 }
 
-/// Clones share the owned partitions.
+/// Extrapolates the series of some partitions to `width` partitions.
+fn scaled(series: u64, partitions: &[PartitionId], width: usize) -> f64 {
+    if partitions.is_empty() { 0.0 } else { series as f64 * width as f64 / partitions.len() as f64 }
+}
+
+/// What follows from one cluster map.
+struct Placement {
+    /// Those whose newest owner is this group. The status counts their series, so that groups add up.
+    owned: Arc<OwnedPartitions>,
+    /// Those for which the group accepts samples, at least late ones. Limits count their series.
+    writable: OwnedPartitions,
+    leftovers: BTreeMap<TenantId, Leftovers>,
+}
+
+/// What the head has of a tenant's partitions that have moved away. It counts neither exemplars nor metadata by partition.
+#[derive(Clone, Copy, Default)]
+struct Leftovers {
+    has_series: bool,
+    metadata_families: u64,
+}
+
+/// This group's share of a series limit, and how much of it is used.
+#[derive(Clone, Copy)]
+pub(crate) struct SeriesShare {
+    pub(crate) max: u64,
+    pub(crate) used: u64,
+    pub(crate) used_by_tenant: u64,
+}
+
+/// Clones share the placement.
 #[derive(Clone)]
 pub(crate) struct Shares {
     pub(crate) tenants: Tenants,
     partition_count: u32,
     /// All partitions, until there is a cluster map. Locked only to replace or clone it.
-    owned: Arc<Mutex<Arc<OwnedPartitions>>>,
+    placement: Arc<Mutex<Arc<Placement>>>,
 }
 
 impl Shares {
     pub(crate) fn new(tenants: Tenants, partition_count: u32) -> Shares {
-        let usual = (0..partition_count).map(PartitionId).collect();
-        let all = Arc::new(OwnedPartitions { usual, by_home: BTreeMap::new() });
-        Shares { tenants, partition_count, owned: Arc::new(Mutex::new(all)) }
+        let all =
+            || OwnedPartitions { usual: (0..partition_count).map(PartitionId).collect(), by_home: BTreeMap::new() };
+        let placement = Placement { owned: Arc::new(all()), writable: all(), leftovers: BTreeMap::new() };
+        Shares { tenants, partition_count, placement: Arc::new(Mutex::new(Arc::new(placement))) }
     }
 
-    pub(crate) fn set_owned(&self, partitions: OwnedPartitions) {
-        *self.owned.lock() = partitions.into();
+    pub(crate) fn follow(&self, group: GroupId, map: &ClusterMap, head: &Head) {
+        let is_own = |owner: &Ownership| owner.group == group;
+        let owned = OwnedPartitions::new(group, map, |owners| owners.last().is_some_and(is_own));
+        // Every group accepts samples of a partition whose first owner it does not know yet.
+        let writable = OwnedPartitions::new(group, map, |owners| owners.is_empty() || owners.iter().any(is_own));
+        let before = self.placement();
+        let mut leftovers = BTreeMap::new();
+        for tenant in head.tenants() {
+            let partitions = writable.of(&tenant);
+            let usage = head.usage_of(&tenant, partitions);
+            let metadata_families = if partitions == before.writable.of(&tenant) {
+                before.leftovers.get(&tenant).map_or(0, |left| left.metadata_families)
+            } else {
+                self.families_outside(head, &tenant, partitions)
+            };
+            leftovers.insert(
+                tenant,
+                Leftovers { has_series: usage.size.series > usage.series_in_partitions, metadata_families },
+            );
+        }
+        *self.placement.lock() = Arc::new(Placement { owned: Arc::new(owned), writable, leftovers });
+    }
+
+    /// Writers send metadata to the partition of the series that has only the family's name.
+    fn families_outside(&self, head: &Head, tenant: &TenantId, partitions: &[PartitionId]) -> u64 {
+        let mut scratch = Vec::new();
+        let outside = head.metadata(tenant).into_keys().filter(|name| {
+            let labels = Labels::from_pairs([(METRIC_NAME, name.as_str())]).unwrap_or_default();
+            !partitions.contains(&SeriesId::compute(tenant, &labels, &mut scratch).partition(self.partition_count))
+        });
+        outside.count() as u64
+    }
+
+    fn placement(&self) -> Arc<Placement> {
+        self.placement.lock().clone()
     }
 
     pub(crate) fn owned(&self) -> Arc<OwnedPartitions> {
-        self.owned.lock().clone()
+        self.placement().owned.clone()
     }
 
-    /// The share of a limit for the whole cluster. It is 0 while the group owns nothing.
-    pub(crate) fn of(&self, max: u64) -> u64 {
-        max.saturating_mul(self.owned().usual.len() as u64).div_ceil(self.partition_count.into())
+    fn share(&self, max: u64, partitions: &[PartitionId]) -> u64 {
+        max.saturating_mul(partitions.len() as u64).div_ceil(self.partition_count.into())
     }
 
-    /// The same for a limit of a tenant.
-    pub(crate) fn of_tenant(&self, tenant: &TenantId, max: u64) -> u64 {
-        max.saturating_mul(self.owned().of(tenant).len() as u64).div_ceil(self.partition_count.into())
+    /// The share of a tenant's `max_series`. `None` if the group accepts no samples of the tenant.
+    pub(crate) fn of_tenant(&self, head: &Head, tenant: &TenantId, max: u64, pending: u64) -> Option<SeriesShare> {
+        let placement = self.placement();
+        let partitions = placement.writable.of(tenant);
+        let used = head.usage_of(tenant, partitions).series_in_partitions + pending;
+        (!partitions.is_empty()).then(|| SeriesShare { max: self.share(max, partitions), used, used_by_tenant: used })
+    }
+
+    /// The same for `--storage.max-series`. The series of other tenants are scaled to this tenant's partitions.
+    pub(crate) fn of_cluster(
+        &self,
+        head: &Head,
+        tenant: &TenantId,
+        max: u64,
+        pending: &HashMap<TenantId, Size>,
+    ) -> Option<SeriesShare> {
+        let own = self.of_tenant(head, tenant, max, pending.get(tenant).map_or(0, |size| size.series))?;
+        let writable = &self.placement().writable;
+        let width = writable.of(tenant).len();
+        let pending: f64 = pending.iter().map(|(tenant, size)| scaled(size.series, writable.of(tenant), width)).sum();
+        Some(SeriesShare { used: (writable.series_per(width, head) + pending) as u64, ..own })
+    }
+
+    /// For the status: the owned series at which the present mix of tenants reaches `--storage.max-series`.
+    pub(crate) fn shown_of_cluster(&self, head: &Head, max: u64) -> u64 {
+        let owned = self.owned();
+        let estimate = owned.series_per(self.partition_count as usize, head);
+        if estimate < 1.0 || owned.of_homes().next().is_none() {
+            return self.share(max, &owned.usual);
+        }
+        (max as f64 * owned.series(head) as f64 / estimate).round() as u64
+    }
+
+    /// For the status: the share of a tenant's limit that the owned partitions have.
+    pub(crate) fn shown_of_tenant(&self, tenant: &TenantId, max: u64) -> u64 {
+        self.share(max, self.owned().of(tenant))
     }
 
     /// False if tenants are on, and the file in force lacks this one.
@@ -100,11 +207,19 @@ impl Shares {
     pub(crate) fn limit(&self, head: &Head) {
         let this = self.clone();
         head.limit_tenants(move |tenant| {
-            let share = |max: Option<u64>| usize::try_from(this.of_tenant(tenant, max?).max(1)).ok();
+            let placement = this.placement();
+            let partitions = placement.writable.of(tenant);
+            let left = placement.leftovers.get(tenant).copied().unwrap_or_default();
+            // A former group still applies what its peers have accepted.
+            let share = |max: u64| if partitions.is_empty() { max } else { this.share(max, partitions) };
             let limits = this.tenants.limits(tenant);
-            let exemplars_max = share(limits.max_exemplars);
-            let metadata_families_max = share(limits.max_metadata);
-            head::TenantLimits { exemplars_max, metadata_families_max }
+            let exemplars_max = limits.max_exemplars.map(|max| if left.has_series { max } else { share(max) });
+            let families_max =
+                limits.max_metadata.map(|max| share(max).saturating_add(left.metadata_families).min(max));
+            head::TenantLimits {
+                exemplars_max: exemplars_max.and_then(|max| usize::try_from(max).ok()),
+                metadata_families_max: families_max.and_then(|max| usize::try_from(max).ok()),
+            }
         });
     }
 }

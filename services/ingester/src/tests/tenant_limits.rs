@@ -127,12 +127,15 @@ async fn series_stop_before_their_budget_while_the_memory_stays_high() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_has_the_share_of_its_partitions_and_counts_only_these() {
+async fn the_status_counts_only_partitions_that_do_not_move_away() {
     let ingester = open(&Tenants::new(file(Some(1000))), Memory::default());
     assert_eq!(write(&ingester, "anonymous", "api", 0..800).await.0, 800);
     ingester.follow_owners(super::owners::moved(12));
     let series = ingester.tenant_status(Vec::new())[0].series;
-    assert!((170..230).contains(&series) && ingester.admission.shares.of(1000) == 250, "{series}");
+    assert!(
+        (170..230).contains(&series) && ingester.admission.shares.shown_of_cluster(ingester.head(), 1000) == 250,
+        "{series}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -142,7 +145,9 @@ async fn exemplars_and_metadata_follow_the_share_of_their_tenant() {
     let limits = TenantLimits { max_exemplars: Some(8), max_metadata: Some(12), ..TenantLimits::default() };
     file.tenants.insert(tenant.clone(), Tenant { limits, ..Tenant::default() });
     let ingester = open(&Tenants::new(file), Memory::default());
-    ingester.follow_owners(super::owners::moved(12));
+    let mut plane = writer::testing::ControlPlaneModel::new(4, 1, 16);
+    plane.place();
+    ingester.follow_owners(plane.map());
     let labels = Labels::from_pairs([("__name__", "m")]).unwrap();
     let mut builder = BatchBuilder::new();
     let mut bytes = vec![];
