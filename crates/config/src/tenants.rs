@@ -132,8 +132,8 @@ impl Right {
 /// The labels by which the samples of an HA pair are recognised.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PairLabels {
-    /// Names the pair.
-    pub cluster_label: String,
+    /// Together they name the pair. Sorted, and at least one.
+    pub cluster_labels: Vec<String>,
     /// Names one server of the pair. It is not stored.
     pub replica_label: String,
     /// How far the owner may be behind another replica.

@@ -3,6 +3,7 @@
 //! Times of type `Duration` are those of the leader's monotonic clock.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use cluster::{
@@ -11,6 +12,8 @@ use cluster::{
 use model::{DurationMs, TimestampMs};
 
 use crate::report::{OwnerProgress, PairReport, REPLICAS_MAX, ReplicaReport};
+use crate::shared_waits::SharedWaits;
+use crate::sites::WatchedSites;
 use crate::survey::CLOCK_TOLERANCE;
 
 /// A pair without requests is forgotten after this time.
@@ -33,6 +36,7 @@ pub struct Election {
     pairs: BTreeMap<PairKey, WatchedPair>,
     /// Pairs that wait for their first owner, with the replica that is furthest.
     new_pairs: BTreeMap<PairKey, (TimestampMs, PairName)>,
+    shared_waits: SharedWaits,
 }
 
 #[derive(Debug)]
@@ -45,11 +49,13 @@ struct WatchedPair {
     replicas: BTreeMap<PairName, Replica>,
     pause: Option<Pause>,
     gap: Option<Gap>,
+    sites: WatchedSites,
 }
 
 /// The owner waits with samples that are more than a timeout after its progress, or whose progress is unknown.
 #[derive(Clone, Copy, Debug)]
 struct Gap {
+    /// When the wait began, for this pair or for one with which it shares the deadline.
     noticed: Duration,
     /// The oldest of these samples.
     until: TimestampMs,
@@ -104,7 +110,12 @@ impl Election {
             let watched = self.watch(&report.key, pair, now);
             watched.on_report(pair, from, &report, now);
             if let Some(owner) = watched.replicas.get(&pair.owner) {
-                reply.push(OwnerProgress { key: report.key, owner: pair.owner.clone(), progress: owner.progress });
+                reply.push(OwnerProgress {
+                    key: report.key,
+                    owner: pair.owner.clone(),
+                    progress: owner.progress,
+                    discarded_sites: watched.sites.discarded(now),
+                });
             }
         }
         reply
@@ -127,11 +138,13 @@ impl Election {
             replicas: BTreeMap::new(),
             pause: None,
             gap: None,
+            sites: WatchedSites::default(),
         });
         if watched.pause.as_ref().map(|pause| pause.version) != pair.paused {
             let (reporters, replicas) = Default::default();
             watched.pause = pair.paused.map(|version| Pause { version, began: now, reporters, replicas });
             watched.settled = now;
+            watched.sites = WatchedSites::default();
         }
         watched
     }
@@ -140,6 +153,7 @@ impl Election {
     pub fn next_command(&mut self, map: &ClusterMap, now: Duration) -> Option<Command> {
         let pairs = map.pairs();
         self.pairs.retain(|key, _| pairs.get(key).is_some());
+        self.share_deadlines(pairs, now);
         let mut changes = Vec::new();
         for (key, pair) in pairs.iter() {
             let step = self.watch(key, pair, now).next_step(pair, map, now);
@@ -155,6 +169,18 @@ impl Election {
         }
         (!changes.is_empty()).then_some(Command::ChangePairs(changes))
     }
+
+    fn share_deadlines(&mut self, pairs: &Pairs, now: Duration) {
+        let clock = TimestampMs(i64::try_from(now.as_millis()).unwrap_or(i64::MAX));
+        self.shared_waits.expire(GAP_WAIT, clock);
+        for (key, watched) in &mut self.pairs {
+            let Some(missing) = pairs.get(key).and_then(|pair| watched.awaited_range(pair, now)) else { continue };
+            let waited = self.shared_waits.join(&key.tenant, missing, clock);
+            if let Some(gap) = &mut watched.gap {
+                gap.noticed = gap.noticed.min(now.saturating_sub(waited.to_std()));
+            }
+        }
+    }
 }
 
 impl WatchedPair {
@@ -163,6 +189,7 @@ impl WatchedPair {
             (self.timeout, self.last_request) = (report.timeout, now);
         }
         report.replicas.iter().for_each(|replica| self.record(&pair.owner, replica, now));
+        self.sites.record(&report.sites, now);
         let of_owner = report.replicas.iter().find(|replica| replica.name == pair.owner);
         self.record_gap(pair, of_owner.and_then(|owner| owner.pending_since), now);
         let Some(pause) = self.pause.as_mut().filter(|pause| Some(pause.version) == report.paused) else { return };
@@ -224,6 +251,15 @@ impl WatchedPair {
             // Otherwise the standby would be in sync again before the owner has retried.
             owner.steady_at = owner.steady_at.max(until + self.timeout);
         }
+    }
+
+    /// The gap in the owner's samples because of which the owner or a standby waits.
+    fn awaited_range(&self, pair: &Pair, now: Duration) -> Option<Range<TimestampMs>> {
+        let until = match self.gap.filter(|_| pair.has_standby_in_sync()) {
+            Some(gap) => gap.until,
+            None => self.replicas.get(self.successor(pair, self.timeout, now)?)?.progress,
+        };
+        Some(self.owner_progress(pair)..until)
     }
 
     fn next_step(&self, pair: &Pair, map: &ClusterMap, now: Duration) -> Option<PairStep> {

@@ -11,7 +11,7 @@
 //!
 //! An owner that restarts during an outage has lost its backlog, and continues after a gap. Its new samples would pass the
 //! standby's backlog. So they wait, and count as no progress, while the map names a standby that is *in sync*. The wait
-//! ends with a failover, or when the leader declares the standby out of sync.
+//! ends with a failover, or when the leader declares the standby out of sync. Pairs whose gaps overlap share one deadline.
 //!
 //! This crate reads no clock, and does no I/O.
 
@@ -19,6 +19,8 @@ mod election;
 mod labels;
 mod plan;
 mod report;
+mod shared_waits;
+mod sites;
 mod survey;
 mod tracker;
 
@@ -26,5 +28,6 @@ pub use election::Election;
 pub use labels::Settings;
 pub use plan::{FilteredRequest, Plan};
 pub use report::{OwnerProgress, PairReport, REPLICAS_MAX, ReplicaReport};
+pub use sites::{DISCARDED_SITES_MAX, DiscardedSites, SITES_MAX, SitesReport};
 pub use survey::{Counts, Survey};
 pub use tracker::{Due, Failover, Tracker, Wait};

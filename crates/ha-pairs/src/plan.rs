@@ -22,7 +22,7 @@ pub struct Plan {
 /// Recognises the senders of one request.
 #[derive(Debug)]
 pub(crate) struct Senders {
-    cluster_label: String,
+    cluster_labels: Vec<String>,
     replica_label: String,
     places: HashMap<Vec<u8>, usize>,
 }
@@ -55,7 +55,7 @@ pub(crate) enum Rule {
 impl Senders {
     pub(crate) fn of(survey: &Survey<'_>) -> Arc<Senders> {
         Arc::new(Senders {
-            cluster_label: survey.settings.cluster_label.to_owned(),
+            cluster_labels: survey.settings.cluster_labels.to_vec(),
             replica_label: survey.settings.replica_label.to_owned(),
             places: survey.places.clone(),
         })
@@ -147,7 +147,7 @@ impl<A: Appender> Appender for Filter<'_, A> {
         let Plan { senders, rules, pass } = self.plan;
         let packed = &self.packed;
         let is_first = matches!(pass, Pass::First { .. });
-        let Some(found) = labels::find(packed, &senders.cluster_label, &senders.replica_label) else {
+        let Some(found) = labels::find(packed, &senders.cluster_labels, &senders.replica_label) else {
             self.rule = None;
             return is_first.then(|| self.appender.packed_series(|out| out.extend_from_slice(packed), check, count))?;
         };
@@ -213,16 +213,18 @@ impl<A: Appender> Appender for Filter<'_, A> {
 fn no_room(found: &PairLabelMatch<'_>) -> String {
     format!(
         "too many HA pairs: there is no room for {:?}. All tenants share {}, and a pair is forgotten after an idle hour",
-        String::from_utf8_lossy(found.cluster),
+        found.cluster_name().as_ref().map_or("", PairName::as_str),
         Pairs::PAIRS_MAX
     )
 }
 
 /// Why [`Survey`] has made no sender of these labels.
-fn unusable(Senders { cluster_label, replica_label, .. }: &Senders, found: &PairLabelMatch<'_>) -> String {
-    let is_name = |value| std::str::from_utf8(value).is_ok_and(|value| PairName::new(value).is_some());
-    let labels = [(cluster_label, found.cluster), (replica_label, found.replica)];
-    let Some((label, value)) = labels.into_iter().find(|(_, value)| !is_name(value)) else {
+fn unusable(Senders { cluster_labels, replica_label, .. }: &Senders, found: &PairLabelMatch<'_>) -> String {
+    let has_value = found.cluster_values().any(|(_, value)| !value.is_empty());
+    let present = found.cluster_values().filter(|(_, value)| !has_value || !value.is_empty());
+    let mut values = present.chain([(replica_label, found.replica)]);
+    let Some((label, value)) = values.find(|(_, value)| labels::name_of(value).is_none()) else {
+        let cluster_label = cluster_labels.join(", ");
         return format!(
             "a request may have {SENDERS_MAX} combinations of the labels {cluster_label} and {replica_label}"
         );

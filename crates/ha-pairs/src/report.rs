@@ -3,6 +3,8 @@
 use cluster::{MapVersion, PairKey, PairName};
 use model::{DurationMs, TimestampMs};
 
+use crate::sites::SitesReport;
+
 /// Limit of replicas of one pair that a tracker or the leader remembers. The one that is silent longest makes room.
 pub const REPLICAS_MAX: usize = 8;
 
@@ -15,6 +17,7 @@ pub struct PairReport {
     /// The pause that the distributor obeys. Then `replicas` cover all samples that it has taken.
     pub paused: Option<MapVersion>,
     pub replicas: Vec<ReplicaReport>,
+    pub sites: SitesReport,
 }
 
 /// Timestamps are those of samples that were sent, whether or not they were stored.
@@ -49,4 +52,6 @@ pub struct OwnerProgress {
     pub owner: PairName,
     /// The greatest that any distributor has reported.
     pub progress: TimestampMs,
+    /// Hashes of sites that only a standby sends.
+    pub discarded_sites: Vec<u64>,
 }

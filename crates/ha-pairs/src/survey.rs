@@ -7,6 +7,7 @@ use model::{DurationMs, Labels, Metadata, SampleValue, SeriesId, TimeRange, Time
 use storage::{Appender, RejectReason, SampleSource};
 
 use crate::labels::{self, PairLabelMatch, Settings};
+use crate::sites::SentSites;
 
 /// Limit of replicas in one request. Protects memory; the series of further ones are rejected.
 pub(crate) const SENDERS_MAX: usize = 2 * Pairs::PAIRS_MAX;
@@ -27,6 +28,8 @@ pub struct Survey<'a> {
     /// The sender of the current series, and that of `last_key`.
     current: Option<usize>,
     last_place: usize,
+    /// Whether the current series is an `up` whose site is not recorded yet.
+    is_new_up: bool,
     last_key: Vec<u8>,
     key: Vec<u8>,
     packed: Vec<u8>,
@@ -45,6 +48,9 @@ pub struct Counts {
 pub(crate) struct Sender {
     pub(crate) cluster: PairName,
     pub(crate) replica: PairName,
+    /// See [`PairLabelMatch::former_pairs`].
+    pub(crate) former_pairs: Vec<PairName>,
+    pub(crate) sites: SentSites,
     /// Samples, staleness markers and exemplars.
     pub(crate) all: Times,
     /// Samples that are not ahead of the clock, and those that are. Markers are in neither.
@@ -98,6 +104,7 @@ impl<'a> Survey<'a> {
             counts: Counts::default(),
             current: None,
             last_place: 0,
+            is_new_up: false,
             last_key: Vec::new(),
             key: Vec::new(),
             packed: Vec::new(),
@@ -127,13 +134,14 @@ impl<'a> Survey<'a> {
         if self.senders.len() == SENDERS_MAX {
             return None;
         }
-        let name = |bytes| PairName::new(std::str::from_utf8(bytes).ok()?);
-        let replica = name(found.replica)?;
-        let cluster = labels::pair_of(name(found.cluster)?, &replica);
+        let replica = labels::name_of(found.replica)?;
+        let cluster = labels::pair_of(found.cluster_name()?, &replica);
         let none = Times::NONE;
         self.places.insert(self.key.clone(), self.senders.len());
         self.senders.push(Sender {
             cluster,
+            former_pairs: found.former_pairs(&replica),
+            sites: SentSites::default(),
             replica,
             all: none,
             on_time: none,
@@ -152,6 +160,9 @@ impl<'a> Survey<'a> {
             return;
         }
         sender.all.add(at);
+        if !is_marker && std::mem::take(&mut self.is_new_up) {
+            sender.sites.add(&self.packed, &self.settings);
+        }
         if is_marker {
             sender.markers.add(at);
         } else if at - self.now > CLOCK_TOLERANCE {
@@ -180,7 +191,8 @@ impl Appender for Survey<'_> {
         let mut packed = std::mem::take(&mut self.packed);
         packed.clear();
         write_packed(&mut packed);
-        let found = labels::find(&packed, self.settings.cluster_label, self.settings.replica_label);
+        let found = labels::find(&packed, self.settings.cluster_labels, self.settings.replica_label);
+        self.is_new_up = found.as_ref().is_some_and(|found| found.is_up);
         self.current = found.and_then(|found| self.place_of(&found));
         self.has_others |= self.current.is_none();
         self.packed = packed;

@@ -12,14 +12,18 @@ use model::{DurationMs, TenantId, TimeRange, TimestampMs};
 
 use crate::plan::{Pass, Plan, Rule, Senders};
 use crate::report::{OwnerProgress, PairReport};
+use crate::shared_waits::SharedWaits;
+use crate::sites::{DiscardedSites, SitesReport};
 use crate::survey::{Sender, Survey};
 use held::{Content, HeldRequest, Part};
-use seen::SeenPair;
+use seen::{RETRY_WITHIN, SeenPair};
 
 /// Limit of a tenant's pairs that wait for their first owner. Further ones wait without being reported.
 const NEW_PAIRS_MAX: usize = Pairs::CHANGES_MAX;
 /// A pair that gets no owner is forgotten after this time without requests.
 const NEW_PAIR_KEPT: DurationMs = DurationMs::secs(10);
+/// After a change of `cluster_label`, standbys wait for the former owners once in this time.
+const RENAMING_KEPT: DurationMs = DurationMs::mins(10);
 /// Requests are held for no longer, even if neither replica goes on.
 const HELD_FOR: DurationMs = DurationMs::hours(1);
 /// The memory of a held request beside its bytes, for each of its senders.
@@ -33,6 +37,9 @@ pub struct Tracker<R> {
     seen: HashMap<PairKey, SeenPair>,
     /// By tenant: pairs in `seen` that had no owner when they were last counted.
     new_pairs: HashMap<TenantId, usize>,
+    /// By tenant: when a standby first waited for the owner of its former pair.
+    renamings: HashMap<TenantId, TimestampMs>,
+    shared_waits: SharedWaits,
     /// In the order of arrival.
     held: BTreeMap<u64, HeldRequest<R>>,
     budget: Budget,
@@ -87,6 +94,8 @@ impl<R: Clone> Tracker<R> {
             pairs: Arc::default(),
             seen: HashMap::new(),
             new_pairs: HashMap::new(),
+            renamings: HashMap::new(),
+            shared_waits: SharedWaits::default(),
             held: BTreeMap::new(),
             budget,
             next_id: 0,
@@ -148,6 +157,9 @@ impl<R: Clone> Tracker<R> {
         let mut parts = Vec::new();
         let mut drops = false;
         for (place, ((key, sender), Verdict { mut rule, hold })) in senders().zip(verdicts).enumerate() {
+            if let Some((pair, seen)) = self.pairs.get(key).zip(self.seen.get_mut(key)) {
+                seen.sites.record(&sender.sites, &sender.replica, &pair.owner, now);
+            }
             match (hold, &mut rule) {
                 (Some(content), _) if has_room => {
                     parts.push(Part { place, key: key.clone(), replica: sender.replica.clone(), content });
@@ -177,6 +189,9 @@ impl<R: Clone> Tracker<R> {
 
     /// Returns the progress of the sender's samples. `None` if they have to wait after a gap.
     fn observe(&mut self, key: &PairKey, sender: &Sender, survey: &Survey<'_>) -> Option<TimestampMs> {
+        if self.pairs.get(key).is_none() && self.awaits_former_owner(&key.tenant, sender, survey) {
+            return Some(TimestampMs::MIN);
+        }
         let pair = self.pairs.get(key);
         let timeout = survey.settings.timeout;
         if pair.is_none() && !self.seen.contains_key(key) {
@@ -188,7 +203,28 @@ impl<R: Clone> Tracker<R> {
         }
         let seen = self.seen.entry(key.clone()).or_insert_with(|| SeenPair::new(timeout, survey.now));
         seen.timeout = timeout;
-        seen.observe(sender, pair, survey.now)
+        let Some((pair, oldest)) = pair.zip(sender.oldest_sample()) else {
+            return seen.observe(sender, pair, None, survey.now);
+        };
+        let owner_progress = seen.progress_of(&pair.owner);
+        let shared = self.shared_waits.find(&key.tenant, &(owner_progress..oldest));
+        let progress = seen.observe(sender, Some(pair), shared, survey.now);
+        if progress.is_none_or(|progress| sender.replica != pair.owner && progress > owner_progress + timeout) {
+            let until = progress.unwrap_or(oldest.min(survey.now));
+            self.shared_waits.join(&key.tenant, owner_progress..until, survey.now);
+        }
+        progress
+    }
+
+    /// When `cluster_label` becomes a list, the former owner gets a timeout to claim the new pair. With another owner,
+    /// distributors with the old and the new setting would each drop the replica that the others store.
+    fn awaits_former_owner(&mut self, tenant: &TenantId, sender: &Sender, survey: &Survey<'_>) -> bool {
+        let pair_of = |name: &PairName| self.pairs.get(&PairKey { tenant: tenant.clone(), cluster: name.clone() });
+        if sender.former_pairs.iter().find_map(pair_of).is_none_or(|former| former.owner == sender.replica) {
+            return false;
+        }
+        let began = *self.renamings.entry(tenant.clone()).or_insert(survey.now);
+        (survey.now - began).0.abs() < survey.settings.timeout.0
     }
 
     fn judge(
@@ -258,6 +294,8 @@ impl<R: Clone> Tracker<R> {
     /// to other distributors would look like a gap.
     pub fn reports(&mut self, now: TimestampMs) -> Vec<PairReport> {
         self.forget_pairs(now);
+        self.shared_waits.expire(RETRY_WITHIN, now);
+        self.renamings.retain(|_, began| now - *began < RENAMING_KEPT);
         let mut held: HashMap<&PairKey, HashMap<&PairName, (TimestampMs, TimestampMs)>> = HashMap::new();
         for part in self.held.values().flat_map(|held| &held.parts) {
             let of_pair = held.entry(&part.key).or_default();
@@ -288,6 +326,7 @@ impl<R: Clone> Tracker<R> {
                     timeout: seen.timeout,
                     paused,
                     replicas: replicas.collect(),
+                    sites: seen.sites.take_report(now),
                 });
                 seen.last_report = now;
             } else if pair.is_some_and(Pair::has_standby_in_sync)
@@ -322,12 +361,19 @@ impl<R: Clone> Tracker<R> {
         });
     }
 
-    pub fn on_reply(&mut self, reply: Vec<OwnerProgress>) {
-        for OwnerProgress { key, owner, progress } in reply {
+    /// Returns the pairs that discard sites which this distributor has seen.
+    pub fn on_reply(&mut self, reply: Vec<OwnerProgress>) -> Vec<DiscardedSites> {
+        let mut discarded = Vec::new();
+        for OwnerProgress { key, owner, progress, discarded_sites } in reply {
             if let Some((pair, seen)) = self.pairs.get(&key).zip(self.seen.get_mut(&key)) {
-                seen.on_reply(pair, owner, progress);
+                seen.on_reply(pair, owner.clone(), progress);
+                let sites = seen.sites.names(&discarded_sites);
+                if !sites.is_empty() {
+                    discarded.push(DiscardedSites { key, owner, sites });
+                }
             }
         }
+        discarded
     }
 
     /// Drops the held requests that are not needed any more. To be called about once a second.
@@ -359,7 +405,13 @@ impl<R: Clone> Tracker<R> {
 }
 
 fn empty_report(key: &PairKey, paused: Option<MapVersion>) -> PairReport {
-    PairReport { key: key.clone(), timeout: DurationMs::ZERO, paused, replicas: Vec::new() }
+    PairReport {
+        key: key.clone(),
+        timeout: DurationMs::ZERO,
+        paused,
+        replicas: Vec::new(),
+        sites: SitesReport::default(),
+    }
 }
 
 /// Keeps these ranges. Without any, the sender's series reach the writer only if it has samples to reject.

@@ -35,6 +35,7 @@ const SHARED: &[&str] = &[
     "NarthexNodeNameShared",
     "NarthexNotificationsFailing",
     "NarthexOperatorRoutesOpen",
+    "NarthexPairDiscardsSite",
     "NarthexRemovedTokenInUse",
     "NarthexRetentionSuspended",
     "NarthexRoleFull",

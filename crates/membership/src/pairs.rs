@@ -4,7 +4,7 @@
 
 use cluster::{MapVersion, PairKey, PairName};
 use futures::future::BoxFuture;
-use ha_pairs::{OwnerProgress, PairReport, REPLICAS_MAX, ReplicaReport};
+use ha_pairs::{DISCARDED_SITES_MAX, OwnerProgress, PairReport, REPLICAS_MAX, ReplicaReport, SitesReport};
 use model::{DurationMs, TenantId, TimestampMs};
 use proto::{SMALL_BYTES_MAX, v1};
 use tonic::Status;
@@ -49,7 +49,8 @@ fn calls(reports: &[PairReport]) -> impl Iterator<Item = &[PairReport]> {
     let bytes_max = |report: &PairReport| {
         let replicas = report.replicas.iter().map(|replica| replica.name.as_str().len() + FIELD_BYTES_MAX);
         let key = report.key.tenant.as_str().len() + report.key.cluster.as_str().len();
-        key + FIELD_BYTES_MAX + replicas.sum::<usize>().max(PairName::BYTES_MAX)
+        let sites = (report.sites.of_owner.len() + report.sites.of_standbys.len()).max(DISCARDED_SITES_MAX);
+        key + FIELD_BYTES_MAX + sites * size_of::<u64>() + replicas.sum::<usize>().max(PairName::BYTES_MAX)
     };
     let mut rest = reports;
     std::iter::from_fn(move || {
@@ -81,6 +82,9 @@ fn encode_report(report: &PairReport) -> v1::PairReport {
         timeout_ms: report.timeout.0,
         paused_version: report.paused.map(|version| version.0),
         replicas: report.replicas.iter().map(replica).collect(),
+        site_labels: report.sites.label_names,
+        owner_sites: report.sites.of_owner.clone(),
+        standby_sites: report.sites.of_standbys.clone(),
     }
 }
 
@@ -104,6 +108,11 @@ pub fn decode_pair_reports(messages: Vec<v1::PairReport>) -> Result<Vec<PairRepo
             timeout: DurationMs(message.timeout_ms),
             paused: message.paused_version.map(MapVersion),
             replicas: message.replicas.into_iter().take(REPLICAS_MAX).map(replica).collect::<Option<_>>()?,
+            sites: SitesReport {
+                label_names: message.site_labels,
+                of_owner: message.owner_sites,
+                of_standbys: message.standby_sites,
+            },
         })
     };
     let reports: Option<_> = messages.into_iter().map(report).collect();
@@ -111,11 +120,12 @@ pub fn decode_pair_reports(messages: Vec<v1::PairReport>) -> Result<Vec<PairRepo
 }
 
 pub fn encode_pairs_reply(owners: Vec<OwnerProgress>) -> v1::ReportPairsReply {
-    let encode = |OwnerProgress { key, owner, progress }| v1::PairOwnerProgress {
+    let encode = |OwnerProgress { key, owner, progress, discarded_sites }| v1::PairOwnerProgress {
         tenant: key.tenant.as_str().to_owned(),
         cluster: key.cluster.to_string(),
         owner: owner.to_string(),
         progress_ms: progress.0,
+        discarded_sites,
     };
     v1::ReportPairsReply { owners: owners.into_iter().map(encode).collect() }
 }
@@ -124,7 +134,12 @@ fn decode_reply(reply: v1::ReportPairsReply) -> impl Iterator<Item = OwnerProgre
     reply.owners.into_iter().filter_map(|message| {
         let key = decode_key(&message.tenant, &message.cluster)?;
         let owner = PairName::new(&message.owner)?;
-        Some(OwnerProgress { key, owner, progress: TimestampMs(message.progress_ms) })
+        Some(OwnerProgress {
+            key,
+            owner,
+            progress: TimestampMs(message.progress_ms),
+            discarded_sites: message.discarded_sites,
+        })
     })
 }
 
@@ -153,10 +168,16 @@ mod tests {
             stalled: DurationMs(-5),
             silent: DurationMs(-6),
         };
-        let owner = OwnerProgress { key: key.clone(), owner: name, progress: TimestampMs(-8) };
-        for replicas in [Vec::new(), vec![replica; REPLICAS_MAX]] {
+        let owner = OwnerProgress {
+            key: key.clone(),
+            owner: name,
+            progress: TimestampMs(-8),
+            discarded_sites: vec![1; DISCARDED_SITES_MAX],
+        };
+        for (replicas, sites) in [(Vec::new(), 0), (vec![replica; REPLICAS_MAX], ha_pairs::SITES_MAX)] {
+            let sites = SitesReport { label_names: 1, of_owner: vec![2; sites], of_standbys: vec![3; sites] };
             let report =
-                PairReport { key: key.clone(), timeout: DurationMs(-7), paused: Some(MapVersion(9)), replicas };
+                PairReport { key: key.clone(), timeout: DurationMs(-7), paused: Some(MapVersion(9)), replicas, sites };
             let reports = vec![report; 2000];
             assert_eq!(calls(&reports).map(<[_]>::len).sum::<usize>(), 2000);
             for reports in calls(&reports) {

@@ -4,7 +4,7 @@ mod background;
 mod metrics;
 mod status;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use ha_pairs::{Counts, FilteredRequest, Plan, Settings, Survey, Tracker, Wait};
 use model::{DurationMs, TenantId, TimestampMs};
@@ -33,6 +33,9 @@ pub(crate) struct Pairs {
     /// Asks for a report before it is due.
     has_new_pair: Notify,
     metrics: PairMetrics,
+    health: health::Registry,
+    /// Set by [`Distributor::serve_pairs`].
+    site_labels: OnceLock<Vec<String>>,
 }
 
 #[derive(Clone)]
@@ -47,7 +50,7 @@ pub(crate) struct PairRequest<'a> {
     tenant: &'a TenantId,
     message: Message,
     /// With the compressed body. `None` if the tenant has no pairs.
-    settings: Option<(Settings<'a>, Vec<u8>)>,
+    settings: Option<(&'a PairLabels, Vec<u8>)>,
     plan: Option<Plan>,
 }
 
@@ -89,6 +92,8 @@ impl Pairs {
             followed: watch::Sender::new(()),
             has_new_pair: Notify::new(),
             metrics: PairMetrics::new(&process.metrics),
+            health: process.health.clone(),
+            site_labels: OnceLock::new(),
         }
     }
 }
@@ -96,9 +101,7 @@ impl Pairs {
 impl<'a> PairRequest<'a> {
     pub(crate) fn new(file: &'a TenantsFile, tenant: &'a TenantId, message: Message, body: Vec<u8>) -> PairRequest<'a> {
         let labels = file.tenants.get(tenant).and_then(|tenant| tenant.ha_pairs.as_ref());
-        let settings = labels.map(|PairLabels { cluster_label, replica_label, failover_timeout }| {
-            (Settings { cluster_label, replica_label, timeout: *failover_timeout }, body)
-        });
+        let settings = labels.map(|labels| (labels, body));
         PairRequest { tenant, message, settings, plan: None }
     }
 
@@ -109,8 +112,14 @@ impl<'a> PairRequest<'a> {
         source: &impl SampleSource,
         now: TimestampMs,
     ) -> Result<(), Refusal> {
-        let Some((settings, body)) = self.settings.take() else { return Ok(()) };
+        let Some((labels, body)) = self.settings.take() else { return Ok(()) };
         let pairs = &distributor.pairs;
+        let settings = Settings {
+            cluster_labels: &labels.cluster_labels,
+            replica_label: &labels.replica_label,
+            site_labels: pairs.site_labels.get().map(Vec::as_slice).unwrap_or_default(),
+            timeout: labels.failover_timeout,
+        };
         let accepted = distributor.accepted(now);
         let survey = Survey::of(source, settings, accepted, now).map_err(AppendError::Malformed)?;
         if survey.is_without_pairs() {

@@ -1,6 +1,7 @@
 //! HA pairs: one copy is stored, and the standby takes over without a gap.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -101,6 +102,116 @@ fn two_prometheus_servers_are_stored_once_and_without_a_gap_or_a_resolved_alert_
     ensure!(sum("narthex_distributor_pair_failovers_total")? >= 2.0);
     ensure!(alertmanager.resolved().is_empty() && alertmanager.alerts().len() == 1, "{:?}", alertmanager.alerts());
     cluster.until_logged("distributor-1", &["an HA pair has failed over", "eu"])
+}
+
+/// A server of the Prometheus Operator. All clusters use the same names.
+#[derive(Clone, Copy, PartialEq)]
+struct Pod {
+    cluster: usize,
+    shard: usize,
+    replica: usize,
+}
+
+impl Pod {
+    fn name(self) -> String {
+        format!("prometheus-k8s{}-{}", ["", "-shard-1"][self.shard], self.replica)
+    }
+
+    fn pair(self) -> String {
+        format!("c{},monitoring/k8s{}", self.cluster, ["", "/shard-1"][self.shard])
+    }
+
+    fn config(self, target: &str, receiver: &str) -> String {
+        let Pod { cluster, shard, .. } = self;
+        let labels = format!("cluster: c{cluster}, prometheus: monitoring/k8s, prometheus_replica: {}", self.name());
+        format!(
+            "global: {{scrape_interval: 1s, external_labels: {{{labels}}}}}\n\
+             scrape_configs: [{{job_name: s{shard}, static_configs: [{{targets: ['{target}']}}]}}]\n\
+             remote_write: [{{url: 'http://{receiver}/api/v1/write', queue_config: {{batch_send_deadline: 200ms, max_backoff: 1s}}}}]\n"
+        )
+    }
+
+    /// Sends an `up` for each second, in order and with retries, while `runs` is true.
+    fn imitate(self, mut client: harness::Client, runs: impl Fn() -> bool) {
+        let labels = [
+            ("__name__", "up".to_owned()),
+            ("cluster", format!("c{}", self.cluster)),
+            ("job", format!("s{}", self.shard)),
+            ("prometheus", "monitoring/k8s".to_owned()),
+            ("prometheus_replica", self.name()),
+        ];
+        let labels = Vec::from(labels.map(|(name, value)| (name.to_owned(), value)));
+        let mut at_ms = now_ms();
+        while runs() {
+            let series = write::Series { labels: labels.clone(), samples: vec![(at_ms, 1.0)], ..Default::default() };
+            if at_ms <= now_ms() && write::push(&mut client, &[series]).is_ok() {
+                at_ms += 1000;
+            } else {
+                std::thread::sleep(Duration::from_millis(200));
+            }
+        }
+    }
+}
+
+/// Two clusters run real Prometheus servers. The fleet begins with one cluster label, under which it forms two pairs.
+#[test]
+fn ten_clusters_of_two_shards_get_a_list_of_labels_and_fail_over_one_by_one_without_a_gap() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let set_label = |label: &str| {
+        let keys = format!("cluster_label: {label}, replica_label: prometheus_replica, failover_timeout: 5s");
+        tenants_flag(folder.path(), &format!("defaults: {{ha_pairs: {{enabled: true, {keys}}}}}"))
+    };
+    let setup = Setup::narthex(&folder.path().join("narthex"))?.with_flag("--web.enable-lifecycle");
+    let setup = setup.with_flag(&set_label("prometheus")?);
+    let server = &mut setup.start()?;
+    let target =
+        fake_server::start(|_| Page { status: "200 OK", content_type: "text/plain; version=0.0.4", body: Vec::new() })?;
+    let pods = Vec::from_iter((0..40).map(|n| Pod { cluster: n / 4, shard: n / 2 % 2, replica: n % 2 }));
+    let mut real = Vec::new();
+    for (number, pod) in pods[..8].iter().enumerate() {
+        let Some(prometheus) = Setup::prometheus(&folder.path().join(number.to_string()))? else { return Ok(()) };
+        real.push((*pod, prometheus.with_config(&pod.config(&target, &setup.address())).start()?));
+    }
+    std::thread::scope(|scope| {
+        // A thread runs until its entry is dropped.
+        let mut imitated = Vec::from_iter(pods[8..].iter().map(|pod| (*pod, Arc::new(()))));
+        for (pod, entry) in &imitated {
+            let pod = *pod;
+            let entry = Arc::downgrade(entry);
+            let client = setup.client();
+            scope.spawn(move || pod.imitate(client, || entry.strong_count() > 0));
+        }
+        until_fleet_is_stored(server, now_ms())?;
+        set_label("[cluster, prometheus]")?;
+        server.client.request("POST", "/-/reload", &[], &[])?.success("reload")?;
+        until_fleet_is_stored(server, now_ms() + 6000)?;
+
+        let pairs = api::get(&mut server.client, "/api/v1/status/pairs")?["pairs"].take();
+        let pairs = pairs.as_array().context("no pairs")?;
+        let is_owner =
+            |pod: Pod| pairs.iter().any(|pair| pair["cluster"] == pod.pair() && pair["replica"] == pod.name());
+        ensure!(pods.iter().filter(|pod| is_owner(**pod)).count() == 20, "{pairs:?}");
+        // Each cluster loses the owner of one shard, whose namesakes in five other clusters go on.
+        let fails = |pod: Pod| is_owner(pod) && pod.shard == pod.cluster % 2;
+        imitated.retain(|(pod, _)| !fails(*pod));
+        for (_, prometheus) in real.extract_if(.., |(pod, _)| fails(*pod)) {
+            prometheus.kill()?;
+        }
+        until_fleet_is_stored(server, now_ms() + 6000)
+    })
+}
+
+/// Waits until each shard has one copy of its samples up to a time, and no gap longer than that of a failover.
+fn until_fleet_is_stored(server: &mut Server, until_ms: i64) -> Result<()> {
+    wait::until_ok("all shards are stored", PATIENCE, || {
+        let answer = server.query("up{cluster!=''}[10m]", now_ms())?;
+        ensure!(answer.series().len() == 20, "{answer:?}");
+        for series in answer.series() {
+            let is_even = series.samples.array_windows().all(|[a, b]| (500..=3000).contains(&(b.0 - a.0)));
+            ensure!(is_even && series.samples.last().is_some_and(|last| last.0 > until_ms), "{series:?}");
+        }
+        Ok(())
+    })
 }
 
 /// A request of remote write 2.0 with one sample of the counter `m`, and its start time.

@@ -6,7 +6,7 @@ use model::{DurationMs, METRIC_NAME, TenantId};
 
 use super::blocked_queries::{self, RawBlockedQuery};
 use super::series_retention::{self, RawEntry};
-use super::values::{Count, Text};
+use super::values::{Count, Text, Texts};
 use super::{PairLabels, Right, Tenant, TenantLimits, TenantsFile, Token};
 use crate::error::{Position, TextError};
 use crate::glob::Pattern;
@@ -18,6 +18,8 @@ use crate::yaml::{Document, Encode, Out, Refusal, record};
 use crate::{AlertingConfig, AlertmanagerConfig, NameValidation, RelabelConfig, go};
 
 const START: Position = Position { line: 1, column: 1 };
+/// Distributors look for each of these labels in every series.
+const CLUSTER_LABELS_MAX: usize = 8;
 
 /// Parses the text of the file. File names in it are relative to `dir`.
 pub fn parse_tenants(text: &str, dir: &str) -> Result<TenantsFile, TextError> {
@@ -80,7 +82,7 @@ record! {
 record! {
     struct RawPairs as "ha_pairs" in "ha_pairs" [] {
         enabled: Option<bool> = "enabled" [];
-        cluster_label: Option<Text> = "cluster_label" [];
+        cluster_label: Option<Texts> = "cluster_label" [];
         replica_label: Option<Text> = "replica_label" [];
         failover_timeout: Option<DurationMs> = "failover_timeout" [];
     }
@@ -341,15 +343,30 @@ impl RawSettings {
 
 impl RawPairs {
     fn check(&self, defaults: &RawPairs) -> Result<Option<PairLabels>, TextError> {
-        let label = |own: &Option<Text>, default: &Option<Text>, usual: &str| match own.as_ref().or(default.as_ref()) {
-            Some(Text { text, at }) if text.is_empty() || text == METRIC_NAME => {
-                refuse(&[*at], "a label of ha_pairs cannot be empty or the name of the metric")
+        let label = |Text { text, at }: &Text| {
+            if text.is_empty() || text == METRIC_NAME {
+                return refuse(
+                    &[*at, self.at, defaults.at],
+                    "a label of ha_pairs cannot be empty or the name of the metric",
+                );
             }
-            given => Ok(given.map_or(usual, |name| &name.text).to_owned()),
+            Ok(text.clone())
         };
-        let cluster_label = label(&self.cluster_label, &defaults.cluster_label, "cluster")?;
-        let replica_label = label(&self.replica_label, &defaults.replica_label, "__replica__")?;
-        if cluster_label == replica_label {
+        let mut cluster_labels = match self.cluster_label.as_ref().or(defaults.cluster_label.as_ref()) {
+            Some(Texts(names)) => names.iter().map(label).collect::<Result<Vec<_>, _>>()?,
+            None => vec!["cluster".to_owned()],
+        };
+        cluster_labels.sort_unstable();
+        cluster_labels.dedup();
+        if !(1..=CLUSTER_LABELS_MAX).contains(&cluster_labels.len()) {
+            let at = if self.cluster_label.is_some() { self.at } else { defaults.at };
+            return refuse(&[at], format!("cluster_label must name 1 to {CLUSTER_LABELS_MAX} labels"));
+        }
+        let replica_label = match self.replica_label.as_ref().or(defaults.replica_label.as_ref()) {
+            Some(name) => label(name)?,
+            None => "__replica__".to_owned(),
+        };
+        if cluster_labels.contains(&replica_label) {
             return refuse(&[self.at, defaults.at], "cluster_label and replica_label must differ");
         }
         let failover_timeout = self.failover_timeout.or(defaults.failover_timeout).unwrap_or(DurationMs::secs(30));
@@ -357,7 +374,7 @@ impl RawPairs {
             let at = if self.failover_timeout.is_some() { self.at } else { defaults.at };
             return refuse(&[at], "failover_timeout of ha_pairs must be from 2s to 5m");
         }
-        let labels = PairLabels { cluster_label, replica_label, failover_timeout };
+        let labels = PairLabels { cluster_labels, replica_label, failover_timeout };
         Ok((self.enabled.or(defaults.enabled) == Some(true)).then_some(labels))
     }
 }

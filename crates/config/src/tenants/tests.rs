@@ -28,11 +28,11 @@ fn tenants_inherit_the_defaults_key_by_key() {
         };
         let a = &file.tenants[&id("team-a")];
         assert_eq!(a.limits, own);
-        let cluster_label = "site".into();
+        let cluster_labels = vec!["site".into()];
         let replica_label = "replica".into();
         assert_eq!(
             a.ha_pairs,
-            Some(PairLabels { cluster_label, replica_label, failover_timeout: DurationMs::secs(30) })
+            Some(PairLabels { cluster_labels, replica_label, failover_timeout: DurationMs::secs(30) })
         );
         assert_eq!((&a.tokens[0].sha256[..2], a.tokens[0].sha256[31]), (&[0x2b, 0xb8][..], 0x5b));
         assert_eq!(a.tokens[0].rights, [Right::Read, Right::Admin].into());
@@ -95,6 +95,9 @@ fn mistakes_are_refused_with_their_line() {
         ("defaults:\n  max_series: 5e-1", 2, "is not a limit"),
         ("defaults:\n  retention: 30", 2, "duration"),
         ("defaults:\n  ha_pairs: {replica_label: cluster}", 2, "must differ"),
+        ("defaults:\n  ha_pairs: {cluster_label: [a, __replica__]}", 2, "must differ"),
+        ("defaults:\n  ha_pairs: {cluster_label: []}", 2, "1 to 8 labels"),
+        ("defaults:\n  ha_pairs: {cluster_label: [a, null]}", 2, "cannot be empty"),
         ("defaults:\n  ha_pairs: {replica_label: __name__}", 2, "name of the metric"),
         ("enabled: true\nswitched_off: true", 1, "contradicts"),
         ("switched_off: true\ntenants:\n  a:", 3, "remove a"),
@@ -154,4 +157,10 @@ fn groups_is_a_power_of_two_and_only_for_named_tenants() {
         let error = parse(tenants).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
+}
+
+#[test]
+fn the_order_of_cluster_labels_does_not_matter() {
+    let file = parse_tenants("defaults: {ha_pairs: {enabled: true, cluster_label: [b, a, b]}}", "").unwrap();
+    assert_eq!(file.tenants[&TenantId::anonymous()].ha_pairs.as_ref().unwrap().cluster_labels, ["a", "b"]);
 }

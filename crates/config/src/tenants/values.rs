@@ -18,7 +18,11 @@ pub(crate) struct Text {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Count(pub(crate) u64);
 
-no_paths!(Text, Count);
+/// A list of texts, or one text without brackets.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Texts(pub(crate) Vec<Text>);
+
+no_paths!(Text, Texts, Count);
 
 impl Decode for Text {
     fn type_name() -> String {
@@ -60,6 +64,31 @@ impl Ord for Text {
 impl PartialOrd for Text {
     fn partial_cmp(&self, other: &Text) -> Option<Ordering> {
         Some(self.cmp(other))
+    }
+}
+
+impl Decode for Texts {
+    fn type_name() -> String {
+        "a string or a list of strings".to_owned()
+    }
+    fn scalar(&mut self, d: &mut Decoder<'_>, id: NodeId, scalar: &Scalar) -> Result<bool, Fail> {
+        self.0 = vec![Text::default()];
+        self.0[0].scalar(d, id, scalar)
+    }
+    fn sequence(&mut self, d: &mut Decoder<'_>, id: NodeId, items: &[NodeId]) -> Result<bool, Fail> {
+        self.0.sequence(d, id, items)
+    }
+}
+
+impl Encode for Texts {
+    fn is_zero(&self) -> bool {
+        self.0.is_empty()
+    }
+    fn encode(&self) -> Out {
+        match &self.0[..] {
+            [one] => one.encode(),
+            _ => self.0.encode(),
+        }
     }
 }
 

@@ -5,10 +5,12 @@ use model::{DurationMs, TimestampMs};
 
 use crate::election::GAP_WAIT;
 use crate::report::{REPLICAS_MAX, ReplicaReport};
+use crate::shared_waits::SharedWait;
+use crate::sites::SeenSites;
 use crate::survey::Sender;
 
 /// A sender that had to wait, and has not tried again for this long, has gone elsewhere or is down.
-const RETRY_WITHIN: DurationMs = DurationMs::mins(1);
+pub(super) const RETRY_WITHIN: DurationMs = DurationMs::mins(1);
 /// Each new leader begins the owner's wait after a gap again. It lasts at most as long as this many.
 const GAP_WAITS_MAX: i64 = 4;
 /// A clock is taken to lose at most one second in this many. Samples that fall behind faster are a backlog.
@@ -26,6 +28,7 @@ pub(super) struct SeenPair {
     /// Only a reply of the leader removes it. So without a leader the owner waits once.
     gap: Option<Gap>,
     pub(super) replicas: Vec<SeenReplica>,
+    pub(super) sites: SeenSites,
 }
 
 /// The owner has offered samples that are more than a timeout after its progress.
@@ -85,11 +88,18 @@ impl SeenPair {
             owner_progress: None,
             gap: None,
             replicas: Vec::new(),
+            sites: SeenSites::default(),
         }
     }
 
     /// Records the samples of a request, and returns their progress. `None` if they have to wait after a gap.
-    pub(super) fn observe(&mut self, sender: &Sender, pair: Option<&Pair>, now: TimestampMs) -> Option<TimestampMs> {
+    pub(super) fn observe(
+        &mut self,
+        sender: &Sender,
+        pair: Option<&Pair>,
+        shared: Option<&SharedWait>,
+        now: TimestampMs,
+    ) -> Option<TimestampMs> {
         (self.last_request, self.is_unreported) = (now, true);
         let Some(oldest) = sender.oldest_sample() else { return Some(TimestampMs::MIN) };
         let owner = pair.map(|pair| &pair.owner);
@@ -101,7 +111,8 @@ impl SeenPair {
             self.replicas.push(SeenReplica::new(sender.replica.clone()));
             self.replicas.len() - 1
         });
-        if pair.is_some_and(|pair| pair.owner == sender.replica && self.owner_waits(pair, oldest.min(now), now)) {
+        if pair.is_some_and(|pair| pair.owner == sender.replica && self.owner_waits(pair, oldest.min(now), shared, now))
+        {
             self.replicas[place].last_request = now;
             return None;
         }
@@ -109,8 +120,8 @@ impl SeenPair {
     }
 
     /// Decides whether a request of the owner waits after a gap, and records that gap.
-    fn owner_waits(&mut self, pair: &Pair, oldest: TimestampMs, now: TimestampMs) -> bool {
-        if !self.is_after_gap(pair, oldest) {
+    fn owner_waits(&mut self, pair: &Pair, oldest: TimestampMs, shared: Option<&SharedWait>, now: TimestampMs) -> bool {
+        if !self.is_after_gap(pair, oldest) || shared.is_some_and(|shared| self.skips_wait(pair, shared, now)) {
             return false;
         }
         let gap = self.gap.get_or_insert(Gap { noticed: now, last_reply: now, until: oldest });
@@ -119,6 +130,16 @@ impl SeenPair {
         // The clock may have been set back.
         let is_within = |since: TimestampMs, waits: i64| (now - since).0.abs() < waits * wait_ms;
         pair.paused.is_some() || (is_within(gap.last_reply, 1) && is_within(gap.noticed, GAP_WAITS_MAX))
+    }
+
+    /// Whether a gap shows only after the deadline that it shares. Asking the leader would cost a retry for each pair.
+    fn skips_wait(&self, pair: &Pair, shared: &SharedWait, now: TimestampMs) -> bool {
+        let is_over = (now - shared.began).0 >= self.timeout.0 + GAP_WAIT.0;
+        // A queue that doubles its backoff, and was blocked for a timeout, has retried in the second half of it.
+        let has_blocked = (shared.renewed - shared.began).0 >= self.timeout.0 / 2;
+        let progress = self.progress_of(&pair.owner);
+        let has_backlog = self.replicas.iter().any(|replica| replica.waiting(progress, now).is_some());
+        is_over && has_blocked && !has_backlog && self.gap.is_none() && pair.paused.is_none()
     }
 
     /// Whether the standby may have samples between the owner's progress and `at`. Unknown progress counts as a gap.

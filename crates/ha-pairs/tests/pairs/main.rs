@@ -1,5 +1,6 @@
 //! Trackers and the election together, over the state machine of the cluster.
 
 mod examples;
+mod fleet;
 mod simulation;
 mod support;

@@ -182,7 +182,7 @@ impl World {
                     let reply = self.election.on_reports(self.state.map(), &node(from), reports, self.elapsed());
                     self.post(1000, Message::Reply(from, reply));
                 }
-                Message::Reply(to, reply) => self.trackers[to].on_reply(reply),
+                Message::Reply(to, reply) => drop(self.trackers[to].on_reply(reply)),
             }
         }
     }

@@ -6,8 +6,6 @@ use ha_pairs::{FilteredRequest, Plan, Settings, Survey, Tracker, Wait};
 use model::{DurationMs, Labels, Metadata, PackedLabels, SampleValue, SeriesId, TenantId, TimeRange, TimestampMs};
 use storage::{Appender, RejectReason, SampleSource};
 
-pub(crate) const SETTINGS: Settings<'static> =
-    Settings { cluster_label: "cluster", replica_label: "__replica__", timeout: DurationMs::secs(30) };
 /// The memory of each request.
 pub(crate) const REQUEST_BYTES: usize = 100_000;
 
@@ -114,9 +112,24 @@ impl Appender for Written {
 }
 
 pub(crate) fn admit(tracker: &mut Tracker<Request>, request: &Request, now: i64) -> Result<Plan, Wait> {
+    admit_by(&["cluster"], tracker, request, now)
+}
+
+pub(crate) fn admit_by(
+    cluster_labels: &[&str],
+    tracker: &mut Tracker<Request>,
+    request: &Request,
+    now: i64,
+) -> Result<Plan, Wait> {
+    let settings = Settings {
+        cluster_labels: &Vec::from_iter(cluster_labels.iter().map(|label| (*label).to_owned())),
+        replica_label: "__replica__",
+        site_labels: &["cluster".to_owned()],
+        timeout: DurationMs::secs(30),
+    };
     let now = TimestampMs(now);
     let accepted = TimeRange::new(now - DurationMs::hours(3), now + DurationMs::mins(10));
-    let survey = Survey::of(request, SETTINGS, accepted, now).expect("a valid request");
+    let survey = Survey::of(request, settings, accepted, now).expect("a valid request");
     tracker.admit(&TenantId::anonymous(), &survey, REQUEST_BYTES, || request.clone())
 }
 

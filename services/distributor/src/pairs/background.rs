@@ -7,7 +7,9 @@ use axum::Router;
 use cluster::{ClusterMap, Feature};
 use futures::StreamExt;
 use futures::future::BoxFuture;
-use ha_pairs::{Due, Failover, FilteredRequest, OwnerProgress, PairReport};
+use ha_pairs::{DiscardedSites, Due, Failover, FilteredRequest, OwnerProgress, PairReport};
+use health::Problem;
+use model::DurationMs;
 use process::{clock, task};
 use remote_write::{WriteRequest, v2};
 use storage::AppendError;
@@ -30,6 +32,8 @@ const REPORT_PAUSE: Duration = Duration::from_millis(50);
 const LAST_REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Held requests that are written at once. They take threads from new requests.
 const WRITES_MAX: usize = 8;
+/// How long discarded sites stay a problem. Covers the time that a new leader needs to find them again.
+const DISCARDED_LISTED_FOR: DurationMs = DurationMs::mins(2);
 
 /// Sends reports to the leader of the control plane. The reply is empty if there is none.
 pub type PairsLeader = Box<dyn Fn(Vec<PairReport>) -> BoxFuture<'static, Vec<OwnerProgress>> + Send + Sync>;
@@ -43,7 +47,9 @@ impl Distributor {
         self: &Arc<Distributor>,
         mut map: watch::Receiver<Arc<ClusterMap>>,
         leader: PairsLeader,
+        site_labels: Vec<String>,
     ) -> (Router, BoxFuture<'static, ()>) {
+        self.pairs.site_labels.get_or_init(|| site_labels);
         let router = status::router(map.clone(), self.tenancy.tenants.clone());
         self.follow(&mut map);
         let leader = Arc::new(leader);
@@ -105,7 +111,10 @@ impl Distributor {
         loop {
             let reports = pairs.tracker.lock().reports(clock::now());
             let reply = leader(reports).await;
-            pairs.tracker.lock().on_reply(reply);
+            let discarded = pairs.tracker.lock().on_reply(reply);
+            for sites in discarded {
+                pairs.health.report(self.discarded_problem(sites), clock::now(), DISCARDED_LISTED_FOR);
+            }
             sleep(REPORT_PAUSE).await;
             tokio::select! {
                 // Cancel-safe because all three only wait.
@@ -114,6 +123,20 @@ impl Distributor {
                 _ = followed.changed() => {}
             }
         }
+    }
+
+    fn discarded_problem(&self, DiscardedSites { key, owner, sites }: DiscardedSites) -> Problem {
+        let file = self.tenancy.tenants.current();
+        let of_tenant = if file.enabled { format!(" of tenant {:?}", file.name(&key.tenant)) } else { String::new() };
+        let pair = format!("{:?}{of_tenant}", key.cluster.as_str());
+        let description = format!(
+            "The HA pair {pair} discards all samples of {}: a standby sends them, but the owner {:?} does not.",
+            sites.join(" and "),
+            owner.as_str()
+        );
+        let advice = "If several clusters share this pair, add the label that tells them apart to cluster_label, such as \
+                      [cluster, prometheus]. Otherwise give both replicas the same targets.";
+        Problem::warning("NarthexPairDiscardsSite", pair, description, advice)
     }
 
     /// Apart from writing, so that slow writes do not keep the memory of other requests.

@@ -25,9 +25,9 @@ fn distributor(has_leader: bool) -> (Arc<Distributor>, Router, BoxFuture<'static
 
 /// `newest` gets the newest sample that a report has named.
 fn reporting_to(has_leader: bool, newest: Arc<AtomicI64>) -> (Arc<Distributor>, Router, BoxFuture<'static, ()>) {
-    let cluster_label = "cluster".to_owned();
+    let cluster_labels = vec!["cluster".to_owned()];
     let replica_label = "__replica__".to_owned();
-    let ha_pairs = Some(PairLabels { cluster_label, replica_label, failover_timeout: DurationMs::secs(30) });
+    let ha_pairs = Some(PairLabels { cluster_labels, replica_label, failover_timeout: DurationMs::secs(30) });
     let mut tenant = Tenant { ha_pairs, ..Tenant::default() };
     tenant.limits.max_samples_per_second = Some(1);
     let file = TenantsFile { enabled: true, tenants: [(TenantId::anonymous(), tenant)].into(), ..Default::default() };
@@ -62,7 +62,7 @@ fn reporting_to(has_leader: bool, newest: Arc<AtomicI64>) -> (Arc<Distributor>, 
         }
         futures::future::ready(reply).boxed()
     };
-    let (status, stop) = distributor.serve_pairs(map, Box::new(leader));
+    let (status, stop) = distributor.serve_pairs(map, Box::new(leader), Vec::new());
     (distributor, status, stop)
 }
 

@@ -38,16 +38,19 @@ pub(crate) fn run(flags: &DistributorFlags, values: FlagValues) -> anyhow::Resul
     let setup = Setup::of(Role::Distributor, &flags.node, values, flags.memory.open(limits::Role::Distributor));
     let setup = setup.with_config(&flags.config, flags.config.source(), SupportedParts::default());
     let lookback = querier::ApiOptions::default().lookback;
-    node::run(setup, async |node| add(node, &flags.receiver, None, &flags.features.enable_feature, lookback).await)
+    node::run(setup, async |node| {
+        add(node, &flags.receiver, None, &flags.features.enable_feature, lookback, sites::DEFAULT_LABELS).await
+    })
 }
 
-/// `features` are those of `--enable-feature`, and `lookback` is that of queries.
+/// `features` are those of `--enable-feature`, and `lookback` and `site_labels` are those of queries.
 pub(super) async fn add(
     node: &mut Node,
     flags: &ReceiverFlags,
     api: Option<&crate::flags::ApiFlags>,
     features: &[String],
     lookback: DurationMs,
+    site_labels: &str,
 ) -> anyhow::Result<()> {
     let alone = Tenancy { writes: node.access.writes().clone(), ..Tenancy::alone(node.access.tenants().clone()) };
     let (options, tenancy) = match &node.mode {
@@ -59,7 +62,8 @@ pub(super) async fn add(
     let distributor = Distributor::with_options(node.writer(), limits, options, tenancy, &node.process);
     let reloaded = distributor.clone();
     node.reload(|reloaders| reloaders.with_fn("otlp", move |config| reloaded.apply(config)));
-    let (pairs, finish) = distributor.serve_pairs(node.map.clone(), pairs_leader(&node.mode));
+    let site_labels = site_labels.split(',').map(|name| name.trim().to_owned()).collect();
+    let (pairs, finish) = distributor.serve_pairs(node.map.clone(), pairs_leader(&node.mode), site_labels);
     node.parts.stop.push(finish.map(Ok).boxed());
     let router = match api {
         Some(api) => api.guard_writes(distributor.router(), &node.flags.web)?,

@@ -67,7 +67,15 @@ pub(crate) fn run(flags: &QuerierFlags, values: FlagValues) -> anyhow::Result<()
 /// Adds the querier. Call it after the other roles are added, because it serves their state.
 pub(super) async fn add(node: &mut Node, flags: &QuerierFlags) -> anyhow::Result<()> {
     let features = &flags.query.enable_feature;
-    super::distributor::add(node, &flags.receiver, Some(&flags.api), features, flags.query.lookback_delta).await?;
+    super::distributor::add(
+        node,
+        &flags.receiver,
+        Some(&flags.api),
+        features,
+        flags.query.lookback_delta,
+        &flags.query.site_labels,
+    )
+    .await?;
     let active_config = node.config();
     if flags.foreign.is_given() {
         node.page_cache(&flags.page_cache, true);
