@@ -222,7 +222,7 @@ fn pairs_behind_a_relay_share_one_wait() {
                 fleet.restart();
             }
             let round = |replica, clusters| (0..clusters).map(move |cluster| up(cluster, replica, 300));
-            let took = fleet.relay(round("b", standbys).chain(round("a", 20)).chain(round("b", 20)));
+            let took = fleet.relay(round("b", standbys).chain(round("a", 20)).chain(round("b", 20).skip(standbys)));
             assert!(took <= 42, "{took} s: {has_restarted} {standbys}");
             assert!((0..20).all(|cluster| fleet.times_of(cluster) == [300]), "{:?}", fleet.stored);
         }
