@@ -108,3 +108,14 @@ fn a_redirect_acknowledges_nothing_and_a_missing_query_api_ends_the_run_at_once(
     ensure!(queries.load(Ordering::Relaxed) < 10, "{queries:?}");
     Ok(())
 }
+
+#[test]
+fn a_second_url_with_empty_results_fails_the_run() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let server = Setup::narthex(folder.path())?.start()?;
+    let empty =
+        Server::start(Arc::new(|_: &Request| Some(Reply::text(200, r#"{"status":"success","data":{"result":[]}}"#))))?;
+    let output = canary(&server.setup.address(), &["--url", &empty.address(), "--duration=4s"])?.output()?;
+    ensure!(output.status.code() == Some(3), "{output:?}");
+    Ok(())
+}

@@ -15,6 +15,9 @@ pub fn query_form(query: &str, at_ms: i64) -> String {
     format!("query={query}&time={}.{:03}&nocache=1&partial_response=true", at_ms / 1000, at_ms % 1000)
 }
 
+/// Narthex' warnings about permanent data loss have one of these phrases. The query API has no field for it.
+const LOSS_PHRASES: [&str; 2] = [" were lost", " are lost"];
+
 #[derive(Deserialize)]
 pub struct Answer {
     status: String,
@@ -51,6 +54,12 @@ impl Answer {
     /// `None` if the answer is complete.
     pub fn warning(&self) -> Option<String> {
         self.warnings.first().cloned().or_else(|| self.is_partial.then(|| "the answer is partial".to_owned()))
+    }
+
+    /// Whether missing samples will not return: the response is complete, or warns only of permanent loss.
+    pub(crate) fn is_final(&self) -> bool {
+        let reports_loss = |warning: &String| LOSS_PHRASES.iter().any(|phrase| warning.contains(phrase));
+        !self.is_partial && self.warnings.iter().all(reports_loss)
     }
 
     /// Gives the samples of `(start, end]` to the classifier.

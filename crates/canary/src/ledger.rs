@@ -10,8 +10,10 @@ pub(crate) const STEP_MS: i64 = 1000;
 const SERIES: u64 = 100;
 /// Values repeat in each window. With a prime, samples that are shifted by a minute or an hour have wrong values.
 const WINDOW_MS: i64 = 13 * STEP_MS;
-/// How long a window is kept after its grace. Bounds the memory.
+/// The first conclusive read this long after its grace retires a window.
 const KEPT_MS: i64 = 3_600_000;
+/// A window without such a read is dropped this long after its grace, and stays unverified. Bounds the memory.
+const UNVERIFIED_KEPT_MS: i64 = 24 * KEPT_MS;
 /// Bounds the queries of a round after an outage.
 const UNCHECKED_READS_MAX: usize = 6;
 
@@ -31,6 +33,7 @@ pub(crate) struct Window {
     counts: Counts,
     /// When its last read began.
     read_ms: i64,
+    reads: usize,
 }
 
 pub(crate) struct Write {
@@ -61,8 +64,13 @@ impl Ledger {
 
     pub(crate) fn record_write(&mut self, Write { plan, request }: Write, outcome: Outcome, at_ms: i64) {
         let account = Account { requests: Vec::new(), finished: true };
-        let window =
-            self.windows.entry(plan.base_ms).or_insert(Window { plan, account, counts: Counts::default(), read_ms: 0 });
+        let window = self.windows.entry(plan.base_ms).or_insert(Window {
+            plan,
+            account,
+            counts: Counts::default(),
+            read_ms: 0,
+            reads: 0,
+        });
         let records = &mut window.account.requests;
         for skipped in records.len() as u64..request {
             records.push(Record { outcome: Outcome::GivenUp, attempts: 0, request: skipped, at_ms });
@@ -73,9 +81,11 @@ impl Ledger {
             window.counts.unchecked += SERIES;
         }
         while let Some(oldest) =
-            self.windows.first_entry().filter(|oldest| at_ms - oldest.key() - KEPT_MS > self.grace_ms)
+            self.windows.first_entry().filter(|oldest| at_ms - oldest.key() - UNVERIFIED_KEPT_MS > self.grace_ms)
         {
-            self.retired = self.retired.plus(oldest.remove().counts);
+            let counts = oldest.remove().counts;
+            self.retired =
+                self.retired.plus(Counts { found: 0, unchecked: counts.acknowledged - counts.lost, ..counts });
         }
     }
 
@@ -107,6 +117,7 @@ impl Ledger {
     pub(crate) fn begin_read(&mut self, start_ms: i64, now_ms: i64) -> Option<Window> {
         let window = self.windows.get_mut(&start_ms)?;
         window.read_ms = now_ms;
+        window.reads += 1;
         Some(window.clone())
     }
 
@@ -115,22 +126,21 @@ impl Ledger {
         let plan = &read.plan;
         let Some(Window { counts, .. }) = self.windows.get_mut(&plan.base_ms) else { return };
         let is_acked = |record: &Record| record.outcome == Outcome::Acked;
-        let must_have = |answer: &Answer, record: &Record| {
-            is_acked(record) && read.read_ms - record.at_ms >= self.grace_ms && answer.warning().is_none()
-        };
+        let is_due = |record: &Record| is_acked(record) && read.read_ms - record.at_ms >= self.grace_ms;
 
         let mut classifier = Classifier::new(plan, std::slice::from_ref(&read.account), "promql");
         raw.remove_added_labels();
         raw.add_samples(plan, plan.base_ms, read.end_ms(), &mut classifier);
         let mut summary =
             classifier.finish(&|key, at_ms| match plan.number_at(key, at_ms).and_then(|n| read.account.acked(n)) {
-                Some(record) if must_have(&raw, record) => Scope::Complete,
+                Some(record) if is_due(record) && raw.is_final() => Scope::Complete,
                 _ => Scope::Warned(String::new()),
             });
         summary.examples.remove("warned");
 
         // The samples of a failed write may be in one answer and not in the next.
-        let allowed = read.sum(|record| must_have(sum, record))..=read.sum(|record| record.attempts > 0);
+        let allowed =
+            read.sum(|record| is_due(record) && sum.warning().is_none())..=read.sum(|record| record.attempts > 0);
         let total = sum.total();
         if !summary.is_violated() && !allowed.contains(&total) {
             let [_, query] = read.queries();
@@ -143,17 +153,25 @@ impl Ledger {
         // A sample stays lost if it returns, because a complete answer has lacked it.
         counts.lost = counts.lost.max(summary.lost);
         counts.wrong = counts.wrong.max(summary.altered + summary.duplicated + summary.phantom);
-        if summary.warned == 0 && (summary.is_violated() || total >= read.sum(is_acked)) {
-            counts.unchecked = counts.acknowledged - summary.acked;
-            counts.found = summary.found;
+        counts.found = summary.found.min(counts.acknowledged - counts.lost);
+        // A gap under a warning undoes earlier checks, because the samples may have been lost since.
+        let lacks_sum = summary.warned == 0 && !summary.is_violated() && total < read.sum(is_acked);
+        let checked = if lacks_sum { 0 } else { summary.acked - summary.warned };
+        counts.unchecked = counts.acknowledged - checked;
+        if counts.unchecked == 0 && read.read_ms - plan.base_ms - KEPT_MS > self.grace_ms {
+            self.retired = self.retired.plus(*counts);
+            self.windows.remove(&plan.base_ms);
         }
-        // An inconclusive answer does not undo an earlier check.
-        counts.found = counts.found.max(summary.found).min(counts.acknowledged - counts.lost);
         self.example = self.example.take().or(summary.examples.into_values().next());
     }
 }
 
 impl Window {
+    /// Selects the server. It advances with each read of this window, and from one window to the next.
+    pub(crate) fn turn(&self) -> usize {
+        (self.plan.base_ms / WINDOW_MS) as usize + self.reads
+    }
+
     /// For the raw samples and for their sum, both at [`Window::end_ms`].
     pub(crate) fn queries(&self) -> [String; 2] {
         let raw = self.plan.selector(0, self.end_ms() - self.plan.base_ms);

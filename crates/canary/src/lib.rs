@@ -11,6 +11,7 @@ mod error;
 mod ledger;
 mod metrics;
 mod plan;
+mod rotation;
 mod run;
 mod verdict;
 

@@ -18,6 +18,11 @@ impl Verdict {
         ];
         let gauges = [
             ("narthex_canary_found_samples", "Acknowledged samples that were read back", self.counts.found as f64),
+            (
+                "narthex_canary_unverified_samples",
+                "Acknowledged samples that wait for a conclusive read",
+                self.counts.unchecked as f64,
+            ),
             ("narthex_canary_write_outage_seconds", "How long writes have failed", self.writes.current.as_secs_f64()),
             (
                 "narthex_canary_read_outage_seconds",

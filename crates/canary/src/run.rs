@@ -10,7 +10,8 @@ use process::clock;
 use tokio::sync::Notify;
 
 use crate::error::shown;
-use crate::ledger::{Ledger, STEP_MS};
+use crate::ledger::{Ledger, STEP_MS, Window};
+use crate::rotation::Rotation;
 use crate::{Answer, METRIC, Outages, Outcome, QUERY_HEADERS, RequestError, Verdict, query_form};
 
 const WRITE_HEADERS: [(&str, &str); 3] = [
@@ -46,8 +47,9 @@ pub struct Canary {
     options: Options,
     run: String,
     servers: Mutex<Vec<Server>>,
-    /// The index of the server that answered last.
+    /// The index of the server that acknowledged the last write.
     preferred: AtomicUsize,
+    rotation: Mutex<Rotation>,
     ledger: Mutex<Ledger>,
     writes: Mutex<Outages>,
     answers: Mutex<Outages>,
@@ -63,14 +65,16 @@ impl Canary {
             run,
             servers: Mutex::default(),
             preferred: AtomicUsize::new(0),
+            rotation: Mutex::default(),
             writes: Mutex::default(),
             answers: Mutex::default(),
             began: Instant::now(),
         }
     }
 
-    /// A failed request is repeated at the next server.
+    /// Reads rotate over the servers. A failed request is retried at the next one.
     pub fn set_servers(&self, servers: Vec<Server>) {
+        self.rotation.lock().set_urls(servers.iter().map(|server| server.query_url.clone()).collect());
         *self.servers.lock() = servers;
     }
 
@@ -82,8 +86,13 @@ impl Canary {
     pub fn verdict(&self) -> Verdict {
         let writes = self.writes.lock().clone();
         let answers = self.answers.lock().clone();
+        let skipped = self.rotation.lock().skipped();
+        let describe = |(url, error): &(String, String)| {
+            format!("not reading from {}: {error}", httpclient::without_password(url))
+        };
+        let unreachable = skipped.iter().map(describe).collect();
         let ledger = self.ledger.lock();
-        Verdict { counts: ledger.counts(), example: ledger.example.clone(), writes, answers }
+        Verdict { counts: ledger.counts(), example: ledger.example.clone(), writes, answers, unreachable }
     }
 
     /// Writes at least once, and goes on writing and reading while `work` runs.
@@ -103,6 +112,7 @@ impl Canary {
             // Cancel-safe because no query covers a write that was not recorded.
             result = work => result,
             never = each_second(write) => never,
+            never = each_second(async || self.probe_skipped().await) => never,
             never = after_each_write(&written, read) => never,
         };
         self.writes.lock().end(self.began.elapsed(), self.options.timeout + DurationMs(STEP_MS).to_std());
@@ -128,7 +138,7 @@ impl Canary {
     async fn write(&self) {
         let Some(write) = self.ledger.lock().next_write(clock::now().0) else { return };
         let body = write.plan.request_body(0, write.request);
-        let error = self.post(|server| &server.write_url, &WRITE_HEADERS, &body).await.err();
+        let error = self.push(&body).await.err();
         let outcome = if error.is_none() { Outcome::Acked } else { Outcome::GivenUp };
         self.ledger.lock().record_write(write, outcome, clock::now().0);
         self.writes.lock().record(self.began.elapsed(), error.map(|error| error.to_string()));
@@ -156,23 +166,62 @@ impl Canary {
     async fn read_window(&self, start_ms: i64) -> Result<Option<String>, RequestError> {
         let Some(window) = self.ledger.lock().begin_read(start_ms, clock::now().0) else { return Ok(None) };
         let [raw, sum] = window.queries();
-        let raw = self.query(&raw, window.end_ms()).await?;
-        let sum = self.query(&sum, window.end_ms()).await?;
+        let raw = self.query(&raw, &window).await?;
+        let sum = self.query(&sum, &window).await?;
         let warning = raw.warning().or(sum.warning());
         self.ledger.lock().record_read(&window, raw, &sum);
         Ok(warning.map(|warning| format!("an answer has the warning {}", shown(&warning))))
     }
 
-    async fn query(&self, query: &str, at_ms: i64) -> Result<Answer, RequestError> {
-        Answer::parse(
-            &self.post(|server| &server.query_url, &QUERY_HEADERS, query_form(query, at_ms).as_bytes()).await?,
-        )
+    /// Tries each server once.
+    async fn query(&self, query: &str, window: &Window) -> Result<Answer, RequestError> {
+        let urls = self.rotation.lock().order(window.turn());
+        let mut errors = Vec::new();
+        for url in urls {
+            match self.query_server(&url, query, window.end_ms()).await {
+                Ok(answer) => return Ok(answer),
+                Err(error) => errors.push(error),
+            }
+        }
+        Err(prefer_transient(errors))
     }
 
-    /// Tries each server once. Returns the body of the first response with status 2xx, or an error, if possible a transient one.
+    /// Returns servers to the rotation. It runs beside the reads, so that a server that hangs delays only one of them.
+    async fn probe_skipped(&self) {
+        let skipped = self.rotation.lock().skipped();
+        for (url, _) in skipped {
+            drop(self.query_server(&url, &format!("count({})", self.selector()), clock::now().0).await);
+        }
+    }
+
+    async fn query_server(&self, url: &str, query: &str, at_ms: i64) -> Result<Answer, RequestError> {
+        let body = self.post(url, &QUERY_HEADERS, query_form(query, at_ms).as_bytes()).await;
+        let answer = body.and_then(|body| Answer::parse(&body));
+        self.rotation.lock().record(url, answer.as_ref().err().map(ToString::to_string));
+        answer
+    }
+
+    /// Tries each server once.
+    async fn push(&self, body: &[u8]) -> Result<(), RequestError> {
+        let servers = self.servers.lock().clone();
+        let first = self.preferred.load(Ordering::Relaxed);
+        let mut errors = Vec::new();
+        for (index, server) in servers.iter().enumerate().cycle().skip(first).take(servers.len()) {
+            match self.post(&server.write_url, &WRITE_HEADERS, body).await {
+                Ok(_) => {
+                    self.preferred.store(index, Ordering::Relaxed);
+                    return Ok(());
+                }
+                Err(error) => errors.push(error),
+            }
+        }
+        Err(prefer_transient(errors))
+    }
+
+    /// Returns the body of a response with status 2xx.
     async fn post(
         &self,
-        url: fn(&Server) -> &String,
+        url: &str,
         own: &[(&'static str, &'static str)],
         body: &[u8],
     ) -> Result<Vec<u8>, RequestError> {
@@ -180,23 +229,9 @@ impl Canary {
         for (name, value) in own {
             headers.insert(HeaderName::from_static(name), HeaderValue::from_static(value));
         }
-        let servers = self.servers.lock().clone();
-        let first = self.preferred.load(Ordering::Relaxed);
         let timeout = self.options.timeout;
-        let mut errors = Vec::new();
-        for (index, server) in servers.iter().enumerate().cycle().skip(first).take(servers.len()) {
-            match tokio::time::timeout(timeout, self.exchange(url(server), &headers, body)).await {
-                Ok(Ok(body)) => {
-                    self.preferred.store(index, Ordering::Relaxed);
-                    return Ok(body);
-                }
-                Ok(Err(error)) => errors.push(error),
-                Err(_) => {
-                    errors.push(RequestError::Timeout { url: httpclient::without_password(url(server)), timeout })
-                }
-            }
-        }
-        Err(errors.into_iter().max_by_key(RequestError::is_transient).unwrap_or(RequestError::NoServer))
+        let response = tokio::time::timeout(timeout, self.exchange(url, &headers, body)).await;
+        response.map_err(|_| RequestError::Timeout { url: httpclient::without_password(url), timeout })?
     }
 
     async fn exchange(&self, url: &str, headers: &HeaderMap, body: &[u8]) -> Result<Vec<u8>, RequestError> {
@@ -218,6 +253,10 @@ impl Canary {
             Err(source) => Err(RequestError::Body { url, source }),
         }
     }
+}
+
+fn prefer_transient(errors: Vec<RequestError>) -> RequestError {
+    errors.into_iter().max_by_key(RequestError::is_transient).unwrap_or(RequestError::NoServer)
 }
 
 /// Runs `step` at each whole second, unless it still runs. Never returns.

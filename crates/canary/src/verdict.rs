@@ -11,7 +11,7 @@ pub struct Counts {
     pub lost: u64,
     /// Changed, doubled or never sent. A wrong sum counts as one.
     pub wrong: u64,
-    /// In windows that wait for a conclusive answer.
+    /// Not read yet, or missing from the last response under a warning.
     pub unchecked: u64,
 }
 
@@ -33,6 +33,8 @@ pub struct Verdict {
     pub example: Option<String>,
     pub writes: Outages,
     pub answers: Outages,
+    /// The last error of each server that reads skip. It does not affect the exit code.
+    pub unreachable: Vec<String>,
 }
 
 impl Counts {
@@ -88,8 +90,12 @@ impl Verdict {
 
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Counts { acknowledged, found, lost, wrong, .. } = self;
-        write!(f, "canary: {acknowledged} acknowledged, {found} found, {lost} lost, {wrong} wrong")
+        let Counts { acknowledged, found, lost, wrong, unchecked } = self;
+        write!(f, "canary: {acknowledged} acknowledged, {found} found, {lost} lost, {wrong} wrong")?;
+        if *unchecked > 0 {
+            write!(f, ", {unchecked} unverified")?;
+        }
+        Ok(())
     }
 }
 
@@ -99,6 +105,9 @@ impl fmt::Display for Verdict {
         let answers = self.answers.longest.as_secs_f64();
         writeln!(f, "{}", self.counts)?;
         writeln!(f, "longest time without writes {writes:.1}s, without complete answers {answers:.1}s")?;
+        for error in &self.unreachable {
+            writeln!(f, "{error}")?;
+        }
         f.write_str(&self.conclusion().1)
     }
 }

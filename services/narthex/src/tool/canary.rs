@@ -22,7 +22,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Args, Debug, Clone)]
 pub(super) struct CanaryFlags {
-    /// The server. May be repeated for the nodes of one cluster: a failed request goes to the next.
+    /// The server. May be repeated for the nodes of one cluster: reads rotate over them, and writes fail over.
     #[arg(long = "url", value_name = "URL", default_value = "http://localhost:9090")]
     urls: Vec<String>,
     /// The whole URL for remote write, if it is not /api/v1/write below --url.
@@ -103,8 +103,8 @@ async fn print_progress(canary: &Canary) -> anyhow::Result<()> {
     let mut printed_at = Instant::now();
     let mut printed_problems = 0;
     loop {
-        let Verdict { counts, example, writes, answers } = canary.verdict();
-        let problems = Vec::from_iter([example, writes.error, answers.error].into_iter().flatten());
+        let Verdict { counts, example, writes, answers, unreachable } = canary.verdict();
+        let problems = Vec::from_iter([example, writes.error, answers.error].into_iter().flatten().chain(unreachable));
         if problems.len() != printed_problems || printed_at.elapsed() >= PROGRESS_INTERVAL {
             printed_at = Instant::now();
             printed_problems = problems.len();
