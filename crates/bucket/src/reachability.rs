@@ -44,6 +44,8 @@ struct LastAnswer {
     at: Instant,
     /// Of a later request.
     error: Option<String>,
+    /// When a later request first failed. Silence alone proves nothing, because the process may have been paused.
+    failed_at: Option<Instant>,
 }
 
 async fn probe<F: Future<Output = Result<(), String>>>(
@@ -51,17 +53,25 @@ async fn probe<F: Future<Output = Result<(), String>>>(
     consequence: &'static str,
     health: &Registry,
 ) {
-    let (last, shown) = watch::channel(LastAnswer { at: Instant::now(), error: None });
+    let (last, shown) = watch::channel(LastAnswer { at: Instant::now(), error: None, failed_at: None });
     health.add_source(move || {
         let last = shown.borrow();
         let error = last.error.as_deref().unwrap_or("no answer");
         let description = format!("The bucket cannot be used, so {consequence}: {error}.");
         let advice = "Check the object store, its credentials and the network.";
-        (last.at.elapsed() > SILENCE_MAX).then(|| Problem::warning("NarthexBucketUnreachable", "", description, advice))
+        let keeps_failing = last.failed_at.is_some_and(|at| at.elapsed() >= INTERVAL);
+        (keeps_failing && last.at.elapsed() > SILENCE_MAX)
+            .then(|| Problem::warning("NarthexBucketUnreachable", "", description, advice))
     });
     loop {
-        match timeout(TIMEOUT, ask()).await {
-            Ok(Ok(())) => last.send_modify(|last| *last = LastAnswer { at: Instant::now(), error: None }),
+        let result = timeout(TIMEOUT, ask()).await;
+        if !matches!(result, Ok(Ok(()))) {
+            last.send_modify(|last| last.failed_at = last.failed_at.or(Some(Instant::now())));
+        }
+        match result {
+            Ok(Ok(())) => {
+                last.send_modify(|last| *last = LastAnswer { at: Instant::now(), error: None, failed_at: None })
+            }
             Ok(Err(error)) => last.send_modify(|last| last.error = Some(error)),
             Err(_) => continue,
         }
@@ -92,5 +102,14 @@ mod tests {
             () = probe(ask, "nothing is read", &health) => unreachable!("it does not end"),
             () = check => {}
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_paused_process_does_not_blame_the_bucket() {
+        let health = Registry::default();
+        let mut probing = std::pin::pin!(probe(|| async { Ok(()) }, "nothing is read", &health));
+        assert!(timeout(Duration::from_secs(1), &mut probing).await.is_err());
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!(health.own(TimestampMs(0)), []);
     }
 }

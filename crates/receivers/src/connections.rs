@@ -14,6 +14,9 @@ const RECENT: DurationMs = DurationMs::mins(2);
 /// The reasons of refusals with 503.
 const RETRIED: [&str; 6] = [THROTTLED, "memory", "requests", "incomplete", "ha_pair_waiting", "unavailable"];
 
+/// The reason recorded for a request whose sender disconnected before the response.
+pub const TIMED_OUT: &str = "timeout";
+
 /// The connections of one tenant.
 #[derive(Default)]
 pub struct Connections {
@@ -42,6 +45,8 @@ pub struct Connection {
 pub enum ConnectionState {
     /// Samples are lost.
     Refused,
+    /// The sender gave up before the response. Its samples may or may not be stored.
+    Unknown,
     /// The sender has to retry.
     Delayed,
     Writing,
@@ -89,6 +94,7 @@ impl Connection {
     pub fn state(&self) -> ConnectionState {
         match self.last_refusal.as_ref().filter(|refusal| refusal.age_ms < RECENT.0) {
             Some(refusal) if RETRIED.contains(&refusal.reason.as_str()) => ConnectionState::Delayed,
+            Some(refusal) if refusal.reason == TIMED_OUT => ConnectionState::Unknown,
             Some(_) => ConnectionState::Refused,
             None if self.idle < RECENT => ConnectionState::Writing,
             None => ConnectionState::Idle,
@@ -100,6 +106,7 @@ impl ConnectionState {
     pub fn as_str(self) -> &'static str {
         match self {
             ConnectionState::Refused => "refused",
+            ConnectionState::Unknown => "unknown",
             ConnectionState::Delayed => "delayed",
             ConnectionState::Writing => "writing",
             ConnectionState::Idle => "idle",
@@ -134,5 +141,13 @@ mod tests {
         assert_eq!(Vec::from_iter(found), [("z", 3.0, 4, 2), ("y", 20.0, 2, 1), ("x", 10.0, 2, 1)]);
         assert_eq!(sorted[0].idle, DurationMs(7));
         assert_eq!(all.warnings, ["the connections of b are missing: it runs an older version"]);
+    }
+
+    #[test]
+    fn a_sender_that_timed_out_lately_is_unknown() {
+        for (age_ms, expected) in [(119_000, "unknown"), (120_000, "writing")] {
+            let last_refusal = Some(LastRefusal { reason: TIMED_OUT.to_owned(), age_ms, ..LastRefusal::default() });
+            assert_eq!(Connection { last_refusal, ..Connection::default() }.state().as_str(), expected);
+        }
     }
 }

@@ -11,7 +11,7 @@ mod service;
 mod table;
 mod window;
 
-pub use connections::{Connection, ConnectionState, Connections};
+pub use connections::{Connection, ConnectionState, Connections, TIMED_OUT};
 pub use fetch::{NoAnswer, Peers, Receivers};
 pub use service::ReceiverService;
 pub use table::{Report, THROTTLED, TenantWrites, WriteTable};

@@ -27,6 +27,8 @@ pub(crate) fn route(method: &Method, path: &str) -> Option<Route> {
         "/version" => Need::Nothing,
         "/federate" => Need::Right(Read),
         "/otlp/v1/metrics" => Need::Right(Write),
+        // Cortex' write path. Its 404 names the right URL.
+        "/api/prom/push" => Need::Right(Write),
         _ if rules.is_some_and(|rest| rest.is_empty() || rest.starts_with('/')) => {
             Need::Right(if matches!(*method, Method::GET | Method::HEAD) { Read } else { Rules })
         }
@@ -47,6 +49,8 @@ fn below_api(path: &str) -> Option<Route> {
             return Some(Route::Needs(Need::Nothing));
         }
         "write" | "otlp/v1/metrics" | "import/prometheus" => Write,
+        // Thanos' write path. Its 404 names the right URL.
+        "receive" => Write,
         "query" | "query_range" | "query_exemplars" | "explain" | "format_query" | "parse_query" => Read,
         "series" | "labels" | "metadata" | "read" | "status/tsdb" | "status/tsdb/blocks" | "status/usage" => Read,
         "search/metric_names" | "search/label_names" | "search/label_values" => Read,

@@ -219,6 +219,8 @@ async fn a_header_alone_counts_only_if_it_is_trusted() {
         (QUERY, &[(ORG, "anonymous")], 403, "not in the tenants file"),
         (QUERY, &[], 401, "names no tenant"),
         ("POST /api/v1/write", &[(ORG, "a|b")], 400, "several tenants"),
+        ("POST /api/prom/push", &[(ORG, "a")], 200, "tenant a "),
+        ("POST /api/v1/receive", &[(ORG, "a")], 200, "tenant a "),
         ("GET /metrics", &[(ORG, "a")], 403, "for operators"),
         ("GET /api/v1/status/limits", &[], 200, "operator"),
     ];

@@ -40,6 +40,7 @@ struct Site {
     lag_seconds: f64,
     targets: u64,
     hint: Option<String>,
+    unconfirmed_seconds: Option<f64>,
 }
 
 #[derive(Deserialize)]
@@ -76,8 +77,14 @@ pub fn run(server: &transfer::Connection) -> Result<(String, Vec<String>), Sende
 
 fn write_senders(out: &mut String, senders: &Senders) -> fmt::Result {
     writeln!(out, "{:8} {:>9} {:>10}  SITE", "STATE", "BEHIND", "TARGETS")?;
-    for Site { selector, state, lag_seconds, targets, hint } in &senders.sites {
-        writeln!(out, "{state:8} {:>9} {targets:>10}  {}", duration(*lag_seconds), printable(selector))?;
+    for Site { selector, state, lag_seconds, targets, hint, unconfirmed_seconds } in &senders.sites {
+        let selector = printable(selector);
+        if let Some(age) = unconfirmed_seconds {
+            writeln!(out, "{:8} {:>9} {targets:>10}  {selector}", "unknown", "-")?;
+            writeln!(out, "  {state} at the last successful read, {} ago", duration(*age))?;
+        } else {
+            writeln!(out, "{state:8} {:>9} {targets:>10}  {selector}", duration(*lag_seconds))?;
+        }
         if let Some(hint) = hint {
             writeln!(out, "  {}", printable(hint))?;
         }
@@ -97,5 +104,31 @@ fn write_senders(out: &mut String, senders: &Senders) -> fmt::Result {
 }
 
 fn duration(seconds: f64) -> String {
-    DurationMs::secs((seconds as u32).into()).to_string()
+    let sign = if seconds <= -1.0 { "-" } else { "" };
+    format!("{sign}{}", DurationMs::secs((seconds.abs() as u32).into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_site_may_be_ahead_or_unconfirmed() {
+        let site = |unconfirmed_seconds| Site {
+            selector: "up".to_owned(),
+            state: "current".to_owned(),
+            lag_seconds: -120.0,
+            targets: 1,
+            hint: None,
+            unconfirmed_seconds,
+        };
+        let mut text = String::new();
+        write_senders(&mut text, &Senders { sites: vec![site(None), site(Some(40.0))], connections: Vec::new() })
+            .unwrap();
+        let words = Vec::from_iter(text.split_whitespace()).join(" ");
+        assert!(
+            words.contains("current -2m 1 up unknown - 1 up current at the last successful read, 40s ago"),
+            "{text}"
+        );
+    }
 }

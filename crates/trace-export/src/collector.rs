@@ -1,16 +1,27 @@
 //! Requests to a collector, by gRPC or HTTP. A failed request is not repeated.
 
-use std::io::Write;
+use std::io::{Read, Write};
 
 use config::TracingConfig;
 use flate2::Compression;
+use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use httpclient::{Client, EnvironmentProxy, HeaderMap, HeaderName, HeaderValue, Method};
+use protowire::{Content, Fields};
 
 use crate::Cause;
 
 const GRPC_PATH: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
 const USER_AGENT: &str = concat!("Narthex/", env!("CARGO_PKG_VERSION"));
+/// A longer response is cut off. It only has a count and an error message.
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
+
+/// The spans of a request that the collector has not accepted.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Rejected {
+    pub(crate) spans: u64,
+    pub(crate) reason: String,
+}
 
 pub(crate) struct Collector {
     config: TracingConfig,
@@ -46,13 +57,13 @@ impl Collector {
         Ok(Collector { config: config.clone(), client, url: format!("{scheme}://{}{path}", config.endpoint), headers })
     }
 
-    pub(crate) async fn send(&self, message: Vec<u8>) -> Result<(), Cause> {
+    pub(crate) async fn send(&self, message: Vec<u8>) -> Result<Rejected, Cause> {
         let TracingConfig { endpoint, timeout, .. } = &self.config;
         let sent = tokio::time::timeout(timeout.to_std(), self.post(message)).await;
         sent.map_err(|_| format!("{endpoint} does not answer within {timeout}"))?
     }
 
-    async fn post(&self, mut body: Vec<u8>) -> Result<(), Cause> {
+    async fn post(&self, mut body: Vec<u8>) -> Result<Rejected, Cause> {
         let TracingConfig { endpoint, is_grpc, is_gzipped, .. } = &self.config;
         if *is_gzipped {
             let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
@@ -67,12 +78,44 @@ impl Collector {
             return Err(format!("{endpoint} answers {}", response.status()).into());
         }
         // The status of gRPC follows the body.
-        while response.chunk().await?.is_some() {}
+        let mut message = Vec::new();
+        while let Some(chunk) = response.chunk().await? {
+            message.extend(chunk.iter().take(RESPONSE_BYTES_MAX - message.len()));
+        }
+        if *is_grpc {
+            message = grpc_message(&message).unwrap_or_default();
+        }
         match response.header(&HeaderName::from_static("grpc-status")) {
             code if *is_grpc && code != "0" => Err(format!("{endpoint} answers with the gRPC status {code:?}").into()),
-            _ => Ok(()),
+            _ => Ok(partial_success(&message).unwrap_or_default()),
         }
     }
+}
+
+/// A gRPC server may compress its response if the request was compressed.
+fn grpc_message(frame: &[u8]) -> Option<Vec<u8>> {
+    let (header, payload) = frame.split_at_checked(5)?;
+    if header[0] == 0 {
+        return Some(payload.to_vec());
+    }
+    let mut message = Vec::new();
+    GzDecoder::new(payload).take(RESPONSE_BYTES_MAX as u64).read_to_end(&mut message).ok()?;
+    Some(message)
+}
+
+/// Decodes the only field of an `ExportTraceServiceResponse`.
+fn partial_success(response: &[u8]) -> Option<Rejected> {
+    let (1, Content::Bytes(message)) = Fields::new(response).next().ok()?? else { return None };
+    let mut fields = Fields::new(message);
+    let mut rejected = Rejected::default();
+    while let Some(field) = fields.next().ok()? {
+        match field {
+            (1, Content::Varint(spans)) => rejected.spans = spans,
+            (2, Content::Bytes(text)) => rejected.reason = String::from_utf8_lossy(text).into_owned(),
+            _ => {}
+        }
+    }
+    Some(rejected)
 }
 
 #[cfg(test)]
@@ -110,5 +153,21 @@ pub(crate) mod tests {
     fn a_url_is_no_endpoint() {
         let error = Collector::new(&config("endpoint: 'http://127.0.0.1:1'")).err().unwrap();
         assert_eq!(error.to_string(), "tracing: endpoint must be HOST:PORT");
+    }
+
+    #[tokio::test]
+    async fn a_partial_success_counts_the_rejected_spans() {
+        const FRAME: &[u8] = b"\0\0\0\0\x09\x0a\x07\x08\x02\x12\x03old";
+        let router = axum::Router::new()
+            .route(GRPC_PATH, post(|_: Bytes| async { ([("grpc-status", "0")], FRAME) }))
+            .route("/v1/traces", post(|_: Bytes| async { &FRAME[5..] }));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        process::task::spawn_short(axum::serve(listener, router).into_future());
+        for protocol in ["grpc", "http"] {
+            let collector =
+                Collector::new(&config(&format!("endpoint: '{address}', client_type: {protocol}"))).unwrap();
+            assert_eq!(collector.send(b"ab".to_vec()).await.unwrap(), Rejected { spans: 2, reason: "old".to_owned() });
+        }
     }
 }

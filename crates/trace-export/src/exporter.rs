@@ -10,7 +10,7 @@ use parking_lot::RwLock;
 use process::{Process, task};
 use tokio::sync::{mpsc, watch};
 
-use crate::collector::Collector;
+use crate::collector::{Collector, Rejected};
 use crate::metrics::Metrics;
 use crate::{Cause, Resource, encode};
 
@@ -45,8 +45,16 @@ impl Exporter {
         task::spawn("export of traces", async move {
             while let Some(spans) = next_batch(&mut queued).await {
                 let Some(collector) = configured.borrow().clone() else { continue };
-                if let Err(error) = collector.send(encode::request(&resource, &spans)).await {
-                    metrics.dropped.inc_by(spans.len() as u64);
+                let count = spans.len() as u64;
+                let (dropped, error) = match collector.send(encode::request(&resource, &spans)).await {
+                    Ok(Rejected { spans, reason }) => {
+                        (spans.min(count), format!("the collector rejects spans: {reason:?}"))
+                    }
+                    Err(error) => (count, error.to_string()),
+                };
+                metrics.sent.inc_by(count - dropped);
+                metrics.dropped.inc_by(dropped);
+                if dropped > 0 {
                     let description = format!("Sending traces fails, and their spans are dropped: {error}.");
                     let advice = "Check the collector, and the block tracing of the configuration.";
                     health.report(
@@ -55,7 +63,6 @@ impl Exporter {
                         PROBLEM_LASTS,
                     );
                 } else {
-                    metrics.sent.inc_by(spans.len() as u64);
                     health.resolve(PROBLEM, "");
                 }
             }

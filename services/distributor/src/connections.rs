@@ -3,7 +3,7 @@
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
-use receivers::WriteTable;
+use receivers::{TIMED_OUT, WriteTable};
 use server::Client;
 use tenant_access::Caller;
 
@@ -23,9 +23,35 @@ pub(crate) fn refused(mut response: Response, reason: &'static str, message: Str
 pub(crate) async fn record_refusals(State(writes): State<WriteTable>, request: Request, next: Next) -> Response {
     let caller = Caller::of(request.extensions());
     let client = Client::of(request.headers(), request.extensions());
+    let mut pending = PendingRequest { writes, caller, client, outcome: Outcome::Cancelled };
     let response = next.run(request).await;
-    if let (Some(Refused { reason, message }), Ok(tenant)) = (response.extensions().get(), caller.tenant()) {
-        writes.record_refused(tenant, &client, reason, message);
-    }
+    pending.outcome = response.extensions().get::<Refused>().cloned().map_or(Outcome::Served, Outcome::Refused);
     response
+}
+
+enum Outcome {
+    Cancelled,
+    Refused(Refused),
+    Served,
+}
+
+/// Records its outcome when dropped, because the server drops the handler of a client that disconnects.
+struct PendingRequest {
+    writes: WriteTable,
+    caller: Caller,
+    client: Client,
+    outcome: Outcome,
+}
+
+impl Drop for PendingRequest {
+    fn drop(&mut self) {
+        let (reason, message) = match &self.outcome {
+            Outcome::Cancelled => (TIMED_OUT, "the sender disconnected before its write was acknowledged"),
+            Outcome::Refused(Refused { reason, message }) => (*reason, message.as_str()),
+            Outcome::Served => return,
+        };
+        if let Ok(tenant) = self.caller.tenant() {
+            self.writes.record_refused(tenant, &self.client, reason, message);
+        }
+    }
 }

@@ -27,6 +27,11 @@ pub(crate) fn check(headers: &HeaderMap) -> Result<Message, String> {
     }
 }
 
+/// VictoriaMetrics' senders try their own protocol first. After a 415 they resend the samples, so none is lost.
+pub(crate) fn is_negotiation(headers: &HeaderMap) -> bool {
+    headers.contains_key("x-victoriametrics-remote-write-version")
+}
+
 /// The protobuf message that a content type names; 1.0 if it names none. As in Prometheus, `application/json` is
 /// accepted here and fails at decompression.
 fn message(content_type: &str) -> Result<Message, String> {

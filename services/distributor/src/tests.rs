@@ -88,6 +88,35 @@ async fn post(distributor: &Arc<Distributor>, body: impl Into<Body>) -> (u16, Op
 
 const HOUR: i64 = 3_600_000;
 
+fn refusal_reasons(distributor: &Distributor) -> Vec<String> {
+    let connections = distributor.tenancy.writes.connections(&model::TenantId::anonymous());
+    connections.into_iter().flat_map(|connection| connection.refusals.into_keys()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sender_that_disconnects_before_the_response_is_recorded() {
+    let arrived = Arc::new(Semaphore::new(0));
+    let may = Arc::new(Semaphore::new(0));
+    let distributor = slow_distributor(ACCEPTED, arrived.clone(), may.clone(), &small_process());
+    tokio::select! {
+        response = post(&distributor, request(&[0])) => panic!("{response:?}"),
+        _ = arrived.acquire() => {}
+    }
+    may.add_permits(1);
+    assert_eq!(refusal_reasons(&distributor), ["timeout"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn zstd_is_a_refusal_unless_the_sender_falls_back_to_snappy() {
+    for (protocol, refusals) in [("victoriametrics", 0), ("prometheus", 1)] {
+        let distributor = distributor(ACCEPTED);
+        let request = Request::post("/api/v1/write").header(header::CONTENT_ENCODING, "zstd");
+        let request = request.header(format!("x-{protocol}-remote-write-version"), "1").body(Body::empty()).unwrap();
+        assert_eq!(distributor.router().oneshot(request).await.unwrap().status(), 415);
+        assert_eq!(refusal_reasons(&distributor).len(), refusals);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_problem_about_rejected_samples_names_sender_job_and_series() {
     let process = small_process();

@@ -516,6 +516,9 @@ async fn write(State(distributor): State<Arc<Distributor>>, request: Request) ->
 async fn answer_write(distributor: &Arc<Distributor>, request: Request) -> Response {
     let message = match content::check(request.headers()) {
         Ok(message) => message,
+        Err(why) if content::is_negotiation(request.headers()) => {
+            return text(StatusCode::UNSUPPORTED_MEDIA_TYPE, &why);
+        }
         Err(why) => return refused(text(StatusCode::UNSUPPORTED_MEDIA_TYPE, &why), "malformed", why),
     };
     let tenant = match distributor.tenant_of(&request) {

@@ -142,13 +142,15 @@ pub(crate) async fn write_coalesced(
     outcome.await.unwrap_or(None)
 }
 
-/// Writes scrapes, with retries until `deadline`. If all attempts fail, the samples are lost and counted.
+/// Writes scrapes, with retries until `deadline`. If none is acknowledged, the scrapes are counted as dropped, although
+/// replicas may have stored them.
 pub(crate) async fn write(shared: &Shared, scrapes: &[Arc<Scrape>], deadline: Instant) -> Option<WriteOutcome> {
     let first = scrapes.first()?;
     debug_assert!(scrapes.iter().all(|scrape| scrape.tenant == first.tenant));
     let source = CoalescedScrapes(scrapes);
     let mut pause = RETRY_PAUSE;
     let mut last_error: Option<AppendError> = None;
+    let mut has_timed_out = false;
     for attempt in 1..=WRITE_ATTEMPTS_MAX {
         let epoch = shared.writer.epoch();
         // Cancel-safe because a write that timed out is not reported as stored.
@@ -178,7 +180,10 @@ pub(crate) async fn write(shared: &Shared, scrapes: &[Arc<Scrape>], deadline: In
                 return Some(WriteOutcome { epoch, refused, rejections });
             }
             Ok(Err(e)) => last_error = Some(e),
-            Err(_) => break,
+            Err(_) => {
+                has_timed_out = true;
+                break;
+            }
         }
         if attempt == WRITE_ATTEMPTS_MAX || Instant::now() + pause >= deadline {
             break;
@@ -188,9 +193,15 @@ pub(crate) async fn write(shared: &Shared, scrapes: &[Arc<Scrape>], deadline: In
         pause *= 2;
     }
     shared.metrics.dropped_scrapes.inc_by(scrapes.len() as u64);
+    let outcome = if has_timed_out {
+        shared.metrics.timed_out_scrapes.inc_by(scrapes.len() as u64);
+        "may still be stored"
+    } else {
+        "are lost"
+    };
     let error = last_error.map_or_else(|| "no answer in time".to_owned(), |e| e.to_string());
     warn!(scrapes = scrapes.len(), first = %first.rules.target_labels, error,
-        "write scrapes failed; their samples are lost");
+        "write scrapes failed; their samples {outcome}");
     None
 }
 

@@ -97,6 +97,7 @@ pub(crate) struct ScraperMetrics {
     pub(crate) writes: Counter,
     pub(crate) write_retries: Counter,
     pub(crate) dropped_scrapes: Counter,
+    pub(crate) timed_out_scrapes: Counter,
     pub(crate) samples: Counter,
     pub(crate) sharing_scrapers: Gauge,
     pub(crate) handed_over_targets: Counter,
@@ -136,6 +137,7 @@ impl ScraperMetrics {
             writes: Counter::default(),
             write_retries: Counter::default(),
             dropped_scrapes: Counter::default(),
+            timed_out_scrapes: Counter::default(),
             samples: Counter::default(),
             sharing_scrapers: Gauge::default(),
             handed_over_targets: Counter::default(),
@@ -235,8 +237,13 @@ impl ScraperMetrics {
             r.register("narthex_scraper_write_retries", "Writes tried again.", self.write_retries.clone());
             r.register(
                 "narthex_scraper_dropped_scrapes",
-                "Scrapes that could not be written within their interval.",
+                "Scrapes whose write was not acknowledged within their interval.",
                 self.dropped_scrapes.clone(),
+            );
+            r.register(
+                "narthex_scraper_timed_out_scrapes",
+                "Dropped scrapes whose write timed out, and may be stored.",
+                self.timed_out_scrapes.clone(),
             );
             r.register("narthex_scraper_samples", "Samples written.", self.samples.clone());
             r.register(

@@ -91,7 +91,7 @@ fn a_target_whose_series_are_refused_is_up_and_shows_why() -> Result<()> {
     let log = server.process.log();
     for change in ["reason=SeriesLimit", "kind=NotFound"] {
         // On a busy machine, a scrape may time out in between.
-        let changes_max = 1 + log.matches("kind=Timeout").count() + log.matches("their samples are lost").count();
+        let changes_max = 1 + log.matches("kind=Timeout").count() + log.matches("write scrapes failed").count();
         ensure!((1..=changes_max).contains(&log.matches(change).count()), "{change}: {log}");
     }
     server.stop()

@@ -1,8 +1,15 @@
 //! Tests what happens between the scraper and its storage.
 
+use std::sync::Arc;
+
+use batch::Batch;
+use replication::Entry;
 use replication::replica::{NotNow, PushReply};
+use role_api::Answer;
+use writer::testing::{PushOnly, alone};
 
 use super::support::{Reply, ScraperFixture, TestServer, job, until};
+use crate::{Limits, Scraper};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_short_outage_of_the_storage_loses_nothing() {
@@ -64,4 +71,18 @@ async fn a_staleness_marker_is_stored_even_if_the_replica_forgot_its_series() {
     fixture.replica.forget();
     until("a marker", || fixture.replica.values(&[("__name__", "h_bucket"), ("le", "1.0")]).last() == Some(&None))
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_that_times_out_is_told_from_a_rejected_one() {
+    let server = TestServer::start(|_| Reply::text("a 1\n")).await;
+    let hang = |_: Entry, _: Batch| -> Answer<PushReply> { Box::pin(std::future::pending()) };
+    let writer = Arc::new(alone(Arc::new(PushOnly(hang)), writer::Limits::default()));
+    let fixture = ScraperFixture::with(|_, settings, process| {
+        Scraper::new(writer, settings, Limits::default(), process, cluster::ClusterId(0)).unwrap()
+    });
+    fixture.apply(&job("", &[&server.address])).await;
+    let is_counted =
+        |line: &str| line.strip_prefix("narthex_scraper_timed_out_scrapes_total ").is_some_and(|n| n != "0");
+    until("a timed-out scrape", || fixture.process.metrics.encode().lines().any(is_counted)).await;
 }
