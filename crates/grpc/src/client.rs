@@ -232,17 +232,19 @@ impl Link {
     /// Returns the head of a response and the rest.
     async fn read_head<H: Record>(self: Arc<Link>, mut messages: Messages) -> Result<(H, ResponseReader), Unanswered> {
         let opened = async {
-            let (head, mut fields) = messages.next_with_fields().await?;
-            let held_alerts = fields.as_mut().map(|fields| std::mem::take(&mut fields.held_alerts)).unwrap_or_default();
+            let (head, fields) = messages.next_with_fields().await?;
             self.newest_map.record_fields(fields.as_ref());
             match message_stream::read(&head)? {
-                Message::Head(from) => Ok((message_stream::finished(from)?, messages, held_alerts)),
+                Message::Head(from) => Ok((message_stream::finished(from)?, messages, fields)),
                 Message::Fragment(_) | Message::Series(_) | Message::End(_) => Err(ReadError::Unexpected),
                 Message::Failed(error) => Err(ReadError::Failed(error)),
             }
         };
         match opened.await {
-            Ok((head, messages, held_alerts)) => Ok((head, ResponseReader { link: self, messages, held_alerts })),
+            Ok((head, messages, fields)) => {
+                let proto::v1::ReplyFields { held_alerts, loaded_rule_groups, .. } = fields.unwrap_or_default();
+                Ok((head, ResponseReader { link: self, messages, held_alerts, loaded_rule_groups }))
+            }
             Err(error) => Err(self.unanswered(&error)),
         }
     }
@@ -276,6 +278,7 @@ pub(crate) struct ResponseReader {
     messages: Messages,
     /// Of the fields of the head.
     held_alerts: Vec<proto::v1::HeldAlerts>,
+    loaded_rule_groups: Vec<u32>,
 }
 
 impl ResponseReader {

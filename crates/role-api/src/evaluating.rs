@@ -1,5 +1,6 @@
 //! A ruler, as queriers see it: `/api/v1/rules` of any querier shows the rules of all rulers.
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use cluster::NodeId;
@@ -24,6 +25,8 @@ pub struct RulerStatus {
     pub groups: Vec<Arc<GroupStatus>>,
     /// The Alertmanagers to which it sends alerts.
     pub alertmanagers: AlertmanagerUrls,
+    /// How many groups it has loaded, including those that other rulers evaluate. `None` if it does not say.
+    pub loaded_groups: Option<NonZeroU32>,
 }
 
 /// An HTTP request of the rules API.

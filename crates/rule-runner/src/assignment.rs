@@ -2,6 +2,7 @@
 //! evaluates those that it is given.
 
 use std::collections::{BTreeMap, HashSet};
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -98,6 +99,11 @@ impl ClusterGroups {
         let keys = groups.iter().map(key_of).collect();
         let groups = groups.into_iter().map(|group| (id_of(&group), group)).collect();
         self.definitions.send_replace(Some(Arc::new(Definitions { groups, keys, recorders, digest, tenants })));
+    }
+
+    pub(crate) fn loaded_groups(&self, tenant: &TenantId) -> Option<NonZeroU32> {
+        let defined = self.definitions.borrow().clone()?;
+        NonZeroU32::new(u32::try_from(defined.keys.iter().filter(|key| key.0 == *tenant).count()).ok()?)
     }
 
     /// Evaluates what the control plane assigns, until `stopped` is true.

@@ -323,7 +323,12 @@ impl Manager {
     /// The state of a tenant's groups in this process, and its Alertmanagers.
     pub fn status(&self, tenant: &TenantId) -> RulerStatus {
         let notifier::Alertmanagers { active, dropped } = self.notifier.alertmanagers(tenant);
-        RulerStatus { groups: self.runner.groups(tenant), alertmanagers: AlertmanagerUrls { active, dropped } }
+        let loaded_groups = self.cluster.as_ref().and_then(|cluster| cluster.loaded_groups(tenant));
+        RulerStatus {
+            loaded_groups,
+            groups: self.runner.groups(tenant),
+            alertmanagers: AlertmanagerUrls { active, dropped },
+        }
     }
 
     /// Adds the groups of this ruler to a heartbeat, and the tenants whose alerts it cannot deliver.

@@ -70,9 +70,18 @@ impl RuleSource for ClusterRules {
     fn status(&self, tenants: &[TenantId]) -> BoxFuture<'_, WithWarnings<Vec<RulerStatus>>> {
         let tenants = tenants.to_vec();
         async move {
-            let WithWarnings { value: replies, warnings } = self.query_all(&tenants).await;
+            let WithWarnings { value: replies, mut warnings } = self.query_all(&tenants).await;
             let of_tenant = |index| merge(replies.iter().filter_map(|reply| reply.get(index)));
-            WithWarnings { value: (0..tenants.len()).map(of_tenant).collect(), warnings }
+            let value = Vec::from_iter((0..tenants.len()).map(of_tenant));
+            let lacks_groups = |status: &RulerStatus| {
+                status.loaded_groups.is_some_and(|loaded| status.groups.len() < loaded.get() as usize)
+            };
+            if warnings.is_empty() && value.iter().any(lacks_groups) {
+                warnings.push(
+                    "some rule groups are being assigned to a ruler, so their rules and alerts are missing".to_owned(),
+                );
+            }
+            WithWarnings { value, warnings }
         }
         .boxed()
     }
@@ -83,7 +92,10 @@ fn merge<'a>(parts: impl Iterator<Item = &'a RulerStatus>) -> RulerStatus {
     let mut groups: BTreeMap<(&str, &str), &Arc<GroupStatus>> = BTreeMap::new();
     let mut active = BTreeSet::new();
     let mut dropped = BTreeSet::new();
+    let mut loaded_groups = None;
     for status in parts {
+        // The counts differ while a reload spreads.
+        loaded_groups = [loaded_groups, status.loaded_groups].into_iter().flatten().min();
         for group in &status.groups {
             // While a group moves, two rulers may show it.
             let started = |group: &GroupStatus| group.timing.map_or(TimestampMs::MIN, |timing| timing.started);
@@ -97,7 +109,7 @@ fn merge<'a>(parts: impl Iterator<Item = &'a RulerStatus>) -> RulerStatus {
     }
     let alertmanagers =
         AlertmanagerUrls { active: active.into_iter().collect(), dropped: dropped.into_iter().collect() };
-    RulerStatus { groups: groups.into_values().cloned().collect(), alertmanagers }
+    RulerStatus { groups: groups.into_values().cloned().collect(), alertmanagers, loaded_groups }
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! A ruler in another process.
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -38,6 +39,7 @@ impl EvaluatingNode for RemoteRuler {
                 link.clone().stream::<bool>(timeout, call).await?
             };
             let held = std::mem::take(&mut reading.held_alerts);
+            let loaded = std::mem::take(&mut reading.loaded_rule_groups);
             let (sent, reply) =
                 deliveries::unwrap(&reading.collect().await?).map_err(|error| link.unanswered(&error))?;
             let pieces = [reply];
@@ -48,6 +50,9 @@ impl EvaluatingNode for RemoteRuler {
             }?;
             deliveries::set(&status, sent);
             held_alerts::set(&mut status, held);
+            for (tenant, count) in status.iter_mut().zip(loaded) {
+                tenant.loaded_groups = NonZeroU32::new(count);
+            }
             Ok(status)
         })
     }

@@ -41,7 +41,7 @@ fields! {
     role_api::RefusedMetric {
         job: String, metric: String, label: String, series: u64, refusals: u64, last_refused: model::TimestampMs, why: String,
     }
-    RulerStatus { groups: Vec<Arc<GroupStatus>>, alertmanagers: AlertmanagerUrls }
+    RulerStatus { groups: Vec<Arc<GroupStatus>>, alertmanagers: AlertmanagerUrls; loaded_groups }
     AlertmanagerUrls { active: Vec<String>, dropped: Vec<String> }
     GroupStatus {
         file: String, name: String, interval: DurationMs, limit: i64, timing: Option<Timing>, rules: Vec<RuleStatus>,
@@ -200,7 +200,7 @@ mod tests {
         let interval = DurationMs(7);
         let group = GroupStatus { file, name, interval, limit: -1, timing: None, rules: vec![rule] };
         let alertmanagers = AlertmanagerUrls { active: vec!["http://a".to_owned()], dropped: Vec::new() };
-        let status = RulerStatus { groups: vec![Arc::new(group)], alertmanagers };
+        let status = RulerStatus { groups: vec![Arc::new(group)], alertmanagers, loaded_groups: None };
         let bytes = encode(&status);
         assert_eq!(decode::<RulerStatus>(&bytes).unwrap(), status);
         (0..bytes.len()).for_each(|len| assert!(decode::<RulerStatus>(&bytes.slice(..len)).is_err(), "{len}"));

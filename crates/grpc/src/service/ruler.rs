@@ -6,7 +6,7 @@ use bytes::Bytes;
 use model::TenantId;
 use proto::v1::rules_server::{Rules, RulesServer};
 use proto::v1::{PeerReply, PeerRequest};
-use role_api::{EvaluatingNode, RulesApiRequest};
+use role_api::{EvaluatingNode, RulerStatus, RulesApiRequest};
 use tonic::{Request, Response, Status};
 
 use super::{AdmittedCall, Gate, Own, ReplyStream, pieces};
@@ -44,7 +44,7 @@ impl Rules for RulesService {
         let with_deliveries = deliveries::are_wanted(&request);
         let (mut call, _) = self.gate.admit::<bool>(request)?;
         let mut status = call.wait(self.ruler.status(&[TenantId::anonymous()])).await?;
-        call.reply_fields.get_or_insert_default().held_alerts = held_alerts::collect(&status);
+        add_reply_fields(&mut call, &status);
         let sent = with_deliveries.then(|| deliveries::of(&status));
         reply_status(call, extras.is_none(), sent, move || match extras {
             None => encode(&status.pop().unwrap_or_default()),
@@ -58,7 +58,7 @@ impl Rules for RulesService {
         let with_deliveries = deliveries::are_wanted(&request);
         let (mut call, tenants) = self.gate.admit::<Vec<TenantId>>(request)?;
         let status = call.wait(self.ruler.status(&tenants)).await?;
-        call.reply_fields.get_or_insert_default().held_alerts = held_alerts::collect(&status);
+        add_reply_fields(&mut call, &status);
         let sent = with_deliveries.then(|| deliveries::of(&status));
         reply_status(call, extras.is_none(), sent, move || match extras {
             None => encode(&status),
@@ -83,6 +83,12 @@ impl Rules for RulesService {
         let response = call.wait(self.ruler.configure(&tenant, request)).await?;
         Ok(call.stream(messages(&true, pieces(&encode(&response)))))
     }
+}
+
+fn add_reply_fields(call: &mut AdmittedCall, status: &[RulerStatus]) {
+    let fields = call.reply_fields.get_or_insert_default();
+    fields.held_alerts = held_alerts::collect(status);
+    fields.loaded_rule_groups = status.iter().map(|tenant| tenant.loaded_groups.map_or(0, u32::from)).collect();
 }
 
 /// Encodes on a thread that may block, because ten thousand alerts take tens of milliseconds.

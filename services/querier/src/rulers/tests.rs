@@ -43,7 +43,11 @@ fn ruler(groups: &[(&str, i64)], alertmanager: &str) -> Result<RulerStatus, Unan
         Arc::new(GroupStatus { file, name, interval, limit: 0, timing, rules: Vec::new() })
     };
     let alertmanagers = AlertmanagerUrls { active: vec![alertmanager.to_owned()], dropped: Vec::new() };
-    Ok(RulerStatus { groups: groups.iter().map(group).collect(), alertmanagers })
+    Ok(RulerStatus {
+        groups: groups.iter().map(group).collect(),
+        alertmanagers,
+        loaded_groups: std::num::NonZeroU32::new(2),
+    })
 }
 
 #[tokio::test]
@@ -62,4 +66,13 @@ async fn the_groups_of_all_rulers_are_shown_once_and_a_silent_ruler_is_named() {
 async fn older_rulers_are_not_asked() {
     let groups = ClusterRules::new(Arc::new(Rulers(None))).status(&[TenantId::anonymous()]).await;
     assert!(groups.value[0].groups.is_empty() && groups.warnings[0].contains("until every node"), "{groups:?}");
+}
+
+#[tokio::test]
+async fn a_loaded_group_that_no_ruler_evaluates_is_a_warning() {
+    for (second, warnings) in [(vec![("y", 5)], 0), (vec![], 1)] {
+        let rulers = vec![ruler(&[("x", 5)], "http://m"), ruler(&second, "http://m")];
+        let status = ClusterRules::new(Arc::new(Rulers(Some(rulers)))).status(&[TenantId::anonymous()]).await;
+        assert_eq!(status.warnings.len(), warnings);
+    }
 }
