@@ -2,6 +2,7 @@
 
 pub(crate) mod accepted;
 mod given;
+mod help;
 #[cfg(test)]
 mod reference;
 mod spellings;

@@ -145,9 +145,14 @@ pub(crate) fn parse(arguments: Vec<OsString>) -> Result<(CommandLine, Vec<Ignore
         without_effect = accepted(role);
         arguments = with_plain_switches(arguments, role, &without_effect);
         arguments = spellings::normalize(arguments, &Vec::from_iter(flags_of(role)));
-        command = command.mut_subcommand(role, |role| role.args(without_effect.iter().map(hidden)));
+        command = command
+            .mut_subcommand(role, |role| super::help::with_headings(role).args(without_effect.iter().map(hidden)));
     } else {
-        command = with_flags_of_all(command);
+        command = super::help::with_quick_start(command);
+        // For `narthex help ROLE`.
+        command = command.mut_subcommands(|role| {
+            if ROLES.contains(&role.get_name()) { super::help::with_headings(role) } else { role }
+        });
     }
     let matches = command.try_get_matches_from_mut(arguments)?;
     let mut line = CommandLine::from_arg_matches(&matches).map_err(|e| e.format(&mut command))?;
@@ -167,14 +172,6 @@ pub(crate) fn parse(arguments: Vec<OsString>) -> Result<(CommandLine, Vec<Ignore
         line.note_given(flags_of(&role), given, &without_effect);
     }
     Ok((line, without_effect))
-}
-
-/// Adds the flags of `all` to the help of the program, where users of Prometheus look for them.
-fn with_flags_of_all(command: Command) -> Command {
-    let all = command.find_subcommand("all").expect("a role").clone();
-    let flags = all.help_template("{options}").disable_help_flag(true).render_help();
-    let introduction = command.get_after_help().cloned().unwrap_or_default();
-    command.after_help(format!("{introduction}\n\n{flags}"))
 }
 
 fn is_given(matches: &ArgMatches, name: &str) -> bool {
