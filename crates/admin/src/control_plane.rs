@@ -71,6 +71,11 @@ impl ControlPlane {
 
     /// The status that the leader reports. Waits until there is a leader.
     pub(crate) async fn status(&self) -> Result<StatusReply, Error> {
+        self.status_within(self.timeout).await
+    }
+
+    /// Tries each address at least once.
+    pub(crate) async fn status_within(&self, patience: Duration) -> Result<StatusReply, Error> {
         let started = Instant::now();
         loop {
             let mut last = None;
@@ -94,7 +99,7 @@ impl ControlPlane {
                     }
                 }
             }
-            self.wait_to_retry(started, last).await?;
+            self.wait_within(patience, started, last).await?;
         }
     }
 
@@ -118,7 +123,16 @@ impl ControlPlane {
 
     /// Waits before the next attempt. Fails with the error of the last one if the time is over.
     pub(crate) async fn wait_to_retry(&self, started: Instant, last: Option<tonic::Status>) -> Result<(), Error> {
-        if started.elapsed() >= self.timeout {
+        self.wait_within(self.timeout, started, last).await
+    }
+
+    async fn wait_within(
+        &self,
+        patience: Duration,
+        started: Instant,
+        last: Option<tonic::Status>,
+    ) -> Result<(), Error> {
+        if started.elapsed() >= patience {
             let last = last.map_or_else(|| "no ruler answered".to_owned(), |status| status.message().to_owned());
             return Err(Error::Timeout { timeout: self.timeout, last });
         }

@@ -9,10 +9,10 @@ use membership::{
     map_as_json, problems_as_json,
 };
 use process::clock;
-use proto::v1::{CompactorReport, MemberStatus, NodeSummary, Replication};
+use proto::v1::{CompactorReport, MemberStatus, NodeSummary, Replication, StatusReply};
 use serde_json::json;
 
-use crate::{ControlPlane, Error, groups, homes, print, problems};
+use crate::{ControlPlane, Error, groups, homes};
 
 /// How often the progress of a replacement is read.
 pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -28,26 +28,28 @@ pub(crate) struct Snapshot {
     pub(crate) compactors: Vec<CompactorReport>,
     pub(crate) problems: Vec<health::ListedProblem>,
     pub(crate) summaries: Vec<NodeSummary>,
+    /// Which nodes respond. Set only if no leader confirms the states in `map`.
+    pub(crate) probes: Option<BTreeMap<NodeId, bool>>,
+}
+
+impl Snapshot {
+    /// The state to print for a node whose state in the map is `recorded`.
+    fn state(&self, id: &NodeId, recorded: &'static str) -> &'static str {
+        match &self.probes {
+            None => recorded,
+            Some(probes) if probes.get(id) == Some(&true) => "up",
+            Some(_) => "unknown",
+        }
+    }
 }
 
 impl ControlPlane {
-    /// Prints the problems of the cluster, and the groups of ingesters as a table.
-    pub async fn print_status(&self) -> Result<(), Error> {
-        let snapshot = self.snapshot().await;
-        if matches!(snapshot, Err(Error::Timeout { .. })) {
-            self.print_problems_of_any_ruler().await?;
-        }
-        let snapshot = snapshot?;
-        print(&(problems::as_text(&snapshot.problems) + as_table(&snapshot).trim_end_matches('\n')))
-    }
-
-    /// Prints the cluster in the form of `/api/v1/status/cluster`.
-    pub async fn print_status_as_json(&self) -> Result<(), Error> {
-        print(&as_json(&self.snapshot().await?))
-    }
-
     pub(crate) async fn snapshot(&self) -> Result<Snapshot, Error> {
-        let status = self.status().await?;
+        self.snapshot_of(self.status().await?, self.timeout).await
+    }
+
+    /// Adds the cluster map to the status of a ruler.
+    pub(crate) async fn snapshot_of(&self, status: StatusReply, timeout: Duration) -> Result<Snapshot, Error> {
         let own = NodeId::new("admin").expect("a short name");
         let follower =
             Follower::start(&self.cluster, own, &self.addresses, self.dialer.clone(), None, clock::now).await;
@@ -55,7 +57,7 @@ impl ControlPlane {
         let mut map = held.map();
         let is_new =
             |map: &std::sync::Arc<ClusterMap>| map.cluster().is_some() && map.version().0 >= status.map_version;
-        let map = tokio::time::timeout(self.timeout, map.wait_for(is_new)).await.map_err(|_| Error::NoMap)?;
+        let map = tokio::time::timeout(timeout, map.wait_for(is_new)).await.map_err(|_| Error::NoMap)?;
         let map = map.map_err(|_| Error::NoMap)?.clone();
         let problems = decode_problems(status.problems, clock::now());
         let replication = status.replication.unwrap_or_default();
@@ -66,12 +68,13 @@ impl ControlPlane {
             replication,
             compactors: status.compactors,
             summaries: status.summaries,
+            probes: None,
         })
     }
 }
 
-fn as_json(snapshot: &Snapshot) -> String {
-    let Snapshot { map, age, replication, compactors, problems, summaries } = snapshot;
+pub(crate) fn as_json(snapshot: &Snapshot) -> serde_json::Value {
+    let Snapshot { map, age, replication, compactors, problems, summaries, .. } = snapshot;
     let mut data = map_as_json(map, *age, None);
     add_replication(&mut data, map, Some(replication));
     add_compactors(&mut data, compactors);
@@ -90,17 +93,18 @@ fn as_json(snapshot: &Snapshot) -> String {
     });
     data["problems"] = problems_as_json(problems);
     data["members"] = members.collect();
-    format!("{data:#}")
+    data
 }
 
-fn as_table(snapshot: &Snapshot) -> String {
+pub(crate) fn as_table(snapshot: &Snapshot) -> String {
     let Snapshot { map, replication, .. } = snapshot;
-    let noun = if map.has_only_equal_nodes() { "MACHINE" } else { "INGESTER" };
+    let noun = if map.has_only_equal_nodes() { "NODE" } else { "INGESTER" };
     let mut rows = vec![["GROUP", noun, "ZONE", "STATE", "SAMPLES"].map(str::to_owned)];
     let row = |group: String, id: &NodeId, node: &Node, samples: String| {
         let machine = machines(map, &[]).find(|machine| machine.name == id);
         let state = machine.map_or(node.state.as_str(), |machine| machine.state);
-        [group, id.to_string(), node.zone.to_string(), state.to_owned(), samples]
+        let samples = if snapshot.probes.is_some() { "unknown".to_owned() } else { samples };
+        [group, id.to_string(), node.zone.to_string(), snapshot.state(id, state).to_owned(), samples]
     };
     for group in map.groups() {
         let learner = group.learner().map(|learner| learner.replica.clone());
@@ -137,7 +141,7 @@ fn as_table(snapshot: &Snapshot) -> String {
     for hole in map.holes().iter() {
         text.push_str(&format!("group {}: samples {} may be missing\n", hole.group, hole.range));
     }
-    let others = if map.has_only_equal_nodes() { String::new() } else { other_nodes(map) + &versions(map) };
+    let others = if map.has_only_equal_nodes() { String::new() } else { other_nodes(snapshot) + &versions(map) };
     text + &formats(&snapshot.compactors)
         + &load(replication)
         + &homes::table(map, replication)
@@ -161,7 +165,7 @@ fn equal_nodes(snapshot: &Snapshot) -> String {
         let gibibytes = |bytes: u64| bytes as f64 / f64::from(1 << 30);
         let cells = [
             Some(machine.name.to_string()),
-            Some(machine.state.to_owned()),
+            Some(snapshot.state(machine.name, machine.state).to_owned()),
             machine.version.map(ToString::to_string),
             machine.configuration(),
             machine.summary.map(|summary| summary.targets.to_string()),
@@ -173,7 +177,7 @@ fn equal_nodes(snapshot: &Snapshot) -> String {
         ];
         cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned()))
     };
-    let heads = ["MACHINE", "STATE", "VERSION", "CONFIGURATION", "TARGETS", "RULE GROUPS", "DISK", "ADDRESS"];
+    let heads = ["NODE", "STATE", "VERSION", "CONFIGURATION", "TARGETS", "RULE GROUPS", "DISK", "ADDRESS"];
     let mut rows = vec![heads.map(str::to_owned)];
     rows.extend(machines(&snapshot.map, &snapshot.summaries).map(row));
     if rows.len() > 1 { format!("\n{}", aligned(&rows)) } else { String::new() }
@@ -205,13 +209,20 @@ fn versions(map: &ClusterMap) -> String {
 }
 
 /// A paragraph with the nodes of single roles that are no ingesters, by role. Empty if there is none.
-fn other_nodes(map: &ClusterMap) -> String {
+fn other_nodes(snapshot: &Snapshot) -> String {
+    let map = &snapshot.map;
     let mut rows = vec![["ROLE", "NODE", "ZONE", "STATE", "ADDRESS"].map(str::to_owned)];
     for role in Role::ALL.into_iter().filter(|role| *role != Role::Ingester) {
         for (id, node) in
             map.nodes().filter(|(_, node)| node.roles == Roles::one(role) && node.state != NodeState::Left)
         {
-            let cells = [role.as_str(), id.as_str(), node.zone.as_str(), node.state.as_str(), node.address.as_str()];
+            let cells = [
+                role.as_str(),
+                id.as_str(),
+                node.zone.as_str(),
+                snapshot.state(id, node.state.as_str()),
+                node.address.as_str(),
+            ];
             rows.push(cells.map(str::to_owned));
         }
     }
@@ -387,6 +398,7 @@ mod tests {
             compactors: Vec::new(),
             problems: Vec::new(),
             summaries: Vec::new(),
+            probes: None,
         };
         let expected = "\
 GROUP  INGESTER    ZONE  STATE  SAMPLES
@@ -401,7 +413,7 @@ waiting: a reason
 version unknown: all nodes
 ";
         assert_eq!(as_table(&snapshot), expected);
-        let data: serde_json::Value = serde_json::from_str(&as_json(&snapshot)).unwrap();
+        let data = as_json(&snapshot);
         assert_eq!(data["replacements"][0]["copiedPercent"], 35);
         assert_eq!(data["members"][0]["repaired"], true);
 
@@ -409,5 +421,15 @@ version unknown: all nodes
         state.apply(state.applied() + 1, &Command::SetNodeState { node, incarnation, state: NodeState::Down });
         let table = as_table(&Snapshot { map: std::sync::Arc::new(state.map().clone()), ..snapshot });
         assert!(table.contains("ingester-2  z2    down   unknown"), "{table}");
+    }
+
+    #[test]
+    fn without_a_leader_only_nodes_that_respond_are_up() {
+        let mut cluster = crate::test_cluster::TestCluster::new("a@z1 b@z2", 2);
+        cluster.join("s", "z1", Role::Store, 1);
+        let table = as_table(&Snapshot { probes: Some([(replica("a").node, true)].into()), ..cluster.snapshot() });
+        for row in ["z1    up       unknown", "z2    unknown  unknown", "z1    unknown  s:1"] {
+            assert!(table.contains(row), "{table}");
+        }
     }
 }

@@ -9,8 +9,8 @@ mod groups;
 mod homes;
 mod ingesters;
 mod machines;
-mod problems;
 mod recovery;
+mod status;
 #[cfg(test)]
 mod test_cluster;
 mod voters;

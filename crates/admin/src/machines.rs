@@ -1,6 +1,6 @@
 //! `narthex admin recover` and `replace`: the commands for equal nodes. Each skips the steps that are done, so it can be repeated.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use cluster::{Group, NodeId, NodeState, names};
 use membership::CallError;
@@ -10,15 +10,21 @@ use crate::recovery::progress;
 use crate::{ControlPlane, Error, Safety, print};
 
 impl ControlPlane {
-    /// Continues from the one machine that has kept its disk, after the others have come back empty.
+    /// Continues from the one node of a group that has kept its disk, after the others have come back empty.
     pub async fn recover(&self, survivor: &NodeId, safety: Safety) -> Result<(), Error> {
-        let mut has_begun = self.reset_voter(survivor).await?;
+        // If the survivor has no vote and the voters have a leader, only its group needs recovery.
+        let leader = self.status_within(Duration::ZERO).await;
+        let is_raft_intact =
+            leader.is_ok_and(|status| status.voters.iter().all(|voter| voter.name != survivor.as_str()));
+        let mut has_begun = !is_raft_intact && self.reset_voter(survivor).await?;
         let started = Instant::now();
         loop {
-            // The leader refuses this if it has a map with groups already.
-            match self.restore_map(Safety::Force).await {
-                Err(Error::Call(CallError::Refused(_))) => {}
-                restored => has_begun = restored.map(|()| true)?,
+            if !is_raft_intact {
+                // The leader refuses this if it has a map with groups already.
+                match self.restore_map(Safety::Force).await {
+                    Err(Error::Call(CallError::Refused(_))) => {}
+                    restored => has_begun = restored.map(|()| true)?,
+                }
             }
             match self.recover_group(survivor, safety).await {
                 Err(Error::Call(CallError::Refused(status))) => {

@@ -71,6 +71,7 @@ impl TestCluster {
             compactors: Vec::new(),
             problems: Vec::new(),
             summaries: Vec::new(),
+            probes: None,
         }
     }
 }

@@ -68,8 +68,10 @@ fn missing_voter(map: &ClusterMap, voter: &Peer) -> Option<Problem> {
     let description =
         format!("The node {name} is not up, but has a vote. The control plane needs a majority of the voters.");
     let remedy = match map.has_only_equal_nodes() {
-        true => format!("`narthex admin replace {name} NEW` with the name of another machine"),
-        false => format!("`narthex admin add-voter` for another node, and `narthex admin remove-voter {name}`"),
+        true => format!("`narthex admin replace {name} NEW` with the name of another node"),
+        false => {
+            format!("`narthex admin add-voter HOST:PORT` for another node, and `narthex admin remove-voter {name}`")
+        }
     };
     let advice = format!("Start it again. If it is gone for good, run {remedy}.");
     Some(Problem::warning("NarthexNodeDown", format!("voter {name}"), description, advice))

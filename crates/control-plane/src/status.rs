@@ -33,6 +33,11 @@ impl VoterStatus {
         !self.works_without_vote() && raft.voters.iter().any(|voter| voter.id == raft.id)
     }
 
+    /// The names of all voters. `None` without a vote.
+    pub fn voter_names(&self) -> Option<Vec<String>> {
+        self.has_vote().then(|| self.node.metrics().voters.into_iter().map(|voter| voter.name).collect())
+    }
+
     pub(crate) fn works_without_vote(&self) -> bool {
         *self.admission.borrow() == Admission::NoVote
     }

@@ -43,24 +43,18 @@ impl Observer {
     pub(crate) async fn observe(&mut self, nodes: &[Node]) -> Vec<String> {
         let mut repaired = 0;
         let mut rules = None;
+        let mut statuses = Vec::new();
         for node in nodes.iter().filter(|node| node.is_running()) {
             let page = self.get(node, "/-/ready").await.unwrap_or_default();
             repaired += usize::from(page.lines().any(|line| line == "repaired"));
-            let status = self.get_api(node, "status/cluster").await.unwrap_or_default();
-            if status["version"].as_u64() > self.status["version"].as_u64() {
-                self.status = status;
-            }
+            statuses.extend(self.get_api(node, "status/cluster").await);
             if rules.is_none() {
                 rules = self.get_api(node, "rules").await;
             }
         }
 
-        let mut statements = Vec::new();
-        for node in items(&self.status["nodes"]) {
-            let name = text(&node["name"]);
-            statements
-                .push((name.to_owned(), format!("{name} is {}", text(&node["state"])).replace("is left", "has left")));
-        }
+        self.adopt(statuses);
+        let mut statements = self.node_statements();
         let groups = items(&self.status["groups"]);
         for group in groups {
             let members = Vec::from_iter(items(&group["members"]).iter().map(|member| text(&member["node"])));
@@ -75,8 +69,39 @@ impl Observer {
         if self.is_repaired && std::mem::take(&mut self.was_disturbed) {
             changes.push("repaired".to_owned());
         }
+        changes.extend(self.keep_changed(vec![("summary".to_owned(), self.summary())]));
         changes.extend(self.observe_alerts(&rules.unwrap_or_default()));
         changes
+    }
+
+    /// Whether writes, queries and alerting work, as on the Cluster page.
+    pub(crate) fn summary(&self) -> String {
+        let state = |name: &str| self.status["overview"][name]["state"].as_str().unwrap_or("unknown");
+        ["writes", "queries", "alerting"].map(|name| format!("{name}: {}", state(name))).join(", ")
+    }
+
+    /// Keeps the status with the newest map, if possible a confirmed one. Without any, the last overview is outdated.
+    fn adopt(&mut self, statuses: Vec<Value>) {
+        let rank = |status: &Value| (status["version"].as_u64(), status["overview"]["confirmed"] == true);
+        match statuses.into_iter().max_by_key(rank) {
+            Some(status) if rank(&status).0 >= rank(&self.status).0 => self.status = status,
+            _ => self.status["overview"] = Value::Null,
+        }
+    }
+
+    fn node_statements(&self) -> Vec<(String, String)> {
+        let overview = &self.status["overview"];
+        let statement = |node: &Value| {
+            let name = text(&node["name"]);
+            let line = match text(&node["state"]) {
+                "left" => format!("{name} has left"),
+                state if overview["confirmed"] == true => format!("{name} is {state}"),
+                _ if overview["nodes"][name] == "up" => format!("{name} is up"),
+                _ => format!("{name} is unknown: no Raft leader confirms its state"),
+            };
+            (name.to_owned(), line)
+        };
+        items(&self.status["nodes"]).iter().map(statement).collect()
     }
 
     /// Returns a line when the canary's writes begin or cease to fail.
@@ -181,5 +206,20 @@ mod tests {
             observer.observe_writes(&writes).unwrap_or_default()
         });
         assert_eq!(lines, ["", "writes fail: a", "", "writes succeed again"]);
+    }
+
+    #[tokio::test]
+    async fn a_node_is_unknown_unless_its_state_is_confirmed() {
+        let mut observer = observer();
+        let status = |confirmed| json!({"version": 7, "nodes": [{"name": "a", "state": "up"}], "overview": {"confirmed": confirmed}});
+        for (confirmed, expected) in [
+            (vec![true, false], "a is up"),
+            (vec![false], "a is unknown"),
+            (vec![true], "a is up"),
+            (vec![], "a is unknown"),
+        ] {
+            observer.adopt(confirmed.into_iter().map(status).collect());
+            assert!(observer.node_statements()[0].1.starts_with(expected));
+        }
     }
 }

@@ -24,7 +24,7 @@ const HELP: &str = "  kill N    ends node N with SIGKILL
   start N   starts it again, or lets it continue
   add       starts a spare; three spares form a new group
   drain N   moves the samples and the vote of node N to a spare
-  status    lists the nodes
+  status    shows the health of the cluster, and the URLs of its nodes
   quit      prints the verdict and deletes everything";
 
 struct Session<'a> {
@@ -47,6 +47,9 @@ pub async fn run(options: Options, stop: impl Future) -> Result<Verdict, Error> 
         _ = &mut stop => return Err(Error::Stopped),
     }
     screen.event(&format!("two groups are ready: http://{}/", nodes.all[0].http));
+    for node in &nodes.all {
+        screen.text(&node.describe());
+    }
 
     let canary = Canary::new(options.canary);
     let mut session = Session { nodes, observer, screen: &screen, canary: &canary };
@@ -100,7 +103,6 @@ impl Session<'_> {
     }
 
     async fn prompt(&mut self) -> Result<(), Error> {
-        self.print_nodes();
         self.screen.text(HELP);
         let mut lines = self.screen.open_prompt().map_err(failed("read standard input"))?;
         loop {
@@ -130,6 +132,7 @@ impl Session<'_> {
             }
             ["drain", name] => self.drain(self.nodes.find(name)?).await?,
             [] | ["status"] => {
+                self.screen.text(&self.observer.summary());
                 self.print_nodes();
                 self.screen.text(&self.canary.verdict().counts.to_string());
             }

@@ -36,9 +36,9 @@ pub use pairs::{decode_pair_reports, encode_pairs_reply};
 pub use presence::{Identity, JoinState, Presence, Reporter, RoleStatus, StatusSource, Summaries, TenantsSource};
 pub use problems::{
     NO_LEADER, ProblemReports, decode_problems, encode_problems, flags_notice, flags_problem, groups_without_quorum,
-    lacks_quorum, problems_as_json, promise_in_force, scraper_missing,
+    lacks_quorum, problems_as_json, problems_of, promise_in_force, scraper_missing,
 };
-pub use reach::{Job, Reach};
+pub use reach::{Job, Reach, probe_nodes};
 pub use serve::{MAP_BYTES_MAX, MapService};
 pub use status_json::{Own, add_compactors, add_replication, add_status, home_share, map_as_json};
 pub use stored_rules::stored_rules_page;

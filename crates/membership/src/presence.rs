@@ -323,7 +323,7 @@ async fn run(
     let mut kind = Join::First;
     loop {
         identity.joining.roles = *roles.borrow();
-        join(&identity, kind, &caller, &status, &publish).await;
+        join(&identity, kind, &caller, &status, &publish, &news).await;
         kind = Join::Repeated;
         heartbeat(&identity, &caller, &status, &publish, &news).await;
         publish.send_replace(JoinState::Joining);
@@ -337,6 +337,7 @@ async fn join(
     caller: &Caller,
     status: &StatusSource,
     publish: &watch::Sender<JoinState>,
+    news: &News,
 ) {
     loop {
         // Cancel-safe because joining twice has no further effect.
@@ -347,6 +348,9 @@ async fn join(
                 return;
             }
             Ok(Err(CallError::Refused(status))) => {
+                if let Some(problems) = news.problems.get() {
+                    problems.on_rejection(&status);
+                }
                 let refused = JoinState::Refused(status.message().to_owned());
                 if *publish.borrow() != refused {
                     tracing::error!(node = %identity.joining.node, reason = status.message(), "the cluster refuses this node");
@@ -459,7 +463,12 @@ async fn heartbeat(
                 }
                 JoinState::Joined
             }
-            Ok(Err(CallError::Refused(status))) => JoinState::Refused(status.message().to_owned()),
+            Ok(Err(CallError::Refused(status))) => {
+                if let Some(problems) = news.problems.get() {
+                    problems.on_rejection(&status);
+                }
+                JoinState::Refused(status.message().to_owned())
+            }
             Ok(Err(CallError::Unavailable(_))) | Err(_) => JoinState::Unanswered,
         };
         let before = publish.send_replace(join_state.clone());

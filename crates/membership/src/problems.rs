@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use crate::ClusterClock;
 
 pub use flags::{flags_notice, flags_problem};
-pub use judge::{groups_without_quorum, lacks_quorum, promise_in_force, scraper_missing};
+pub use judge::{groups_without_quorum, lacks_quorum, problems_of, promise_in_force, scraper_missing};
 pub use reports::ProblemReports;
 
 /// The problem of a node that knows nothing about the problems of others.
@@ -55,6 +55,8 @@ struct State {
     answered: Instant,
     of_others: Vec<ListedProblem>,
     onsets: Onsets,
+    /// Whether the last report of this node had `NarthexRaftLogSlow`.
+    has_slow_disk: bool,
 }
 
 impl ClusterProblems {
@@ -65,7 +67,8 @@ impl ClusterProblems {
         map: watch::Receiver<Arc<ClusterMap>>,
         clock: ClusterClock,
     ) -> ClusterProblems {
-        let state = State { answered: Instant::now(), of_others: Vec::new(), onsets: Onsets::default() };
+        let state =
+            State { answered: Instant::now(), of_others: Vec::new(), onsets: Onsets::default(), has_slow_disk: false };
         let view = Arc::new(View { own: own.clone(), map, state: Mutex::new(state) });
         let listed = view.clone();
         registry.join(own.as_str(), move |now| listed.problems(now));
@@ -79,7 +82,16 @@ impl ClusterProblems {
         let now = self.clock.wall();
         // Records the start time of new cluster problems, also when no request lists them.
         drop(self.view.problems(now));
-        encode_problems(&self.registry.own(now), now)
+        let own = self.registry.own(now);
+        self.view.state.lock().has_slow_disk = own.iter().any(|listed| listed.problem.name == "NarthexRaftLogSlow");
+        encode_problems(&own, now)
+    }
+
+    /// Only a leader rejects a duplicate node, so that rejection shows that there is one.
+    pub(crate) fn on_rejection(&self, status: &tonic::Status) {
+        if status.code() == tonic::Code::AlreadyExists {
+            self.on_reply(Vec::new());
+        }
     }
 
     /// Takes the leader's reply to a heartbeat. Older rulers reply without problems.
@@ -100,7 +112,9 @@ impl View {
         if is_alone {
             state.of_others.clear();
         }
-        let mut list = state.onsets.update(judged.into_iter().chain(is_alone.then(|| no_leader(&map))), now);
+        let leaderless =
+            is_alone.then(|| if state.has_slow_disk { no_leader_with_slow_disk() } else { no_leader(&map) });
+        let mut list = state.onsets.update(judged.into_iter().chain(leaderless), now);
         list.extend(state.of_others.iter().cloned());
         list
     }
@@ -108,10 +122,10 @@ impl View {
 
 fn no_leader(map: &ClusterMap) -> Problem {
     if map.has_only_equal_nodes() {
-        let description = "This machine reaches no majority of the machines. It keeps firing alerts alive, but may store no \
-                           samples and raise no new alerts, and this list lacks the problems of the others.";
-        let advice = "Start the other machines, and check that they reach each other's gRPC port. If only one has kept its \
-                      disk, run `narthex admin recover` with its name.";
+        let description = "No Raft leader responds to this node. It keeps firing alerts alive, but may store no samples \
+                           and raise no new alerts. The problems of other nodes are unknown.";
+        let advice = "Start the missing nodes, or check their gRPC ports and disks. If only one voter has kept its disk, \
+                      start the others empty and run `narthex admin recover NODE` with its name.";
         return Problem::critical(NO_LEADER, "", description, advice);
     }
     Problem::critical(
@@ -123,15 +137,18 @@ fn no_leader(map: &ClusterMap) -> Problem {
     )
 }
 
+fn no_leader_with_slow_disk() -> Problem {
+    let description = "No Raft leader responds to this node, and its disk is too slow for the Raft log. The problems of \
+                       other nodes are unknown.";
+    Problem::critical(NO_LEADER, "", description, "Check the disks of all voters, and what else uses them.")
+}
+
 fn clock_wrong(offset: DurationMs) -> Problem {
     let direction = if offset.0 > 0 { "ahead of" } else { "behind" };
     let off = DurationMs(offset.0.saturating_abs().saturating_add(500) / 1000 * 1000);
     let severity = if off >= OFFSET_CRITICAL { Severity::Critical } else { Severity::Warning };
     let description = format!("The clock is {off} {direction} those of the other nodes.");
-    Problem {
-        severity,
-        ..Problem::warning("NarthexClockWrong", "", description, "Start or repair NTP on its machine.")
-    }
+    Problem { severity, ..Problem::warning("NarthexClockWrong", "", description, "Start or repair NTP on the node.") }
 }
 
 /// The worst problems that fit into a message. It has ages, not times, because clocks may differ.

@@ -6,6 +6,8 @@
 
 mod probe;
 
+pub use probe::probe_nodes;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -125,6 +127,14 @@ impl Reach {
     /// Whether this node or a ruler leaves its work to others, which reach more.
     pub fn stands_by(&self, node: &NodeId) -> bool {
         self.0.state.lock().standby().is_some_and(|standby| standby.nodes.iter().any(|name| name == node.as_str()))
+    }
+
+    /// Whether each probed node responds. Omits nodes that have only begun to fail.
+    pub fn probe_results(&self) -> BTreeMap<NodeId, bool> {
+        let map = self.map();
+        let state = self.0.state.lock();
+        let is_known = |id: &&NodeId| state.rounds > 0 && !(state.failures.contains_key(*id) && state.reaches(id));
+        self.probed(&map).map(|(id, _)| id).filter(is_known).map(|id| (id.clone(), state.reaches(id))).collect()
     }
 
     /// Whether some scraper has targets, and cannot store their samples.

@@ -34,14 +34,14 @@ enum Task {
 /// The commands that call the control plane.
 #[derive(Subcommand, Debug, Clone)]
 enum ClusterTask {
-    /// Prints the groups of ingesters: what each member holds, and replacements under way. Then all other nodes.
+    /// Prints whether writes, queries and alerting work, the root causes of problems, and all groups and nodes.
     Status(Status),
     /// Gives another equal node the samples and the vote of one, whether that still runs or not.
     Replace(Replace),
-    /// Continues from the one equal node that has kept its disk. The other listed nodes must run with empty disks.
+    /// Recovers a group of all-in-one nodes from the one that has kept its disk. The others must run with empty disks.
     Recover(Recover),
     /// Replaces an ingester with a spare of its zone, or empties a group of ingesters. Shows the progress, and says
-    /// when the machines can be switched off.
+    /// when the nodes can be switched off.
     Drain(DrainNode),
     /// Lets a group of ingesters continue from its last member, after the others are lost for good, or with --force from
     /// the bucket, after all are. What only they had is lost: answers name the time range in `warnings`.
@@ -178,8 +178,12 @@ pub(crate) fn run(admin: Admin) -> anyhow::Result<()> {
     let safety = |force| if force { Safety::Force } else { Safety::Check };
     startup::block_on(async move {
         match task {
-            ClusterTask::Status(Status { flags, json: true }) => flags.connect().await?.print_status_as_json().await?,
-            ClusterTask::Status(Status { flags, json: false }) => flags.connect().await?.print_status().await?,
+            ClusterTask::Status(Status { flags, json: true }) => {
+                flags.connect().await?.print_status_as_json(flags.grpc_config_file).await?
+            }
+            ClusterTask::Status(Status { flags, json: false }) => {
+                flags.connect().await?.print_status(flags.grpc_config_file).await?
+            }
             ClusterTask::Replace(Replace { flags, old, new }) => flags.connect().await?.replace(&old, &new).await?,
             ClusterTask::Recover(Recover { flags, survivor, force }) => {
                 flags.connect().await?.recover(&survivor, safety(force)).await?

@@ -16,6 +16,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 
 mod active;
+mod advice;
 mod agent;
 mod agree;
 mod alerts;

@@ -208,7 +208,8 @@ fn a_further_node_works_at_once_and_replaces_a_lost_machine_and_a_single_role_jo
     // The spare has the samples already, and the second run finds everything done.
     (0..2).try_for_each(|_| admin(&cluster, &["replace", "all-1", &fourth]).map(drop))?;
     let status = admin(&cluster, &["status"])?;
-    ensure!(!status.contains(cluster.grpc("all-1")), "a replaced machine is listed: {status}");
+    let (_, tables) = status.split_once("GROUP  NODE").with_context(|| status.clone())?;
+    ensure!(!tables.contains(cluster.grpc("all-1")), "a replaced machine is listed: {status}");
     cluster.until_not_said(&fourth, dead_voter)?;
     cluster.until_says(&fourth, "of 1 rule groups")?;
     // The new node has a vote and all samples, so the cluster survives the next loss.
@@ -467,7 +468,7 @@ fn the_cluster_continues_from_the_one_machine_that_has_kept_its_disk() -> Result
     };
     refuses(&cluster, survivor, &format!("{} does not answer", cluster.grpc(lost[1])))?;
     cluster.launch(lost[1])?;
-    cluster.until_says(survivor, "run `narthex admin recover`")?;
+    cluster.until_says(survivor, "run `narthex admin recover NODE`")?;
     refuses(&cluster, lost[1], "all-3 is empty, but all-1 has kept its disk")?;
     admin(&cluster, &["recover", survivor, "--timeout=4m"])?;
     cluster.ensure_running()?;

@@ -208,7 +208,7 @@ fn the_last_machine_renews_the_alerts_that_are_still_active_and_no_others() -> R
         Ok((alerts.ending_after(resolved_ms + VALIDITY_MS * 3 / 2).len() >= GROUPS - 2).then_some(()))
     })?;
     ensure!(!fires(&resolved) && !fires(&own), "{resolved} or {own} fires again: {:?}", alerts.active());
-    cluster.until_says("all-1", "This machine reaches no majority of the machines").map(drop)
+    cluster.until_says("all-1", "No Raft leader responds to this node").map(drop)
 }
 
 #[test]

@@ -32,7 +32,8 @@ pub fn scraper_missing(map: &ClusterMap) -> Option<Problem> {
     is_missing.then(|| Problem::critical(ROLE_DOWN, "scraper", description, "Start a scraper."))
 }
 
-pub(super) fn problems_of(map: &ClusterMap) -> Vec<Problem> {
+/// The problems that the cluster map shows.
+pub fn problems_of(map: &ClusterMap) -> Vec<Problem> {
     // Without a map, nothing is known about the cluster.
     if map.cluster().is_none() {
         return Vec::new();
@@ -64,7 +65,7 @@ fn idle_ingesters(map: &ClusterMap) -> Option<Problem> {
 /// Members are judged with their groups, and voters by the leader.
 fn of_machines(map: &ClusterMap) -> Vec<Problem> {
     let problem = |id: &NodeId| {
-        let description = format!("The machine {id} is down. It holds no samples, and the others do its work.");
+        let description = format!("The node {id} is down. It holds no samples, and the others do its work.");
         let advice = "Start it again. If it is gone for good, the cluster forgets it after an hour.";
         Problem::info("NarthexNodeDown", id.as_str(), description, advice)
     };
@@ -111,22 +112,49 @@ fn of_group(map: &ClusterMap, group: &Group, short: &[Shortcoming]) -> Option<Pr
     let state = format!("{copies} of {factor} complete copies are up ({reasons})");
     if copies <= factor / 2 {
         let description = format!("Writes to group {id} fail, and answers lack its samples: {state}.");
-        let advice = match map.has_only_equal_nodes() {
-            true => "Start the machines that are missing. If their disks are lost, run `narthex admin recover`.",
-            false => "Start its ingesters with their data directories. If those are lost, see the runbook.",
-        };
+        let advice = recovery_advice(map, group);
         Some(Problem::critical("NarthexGroupWithoutQuorum", subject, description, advice))
     } else if copies < factor {
         let description = format!("Group {id} works, but does not survive another failure: {state}.");
-        let advice = match map.has_only_equal_nodes() {
-            true => "Start the machine that is missing. If it is gone for good, run `narthex admin replace`.",
-            false => "Start the missing ingester, or a spare in its zone, and wait until it is filled.",
-        };
+        let advice = repair_advice(map, group);
         Some(Problem::warning("NarthexGroupNotRepaired", subject, description, advice))
     } else {
         let description = format!("A group changes, with all its copies up ({reasons}).");
         let advice = "`narthex admin status` shows the progress.";
         (!reasons.is_empty()).then(|| Problem::info("NarthexGroupChanging", subject, description, advice))
+    }
+}
+
+/// For a group without a quorum.
+fn recovery_advice(map: &ClusterMap, group: &Group) -> String {
+    let mut members = group.generations().iter().flat_map(|generation| &generation.members);
+    let survivor = members.find(|member| member.filled && cluster::is_up(map, &member.replica));
+    let remedy = match survivor.map(|member| &member.replica.node) {
+        // Each of two replicas has all acknowledged samples, and a recovery that has begun needs no command.
+        Some(_) if map.replication_factor() == 2 || group.survivor().is_some() => return repair_advice(map, group),
+        Some(node) if map.has_only_equal_nodes() => format!("`narthex admin recover {node}`"),
+        Some(node) => format!("`narthex admin recover-group {node}`"),
+        None => {
+            let node = &group.newest().members[0].replica.node;
+            format!(
+                "`narthex admin recover-group {node} --force`, which gives up all samples that are not in the bucket"
+            )
+        }
+    };
+    format!("Start the missing nodes with their disks. Only if those are lost, start the nodes empty and run {remedy}.")
+}
+
+/// For a group that lacks a replica.
+fn repair_advice(map: &ClusterMap, group: &Group) -> String {
+    let mut members = group.newest().members.iter().map(|member| &member.replica.node);
+    match members.find(|node| !map.is_node_up(node)) {
+        Some(node) if map.has_only_equal_nodes() => format!(
+            "Start {node}. If it is gone for good, start a new node and run `narthex admin replace {node} NEW` with its name."
+        ),
+        Some(node) => format!("Start {node}, or a spare in its zone, and wait until it has copied the samples."),
+        None => {
+            "Wait until the new replica has copied the samples. `narthex admin status` shows the progress.".to_owned()
+        }
     }
 }
 
@@ -164,9 +192,9 @@ fn node_down(role: Role, node: &NodeId) -> Problem {
     };
     let description = format!("The {} {node} is down. {effect}.", role.as_str());
     let advice = if role == Role::Ruler {
-        "Start it again. If it is gone for good and has a vote, run `narthex admin remove-voter`."
+        format!("Start it again. If it is gone for good and has a vote, run `narthex admin remove-voter {node}`.")
     } else {
-        "Start it again. If it is gone for good, the cluster forgets it after an hour."
+        "Start it again. If it is gone for good, the cluster forgets it after an hour.".to_owned()
     };
     Problem { severity, ..Problem::warning("NarthexNodeDown", node.as_str(), description, advice) }
 }

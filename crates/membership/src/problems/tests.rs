@@ -192,7 +192,7 @@ fn messages_are_bounded_and_may_hold_anything() {
 }
 
 #[test]
-fn problems_of_equal_nodes_speak_of_machines() {
+fn problems_of_all_in_one_nodes_name_no_role() {
     let cluster = Cluster::of("a b c d").with("a", NodeState::Down).with("d", NodeState::Down);
     assert_eq!(cluster.problems(), ["warning NarthexGroupNotRepaired group 0", "info NarthexNodeDown d"]);
     let cluster = cluster.with("b", NodeState::Down).with("c", NodeState::Down);
@@ -282,4 +282,23 @@ async fn jobs_beyond_the_limit_of_a_heartbeat_are_not_judged() {
     };
     assert_eq!(work::clipped(many(0, 0)).jobs.len(), 400);
     assert!(after_reports(90, many).await.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_rejected_as_a_duplicate_does_not_miss_a_leader() {
+    let node = Cluster::whole().node("ruler1", || NOW);
+    tokio::time::sleep(Duration::from_secs(16)).await;
+    node.on_rejection(&tonic::Status::permission_denied("another cluster"));
+    assert_eq!(listed(&node), ["critical NarthexNoLeader"]);
+    node.on_rejection(&tonic::Status::already_exists("the name is in use"));
+    assert!(listed(&node).is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_with_a_slow_disk_and_no_leader_names_the_disk() {
+    let node = Cluster::of("a b c").node("a", || NOW);
+    node.registry.add_source(|| Some(Problem::warning("NarthexRaftLogSlow", "", "", "")));
+    tokio::time::sleep(Duration::from_secs(16)).await;
+    node.report();
+    assert!(node.registry.all(NOW)[0].problem.description.contains("its disk is too slow"));
 }

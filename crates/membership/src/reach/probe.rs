@@ -30,6 +30,17 @@ pub(super) enum Next<'a> {
     WaitUntil(Instant),
 }
 
+/// Probes each node once, and returns whether it responds.
+pub async fn probe_nodes(map: &ClusterMap, cluster: &str, dialer: &Dialer) -> BTreeMap<NodeId, bool> {
+    let mut probes = Vec::new();
+    for (id, node) in map.nodes().filter(|(_, node)| node.state != NodeState::Left) {
+        let id = id.clone();
+        let response = probe(dialer.dial(node.address.as_str(), INTERVAL).ok(), cluster.to_owned());
+        probes.push(async move { (id, response.await.is_some()) });
+    }
+    futures::stream::iter(probes).buffer_unordered(ClusterMap::NODES_MAX).collect().await
+}
+
 /// Probes until the last [`Reach`] is dropped.
 pub(super) async fn run(shared: Weak<Shared>, cluster: String, dialer: Dialer) {
     // Only connections that have answered their last probe. Others may hang for longer than the network is away.

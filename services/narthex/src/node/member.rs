@@ -242,6 +242,20 @@ async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
     Ok((node, Host { running, grpc, follower, identity, caller, noticed, membership }))
 }
 
+fn admin_flags(setup: &Setup, identity: &Identity) -> overview::AdminFlags {
+    let flags = &setup.flags.cluster;
+    let mut control_plane = flags.control_plane.clone();
+    // A single ruler needs no list.
+    if control_plane.is_empty() {
+        control_plane.push(identity.joining.address.to_string());
+    }
+    overview::AdminFlags {
+        control_plane,
+        cluster_name: flags.cluster_name.clone(),
+        grpc_config_file: flags.grpc_config_file.clone(),
+    }
+}
+
 fn voter_config(
     setup: &Setup,
     flags: &VoterFlags,
@@ -336,6 +350,7 @@ fn join(node: &mut Node, host: &mut Host, setup: &Setup) -> Presence {
     let storage = setup.has_disk().then_some(node.flags.storage.path.as_path());
     metrics::register(&node.process.metrics, member.held.clone(), presence.join_state(), storage);
     let status_routes = StatusRoutes {
+        admin_flags: admin_flags(setup, &host.identity),
         roles: node.roles,
         name: setup.job().name(),
         own: member.own.replica.clone(),

@@ -7,12 +7,13 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use cluster::{Replica, Role, Roles};
+use cluster::{ClusterMap, Replica, Role, Roles};
 use control_plane::VoterStatus;
 use membership::{
     JoinState, MapSource, Own, Reach, ShortcomingTimes, add_compactors, add_machines, add_replication, add_status,
     map_as_json, promise_in_force,
 };
+use overview::{AdminFlags, Observation, Overview};
 use process::{Process, clock};
 use proto::v1::{CompactorReport, NodeSummary, Replication, Upgrade};
 use serde_json::json;
@@ -35,6 +36,7 @@ pub(super) struct StatusRoutes {
     pub(super) summaries: watch::Receiver<Vec<NodeSummary>>,
     pub(super) process: Process,
     pub(super) access: Access,
+    pub(super) admin_flags: AdminFlags,
     pub(super) reach: Reach,
     pub(super) voter: Option<VoterStatus>,
     pub(super) not_ready_reasons: Vec<StatusLines>,
@@ -53,6 +55,16 @@ impl StatusRoutes {
             .route("/cluster", get(cluster))
             .route("/api/v1/status/cluster", get(cluster))
             .with_state(node)
+    }
+
+    fn overview(&self, map: &ClusterMap) -> Overview {
+        let problems = self.process.health.all(clock::now());
+        let has_leader = !matches!(*self.join_state.borrow(), JoinState::Refused(_));
+        let mut probes = self.reach.probe_results();
+        probes.insert(self.own.node.clone(), true);
+        let voters = self.voter.as_ref().and_then(VoterStatus::voter_names);
+        let observation = Observation { map, age: self.held.age(), has_leader, problems: &problems, probes, voters };
+        Overview::new(&observation, &self.admin_flags)
     }
 
     fn serves_users(&self) -> bool {
@@ -130,6 +142,7 @@ async fn cluster(State(node): State<Arc<StatusRoutes>>) -> Response {
     if let Some(voter) = &node.voter {
         voter.add_to_json(&mut data);
     }
+    data["overview"] = node.overview(&map).as_json();
     let envelope = json!({ "status": "success", "data": data });
     ([(header::CONTENT_TYPE, "application/json")], envelope.to_string()).into_response()
 }

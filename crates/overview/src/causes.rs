@@ -1,0 +1,131 @@
+//! Groups problems by their root cause.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cluster::{Node, NodeId, Role};
+use health::{ListedProblem, Problem, Severity};
+use membership::NO_LEADER;
+
+use crate::table::{self, DEGRADED, NO_QUORUM, NODE_DOWN, NODE_FAILURES, ROLE_DOWN, UNREACHABLE};
+use crate::{AdminFlags, Observation};
+
+/// Keeps a card short. Its problems have the rest.
+const IMPACTS_MAX: usize = 3;
+
+pub(crate) struct Cause {
+    pub(crate) title: String,
+    /// The worst of its problems.
+    pub(crate) severity: Severity,
+    pub(crate) impacts: Vec<String>,
+    /// The problem whose advice and runbook apply.
+    pub(crate) lead: Problem,
+    pub(crate) commands: Vec<String>,
+    /// The reports of the cause, then its consequences.
+    pub(crate) problems: Vec<ListedProblem>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Root<'a> {
+    MissingNodes,
+    Problem(&'a str, Severity),
+}
+
+struct Finder<'a> {
+    observation: &'a Observation<'a>,
+    missing: Vec<(&'a NodeId, &'a Node)>,
+}
+
+/// Each problem is in exactly one cause. The worst cause is first.
+pub(crate) fn find(observation: &Observation<'_>, flags: &AdminFlags) -> Vec<Cause> {
+    let finder = Finder { observation, missing: observation.missing_nodes() };
+    let mut by_root = BTreeMap::<Root<'_>, Vec<ListedProblem>>::new();
+    for listed in observation.problems {
+        by_root.entry(finder.root(&listed.problem)).or_default().push(listed.clone());
+    }
+    let mut causes = Vec::from_iter(by_root.into_iter().map(|(root, problems)| finder.cause(root, problems, flags)));
+    causes.sort_by_key(|cause| cause.severity);
+    causes
+}
+
+impl<'a> Finder<'a> {
+    fn root(&self, problem: &'a Problem) -> Root<'a> {
+        if self.reports_missing_node(problem) {
+            return Root::MissingNodes;
+        }
+        match self.explanation(problem) {
+            Some(cause) => self.root(cause),
+            None => Root::Problem(&problem.name, problem.severity),
+        }
+    }
+
+    fn explanation(&self, problem: &Problem) -> Option<&'a Problem> {
+        let (_, names) = table::CAUSES.iter().find(|(consequence, _)| *consequence == problem.name)?;
+        // Nothing depends on a role whose absence affects no service.
+        let has_effect = |cause: &Problem| cause.name != ROLE_DOWN || !table::effects(cause).is_empty();
+        names
+            .iter()
+            .find_map(|name| self.observation.serious_problems().find(|cause| cause.name == *name && has_effect(cause)))
+    }
+
+    fn reports_missing_node(&self, problem: &Problem) -> bool {
+        let subject = problem.subject.as_str();
+        self.missing.iter().any(|(id, node)| match problem.name.as_str() {
+            NO_LEADER => node.roles.contains(Role::Ruler),
+            NO_QUORUM | DEGRADED => self.observation.map.group_of(id).is_some_and(|group| {
+                let name = format!("group {}", group.id());
+                subject == name || subject == format!("{name} from {id}") || subject == "others"
+            }),
+            ROLE_DOWN => Role::from_name(subject).is_some_and(|role| node.roles.contains(role)),
+            NODE_DOWN => [id.as_str(), "others"].contains(&subject.trim_start_matches("voter ")),
+            // With a leader, this problem is about nodes that are up.
+            UNREACHABLE => !self.observation.is_confirmed(),
+            _ => false,
+        })
+    }
+
+    fn cause(&self, root: Root<'_>, problems: Vec<ListedProblem>, flags: &AdminFlags) -> Cause {
+        let severity = problems.iter().map(|listed| listed.problem.severity).min().unwrap_or(Severity::Info);
+        let (mut reports, consequences): (Vec<_>, Vec<_>) = problems.into_iter().partition(|listed| match root {
+            Root::MissingNodes => self.reports_missing_node(&listed.problem),
+            Root::Problem(name, _) => listed.problem.name == name,
+        });
+        reports.sort_by_key(|listed| {
+            (listed.problem.severity, NODE_FAILURES.iter().position(|name| *name == listed.problem.name))
+        });
+        let lead = reports.first().expect("a root has the problem that it was derived from").problem.clone();
+        let mut impacts = Vec::new();
+        for problem in reports.iter().map(|listed| &listed.problem).filter(|problem| problem.severity == lead.severity)
+        {
+            let impact = table::impact(problem);
+            let repeats_title = problem.name == UNREACHABLE && lead.name != UNREACHABLE;
+            if !repeats_title && !impacts.contains(&impact) && impacts.len() < IMPACTS_MAX {
+                impacts.push(impact);
+            }
+        }
+        let title = match root {
+            Root::MissingNodes => self.missing_nodes_title(),
+            Root::Problem(..) => title_with_node(&lead, &reports),
+        };
+        let commands = flags.commands(&lead.advice);
+        Cause { title, severity, impacts, lead, commands, problems: [reports, consequences].concat() }
+    }
+
+    fn missing_nodes_title(&self) -> String {
+        let state = if self.observation.is_confirmed() { "down" } else { "unreachable" };
+        match self.missing.as_slice() {
+            [(only, _)] => format!("{only} is {state}"),
+            [(first, _), (second, _)] => format!("{first} and {second} are {state}"),
+            many => format!("{} nodes are {state}", many.len()),
+        }
+    }
+}
+
+fn title_with_node(lead: &Problem, reports: &[ListedProblem]) -> String {
+    let title = table::title(lead);
+    let nodes = BTreeSet::from_iter(reports.iter().flat_map(ListedProblem::nodes));
+    match Vec::from_iter(nodes).as_slice() {
+        [] => title,
+        [node] => format!("{title} (reported by {node})"),
+        many => format!("{title} (reported by {} nodes)", many.len()),
+    }
+}

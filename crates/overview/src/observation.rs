@@ -1,0 +1,88 @@
+//! What one node knows about its cluster, and how far that is confirmed.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cluster::{ClusterMap, Group, GroupId, Node, NodeId, NodeState};
+use health::{ListedProblem, Problem, Severity};
+use membership::NO_LEADER;
+
+/// An older cluster map is unconfirmed. An election takes less.
+const MAP_AGE_MAX: Duration = Duration::from_secs(15);
+
+pub struct Observation<'a> {
+    pub map: &'a ClusterMap,
+    /// Time since a Raft leader confirmed the map.
+    pub age: Option<Duration>,
+    /// False if the observer knows that it gets no reports from a leader.
+    pub has_leader: bool,
+    /// Worst first.
+    pub problems: &'a [ListedProblem],
+    /// Whether nodes respond to the observer. Only used while the map is unconfirmed.
+    pub probes: BTreeMap<NodeId, bool>,
+    /// The names of the Raft voters. Only voters know them.
+    pub voters: Option<Vec<String>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Liveness {
+    Up,
+    Unknown,
+    Down,
+}
+
+impl Observation<'_> {
+    /// Whether the states in the map are current.
+    pub fn is_confirmed(&self) -> bool {
+        self.has_leader
+            && self.age.is_some_and(|age| age <= MAP_AGE_MAX)
+            && self.problems.iter().all(|listed| listed.problem.name != NO_LEADER)
+    }
+
+    /// Only a leader declares a node down. Without one, the observer may be the node that is cut off.
+    pub(crate) fn nodes(&self) -> BTreeMap<NodeId, Liveness> {
+        let is_confirmed = self.is_confirmed();
+        let liveness = |id: &NodeId| match is_confirmed {
+            true if self.map.is_node_up(id) => Liveness::Up,
+            true => Liveness::Down,
+            false if self.probes.get(id) == Some(&true) => Liveness::Up,
+            false => Liveness::Unknown,
+        };
+        self.expected_nodes().map(|(id, _)| (id.clone(), liveness(id))).collect()
+    }
+
+    /// The nodes that are down, or unreachable while the map is unconfirmed.
+    pub(crate) fn missing_nodes(&self) -> Vec<(&NodeId, &Node)> {
+        let is_confirmed = self.is_confirmed();
+        let is_missing = |id: &NodeId| if is_confirmed { !self.map.is_node_up(id) } else { self.is_unreachable(id) };
+        self.expected_nodes().filter(|(id, _)| is_missing(id)).collect()
+    }
+
+    pub(crate) fn groups_without_quorum(&self) -> Vec<GroupId> {
+        if self.is_confirmed() {
+            return membership::groups_without_quorum(self.map);
+        }
+        let lacks_quorum = |group: &&Group| {
+            let members = &group.newest().members;
+            members.iter().filter(|member| !self.is_unreachable(&member.replica.node)).count() <= members.len() / 2
+        };
+        self.map.groups_in_use().filter(lacks_quorum).map(Group::id).collect()
+    }
+
+    pub(crate) fn serious_problems(&self) -> impl Iterator<Item = &Problem> {
+        self.problems.iter().map(|listed| &listed.problem).filter(|problem| problem.severity < Severity::Info)
+    }
+
+    fn is_unreachable(&self, id: &NodeId) -> bool {
+        self.probes.get(id) == Some(&false)
+    }
+
+    /// Excludes nodes that were removed on purpose.
+    fn expected_nodes(&self) -> impl Iterator<Item = (&NodeId, &Node)> {
+        self.map.nodes().filter(|(id, node)| match node.state {
+            NodeState::Up => true,
+            NodeState::Down | NodeState::Lost => !self.map.is_idle(id),
+            NodeState::Left => !self.map.is_idle(id) && self.map.group_of(id).is_some(),
+        })
+    }
+}

@@ -1,0 +1,122 @@
+//! Whether writes, queries and alerting work, and whether the cluster tolerates another failure.
+
+use cluster::{Member, NodeId, Role};
+use health::{ListedProblem, Problem};
+
+use crate::{Observation, table};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Service {
+    Writes,
+    Queries,
+    Alerting,
+}
+
+impl Service {
+    pub(crate) const ALL: [Service; 3] = [Service::Writes, Service::Queries, Service::Alerting];
+}
+
+/// The worst sorts first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Health {
+    Failing,
+    Unknown,
+    Degraded,
+    Ok,
+}
+
+pub(crate) struct Status {
+    pub(crate) health: Health,
+    pub(crate) reason: Option<String>,
+}
+
+/// Whether everything keeps working if any one further node fails.
+pub(crate) enum Tolerance {
+    Yes,
+    No(String),
+    Unknown,
+}
+
+pub(crate) fn status(observation: &Observation<'_>, service: Service) -> Status {
+    let mut findings = Vec::from_iter(quorum_finding(observation, service));
+    let is_confirmed = observation.is_confirmed();
+    // A lost quorum is known without a leader.
+    if !is_confirmed && findings.is_empty() {
+        findings.push((Health::Unknown, "Not confirmed by a Raft leader".to_owned()));
+    }
+    if service == Service::Writes {
+        findings.extend(write_quorum_finding(observation));
+    }
+    // An unconfirmed map may show a role as down that has returned.
+    for problem in observation.serious_problems().filter(|problem| is_confirmed || problem.name != table::ROLE_DOWN) {
+        for (_, health) in table::effects(problem).iter().filter(|(affected, _)| *affected == service) {
+            findings.push((*health, table::title(problem)));
+        }
+    }
+    match findings.into_iter().min_by_key(|(health, _)| *health) {
+        Some((health, reason)) => Status { health, reason: Some(reason) },
+        None => Status { health: Health::Ok, reason: None },
+    }
+}
+
+/// Almost every write and every rule needs all groups. Queries return the series of the other groups, with a warning.
+fn quorum_finding(observation: &Observation<'_>, service: Service) -> Option<(Health, String)> {
+    let groups = observation.groups_without_quorum();
+    let quorum = if observation.is_confirmed() { "quorum" } else { "reachable quorum" };
+    let reason = match groups.as_slice() {
+        [] => return None,
+        [group] => format!("Group {group} has no {quorum}"),
+        several => format!("{} groups have no {quorum}", several.len()),
+    };
+    let is_partial = service == Service::Queries && groups.len() < observation.map.groups_in_use().count();
+    Some((if is_partial { Health::Degraded } else { Health::Failing }, reason))
+}
+
+/// A group also loses its write quorum to replicas that are up, and have a full disk or no memory.
+fn write_quorum_finding(observation: &Observation<'_>) -> Option<(Health, String)> {
+    let problems = observation.problems.iter().filter(|listed| table::rejects_writes(&listed.problem));
+    let rejecting = Vec::from_iter(problems.flat_map(ListedProblem::nodes).map(String::as_str));
+    let rejects = |member: &Member| rejecting.contains(&member.replica.node.as_str());
+    let group = observation.map.groups_in_use().find(|group| {
+        let members = &group.newest().members;
+        let accepting =
+            members.iter().filter(|member| !rejects(member) && cluster::is_up(observation.map, &member.replica));
+        members.iter().any(rejects) && accepting.count() <= members.len() / 2
+    })?;
+    Some((Health::Failing, format!("Group {} has no write quorum", group.id())))
+}
+
+pub(crate) fn tolerance(observation: &Observation<'_>) -> Tolerance {
+    if let Some((_, reason)) = quorum_finding(observation, Service::Writes) {
+        return Tolerance::No(reason);
+    }
+    if !observation.is_confirmed() {
+        return Tolerance::Unknown;
+    }
+    let map = observation.map;
+    if map.replication_factor() < 3 {
+        return Tolerance::No(format!("The replication factor is {}", map.replication_factor()));
+    }
+    let removes_redundancy = |problem: &&Problem| table::REMOVE_REDUNDANCY.contains(&problem.name.as_str());
+    if let Some(problem) = observation.serious_problems().find(removes_redundancy) {
+        return Tolerance::No(table::title(problem));
+    }
+    let running = |role: Role| map.nodes().filter(|(id, node)| node.roles.contains(role) && map.is_node_up(id)).count();
+    let has_spare_vote = match &observation.voters {
+        Some(voters) => {
+            let up = voters.iter().filter(|name| NodeId::new(name).is_some_and(|id| map.is_node_up(&id))).count();
+            up > voters.len() / 2 + 1
+        }
+        // Only a missing voter makes this problem a warning.
+        None => {
+            running(Role::Ruler) >= 3 && observation.serious_problems().all(|problem| problem.name != table::NODE_DOWN)
+        }
+    };
+    if !has_spare_vote {
+        return Tolerance::No("The Raft quorum needs every running voter".to_owned());
+    }
+    match [Role::Querier, Role::Distributor, Role::Scraper, Role::Store].into_iter().find(|role| running(*role) == 1) {
+        Some(role) => Tolerance::No(format!("Only one {} is up", role.as_str())),
+        None => Tolerance::Yes,
+    }
+}

@@ -1,0 +1,176 @@
+use cluster::{Address, ClusterId, Command, Incarnation, NodeState, Role, Roles, State, Zone, next_growth};
+use health::{ListedProblem, Problem, sort_and_fold};
+use model::TimestampMs;
+
+use super::*;
+
+const SIX: &str = "a b c d e f";
+const ROLES: &str = "ingester1 ingester2 ingester3 ruler1 ruler2 ruler3 querier1 querier2 store1 compactor1";
+
+/// Each field lists words. A node that is not named after a role has all roles.
+#[derive(Clone, Copy)]
+struct Drill {
+    nodes: &'static str,
+    down: &'static str,
+    unreachable: &'static str,
+    /// Critical problems as `Name@node`, besides those of the map.
+    reported: &'static str,
+    voters: Option<&'static str>,
+    age_seconds: u64,
+}
+
+const HEALTHY: Drill = Drill { nodes: "a b c", down: "", unreachable: "", reported: "", voters: None, age_seconds: 1 };
+
+fn flags() -> AdminFlags {
+    AdminFlags { control_plane: vec!["c:1".to_owned()], cluster_name: "narthex".to_owned(), grpc_config_file: None }
+}
+
+fn overview(drill: Drill) -> Overview {
+    let id = |name: &str| NodeId::new(name).unwrap();
+    let mut state = State::default();
+    let apply = |state: &mut State, command: Command| {
+        state.apply(state.applied() + 1, &command);
+    };
+    let incarnation = Incarnation(1);
+    let bootstrap_ingesters = if drill.nodes == SIX { 6 } else { 3 };
+    apply(
+        &mut state,
+        Command::CreateCluster {
+            cluster: ClusterId(1),
+            partition_count: 4,
+            replication_factor: 3,
+            bootstrap_ingesters,
+        },
+    );
+    for name in drill.nodes.split(' ') {
+        let roles = Role::from_name(name.trim_end_matches(char::is_numeric)).map_or(Roles::ALL, Roles::one);
+        let address = Address::new(&format!("{name}:1")).unwrap();
+        apply(
+            &mut state,
+            Command::Join { node: id(name), roles, zone: Zone::new(name).unwrap(), address, incarnation },
+        );
+        while let Some(command) = next_growth(state.map()) {
+            apply(&mut state, command);
+        }
+    }
+    for name in drill.down.split_whitespace() {
+        apply(&mut state, Command::SetNodeState { node: id(name), incarnation, state: NodeState::Down });
+    }
+    let listed = |problem, node| ListedProblem { problem, node, reporters: Vec::new(), since: TimestampMs(0) };
+    let mut problems =
+        Vec::from_iter(membership::problems_of(state.map()).into_iter().map(|problem| listed(problem, None)));
+    for word in drill.reported.split_whitespace() {
+        let (name, node) = word.split_once('@').map_or((word, None), |(name, node)| (name, Some(node.to_owned())));
+        problems.push(listed(Problem::critical(&format!("Narthex{name}"), "", "os error 111", ""), node));
+    }
+    let problems = sort_and_fold(problems);
+    let observation = Observation {
+        map: state.map(),
+        age: Some(Duration::from_secs(drill.age_seconds)),
+        has_leader: true,
+        problems: &problems,
+        probes: drill.nodes.split(' ').map(|name| (id(name), !drill.unreachable.contains(name))).collect(),
+        voters: drill.voters.map(|names| names.split(' ').map(str::to_owned).collect()),
+    };
+    let overview = Overview::new(&observation, &flags());
+    assert_eq!(overview.causes.iter().map(|cause| cause.problems.len()).sum::<usize>(), problems.len());
+    overview
+}
+
+/// `states` are those of writes, queries, alerting and fault tolerance.
+#[track_caller]
+fn check(drill: Drill, states: &str, titles: &[&str]) {
+    let overview = overview(drill);
+    let data = overview.as_json();
+    let found = ["writes", "queries", "alerting", "canLoseNode"].map(|name| data[name]["state"].as_str().unwrap());
+    assert_eq!(found.join(" "), states);
+    assert_eq!(Vec::from_iter(overview.causes.iter().map(|cause| cause.title.as_str())), titles);
+}
+
+#[test]
+fn dead_nodes_and_their_consequences_are_one_cause() {
+    check(HEALTHY, "ok ok ok yes", &[]);
+    check(Drill { down: "a", ..HEALTHY }, "ok ok ok no", &["a is down"]);
+    check(Drill { nodes: SIX, down: "a d", ..HEALTHY }, "ok ok ok no", &["a and d are down"]);
+    let drill = Drill { nodes: SIX, down: "d e", reported: "RulesLackData@a RulesMissed@b", ..HEALTHY };
+    check(drill, "failing degraded failing no", &["d and e are down"]);
+    let drill = Drill { nodes: ROLES, down: "ingester1 ruler1 store1", ..HEALTHY };
+    check(drill, "ok degraded degraded no", &["3 nodes are down"]);
+}
+
+#[test]
+fn a_dead_node_hides_no_unrelated_problem() {
+    let drill = Drill { nodes: "a b c d", down: "d", reported: "NodesUnreachable OfALaterVersion", ..HEALTHY };
+    check(drill, "degraded degraded degraded no", &["Nodes unreachable", "Of a later version", "d is down"]);
+    let drill = Drill { nodes: ROLES, down: "compactor1", reported: "RulesLackData", ..HEALTHY };
+    check(drill, "ok ok failing no", &["Rules lack data", "compactor1 is down"]);
+}
+
+#[test]
+fn nothing_is_ok_without_a_leader() {
+    let unknown = "unknown unknown unknown unknown";
+    check(Drill { age_seconds: 16, ..HEALTHY }, unknown, &[]);
+    check(Drill { reported: "NoLeader", down: "a b", ..HEALTHY }, unknown, &["No Raft leader"]);
+    check(Drill { reported: "NoLeader RaftLogSlow@c", ..HEALTHY }, unknown, &["Raft log slow (reported by c)"]);
+    let reported = "NoLeader NodesUnreachable@c GroupNotRepaired@c RulesLackData@c";
+    let drill = Drill { unreachable: "a b", reported, age_seconds: 40, ..HEALTHY };
+    check(drill, "failing failing failing no", &["a and b are unreachable"]);
+    let text = overview(drill).to_string();
+    assert!(
+        text.contains("1 up, 2 unknown, 0 down") && text.contains("40s ago") && !text.contains("os error"),
+        "{text}"
+    );
+}
+
+#[test]
+fn writes_fail_when_most_replicas_reject_them() {
+    let one = Drill { reported: "LogFailing@a RaftLogFailing@a", ..HEALTHY };
+    check(one, "degraded ok ok no", &["WAL writes fail (reported by a)"]);
+    check(Drill { down: "b", ..one }, "failing ok ok no", &["WAL writes fail (reported by a)", "b is down"]);
+}
+
+#[test]
+fn a_single_point_of_failure_is_named() {
+    for (drill, reason) in [
+        (Drill { nodes: ROLES, ..HEALTHY }, "Only one store is up"),
+        (Drill { voters: Some("a b"), ..HEALTHY }, "The Raft quorum needs every running voter"),
+        (Drill { nodes: ROLES, down: "ruler1", ..HEALTHY }, "The Raft quorum needs every running voter"),
+    ] {
+        assert_eq!(overview(drill).as_json()["canLoseNode"]["reason"], reason);
+    }
+}
+
+#[test]
+fn commands_name_their_node_and_have_the_flags_of_the_cluster() {
+    for (nodes, down, command) in [
+        (SIX, "d", "replace d NEW"),
+        (SIX, "d e", "recover f"),
+        (SIX, "d e f", "recover-group d --force"),
+        (ROLES, "ingester1 ingester2", "recover-group ingester3"),
+        (ROLES, "ruler2", "remove-voter ruler2"),
+    ] {
+        let expected = format!("narthex admin {command} --cluster.control-plane=c:1");
+        assert_eq!(overview(Drill { nodes, down, ..HEALTHY }).causes[0].commands, [expected]);
+    }
+    let flags = AdminFlags { cluster_name: "eu".to_owned(), grpc_config_file: Some("/a b".into()), ..flags() };
+    let expected = "narthex admin status --cluster.control-plane=c:1 --cluster.name=eu '--grpc.config.file=/a b'";
+    assert_eq!(flags.commands("See `alerting` and `narthex admin status`."), [expected]);
+}
+
+#[test]
+fn the_table_of_causes_has_no_cycle() {
+    for (index, (name, causes)) in table::CAUSES.iter().enumerate() {
+        assert!(
+            table::CAUSES[index..].iter().all(|(later, _)| !causes.contains(later)),
+            "move {name} below its causes"
+        );
+    }
+}
+
+#[test]
+fn consecutive_headings_share_a_runbook() {
+    let text = advice::runbook_text(table::NODE_DOWN).unwrap();
+    assert!(!text.is_empty() && !text.contains("###"), "{text}");
+    assert_eq!(advice::runbook_text(table::ROLE_DOWN), Some(text));
+    assert_eq!(advice::runbook_text("NarthexNode"), None);
+}
