@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { Cluster } from './lab/cluster.mjs';
 import { startExporter } from './lab/exporter.mjs';
-import { describePage, see, until } from './lab/page-test.mjs';
+import { describePage, isWiderThanScreen, PHONE, see, until } from './lab/page-test.mjs';
 
 /** Narthex lists some problems only after half a minute. */
 const NOTICED_MS_MAX = 120_000;
@@ -38,6 +38,8 @@ async function open(page, { url }, path) {
   await page.goto(url + path);
 }
 
+const tile = (page, name) => page.getByRole('region', { name, exact: true });
+
 check('names refused series and a store that takes nothing, and what is in the bucket', async (page, cluster) => {
   await open(page, cluster, 'cluster');
   await see(page, /New series of metric ".*" of job "node".* are refused/);
@@ -61,10 +63,47 @@ check('says that writes fail without two ingesters, and promises nothing', async
   await see(page, 'Writes to group 0 fail');
   await page.locator('a[href=cluster] .badge.bad').waitFor();
   assert.equal(await page.getByText('survives').count(), 0);
+  await tile(page, 'Writes').getByText('Failing').waitFor();
+  await tile(page, 'Can lose a node').getByText('No', { exact: true }).waitFor();
+  const card = page.getByRole('article', { name: '3 nodes are down' });
+  await card.getByText('narthex admin recover-group ingester-3 --cluster.control-plane=').waitFor();
+  await card.getByText('Runbook', { exact: true }).click();
+  assert.doesNotMatch(await card.innerText(), /`|os error|\]\(/);
+  await see(page, '1 of 3 up');
 });
 
-check('says that no ruler answers', async (page, cluster) => {
-  await cluster.kill('ruler-1');
+check(
+  'shows unconfirmed nodes and groups as unknown without a leader',
+  async (page, cluster) => {
+    await cluster.kill('ruler-1');
+    await open(page, cluster, 'cluster');
+    await page
+      .getByRole('article', { name: '4 nodes are unreachable' })
+      .getByText(/^Details/)
+      .click();
+    await see(page, /· NarthexNoLeader/);
+    await see(page, /last confirmed .* ago/);
+    await see(page, 'ruler-1 unknown');
+    assert.equal(await page.getByText(/of 3 up/).count(), 0);
+    assert.equal(await page.getByRole('list', { name: 'Load' }).count(), 0);
+    assert.equal(await isWiderThanScreen(page), false);
+  },
+  PHONE,
+);
+
+check('has no green headline on any page without a leader and a quorum', async (page, cluster) => {
+  for (const path of ['alerts', 'targets', 'senders', 'status']) {
+    await open(page, cluster, path);
+    await see(page, 'Writes to group 0 fail');
+    await page.locator('.headline').waitFor();
+    assert.equal(await page.locator('.headline .ok').count(), 0, path);
+  }
+});
+
+check('shows nothing as up once its own node is frozen', async (page, cluster) => {
   await open(page, cluster, 'cluster');
-  await see(page, 'NarthexNoLeader');
+  await tile(page, 'Nodes').getByText('3 up').waitFor();
+  cluster.processes.get('querier-1').kill('SIGSTOP');
+  await see(page, 'This node does not respond.');
+  assert.equal(await page.locator('main .state.ok').count(), 0);
 });

@@ -166,3 +166,36 @@ check('shows the warnings of the API in every view', async (page, { api, url }) 
     await see(page, `${path} lacks something`);
   }
 });
+
+check('shows unread sites and timed-out senders as unknown, and a clock that is ahead', async (page, { url }) => {
+  const site = {
+    selector: 'up',
+    state: 'current',
+    newest: 0,
+    lagSeconds: 5,
+    intervalSeconds: 15,
+    targets: 1,
+    hint: null,
+  };
+  const sites = [
+    { ...site, labels: { cluster: 'eu' }, unconfirmedSeconds: 300 },
+    { ...site, labels: { cluster: 'us' }, lagSeconds: -240 },
+  ];
+  const lastRefusal = { reason: 'timeout', message: '', ageSeconds: 7 };
+  const sender = {
+    address: 'a',
+    userAgent: '',
+    token: '',
+    idleSeconds: 7,
+    samplesPerSecond: 0,
+    refusals: {},
+    nodes: [],
+  };
+  const connections = [{ ...sender, state: 'unknown', lastRefusal }];
+  await answer(page, { 'status/senders': { data: { siteLabels: [], sites, connections } } });
+  await page.goto(`${url}senders`);
+  await see(page, 'Writes of 1 connection time out.');
+  for (const name of [/^Unknown.*eu.*Last read 5 min ago/, /^Current.*us.*in 4 min/, /^Unknown a.*timed out 7/]) {
+    await page.getByRole('row', { name }).waitFor();
+  }
+});

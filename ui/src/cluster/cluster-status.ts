@@ -1,6 +1,9 @@
 // What `status/cluster` answers: a cluster, or one process.
+import type { Problem } from '../problems/problems';
 
 export interface ClusterStatus {
+  /** Absent in a single process, and from older nodes behind the same load balancer. */
+  overview?: Overview;
   mode?: 'single' | 'cluster';
   /** The node that answers. */
   self?: { name: string; roles: string[]; queries: boolean };
@@ -23,6 +26,34 @@ export interface ClusterStatus {
   nodes?: ClusterNode[];
   machines?: Machine[];
   groups?: ReplicaGroup[];
+}
+
+/** The server's summary of the cluster's health. */
+export interface Overview {
+  /** Whether a Raft leader has recently confirmed the states of nodes and groups. */
+  confirmed: boolean;
+  writes: Assessment;
+  queries: Assessment;
+  alerting: Assessment;
+  canLoseNode: Assessment;
+  nodes: Record<string, 'up' | 'unknown' | 'down'>;
+  causes: Cause[];
+}
+
+export interface Assessment {
+  state: 'ok' | 'degraded' | 'failing' | 'unknown' | 'yes' | 'no';
+  reason: string | null;
+}
+
+export interface Cause {
+  title: string;
+  severity: Problem['severity'];
+  impacts: string[];
+  advice: string;
+  commands: string[];
+  runbook: string;
+  runbookText: string | null;
+  problems: Problem[];
 }
 
 /** The node of a role that is closest to a limit. */
@@ -110,7 +141,7 @@ export interface ClusterNode {
 export interface Machine {
   name: string;
   address: string;
-  state: 'up' | 'stopping' | 'stopped' | 'down' | 'lost' | 'replaced';
+  state: 'up' | 'stopping' | 'stopped' | 'down' | 'lost' | 'replaced' | 'unknown';
   version: string | null;
   /** Equal on machines that have loaded the same files. */
   configuration: string | null;

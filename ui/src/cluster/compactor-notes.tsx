@@ -4,14 +4,16 @@ import { formatBytes, formatCount } from '../format/number';
 import { formatDateTime } from '../format/time';
 import type { CompactorStatus } from './cluster-status';
 
-/** What each compactor is doing. Nothing where no compactor is known. */
+/** One line for all compactors, which expands to one for each. Corrupt blocks expand it. */
 export function CompactorNotes({ compactors = [] }: { compactors?: CompactorStatus[] }) {
+  const notes = compactors.map((compactor) => <CompactorNote key={compactor.node} compactor={compactor} />);
+  if (notes.length <= 1) return <>{notes}</>;
+  const running = compactors.filter(({ merge }) => merge).length;
   return (
-    <>
-      {compactors.map((compactor) => (
-        <CompactorNote key={compactor.node} compactor={compactor} />
-      ))}
-    </>
+    <details class="hint" open={compactors.some(({ damagedBlocks }) => damagedBlocks.length > 0)}>
+      <summary>Compaction: {running ? `${formatCount(running, 'merge')} running` : 'idle'}</summary>
+      {notes}
+    </details>
   );
 }
 
@@ -39,7 +41,7 @@ function CompactorNote({ compactor }: { compactor: CompactorStatus }) {
       </p>
       {damagedBlocks.length > 0 && (
         <Note tone="warn">
-          <b>Damaged blocks are not merged.</b> Restore them from a backup or delete their folders, then restart the
+          <b>Corrupt blocks are not merged.</b> Restore them from a backup or delete their folders, then restart the
           compactor.
           {damagedBlocks.map(({ block, problem }) => (
             <p key={block}>

@@ -21,7 +21,7 @@ export function LoadList({ roles }: { roles: RoleLoad[] }) {
       <ul class="load-list" aria-label="Load">
         {roles.map(({ role, nodes, node, limit, share, advice }) => (
           <li key={role}>
-            <b>{formatCount(nodes, role === 'all' ? 'machine' : role)}</b>
+            <b>{formatCount(nodes, role === 'all' ? 'node' : role)}</b>
             <LoadBar share={share} isHigh={!!advice} />
             <span class="quiet">
               {LIMITS[limit] ?? limit} of {node}

@@ -10,6 +10,7 @@ const TONES: Record<Machine['state'], Tone> = {
   stopped: 'warn',
   down: 'bad',
   lost: 'bad',
+  unknown: 'unknown',
   replaced: 'none',
 };
 
@@ -22,11 +23,11 @@ export function MachineRows({ machines }: { machines: Machine[] }) {
   const first: Column<Machine>[] = [
     {
       id: 'name',
-      head: 'machine',
+      head: 'node',
       width: 'minmax(60px, 1fr)',
       cell: ({ name, address }) => <span title={address}>{name}</span>,
     },
-    { id: 'state', head: 'state', width: '90px', cell: ({ state }) => <State tone={TONES[state]}>{state}</State> },
+    { id: 'state', head: 'state', width: '100px', cell: ({ state }) => <State tone={TONES[state]}>{state}</State> },
     {
       id: 'configuration',
       head: 'configuration',
@@ -56,11 +57,11 @@ export function MachineRows({ machines }: { machines: Machine[] }) {
   ];
   return (
     <Rows
-      name="Machines"
+      name="Nodes"
       rows={machines}
       columns={isNarrow ? first : [...first, ...more]}
       keyOf={({ name }) => name}
-      unit="machines"
+      unit="nodes"
     />
   );
 }

@@ -1,6 +1,6 @@
 import type { ClusterStatus, GroupMember, ReplicaGroup } from './cluster-status';
 
-export type MemberState = 'up' | 'down' | 'filling';
+export type MemberState = 'up' | 'down' | 'filling' | 'unknown';
 
 /** Tells the states of the members of groups. */
 export interface Members {
@@ -8,10 +8,12 @@ export interface Members {
   upIn: (group: ReplicaGroup) => number;
 }
 
-export function readMembers({ nodes = [] }: ClusterStatus): Members {
+export function readMembers({ nodes = [], overview }: ClusterStatus): Members {
   // A node that came back with an empty disk has another incarnation.
   const up = new Set(nodes.filter(({ state }) => state === 'up').map((node) => `${node.name} ${node.incarnation}`));
   const stateOf = (member: GroupMember): MemberState => {
+    // A node that responds to probes may have lost its disk.
+    if (overview?.confirmed === false) return 'unknown';
     if (!up.has(`${member.node} ${member.incarnation}`)) return 'down';
     return member.filled ? 'up' : 'filling';
   };

@@ -53,7 +53,7 @@ export function NodeTable({ nodes }: { nodes: ClusterNode[] }) {
 
 function Node({ node: { name, address, state, drained } }: { node: ClusterNode }) {
   const isUp = state === 'up';
-  const toneIfAway = drained ? 'none' : 'bad';
+  const toneIfAway = drained ? 'none' : state === 'unknown' ? 'unknown' : 'bad';
   return (
     <span title={address}>
       <State tone={isUp ? 'ok' : toneIfAway}>{isUp ? name : `${name} ${drained ? 'drained' : state}`}</State>

@@ -11,7 +11,7 @@ interface ReplicaGroupRowsProps {
   members: Members;
 }
 
-const REMARKS: Record<MemberState, string> = { up: '', down: ' (down)', filling: ' (filling)' };
+const REMARKS: Record<MemberState, string> = { up: '', unknown: '', down: ' (down)', filling: ' (filling)' };
 
 export function ReplicaGroupRows({ status, members }: ReplicaGroupRowsProps) {
   const isNarrow = useNarrowScreen();
@@ -29,9 +29,12 @@ export function ReplicaGroupRows({ status, members }: ReplicaGroupRowsProps) {
       id: 'state',
       head: 'state',
       width: '130px',
-      cell: (group) => (
-        <State tone={toneOf(group)}>{group.drain ?? `${members.upIn(group)} of ${replicationFactor} up`}</State>
-      ),
+      cell: (group) =>
+        status.overview?.confirmed === false ? (
+          <State tone="unknown">unknown</State>
+        ) : (
+          <State tone={toneOf(group)}>{group.drain ?? `${members.upIn(group)} of ${replicationFactor} up`}</State>
+        ),
     },
     {
       id: 'ingesters',
@@ -45,7 +48,7 @@ export function ReplicaGroupRows({ status, members }: ReplicaGroupRowsProps) {
             {group.members.map((member) => {
               const state = members.stateOf(member);
               return (
-                <span key={member.incarnation} class={state === 'up' ? undefined : 'bad'}>
+                <span key={member.incarnation} class={REMARKS[state] ? 'bad' : undefined}>
                   {member.node}
                   {REMARKS[state]}
                 </span>

@@ -27,8 +27,8 @@ export function SingleProcess({ problems, status }: { problems?: Problem[]; stat
         </dl>
       )}
       <p class="hint">
-        In a cluster of three or more machines, each sample has three replicas, and any one machine can fail. The README
-        says how to start one.
+        In a cluster of three or more nodes, each sample has three replicas, and any one node can fail. The README says
+        how to start one.
       </p>
     </>
   );

@@ -1,7 +1,7 @@
 import type { ComponentChildren } from 'preact';
 import { Icon } from './icon';
 
-export type Tone = 'ok' | 'bad' | 'warn' | 'wait' | 'none';
+export type Tone = 'ok' | 'bad' | 'warn' | 'wait' | 'unknown' | 'none';
 
 /** A state has a colour, a sign and a word, so that nobody has to see all of them. */
 export function State({ tone, children }: { tone: Tone; children: ComponentChildren }) {

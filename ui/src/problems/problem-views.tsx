@@ -1,7 +1,10 @@
 import type { ComponentChildren } from 'preact';
 import { link } from '../app/address';
+import { useObservable } from '../app/observable';
+import { serverHealth } from '../app/server-health';
 import { Ago } from '../components/ago';
 import { Headline } from '../components/headline';
+import { WithCode } from '../components/markdown';
 import { Note } from '../components/note';
 import { formatCount } from '../format/number';
 import { seriousOf, TONES, type Problem } from './problems';
@@ -26,6 +29,14 @@ export function ProblemReport({ list, children, more }: ProblemReportProps) {
           {children}
         </Headline>
       )}
+      <ProblemNotes list={list} />
+    </>
+  );
+}
+
+export function ProblemNotes({ list }: { list: Problem[] }) {
+  return (
+    <>
       {sameOnNodes(list).map((same) => (
         <ProblemNote key={keyOf(same[0])} same={same} />
       ))}
@@ -49,7 +60,7 @@ function ProblemNote({ same }: { same: Problem[] }) {
   const nodes = same.flatMap(({ node, nodes }) => nodes ?? node ?? []);
   return (
     <Note tone={TONES[severity]}>
-      {severity === 'info' ? description : <b>{description}</b>} {advice}
+      <WithCode text={description} /> <WithCode text={advice} />
       <p class="quiet small">
         {severity} · {name}
         {nodes.length > 0 && ` on ${nodes.join(', ')}`} · began{' '}
@@ -61,14 +72,17 @@ function ProblemNote({ same }: { same: Problem[] }) {
 
 /** The worst problem, above pages that are about something else. */
 export function WorstProblem({ list }: { list: Problem[] | undefined }) {
+  const { isCluster } = useObservable(serverHealth);
   const [worst, ...others] = seriousOf(list);
   if (!worst) return null;
   const [only, ...more] = worst.nodes ?? [worst.node];
   return (
     <Note tone={TONES[worst.severity]}>
       {only && more.length === 0 && `${only}: `}
-      {worst.description}{' '}
-      <a href={link('status')}>{others.length ? formatCount(others.length, 'more problem') : 'What to do'}</a>
+      <WithCode text={worst.description} />{' '}
+      <a href={link(isCluster ? 'cluster' : 'status')}>
+        {others.length ? formatCount(others.length, 'more problem') : 'What to do'}
+      </a>
     </Note>
   );
 }

@@ -9,6 +9,7 @@ import type { Connection } from './senders-response';
 
 const STATES: Record<Connection['state'], { tone: Tone; word: string; sentence: string }> = {
   refused: { tone: 'bad', word: 'Refused', sentence: 'Some or all of its samples are refused, and lost.' },
+  unknown: { tone: 'unknown', word: 'Unknown', sentence: 'Its writes time out. They may or may not be stored.' },
   delayed: { tone: 'warn', word: 'Delayed', sentence: 'It has to retry requests, and may fall behind.' },
   writing: { tone: 'ok', word: 'Writing', sentence: 'Its requests succeed.' },
   idle: { tone: 'none', word: 'Idle', sentence: 'It has sent no request lately.' },
@@ -108,6 +109,7 @@ const REFUSAL: Column<Connection> = {
     if (!lastRefusal) return null;
     const { reason, message, ageSeconds } = lastRefusal;
     if (state === 'writing' || state === 'idle') return <span class="quiet">{`${reason}, ${ago(ageSeconds)}`}</span>;
+    if (state === 'unknown') return <span title={message}>A write timed out {ago(ageSeconds)}.</span>;
     return <bdi title={message}>{message}</bdi>;
   },
 };

@@ -6,8 +6,9 @@ import { FilterField } from '../components/filter-field';
 import { Headline } from '../components/headline';
 import { searchableLabels, textFilter } from '../components/text-filter';
 import { formatCount, formatInteger } from '../format/number';
+import { useMayBeBlind } from '../problems/problems';
 import { ConnectionRows } from './connection-rows';
-import { isOverdue, type Senders } from './senders-response';
+import { isOverdue, withUnknownSites, type Senders } from './senders-response';
 import { SiteRows } from './site-rows';
 
 const REFRESH_MS = 15e3;
@@ -16,16 +17,17 @@ const REFRESH_MS = 15e3;
 export function SendersPage() {
   const filter = useSearch().get('search') ?? '';
   const { response, error } = useApi<Senders>('status/senders', { everyMs: REFRESH_MS });
-  const shown = useMemo(() => response && filterSenders(response.data, filter), [response, filter]);
-  if (!response || !shown) return error ? <Failure error={error} subject="senders" /> : <div class="blank" />;
+  const mayBeBlind = useMayBeBlind(response?.warnings);
+  const all = useMemo(() => response && withUnknownSites(response.data), [response]);
+  const shown = useMemo(() => all && filterSenders(all, filter), [all, filter]);
+  if (!response || !all || !shown) return error ? <Failure error={error} subject="senders" /> : <div class="blank" />;
 
-  const all = response.data;
   const isIncomplete = Boolean(response.warnings?.length);
   if (!all.sites.length && !all.connections.length)
     return isIncomplete ? <Headline tone="warn">No sender is known.</Headline> : <FirstSender />;
   return (
     <>
-      <SendersHeadline senders={all} isIncomplete={isIncomplete} />
+      <SendersHeadline senders={all} isIncomplete={mayBeBlind} />
       <div class="tools">
         <FilterField
           name="Filter by label, address, token or state"
@@ -83,20 +85,25 @@ function SendersHeadline({
   senders: Senders;
   isIncomplete: boolean;
 }) {
-  const live = sites.filter(({ state }) => state !== 'ended').length;
+  const live = sites.filter(({ state }) => state !== 'ended' && state !== 'unknown').length;
+  const unknown = sites.filter(({ state }) => state === 'unknown').length;
+  const timedOut = connections.filter(({ state }) => state === 'unknown').length;
   const overdue = sites.filter(isOverdue).length;
   const refused = connections.filter(({ state }) => state === 'refused').length;
   const delayed = connections.filter(({ state }) => state === 'delayed').length;
-  const active = connections.filter(({ state }) => state !== 'idle');
+  const active = connections.filter(({ state }) => state !== 'idle' && state !== 'unknown');
   const rate = active.reduce((sum, { samplesPerSecond }) => sum + samplesPerSecond, 0);
   const [first, ...more] = [
     overdue && `${formatInteger(overdue)} of ${formatCount(live, 'site')} ${overdue === 1 ? 'is' : 'are'} overdue.`,
     refused && `Samples of ${formatCount(refused, 'connection')} are refused.`,
+    timedOut && `Writes of ${formatCount(timedOut, 'connection')} time out.`,
+    unknown && `The state of ${formatCount(unknown, 'site')} is unknown.`,
     delayed && `${formatCount(delayed, 'connection has', 'connections have')} to retry.`,
     !overdue && live && `${formatCount(live, 'site is', 'sites are')} current.`,
     `${formatCount(active.length, 'connection writes', 'connections write')} ${formatCount(Math.ceil(rate), 'sample')} a second.`,
   ].filter(Boolean);
-  const tone = overdue || refused ? 'bad' : delayed || isIncomplete ? 'warn' : live || active.length ? 'ok' : 'none';
+  const isUncertain = delayed || timedOut || unknown || isIncomplete;
+  const tone = overdue || refused ? 'bad' : isUncertain ? 'warn' : live || active.length ? 'ok' : 'none';
   return (
     <Headline tone={tone} more={more.join(' ')}>
       {first}

@@ -12,6 +12,7 @@ const STATES: Record<Site['state'], { tone: Tone; word: string; sentence: string
   silent: { tone: 'bad', word: 'Silent', sentence: 'No new samples arrive. Alerts with its labels keep firing.' },
   late: { tone: 'warn', word: 'Late', sentence: 'Only old samples arrive. Alerts with its labels keep firing.' },
   current: { tone: 'ok', word: 'Current', sentence: 'Its samples arrive in time.' },
+  unknown: { tone: 'unknown', word: 'Unknown', sentence: 'Narthex cannot read its samples.' },
   ended: { tone: 'none', word: 'Ended', sentence: 'Its targets have ended, or it has been silent for an hour.' },
 };
 
@@ -29,7 +30,7 @@ export function SiteRows({ sites }: { sites: Site[] }) {
         <>
           <LabelList labels={site.labels} />
           <p>
-            {STATES[site.state].sentence} <bdi>{site.hint}</bdi>
+            {describe(site)} <bdi>{site.hint}</bdi>
           </p>
           <p>
             It scrapes {formatCount(site.targets, 'target')}. The newest <a href={queryLink(site.selector)}>up</a> is
@@ -39,6 +40,16 @@ export function SiteRows({ sites }: { sites: Site[] }) {
       )}
     />
   );
+}
+
+function describe({ state, unconfirmedSeconds }: Site): string {
+  const age = unconfirmedSeconds == null ? '' : ` Last read ${formatElapsed(unconfirmedSeconds * 1000)} ago.`;
+  return STATES[state].sentence + age;
+}
+
+function formatLag(seconds: number): string {
+  const amount = formatElapsed(Math.max(1, Math.abs(seconds)) * 1000);
+  return seconds <= -1 ? `in ${amount}` : `${amount} ago`;
 }
 
 const STATE: Column<Site> = {
@@ -59,7 +70,7 @@ const NOTE: Column<Site> = {
   id: 'note',
   head: 'note',
   width: 'minmax(100px, 1fr)',
-  cell: (site) => <bdi class="quiet">{site.state === 'current' ? site.hint : STATES[site.state].sentence}</bdi>,
+  cell: (site) => <bdi class="quiet">{site.state === 'current' ? site.hint : describe(site)}</bdi>,
 };
 
 const TARGETS: Column<Site> = {
@@ -75,9 +86,9 @@ const NEWEST: Column<Site> = {
   head: 'newest up',
   width: '90px',
   alignRight: true,
-  cell: ({ selector, lagSeconds }) => (
+  cell: ({ selector, lagSeconds, unconfirmedSeconds = 0 }) => (
     <a href={queryLink(selector)} title={selector}>
-      {formatElapsed(Math.max(1, lagSeconds) * 1000)} ago
+      {formatLag(lagSeconds + unconfirmedSeconds)}
     </a>
   ),
 };
