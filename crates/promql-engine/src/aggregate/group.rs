@@ -92,7 +92,7 @@ fn unpack(part: &[u8], labels: &Labels) -> Labels {
         // Packed labels have names, but `histogram_quantiles` can make a label without one.
         [0, ..] => {
             let rest = PackedLabels::trusted(&part[text_at(part, 1).end..]);
-            labels.retain(|name| name.is_empty() || rest.iter().any(|label| label.name == name))
+            labels.only(&Vec::from_iter(std::iter::once("").chain(rest.iter().map(|label| label.name))))
         }
         _ => PackedLabels::trusted(part).to_labels(),
     }
