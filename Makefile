@@ -24,7 +24,7 @@ help:
 
 demo: setup ## start a cluster that you can break; CHAOS=2m breaks it for you
 	@echo "Building the binary that make test also uses. It is not optimised, so do not measure its speed."
-	@echo "The first build takes about a quarter of an hour on two cores."
+	@echo "The first build takes about 20 minutes on two cores."
 	cargo build --workspace --bin narthex
 	$(TARGET)/debug/narthex demo $(if $(CHAOS),--chaos=$(CHAOS))
 

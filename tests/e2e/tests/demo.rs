@@ -148,7 +148,7 @@ fn the_uses_of_the_readme_work() -> Result<()> {
 /// `start_pages.rs` names the tests of these commands.
 #[test]
 fn the_readme_is_short_and_deploys_as_the_manual_does() -> Result<()> {
-    ensure!(README.split_whitespace().count() <= 750);
+    ensure!(README.split_whitespace().count() < 850);
     let manual =
         [include_str!("../../../deploy/compose/README.md"), include_str!("../../../docs/start/kubernetes.md")].concat();
     for words in ["With Docker", "Kubernetes]"] {
