@@ -145,7 +145,7 @@ fn commands_name_their_node_and_have_the_flags_of_the_cluster() {
     for (nodes, down, command) in [
         (SIX, "d", "replace d NEW"),
         (SIX, "d e", "recover f"),
-        (SIX, "d e f", "recover-group d --force"),
+        (SIX, "d e f", "recover-group e --force"),
         (ROLES, "ingester1 ingester2", "recover-group ingester3"),
         (ROLES, "ruler2", "remove-voter ruler2"),
     ] {
