@@ -254,3 +254,34 @@ fn a_gap_that_does_not_overlap_has_its_own_deadline() {
     }
     assert_eq!([up(0, "a", 300), up(1, "a", 350)].map(|request| fleet.relay([request])), [41, 41]);
 }
+
+#[test]
+fn first_requests_to_a_restarted_distributor_do_not_use_up_the_wait_for_a_backlog() {
+    let mut fleet = Fleet::in_sync(RECIPE, 3);
+    // Cluster 2 is cut off, and its owner restarts. The others reach the restarted distributor 20 seconds apart.
+    for at in (210..=350).step_by(10) {
+        fleet.until(at);
+        if at == 300 {
+            fleet.trackers[0] = Tracker::new(Budget::default());
+            fleet.until(301);
+        }
+        for replica in ["a", "b"] {
+            fleet.deliver(0, &up(0, replica, at));
+            fleet.deliver(usize::from(at < 320), &up(1, replica, at));
+        }
+    }
+    assert!(!fleet.send(0, &up(2, "a", 350)));
+    fleet.relay([210, 240, 270].map(|at| up(2, "b", at)));
+    assert_eq!(fleet.times_of(2), [210, 240, 270]);
+}
+
+#[test]
+fn a_waiting_standby_takes_over_with_its_backlog_just_after_the_shared_deadline() {
+    let mut fleet = Fleet::in_sync(RECIPE, 2);
+    fleet.until(300);
+    fleet.relay([up(0, "a", 300), up(1, "b", 210)]);
+    assert!(!fleet.send(0, &up(1, "b", 240)));
+    assert!(!fleet.send(0, &up(1, "a", 340)));
+    fleet.relay([240, 270].map(|at| up(1, "b", at)));
+    assert_eq!(fleet.times_of(1), [210, 240, 270]);
+}
