@@ -168,6 +168,8 @@ fn cancelling_the_drain_admits_an_idle_ingester_again() -> Result<()> {
     let spare = cluster.add("ingester", "z1")?;
     cluster.start(&spare)?;
     admin(&cluster, &["drain", "ingester-1"])?;
+    cluster.until_ended("ingester-1")?;
+    cluster.launch("ingester-1")?;
     run(&cluster, &recommended(&cluster, "ruler-1", "drain ingester-1 --cancel")?)?;
     cluster.until_not_said("ruler-1", "NarthexIngestersIdle")
 }
