@@ -27,6 +27,8 @@ pub(crate) struct Cause {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Root<'a> {
     MissingNodes,
+    /// A role that was stopped, or never started.
+    MissingRole(&'a str),
     Problem(&'a str, Severity),
 }
 
@@ -54,6 +56,7 @@ impl<'a> Finder<'a> {
         }
         match self.explanation(problem) {
             Some(cause) => self.root(cause),
+            None if problem.name == ROLE_DOWN => Root::MissingRole(&problem.subject),
             None => Root::Problem(&problem.name, problem.severity),
         }
     }
@@ -87,6 +90,7 @@ impl<'a> Finder<'a> {
         let severity = problems.iter().map(|listed| listed.problem.severity).min().unwrap_or(Severity::Info);
         let (mut reports, consequences): (Vec<_>, Vec<_>) = problems.into_iter().partition(|listed| match root {
             Root::MissingNodes => self.reports_missing_node(&listed.problem),
+            Root::MissingRole(_) => listed.problem.name == ROLE_DOWN,
             Root::Problem(name, _) => listed.problem.name == name,
         });
         reports.sort_by_key(|listed| {
@@ -104,6 +108,7 @@ impl<'a> Finder<'a> {
         }
         let title = match root {
             Root::MissingNodes => self.missing_nodes_title(),
+            Root::MissingRole(_) => table::title(&lead),
             Root::Problem(..) => title_with_node(&lead, &reports),
         };
         let commands = flags.commands(&lead.advice);

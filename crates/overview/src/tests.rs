@@ -107,6 +107,12 @@ fn a_dead_node_hides_no_unrelated_problem() {
 }
 
 #[test]
+fn each_role_that_was_never_started_is_its_own_cause() {
+    let drill = Drill { nodes: "ingester1 ingester2 ingester3 ruler1", ..HEALTHY };
+    check(drill, "ok ok ok no", &["No compactor is up", "No store is up"]);
+}
+
+#[test]
 fn nothing_is_ok_without_a_leader() {
     let unknown = "unknown unknown unknown unknown";
     check(Drill { age_seconds: 16, ..HEALTHY }, unknown, &[]);
