@@ -255,12 +255,13 @@ mod tests {
     #[test]
     fn the_shortest_window_includes_the_lookback_and_recording_rules() {
         let text = "{name: g, rules: [{record: a, expr: 'rate(x[1m])'}, {record: b, expr: a}, {alert: A, expr: b}, \
-                    {alert: B, expr: 'rate(x[1h])'}, {alert: C, expr: 'rate(x[1h]) > y'}, {alert: D, expr: 'rate(x[2m:])'}]}";
+                    {alert: B, expr: 'rate(x[1h])'}, {alert: C, expr: 'rate(x[1h]) > y'}, {alert: D, expr: 'rate(x[2m:])'}, \
+                    {alert: E, expr: 'rate(x[2m * 2])'}]}";
         let group = load_group("n", text, &LoadOptions::default()).unwrap().0;
         let gaps = Gaps::default();
         gaps.set_recorders(Arc::new(Recorders::new(std::slice::from_ref(&group))));
         let windows = group.rules.iter().map(|rule| gaps.shortest_window(&group.tenant, rule, DurationMs::mins(5)));
-        assert_eq!(Vec::from_iter(windows), [1, 1, 1, 60, 5, 2].map(DurationMs::mins));
+        assert_eq!(Vec::from_iter(windows), [1, 1, 1, 60, 5, 2, 0].map(DurationMs::mins));
     }
 
     #[test]

@@ -81,7 +81,7 @@ impl Shared {
             |alert: &&Alert| alert.active_at < self.started_at && has_site_label(alert) && !last.is_own(&alert.labels);
         let restored = Vec::from_iter(group.firing_alerts().filter(is_restored));
         let was_held = |alert: &Alert| alert.keep_firing_since.is_some_and(|since| since < self.started_at);
-        if restored.iter().any(|alert| !sites.remembers_pushes() || was_held(alert)) {
+        if restored.iter().any(|alert| !sites.remembers_pushes(alert.active_at.to_ms()) || was_held(alert)) {
             sites.assume_pushes(tenant);
         }
         if has_waiting || backlog == Some(Backlog::Possible) {

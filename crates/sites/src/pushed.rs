@@ -4,29 +4,31 @@
 use std::collections::HashSet;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
-use model::TenantId;
+use model::{TenantId, TimestampMs};
 use parking_lot::Mutex;
 
 /// An empty file for each tenant keeps them through a restart while all sites are silent.
 pub(crate) struct PushedTenants {
     folder: Option<PathBuf>,
     tenants: Mutex<HashSet<TenantId>>,
-    /// Whether the list of an earlier process was read. Otherwise any tenant may have pushed before the start.
-    pub(crate) is_restored: bool,
+    /// When the data directory was created. Any tenant may have pushed before that. `None` without a readable list.
+    pub(crate) complete_since: Option<TimestampMs>,
 }
 
 impl PushedTenants {
     pub(crate) fn open(data_directory: Option<&Path>) -> PushedTenants {
         let folder = data_directory.map(|directory| directory.join("pushed"));
-        let restored = folder.as_deref().and_then(|folder| match read_or_create(folder) {
-            Ok(tenants) => tenants,
+        let restored = folder.as_deref().and_then(|folder| match read(folder) {
+            Ok(tenants) => Some(tenants),
             Err(error) => {
                 tracing::warn!(folder = %folder.display(), %error, "reading the tenants that have pushed failed");
                 None
             }
         });
-        PushedTenants { folder, is_restored: restored.is_some(), tenants: Mutex::new(restored.unwrap_or_default()) }
+        let complete_since = data_directory.filter(|_| restored.is_some()).and_then(created_at);
+        PushedTenants { folder, complete_since, tenants: Mutex::new(restored.unwrap_or_default()) }
     }
 
     pub(crate) fn contains(&self, tenant: &TenantId) -> bool {
@@ -44,19 +46,20 @@ impl PushedTenants {
     }
 }
 
-/// `None` if the folder was missing. An empty one tells the next process that no tenant has pushed.
-fn read_or_create(folder: &Path) -> io::Result<Option<HashSet<TenantId>>> {
+fn read(folder: &Path) -> io::Result<HashSet<TenantId>> {
     let files = match std::fs::read_dir(folder) {
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            // A querier may have no data directory.
-            std::fs::create_dir(folder).ok();
-            return Ok(None);
-        }
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(HashSet::new()),
         files => files?,
     };
     let mut tenants = HashSet::new();
     for file in files {
         tenants.extend(file?.file_name().to_str().and_then(TenantId::new));
     }
-    Ok(Some(tenants))
+    Ok(tenants)
+}
+
+/// The file `incarnation` is written once, when a process first uses the directory.
+fn created_at(data_directory: &Path) -> Option<TimestampMs> {
+    let written = data_directory.join("incarnation").metadata().ok()?.modified().ok()?;
+    i64::try_from(written.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok().map(TimestampMs)
 }

@@ -6,7 +6,7 @@ use model::{DurationMs, Labels, TimeRange, TimestampMs, date};
 
 use crate::Delays;
 use crate::jobs::Job;
-use crate::skew::Skew;
+use crate::skew::{LagContext, Skew};
 
 /// A site that is silent for this long has ended, and is no longer listed.
 pub const SILENCE_MAX: DurationMs = DurationMs::hours(1);
@@ -74,7 +74,7 @@ impl Site {
         labels: Labels,
         jobs: &[Job],
         before: Option<&Site>,
-        lookback: DurationMs,
+        context: LagContext,
         now: TimestampMs,
     ) -> Site {
         let newest = jobs.iter().map(|job| job.newest).max().unwrap_or_default();
@@ -102,7 +102,7 @@ impl Site {
         site.delays = before.map_or(&site.delays, |before| &before.delays).next(overdue_newest, now);
         site.skew.forget_if_silent(site.interval, now);
         if before.is_none_or(|before| newest > before.newest) {
-            site.skew.record_advance(now - newest, lookback, now);
+            site.skew.record_advance(now - newest, context, now);
         }
         site
     }

@@ -10,16 +10,36 @@ const JITTER_MAX: DurationMs = DurationMs::secs(30);
 /// A lag is steady if two advances that are about a minute apart, or more, differ by `STEADY_GROWTH_MS`.
 const STEADY_AFTER: DurationMs = DurationMs::secs(55);
 const STEADY_GROWTH_MS: RangeInclusive<i64> = -2000..=10_000;
+/// Writes whose lag shrinks by this much in that time are a backlog.
+const PROGRESS_MIN: DurationMs = DurationMs::secs(1);
 /// A site is silent if it has not advanced for a scrape interval and this long. It covers batches of a minute.
 const PAUSE_MAX: DurationMs = DurationMs::secs(75);
 /// These bound the advances that are kept.
 const SPACING_MIN: DurationMs = DurationMs::secs(5);
 const ADVANCES_MAX: usize = 24;
 
+/// What the lags of a tenant's sites are compared with.
+#[derive(Clone, Copy)]
+pub(crate) struct LagContext {
+    pub(crate) lookback: DurationMs,
+    /// The last lag beyond the lookback that the tenant's writes had on arrival. It shows slow progress, whereas surveys
+    /// see a lag change only in steps of a scrape interval.
+    pub(crate) write_lag: Option<DurationMs>,
+}
+
+/// A survey that found a newer `up`.
+#[derive(Clone, Copy, Debug)]
+struct Advance {
+    at: TimestampMs,
+    lag: DurationMs,
+    /// `None` if those writes are too recent to include the site's.
+    write_lag: Option<DurationMs>,
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct Skew {
-    /// The time and the lag of recent surveys that found a newer `up`, oldest first.
-    advances: Vec<(TimestampMs, DurationMs)>,
+    /// Oldest first.
+    advances: Vec<Advance>,
     /// The lowest lag at the time when it was found steady.
     steady_lag: Option<DurationMs>,
 }
@@ -31,28 +51,40 @@ impl Skew {
     }
 
     pub(crate) fn forget_if_silent(&mut self, interval: DurationMs, now: TimestampMs) {
-        if self.advances.last().is_some_and(|(at, _)| now > *at + interval + PAUSE_MAX) {
+        if self.advances.last().is_some_and(|last| now > last.at + interval + PAUSE_MAX) {
             *self = Skew::default();
         }
     }
 
-    pub(crate) fn record_advance(&mut self, lag: DurationMs, lookback: DurationMs, now: TimestampMs) {
+    pub(crate) fn record_advance(&mut self, lag: DurationMs, context: LagContext, now: TimestampMs) {
+        let LagContext { lookback, write_lag } = context;
         let is_plausible = (JITTER_MAX.0 - AHEAD_MAX.0..=lookback.0).contains(&lag.0);
-        let reference = self.steady_lag.or(self.advances.first().map(|(_, lag)| *lag));
+        let reference = self.steady_lag.or(self.advances.first().map(|first| first.lag));
         if is_plausible || reference.is_some_and(|reference| (lag.0 - reference.0).abs() > JITTER_MAX.0) {
             *self = Skew::default();
         }
-        if is_plausible || self.advances.last().is_some_and(|(at, _)| now - *at < SPACING_MIN) {
+        if is_plausible || self.advances.last().is_some_and(|last| now - last.at < SPACING_MIN) {
             return;
         }
         if self.advances.len() == ADVANCES_MAX {
             self.advances.remove(0);
         }
-        self.advances.push((now, lag));
-        let mut earlier = self.advances.iter().filter(|(at, _)| now - *at >= STEADY_AFTER);
-        if self.steady_lag.is_none() && earlier.any(|(_, old)| STEADY_GROWTH_MS.contains(&(lag.0 - old.0))) {
-            let lowest = self.advances.iter().map(|(_, lag)| *lag).min();
+        let write_lag = write_lag.filter(|write_lag| lag > lookback && write_lag.0 >= lag.0 - JITTER_MAX.0);
+        let advance = Advance { at: now, lag, write_lag };
+        self.advances.push(advance);
+        if self.steady_lag.is_none() && self.advances.iter().any(|earlier| advance.is_steady_since(earlier)) {
+            let lowest = self.advances.iter().map(|advance| advance.lag).min();
             self.steady_lag = lowest.filter(|lag| *lag > lookback || lag.0 < -AHEAD_MAX.0);
         }
+    }
+}
+
+impl Advance {
+    fn is_steady_since(&self, earlier: &Advance) -> bool {
+        let may_be_draining =
+            self.write_lag.is_some_and(|lag| earlier.write_lag.is_none_or(|before| before.0 - lag.0 >= PROGRESS_MIN.0));
+        self.at - earlier.at >= STEADY_AFTER
+            && STEADY_GROWTH_MS.contains(&(self.lag.0 - earlier.lag.0))
+            && !may_be_draining
     }
 }

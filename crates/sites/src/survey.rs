@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use model::{DurationMs, Labels, TimestampMs};
+use model::{Labels, TimestampMs};
 use parking_lot::Mutex;
 
 use crate::Site;
 use crate::jobs::{JOB, Job, key_of};
+use crate::skew::LagContext;
 
 /// Limits the memory of remembered look-ups.
 const LOOK_UPS_MAX: usize = 10_000;
@@ -40,7 +41,7 @@ impl Survey {
         site_labels: Vec<String>,
         jobs: HashMap<Labels, Job>,
         own: HashSet<Labels>,
-        lookback: DurationMs,
+        context: LagContext,
     ) -> Survey {
         let mut by_site = BTreeMap::<Labels, Vec<Job>>::new();
         for (key, job) in jobs.into_iter().filter(|(key, _)| !own.contains(key)) {
@@ -49,7 +50,7 @@ impl Survey {
         by_site.remove(&Labels::empty());
         let sites = by_site.into_iter().map(|(labels, jobs)| {
             let before = self.sites.binary_search_by(|site| site.labels.cmp(&labels)).ok();
-            Site::new(labels, &jobs, before.map(|index| &self.sites[index]), lookback, at)
+            Site::new(labels, &jobs, before.map(|index| &self.sites[index]), context, at)
         });
         Survey::new(at, site_labels, sites.collect(), own)
     }

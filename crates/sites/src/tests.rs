@@ -312,18 +312,21 @@ const START: i64 = 20_000;
 
 /// At each second of five minutes, a site has delivered its scrapes up to `sent_until`. Also returns the seconds with the warning.
 async fn watch_clock(interval: i64, sent_until: impl Fn(i64) -> i64) -> (Centre, Vec<i64>) {
-    let centre = Centre { write_lag: Some(DurationMs::secs(-sent_until(0))), ..Centre::new() };
+    let mut centre = Centre { write_lag: Some(DurationMs::secs(-sent_until(0))), ..Centre::new() };
     tokio::time::sleep(Duration::from_secs(START.unsigned_abs())).await;
     let mut next = sent_until(0) - interval;
     let mut warned = Vec::new();
     for second in 0..300 {
         while next <= sent_until(second) {
             centre.store("cluster=ship", &[START + next], 1.0);
+            centre.write_lag = Some(DurationMs::secs(second - next));
             next += interval;
         }
         centre.run_until((START + second + 1).unsigned_abs()).await;
         let is_warning = |line: &String| line.starts_with("warning: NarthexSiteClockSkewed") && line.contains("ship");
-        warned.extend(centre.problems().iter().any(is_warning).then_some(second));
+        if centre.problems().iter().any(is_warning) {
+            warned.push(second);
+        }
     }
     (centre, warned)
 }
@@ -359,6 +362,16 @@ async fn silence_backlogs_and_small_offsets_are_no_wrong_clock() {
     );
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_slowly_shrinking_backlog_is_no_wrong_clock() {
+    for percent in [103, 105, 110, 120] {
+        for interval in [5, 15, 30, 60] {
+            let (_, warned) = watch_clock(interval, |second| second * percent / 100 - 1200).await;
+            assert!(warned.is_empty(), "{percent} {interval}: {warned:?}");
+        }
+    }
+}
+
 #[test]
 fn each_allowed_lag_has_its_own_last_delay() {
     let time = |second: i64| TimestampMs(second * 1000);
@@ -372,11 +385,17 @@ fn each_allowed_lag_has_its_own_last_delay() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_missing_or_unreadable_list_of_pushes_is_not_an_empty_one() {
+async fn the_list_of_pushes_is_complete_since_its_disk_was_created() {
     let folder = tempfile::tempdir().unwrap();
-    let remembers = || Centre::open(Some(folder.path().to_owned())).sites.remembers_pushes();
-    assert_eq!([remembers(), remembers()], [false, true]);
-    std::fs::remove_dir(folder.path().join("pushed")).unwrap();
+    let open = || Centre::open(Some(folder.path().to_owned())).sites;
+    let remembers = |sites: &Sites| [99_000, 101_000].map(|from| sites.remembers_pushes(TimestampMs(from)));
+    let incarnation = std::fs::File::create(folder.path().join("incarnation")).unwrap();
+    incarnation.set_modified(std::time::UNIX_EPOCH + Duration::from_secs(100)).unwrap();
+    assert_eq!(remembers(&open()), [false, true], "a node that only scrapes has no folder");
+    let restarted = open();
+    assert_eq!(remembers(&restarted), [false, true], "a restart teaches a new node nothing");
+    tokio::time::sleep(Duration::from_secs(3700)).await;
+    assert_eq!(remembers(&restarted), [true, true], "older sites have ended");
     std::fs::write(folder.path().join("pushed"), "").unwrap();
-    assert!(!remembers());
+    assert_eq!(remembers(&open()), [false, false], "the list is unreadable");
 }

@@ -21,6 +21,7 @@ use crate::metrics::{self, Metrics};
 use crate::own_targets::{OwnTargets, Scrapers};
 use crate::pushed::PushedTenants;
 use crate::site::FAR_BEHIND_FOR;
+use crate::skew::LagContext;
 use crate::{SILENCE_MAX, Status, Survey, status};
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(5);
@@ -87,6 +88,8 @@ struct Watch {
     may_have_pushed: AtomicBool,
     /// When a write last had samples that the usual selection would soon miss.
     old_write_at: Mutex<Option<Instant>>,
+    /// See [`LagContext::write_lag`].
+    write_lag: Mutex<Option<DurationMs>>,
 }
 
 #[derive(Clone, Default)]
@@ -154,9 +157,9 @@ impl Sites {
         BTreeSet::from_iter(names).into_iter().cloned().collect()
     }
 
-    /// Whether this node knows which tenants had pushed before it started. With an empty disk it does not.
-    pub fn remembers_pushes(&self) -> bool {
-        self.pushed.is_restored
+    /// Whether this node knows all tenants that have pushed since `from`, and can still have sites. On a newer disk it does not.
+    pub fn remembers_pushes(&self, from: TimestampMs) -> bool {
+        self.pushed.complete_since.is_some_and(|since| since <= from.max((self.clock)() - SILENCE_MAX))
     }
 
     /// Reads the tenant's `up` although no push is known, until all sites from before the start have ended.
@@ -200,7 +203,13 @@ impl Sites {
     /// age of its oldest recent write. It never ends.
     pub async fn run<F: Future<Output = Vec<(TenantId, Option<DurationMs>)>>>(&self, pushing: impl Fn() -> F) {
         loop {
-            for (tenant, lag) in pushing().await {
+            let mut writes = pushing().await;
+            // Each receiver lists the tenant, and the largest lag must be stored last.
+            writes.sort_by_key(|(_, lag)| *lag);
+            for (tenant, lag) in writes {
+                if lag.is_some_and(|lag| lag > self.options.lookback) {
+                    *self.watch(&tenant).write_lag.lock() = lag;
+                }
                 if lag.is_some_and(|lag| lag.0 > SILENCE_MAX.0 - FAR_BEHIND_FOR.0) {
                     *self.watch(&tenant).old_write_at.lock() = Some(Instant::now());
                 }
@@ -314,7 +323,8 @@ impl Sites {
         let jobs = jobs.by_key;
         let scrapers = self.scrapers.get().map_or_else(Vec::new, |scrapers| scrapers());
         let own = own_targets.keys(scrapers, tenant, &labels, &jobs).await;
-        let survey = before.survey.next(now, labels, jobs, own, self.options.lookback);
+        let context = LagContext { lookback: self.options.lookback, write_lag: *self.watch(tenant).write_lag.lock() };
+        let survey = before.survey.next(now, labels, jobs, own, context);
         if survey.sites().iter().filter(|site| site.is_listed(now)).count() > SITES_MAX {
             return Err(SelectError::Limit(format!("there are more than {SITES_MAX} sites")));
         }
