@@ -50,13 +50,14 @@ pub(crate) fn problems(tenant: &TenantId, survey: &Survey) -> Vec<Problem> {
 
 fn clock_skewed(tenant: &TenantId, site: &Site) -> Option<Problem> {
     let lag = site.skew.lag()?;
-    let amount = DurationMs::secs(lag.0.abs() / 1000);
+    // Each node measures a slightly different lag, and only equal descriptions are listed as one problem.
+    let amount = DurationMs::mins(((lag.0.abs() + 30_000) / 60_000).max(1));
     let effect = match lag > DurationMs::ZERO {
         true => "in the past, so alerts and instant queries do not see them",
         false => "in the future, so alerts and queries see them that much later",
     };
     let description =
-        format!("Site {} keeps sending samples that are {amount} {effect}.{}", site.labels, naming(tenant));
+        format!("Site {} keeps sending samples that are about {amount} {effect}.{}", site.labels, naming(tenant));
     let advice = "Synchronise the sender's clock. If it is right, check whether its remote write keeps up.";
     Some(Problem::warning("NarthexSiteClockSkewed", subject(tenant, site), description, advice))
 }

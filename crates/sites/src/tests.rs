@@ -363,6 +363,14 @@ async fn silence_backlogs_and_small_offsets_are_no_wrong_clock() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn nodes_that_measure_slightly_different_lags_describe_a_clock_alike() {
+    for behind in [3900, 3912] {
+        let problems = watch_clock(15, |second| second - behind).await.0.problems().concat();
+        assert!(problems.contains("about 1h5m in the past"), "{problems}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_slowly_shrinking_backlog_is_no_wrong_clock() {
     for percent in [103, 105, 110, 120] {
         for interval in [5, 15, 30, 60] {
