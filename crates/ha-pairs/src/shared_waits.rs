@@ -20,7 +20,7 @@ pub(crate) struct SharedWait {
     gap: Range<TimestampMs>,
     pub(crate) began: TimestampMs,
     /// When a pair last waited.
-    pub(crate) renewed: TimestampMs,
+    renewed: TimestampMs,
 }
 
 impl SharedWaits {
@@ -52,6 +52,11 @@ impl SharedWaits {
 }
 
 impl SharedWait {
+    /// A queue that doubles its backoff, and was blocked for a timeout, has retried in the second half of it.
+    pub(crate) fn has_blocked(&self, timeout: DurationMs) -> bool {
+        (self.renewed - self.began).0 >= timeout.0 / 2
+    }
+
     fn overlaps(&self, gap: &Range<TimestampMs>) -> bool {
         self.gap.start < gap.end && gap.start < self.gap.end
     }

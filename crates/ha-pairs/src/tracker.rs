@@ -22,6 +22,8 @@ use seen::{RETRY_WITHIN, SeenPair};
 const NEW_PAIRS_MAX: usize = Pairs::CHANGES_MAX;
 /// A pair that gets no owner is forgotten after this time without requests.
 const NEW_PAIR_KEPT: DurationMs = DurationMs::secs(10);
+/// How soon after a pair's first request a distributor usually knows the owner's progress.
+const FIRST_REPLY_WITHIN: DurationMs = DurationMs::secs(3);
 /// After a change of `cluster_label`, standbys wait for the former owners once in this time.
 const RENAMING_KEPT: DurationMs = DurationMs::mins(10);
 /// Requests are held for no longer, even if neither replica goes on.
@@ -209,7 +211,10 @@ impl<R: Clone> Tracker<R> {
         let owner_progress = seen.progress_of(&pair.owner);
         let shared = self.shared_waits.find(&key.tenant, &(owner_progress..oldest));
         let progress = seen.observe(sender, Some(pair), shared, survey.now);
-        if progress.is_none_or(|progress| sender.replica != pair.owner && progress > owner_progress + timeout) {
+        let waits = progress.is_none_or(|progress| sender.replica != pair.owner && progress > owner_progress + timeout);
+        // Every pair waits for the leader's first reply. That does not show that a queue is blocked.
+        let is_first_contact = survey.now - seen.first_request < FIRST_REPLY_WITHIN;
+        if waits && (!is_first_contact || shared.is_none_or(|shared| shared.has_blocked(timeout))) {
             let until = progress.unwrap_or(oldest.min(survey.now));
             self.shared_waits.join(&key.tenant, owner_progress..until, survey.now);
         }

@@ -135,11 +135,9 @@ impl SeenPair {
     /// Whether a gap shows only after the deadline that it shares. Asking the leader would cost a retry for each pair.
     fn skips_wait(&self, pair: &Pair, shared: &SharedWait, now: TimestampMs) -> bool {
         let is_over = (now - shared.began).0 >= self.timeout.0 + GAP_WAIT.0;
-        // A queue that doubles its backoff, and was blocked for a timeout, has retried in the second half of it.
-        let has_blocked = (shared.renewed - shared.began).0 >= self.timeout.0 / 2;
         let progress = self.progress_of(&pair.owner);
         let has_backlog = self.replicas.iter().any(|replica| replica.waiting(progress, now).is_some());
-        is_over && has_blocked && !has_backlog && self.gap.is_none() && pair.paused.is_none()
+        is_over && shared.has_blocked(self.timeout) && !has_backlog && self.gap.is_none() && pair.paused.is_none()
     }
 
     /// Whether the standby may have samples between the owner's progress and `at`. Unknown progress counts as a gap.
