@@ -135,7 +135,7 @@ impl Distributor {
             owner.as_str()
         );
         let advice = "If several clusters share this pair, add the label that tells them apart to cluster_label, such as \
-                      [cluster, prometheus]. Otherwise give both replicas the same targets.";
+                      [cluster, prometheus]. Otherwise give both replicas the same targets and site labels.";
         Problem::warning("NarthexPairDiscardsSite", pair, description, advice)
     }
 
