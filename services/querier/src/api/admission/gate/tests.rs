@@ -1,3 +1,5 @@
+#![expect(clippy::disallowed_methods, reason = "the clients of a test are its own tasks")]
+
 use std::sync::Arc;
 
 use futures::FutureExt;
