@@ -74,12 +74,12 @@ impl HeldMap {
             let newer = held.cluster() != Some(found) || held.version() < version;
             if newer {
                 *held = Arc::new(map);
+                // Set before the receivers wake up, because they read the age too.
+                *self.confirmation.lock() = Some(Confirmation { at: Instant::now(), age });
             }
             newer
         });
-        if newer {
-            *self.confirmation.lock() = Some(Confirmation { at: Instant::now(), age });
-        } else {
+        if !newer {
             self.confirm(version, age);
         }
         Ok(newer)
@@ -207,5 +207,24 @@ pub(crate) mod tests {
         let refused = held.adopt(other_cluster(), Duration::ZERO);
         assert_eq!(refused, Err(AdoptError::OtherCluster { found: ClusterId(2), own: ClusterId(1) }));
         assert_eq!(*held.map().borrow(), Arc::new(map_with_group()));
+    }
+
+    struct AgeAtWake(HeldMap, Mutex<Option<Duration>>);
+
+    impl std::task::Wake for AgeAtWake {
+        fn wake(self: Arc<Self>) {
+            *self.1.lock() = self.0.age();
+        }
+    }
+
+    #[test]
+    fn a_map_has_its_age_when_it_is_published() {
+        let receiver = Arc::new(AgeAtWake(HeldMap::default(), Mutex::new(None)));
+        let waker = std::task::Waker::from(receiver.clone());
+        let mut maps = receiver.0.map();
+        let changed = std::pin::pin!(maps.changed());
+        assert!(changed.poll(&mut std::task::Context::from_waker(&waker)).is_pending());
+        receiver.0.adopt(map_at(3, "a:1"), Duration::ZERO).unwrap();
+        assert!(receiver.1.lock().is_some());
     }
 }
