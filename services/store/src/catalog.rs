@@ -103,6 +103,7 @@ impl Catalog {
     /// Lists the bucket, and reads the `meta.json` of new blocks.
     pub(crate) async fn refresh(&self) -> Result<(), bucket::Error> {
         let began = Instant::now();
+        self.known.lock().pending_since.get_or_insert(began);
         let (survey, folders) = self.follower.refresh().await.inspect_err(|_| {
             self.metrics.failed_listings.inc();
         })?;
@@ -143,6 +144,7 @@ impl Catalog {
         let mut known = self.known.lock();
         known.find_foreign(&folders, tenancy);
         known.listed_at = Some(began);
+        known.pending_since = None;
         self.update_metrics(&known);
         Ok(())
     }
@@ -170,6 +172,10 @@ impl Catalog {
     /// Age of the listing; `None` before the first one.
     pub(crate) fn age(&self) -> Option<Duration> {
         self.known.lock().listed_at.map(|at| at.elapsed())
+    }
+
+    pub(crate) fn pending_for(&self) -> Duration {
+        self.known.lock().pending_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     fn update_metrics(&self, known: &Listing) {

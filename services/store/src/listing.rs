@@ -35,6 +35,8 @@ pub(crate) struct Listing {
     pub(crate) uses: u64,
     /// Start time of the last successful listing.
     pub(crate) listed_at: Option<Instant>,
+    /// Start time of the first attempt after it.
+    pub(crate) pending_since: Option<Instant>,
 }
 
 pub(crate) struct Open {

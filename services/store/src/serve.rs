@@ -152,6 +152,11 @@ impl BlockStore {
         self.0.catalog.age()
     }
 
+    /// How long listings have failed or hung. Unlike the age, it does not grow while an idle process is paused.
+    pub fn pending_for(&self) -> Duration {
+        self.0.catalog.pending_for()
+    }
+
     /// Opens blocks. The caller holds the permit while it works on the request, but not while it waits for the reader
     /// of a stream.
     async fn open(

@@ -489,3 +489,22 @@ async fn what_a_lost_cluster_has_deleted_is_not_served_from_its_blocks() {
         assert_eq!(ask(&store, &[block], all()).await.1.unwrap().len(), series);
     }
 }
+
+#[tokio::test]
+async fn only_time_after_an_unsuccessful_listing_counts_against_the_bucket() {
+    let test = TestBucket::new();
+    let (store, _) = test.store(Limits::default());
+    store.refresh().await.unwrap();
+    tokio::time::pause();
+    tokio::time::advance(10 * TIMEOUT).await;
+    assert!(store.pending_for().is_zero());
+
+    let folder = test.folder.path().join("bucket");
+    std::fs::remove_dir_all(&folder).unwrap();
+    std::fs::write(&folder, "").unwrap();
+    for attempts in 1..=2 {
+        store.refresh().await.unwrap_err();
+        tokio::time::advance(TIMEOUT).await;
+        assert!(store.pending_for() >= attempts * TIMEOUT);
+    }
+}

@@ -60,9 +60,7 @@ pub(super) fn add(node: &mut Node, flags: &StoreFlags) -> anyhow::Result<()> {
         }
     });
     let listed = store.clone();
-    let started = tokio::time::Instant::now();
-    let age = move || listed.age().unwrap_or_else(|| started.elapsed());
-    node.process.health.add_source(move || listing_problem(age(), Timing::default().index_age_max));
+    node.process.health.add_source(move || listing_problem(listed.pending_for(), Timing::default().index_age_max));
     node.parts.services.add_service(StoreService::server(member.own.clone(), Arc::new(store.clone())));
     member.connections.set_own(&member.own.replica, |own| own.store = Some(Arc::new(store.clone())));
     node.run_tasks(task_source(node, &store), task_runner::Limits::of_store)?;
