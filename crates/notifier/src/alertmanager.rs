@@ -28,6 +28,14 @@ pub struct Failure {
     pub url: String,
     /// The error of the last request. `None` if that succeeded, but the queue has dropped alerts.
     pub error: Option<String>,
+    /// Whether another Alertmanager of the same tenants works.
+    pub has_fallback: bool,
+}
+
+impl Failure {
+    /// Starts the advice of a failure with a fallback. The health summary looks for it, because a problem has no field
+    /// for it, and its severity is an alert label.
+    pub const FALLBACK_NOTE: &str = "Another Alertmanager works.";
 }
 
 /// The queue, and what went wrong with it. The lock is held only briefly, and never across an await.
@@ -118,7 +126,7 @@ impl Alertmanager {
         let outbox = self.outbox.lock();
         let has_overflowed = outbox.overflowed_at.is_some_and(|at| at.elapsed() < OVERFLOW_LISTED_FOR);
         let fails = has_overflowed || outbox.last_error.is_some();
-        fails.then(|| Failure { url: self.url.clone(), error: outbox.last_error.clone() })
+        fails.then(|| Failure { url: self.url.clone(), error: outbox.last_error.clone(), has_fallback: false })
     }
 
     /// Reads the active alerts, and returns them with the URL. `None` if that fails.

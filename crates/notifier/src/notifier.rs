@@ -400,10 +400,8 @@ impl Notifier {
 
     /// The Alertmanagers whose last request failed, or whose queue has dropped alerts lately.
     pub fn failures(&self) -> Vec<Failure> {
-        let sets = self.state.lock().all_sets();
-        let of_set =
-            |set: &Arc<Set>| Vec::from_iter(set.found.lock().by_url.values().filter_map(Alertmanager::failure));
-        sets.iter().flat_map(of_set).collect()
+        let state = self.state.lock();
+        [&state.sets].into_iter().chain(state.tenant_sets.values()).flat_map(|sets| failures_of(sets)).collect()
     }
 
     /// Stops all Alertmanagers, after they have sent their queued alerts if [`Options::drains_on_stop`] is set. This
@@ -431,6 +429,14 @@ impl State {
     fn all_sets(&self) -> Vec<Arc<Set>> {
         self.sets.iter().chain(self.tenant_sets.values().flatten()).cloned().collect()
     }
+}
+
+/// `sets` get the alerts of the same tenants.
+fn failures_of(sets: &[Arc<Set>]) -> Vec<Failure> {
+    let of_set = |set: &Arc<Set>| Vec::from_iter(set.found.lock().by_url.values().map(Alertmanager::failure));
+    let results = Vec::from_iter(sets.iter().flat_map(of_set));
+    let has_fallback = results.iter().any(Option::is_none);
+    results.into_iter().flatten().map(|failure| Failure { has_fallback, ..failure }).collect()
 }
 
 fn start(entries: Vec<PreparedEntry>) -> Vec<Arc<Set>> {

@@ -21,19 +21,23 @@ impl AdminFlags {
     }
 
     fn complete(&self, command: &str) -> String {
-        // `admin senders` calls the HTTP API.
-        if !command.starts_with("narthex admin ") || command.starts_with("narthex admin senders") {
-            return command.to_owned();
-        }
         let mut words = Vec::from_iter(command.split_whitespace().map(str::to_owned));
-        words.push(format!("--cluster.control-plane={}", self.control_plane.join(",")));
+        // `admin senders` calls the HTTP API.
+        if command.starts_with("narthex admin ") && !command.starts_with("narthex admin senders") {
+            words.extend(self.words());
+        }
+        Vec::from_iter(words.into_iter().map(shell_quote)).join(" ")
+    }
+
+    fn words(&self) -> Vec<String> {
+        let mut words = vec![format!("--cluster.control-plane={}", self.control_plane.join(","))];
         if self.cluster_name != "narthex" {
             words.push(format!("--cluster.name={}", self.cluster_name));
         }
         if let Some(file) = &self.grpc_config_file {
             words.push(format!("--grpc.config.file={}", file.display()));
         }
-        Vec::from_iter(words.into_iter().map(shell_quote)).join(" ")
+        words
     }
 }
 

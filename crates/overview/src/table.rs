@@ -4,6 +4,7 @@
 use cluster::Role;
 use health::{Problem, Severity};
 use membership::NO_LEADER;
+use notifier::Failure;
 
 use crate::summary::Health::{self, Degraded, Failing};
 use crate::summary::Service::{self, Alerting, Queries, Writes};
@@ -87,8 +88,10 @@ pub(crate) fn effects(problem: &Problem) -> &'static [(Service, Health)] {
         | "NarthexBlocksDamaged"
         | "NarthexEndpointFailing"
         | "NarthexForeignBucketUnreadable" => &[(Queries, Degraded)],
-        "NarthexNotificationsFailing" | "NarthexRulesLackData" => &[(Alerting, Failing)],
-        "NarthexRulesFailing"
+        "NarthexNotificationsFailing" if !problem.advice.starts_with(Failure::FALLBACK_NOTE) => &[(Alerting, Failing)],
+        "NarthexNotificationsFailing"
+        | "NarthexRulesLackData"
+        | "NarthexRulesFailing"
         | "NarthexRulesMissed"
         | "NarthexTenantRulesNotLoaded"
         | "NarthexAlertsHeld"

@@ -103,7 +103,7 @@ fn a_dead_node_hides_no_unrelated_problem() {
     let drill = Drill { nodes: "a b c d", down: "d", reported: "NodesUnreachable OfALaterVersion", ..HEALTHY };
     check(drill, "degraded degraded degraded no", &["Nodes unreachable", "Of a later version", "d is down"]);
     let drill = Drill { nodes: ROLES, down: "compactor1", reported: "RulesLackData", ..HEALTHY };
-    check(drill, "ok ok failing no", &["Rules lack data", "compactor1 is down"]);
+    check(drill, "ok ok degraded no", &["Rules lack data", "compactor1 is down"]);
 }
 
 #[test]
@@ -179,4 +179,19 @@ fn consecutive_headings_share_a_runbook() {
     assert!(!text.is_empty() && !text.contains("###"), "{text}");
     assert_eq!(advice::runbook_text(table::ROLE_DOWN), Some(text));
     assert_eq!(advice::runbook_text("NarthexNode"), None);
+}
+
+#[test]
+fn alerting_fails_only_if_no_alertmanager_works() {
+    use summary::Health::{Degraded, Failing};
+    for (advice, health) in [("Check it.", Failing), (notifier::Failure::FALLBACK_NOTE, Degraded)] {
+        let problem = Problem::critical("NarthexNotificationsFailing", "http://a", "", advice);
+        assert_eq!(table::effects(&problem), [(Service::Alerting, health)]);
+    }
+}
+
+#[test]
+fn names_are_quoted_in_every_command() {
+    let commands = flags().commands("Run `narthex tool import --tenant=it's(*)`.");
+    assert_eq!(commands, [r"narthex tool import '--tenant=it'\''s(*)'"]);
 }

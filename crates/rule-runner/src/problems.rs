@@ -70,7 +70,7 @@ fn group_is_behind(group: &GroupDefinition, lag: DurationMs, cause: &str, advice
     Problem::warning("NarthexRulesMissed", format!("{};{name}", group.file), description, advice)
 }
 
-pub(crate) fn notifications_fail(Failure { url, error }: Failure) -> Problem {
+pub(crate) fn notifications_fail(Failure { url, error, has_fallback }: Failure) -> Problem {
     let (description, advice) = match error {
         Some(error) => (
             format!("Sending alerts to {url} fails: {error}"),
@@ -81,5 +81,6 @@ pub(crate) fn notifications_fail(Failure { url, error }: Failure) -> Problem {
             "Give the Alertmanager more CPU, or find the rule with too many alerts.",
         ),
     };
+    let advice = if has_fallback { format!("{} {advice}", Failure::FALLBACK_NOTE) } else { advice.to_owned() };
     Problem::critical("NarthexNotificationsFailing", url, description, advice)
 }

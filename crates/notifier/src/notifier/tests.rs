@@ -142,6 +142,9 @@ async fn an_alert_knows_what_has_become_of_its_notification() {
             delivery: delivery.clone(),
         }]);
         tokio::time::sleep(std::time::Duration::from_secs(11)).await;
+        for failure in notifier.failures() {
+            assert_eq!(failure.has_fallback, matches!(expected, Delivery::Taken { .. }), "{config:?}");
+        }
         assert_eq!(delivery.get(), Some(expected), "{config:?}");
     }
 }
