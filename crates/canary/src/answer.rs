@@ -18,6 +18,11 @@ pub fn query_form(query: &str, at_ms: i64) -> String {
 /// Narthex' warnings about permanent data loss have one of these phrases. The query API has no field for it.
 const LOSS_PHRASES: [&str; 2] = [" were lost", " are lost"];
 
+/// Whether a query warning reports permanent data loss. The tests of the server's warnings call this.
+pub fn reports_loss(warning: &str) -> bool {
+    LOSS_PHRASES.iter().any(|phrase| warning.contains(phrase))
+}
+
 #[derive(Deserialize)]
 pub struct Answer {
     status: String,
@@ -58,8 +63,7 @@ impl Answer {
 
     /// Whether missing samples will not return: the response is complete, or warns only of permanent loss.
     pub(crate) fn is_final(&self) -> bool {
-        let reports_loss = |warning: &String| LOSS_PHRASES.iter().any(|phrase| warning.contains(phrase));
-        !self.is_partial && self.warnings.iter().all(reports_loss)
+        !self.is_partial && self.warnings.iter().all(|warning| reports_loss(warning))
     }
 
     /// Gives the samples of `(start, end]` to the classifier.

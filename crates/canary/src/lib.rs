@@ -16,7 +16,7 @@ mod run;
 mod verdict;
 
 pub use account::{Account, Outcome, Record};
-pub use answer::{Answer, QUERY_HEADERS, query_form};
+pub use answer::{Answer, QUERY_HEADERS, query_form, reports_loss};
 pub use classes::{Classifier, Scope, Summary};
 pub use error::RequestError;
 pub use plan::{METRIC, Plan, SeriesKey};

@@ -361,6 +361,7 @@ fn answers_always_name_damaged_samples() -> Result<()> {
             let answer = server.client.get(&format!("/api/v1/{path}"))?;
             let text = String::from_utf8_lossy(&answer.body).into_owned();
             ensure!(text.contains("were lost when the log was damaged"), "{start}: {path}: {text}");
+            ensure!(canary::reports_loss(&text), "{text}");
         }
         server.stop()?;
     }
