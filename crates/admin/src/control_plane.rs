@@ -24,6 +24,12 @@ pub struct ControlPlane {
     pub(crate) addresses: Vec<String>,
 }
 
+/// The status of a ruler, and the address at which it responded.
+pub(crate) struct RulerReply {
+    pub(crate) address: String,
+    pub(crate) status: StatusReply,
+}
+
 impl ControlPlane {
     /// One living ruler among `addresses` is enough. `timeout` is how long the control plane may take for a request.
     pub fn new(cluster: &str, addresses: &[String], dialer: Dialer, timeout: Duration) -> ControlPlane {
@@ -71,11 +77,11 @@ impl ControlPlane {
 
     /// The status that the leader reports. Waits until there is a leader.
     pub(crate) async fn status(&self) -> Result<StatusReply, Error> {
-        self.status_within(self.timeout).await
+        Ok(self.status_within(self.timeout).await?.status)
     }
 
     /// Tries each address at least once.
-    pub(crate) async fn status_within(&self, patience: Duration) -> Result<StatusReply, Error> {
+    pub(crate) async fn status_within(&self, patience: Duration) -> Result<RulerReply, Error> {
         let started = Instant::now();
         loop {
             let mut last = None;
@@ -87,7 +93,9 @@ impl ControlPlane {
                 }
                 match self.ruler_status(&address).await {
                     Ok(status) => match (&status.voter, &status.leader) {
-                        (Some(voter), Some(leader)) if voter.id == leader.id => return Ok(status),
+                        (Some(voter), Some(leader)) if voter.id == leader.id => {
+                            return Ok(RulerReply { address, status });
+                        }
                         (_, Some(leader)) => pending.push(leader.address.clone()),
                         (_, None) => last = Some(tonic::Status::unavailable("no ruler leads the control plane")),
                     },

@@ -9,9 +9,10 @@ use membership::{
     map_as_json, problems_as_json,
 };
 use process::clock;
-use proto::v1::{CompactorReport, MemberStatus, NodeSummary, Replication, StatusReply};
+use proto::v1::{CompactorReport, MemberStatus, NodeSummary, Replication};
 use serde_json::json;
 
+use crate::control_plane::RulerReply;
 use crate::{ControlPlane, Error, groups, homes};
 
 /// How often the progress of a replacement is read.
@@ -45,14 +46,16 @@ impl Snapshot {
 
 impl ControlPlane {
     pub(crate) async fn snapshot(&self) -> Result<Snapshot, Error> {
-        self.snapshot_of(self.status().await?, self.timeout).await
+        self.snapshot_of(self.status_within(self.timeout).await?, self.timeout).await
     }
 
     /// Adds the cluster map to the status of a ruler.
-    pub(crate) async fn snapshot_of(&self, status: StatusReply, timeout: Duration) -> Result<Snapshot, Error> {
+    pub(crate) async fn snapshot_of(&self, reply: RulerReply, timeout: Duration) -> Result<Snapshot, Error> {
+        let RulerReply { address, status } = reply;
+        // That ruler comes first, because one that hangs can use up the timeout.
+        let addresses = [vec![address], self.addresses.clone()].concat();
         let own = NodeId::new("admin").expect("a short name");
-        let follower =
-            Follower::start(&self.cluster, own, &self.addresses, self.dialer.clone(), None, clock::now).await;
+        let follower = Follower::start(&self.cluster, own, &addresses, self.dialer.clone(), None, clock::now).await;
         let held = follower.held();
         let mut map = held.map();
         let is_new =

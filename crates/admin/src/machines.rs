@@ -15,7 +15,7 @@ impl ControlPlane {
         // If the survivor has no vote and the voters have a leader, only its group needs recovery.
         let leader = self.status_within(Duration::ZERO).await;
         let is_raft_intact =
-            leader.is_ok_and(|status| status.voters.iter().all(|voter| voter.name != survivor.as_str()));
+            leader.is_ok_and(|reply| reply.status.voters.iter().all(|voter| voter.name != survivor.as_str()));
         let mut has_begun = !is_raft_intact && self.reset_voter(survivor).await?;
         let started = Instant::now();
         loop {

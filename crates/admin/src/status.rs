@@ -5,12 +5,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use cluster::NodeId;
+use futures::future::join_all;
 use health::ListedProblem;
 use membership::{decode_problems, probe_nodes};
 use overview::{AdminFlags, Observation, Overview};
 use process::clock;
-use proto::v1::{Replication, StatusReply};
+use proto::v1::Replication;
 
+use crate::control_plane::RulerReply;
 use crate::ingesters::{Snapshot, as_json, as_table};
 use crate::{ControlPlane, Error, print};
 
@@ -30,18 +32,18 @@ impl ControlPlane {
 
     /// Prints the cluster in the form of `/api/v1/status/cluster`.
     pub async fn print_status_as_json(&self, grpc_config_file: Option<PathBuf>) -> Result<(), Error> {
-        let (overview, snapshot) = self.observe(self.status().await?, grpc_config_file).await?;
+        let (overview, snapshot) = self.observe(self.status_within(self.timeout).await?, grpc_config_file).await?;
         let mut data = as_json(&snapshot);
         data["overview"] = overview.as_json();
         print(&format!("{data:#}"))
     }
 
     /// Prints the overview at once. The rows follow only if the wait fails, so that scripts never get them twice.
-    async fn wait_for_leader(&self, grpc_config_file: Option<PathBuf>) -> Result<StatusReply, Error> {
+    async fn wait_for_leader(&self, grpc_config_file: Option<PathBuf>) -> Result<RulerReply, Error> {
         let mut rows = String::new();
-        if let Some(status) = self.newest_status().await {
-            rows = problem_lines(&decode_problems(status.problems.clone(), clock::now()));
-            if let Ok((overview, snapshot)) = self.observe(status, grpc_config_file).await {
+        if let Some(reply) = self.newest_status().await {
+            rows = problem_lines(&decode_problems(reply.status.problems.clone(), clock::now()));
+            if let Ok((overview, snapshot)) = self.observe(reply, grpc_config_file).await {
                 print(&overview.to_string())?;
                 rows = details(&snapshot);
             }
@@ -56,23 +58,23 @@ impl ControlPlane {
     }
 
     /// Prefers a ruler that has kept its disk.
-    async fn newest_status(&self) -> Option<StatusReply> {
-        let mut replies = Vec::new();
-        for address in &self.addresses {
-            replies.extend(self.ruler_status(address).await);
-        }
-        replies.into_iter().max_by_key(|status| status.map_version)
+    async fn newest_status(&self) -> Option<RulerReply> {
+        let calls = self.addresses.iter().map(|address| async move {
+            Some(RulerReply { address: address.clone(), status: self.ruler_status(address).await.ok()? })
+        });
+        join_all(calls).await.into_iter().flatten().max_by_key(|reply| reply.status.map_version)
     }
 
     async fn observe(
         &self,
-        status: StatusReply,
+        reply: RulerReply,
         grpc_config_file: Option<PathBuf>,
     ) -> Result<(Overview, Snapshot), Error> {
+        let status = &reply.status;
         let ruler = status.voter.clone().unwrap_or_default();
         let has_leader = status.leader.as_ref().is_some_and(|leader| leader.id == ruler.id);
         let voters = Some(status.voters.iter().map(|voter| voter.name.clone()).collect());
-        let mut snapshot = self.snapshot_of(status, if has_leader { self.timeout } else { LEADER_PATIENCE }).await?;
+        let mut snapshot = self.snapshot_of(reply, if has_leader { self.timeout } else { LEADER_PATIENCE }).await?;
         let mut observation = Observation {
             map: &snapshot.map,
             // The leader confirms the version of the map, whichever node has sent it.
