@@ -82,6 +82,18 @@ fn without_a_leader_dead_nodes_are_unknown_and_recover_works() -> Result<()> {
 }
 
 #[test]
+fn status_shows_the_summary_while_the_first_rulers_hang() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
+    cluster.start_all()?;
+    ["all-1", "all-2"].iter().try_for_each(|node| cluster.process(node)?.signal(Signal::Stop))?;
+    recommended(&cluster, "all-3", "recover NODE")?;
+    let status = admin(&cluster, &["status", "--timeout=3s"]).unwrap_or_else(|error| error.to_string());
+    ensure!(status.contains("1 up, 2 unknown"), "{status}");
+    Ok(())
+}
+
+#[test]
 fn replace_works_for_a_dead_node() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
