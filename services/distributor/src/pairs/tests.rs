@@ -55,14 +55,19 @@ fn reporting_to(has_leader: bool, newest: Arc<AtomicI64>) -> (Arc<Distributor>, 
             newest.fetch_max(replica.newest.0, Ordering::SeqCst);
         }
         let (state, election) = &mut *control_plane.lock();
-        let reply = election.on_reports(state.map(), &NodeId::new("d").unwrap(), reports, Duration::ZERO);
+        let of_standbys = Vec::from_iter(reports.iter().flat_map(|report| report.sites.of_standbys.clone()));
+        let mut reply = election.on_reports(state.map(), &NodeId::new("d").unwrap(), reports, Duration::ZERO);
+        // The election would take a minute to find these.
+        for progress in &mut reply {
+            progress.discarded_sites.clone_from(&of_standbys);
+        }
         if let Some(command) = election.next_command(state.map(), Duration::ZERO).filter(|_| has_leader) {
             state.apply(state.applied() + 1, &command);
             publish.send_replace(Arc::new(state.map().clone()));
         }
         futures::future::ready(reply).boxed()
     };
-    let (status, stop) = distributor.serve_pairs(map, Box::new(leader), Vec::new());
+    let (status, stop) = distributor.serve_pairs(map, Box::new(leader), vec!["site".to_owned()]);
     (distributor, status, stop)
 }
 
@@ -147,4 +152,31 @@ async fn the_status_shows_no_owner_once_pairs_are_off() {
     let tenants = [(TenantId::anonymous(), Tenant::default())].into();
     distributor.tenancy.tenants.set(Arc::new(TenantsFile { enabled: true, tenants, ..Default::default() }));
     assert!(!shows_owner().await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_site_that_the_leader_finds_discarded_raises_a_problem() {
+    let (distributor, _, _stop) = distributor(true);
+    send(&distributor, "a").await;
+    let labels = [("__name__", "up"), ("__replica__", "b"), ("cluster", "eu"), ("site", "paris")];
+    let value = SentValue::Sample(SampleValue::Float(1.0));
+    let up = SentItem { labels: Labels::from_pairs(labels).unwrap(), timestamp: clock::now().0, value };
+    let body = remote_write::compress(&remote_write::encode_v2(&[up], |_| None));
+    let reported = async {
+        loop {
+            let request = Request::post("/api/v1/write")
+                .header(header::CONTENT_TYPE, "application/x-protobuf;proto=io.prometheus.write.v2.Request");
+            drop(distributor.router().oneshot(request.body(Body::from(body.clone())).unwrap()).await);
+            let mut problems = distributor.pairs.health.own(clock::now()).into_iter();
+            if let Some(listed) = problems.find(|listed| listed.problem.name == "NarthexPairDiscardsSite") {
+                return listed.problem.description;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    let description = timeout(Duration::from_secs(30), reported).await.unwrap();
+    assert!(
+        description.starts_with(r#"The HA pair "eu""#) && description.contains(r#"{site="paris"}"#),
+        "{description}"
+    );
 }
