@@ -58,6 +58,7 @@ impl ControlPlane {
     }
 
     /// Prefers a ruler that has kept its disk.
+    #[expect(clippy::disallowed_methods, reason = "bounded by the addresses on the command line")]
     async fn newest_status(&self) -> Option<RulerReply> {
         let calls = self.addresses.iter().map(|address| async move {
             Some(RulerReply { address: address.clone(), status: self.ruler_status(address).await.ok()? })
