@@ -156,6 +156,7 @@ impl Pod {
 /// Two clusters run real Prometheus servers. The fleet begins with one cluster label, under which it forms two pairs.
 #[test]
 fn ten_clusters_of_two_shards_get_a_list_of_labels_and_fail_over_one_by_one_without_a_gap() -> Result<()> {
+    harness::use_real_clock();
     let folder = tempfile::tempdir()?;
     let set_label = |label: &str| {
         let keys = format!("cluster_label: {label}, replica_label: prometheus_replica, failover_timeout: 5s");
