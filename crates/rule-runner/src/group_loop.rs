@@ -774,7 +774,8 @@ impl GroupLoop {
                     error = error.to_string(),
                     "writing the results of rules failed"
                 );
-                if matches!(error, StorageError::Unavailable(_)) {
+                // A stopped group does not retry. Its timeout may come from a pause of this ruler, and proves no outage.
+                if matches!(error, StorageError::Unavailable(_)) && !*self.stop.borrow() {
                     self.shared.senders.backlogs.lock().record_failed_write(&self.tenant, self.shared.now());
                 }
                 for write in writes {

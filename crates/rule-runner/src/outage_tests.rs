@@ -208,3 +208,25 @@ async fn an_alert_fires_on_while_no_samples_are_written_or_scraped() {
         outside.ends_within(200).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_fails_after_its_group_was_stopped_holds_no_alerts() {
+    for is_stopped in [false, true] {
+        let (outside, runner, _) = start("{name: g, rules: [{alert: A, expr: x}, {alert: B, expr: slow}]}").await;
+        let tenant = model::TenantId::anonymous();
+        let backlogs = &runner.shared.senders.backlogs;
+        // Only tenants with senders have outages.
+        backlogs.lock().record_stop(&tenant, TimeNs(0));
+        outside.answer("slow", Answer::Error(2, StorageError::Failed("late".to_owned())));
+        let previous = *outside.last_query_at.lock();
+        while *outside.last_query_at.lock() == previous {
+            sleep(Duration::from_millis(100)).await;
+        }
+        *outside.takes_writes.lock() = false;
+        if is_stopped {
+            runner.stop().await;
+        }
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(backlogs.lock().is_recovering(&tenant, outside.now()), !is_stopped);
+    }
+}
