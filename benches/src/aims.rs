@@ -11,6 +11,7 @@ use crate::system::{Kind, System};
 mod groups;
 mod history;
 mod homes;
+mod overload;
 mod shapes;
 
 #[derive(Clone, Copy, Debug)]
@@ -125,6 +126,8 @@ pub fn judge(report: &Report, systems: &[System], phases: &[Phase]) -> (String, 
         .chain(&groups::AIMS)
         .chain(&history::AIMS)
         .chain(&homes::AIMS)
+        .chain(&overload::AIMS)
+        .chain(overload::BASELINE_AIMS.iter().filter(|_| has_baseline))
         .filter(|aim| phases.contains(&aim.phase))
     {
         if aim.peer == Some(Kind::Baseline) && !has_baseline {

@@ -38,7 +38,7 @@ mod window;
 mod writing;
 
 pub(crate) use churn::MEMORY_GROWTH;
-pub(crate) use cluster::{FAILED_WRITES, FILL_RATE, FILLED, WRITER, WRITER_OF_TWO, homes};
+pub(crate) use cluster::{FAILED_WRITES, FILL_RATE, FILLED, WRITER, WRITER_OF_TWO, homes, overload};
 pub use cluster::{groups, replicas};
 pub(crate) use dashboards::{ALL_PANELS, DIFFERENT as DIFFERENT_PANELS};
 pub(crate) use history::names as history_names;
@@ -115,10 +115,12 @@ pub enum Phase {
     Groups,
     /// Clusters of Narthex, VictoriaMetrics and Thanos with three replicas each.
     Replicas,
+    /// Half to ten times the capacity, in one process and in clusters.
+    Overload,
 }
 
 impl Phase {
-    pub const ALL: [Phase; 29] = [
+    pub const ALL: [Phase; 30] = [
         Phase::Write1,
         Phase::Query,
         Phase::Dashboards,
@@ -148,6 +150,7 @@ impl Phase {
         Phase::Homes,
         Phase::Groups,
         Phase::Replicas,
+        Phase::Overload,
     ];
 
     pub fn is_cluster(self) -> bool {
@@ -161,6 +164,7 @@ impl Phase {
                 | Phase::Homes
                 | Phase::Groups
                 | Phase::Replicas
+                | Phase::Overload
         )
     }
 
@@ -196,6 +200,7 @@ impl Phase {
             Phase::ObjectStore => "object-store",
             Phase::Recent => "recent",
             Phase::Replicas => "replicas",
+            Phase::Overload => "overload",
         }
     }
 }
@@ -215,7 +220,7 @@ pub struct Bench {
     pub systems: Vec<System>,
     /// Narthex, for the phases with a cluster.
     pub narthex: System,
-    /// Another program of Narthex, for the phases `history` and `recent`.
+    /// Another program of Narthex, for the phases `history`, `recent` and `overload`.
     pub baseline: Option<System>,
     /// The clusters of the phase `replicas`.
     pub clusters: Vec<System>,

@@ -68,6 +68,8 @@ pub struct Scale {
     pub day_hours: i64,
     /// Targets and minutes of history of the phase `replicas`.
     pub replicas_size: (usize, u64),
+    /// When clients of the phase `overload` give up. Its steps last multiples of this.
+    pub client_timeout: Duration,
 }
 
 impl std::str::FromStr for Scale {
@@ -105,6 +107,7 @@ impl std::str::FromStr for Scale {
                 year_series: 10,
                 day_hours: 3,
                 replicas_size: (5, 10),
+                client_timeout: Duration::from_secs(2),
             }),
             "medium" => Ok(Scale {
                 name: "medium",
@@ -136,6 +139,7 @@ impl std::str::FromStr for Scale {
                 year_series: 40,
                 day_hours: 24,
                 replicas_size: (50, 30),
+                client_timeout: Duration::from_secs(10),
             }),
             "full" => Ok(Scale {
                 name: "full",
@@ -167,6 +171,7 @@ impl std::str::FromStr for Scale {
                 year_series: 40,
                 day_hours: 24,
                 replicas_size: (50, 30),
+                client_timeout: Duration::from_secs(30),
             }),
             _ => anyhow::bail!("not one of small, medium, full"),
         }

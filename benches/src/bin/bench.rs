@@ -22,7 +22,7 @@ struct Arguments {
     scale: Scale,
     /// Only these phases: write1, query, dashboards, restart, write10, scrape, blocks, rules, forward, otlp, window, sizes,
     /// churn, kubernetes, tenants, moving, promql, promql-blocks, history, object-store, recent, cluster, cluster500,
-    /// fill, away, scale, homes, groups, replicas.
+    /// fill, away, scale, homes, groups, replicas, overload.
     #[arg(long, value_delimiter = ',')]
     phases: Vec<Phase>,
     /// Only these systems: narthex, narthex-interval, prometheus, victoriametrics. Default: all that are installed.
@@ -37,7 +37,7 @@ struct Arguments {
     /// The path of narthex.
     #[arg(long)]
     narthex: Option<PathBuf>,
-    /// The path of another narthex, such as the last release, for the phases `history` and `recent`.
+    /// The path of another narthex, such as the last release, for the phases `history`, `recent` and `overload`.
     #[arg(long)]
     baseline: Option<PathBuf>,
     /// A folder on a local disk for the systems' data.

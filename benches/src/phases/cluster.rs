@@ -20,6 +20,7 @@ mod away;
 mod fill;
 pub mod groups;
 pub(crate) mod homes;
+pub(crate) mod overload;
 mod processes;
 pub mod replicas;
 mod scale;
@@ -59,6 +60,9 @@ pub(super) fn measure(bench: &Bench, run: usize, phase: Phase, report: &mut Repo
     }
     if phase == Phase::Homes {
         return homes::measure(bench, run, report);
+    }
+    if phase == Phase::Overload {
+        return overload::measure(bench, run, report);
     }
     if phase == Phase::Groups {
         return groups::measure(bench, run, report);

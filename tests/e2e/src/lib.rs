@@ -7,10 +7,9 @@ pub mod blocks;
 pub mod cgroup;
 pub mod compare;
 pub mod expansion;
-pub mod fake_server;
 pub mod narthex;
 pub mod released;
 pub mod watchdog;
 
 pub use harness::peer;
-pub use rig::{api, cluster, features, histogram, process, wait, write};
+pub use rig::{api, cluster, fake_server, features, histogram, process, wait, write};

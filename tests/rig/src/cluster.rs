@@ -89,11 +89,17 @@ impl Cluster {
     /// A cluster of nodes with all roles, `all-1`, `all-2`, …, which are its control plane. It starts no process.
     pub fn of_equal_nodes(folder: &Path, count: usize) -> Result<Cluster> {
         let mut cluster = Cluster::new(folder, 0)?;
-        for _ in 0..count {
-            let name = cluster.add_equal_node()?;
-            cluster.control_plane.push(cluster.grpc(&name).to_owned());
-        }
+        cluster.add_equal_voters(count)?;
         Ok(cluster)
+    }
+
+    /// Adds all-in-one nodes that form the control plane.
+    pub fn add_equal_voters(&mut self, count: usize) -> Result<()> {
+        for _ in 0..count {
+            let name = self.add_equal_node()?;
+            self.control_plane.push(self.grpc(&name).to_owned());
+        }
+        Ok(())
     }
 
     /// Adds a node with all roles, as if on a machine of its own, and returns its name.

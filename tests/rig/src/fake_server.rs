@@ -1,4 +1,5 @@
 //! An HTTP server whose pages a test chooses, to be scraped or probed.
+#![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};

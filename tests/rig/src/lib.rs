@@ -3,6 +3,7 @@
 
 pub mod api;
 pub mod cluster;
+pub mod fake_server;
 pub mod features;
 pub mod histogram;
 pub mod node;
