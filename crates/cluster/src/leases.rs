@@ -56,7 +56,7 @@ pub enum JoinRefusal {
     /// Another process uses the name. It is up, or was until so recently that it may be.
     #[error("node id {node} is in use by the node at {address} with directory {incarnation}")]
     InUse { node: NodeId, address: Address, incarnation: Incarnation },
-    /// Once there is a group, a data directory cannot change its zone, because its data would count for the wrong zone.
+    /// A member of a group cannot change its zone, because its data would count for the wrong zone.
     #[error(
         "node {node} with directory {incarnation} is in zone {recorded}, not {asked}; start it with --cluster.zone={recorded}"
     )]
@@ -129,7 +129,7 @@ impl Leases {
             let incarnation = known.incarnation;
             return Err(JoinRefusal::InUse { node, address, incarnation });
         }
-        if known.incarnation == joining.incarnation && known.zone != joining.zone && !map.groups().is_empty() {
+        if known.incarnation == joining.incarnation && known.zone != joining.zone && map.group_of(&node).is_some() {
             let recorded = known.zone.clone();
             let asked = joining.zone.clone();
             return Err(JoinRefusal::OtherZone { node, incarnation: joining.incarnation, recorded, asked });

@@ -90,7 +90,7 @@ impl Rulers {
         let status = voter.status().clone();
         let status =
             Arc::new(move || RoleStatus { redirected_nodes: status.redirected_nodes(), ..RoleStatus::default() });
-        let identity = Identity { cluster: "c".into(), joining };
+        let identity = Identity { cluster: "c".into(), joining, fallback_zone: None };
         let presence = Presence::start_with_status(identity, caller, status, ClusterClock::new(process::clock::now));
         self.running[i] = Some(Ruler { voter, presence, stop, listener });
     }
@@ -157,19 +157,27 @@ fn clock() -> TimestampMs {
     TimestampMs(0)
 }
 
-async fn member(rulers: &Rulers, cluster: &str, name: &str, zone: &str, address: &str, incarnation: u64) -> Member {
-    let node = NodeId::new(name).unwrap();
-    let joining = JoiningNode {
-        node: node.clone(),
+fn ingester(name: &str, zone: &str, address: &str, incarnation: u64) -> JoiningNode {
+    JoiningNode {
+        node: NodeId::new(name).unwrap(),
         roles: Roles::one(Role::Ingester),
         zone: Zone::new(zone).unwrap(),
         address: Address::new(address).unwrap(),
         incarnation: Incarnation(incarnation),
         program: Program::this(),
-    };
-    let follower = Follower::start(cluster, node, &rulers.addresses, Dialer::default(), None, clock).await;
+    }
+}
+
+async fn member(rulers: &Rulers, cluster: &str, name: &str, zone: &str, address: &str, incarnation: u64) -> Member {
+    let joining = ingester(name, zone, address, incarnation);
+    start_member(rulers, Identity { cluster: cluster.into(), joining, fallback_zone: None }).await
+}
+
+async fn start_member(rulers: &Rulers, identity: Identity) -> Member {
+    let node = identity.joining.node.clone();
+    let follower = Follower::start(&identity.cluster, node, &rulers.addresses, Dialer::default(), None, clock).await;
     let caller = Caller::new(Dialer::default(), &rulers.addresses, follower.held().map());
-    let presence = Presence::start(Identity { cluster: cluster.into(), joining }, caller);
+    let presence = Presence::start(identity, caller);
     Member { presence, follower }
 }
 
@@ -220,6 +228,11 @@ async fn three_rulers_create_a_cluster_that_survives_its_leader() {
     let other_zone = "node b with directory 0000000000000001 is in zone z1, not z9; start it with --cluster.zone=z1";
     moved.wait_for_standing(&JoinState::Refused(other_zone.into())).await;
     drop(moved);
+
+    // A member whose zone label has changed joins with its recorded zone.
+    let joining = ingester("b", "z9", "b:1", 1);
+    let relabelled = Identity { cluster: "c".into(), joining, fallback_zone: Zone::new("z1") };
+    start_member(&rulers, relabelled).await.wait_for_standing(&JoinState::Joined).await;
 
     // The leader stops. The others elect a new one, and the map and the states of the members do not change.
     rulers.stop(leader).await;

@@ -24,6 +24,7 @@ mod status_json;
 mod stored_rules;
 mod upgrade;
 pub mod wire;
+mod zone;
 
 pub use caller::{CallError, Caller, RETRY_INTERVAL};
 pub use changes::{ShortcomingTimes, log_changes};
@@ -43,3 +44,4 @@ pub use serve::{MAP_BYTES_MAX, MapService};
 pub use status_json::{Own, add_compactors, add_replication, add_status, home_share, map_as_json};
 pub use stored_rules::stored_rules_page;
 pub use upgrade::upgrade;
+pub use zone::corrected_zone;

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::{Command, Features, JoiningNode, Replica, Roles, RuleGroupId, TenantsNews, TenantsReporter};
+use cluster::{Command, Features, JoiningNode, Replica, Roles, RuleGroupId, TenantsNews, TenantsReporter, Zone};
 use futures::future::BoxFuture;
 use process::task;
 use proto::v1::{
@@ -41,6 +41,9 @@ pub struct Identity {
     /// `--cluster.name`.
     pub cluster: String,
     pub joining: JoiningNode,
+    /// The previous zone of a node whose zone label has changed. The node joins with it if the leader rejects the new
+    /// one. That happens if the node has just become a group member, or if the leader runs 0.7 and any group exists.
+    pub fallback_zone: Option<Zone>,
 }
 
 impl Identity {
@@ -377,6 +380,16 @@ async fn try_join(
     let is_repeated = kind == Join::Repeated;
     let request =
         JoinRequest { ingester, held_map, is_repeated, ..wire::join_request(&identity.cluster, &identity.joining) };
+    let reply = send_join(caller, &request).await;
+    let Some(zone) = identity.fallback_zone.as_ref().filter(|_| matches!(reply, Err(CallError::Refused(_)))) else {
+        return reply;
+    };
+    let reply = send_join(caller, &JoinRequest { zone: zone.as_str().to_owned(), ..request }).await?;
+    tracing::warn!(%zone, label = %identity.joining.zone, "the cluster rejects the new zone; keeping the recorded zone");
+    Ok(reply)
+}
+
+async fn send_join(caller: &Caller, request: &JoinRequest) -> Result<JoinReply, CallError> {
     let reply = caller.call_within(ANSWER_TIMEOUT, SlowLeader::RetryLast, |mut client| {
         let request = request.clone();
         async move { client.join(request).await }

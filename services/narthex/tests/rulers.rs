@@ -140,7 +140,7 @@ async fn follow(rulers: &Rulers, dialer: &Dialer, file: &Path) -> Follower {
 
 fn join(rulers: &Rulers, dialer: &Dialer, follower: &Follower, name: &str) -> Presence {
     let caller = Caller::new(dialer.clone(), &rulers.grpc, follower.held().map());
-    Presence::start(Identity { cluster: "c".into(), joining: joining(name) }, caller)
+    Presence::start(Identity { cluster: "c".into(), joining: joining(name), fallback_zone: None }, caller)
 }
 
 async fn wait_for_node(follower: &Follower, name: &str) {

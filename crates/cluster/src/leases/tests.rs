@@ -162,19 +162,20 @@ fn a_new_leader_refuses_a_used_node_id_for_a_lease() {
 }
 
 #[test]
-fn a_directory_changes_its_zone_only_before_the_first_group() {
+fn a_directory_changes_its_zone_only_while_it_is_in_no_group() {
     let cluster = TestCluster::new(16, 3, 3).grow("a@z1 b@z1 c@z1");
     let leases = Leases::new(cluster.map(), TIMES, at(0));
     assert_eq!(check_join(&leases, &cluster, &joining("a", "z2", "a:9095", 1), 100), "ok");
 
-    let mut cluster = TestCluster::new(16, 1, 1).grow("b@z1");
-    cluster.apply(&join("a", "z1", Roles::one(Role::Ingester), 1));
+    let mut cluster = TestCluster::new(16, 1, 1).grow("a@z1");
+    cluster.apply(&join("spare", "z1", Roles::one(Role::Ingester), 1));
     let leases = Leases::new(cluster.map(), TIMES, at(0));
     let refused = "node a with directory 0000000000000001 is in zone z1, not z2; start it with --cluster.zone=z1";
     assert_eq!(check_join(&leases, &cluster, &joining("a", "z2", "a:9095", 1), 0), refused);
     assert_eq!(check_join(&leases, &cluster, &joining("a", "z2", "a:9095", 2), 0), "ok");
-    cluster.set("a", NodeState::Left);
-    assert_eq!(check_join(&leases, &cluster, &joining("a", "z2", "b:1", 1), 0), "ok");
+    assert_eq!(check_join(&leases, &cluster, &joining("spare", "z2", "spare:9095", 1), 0), "ok");
+    cluster.set("spare", NodeState::Left);
+    assert_eq!(check_join(&leases, &cluster, &joining("spare", "z2", "b:1", 1), 0), "ok");
 }
 
 proptest! {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use clap::Args;
-use cluster::{Address, NodeId, Zone, is_loopback};
+use cluster::{Address, ClusterMap, NodeId, Zone, is_loopback};
 use discovery::zone_of_node;
 use process::Process;
 use proto::Dialer;
@@ -77,19 +77,24 @@ impl ClusterFlags {
         name.with_context(|| format!("the host's name {host:?} is no name for a node: give --cluster.node-id"))
     }
 
-    /// Without `--cluster.zone`, a node keeps the zone that is `recorded` in the cluster map. So it restarts without the
-    /// API server of Kubernetes.
-    pub(crate) async fn zone(&self, recorded: Option<&Zone>) -> anyhow::Result<Zone> {
-        if let Some(zone) = self.zone.as_ref().or(recorded) {
+    /// Without `--cluster.zone`, a node keeps its zone in the cluster map `on_disk`, so it restarts without the Kubernetes
+    /// API server. A node in no group prefers the zone label, which may have been corrected.
+    pub(crate) async fn zone(&self, on_disk: &ClusterMap, name: &NodeId) -> anyhow::Result<Zone> {
+        if let Some(zone) = &self.zone {
             return Ok(zone.clone());
         }
-        let Some(node) = &self.zone_of_node else {
-            let host = server::host_name();
-            return Zone::of_host(&host)
-                .with_context(|| format!("the host's name {host:?} makes no zone: give --cluster.zone"));
-        };
-        let name = zone_of_node(node, &environment::discovery()).await?;
-        Zone::new(&name).with_context(|| format!("zone {name:?} of the Kubernetes node {node:?}: give --cluster.zone"))
+        match (on_disk.node(name), &self.zone_of_node) {
+            (Some(recorded), Some(node)) if on_disk.group_of(name).is_none() => {
+                Ok(membership::corrected_zone(&recorded.zone, read_zone_label(node)).await)
+            }
+            (Some(recorded), _) => Ok(recorded.zone.clone()),
+            (None, Some(node)) => read_zone_label(node).await,
+            (None, None) => {
+                let host = server::host_name();
+                Zone::of_host(&host)
+                    .with_context(|| format!("the host's name {host:?} makes no zone: give --cluster.zone"))
+            }
+        }
     }
 
     /// TLS for the gRPC listener and for calls to other nodes.
@@ -146,6 +151,11 @@ impl ClusterFlags {
         let address = Address::new(&advertised).with_context(|| format!("{advertised} is no address"))?;
         Ok((listen, address))
     }
+}
+
+async fn read_zone_label(node: &str) -> anyhow::Result<Zone> {
+    let name = zone_of_node(node, &environment::discovery()).await?;
+    Zone::new(&name).with_context(|| format!("zone {name:?} of the Kubernetes node {node:?}: give --cluster.zone"))
 }
 
 pub(crate) fn node_id(text: &str) -> Result<NodeId, String> {

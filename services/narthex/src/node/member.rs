@@ -166,10 +166,12 @@ async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
     // The follower reports a damaged file.
     let on_disk = file.as_ref().and_then(|file| file.load().ok()?).map(|(map, _)| map).unwrap_or_default();
     let name = cluster.name(on_disk.nodes().find(|(_, node)| node.incarnation == incarnation).map(|(id, _)| id))?;
-    let zone = cluster.zone(on_disk.node(&name).map(|node| &node.zone)).await?;
+    let recorded_zone = on_disk.node(&name).map(|node| &node.zone);
+    let zone = cluster.zone(&on_disk, &name).await?;
+    let fallback_zone = recorded_zone.filter(|recorded| cluster.zone.is_none() && **recorded != zone).cloned();
     let program = crate::environment::program();
     let joining = JoiningNode { node: name.clone(), roles: *roles, zone, address, incarnation, program };
-    let identity = Identity { cluster: cluster.cluster_name.clone(), joining };
+    let identity = Identity { cluster: cluster.cluster_name.clone(), joining, fallback_zone };
     let own = Own { cluster: identity.cluster.clone(), replica: Replica { node: name.clone(), incarnation } };
 
     let mut services = Routes::builder();
