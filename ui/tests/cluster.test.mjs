@@ -42,7 +42,7 @@ const tile = (page, name) => page.getByRole('region', { name, exact: true });
 
 check('names refused series and a store that takes nothing, and what is in the bucket', async (page, cluster) => {
   await open(page, cluster, 'cluster');
-  await see(page, /New series of metric ".*" of job "node".* are refused/);
+  await see(page, /New series of metric ".*" of job "node".* are rejected/);
   await see(page, 'Sending to http://127.0.0.1:1/write fails');
   await see(page, /Bucket: all samples before .* are uploaded/);
   await page.getByRole('list', { name: 'Load' }).getByText('3 ingesters').waitFor();

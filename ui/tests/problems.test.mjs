@@ -108,7 +108,7 @@ check('lists the problems of a cluster, the worst first, with a badge of its col
   const data = [
     problem('NarthexGroupWithoutQuorum', 'critical', 'Writes to group 0 fail.'),
     problem('NarthexLogFailing', 'critical', 'The log takes no samples.', 'ingester-1'),
-    problem('NarthexNoLeader', 'critical', 'No leading ruler answers this node.'),
+    problem('NarthexNoLeader', 'critical', 'No Raft leader among the rulers responds to this node.'),
     problem('NarthexBucketUnreachable', 'warning', 'The bucket cannot be used.', 'ingester-1'),
     problem('NarthexBucketUnreachable', 'warning', 'The bucket cannot be used.', 'ingester-2'),
     problem('NarthexClockWrong', 'warning', 'The clock of ruler-1 is 1m ahead.'),

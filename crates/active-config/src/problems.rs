@@ -10,7 +10,7 @@ pub(crate) const RELOAD_FAILED: &str = "Configuration reload has failed.";
 
 pub(crate) fn problems(LastReload { error, notices, .. }: LastReload) -> Vec<Problem> {
     let rejected = error.map(|error| {
-        let description = format!("The last reload failed, and the configuration from before is in force: {error}.");
+        let description = format!("The last reload failed, and the previous configuration is still active: {error}.");
         let advice = "Correct the file and reload. A restart with this file fails.";
         Problem::warning("NarthexConfigRejected", "", description, advice)
     });
@@ -29,10 +29,10 @@ pub(crate) fn problems(LastReload { error, notices, .. }: LastReload) -> Vec<Pro
 pub(crate) fn long_window(window: DurationMs) -> Option<Problem> {
     (window > DurationMs::hours(24)).then(|| {
         let description = format!(
-            "storage.tsdb.out_of_order_time_window is {window}. Every series stays in memory and counts for the limits \
-             for that long, also after its end, and samples reach the bucket that much later."
+            "storage.tsdb.out_of_order_time_window is {window}. Even inactive series stay in memory and count towards \
+             limits for that long, and samples reach the bucket that much later."
         );
-        let advice = "If senders are rarely that late, shorten it, and fill their gaps with `narthex tool import`.";
+        let advice = "If senders are rarely that late, shorten it, and backfill their gaps with `narthex tool import`.";
         Problem::info("NarthexWindowLong", "", description, advice)
     })
 }

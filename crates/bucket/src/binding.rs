@@ -178,11 +178,11 @@ impl Binding {
             let other = announced.map(|announced| announced.node).filter(|node| !node.is_empty());
             let other = other.map(|node| format!(", which node {node} has")).unwrap_or_default();
             let description = format!(
-                "The bucket is not the one with this cluster's history{other}: it lacks {lacks}. This node neither reads nor \
-                 changes it, and new samples stay in memory."
+                "The bucket is not the one with this cluster's history{other}: it lacks {lacks}. This node does not \
+                 read or write this bucket, and new samples stay in memory."
             );
             let advice = format!(
-                "Correct --objstore.config-file, or mount the bucket. To go on without the history that it lacks, run \
+                "Correct --objstore.config-file, or mount the bucket. To continue without the missing blocks, run \
                  `narthex tool accept-bucket --cluster={}` with this node's --objstore.config-file or --storage.path.",
                 state.record.cluster
             );

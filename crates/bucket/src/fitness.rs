@@ -50,7 +50,9 @@ impl Bucket {
 fn problem(defect: &Defect) -> Problem {
     let text = format!("The bucket {}.", storage::chain(defect));
     match defect {
-        Defect::Unlisted => Problem::warning(NAME, "listings", text, "Use a store with consistent listings."),
+        Defect::Unlisted => {
+            Problem::warning(NAME, "listings", text, "Use an object store with strongly consistent listings.")
+        }
         Defect::Request(e) => {
             let action = if let Error::Store { action, .. } = e { action } else { "requests" };
             Problem::warning(NAME, action, text, "Allow Narthex to put, get, list and delete objects.")

@@ -158,7 +158,7 @@ impl Usage<'_> {
 
     fn problem(&self, role: &str) -> Problem {
         let description = format!(
-            "The role {role} stays full: {} uses {:.0} % of its limit for {}.",
+            "The role {role} is at capacity: {} uses {:.0} % of its limit for {}.",
             self.node,
             100.0 * self.share,
             self.limit.as_str()
@@ -194,7 +194,7 @@ mod tests {
         }
         assert_eq!(
             loads.problems[0].description,
-            "The role querier stays full: n2 uses 95 % of its limit for queries."
+            "The role querier is at capacity: n2 uses 95 % of its limit for queries."
         );
         let rows =
             loads.summary.roles.iter().map(|row| format!("{} {} {} {}", row.nodes, row.role, row.limit, row.advice));

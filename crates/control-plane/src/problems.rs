@@ -36,8 +36,8 @@ pub fn report_problems(node: &Arc<Node>, health: &Registry) {
     let node = Arc::downgrade(node);
     health.add_source(move || {
         let error = node.upgrade()?.disk_error()?;
-        let description = format!("This process takes no part in the control plane, because {error}.");
-        let advice = "Free space on its disk, or repair it. The process continues by itself.";
+        let description = format!("This process cannot participate in the control plane, because {error}.");
+        let advice = "Free disk space, or repair the disk. The process resumes automatically.";
         Some(Problem::warning("NarthexRaftLogFailing", "", description, advice))
     });
 }
@@ -49,7 +49,7 @@ fn is_up(map: &ClusterMap, voter: &Peer) -> bool {
 fn stalled_voter(voter: &Peer) -> Problem {
     let name = &voter.name;
     let description = format!("The voter {name} is behind the Raft log, and has made no progress for a minute.");
-    let advice = "Check its disk and its link to the leader. Stop no other voter until it has caught up.";
+    let advice = "Check its disk and its connection to the leader. Do not stop another voter until it has caught up.";
     Problem::warning("NarthexVoterBehind", name, description, advice)
 }
 
@@ -66,21 +66,22 @@ fn missing_voter(map: &ClusterMap, voter: &Peer) -> Option<Problem> {
         return None;
     }
     let description =
-        format!("The node {name} is not up, but has a vote. The control plane needs a majority of the voters.");
+        format!("The node {name} is down, but is still a Raft voter. The control plane needs a quorum of voters.");
     let remedy = match map.has_only_equal_nodes() {
         true => format!("`narthex admin replace {name} NEW` with the name of another node"),
         false => {
             format!("`narthex admin add-voter HOST:PORT` for another node, and `narthex admin remove-voter {name}`")
         }
     };
-    let advice = format!("Start it again. If it is gone for good, run {remedy}.");
+    let advice = format!("Start it again. If it is permanently lost, run {remedy}.");
     Some(Problem::warning("NarthexNodeDown", format!("voter {name}"), description, advice))
 }
 
 /// Reported by the replaced voter. The leader misses no voter, because a node with that name is up.
 pub(crate) fn vote_taken(own: &Peer) -> Problem {
     let Peer { name, address, .. } = own;
-    let description = format!("The node {name} has no vote: it went to another data directory with that node name.");
+    let description =
+        format!("The node {name} has no vote in Raft: another data directory with that node name took its place.");
     let advice = format!("Make sure that only one {name} runs, then run `narthex admin add-voter {address}`.");
     Problem::warning("NarthexNodeDown", format!("voter {name}"), description, advice)
 }

@@ -62,7 +62,7 @@ impl TenantsFiles {
         let others = by_file.concat();
         let more = if others.len() > NAMES_MAX { " and more" } else { "" };
         let names = others[..others.len().min(NAMES_MAX)].join(", ");
-        let description = format!("The tenants file in force at {names}{more} differs from that at {}.", usual[0]);
+        let description = format!("The active tenants file at {names}{more} differs from that at {}.", usual[0]);
         let advice = "Give all nodes the same --tenants.file.";
         (!others.is_empty()).then(|| Problem::warning("NarthexTenantsFileDiffers", "", description, advice))
     }
@@ -98,7 +98,7 @@ mod tests {
         };
         [("a", 1), ("b", 2), ("c", 2), ("d", 0)].into_iter().for_each(|(name, checksum)| record(name, checksum));
         let description = files.problem(Instant::now()).unwrap().description;
-        assert_eq!(description, "The tenants file in force at a differs from that at b.");
+        assert_eq!(description, "The active tenants file at a differs from that at b.");
         record("a", 2);
         assert_eq!(files.problem(Instant::now()), None);
         record("a", 3);

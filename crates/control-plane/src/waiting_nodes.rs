@@ -49,8 +49,8 @@ pub(crate) fn report(leader: &Arc<Leader>, health: &Registry) {
     health.add_source(move || {
         let nodes = Some(leader.upgrade()?.foreign_nodes()).filter(|nodes| !nodes.is_empty())?;
         let description = format!("These nodes belong to another cluster, and are not used: {}.", names(&nodes));
-        let advice = "If the rulers have lost their disks, ingesters among them have samples that answers lack: see the \
-                      runbook. Otherwise stop these nodes, or delete their data directories.";
+        let advice = "If the rulers have lost their disks, the ingesters listed here hold samples that queries miss: \
+             see the runbook. Otherwise stop these nodes, or delete their data directories.";
         Some(Problem::critical("NarthexNodesOfOtherCluster", "", description, advice))
     });
 }

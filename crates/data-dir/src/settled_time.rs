@@ -72,7 +72,7 @@ impl SettledTime {
         let time = self.clone();
         health.add_source(move || {
             let description = format!("Blocks wait: {}.", time.message()?);
-            let advice = "If the time is wrong, correct it. After a long stop of the process, nothing has to be done.";
+            let advice = "If the clock is wrong, correct it. After long downtime, no action is needed.";
             Some(health::Problem::info("NarthexClockNotSettled", "", description, advice))
         });
     }

@@ -120,7 +120,8 @@ impl Monitors {
         });
         let problem = dependencies.shared.problems.slot(String::new());
         if selection.file_namespaces.is_none() {
-            let description = "Monitoring objects of every namespace can have local files sent to any address.";
+            let description =
+                "Monitors, such as a ServiceMonitor, in any namespace can have local files sent to any address.";
             let advice = "Name the namespaces that you trust in --kubernetes.monitors.file-namespaces.";
             warn!(advice, "monitoring objects of every namespace may use local files");
             problem.set(health::Problem::warning("NarthexMonitorsMayReadFiles", "", description, advice));

@@ -106,7 +106,7 @@ fn add(slots: &Slots, slot: &ProblemSlot) {
 }
 
 fn failure(subject: &str, error: &str) -> Problem {
-    let advice = "Remove the cause. Until then, what was found stays, and changes are missed.";
+    let advice = "Fix the error. Until then, discovery keeps its last results and misses changes.";
     Problem::warning("NarthexDiscoveryFailing", subject, format!("Discovery of {subject} fails: {error}."), advice)
 }
 
@@ -115,8 +115,8 @@ fn first_failure(subject: &str, error: &str) -> Problem {
     let description = format!(
         "Discovery of {subject} fails: {error}. It has failed since it started, so targets may be unknown and not scraped."
     );
-    let advice = "Remove the cause. Until then, restart no other scraper: a scraper takes over its share of the targets \
-                  even if it cannot discover them.";
+    let advice = "Fix the error. Until then, restart no other scraper: a scraper takes over its shard of the targets \
+         even if it cannot discover them.";
     Problem::warning("NarthexDiscoveryFailing", format!("{subject}, since its start"), description, advice)
 }
 

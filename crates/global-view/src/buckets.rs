@@ -106,8 +106,8 @@ impl ForeignBuckets {
     /// Lists the problems of the buckets in `health`.
     pub fn report_to(&self, health: &health::Registry) {
         if let Some(name) = self.blank_file.as_ref().map(|file| file.display().to_string()) {
-            let description = format!("The file of foreign buckets {name} lists none.");
-            let advice = "Restore the file and restart. If no bucket is meant, write `buckets: []`.";
+            let description = format!("The foreign bucket file {name} lists no buckets.");
+            let advice = "Restore the file and restart. If you want no buckets, write `buckets: []`.";
             health.add_source(move || {
                 Some(Problem::warning("NarthexForeignBucketUnreadable", &name, description.clone(), advice))
             });

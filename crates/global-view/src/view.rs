@@ -95,8 +95,9 @@ impl ExternalSources {
     pub fn deletions_problem(&self) -> Option<Problem> {
         let count = self.deletions.as_ref()?.current().len();
         let has_sources = self.buckets.is_some() || self.endpoints.as_ref().is_some_and(|all| !all.is_empty());
-        let description =
-            format!("{count} deletions hide samples of endpoints and foreign buckets only while they are in force.");
+        let description = format!(
+            "{count} deletions hide samples of endpoints and foreign buckets only while the deletions are active."
+        );
         let advice = "Give every compactor --compactor.keep-deletions, or delete the samples in the other system too.";
         (has_sources && count > 0).then(|| Problem::info("NarthexDeletionsOfOtherSystems", "", description, advice))
     }

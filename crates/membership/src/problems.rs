@@ -131,9 +131,9 @@ fn no_leader(map: &ClusterMap) -> Problem {
     Problem::critical(
         NO_LEADER,
         "",
-        "No leading ruler answers this node. Nobody takes over the work of a node that fails, and failures of other \
-         nodes are missing from this list.",
-        "Start a majority of the rulers, and check that nodes reach their gRPC port.",
+        "No Raft leader among the rulers responds to this node. There is no failover, and this list omits failures of \
+         other nodes.",
+        "Start a quorum of rulers, and check that nodes can reach their gRPC port.",
     )
 }
 

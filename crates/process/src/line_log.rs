@@ -46,7 +46,7 @@ impl LineLog {
         match written {
             Err(error) => {
                 let description = format!("{} cannot be written: {error}.", subject());
-                let advice = "Create its folder, and check its rights and the free space.";
+                let advice = "Create its directory, and check permissions and free disk space.";
                 health.report(
                     Problem::warning(PROBLEM, subject(), description, advice),
                     crate::clock::now(),

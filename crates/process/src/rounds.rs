@@ -64,7 +64,7 @@ impl FailingLoops {
             if *count >= FAILURES_MIN && *last - *first >= FAILING_TIME_MIN && now - *last <= PAUSE_MAX {
                 let minutes = (*last - *first).as_secs() / 60;
                 let description = format!("The task {name:?} has failed each time for {minutes}m: {last_error}.");
-                let advice = "Remove the cause that the error names. The task tries again by itself.";
+                let advice = "Fix the reported error. The task retries automatically.";
                 problems.push(Problem::warning("NarthexTaskFailing", *name, description, advice));
             }
         }

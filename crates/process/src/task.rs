@@ -142,7 +142,7 @@ pub fn problems() -> Vec<Problem> {
     restarts.retain(|_, at| at.elapsed() < RESTART_LISTED_FOR);
     let problem = |name: &&str| {
         let description = format!("The task {name:?} has panicked within the last hour, and was restarted.");
-        let advice = "This is a bug in Narthex. Please report it with the lines of the log that say \"panicked\".";
+        let advice = "This is a bug in Narthex. Please report it with the log lines that contain \"panicked\".";
         Problem::warning("NarthexTaskRestarted", *name, description, advice)
     };
     restarts.keys().map(problem).chain(crate::rounds::problems()).collect()

@@ -211,7 +211,8 @@ impl Tenant {
             named += &format!(" and {} more", rates.len() - NAMED_MAX);
         }
         let description = format!(
-            "The tenant {name} is at its max_samples_per_second. These senders have to wait, the largest first: {named}."
+            "The tenant {name} is at its max_samples_per_second. These senders are rate limited, largest first: \
+             {named}."
         );
         let advice = "A sender with a backlog catches up by itself. Otherwise raise the limit, or send less.";
         let severity = if last - first < THROTTLING_WARNS_AFTER { Severity::Info } else { Severity::Warning };

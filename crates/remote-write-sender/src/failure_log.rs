@@ -166,18 +166,18 @@ impl FailureLog {
             name: "NarthexRemoteWriteFailing".to_owned(),
             severity: Severity::Warning,
             subject: self.remote_name.clone(),
-            description: format!("Sending to {url} fails, and samples wait in the log: {error}"),
-            advice: "Bring the destination back, or correct its entry in remote_write.".to_owned(),
+            description: format!("Sending to {url} fails, and samples are buffered in the WAL: {error}"),
+            advice: "Restore the destination, or correct its entry in remote_write.".to_owned(),
         });
         let worst = state.drops.iter().find(|(_, drops)| drops.last.elapsed() < DROP_SHOWN_FOR);
         let dropping = worst.filter(|(loss, _)| **loss != Loss::Repeated).map(|(loss, drops)| {
             let refusal = drops.refusal.as_ref();
             let response = refusal.map_or(".".to_owned(), |one| format!(": {}", describe_response(&one.response)));
             let advice = if refusal.is_some_and(|one| one.lacks_version_2) {
-                "The destination has no remote write 2.0, so one bad sample can cost others. If it is a Prometheus, \
-                 set out_of_order_time_window there, or upgrade it."
+                "The destination does not support remote write 2.0, so one bad sample can cause others to be dropped. \
+                 If it is a Prometheus, set out_of_order_time_window there, or upgrade it."
             } else {
-                "Remove that cause; the log and the metrics say how many samples were dropped."
+                "Fix that cause. The logs and metrics show how many samples were dropped."
             };
             Problem {
                 name: "NarthexRemoteWriteLosesSamples".to_owned(),

@@ -81,7 +81,7 @@ impl ProblemAlerts {
 }
 
 fn stalled() -> Problem {
-    let description = "The process has stalled: it answers no request, stores no sample and evaluates no rule.";
+    let description = "The process has stalled: it is not serving requests, ingesting samples or evaluating rules.";
     Problem::critical("NarthexProcessStalled", "", description, "Check whether one of its disks hangs.")
 }
 

@@ -25,7 +25,7 @@ pub(crate) fn group_name(tenant: &TenantId, group: &str) -> String {
 pub(crate) fn not_loaded(tenant: &str, why: impl Display) -> Problem {
     warn!(tenant, error = %why, "a part of the rules or Alertmanagers of a tenant is not loaded");
     let advice =
-        "Correct it, and reload. Only what was loaded since the start stays in force. Other tenants are not affected.";
+        "Fix the error and reload. Only what was loaded since startup stays active. Other tenants are not affected.";
     Problem::warning("NarthexTenantRulesNotLoaded", tenant, format!("Tenant {tenant}: {why}."), advice)
 }
 
@@ -34,8 +34,8 @@ pub(crate) fn rules_lack_data((count, FailingRule { group, rule, error }): (usiz
     Problem::critical(
         "NarthexRulesLackData",
         "",
-        format!("{rules} for missing data, so alerts neither start nor end. Rule {rule} of group {group}: {error}"),
-        "Bring back the nodes that the error names. If a query times out, make the rule cheaper.",
+        format!("{rules} for missing data, so alerts neither fire nor resolve. Rule {rule} of group {group}: {error}"),
+        "Restore the nodes named in the error. If a query times out, make the rule cheaper.",
     )
 }
 
@@ -51,7 +51,7 @@ pub(crate) fn rules_fail(groups: &[(TenantId, Arc<GroupStatus>)]) -> Option<Prob
         count => format!(" and {count} more"),
     };
     let description = format!("Rule {rule} of group {group}{others} cannot be evaluated: {error}.");
-    Some(Problem::warning("NarthexRulesFailing", "", description, "The page Alerts has the error of each rule."))
+    Some(Problem::warning("NarthexRulesFailing", "", description, "The Alerts page shows each rule's error."))
 }
 
 pub(crate) fn group_is_slow(group: &GroupDefinition, lag: DurationMs) -> Problem {
@@ -60,7 +60,7 @@ pub(crate) fn group_is_slow(group: &GroupDefinition, lag: DurationMs) -> Problem
 }
 
 pub(crate) fn group_catches_up(group: &GroupDefinition, lag: DurationMs) -> Problem {
-    group_is_behind(group, lag, "It makes up the evaluations that it has missed.", "Wait while the lag shrinks.")
+    group_is_behind(group, lag, "It is catching up on missed evaluations.", "Wait while the lag shrinks.")
 }
 
 fn group_is_behind(group: &GroupDefinition, lag: DurationMs, cause: &str, advice: &str) -> Problem {

@@ -188,7 +188,7 @@ impl Shared {
         let problem = Problem::warning(
             "NarthexConnectionsExhausted",
             address,
-            format!("All {max} connections of {address} are taken, and further requests are refused."),
+            format!("All {max} connections of {address} are in use, and further requests are rejected."),
             "Find the clients that hold them, or raise --web.max-connections.",
         );
         self.metrics.process.health.report(problem, clock::now(), DurationMs::mins(1));

@@ -38,8 +38,8 @@ pub(crate) fn overdue(survey: &Survey) -> impl Iterator<Item = &Site> {
 }
 
 pub(crate) fn problems(tenant: &TenantId, survey: &Survey) -> Vec<Problem> {
-    let advice =
-        "Check its Prometheus and its link. Its alerts stay as they are. A retired site is forgotten after an hour.";
+    let advice = "Check the site's Prometheus and network connection. Its alerts keep their state. A retired site \
+         is forgotten after an hour.";
     let problem = |site: &Site| {
         let description = site.describe(survey.at) + &naming(tenant);
         Problem::info("NarthexSiteOverdue", subject(tenant, site), description, advice)
@@ -67,8 +67,11 @@ fn subject(tenant: &TenantId, site: &Site) -> String {
 }
 
 pub(crate) fn too_many(tenant: &TenantId, error: &str) -> Problem {
-    let description = format!("Sites are not watched, so their silence can end alerts: {error}.{}", naming(tenant));
-    let advice = "Give --query.site-labels only labels that name senders, or divide the tenant.";
+    let description = format!(
+        "Sites are not watched, so their alerts can resolve when they stop sending: {error}.{}",
+        naming(tenant)
+    );
+    let advice = "List only labels that identify senders in --query.site-labels, or split the tenant.";
     Problem::info("NarthexSitesNotWatched", tenant.as_str(), description, advice)
 }
 

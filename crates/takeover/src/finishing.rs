@@ -140,11 +140,12 @@ impl Takeover {
         let storage = self.storage.display();
         let problem = if is_complete {
             let description = format!("The cluster has all data of the single process that used {storage}.");
-            Problem::info(PROBLEM, "", description, format!("You can delete its folders there: {folders}."))
+            Problem::info(PROBLEM, "", description, format!("You can delete its directories there: {folders}."))
         } else {
             let description = format!("The bucket lacks data of the single process that used {storage}.");
             let advice = format!(
-                "Keep its folders. Correct --objstore.config-file, or delete {} and restart, which repeats the takeover.",
+                "Keep its directories. Correct --objstore.config-file, or delete {} and restart, which repeats the \
+                 takeover.",
                 record_file(&self.storage).display()
             );
             Problem::warning(PROBLEM, "", description, advice)

@@ -30,12 +30,12 @@ impl Access {
             }
             let (cause, advice) = if file.trust_header {
                 (
-                    "A request that the gateway forwards without X-Scope-OrgID is an operator's",
+                    "A request that the gateway forwards without X-Scope-OrgID gets operator access",
                     "Set operator_name in --tenants.file.",
                 )
             } else if !loaded.tokens.is_empty() {
                 (
-                    "Tenants have tokens, but whoever sends none is an operator",
+                    "Tenants have tokens, but a request without one gets operator access",
                     "Add basic_auth_users to --web.config.file.",
                 )
             } else {
@@ -49,14 +49,15 @@ impl Access {
 
 fn problems(access: &Access) -> Vec<Problem> {
     let rejected = access.0.source.as_ref().and_then(|source| source.error.lock().clone()).map(|error| {
-        let description = format!("The last reload failed, and the tenants file from before is in force: {error}");
+        let description = format!("The last reload failed, and the previous tenants file is still active: {error}");
         Problem::warning("NarthexTenantsFileRejected", "", description, "Correct the file before a restart.")
     });
     let in_force = access.in_force();
     let file = &in_force.newest.file;
     let missing = access.refusal().filter(|_| !file.switched_off).map(|_| {
-        let description = "Tenants are on, but this process has no --tenants.file that enables them. It refuses reads \
-                           and writes of clients, runs no scrapes and no rules, and as an ingester admits no new series.";
+        let description = "Multi-tenancy is enabled, but this process has no --tenants.file that enables it. The \
+             process rejects client reads and writes, runs no scrapes or rules, and as an ingester accepts no new \
+             series.";
         let advice = "Give it the tenants file of the cluster, with `enabled: true`.";
         Problem::critical("NarthexTenantsFileMissing", "", description, advice)
     });
@@ -70,11 +71,12 @@ fn problems(access: &Access) -> Vec<Problem> {
     let waiting = (!waiting.is_empty()).then(|| {
         let description = format!("The tenants file needs features that the cluster has not enabled yet: {waiting}.");
         let advice =
-            "Their settings have no effect until then. /api/v1/status/cluster says under features what they wait for.";
+            "Their settings have no effect until then. See features in /api/v1/status/cluster for what blocks them.";
         Problem::warning("NarthexTenantsFileWaiting", "", description, advice)
     });
     let still_on = (file.switched_off && in_force.mode != Mode::Off).then(|| {
-        let description = "The tenants file has `switched_off: true`, which waits until no node has tenants on.";
+        let description =
+            "The tenants file has `switched_off: true`, which waits until no node has multi-tenancy enabled.";
         Problem::warning("NarthexTenantsFileWaiting", "switched_off", description, "Give all nodes the same file.")
     });
     let is_ignored = access.0.header_ignored_at.lock().is_some_and(|at| at.elapsed() < IGNORED_HEADER_LASTS);
@@ -90,14 +92,14 @@ fn problems(access: &Access) -> Vec<Problem> {
     let hidden = file.hidden_retentions().into_iter().map(|(line, text)| {
         let description = format!("In the tenants file, {text}.");
         let subject = format!("retention_by_series in line {line}");
-        Problem::warning("NarthexSettingWithoutEffect", subject, description, "Move the narrower entry up.")
+        Problem::warning("NarthexSettingWithoutEffect", subject, description, "Move the more specific entry up.")
     });
     let retention = file.ignored_retention().map(|retention| {
         let description = format!(
             "In the tenants file, `retention: {retention}` has no effect without `enabled: true`. Blocks expire by the \
              retention of the process or cluster."
         );
-        let advice = "Set --storage.tsdb.retention.time instead, or enable tenants.";
+        let advice = "Set --storage.tsdb.retention.time instead, or enable multi-tenancy.";
         Problem::warning("NarthexSettingWithoutEffect", "retention in the tenants file", description, advice)
     });
     let removed_tokens = access.0.removed_tokens.lock().problems(file);

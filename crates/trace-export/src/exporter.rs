@@ -56,7 +56,7 @@ impl Exporter {
                 metrics.dropped.inc_by(dropped);
                 if dropped > 0 {
                     let description = format!("Sending traces fails, and their spans are dropped: {error}.");
-                    let advice = "Check the collector, and the block tracing of the configuration.";
+                    let advice = "Check the collector, and the tracing section of the configuration.";
                     health.report(
                         Problem::warning(PROBLEM, "", description, advice),
                         process::clock::now(),

@@ -52,11 +52,11 @@ impl RejectionReports {
             if self.is_due(*reason, now) {
                 let outlier = origin.outlier(*reason);
                 let named = origin.describe(outlier.as_ref().map(|(_, labels)| labels));
-                let description = format!("Samples are refused and lost because they {why}: {example}.{named}");
+                let description = format!("Samples are rejected and lost because they {why}: {example}.{named}");
                 let advice =
                     match outlier.filter(|_| *reason != RejectReason::TooFarInFuture && origin.sender.is_some()) {
                         Some((oldest, _)) => self.advise_import(origin.tenant, TimestampMs(oldest), now),
-                        None => "Correct the clock of the sender, or this one.".to_owned(),
+                        None => "Correct the clock on the sender or on this node.".to_owned(),
                     };
                 let problem = Problem::warning("NarthexSamplesRejected", reason.as_str(), description, advice);
                 self.health.report(problem, now, LISTED_FOR);
@@ -80,8 +80,9 @@ impl RejectionReports {
             tracing::warn!(command, "a sender's samples are too old; an import can fill their gap");
         }
         format!(
-            "If the sender was away, fill the gap from its storage with `{command}`, which needs --web.enable-block-upload. \
-             Otherwise correct its clock, or raise storage.tsdb.out_of_order_time_window, which costs memory."
+            "If the sender was disconnected, backfill the gap from its storage with `{command}`, which needs \
+             --web.enable-block-upload. Otherwise correct its clock, or raise storage.tsdb.out_of_order_time_window, \
+             which costs memory."
         )
     }
 

@@ -204,12 +204,13 @@ fn problem(map: &ClusterMap, records: &Records) -> Option<Problem> {
     let kinds =
         by_retention.iter().map(|(retention, nodes)| format!("{retention} on {}", names(nodes.iter().copied())));
     let description = format!(
-        "The nodes have different retentions: {}. The longest holds: {}.",
+        "The nodes have different retentions: {}. The longest applies: {}.",
         Vec::from_iter(kinds).join("; "),
         describe(in_force(map, records))
     );
     let advice = format!(
-        "Give all nodes the same. For a node that is gone for good, delete closed/{}/nodes/NAME.json in the bucket.",
+        "Give all nodes the same retention. For a node that is permanently lost, delete closed/{}/nodes/NAME.json in \
+         the bucket.",
         map.cluster()?
     );
     Some(Problem::warning(NAME, "nodes", description, advice))

@@ -219,14 +219,15 @@ fn failure_of_parquet(format: Format, written: &Result<Option<BlockMeta>, Error>
 fn failed_check((ulid, reason): (&Ulid, &String)) -> Problem {
     let description =
         format!("Block {ulid} has Prometheus' format, because the Parquet block failed its check: {reason}.");
-    let advice = "No sample is lost. Check the memory and the disk of this machine, and report it if they are sound.";
+    let advice = "No sample is lost. Check the memory and the disk of this node, and report a bug if they are healthy.";
     Problem::warning("NarthexParquetCheckFailed", ulid.to_string(), description, advice)
 }
 
 /// `bytes` is the size after all conversions.
 fn no_room(bytes: u64) -> Problem {
     let size_mb = bytes.saturating_add(bytes.div_ceil(RESERVE_PARTS - 1)).div_ceil(1 << 20);
-    let description = "Not all Parquet blocks can become Prometheus blocks: the retention's size would delete history.";
+    let description =
+        "Not all Parquet blocks can become Prometheus blocks: size-based retention would then delete blocks.";
     Problem::warning(STOPPED, "", description, format!("Raise --storage.tsdb.retention.size to more than {size_mb}MB."))
 }
 

@@ -62,7 +62,7 @@ impl Compactor {
 
         let is_unowned = |meta: &&Arc<BlockMeta>| matches!(self.owner(meta), Some(Owner::AnyCluster | Owner::Nobody));
         let kept = metas.iter().filter(is_unowned).filter(|meta| !self.expires(view, meta)).count();
-        let description = format!("{kept} imported blocks have no owner, so they neither expire nor merge.");
+        let description = format!("{kept} imported blocks have no owner, so retention and compaction skip them.");
         let advice = format!(
             "If they are this cluster's, run `narthex tool adopt --cluster={cluster} --objstore.config-file=FILE`. Its \
              retention then deletes the old ones."

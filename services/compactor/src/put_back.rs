@@ -48,8 +48,8 @@ impl StateKeeper {
         }
         warn!("the control plane was behind the state in the bucket, and has taken its deletions and rule groups");
         let description = format!(
-            "A data directory was put back: it is older than the bucket's state of {}. Newer deletions and rule groups \
-             were taken from the bucket. Samples that only the newer directory had are missing.",
+            "A data directory was restored from a copy: it is older than the bucket's state of {}. Newer deletions \
+             and rule groups were taken from the bucket. Samples that only the newer directory had are missing.",
             date::format(TimestampMs(stored.written))
         );
         let advice =

@@ -42,7 +42,7 @@ impl Compactor {
             let name = view.tenants.name(&id);
             let from = date::format(TimestampMs(first - first % 1000));
             let description = format!(
-                "The retention by series of tenant {name} changes, and may get shorter at {from}. {}",
+                "The per-series retention of tenant {name} changes, and may get shorter at {from}. {}",
                 loss.text()
             );
             let advice = "If that is a mistake, correct --tenants.file or the retention of the process before then.";
@@ -70,8 +70,9 @@ impl Compactor {
         }
         let problem = |(line, selector): (usize, &String)| {
             let description =
-                format!("The entry in line {line} of --tenants.file decides for no stored series: {selector}");
-            let advice = "Check its selector, and the entries before it. Series of the last hours do not count yet.";
+                format!("The entry in line {line} of --tenants.file applies to no stored series: {selector}");
+            let advice =
+                "Check its selector, and the entries before it. Series from the last few hours are not counted yet.";
             Problem::warning("NarthexSeriesRetentionUnused", format!("line {line}: {selector}"), description, advice)
         };
         is_unused.into_iter().filter(|(_, is_unused)| *is_unused).map(|(entry, _)| problem(entry)).collect()
@@ -87,7 +88,7 @@ impl Compactor {
             let description = format!("The blocks of the cluster {other} keep all series for the longest retention.");
             let advice = format!(
                 "Run `narthex tool adopt --from-cluster={other} --cluster={} --objstore.config-file=FILE`. FILE names \
-                 the folder `bucket` of the data directory, with the type FILESYSTEM.",
+                 the directory `bucket` of the data directory, with the type FILESYSTEM.",
                 self.config.cluster
             );
             Problem::warning(SUSPENDED, other, description, advice)
@@ -100,19 +101,20 @@ fn suspension(view: &View) -> Option<Problem> {
     let (description, advice) = if view.series.lacks_file {
         (
             "No block expires by age: the cluster uses retention_by_series, and this process has no --tenants.file.",
-            "Give it the file of the cluster. If no list is wanted any more, a file with `enabled: false` will do.",
+            "Give it the cluster's tenants file. If you no longer need retention_by_series, a file with `enabled: \
+             false` is enough.",
         )
     } else if !view.tenants.has_retention_by_series() {
         return None;
     } else if !view.policy.expires_series {
         (
             "All series are kept for the longest retention, until the feature retention-by-series is enabled.",
-            "/api/v1/status/cluster says under features what it waits for.",
+            "See features in /api/v1/status/cluster for what blocks it.",
         )
     } else if !view.policy.merges {
         (
             "All series are kept for the longest retention, because this process rewrites no blocks.",
-            "Give it --objstore.compact, unless another program merges the bucket.",
+            "Set --objstore.compact, unless another compactor compacts the bucket.",
         )
     } else {
         return None;

@@ -27,8 +27,8 @@ impl Progress {
         let progress = self.clone();
         health.add_source(move || {
             progress.report().damaged.into_iter().map(|block| {
-                let description = format!("Block {} is damaged, and is not merged: {}.", block.ulid, block.problem);
-                let advice = "Restore it from a backup or delete its folder, then restart the process.";
+                let description = format!("Block {} is corrupt, and is not compacted: {}.", block.ulid, block.problem);
+                let advice = "Restore it from a backup or delete its directory, then restart the process.";
                 health::Problem::warning("NarthexBlocksDamaged", block.ulid.to_string(), description, advice)
             })
         });

@@ -52,7 +52,7 @@ impl StateKeeper {
                     NOT_ADOPTED,
                     other,
                     description,
-                    "Remove the cause. It is tried each minute.",
+                    "Fix the error. The compactor retries every minute.",
                 ));
             }
         }
@@ -133,17 +133,17 @@ fn successor_since(clusters: &Clusters, own: &str, lost: &ClusterObjects) -> Opt
 
 fn not_adopted(other: &str, own: &str, state: Option<&ClusterState>) -> Problem {
     let advice = format!(
-        "If it is lost for good, run `narthex tool adopt --from-cluster={other} --cluster={own} \
+        "If it is permanently lost, run `narthex tool adopt --from-cluster={other} --cluster={own} \
          --objstore.config-file=FILE`. This cluster's retention then applies to its blocks."
     );
     let Some(state) = state else {
         let description =
-            format!("The bucket has data of the cluster {other}, which this one neither merges nor expires.");
+            format!("The bucket has data of the cluster {other}, which this one neither compacts nor expires.");
         return Problem::info(NOT_ADOPTED, other, description, advice);
     };
     let description = format!(
-        "The cluster {other} has not written to the bucket since {}. Its blocks neither merge nor expire, and its {} \
-         stored rule groups are not evaluated.",
+        "The cluster {other} has not written to the bucket since {}. Compaction and retention skip its blocks, and \
+         its {} stored rule groups are not evaluated.",
         date::format(TimestampMs(state.written)),
         state.rule_groups.len()
     );

@@ -144,7 +144,8 @@ impl Compactor {
             retentions.tenants.values_mut().for_each(|retention| retention.pending = None);
             self.write_retentions(stored.as_ref(), &retentions).await;
         }
-        let description = "No block expires by age: the bucket has tenants, and this process has not enabled them.";
+        let description =
+            "No block expires by age: the bucket has tenants, and this process has not enabled multi-tenancy.";
         let advice = "Give it the --tenants.file of the cluster, with `enabled: true`.";
         let problem = Problem::warning("NarthexRetentionSuspended", "", description, advice);
         self.config.progress.set_retention_problems(vec![problem]);

@@ -166,7 +166,7 @@ impl OtlpReceiver {
             true => ("otlp".to_owned(), String::new()),
             false => (format!("otlp {tenant}"), format!(" for the tenant {tenant}")),
         };
-        let description = format!("Points of OTLP from {client}{of_tenant} are refused and lost: {reason}");
+        let description = format!("OTLP data points from {client}{of_tenant} are rejected and lost: {reason}");
         let advice = "Correct the sender. For delta metrics, see the feature otlp-deltatocumulative.";
         self.health.report(Problem::warning("NarthexSamplesRejected", subject, description, advice), now, LISTED_FOR);
         let mut logged = self.logged.lock();

@@ -130,7 +130,7 @@ impl Relabelling {
             "metric_relabel_configs of the tenants file mix the values of several series of {subject}: {sent} and \
              others become {stored}."
         );
-        let advice = "Keep the label that tells them apart. To get rid of it, record a sum without it.";
+        let advice = "Keep the label that tells them apart. To aggregate it away, use a recording rule.";
         self.health.report(Problem::warning("NarthexSeriesMixed", subject, description, advice), now, LISTED_FOR);
     }
 }

@@ -460,10 +460,10 @@ impl Distributor {
             self.states.count_refused(tenant, refusal.reason());
         }
         if matches!(refusal, Refusal::Memory | Refusal::Busy | Refusal::Slow) {
-            let advice =
-                "Senders retry. If it lasts, add distributors, or let senders use fewer shards or smaller requests.";
+            let advice = "Senders retry. If this persists, add distributors, or configure senders with fewer shards \
+                 or smaller requests.";
             let problem =
-                Problem::warning("NarthexWritesOverloaded", "", format!("Writes are refused: {why}."), advice);
+                Problem::warning("NarthexWritesOverloaded", "", format!("Writes are rejected: {why}."), advice);
             self.process.health.report(problem, clock::now(), DurationMs::mins(1));
         }
         let response = match refusal {

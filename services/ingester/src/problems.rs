@@ -29,15 +29,15 @@ impl Ingester {
         });
         if self.recovery().log_was_emptied {
             let description =
-                "The folder log/ was emptied: samples that are neither in blocks nor in a snapshot are lost.";
-            let advice = "Find out what has deleted its files. It holds samples, and no messages.";
+                "The WAL directory log/ was emptied: samples that are neither in blocks nor in a snapshot are lost.";
+            let advice = "Find out what deleted its files. The directory holds samples, not log output.";
             let problem = Problem::warning("NarthexSamplesLost", "log", description, advice);
             health.report(problem, process::clock::now(), model::DurationMs::hours(24));
         }
         let head = Arc::downgrade(self.head());
         health.add_source(move || {
             let range = head.upgrade()?.skipped_range()?;
-            let description = format!("A file in chunks/ is damaged: answers and rules lack some samples {range}.");
+            let description = format!("A file in chunks/ is corrupt: queries and rules miss some samples {range}.");
             let advice = "Check the disk. Do not delete the file, which has other samples too.";
             Some(Problem::warning("NarthexSamplesLost", "head", description, advice))
         });
@@ -45,14 +45,16 @@ impl Ingester {
         health.add_source(move || {
             let status = ingester.upgrade()?.status();
             let (reason, advice) = if let Some(error) = status.log_failure {
-                (error, "If the disk is full, free some space. If it hangs, check its volume. After a failed sync, restart the process.")
+                (error, "If the disk is full, free some space. If it hangs, check its volume. After a failed fsync, \
+                     restart the process.")
             } else {
                 let max = log_bytes_max.filter(|max| status.log_bytes > *max)?;
                 let advice =
-                    "Bring back the ingesters of its group and the stores of remote_write, which it waits for.";
+                    "Restore the group's ingesters and the remote_write destinations that WAL truncation is waiting \
+                     for.";
                 (format!("it has reached its limit of {max} bytes"), advice)
             };
-            Some(Problem::critical("NarthexLogFailing", "", format!("The log takes no samples: {reason}."), advice))
+            Some(Problem::critical("NarthexLogFailing", "", format!("The WAL accepts no samples: {reason}."), advice))
         });
     }
 
@@ -62,7 +64,8 @@ impl Ingester {
         let problems = self.status().peers.into_iter().filter_map(|(peer, status)| {
             let node = &peer.node;
             let failure = status.failure.filter(|_| cluster::is_up(map, &peer))?;
-            let description = format!("Group {group} may not survive a failure: pulling from {node} fails: {failure}.");
+            let description =
+                format!("Group {group} may not survive a failure: replication from {node} fails: {failure}.");
             let advice = failure.advice;
             Some(Problem::warning("NarthexGroupNotRepaired", format!("group {group} from {node}"), description, advice))
         });

@@ -254,7 +254,7 @@ impl PullError {
             PullError::OtherCopy => "Wait: this ingester is catching up. `narthex admin status` shows the progress.",
             PullError::OutOfMemory => "Give this ingester as much memory as the other members of its group.",
             PullError::Log(_) => "Check the disk of this ingester.",
-            PullError::Unreadable(_) | PullError::Incomplete => "If this lasts, read the log of that ingester.",
+            PullError::Unreadable(_) | PullError::Incomplete => "If this persists, check that ingester's logs.",
         }
     }
 }

@@ -33,7 +33,7 @@ impl Coverage {
     pub(crate) fn problems(&self) -> Vec<Problem> {
         let problem = |job: &String| {
             let description = format!(
-                "Job {job} has a target on localhost, and scrapers run on several machines. Its series mix those machines."
+                "Job {job} has a target on localhost, and scrapers run on several hosts. Its series mix those hosts."
             );
             Problem::warning(
                 "NarthexSeriesMixed",

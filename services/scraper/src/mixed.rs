@@ -40,7 +40,7 @@ impl MixedSeries {
             let subject = format!("{} of job {job}", metric.unwrap_or_default());
             let description =
                 format!("metric_relabel_configs mix the values of several series of {subject}: they become {labels}.");
-            let advice = "Keep the label that tells them apart. To get rid of it, record a sum without it.";
+            let advice = "Keep the label that tells them apart. To aggregate it away, use a recording rule.";
             Problem::warning("NarthexSeriesMixed", subject, description, advice)
         };
         by_metric.into_iter().take(METRICS_MAX).map(problem).collect()

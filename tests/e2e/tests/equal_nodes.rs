@@ -202,7 +202,7 @@ fn a_further_node_works_at_once_and_replaces_a_lost_machine_and_a_single_role_jo
     cluster.kill("all-1")?;
     std::fs::remove_dir_all(cluster.data("all-1"))?;
     cluster.until_repaired(&fourth)?;
-    let dead_voter = "The node all-1 is not up, but has a vote";
+    let dead_voter = "The node all-1 is down, but is still a Raft voter";
     let page = cluster.until_says(&fourth, dead_voter)?;
     ensure!(!page.contains("The ruler all-1"), "{page}");
     // The spare has the samples already, and the second run finds everything done.
@@ -292,7 +292,7 @@ fn the_longest_retention_holds_and_another_bucket_is_named_with_a_node_that_has_
     ensure!(refused.to_string().contains("less than 2d"), "{refused}");
     std::fs::write(cluster.config_file("all-3"), retention("40d"))?;
     cluster.post("all-3", "/-/reload")?;
-    let differing = "different retentions: 15d on all-2; 3d on all-1; 40d on all-3. The longest holds: 40d.";
+    let differing = "different retentions: 15d on all-2; 3d on all-1; 40d on all-3. The longest applies: 40d.";
     cluster.until_says("all-1", differing)?;
     // That may be the report of all-3 itself, which records its retention some seconds later.
     let status = cluster.data_of("all-1", "/api/v1/status/cluster")?;

@@ -285,7 +285,7 @@ fn samples_deletions_and_alerts_last_from_one_released_process_to_six_nodes() ->
     site.cluster.start(OLD)?;
     let ledger = check(ledger, &site, EMPTY[0], "three nodes")?;
     site.cluster
-        .until_says(OLD, "You can delete its folders there: raft, log, chunks, alerts, cut, merging, bucket.")?;
+        .until_says(OLD, "You can delete its directories there: raft, log, chunks, alerts, cut, merging, bucket.")?;
     site.cluster.until_repaired(OLD)?;
 
     site.cluster.kill(OLD)?;
@@ -371,7 +371,7 @@ fn a_takeover_of_tenants_can_be_killed_at_each_step_and_changes_no_old_file() ->
     let made_up = api::query(&mut site.client(OLD), &made_up, killed + stopped_ms - 2000)?;
     ensure!(made_up.answer.is_empty(), "rules were evaluated for the time without scrapes: {made_up:?}");
     check_recorded(&mut site.client(EMPTY[1]), &recorded.answers)?;
-    let page = site.cluster.until_says(OLD, "You can delete its folders")?;
+    let page = site.cluster.until_says(OLD, "You can delete its directories")?;
     ensure!(!page.contains("NarthexClusterNotAdopted"), "{page}");
     ensure!(site.old_files()? == files, "files of the single process have changed");
 
@@ -483,7 +483,7 @@ fn a_takeover_waits_for_a_shared_bucket_and_is_repeated_after_a_released_version
     site.cluster.stop(OLD)?;
     site.cluster.bucket_config = right;
     site.cluster.start(OLD)?;
-    site.cluster.until_says(OLD, "You can delete its folders")?;
+    site.cluster.until_says(OLD, "You can delete its directories")?;
     let hole = wait::until_ok("the hole of the lost cluster", PATIENCE, || {
         let status = site.cluster.data_of(EMPTY[0], "/api/v1/status/cluster")?;
         status["holes"][0]["maxt"].as_i64().with_context(|| status.to_string())
@@ -496,11 +496,11 @@ fn a_takeover_waits_for_a_shared_bucket_and_is_repeated_after_a_released_version
     site.cluster.stop(OLD)?;
     site.cluster.start(OLD)?;
     let page = site.cluster.until_says(OLD, "NarthexTakeover")?;
-    ensure!(page.contains("Keep its folders"), "{page}");
+    ensure!(page.contains("Keep its directories"), "{page}");
     site.cluster.stop(OLD)?;
     std::fs::remove_file(site.cluster.data(OLD).join("node/takeover.json"))?;
     site.cluster.start(OLD)?;
-    site.cluster.until_says(OLD, "You can delete its folders")?;
+    site.cluster.until_says(OLD, "You can delete its directories")?;
     wait::until_ok("the samples of both runs", PATIENCE, || {
         let found = site.cluster.query(EMPTY[0], "last_over_time(first[1h]) + last_over_time(second[1h])")?;
         ensure!(found.answer.number() == Some(2.0), "{found:?}");

@@ -120,7 +120,7 @@ fn a_cluster_switches_tenants_on_when_a_file_asks_and_names_nodes_with_another_f
     cluster.until_says(&without_file, "not ready")?;
     cluster.until_says(&without_file, "no --tenants.file")?;
     ensure!(push_as_team(&mut distributor)? == 503);
-    cluster.until_says("ruler-1", "The tenants file in force at querier-1 differs")?;
+    cluster.until_says("ruler-1", "The active tenants file at querier-1 differs")?;
     std::fs::write(&own, format!("{enabled}require_tenant: false\n"))?;
     cluster.process("querier-1")?.signal(process::Signal::Hup)?;
     wait::until_ok("the reload", PATIENCE, || expect(&mut querier, "GET /api/v1/query?query=pushed", &[], 200, "[]"))

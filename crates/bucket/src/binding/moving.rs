@@ -81,17 +81,24 @@ impl LocalBucket {
             LocalBucket::Absent | LocalBucket::InUse => return None,
             LocalBucket::Source { error: Some(error), .. } => {
                 let description = format!("The move of {folder} to the object store fails: {error}.");
-                return Some(Problem::warning(NAME, "", description, "Remove the cause, or --objstore.config-file."));
+                return Some(Problem::warning(
+                    NAME,
+                    "",
+                    description,
+                    "Fix the error, or remove --objstore.config-file.",
+                ));
             }
             LocalBucket::Source { .. } => ("are being copied to the object store", "Keep the folder."),
             LocalBucket::Mirror(_) => (
                 "are in the object store, and the folder still gets new ones",
-                "Keep it. Within --storage.removal-delay, a start without --objstore.config-file undoes the move.",
+                "Keep the directory. Within --storage.removal-delay, a start without --objstore.config-file undoes \
+                 the move.",
             ),
             LocalBucket::LeftBehind if record.is_moved() => ("were moved to the object store", "Delete the folder."),
             LocalBucket::LeftBehind => (
                 "are not read, because the process has an object store",
-                "If answers lack them, copy them there, which can bring deleted samples back. Then delete the folder.",
+                "If queries miss these blocks, copy them to the object store, which can bring deleted samples back. \
+                 Then delete the directory.",
             ),
         };
         folder_exists(storage).then(|| Problem::info(NAME, "", format!("The blocks of {folder} {state}."), advice))

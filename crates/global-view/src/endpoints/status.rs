@@ -31,12 +31,15 @@ impl Endpoints {
         let configured = self.configured();
         let mut problems = Vec::new();
         let mut add = |subject: &str, description: String| {
-            let advice = "Repair it, or remove it from the configuration. /api/v1/stores lists all endpoints.";
+            let advice = "Fix the endpoint, or remove it from the configuration. /api/v1/stores lists all endpoints.";
             problems.push(Problem::warning("NarthexEndpointFailing", subject, description, advice));
         };
         if let Some(file) = self.options.file.as_ref().filter(|_| configured.is_file_blank) {
             let name = file.display().to_string();
-            add(&name, format!("The file of endpoints {name} lists none. If that is meant, write `endpoints: []`."));
+            add(
+                &name,
+                format!("The endpoint file {name} lists no endpoints. If that is intended, write `endpoints: []`."),
+            );
         }
         for endpoint in configured.stores() {
             if let Some(error) = endpoint.state().failure().or(endpoint.calls.totals().error) {

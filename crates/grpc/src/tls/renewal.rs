@@ -83,7 +83,7 @@ impl NodeTls {
 
     pub(crate) fn rejection(&self) -> Option<Problem> {
         let error = self.error.lock().clone()?;
-        let description = format!("The node keeps its earlier certificates: {error}.");
+        let description = format!("The node keeps its previous certificates: {error}.");
         let advice = "Correct the files of --grpc.config.file. The node does not start with them.";
         Some(Problem::warning("NarthexCertificateRejected", "", description, advice))
     }
@@ -91,8 +91,10 @@ impl NodeTls {
     pub(crate) fn expiry(&self, now: TimestampMs) -> Option<Problem> {
         const NAME: &str = "NarthexCertificateExpiring";
         let end = self.current().expires_at.filter(|end| *end <= now + EXPIRY_NOTICE)?;
-        let text =
-            format!("The certificate for connections between nodes is not valid after {}.", model::date::format(end));
+        let text = format!(
+            "The mTLS certificate for connections between nodes is not valid after {}.",
+            model::date::format(end)
+        );
         let advice = format!("Renew the certificate that {} names. No restart is needed.", self.file.display());
         Some(if end < now {
             Problem::critical(NAME, "", text, advice)

@@ -48,7 +48,7 @@ pub fn problems_of(map: &ClusterMap) -> Vec<Problem> {
             "NarthexSamplesLost",
             format!("group {} from {}", hole.group, hole.range.mint),
             format!("Group {} may have lost samples {}.", hole.group, hole.range),
-            "Nothing can be done: answers about that time have a warning.",
+            "The samples cannot be recovered. Queries over that time range return a warning.",
         )
     }));
     problems
@@ -56,8 +56,10 @@ pub fn problems_of(map: &ClusterMap) -> Vec<Problem> {
 
 fn idle_ingesters(map: &ClusterMap) -> Option<Problem> {
     let idle = Vec::from_iter(map.nodes().map(|(id, _)| id).filter(|id| map.is_node_up(id) && map.is_idle(id)));
-    let advice =
-        format!("Switch them off, or admit each again, as with `narthex admin drain {} --cancel`.", idle.first()?);
+    let advice = format!(
+        "Shut them down, or readmit each one, for example with `narthex admin drain {} --cancel`.",
+        idle.first()?
+    );
     let description = format!("These ingesters were drained, and join no group: {}.", cluster::names(idle));
     Some(Problem::info("NarthexIngestersIdle", "", description, advice))
 }
@@ -66,7 +68,7 @@ fn idle_ingesters(map: &ClusterMap) -> Option<Problem> {
 fn of_machines(map: &ClusterMap) -> Vec<Problem> {
     let problem = |id: &NodeId| {
         let description = format!("The node {id} is down. It holds no samples, and the others do its work.");
-        let advice = "Start it again. If it is gone for good, the cluster forgets it after an hour.";
+        let advice = "Start it again. If it is permanently lost, the cluster forgets it after an hour.";
         Problem::info("NarthexNodeDown", id.as_str(), description, advice)
     };
     failed(map, Role::Ingester).into_iter().map(problem).collect()
@@ -111,15 +113,15 @@ fn of_group(map: &ClusterMap, group: &Group, short: &[Shortcoming]) -> Option<Pr
     let copies = complete_copies(map, group);
     let state = format!("{copies} of {factor} complete copies are up ({reasons})");
     if copies <= factor / 2 {
-        let description = format!("Writes to group {id} fail, and answers lack its samples: {state}.");
+        let description = format!("Writes to group {id} fail, and queries miss its samples: {state}.");
         let advice = recovery_advice(map, group);
         Some(Problem::critical("NarthexGroupWithoutQuorum", subject, description, advice))
     } else if copies < factor {
-        let description = format!("Group {id} works, but does not survive another failure: {state}.");
+        let description = format!("Group {id} is degraded, and cannot survive another failure: {state}.");
         let advice = repair_advice(map, group);
         Some(Problem::warning("NarthexGroupNotRepaired", subject, description, advice))
     } else {
-        let description = format!("A group changes, with all its copies up ({reasons}).");
+        let description = format!("A group is changing its members, with all replicas up ({reasons}).");
         let advice = "`narthex admin status` shows the progress.";
         (!reasons.is_empty()).then(|| Problem::info("NarthexGroupChanging", subject, description, advice))
     }
@@ -137,7 +139,7 @@ fn recovery_advice(map: &ClusterMap, group: &Group) -> String {
         None => {
             let node = &group.newest().members[0].replica.node;
             format!(
-                "`narthex admin recover-group {node} --force`, which gives up all samples that are not in the bucket"
+                "`narthex admin recover-group {node} --force`, which discards all samples that are not in the bucket"
             )
         }
     };
@@ -149,7 +151,8 @@ fn repair_advice(map: &ClusterMap, group: &Group) -> String {
     let mut members = group.newest().members.iter().map(|member| &member.replica.node);
     match members.find(|node| !map.is_node_up(node)) {
         Some(node) if map.has_only_equal_nodes() => format!(
-            "Start {node}. If it is gone for good, start a new node and run `narthex admin replace {node} NEW` with its name."
+            "Start {node}. If it is permanently lost, start a new node and run `narthex admin replace {node} NEW` \
+             with its name."
         ),
         Some(node) => format!("Start {node}, or a spare in its zone, and wait until it has copied the samples."),
         None => {
@@ -184,7 +187,7 @@ fn of_role(map: &ClusterMap, role: Role) -> Vec<Problem> {
 
 fn node_down(role: Role, node: &NodeId) -> Problem {
     let (severity, effect) = match role {
-        Role::Ruler => (Severity::Warning, "The control plane needs a majority of the rulers"),
+        Role::Ruler => (Severity::Warning, "The control plane needs a quorum of rulers"),
         Role::Ingester => (Severity::Info, "It is a spare"),
         Role::Distributor | Role::Querier | Role::Store | Role::Compactor | Role::Scraper => {
             (Severity::Info, "Another one is up")
@@ -192,9 +195,11 @@ fn node_down(role: Role, node: &NodeId) -> Problem {
     };
     let description = format!("The {} {node} is down. {effect}.", role.as_str());
     let advice = if role == Role::Ruler {
-        format!("Start it again. If it is gone for good and has a vote, run `narthex admin remove-voter {node}`.")
+        format!(
+            "Start it again. If it is permanently lost and is a Raft voter, run `narthex admin remove-voter {node}`."
+        )
     } else {
-        "Start it again. If it is gone for good, the cluster forgets it after an hour.".to_owned()
+        "Start it again. If it is permanently lost, the cluster forgets it after an hour.".to_owned()
     };
     Problem { severity, ..Problem::warning("NarthexNodeDown", node.as_str(), description, advice) }
 }
@@ -230,7 +235,7 @@ impl Outage {
         let effect = self.effect;
         let (severity, advice) = if !failed.is_empty() {
             let names = failed.iter().map(|node| node.as_str()).collect::<Vec<_>>().join(" or ");
-            (self.failed, format!("Start {names} again, or another {name}. The end of its log says why it ended."))
+            (self.failed, format!("Start {names} again, or another {name}. Its last log lines show why it exited."))
         } else if nodes(map, role).next().is_some() {
             (self.left, format!("Start a {name}."))
         } else if self.is_expected && !map.groups().is_empty() {

@@ -246,8 +246,8 @@ async fn equal_rule_files_with_other_paths_are_a_warning_unless_a_version_does_n
             ..v1::Work::default()
         }
     };
-    let text =
-        "warning: The rule files have other paths on b than on a, c, so their groups are evaluated more than once.";
+    let text = "warning: The rule files have different paths on b than on a, c, so their groups are evaluated more \
+             than once.";
     assert_eq!(after_reports(60, paths([5, 6, 5])).await, [text]);
     assert!(after_reports(60, paths([0, 6, 6])).await.is_empty());
 }

@@ -107,7 +107,7 @@ impl WorkReports {
             return None;
         }
         let description = format!(
-            "The rule files have other paths on {} than on {}, so their groups are evaluated more than once.",
+            "The rule files have different paths on {} than on {}, so their groups are evaluated more than once.",
             names(others.into_iter()),
             names(same.into_iter())
         );
@@ -143,7 +143,7 @@ impl WorkReports {
                 let missing = known - scraped;
                 let description =
                     format!("No node scrapes {missing} of the {known} targets of job {name}: {}.", counts.join(", "));
-                let advice = "Give the nodes the same files, and check the discovery of those that know fewer targets.";
+                let advice = "Give the nodes the same files, and check service discovery on those with fewer targets.";
                 problems.push(Problem::warning("NarthexTargetsUnscraped", name.as_str(), description, advice));
             }
         }

@@ -119,7 +119,7 @@ fn problem(group: &GroupDefinition, held: &[HeldAlert]) -> Problem {
     let rules = examples(held.iter().filter_map(|alert| alert.labels.get("alertname")), ", ");
     let reasons = examples(held.iter().map(|alert| alert.reason.as_str()), " ");
     let description = format!("Rule group {name} holds {count} ({rules}), because samples are missing. {reasons}");
-    let advice = "Check the senders and their links. The state of a held alert may be outdated.";
+    let advice = "Check the senders and their network connections. The state of a held alert may be stale.";
     Problem::warning(ALERTS_HELD, format!("{};{name}", group.file), description, advice)
 }
 

@@ -143,7 +143,7 @@ fn not_erased(view: &View, erasures: &[Erasure]) -> Option<Problem> {
     let description = format!(
         "The samples and labels of {count} deletions are hidden, but stay in the bucket: this process rewrites no blocks."
     );
-    let advice = "Give it --objstore.compact, unless another program merges the bucket.";
+    let advice = "Set --objstore.compact, unless another compactor compacts the bucket.";
     (count > 0 && !view.policy.merges).then(|| Problem::info("NarthexDeletionNotErased", "", description, advice))
 }
 

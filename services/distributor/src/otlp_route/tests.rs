@@ -353,7 +353,7 @@ async fn a_point_without_a_value_is_not_stored_as_zero_and_its_refusal_is_a_prob
     assert!(status == 500 && text.starts_with("a point of metric \"m\" has no value\n"), "{text}");
     assert_eq!(server.lines(), [r#"{__name__="m"} 2 stale"#]);
     let listed = || server.process.health.own(clock::now()).remove(0).problem.description;
-    assert!(listed().ends_with("are refused and lost: a point of metric \"m\" has no value."), "{}", listed());
+    assert!(listed().ends_with("are rejected and lost: a point of metric \"m\" has no value."), "{}", listed());
     assert_eq!(server.post(JSON, "br", Vec::new()).await.0, 400);
     assert!(listed().contains("unsupported compression: br"), "{}", listed());
 }

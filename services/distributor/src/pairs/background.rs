@@ -130,7 +130,8 @@ impl Distributor {
         let of_tenant = if file.enabled { format!(" of tenant {:?}", file.name(&key.tenant)) } else { String::new() };
         let pair = format!("{:?}{of_tenant}", key.cluster.as_str());
         let description = format!(
-            "The HA pair {pair} discards all samples of {}: a standby sends them, but the owner {:?} does not.",
+            "The HA pair {pair} discards all samples of {}: a standby sends them, but the elected replica {:?} does \
+             not.",
             sites.join(" and "),
             owner.as_str()
         );

@@ -48,22 +48,22 @@ impl Closer {
         let span = span_of(start);
         if self.reopened().contains(&start.0) {
             let description = format!(
-                "The range {span} was reopened after the clock was set back. Its samples are in further blocks."
+                "The range {span} was reopened after the clock was set back. Its samples are in additional blocks."
             );
-            return Problem::info(NAME, "reopened", description, "Nothing has to be done.");
+            return Problem::info(NAME, "reopened", description, "No action is needed.");
         }
         if self.ingester.recovery().log_was_emptied && self.ingester.holes().iter().any(|hole| start < hole.maxt) {
             let description =
-                format!("The emptied log had closed the range {span}. Its samples are also in further blocks.");
-            return Problem::info(NAME, "emptied", description, "Nothing has to be done.");
+                format!("The emptied WAL had closed the range {span}. Its samples are also in additional blocks.");
+            return Problem::info(NAME, "emptied", description, "No action is needed.");
         }
         warn!(start = start.0, "the range was closed without this ingester, whose samples are in further blocks");
         let description = format!(
-            "Something else has closed the range {span} under this node's name. The node has stored its own samples in \
-             further blocks."
+            "Something else has closed the range {span} under this node's name. The node has stored its own samples \
+             in additional blocks."
         );
-        let advice = "Stop any clone that uses this bucket. After a wrong clock, or a data directory that was put \
-                      back, nothing has to be done.";
+        let advice = "Stop any clone that uses this bucket. After a wrong clock, or a restored data directory, no \
+             action is needed.";
         Problem::warning(NAME, "", description, advice)
     }
 

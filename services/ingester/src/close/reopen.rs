@@ -103,7 +103,8 @@ impl Ingester {
             let before = ingester.upgrade()?.shared.lock().core.durable().sealed_before;
             (process::clock::now() < before).then(|| {
                 let description = format!(
-                    "Samples before {} are refused, which is in the future: this clock is behind, or was ahead.",
+                    "Samples before {} are rejected, and that time is in the future: this clock is behind, or was \
+                     ahead.",
                     date::format(before)
                 );
                 Problem::critical(

@@ -26,13 +26,13 @@ impl Ingester {
             problems.push(Problem::critical(
                 "NarthexOutOfMemory",
                 "",
-                "The process uses more than 90 % of its memory, and refuses all writes.",
+                "The process uses more than 90 % of its memory, and rejects all writes.",
                 "Give it more memory, or delete series.",
             ));
         }
         for (used, max, what) in [(bytes, bytes_max, "--memory.limit"), (series, series_max, "--storage.max-series")] {
             if let Some(percent) = (used * 100).checked_div(max).filter(|percent| *percent >= NEAR_PERCENT) {
-                let description = format!("Series take {percent} % of what they may take of {what}.");
+                let description = format!("Series use {percent} % of their budget under {what}.");
                 let map = self.owners.try_read().and_then(|owners| Some(owners.as_ref()?.map.clone()));
                 let moved = map.and_then(|map| self.moved_series(&map)).filter(|(moved, _)| {
                     what == "--memory.limit" && used.saturating_sub(*moved) * 100 < max * NEAR_PERCENT
@@ -40,12 +40,12 @@ impl Ingester {
                 let advice = if let Some((_, freed_at)) = moved {
                     let freed_at = model::date::format(freed_at);
                     &format!(
-                        "Wait: moved series are freed at about {freed_at}. If series are refused, raise the limit."
+                        "Wait: moved series are freed at about {freed_at}. If series are rejected, raise the limit."
                     )
                 } else if what == "--memory.limit" && percent > 100 && !self.peers().is_empty() {
                     "Give all members of the group the same limit: each holds what any of them admits."
                 } else {
-                    "Raise the limit, add a group of ingesters, or drop series."
+                    "Raise the limit, add a group of ingesters, or reduce cardinality."
                 };
                 problems.push(Problem::warning("NarthexSeriesNearLimit", what, description, advice));
             }
@@ -53,8 +53,8 @@ impl Ingester {
         if self.owners.read().as_ref().is_some_and(|owners| !owners.allow_series_limits()) {
             for (max, flag) in [(bytes_max, "--memory.limit"), (series_max, "--storage.max-series")] {
                 if max > 0 {
-                    let description = format!("{flag} refuses no series until the feature series-limits is enabled.");
-                    let advice = "/api/v1/status/cluster says under features what it waits for.";
+                    let description = format!("{flag} is not enforced until the feature series-limits is enabled.");
+                    let advice = "See features in /api/v1/status/cluster for what blocks it.";
                     problems.push(Problem::info("NarthexFlagWithoutEffect", flag, description, advice));
                 }
             }
@@ -68,8 +68,8 @@ impl Ingester {
             problems.push(Problem::info(
                 "NarthexMetadataDropped",
                 "",
-                "There are too many metric families, or their help texts are too long: further metadata is not stored. \
-                 Samples are.",
+                "There are too many metric families, or their help texts are too long: further metadata is not \
+                 stored. Samples are not affected.",
                 "Look for metric names that contain an id, and for long help texts.",
             ));
         }
@@ -85,9 +85,9 @@ impl Ingester {
             let percent =
                 (share.used * 100).checked_div(share.max).filter(|percent| *percent >= TENANT_NEAR_PERCENT)?;
             let name = file.name(tenant);
-            let consequence = if percent >= 100 { " Its new series are refused." } else { "" };
+            let consequence = if percent >= 100 { " Its new series are rejected." } else { "" };
             let description = format!("Tenant {name:?} uses {percent} % of its max_series of {max}.{consequence}");
-            let advice = "Raise the limit in --tenants.file, or let the tenant drop series.";
+            let advice = "Raise the limit in --tenants.file, or reduce the tenant's cardinality.";
             Some(Problem::warning("NarthexTenantNearLimit", name, description, advice))
         };
         file.tenants.keys().filter_map(problem).collect()
@@ -111,13 +111,12 @@ fn of_refused(refused: &[&RefusedMetric]) -> Option<Problem> {
     let RefusedMetric { job, metric, label, series, .. } = refused.iter().max_by_key(|metric| metric.series)?;
     let others = if refused.len() > 1 { ", and of smaller metrics," } else { "" };
     let description = format!(
-        "New series of metric {metric:?} of job {job:?}{others} are refused. It has {series} series in an ingester."
+        "New series of metric {metric:?} of job {job:?}{others} are rejected. It has {series} series in an ingester."
     );
     let advice = match label.as_str() {
-        "" => {
-            "Others have taken the room: see the largest metrics at /api/v1/status/tsdb, or raise the limit.".to_owned()
-        }
-        _ => format!("Drop its label {label:?}, which has the most values, or raise the limit."),
+        "" => "Other metrics use up the series limit: check cardinality at /api/v1/status/tsdb, or raise the limit."
+            .to_owned(),
+        _ => format!("Drop its label {label:?}, which has the highest cardinality, or raise the limit."),
     };
     Some(Problem::critical("NarthexSeriesRefused", "", description, advice))
 }

@@ -74,7 +74,7 @@ async fn max_series_stops_the_largest_metric_of_its_tenant_and_follows_reloads()
     assert_eq!((shown, status[0].refused[0].series), (vec![("anonymous", 110, 1), ("other", 1000, 0)], 100));
     assert_eq!(ingester.admission.refusals(), [(TenantId::anonymous(), "max_series", 900)]);
     let problems: Vec<_> = ingester.limit_problems().into_iter().map(|problem| problem.description).collect();
-    assert_eq!(problems, ["Tenant \"main\" uses 110 % of its max_series of 100. Its new series are refused."]);
+    assert_eq!(problems, ["Tenant \"main\" uses 110 % of its max_series of 100. Its new series are rejected."]);
     tenants.set(Arc::new(file(Some(2000))));
     assert_eq!(write(&ingester, "anonymous", "api", 0..1000).await.0, 1000);
     tenants.set(Arc::new(file(Some(10))));

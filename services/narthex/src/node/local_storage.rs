@@ -321,8 +321,8 @@ fn writer_limits(window: DurationMs, memory: &limits::Memory) -> writer::Limits 
 fn report_damage(blocks: Arc<Blocks>, health: &health::Registry) {
     health.add_source(move || {
         blocks.damaged().into_iter().map(|(ulid, reason)| {
-            let description = format!("Block {ulid} is damaged, and answers and rules lack its samples: {reason}.");
-            let advice = "Restore it from a backup or delete its folder, then restart the process.";
+            let description = format!("Block {ulid} is corrupt, and queries and rules miss its samples: {reason}.");
+            let advice = "Restore it from a backup or delete its directory, then restart the process.";
             health::Problem::warning("NarthexBlocksDamaged", ulid.to_string(), description, advice)
         })
     });
