@@ -124,7 +124,7 @@ fn progress(snapshot: &Snapshot, group: &Group, node: &NodeId) -> Result<String,
 
 /// Why the samples of a group are not known to be safe without the node that has left it. `None` if a majority of its
 /// members runs with all of them, and none still copies. The map alone does not show that.
-fn missing_copies(snapshot: &Snapshot, id: GroupId) -> Option<String> {
+pub(crate) fn missing_copies(snapshot: &Snapshot, id: GroupId) -> Option<String> {
     let Snapshot { map, replication, .. } = snapshot;
     let Some(group) = map.group(id) else { return Some(format!("waiting: the rulers do not know group {id}")) };
     let mut complete = 0;

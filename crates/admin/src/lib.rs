@@ -1,8 +1,9 @@
 //! The commands of `narthex admin`: they show and change the groups of ingesters and the voters of the control plane,
 //! with gRPC calls to the rulers, and print to standard output.
 //!
-//! It refuses to remove a voter if most of the others do not answer. All other checks are made by the leader.
+//! It refuses to remove a voter if most of the others do not answer. The leader validates all other changes.
 
+mod checks;
 mod control_plane;
 mod drain;
 mod groups;
@@ -21,6 +22,7 @@ use std::time::Duration;
 use cluster::{GroupId, NodeId};
 use membership::CallError;
 
+pub use checks::Unreplicated;
 pub use control_plane::ControlPlane;
 
 /// Whether a command may put samples or the control plane at risk.
@@ -81,6 +83,10 @@ pub enum Error {
     OtherSuccessor { old: NodeId, new: NodeId },
     #[error("there is no machine {name}; there are: {machines}")]
     NoMachine { name: NodeId, machines: String },
+    #[error("Restarting an ingester or a Raft voter now can cause an outage:\n  {}", .0.join("\n  "))]
+    UnsafeRestart(Vec<String>),
+    #[error("The cluster still needs these nodes:\n  {}", .0.join("\n  "))]
+    UnsafeRemoval(Vec<String>),
     #[error("print to standard output")]
     Print(#[source] std::io::Error),
 }

@@ -7,6 +7,7 @@ mod advice;
 mod causes;
 mod observation;
 mod output;
+mod restart;
 mod summary;
 mod table;
 #[cfg(test)]
@@ -19,6 +20,7 @@ use cluster::NodeId;
 
 pub use advice::AdminFlags;
 pub use observation::Observation;
+pub use restart::restart_obstacles;
 
 use causes::Cause;
 use observation::Liveness;

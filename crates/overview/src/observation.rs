@@ -18,7 +18,7 @@ pub struct Observation<'a> {
     pub has_leader: bool,
     /// Worst first.
     pub problems: &'a [ListedProblem],
-    /// Whether nodes respond to the observer. Only used while the map is unconfirmed.
+    /// Whether nodes respond to the observer. The overview needs them only while the map is unconfirmed.
     pub probes: BTreeMap<NodeId, bool>,
     /// The names of the Raft voters. Only voters know them.
     pub voters: Option<Vec<String>>,
@@ -73,7 +73,7 @@ impl Observation<'_> {
         self.problems.iter().map(|listed| &listed.problem).filter(|problem| problem.severity < Severity::Info)
     }
 
-    fn is_unreachable(&self, id: &NodeId) -> bool {
+    pub(crate) fn is_unreachable(&self, id: &NodeId) -> bool {
         self.probes.get(id) == Some(&false)
     }
 

@@ -1,9 +1,11 @@
 //! Whether writes, queries and alerting work, and whether the cluster tolerates another failure.
 
-use cluster::{Member, NodeId, Role};
+use cluster::{ClusterMap, Member, NodeId, Role};
 use health::{ListedProblem, Problem};
 
 use crate::{Observation, table};
+
+pub(crate) const NO_SPARE_VOTE: &str = "The Raft quorum needs every running voter";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Service {
@@ -94,29 +96,44 @@ pub(crate) fn tolerance(observation: &Observation<'_>) -> Tolerance {
         return Tolerance::Unknown;
     }
     let map = observation.map;
-    if map.replication_factor() < 3 {
-        return Tolerance::No(format!("The replication factor is {}", map.replication_factor()));
+    if let Some(reason) = low_replication_factor(map) {
+        return Tolerance::No(reason);
     }
     let removes_redundancy = |problem: &&Problem| table::REMOVE_REDUNDANCY.contains(&problem.name.as_str());
     if let Some(problem) = observation.serious_problems().find(removes_redundancy) {
         return Tolerance::No(table::title(problem));
     }
-    let running = |role: Role| map.nodes().filter(|(id, node)| node.roles.contains(role) && map.is_node_up(id)).count();
-    let has_spare_vote = match &observation.voters {
-        Some(voters) => {
-            let up = voters.iter().filter(|name| NodeId::new(name).is_some_and(|id| map.is_node_up(&id))).count();
-            up > voters.len() / 2 + 1
-        }
-        // Only a missing voter makes this problem a warning.
-        None => {
-            running(Role::Ruler) >= 3 && observation.serious_problems().all(|problem| problem.name != table::NODE_DOWN)
-        }
-    };
-    if !has_spare_vote {
-        return Tolerance::No("The Raft quorum needs every running voter".to_owned());
+    if !has_spare_vote(observation, |id| map.is_node_up(id)) {
+        return Tolerance::No(NO_SPARE_VOTE.to_owned());
     }
-    match [Role::Querier, Role::Distributor, Role::Scraper, Role::Store].into_iter().find(|role| running(*role) == 1) {
+    match [Role::Querier, Role::Distributor, Role::Scraper, Role::Store]
+        .into_iter()
+        .find(|role| running(map, *role) == 1)
+    {
         Some(role) => Tolerance::No(format!("Only one {} is up", role.as_str())),
         None => Tolerance::Yes,
     }
+}
+
+pub(crate) fn low_replication_factor(map: &ClusterMap) -> Option<String> {
+    (map.replication_factor() < 3).then(|| format!("The replication factor is {}", map.replication_factor()))
+}
+
+pub(crate) fn has_spare_vote(observation: &Observation<'_>, is_up: impl Fn(&NodeId) -> bool) -> bool {
+    let map = observation.map;
+    match &observation.voters {
+        Some(voters) => {
+            let ids = voters.iter().filter_map(|name| NodeId::new(name));
+            ids.filter(is_up).count() > voters.len() / 2 + 1
+        }
+        // Only a missing voter makes this problem a warning.
+        None => {
+            running(map, Role::Ruler) >= 3
+                && observation.serious_problems().all(|problem| problem.name != table::NODE_DOWN)
+        }
+    }
+}
+
+fn running(map: &ClusterMap, role: Role) -> usize {
+    map.nodes().filter(|(id, node)| node.roles.contains(role) && map.is_node_up(id)).count()
 }

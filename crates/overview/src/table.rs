@@ -19,6 +19,7 @@ const WAL_FAILING: &str = "NarthexLogFailing";
 const OUT_OF_MEMORY: &str = "NarthexOutOfMemory";
 const RAFT_FAILING: &str = "NarthexRaftLogFailing";
 const RAFT_SLOW: &str = "NarthexRaftLogSlow";
+const VOTER_BEHIND: &str = "NarthexVoterBehind";
 const STALLED: &str = "NarthexProcessStalled";
 const BUCKET: &str = "NarthexBucketUnreachable";
 
@@ -27,7 +28,10 @@ pub(crate) const NODE_FAILURES: [&str; 6] = [NO_LEADER, NO_QUORUM, ROLE_DOWN, DE
 
 /// With one of these, a replica or a voter is out of service.
 pub(crate) const REMOVE_REDUNDANCY: [&str; 8] =
-    [INCOMPLETE, DEGRADED, UNREACHABLE, WAL_FAILING, OUT_OF_MEMORY, RAFT_FAILING, STALLED, "NarthexVoterBehind"];
+    [INCOMPLETE, DEGRADED, UNREACHABLE, WAL_FAILING, OUT_OF_MEMORY, RAFT_FAILING, STALLED, VOTER_BEHIND];
+
+/// With one of these, a voter is up and does not count towards the Raft quorum.
+pub(crate) const DISABLE_VOTER: [&str; 2] = [RAFT_FAILING, VOTER_BEHIND];
 
 /// Each consequence with its possible causes, the most likely first. A cause has its own row, if any, further up, so there
 /// is no cycle.

@@ -25,7 +25,7 @@ fn flags() -> AdminFlags {
     AdminFlags { control_plane: vec!["c:1".to_owned()], cluster_name: "narthex".to_owned(), grpc_config_file: None }
 }
 
-fn overview(drill: Drill) -> Overview {
+fn observe<T>(drill: Drill, evaluate: impl FnOnce(&Observation<'_>) -> T) -> T {
     let id = |name: &str| NodeId::new(name).unwrap();
     let mut state = State::default();
     let apply = |state: &mut State, command: Command| {
@@ -72,9 +72,15 @@ fn overview(drill: Drill) -> Overview {
         probes: drill.nodes.split(' ').map(|name| (id(name), !drill.unreachable.contains(name))).collect(),
         voters: drill.voters.map(|names| names.split(' ').map(str::to_owned).collect()),
     };
-    let overview = Overview::new(&observation, &flags());
-    assert_eq!(overview.causes.iter().map(|cause| cause.problems.len()).sum::<usize>(), problems.len());
-    overview
+    evaluate(&observation)
+}
+
+fn overview(drill: Drill) -> Overview {
+    observe(drill, |observation| {
+        let overview = Overview::new(observation, &flags());
+        assert_eq!(overview.causes.iter().map(|cause| cause.problems.len()).sum::<usize>(), observation.problems.len());
+        overview
+    })
 }
 
 /// `states` are those of writes, queries, alerting and fault tolerance.
@@ -194,4 +200,21 @@ fn alerting_fails_only_if_no_alertmanager_works() {
 fn names_are_quoted_in_every_command() {
     let commands = flags().commands("Run `narthex tool import --tenant=it's(*)`.");
     assert_eq!(commands, [r"narthex tool import '--tenant=it'\''s(*)'"]);
+}
+
+#[test]
+fn only_members_and_voters_prevent_a_restart() {
+    let roles = Drill { nodes: ROLES, voters: Some("ruler1 ruler2 ruler3"), ..HEALTHY };
+    for (drill, expected) in [
+        (roles, ""),
+        (Drill { down: "querier1 store1 compactor1", reported: "OutOfMemory@querier2", ..roles }, ""),
+        (Drill { down: "ingester2", ..roles }, "Group 0 is degraded: ingester2 is down"),
+        (Drill { unreachable: "ingester2", ..roles }, "Group 0 is degraded: ingester2 is down"),
+        (Drill { reported: "LogFailing@ingester1", ..roles }, "WAL writes fail"),
+        (Drill { down: "ruler3", ..roles }, "The Raft quorum needs every running voter"),
+        (Drill { unreachable: "ruler3", ..roles }, "The Raft quorum needs every running voter"),
+        (Drill { age_seconds: 60, ..roles }, "No Raft leader"),
+    ] {
+        assert_eq!(observe(drill, restart_obstacles).join("; "), expected);
+    }
 }

@@ -3,19 +3,24 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use admin::{ControlPlane, Safety};
+use admin::{ControlPlane, Safety, Unreplicated};
 use anyhow::bail;
 use clap::{Args, Subcommand};
 use cluster::{GroupId, NodeId};
 use proto::Dialer;
 
 use crate::flags::{duration, node_id};
-use crate::startup;
 use crate::tool::senders::SendersFlags;
+use crate::{environment, startup};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// A person who has mistyped an address should not wait for the whole timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+// Defaults of flags. The Helm chart and the manifests set them in each pod.
+const CONTROL_PLANE_VARIABLE: &str = "NARTHEX_ADMIN_CONTROL_PLANE";
+const CLUSTER_NAME_VARIABLE: &str = "NARTHEX_ADMIN_CLUSTER_NAME";
+const GRPC_CONFIG_VARIABLE: &str = "NARTHEX_ADMIN_GRPC_CONFIG_FILE";
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct Admin {
@@ -36,47 +41,75 @@ enum Task {
 enum ClusterTask {
     /// Prints whether writes, queries and alerting work, the root causes of problems, and all groups and nodes.
     Status(Status),
-    /// Gives another equal node the samples and the vote of one, whether that still runs or not.
+    /// Exits with 0 if every group and the Raft quorum can lose a member, and otherwise with 1 and the reasons. Run it
+    /// before a rolling upgrade or restart.
+    CheckRestart(CheckRestart),
+    /// Exits with 0 if the cluster needs neither the samples nor the Raft votes of these nodes, and otherwise with 1 and
+    /// the reasons. Run it before scaling in.
+    CheckRemoval(CheckRemoval),
+    /// Moves the samples and the Raft vote of an all-in-one node, running or not, to another node.
     Replace(Replace),
     /// Recovers a group of all-in-one nodes from the one that has kept its disk. The others must run with empty disks.
     Recover(Recover),
-    /// Replaces an ingester with a spare of its zone, or empties a group of ingesters. Shows the progress, and says
-    /// when the nodes can be switched off.
+    /// Decommissions an ingester by replacing it with a spare of its zone, or drains a group. Prints the progress until
+    /// the nodes can be shut down.
     Drain(DrainNode),
-    /// Lets a group of ingesters continue from its last member, after the others are lost for good, or with --force from
-    /// the bucket, after all are. What only they had is lost: answers name the time range in `warnings`.
+    /// Recovers a group of ingesters from its last member, or with --force from object storage if all members are lost.
+    /// Samples that only the lost members had are lost: query responses name the time range in `warnings`.
     RecoverGroup(RecoverGroup),
-    /// Ends the wait of rulers that have lost their disks: they restore the newest cluster map that they have found.
+    /// Makes rulers that have lost their disks stop waiting, and restore the newest cluster map that they have found.
     RestoreMap(RestoreMap),
-    /// Prints who votes in the control plane.
+    /// Lists the Raft voters.
     Voters(ControlPlaneFlags),
-    /// Makes a voter of the ruler that answers at an address.
+    /// Adds the ruler at an address as a Raft voter.
     AddVoter(AddVoter),
-    /// Takes the vote from a ruler, living or not.
+    /// Removes a Raft voter, running or not.
     RemoveVoter(RemoveVoter),
 }
 
 #[derive(Args, Debug, Clone)]
 struct ControlPlaneFlags {
-    /// Addresses (gRPC) of rulers; one that lives is enough.
-    #[arg(long = "cluster.control-plane", value_name = "HOST:PORT,…", value_delimiter = ',', required = true)]
+    /// gRPC addresses of rulers; one running ruler is enough. Defaults to `$NARTHEX_ADMIN_CONTROL_PLANE`.
+    #[arg(long = "cluster.control-plane", value_name = "HOST:PORT,…", value_delimiter = ',')]
+    #[arg(required = variable(CONTROL_PLANE_VARIABLE).is_none())]
     control_plane: Vec<String>,
-    /// The cluster's name.
-    #[arg(long = "cluster.name", value_name = "NAME", default_value = "narthex")]
-    cluster_name: String,
-    /// TLS between nodes: the file that they have.
+    /// The cluster's name. Defaults to `$NARTHEX_ADMIN_CLUSTER_NAME`, or `narthex`.
+    #[arg(long = "cluster.name", value_name = "NAME")]
+    cluster_name: Option<String>,
+    /// The mTLS configuration file of the nodes. Defaults to `$NARTHEX_ADMIN_GRPC_CONFIG_FILE`.
     #[arg(long = "grpc.config.file", value_name = "FILE")]
     grpc_config_file: Option<PathBuf>,
-    /// How long the control plane may take. By default a minute, and 3 seconds if no ruler answers at any address.
+    /// Timeout of requests to the control plane. By default a minute, and 3 seconds if no ruler is reachable.
     #[arg(long = "timeout", value_name = "DURATION", value_parser = duration)]
     timeout: Option<Duration>,
+}
+
+#[derive(Args, Debug, Clone)]
+struct CheckRestart {
+    #[command(flatten)]
+    flags: ControlPlaneFlags,
+    /// How long to retry before the check fails.
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
+    wait: Duration,
+    /// Also exit with 0 if the replication factor is below 3, or no group has formed yet.
+    #[arg(long)]
+    allow_unreplicated: bool,
+}
+
+#[derive(Args, Debug, Clone)]
+struct CheckRemoval {
+    #[command(flatten)]
+    flags: ControlPlaneFlags,
+    /// The names of the nodes. A name that the cluster does not know passes.
+    #[arg(value_name = "NODE", value_parser = node_id, required = true)]
+    nodes: Vec<NodeId>,
 }
 
 #[derive(Args, Debug, Clone)]
 struct AddVoter {
     #[command(flatten)]
     flags: ControlPlaneFlags,
-    /// Where the ruler answers other nodes.
+    /// The ruler's advertised gRPC address.
     #[arg(value_name = "HOST:PORT")]
     address: String,
 }
@@ -88,7 +121,7 @@ struct RemoveVoter {
     /// The node's name, or the voter's id.
     #[arg(value_name = "NAME|ID")]
     voter: String,
-    /// Also where most of the voters that stay do not answer: the control plane stands still then.
+    /// Proceed even if most remaining voters are unreachable. The control plane then loses its Raft quorum.
     #[arg(long)]
     force: bool,
 }
@@ -121,7 +154,7 @@ struct Recover {
     /// The name of the node that has kept its disk.
     #[arg(value_name = "NODE", value_parser = node_id)]
     survivor: NodeId,
-    /// Also while a member of its group that is not listed may come back: samples that only that member has are lost.
+    /// Proceed even if an unlisted member of the group may return. Samples that only that member has are lost.
     #[arg(long)]
     force: bool,
 }
@@ -137,13 +170,12 @@ struct DrainNode {
     /// window.
     #[arg(long, value_name = "N", conflicts_with = "node")]
     group: Option<u32>,
-    /// Take the drain back. An ingester stays in its group, or may join groups again if it has left. A group keeps its
+    /// Cancel the drain. An ingester stays in its group, or may join groups again if it has left. A group keeps its
     /// partitions.
     #[arg(long, conflicts_with = "force")]
     cancel: bool,
-    /// Also while another member of its group is missing: the group may take no writes while the new member is
-    /// filled, and a further loss in that time loses samples. With --group: also if the other groups lack room, and
-    /// will refuse series.
+    /// Proceed even if the group is degraded: writes may fail while the new member copies the samples, and another
+    /// failure in that time loses samples. With --group: even if the other groups lack capacity, and will reject series.
     #[arg(long)]
     force: bool,
 }
@@ -155,8 +187,8 @@ struct RecoverGroup {
     /// The name of the ingester that still has its disk. If none has, any ingester of the group.
     #[arg(value_name = "NODE", value_parser = node_id)]
     survivor: NodeId,
-    /// Also while a missing member may come back: acknowledged samples that only it has can be lost, even if it comes
-    /// back. Also if no member has its disk: all samples that are not in the bucket are lost.
+    /// Proceed even if a missing member may return: acknowledged samples that only it has can be lost, even if it
+    /// returns. Also proceed if no member has its disk: all samples that are not in object storage are lost.
     #[arg(long)]
     force: bool,
 }
@@ -165,7 +197,7 @@ struct RecoverGroup {
 struct RestoreMap {
     #[command(flatten)]
     flags: ControlPlaneFlags,
-    /// Also while most ingesters of a group are missing: deletions and changes of members that only they know are lost.
+    /// Proceed even if most ingesters of a group are down. Deletions and membership changes that only they know are lost.
     #[arg(long)]
     force: bool,
 }
@@ -179,10 +211,17 @@ pub(crate) fn run(admin: Admin) -> anyhow::Result<()> {
     startup::block_on(async move {
         match task {
             ClusterTask::Status(Status { flags, json: true }) => {
-                flags.connect().await?.print_status_as_json(flags.grpc_config_file).await?
+                flags.connect().await?.print_status_as_json(flags.tls_file()).await?
             }
             ClusterTask::Status(Status { flags, json: false }) => {
-                flags.connect().await?.print_status(flags.grpc_config_file).await?
+                flags.connect().await?.print_status(flags.tls_file()).await?
+            }
+            ClusterTask::CheckRestart(CheckRestart { flags, wait, allow_unreplicated }) => {
+                let unreplicated = if allow_unreplicated { Unreplicated::Pass } else { Unreplicated::Fail };
+                flags.connect().await?.check_restart(wait, unreplicated).await?;
+            }
+            ClusterTask::CheckRemoval(CheckRemoval { flags, nodes }) => {
+                flags.connect().await?.check_removal(&nodes).await?
             }
             ClusterTask::Replace(Replace { flags, old, new }) => flags.connect().await?.replace(&old, &new).await?,
             ClusterTask::Recover(Recover { flags, survivor, force }) => {
@@ -213,11 +252,28 @@ pub(crate) fn run(admin: Admin) -> anyhow::Result<()> {
 
 impl ControlPlaneFlags {
     async fn connect(&self) -> anyhow::Result<ControlPlane> {
-        let tls = self.grpc_config_file.as_deref().map(grpc::tls::NodeTls::load).transpose()?;
+        let tls = self.tls_file().as_deref().map(grpc::tls::NodeTls::load).transpose()?;
         let dialer = tls.map_or_else(Dialer::default, |tls| tls.dialer());
-        let control_plane =
-            ControlPlane::new(&self.cluster_name, &self.control_plane, dialer, self.timeout.unwrap_or(TIMEOUT));
+        let name = self.cluster_name.clone().or_else(|| variable(CLUSTER_NAME_VARIABLE));
+        let name = name.as_deref().unwrap_or("narthex");
+        let control_plane = ControlPlane::new(name, &self.addresses(), dialer, self.timeout.unwrap_or(TIMEOUT));
         control_plane.check_addresses(self.timeout.unwrap_or(CONNECT_TIMEOUT)).await?;
         Ok(control_plane)
     }
+
+    fn addresses(&self) -> Vec<String> {
+        match variable(CONTROL_PLANE_VARIABLE) {
+            Some(list) if self.control_plane.is_empty() => list.split(',').map(str::to_owned).collect(),
+            _ => self.control_plane.clone(),
+        }
+    }
+
+    fn tls_file(&self) -> Option<PathBuf> {
+        self.grpc_config_file.clone().or_else(|| variable(GRPC_CONFIG_VARIABLE).map(PathBuf::from))
+    }
+}
+
+/// An empty variable counts as unset.
+fn variable(name: &str) -> Option<String> {
+    environment::variable(name).filter(|value| !value.is_empty())
 }
