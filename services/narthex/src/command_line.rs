@@ -68,21 +68,21 @@ pub(crate) fn with_implied_command(mut arguments: Vec<OsString>) -> Vec<OsString
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// Every role in one process, with data in one directory.
+    /// Runs every role in one process, with data in one directory.
     All(Box<AllFlags>),
-    /// A voter of the control plane of a cluster.
+    /// Evaluates rules, and is a Raft voter in the control plane.
     Ruler(Box<RulerFlags>),
     /// Holds recent samples of its partitions.
     Ingester(Box<IngesterFlags>),
-    /// Takes remote write and OTLP.
+    /// Receives remote write and OTLP.
     Distributor(Box<DistributorFlags>),
-    /// Answers queries.
+    /// Serves PromQL queries.
     Querier(Box<QuerierFlags>),
-    /// Serves blocks out of the bucket.
+    /// Serves blocks from object storage.
     Store(Box<StoreFlags>),
-    /// Merges blocks of the bucket, and deletes old ones.
+    /// Compacts blocks and applies retention.
     Compactor(Box<CompactorFlags>),
-    /// Scrapes its share of the targets.
+    /// Scrapes its shard of the targets.
     Scraper(Box<ScraperFlags>),
     /// Operates a cluster: shows its groups, drains ingesters and groups, recovers a group, and changes who votes.
     Admin(Box<Admin>),

@@ -18,10 +18,11 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct DemoFlags {
-    /// Instead of a prompt: break nodes at random for this time, such as 2m, and exit with the canary's verdict.
+    /// Run a chaos test instead of the prompt: break random nodes for this long, such as 2m, and exit with the canary's
+    /// result.
     #[arg(long = "chaos", value_name = "DURATION", value_parser = duration)]
     chaos: Option<Duration>,
-    /// A loopback address. The nodes take the free ports from there on.
+    /// Loopback address to listen on. The nodes use the free ports from this one upwards.
     #[arg(long = "web.listen-address", value_name = "IP:PORT", default_value = "127.0.0.1:9090")]
     address: SocketAddr,
 }

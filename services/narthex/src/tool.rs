@@ -52,7 +52,7 @@ use crate::flags::model_duration;
 pub(crate) struct Tool {
     #[command(subcommand)]
     task: Task,
-    /// Features of PromQL, with commas between them.
+    /// Comma-separated PromQL features to enable.
     #[arg(long = "enable-feature", value_name = "NAME,…", value_delimiter = ',', global = true)]
     enable_feature: Vec<String>,
     /// Accepted for compatibility: all commands work without it.
@@ -62,32 +62,32 @@ pub(crate) struct Tool {
 
 #[derive(Subcommand, Debug, Clone)]
 enum Task {
-    /// Lets a cluster go on with a bucket that lacks its history, or a part of it.
+    /// Lets a cluster continue with a bucket that lacks some or all of its blocks.
     AcceptBucket(accept_bucket::AcceptBucketFlags),
-    /// Lets a cluster merge and expire the blocks that were imported for no cluster, or those of a lost cluster.
+    /// Lets a cluster compact and expire unowned imported blocks, or those of a lost cluster.
     Adopt(import::AdoptFlags),
-    /// Computes the past of recording rules, and stores it in a running server.
+    /// Backfills recording rules into a running server.
     Backfill(backfill::BackfillFlags),
-    /// Copies what is new of a server's samples, deletions and rule groups to a folder or a bucket.
+    /// Incrementally backs up samples, deletions and rule groups to a directory or bucket.
     Backup(backup::BackupFlags),
-    /// Brings a backup into an empty server or a running one.
+    /// Restores a backup into an empty server or a running one.
     Restore(backup::RestoreFlags),
-    /// Writes known samples to a server, and checks that it loses and changes none.
+    /// Writes known samples to a server, and checks that none is lost or changed.
     Canary(canary::CanaryFlags),
-    /// Makes the files for TLS between the nodes of a cluster.
+    /// Generates the files for mTLS between cluster nodes.
     Certificate(certificate::CertificateFlags),
     /// Lists the metrics of an instance, a pod or a job that behave differently than before.
     Changes(changes::ChangesFlags),
     /// Checks files, servers and service discovery.
     #[command(subcommand)]
     Check(Check),
-    /// Writes the samples of a server as Parquet, CSV, OpenMetrics or blocks.
+    /// Exports the samples of a server as Parquet, CSV, OpenMetrics or blocks.
     Export(export::ExportFlags),
     #[command(flatten)]
     Manual(manual::Manual),
-    /// Brings history from a Prometheus, Mimir or VictoriaMetrics, from blocks or from text.
+    /// Imports data from Prometheus, Mimir or VictoriaMetrics, from blocks or from text.
     Import(Box<import::ImportFlags>),
-    /// Tries alerts on the past.
+    /// Backtests alerting rules on stored data.
     #[command(subcommand)]
     Preview(preview::Preview),
     /// Formats and edits expressions.
@@ -95,52 +95,52 @@ enum Task {
     Promql(edit_promql::Promql),
     /// Sends samples to a server.
     Push(push::Push),
-    /// Asks a server.
+    /// Queries a server.
     Query(query::Query),
-    /// Lists what the retention is going to remove, what it has removed, and how far deletions are.
+    /// Lists pending and past removals by retention, and the progress of deletions.
     Removals(removals::RemovalsFlags),
     /// Prints a view for DuckDB over the Parquet blocks of a bucket.
     SqlView(sql_view::SqlViewFlags),
-    /// Tests rules.
+    /// Runs unit tests for rules.
     Test(Test),
-    /// Makes a token, and prints its entry for the tenants file.
+    /// Generates a token, and prints its entry for the tenants file.
     Token(token::NewToken),
-    /// Reads and makes blocks.
+    /// Inspects and creates TSDB blocks.
     #[command(subcommand)]
     Tsdb(tsdb::Tsdb),
-    /// Shows which metrics and labels nothing uses, and the lines that would save them.
+    /// Shows unused metrics and labels, and the configuration that would drop them.
     Usage(usage::UsageFlags),
 }
 
 #[derive(Subcommand, Debug, Clone)]
 enum Check {
-    /// Whether configurations, and the files that they name, are valid.
+    /// Validates configuration files and the files that they reference.
     Config(CheckConfig),
-    /// Whether rule files are valid.
+    /// Validates rule files.
     Rules(CheckRules),
-    /// Whether web configurations (TLS, passwords, headers) are valid.
+    /// Validates web configuration files (TLS, basic authentication, headers).
     WebConfig(CheckWebConfig),
-    /// Whether tenants files are valid.
+    /// Validates tenants files.
     Tenants(CheckTenants),
-    /// Whether metrics on standard input keep to the conventions.
+    /// Lints metrics from standard input.
     Metrics(CheckMetrics),
-    /// Whether a server runs.
+    /// Checks a server's liveness.
     Healthy(probes::CheckServer),
-    /// Whether a server can do its job.
+    /// Checks a server's readiness.
     Ready(probes::CheckServer),
-    /// Which targets a job finds, and what relabelling makes of them.
+    /// Shows a job's discovered targets, before and after relabelling.
     ServiceDiscovery(probes::CheckDiscovery),
 }
 
 #[derive(Args, Debug, Clone)]
 struct Lint {
-    /// What is looked for besides errors: all, duplicate-rules, none; in configurations also too-long-scrape-interval.
+    /// Lint checks to run: all, duplicate-rules, none; in configurations also too-long-scrape-interval.
     #[arg(long = "lint", value_name = "NAME,…", default_value = "duplicate-rules")]
     lint: String,
-    /// Whether what is found makes the exit code 3.
+    /// Exit with code 3 on lint findings.
     #[arg(long = "lint-fatal")]
     lint_fatal: bool,
-    /// Whether keys in rule files are passed over that a server would refuse.
+    /// Ignore unknown keys in rule files, which a server would reject.
     #[arg(long = "ignore-unknown-fields")]
     ignore_unknown_fields: bool,
 }
@@ -150,10 +150,10 @@ struct CheckConfig {
     /// The configurations.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<String>,
-    /// Whether the files that they name are left alone.
+    /// Do not check referenced files.
     #[arg(long = "syntax-only")]
     syntax_only: bool,
-    /// Whether the configurations are for Prometheus' agent mode.
+    /// Validate for Prometheus' agent mode.
     #[arg(long = "agent")]
     agent: bool,
     /// Replace %{NAME} in the values of the configuration with the environment variable NAME.
@@ -168,7 +168,7 @@ struct CheckConfig {
 
 #[derive(Args, Debug, Clone)]
 struct CheckRules {
-    /// The rule files; standard input without them.
+    /// The rule files. Default: standard input.
     #[arg(value_name = "FILE")]
     files: Vec<String>,
     #[command(flatten)]
@@ -187,7 +187,7 @@ struct CheckTenants {
     /// The tenants files.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<String>,
-    /// Also ask this server what the retentions of the file would remove.
+    /// Also query this server for what the file's retention settings would delete.
     #[arg(long = "url", value_name = "URL")]
     url: Option<String>,
     #[command(flatten)]
@@ -205,7 +205,7 @@ impl CheckTenants {
 
 #[derive(Args, Debug, Clone)]
 struct CheckMetrics {
-    /// Whether the series of each metric are counted.
+    /// Also print the cardinality of each metric.
     #[arg(long = "extended")]
     extended: bool,
     /// Whether conventions are checked.
@@ -221,7 +221,7 @@ enum MetricLint {
 
 #[derive(Args, Debug, Clone)]
 struct Test {
-    /// Where the results go as XML in JUnit's form.
+    /// File to write JUnit XML results to.
     #[arg(long = "junit", value_name = "FILE")]
     junit: Option<String>,
     #[command(subcommand)]
@@ -230,25 +230,25 @@ struct Test {
 
 #[derive(Subcommand, Debug, Clone)]
 enum TestKind {
-    /// Runs the tests of files in the form of `promtool test rules`.
+    /// Runs unit test files in the format of `promtool test rules`.
     Rules(TestRules),
 }
 
 #[derive(Args, Debug, Clone)]
 struct TestRules {
-    /// The files of tests.
+    /// The test files.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<String>,
-    /// Which tests run: a regular expression for their names. May be repeated.
+    /// Run only tests whose names match this regular expression. May be repeated.
     #[arg(long = "run", value_name = "REGEXP")]
     run: Vec<String>,
-    /// Whether alerts that differ are shown as one text with colours.
+    /// Show mismatched alerts as a coloured diff.
     #[arg(long = "diff")]
     diff: bool,
-    /// Whether all data is printed.
+    /// Print all data of each test.
     #[arg(long = "debug")]
     debug: bool,
-    /// Whether keys in rule files are passed over that a server would refuse.
+    /// Ignore unknown keys in rule files, which a server would reject.
     #[arg(long = "ignore-unknown-fields")]
     ignore_unknown_fields: bool,
 }

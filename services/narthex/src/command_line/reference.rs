@@ -93,5 +93,5 @@ fn generating_adds_and_removes_rows_and_corrects_defaults() {
     let wrong = page.replace("`--query.timeout` | `2m` |", "`--query.timeout` | `3m` |");
     assert!(wrong != page && generate(&wrong) == page);
     let renamed = generate(&page.replace("| `--storage.max-series` |", "| `--gone` |"));
-    assert!(!renamed.contains("--gone") && renamed.contains("\n| `--storage.max-series` | `0` | Series in memory"));
+    assert!(!renamed.contains("--gone") && renamed.contains("\n| `--storage.max-series` | `0` | Cluster-wide"));
 }

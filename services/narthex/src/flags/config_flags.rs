@@ -19,7 +19,7 @@ pub(crate) struct ConfigFlags {
     /// Configuration in the format of prometheus.yml.
     #[arg(long = "config.file", value_name = "FILE", default_value = FILE_DEFAULT)]
     pub(crate) config_file: Option<PathBuf>,
-    /// Reload the configuration when it changes, or a file that it names.
+    /// Reload the configuration when it, or a file that it references, changes.
     #[arg(long = "config.auto-reload")]
     pub(crate) auto_reload: bool,
     /// How often `--config.auto-reload` looks for changes.

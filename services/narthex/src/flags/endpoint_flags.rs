@@ -19,11 +19,11 @@ const READ_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(300);
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct EndpointFlags {
-    /// A server of Thanos' StoreAPI that queries read: HOST:PORT, dns+HOST:PORT or dnssrv+NAME. Repeatable.
+    /// Thanos StoreAPI server to query: HOST:PORT, dns+HOST:PORT or dnssrv+NAME. Repeatable.
     #[arg(long = "endpoint", value_name = "ADDRESS", value_parser = endpoint_address)]
     pub(crate) endpoints: Vec<String>,
 
-    /// Like --endpoint, but all servers behind the address hold the same data, and one of them is asked. Repeatable.
+    /// Like --endpoint, but all servers behind the address hold the same data, and only one is queried. Repeatable.
     #[arg(long = "endpoint-group", value_name = "ADDRESS", value_parser = endpoint_address)]
     pub(crate) endpoint_groups: Vec<String>,
 
@@ -31,7 +31,7 @@ pub(crate) struct EndpointFlags {
     #[arg(long = "endpoint.config-file", value_name = "FILE")]
     pub(crate) endpoint_config_file: Option<PathBuf>,
 
-    /// A label that tells the replicas of an HA pair apart. Queries remove it, and merge the replicas. Repeatable.
+    /// Label that identifies the replicas of an HA pair. Queries remove it and deduplicate the series. Repeatable.
     #[arg(long = "query.replica-label", value_name = "NAME", value_delimiter = ',', value_parser = label_name)]
     pub(crate) replica_labels: Vec<String>,
 }
@@ -58,15 +58,15 @@ impl EndpointFlags {
 /// How other systems read raw series.
 #[derive(Args, Debug, Clone)]
 pub(crate) struct RawReadFlags {
-    /// Samples of one query in a response of remote read without chunks; 0 is no limit.
+    /// Maximum samples per query in a non-streamed remote read response; 0 is no limit.
     #[arg(long = "storage.remote.read-sample-limit", value_name = "N", default_value_t = 50_000_000)]
     pub(crate) read_sample_limit: u64,
 
-    /// Requests of remote read at once; 0 is no limit.
+    /// Maximum concurrent remote read requests; 0 is no limit.
     #[arg(long = "storage.remote.read-concurrent-limit", value_name = "N", default_value_t = 10)]
     pub(crate) read_concurrent_limit: usize,
 
-    /// Bytes at which a frame of streamed remote read ends.
+    /// Target size in bytes of a streamed remote read frame.
     #[arg(long = "storage.remote.read-max-bytes-in-frame", value_name = "N", default_value_t = 1_048_576)]
     pub(crate) read_max_bytes_in_frame: usize,
 
@@ -74,11 +74,11 @@ pub(crate) struct RawReadFlags {
     #[arg(long = "thanos.listen-address", value_name = "ADDRESS", value_parser = listen_address)]
     pub(crate) thanos_listen_address: Option<String>,
 
-    /// A label that StoreAPI announces and gives to all series. Repeatable.
+    /// External label that the StoreAPI announces and adds to all series. Repeatable.
     #[arg(long = "thanos.label", value_name = "NAME=VALUE", value_parser = label, requires = "thanos_listen_address")]
     pub(crate) thanos_labels: Vec<String>,
 
-    /// TLS and passwords of StoreAPI, in the format of --web.config.file.
+    /// TLS and basic authentication for the StoreAPI, in the format of --web.config.file.
     #[arg(long = "thanos.tls-config-file", value_name = "FILE", requires = "thanos_listen_address")]
     pub(crate) thanos_tls_config_file: Option<PathBuf>,
 }

@@ -10,7 +10,7 @@ use crate::environment;
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct ForeignFlags {
-    /// Lists buckets of Thanos and Mimir that queries read in place. They are never written to.
+    /// File that lists Thanos and Mimir buckets to query in place, read-only.
     #[arg(long = "objstore.foreign-config-file", value_name = "FILE")]
     objstore_foreign_config_file: Option<PathBuf>,
 }

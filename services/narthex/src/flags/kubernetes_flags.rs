@@ -9,18 +9,18 @@ use discovery::{MonitorSelection, Monitors};
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct KubernetesFlags {
-    /// Take jobs and rules from the ServiceMonitor, PodMonitor, Probe, ScrapeConfig and PrometheusRule objects of
-    /// Kubernetes.
+    /// Load scrape jobs and rules from the ServiceMonitor, PodMonitor, Probe, ScrapeConfig and PrometheusRule objects
+    /// of Kubernetes.
     #[arg(long = "kubernetes.monitors")]
     pub(crate) monitors: bool,
-    /// Take only objects whose labels match this selector, such as team=shop.
+    /// Load only objects whose labels match this selector, such as team=shop.
     #[arg(long = "kubernetes.monitors.selector", value_name = "SELECTOR", requires = "monitors")]
     pub(crate) monitors_selector: Option<String>,
-    /// Take only objects of namespaces whose labels match this selector.
+    /// Load only objects in namespaces whose labels match this selector.
     #[arg(long = "kubernetes.monitors.namespace-selector", value_name = "SELECTOR", requires = "monitors")]
     pub(crate) namespace_selector: Option<String>,
-    /// The namespaces whose objects may name local files, separated by commas; * for all. Without it, all may, and the
-    /// status warns.
+    /// Comma-separated namespaces whose objects may reference local files; * for all. If unset, all may, and Narthex
+    /// reports a problem.
     #[arg(
         long = "kubernetes.monitors.file-namespaces",
         value_name = "NAMES",
@@ -29,7 +29,7 @@ pub(crate) struct KubernetesFlags {
         requires = "monitors"
     )]
     pub(crate) file_namespaces: Option<Vec<String>>,
-    /// How to reach Kubernetes for --kubernetes.monitors outside of a pod.
+    /// Kubeconfig file for --kubernetes.monitors when running outside a pod.
     #[arg(long = "kubernetes.kubeconfig", value_name = "FILE", requires = "monitors")]
     pub(crate) kubeconfig: Option<PathBuf>,
 }

@@ -4,10 +4,10 @@ use clap::{Args, ValueEnum};
 
 #[derive(Args, Debug, Clone, Copy)]
 pub(crate) struct LogFlags {
-    /// Least severe messages to print.
+    /// Minimum severity of log messages.
     #[arg(long = "log.level", value_name = "LEVEL", default_value = "info", ignore_case = true)]
     pub(crate) level: LogLevel,
-    /// Form of messages.
+    /// Format of log messages.
     #[arg(long = "log.format", value_name = "FORMAT", default_value = "logfmt")]
     pub(crate) format: LogFormat,
 }
@@ -28,8 +28,8 @@ pub(crate) enum LogLevel {
 /// See `--log.format`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum LogFormat {
-    /// For people.
+    /// Human-readable key=value pairs.
     Logfmt,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }

@@ -8,8 +8,8 @@ use super::byte_size;
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct MemoryFlags {
-    /// The memory of this process, of which series, queries, writes and scrapes get a part each; 0 is no limit. By default that of its
-    /// container or machine.
+    /// Memory limit of this process, split into budgets for series, queries, writes and scrapes; 0 is no limit.
+    /// Defaults to the memory of the container or host.
     #[arg(long = "memory.limit", value_name = "SIZE", value_parser = memory_size)]
     pub(crate) memory_limit: Option<ByteSize>,
 }
@@ -34,7 +34,8 @@ impl MemoryFlags {
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct SeriesFlags {
-    /// Series in memory, of the whole cluster, from which new ones of the largest metrics are refused; 0 is no limit.
+    /// Cluster-wide cardinality limit on in-memory series. At the limit, new series of the largest metrics are
+    /// rejected; 0 is no limit.
     #[arg(long = "storage.max-series", value_name = "N", default_value_t = 0)]
     pub(crate) max_series: u64,
 }

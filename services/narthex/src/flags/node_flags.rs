@@ -37,29 +37,31 @@ pub(crate) struct NodeFlags {
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct ClusterFlags {
-    /// Address that other nodes of the cluster speak to: port 9095 of all interfaces, or of loopback without TLS and
-    /// without --grpc.insecure.
+    /// Address for gRPC between nodes. Defaults to port 9095: on all interfaces with TLS or --grpc.insecure, otherwise
+    /// on loopback.
     #[arg(long = "grpc.listen-address", value_name = "HOST:PORT", value_parser = super::listen_address::listen_address)]
     pub(crate) grpc_listen_address: Option<String>,
-    /// Where other nodes reach that address, if not under it: by the host's name where it listens on all interfaces.
+    /// Address at which other nodes reach this one. Defaults to the listen address, with the hostname if it listens on
+    /// all interfaces.
     #[arg(long = "grpc.advertise-address", value_name = "HOST:PORT")]
     pub(crate) grpc_advertise_address: Option<String>,
-    /// Listen beyond loopback without TLS: whoever reaches the port can change the cluster.
+    /// Listen beyond loopback without TLS: anyone who can reach the port can change the cluster.
     #[arg(long = "grpc.insecure")]
     pub(crate) grpc_insecure: bool,
-    /// TLS between nodes, in the form of Prometheus' web configuration; the certificate is also shown to other nodes.
+    /// File that configures mTLS between nodes, in Prometheus' web configuration format. The certificate is also the
+    /// node's client certificate.
     #[arg(long = "grpc.config.file", value_name = "FILE")]
     pub(crate) grpc_config_file: Option<PathBuf>,
-    /// Addresses of the first rulers, the same for all nodes.
+    /// Addresses of the initial rulers, the same for all nodes.
     #[arg(long = "cluster.control-plane", value_name = "HOST:PORT,…", value_delimiter = ',')]
     pub(crate) control_plane: Vec<String>,
-    /// The cluster's name: nodes of another are refused.
+    /// Cluster name. Nodes with a different cluster name are rejected.
     #[arg(long = "cluster.name", value_name = "NAME", default_value = "narthex")]
     pub(crate) cluster_name: String,
     /// The node's name, unique in the cluster.
     #[arg(long = "cluster.node-id", value_name = "NAME", value_parser = node_id)]
     pub(crate) node_id: Option<NodeId>,
-    /// What the node fails with; replicas are put in different zones.
+    /// Failure domain of this node, such as its availability zone. Replicas are placed in different zones.
     #[arg(long = "cluster.zone", value_name = "NAME", value_parser = zone)]
     pub(crate) zone: Option<Zone>,
     /// In a pod, in the place of --cluster.zone: the name of the pod's node, whose label topology.kubernetes.io/zone is

@@ -30,29 +30,29 @@ const ANY_ORIGIN: &str = ".*";
 /// Flags of the query API, beside [`QueryFlags`].
 #[derive(Args, Debug, Clone)]
 pub(crate) struct ApiFlags {
-    /// Allow deleting series, copying blocks, and seeing the next scrape of a target.
+    /// Enable the admin API: deleting series, snapshots, and inspecting a target's next scrape.
     #[arg(long = "web.enable-admin-api")]
     pub(crate) enable_admin_api: bool,
     /// Accepted for compatibility: the remote-write receiver is always on.
     #[arg(long = "web.enable-remote-write-receiver")]
     pub(crate) enable_remote_write_receiver: bool,
-    /// Regular expression of origins that browsers may call from.
+    /// Regular expression for allowed CORS origins.
     #[arg(long = "web.cors.origin", value_name = "REGEX", default_value = ANY_ORIGIN)]
     pub(crate) cors_origin: String,
-    /// Close /api/v1/rules/preview and /api/v1/alerts/episodes, which prom-label-proxy passes on unfiltered.
+    /// Disable /api/v1/rules/preview and /api/v1/alerts/episodes, which prom-label-proxy forwards unfiltered.
     #[arg(long = "web.behind-label-proxy")]
     pub(crate) behind_label_proxy: bool,
-    /// Memory for results of range queries; 0 switches the cache off. By default 256MiB, or less if memory is small.
+    /// Size of the results cache for range queries; 0 disables it. Defaults to 256MiB, or less if memory is small.
     #[arg(long = "query.cache-size", value_name = "SIZE", value_parser = byte_size)]
     pub(crate) cache_size: Option<ByteSize>,
-    /// A query that reads fewer samples is not cached, and gets no summaries.
+    /// Minimum samples that a query must read for its results and window summaries to be cached.
     #[arg(long = "query.cache-min-samples", value_name = "N", default_value_t = evaluator::result_cache::Options::default().samples_min)]
     pub(crate) cache_min_samples: u64,
-    /// Whether a query that lacks data is answered with a warning (true) or fails (false). By default it fails only if
-    /// nothing could be read.
+    /// Whether a query with missing data returns a partial response with a warning (true) or fails (false). By default
+    /// it fails only if nothing could be read.
     #[arg(long = "query.partial-response", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub(crate) partial_response: Option<bool>,
-    /// Log each query of the API that takes this long, with its time by step and node. 0s logs none.
+    /// Log API queries that take at least this long, with timings by step and node. 0s disables the slow query log.
     #[arg(long = "query.log-slower-than", value_name = "DURATION", default_value = "10s", value_parser = duration)]
     pub(crate) log_slower_than: Duration,
 
@@ -103,22 +103,22 @@ impl ApiFlags {
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct QueryFlags {
-    /// How old the newest sample of a series may be.
+    /// How far back a query looks for the newest sample of a series.
     #[arg(long = "query.lookback-delta", value_name = "DURATION", default_value = "5m", value_parser = model_duration)]
     pub(crate) lookback_delta: DurationMs,
-    /// How long a query may take.
+    /// Maximum duration of a query.
     #[arg(long = "query.timeout", value_name = "DURATION", default_value = "2m", value_parser = duration)]
     pub(crate) query_timeout: Duration,
-    /// Queries at once.
+    /// Maximum number of concurrent queries.
     #[arg(long = "query.max-concurrency", value_name = "N", default_value_t = 20)]
     pub(crate) query_max_concurrency: usize,
-    /// Samples that a query may hold in memory.
+    /// Maximum number of samples that a query may hold in memory.
     #[arg(long = "query.max-samples", value_name = "N", default_value_t = 50_000_000)]
     pub(crate) query_max_samples: u64,
-    /// Labels that tell the senders of remote write apart, comma separated. Empty to watch no sites.
+    /// Comma-separated labels that identify remote write senders (sites). Empty disables site tracking.
     #[arg(long = "query.site-labels", value_name = "NAMES", default_value = sites::DEFAULT_LABELS)]
     pub(crate) site_labels: String,
-    /// Experimental features, comma separated, by Prometheus' names.
+    /// Comma-separated experimental features to enable, named as in Prometheus.
     #[arg(long = "enable-feature", value_name = "NAMES", value_delimiter = ',')]
     pub(crate) enable_feature: Vec<String>,
     #[command(flatten)]

@@ -13,10 +13,10 @@ const BACKLOG_BYTES_MIN: u64 = 64 << 20;
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct RemoteWriteFlags {
-    /// How long a stop or a reload may take to send the samples that wait. The rest is sent later.
+    /// How long a shutdown or reload waits to flush pending samples. The rest is sent later.
     #[arg(long = "storage.remote.flush-deadline", value_name = "DURATION", default_value = "1m", value_parser = duration)]
     pub(crate) flush_deadline: Duration,
-    /// How much of the log may wait for a destination that is away. The oldest samples above it are not sent.
+    /// Maximum size of the WAL backlog for an unavailable destination. Beyond it, the oldest samples are not sent.
     #[arg(long = "storage.remote.backlog-size", value_name = "SIZE", default_value = "4GB", value_parser = byte_size)]
     pub(crate) backlog_size: ByteSize,
 }

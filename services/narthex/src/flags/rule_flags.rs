@@ -16,16 +16,16 @@ pub(crate) struct RuleFlags {
     /// Let users create and delete rules with Mimir's ruler API.
     #[arg(long = RULES_API_FLAG)]
     pub(crate) enable_rules_api: bool,
-    /// How long a stop may take for alerts to go on afterwards.
+    /// Maximum downtime after which the state of alerts is still restored.
     #[arg(long = "rules.alert.for-outage-tolerance", value_name = "DURATION", default_value = "1h", value_parser = model_duration)]
     pub(crate) for_outage_tolerance: DurationMs,
-    /// How long a stop may take for its time to count for `for`.
+    /// Maximum downtime that counts towards an alert's `for` duration.
     #[arg(long = "rules.alert.for-grace-period", value_name = "DURATION", default_value = "10m", value_parser = model_duration)]
     pub(crate) for_grace_period: DurationMs,
-    /// How long an alert that fires on is not sent again.
+    /// Minimum interval between resends of a firing alert.
     #[arg(long = "rules.alert.resend-delay", value_name = "DURATION", default_value = "1m", value_parser = model_duration)]
     pub(crate) resend_delay: DurationMs,
-    /// Whether alerts are held while the samples of a remote write sender are missing.
+    /// Whether alerts keep their state while the samples of a remote write sender are missing.
     #[arg(
         long = "rules.hold-alerts",
         value_name = "BOOL",
@@ -36,16 +36,16 @@ pub(crate) struct RuleFlags {
         default_missing_value = "true"
     )]
     pub(crate) holds_alerts: bool,
-    /// With --enable-feature=concurrent-rule-eval: rules that run at the same time, besides one of each group.
+    /// With --enable-feature=concurrent-rule-eval: maximum concurrent rule evaluations, in addition to one per group.
     #[arg(long = "rules.max-concurrent-evals", value_name = "N", default_value_t = 4)]
     pub(crate) max_concurrent_evals: usize,
-    /// Alerts that may wait for one Alertmanager.
+    /// Maximum number of queued alerts per Alertmanager.
     #[arg(long = "alertmanager.notification-queue-capacity", value_name = "N", default_value_t = 10_000)]
     pub(crate) queue_capacity: usize,
-    /// Alerts in one request to an Alertmanager.
+    /// Maximum number of alerts per request to an Alertmanager.
     #[arg(long = "alertmanager.notification-batch-size", value_name = "N", default_value_t = 256)]
     pub(crate) batch_size: usize,
-    /// Whether a stop sends the alerts that wait.
+    /// Whether to send queued alerts at shutdown.
     #[arg(
         long = "alertmanager.drain-notification-queue-on-shutdown",
         value_name = "BOOL",

@@ -15,24 +15,24 @@ const RETENTION_DEFAULT: DurationMs = DurationMs::hours(15 * 24);
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct StorageFlags {
-    /// Where data lies.
+    /// Data directory.
     #[arg(long = "storage.path", alias = "storage.tsdb.path", value_name = "DIR", default_value = "data/")]
     pub(crate) path: PathBuf,
 }
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct BucketFlags {
-    /// Object store of the blocks, in Thanos' form; a local directory without it.
+    /// Object storage for blocks, in Thanos' format. Default: a local directory.
     #[arg(long = "objstore.config-file", value_name = "FILE")]
     objstore_config_file: Option<PathBuf>,
-    /// The content of such a file, in its place.
+    /// Inline alternative to --objstore.config-file.
     #[arg(long = "objstore.config", value_name = "YAML", conflicts_with = "objstore_config_file")]
     objstore_config: Option<String>,
 }
 
 /// `--objstore.config-file` in a cluster. clap does not require a flag that conflicts with a given one.
 pub(crate) fn required_bucket(flag: Arg) -> Arg {
-    flag.required(true).help("Object store of the blocks, in Thanos' form")
+    flag.required(true).help("Object storage for blocks, in Thanos' format")
 }
 
 impl BucketFlags {
@@ -65,7 +65,7 @@ impl BucketFlags {
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct PageCacheFlags {
-    /// Most bytes of the object store's blocks that are cached in the data directory; 0 turns the cache off.
+    /// Maximum size of the cache of object storage blocks in the data directory; 0 disables it.
     #[arg(long = "objstore.cache-size", value_name = "SIZE", default_value = "10GiB", value_parser = byte_size)]
     objstore_cache_size: ByteSize,
 }
@@ -82,13 +82,13 @@ impl PageCacheFlags {
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct RetentionFlags {
-    /// How long blocks are kept: 15d unless a size is given; 0s is for ever. Also in the configuration, which wins.
+    /// Block retention: 15d unless a size is set; 0s is forever. The configuration file overrides it.
     #[arg(long = "storage.tsdb.retention.time", alias = "storage.tsdb.retention", value_name = "DURATION", value_parser = model_duration)]
     time: Option<DurationMs>,
-    /// Most bytes of blocks, log and head; 0 is no limit. Also in the configuration, which wins.
+    /// Maximum size of blocks, WAL and head; 0 is no limit. The configuration file overrides it.
     #[arg(long = "storage.tsdb.retention.size", value_name = "SIZE", default_value = "0B", value_parser = byte_size)]
     pub(crate) size: ByteSize,
-    /// How long the removal of a block by a retention is announced before it happens; 0s removes at once.
+    /// Delay between announcing that retention will delete a block and deleting it; 0s deletes immediately.
     #[arg(long = "storage.removal-delay", value_name = "DURATION", default_value = "24h", value_parser = model_duration)]
     pub(crate) removal_delay: DurationMs,
 }
@@ -115,11 +115,11 @@ pub(crate) fn minutes_warning(retention: DurationMs) -> Option<String> {
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct WalFlags {
-    /// When what was written is made to survive power loss: before each acknowledgement, or at an interval (a killed
-    /// process loses nothing either way).
+    /// When to fsync the write-ahead log (WAL), so that writes survive power loss: before each acknowledgement, or at
+    /// an interval. A killed process loses nothing either way.
     #[arg(long = "wal.sync", value_name = "WHEN", default_value = "commit")]
     pub(crate) sync: WalSync,
-    /// The interval of --wal.sync=interval. 30s spares an SD card.
+    /// The interval of --wal.sync=interval. 30s reduces wear on an SD card.
     #[arg(long = "wal.sync-interval", value_name = "DURATION", default_value = "100ms", value_parser = sync_interval)]
     sync_interval: Duration,
 }

@@ -9,7 +9,8 @@ use tenant_access::Access;
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct TenantFlags {
-    /// Tenants with their tokens and limits, and HA pairs; the same for all nodes. Reloaded when it changes.
+    /// Configures multi-tenancy (tokens, limits) and HA deduplication; the same for all nodes. Reloaded when it
+    /// changes.
     #[arg(long = "tenants.file", value_name = "FILE")]
     tenants_file: Option<PathBuf>,
 }

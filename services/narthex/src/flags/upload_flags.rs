@@ -24,7 +24,7 @@ pub(crate) struct UploadFlags {
     /// Accept blocks at /api/v1/upload/block, from `narthex tool import` and `mimirtool backfill`.
     #[arg(long = "web.enable-block-upload")]
     pub(crate) enable_block_upload: bool,
-    /// Most bytes of an uploaded block, and of a tenant's unfinished uploads; 0 is no limit.
+    /// Maximum size of an uploaded block, and of a tenant's unfinished uploads; 0 is no limit.
     #[arg(long = "web.block-upload.max-size", value_name = "SIZE", default_value = "64GiB", value_parser = byte_size)]
     pub(crate) block_upload_max_size: ByteSize,
 }

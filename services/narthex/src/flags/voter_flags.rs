@@ -13,26 +13,26 @@ const MOVE_AFTER_MIN: Duration = Duration::from_secs(5);
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct VoterFlags {
-    /// Ingesters that hold each sample. Read at the cluster's birth only.
+    /// Number of ingesters that store each sample. Read only when the cluster is bootstrapped.
     #[arg(long = "cluster.replication-factor", value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=3))]
     pub(crate) replication_factor: u8,
-    /// Partitions of the series: a power of two, about five for each group of ingesters that the cluster will ever have.
-    /// Read at the cluster's birth only.
+    /// Number of series partitions (shards): a power of two, about five for each ingester group that the cluster will
+    /// ever have. Read only when the cluster is bootstrapped.
     #[arg(long = "cluster.partitions", value_name = "N", default_value_t = 64, value_parser = partition_count)]
     pub(crate) partition_count: u32,
-    /// Ingesters to wait for before partitions are placed over them. Read at the cluster's birth only.
+    /// Number of ingesters to wait for before assigning partitions. Read only when the cluster is bootstrapped.
     #[arg(long = "cluster.bootstrap-ingesters", value_name = "N", default_value_t = 3)]
     pub(crate) bootstrap_ingesters: u32,
-    /// After an upgrade, how long all nodes must have run the new version before they write what older versions do not
-    /// read. Until then they can go back.
+    /// Rollback window: how long all nodes must run a new version before they write data that older versions cannot
+    /// read.
     #[arg(long = "cluster.downgrade-window", value_name = "DURATION", default_value = "1h", value_parser = duration)]
     pub(crate) downgrade_window: Duration,
-    /// After how long without a sign of life an ingester is lost, and replaced by a spare. Set it higher before long
+    /// Time without a heartbeat after which an ingester is declared lost and replaced by a spare. Raise it before long
     /// maintenance.
     #[arg(long = "cluster.replace-after", value_name = "DURATION", default_value = "5m", value_parser = duration)]
     pub(crate) replace_after: Duration,
-    /// How long all nodes have to learn that partitions move to another group, before they do. Clocks must differ by
-    /// less.
+    /// Delay before partitions move to another group, so that all nodes learn of the move. Must exceed the clock skew
+    /// between nodes.
     #[arg(long = "cluster.move-after", value_name = "DURATION", default_value = "2m", value_parser = duration)]
     pub(crate) move_after: Duration,
 }

@@ -10,35 +10,35 @@ use super::duration;
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct WebFlags {
-    /// Address of HTTP; may be repeated.
+    /// Address to listen on for HTTP. Repeatable.
     #[arg(long = "web.listen-address", value_name = "HOST:PORT", default_value = "0.0.0.0:9090")]
     #[arg(value_parser = super::listen_address::listen_address)]
     pub(crate) listen_addresses: Vec<String>,
-    /// TLS, passwords and headers of HTTP, in Prometheus' format.
+    /// TLS, basic authentication and HTTP headers, in Prometheus' format.
     #[arg(long = "web.config.file", value_name = "FILE")]
     pub(crate) web_config_file: Option<PathBuf>,
-    /// Let /-/healthy and /-/ready tell their status code without a password.
+    /// Serve the status codes of /-/healthy and /-/ready without authentication.
     #[arg(long = "web.public-probes")]
     pub(crate) public_probes: bool,
-    /// How long a client may take to send the head of a request, and as long again for its body.
+    /// Timeout for reading a request's headers, and separately for reading its body.
     #[arg(long = "web.read-timeout", value_name = "DURATION", default_value = "5m", value_parser = duration)]
     pub(crate) read_timeout: Duration,
-    /// Simultaneous connections of each address; 0 follows the limits on open files and memory.
+    /// Maximum concurrent connections per listen address; 0 derives it from the open file and memory limits.
     #[arg(long = "web.max-connections", value_name = "N", default_value_t = 0)]
     pub(crate) max_connections: usize,
     /// The URL under which users reach this server, for links. If it has a path, everything is also served below that path.
     #[arg(long = "web.external-url", value_name = "URL")]
     pub(crate) external_url: Option<String>,
-    /// Path below which everything is served, and only there.
+    /// Path prefix for all routes. Nothing is served outside it.
     #[arg(long = "web.route-prefix", value_name = "PATH")]
     pub(crate) route_prefix: Option<String>,
-    /// Title of the web page.
+    /// Title of the web UI.
     #[arg(long = "web.page-title", value_name = "TEXT", default_value = web_ui::TITLE)]
     pub(crate) page_title: String,
-    /// Other sites that may show the web page in a frame, separated by commas; * for all.
+    /// Comma-separated origins that may embed the web UI in a frame; * for all.
     #[arg(long = "web.frame-ancestors", value_name = "ORIGINS", value_delimiter = ',')]
     frame_ancestors: Vec<web_ui::FrameAncestor>,
-    /// Serve profiles of CPU and memory below /debug/pprof, for operators.
+    /// Serve CPU and memory profiles to operators under /debug/pprof.
     #[arg(long = "web.enable-pprof")]
     pub(crate) enable_pprof: bool,
     /// For the status pages.

@@ -22,17 +22,18 @@ pub(crate) const WRITE_FEATURES: [&str; 5] =
 /// `--enable-feature` of roles that evaluate no queries.
 #[derive(Args, Debug, Clone)]
 pub(crate) struct FeatureFlags {
-    /// Experimental features, comma separated, by Prometheus' names.
+    /// Comma-separated experimental features to enable, named as in Prometheus.
     #[arg(long = "enable-feature", value_name = "NAMES", value_delimiter = ',')]
     pub(crate) enable_feature: Vec<String>,
 }
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct ReceiverFlags {
-    /// Accept OpenTelemetry's metrics at /api/v1/otlp/v1/metrics.
+    /// Accept OpenTelemetry (OTLP) metrics at /api/v1/otlp/v1/metrics.
     #[arg(long = "web.enable-otlp-receiver")]
     pub(crate) enable_otlp_receiver: bool,
-    /// Also accept them over gRPC on this address, with the TLS, passwords and limits of HTTP. The usual port is 4317.
+    /// Also accept OTLP over gRPC on this address, with the same TLS, authentication and limits as HTTP. The usual port
+    /// is 4317.
     #[arg(long = "otlp.listen-address", value_name = "ADDRESS", value_parser = listen_address)]
     #[arg(requires = "enable_otlp_receiver")]
     pub(crate) otlp_listen_address: Option<String>,

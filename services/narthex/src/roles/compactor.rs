@@ -32,7 +32,7 @@ use crate::node::{self, LocalStorage, Member, Mode, Node, Setup};
 #[derive(Args, Debug, Clone)]
 #[command(mut_arg("objstore_config_file", required_bucket))]
 #[command(mut_arg("time", kept_for_ever))]
-#[command(mut_arg("size", |flag| flag.help("Most bytes of the cluster's blocks; 0 is no limit")))]
+#[command(mut_arg("size", |flag| flag.help("Maximum size of the cluster's blocks; 0 is no limit")))]
 pub(crate) struct CompactorFlags {
     #[command(flatten)]
     pub(crate) node: NodeFlags,
@@ -50,7 +50,7 @@ pub(crate) struct CompactorFlags {
     pub(crate) formats: FormatFlags,
     #[command(flatten)]
     pub(crate) merges: MergeFlags,
-    /// Let `narthex tool removals --now` end the wait of announced removals.
+    /// Let `narthex tool removals --now` skip the delay of announced removals.
     #[arg(long = "web.enable-admin-api")]
     pub(crate) enable_admin_api: bool,
 }
@@ -60,18 +60,18 @@ pub(crate) struct MergeFlags {
     /// Time from marking a block for deletion to deleting it.
     #[arg(long = "compactor.delete-delay", value_name = "DURATION", default_value = "2h", value_parser = model_duration)]
     pub(crate) delete_delay: DurationMs,
-    /// Size of a window of time up to which the blocks of different groups are merged into one.
+    /// Maximum size of a time window's blocks for those of different groups to be compacted into one.
     #[arg(long = "compactor.small-window-size", value_name = "SIZE", default_value = "1GiB", value_parser = byte_size)]
     pub(crate) small_window: ByteSize,
-    /// Keep deletions in force after their samples have left the blocks. Needed if separate queriers read endpoints
-    /// or foreign buckets.
+    /// Keep deletions active after their samples are removed from the blocks. Needed if separate queriers read
+    /// endpoints or foreign buckets.
     #[arg(long = "compactor.keep-deletions")]
     pub(crate) keep_deletions: bool,
 }
 
 /// Without Prometheus' old name of the flag, which has no effect in a cluster.
 fn kept_for_ever(flag: Arg) -> Arg {
-    flag.default_value("0s").alias(None).help("How long the cluster's blocks are kept: for ever, or at least 2d")
+    flag.default_value("0s").alias(None).help("Block retention of the cluster: 0s for forever, or at least 2d")
 }
 
 impl CompactorFlags {

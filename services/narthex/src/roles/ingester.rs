@@ -48,11 +48,11 @@ pub(crate) struct IngesterFlags {
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct MemberFlags {
-    /// Limit of the log. Three quarters of it are kept for members that are away; one that has missed more copies all
-    /// samples.
+    /// Maximum size of the write-ahead log (WAL). Three quarters are kept for unavailable replicas; a replica that has
+    /// missed more copies all samples.
     #[arg(long = "wal.retention-bytes", value_name = "BYTES", default_value_t = 8 << 30, value_parser = clap::value_parser!(u64).range(LOG_BYTES_MIN..))]
     pub(crate) wal_retention_bytes: u64,
-    /// Stay a spare: take the place of a lost ingester of the zone, but form no new group.
+    /// Stay a spare: replace a lost ingester in the same zone, but never form a new group.
     #[arg(long = "cluster.spare")]
     pub(crate) spare: bool,
 }

@@ -34,7 +34,7 @@ const CONFIG_HELP: &str = "Configuration in the format of prometheus.yml: global
 
 #[derive(Args, Debug, Clone)]
 #[command(mut_arg("config_file", |flag| flag.help(CONFIG_HELP)))]
-#[command(mut_arg("enable_backup_api", |flag| flag.help("Pass /api/v1/backup on to a compactor, which needs the flag too")))]
+#[command(mut_arg("enable_backup_api", |flag| flag.help("Proxy /api/v1/backup to a compactor with this flag")))]
 pub(crate) struct QuerierFlags {
     #[command(flatten)]
     pub(crate) node: NodeFlags,
@@ -52,7 +52,7 @@ pub(crate) struct QuerierFlags {
     pub(crate) receiver: ReceiverFlags,
     #[command(flatten)]
     backup: BackupApiFlags,
-    /// Pass /api/v1/upload on to a compactor, which needs the flag too.
+    /// Proxy /api/v1/upload to a compactor, which needs the flag too.
     #[arg(long = "web.enable-block-upload")]
     enable_block_upload: bool,
 }

@@ -11,7 +11,7 @@ use crate::startup;
 
 #[derive(Args, Debug, Clone)]
 pub(super) struct AcceptBucketFlags {
-    /// The id of the cluster, as the problem NarthexWrongBucket names it.
+    /// The cluster ID, as shown in the problem NarthexWrongBucket.
     #[arg(long = "cluster", value_name = "ID", value_parser = cluster_id)]
     cluster: ClusterId,
     #[command(flatten)]

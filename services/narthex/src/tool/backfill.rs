@@ -22,16 +22,16 @@ pub(super) struct BackfillFlags {
     /// The server: one process, or a querier. It needs --web.enable-block-upload.
     #[arg(long = "url", value_name = "URL", default_value = "http://localhost:9090")]
     url: String,
-    /// The start of the range: -30d, 2026-01-31, a date of RFC 3339, or seconds since 1970.
+    /// The start of the range: -30d, 2026-01-31, an RFC 3339 time, or Unix seconds.
     #[arg(long = "start", value_name = "TIME", required = true, allow_hyphen_values = true, value_parser = time)]
     start: TimestampMs,
     /// The end of the range.
     #[arg(long = "end", value_name = "TIME", default_value = "now", allow_hyphen_values = true, value_parser = time)]
     end: TimestampMs,
-    /// The interval of groups that have none, and that the server has not loaded.
+    /// Evaluation interval for groups that set none and that the server has not loaded.
     #[arg(long = "eval-interval", value_name = "DURATION", default_value = "60s", value_parser = model_duration)]
     eval_interval: DurationMs,
-    /// How long queries may take to see an uploaded block.
+    /// How long to wait for an uploaded block to become queryable.
     #[arg(long = "compare-timeout", value_name = "DURATION", default_value = "2m", value_parser = model_duration)]
     compare_timeout: DurationMs,
     #[command(flatten)]

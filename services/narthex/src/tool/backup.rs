@@ -20,7 +20,7 @@ pub(super) struct BackupFlags {
     url: Option<String>,
     #[command(flatten)]
     common: CommonFlags,
-    /// Remove from the backup what the server has deleted or expired. What it has lost stays.
+    /// Remove from the backup what the server has deleted or expired. Data that the server has lost is kept.
     #[arg(long = "prune", requires = "url")]
     prune: bool,
     /// Read the whole backup at the end. Without --url, do only that.
@@ -38,10 +38,10 @@ pub(super) struct RestoreFlags {
     /// Restore this tenant of the backup into the one of --tenant, or into the only one of the server.
     #[arg(long = "from-tenant", value_name = "NAME", value_parser = tenant)]
     from_tenant: Option<TenantId>,
-    /// Bring back the samples and rule groups that were deleted at this time or later, such as -2h.
+    /// Restore the samples and rule groups that were deleted at this time or later, such as -2h.
     #[arg(long = "undo-deletions-since", value_name = "TIME", allow_hyphen_values = true, value_parser = time)]
     undo_deletions_since: Option<TimestampMs>,
-    /// Replace the rule groups that the server has too.
+    /// Overwrite rule groups that already exist on the server.
     #[arg(long = "replace-rule-groups")]
     replace_rule_groups: bool,
     #[command(flatten)]
@@ -50,10 +50,10 @@ pub(super) struct RestoreFlags {
 
 #[derive(Args, Debug, Clone)]
 struct CommonFlags {
-    /// The backup: a folder, or a file that describes a bucket in Thanos' form.
+    /// The backup: a directory, or a bucket configuration file in Thanos' format.
     #[arg(value_name = "DESTINATION")]
     destination: PathBuf,
-    /// A compactor, if the querier of --url does not pass on the requests for blocks.
+    /// A compactor, if the querier of --url does not proxy block requests.
     #[arg(long = "compactor-url", value_name = "URL")]
     compactor_url: Option<String>,
     #[command(flatten)]

@@ -25,19 +25,19 @@ pub(super) struct CanaryFlags {
     /// The server. May be repeated for the nodes of one cluster: reads rotate over them, and writes fail over.
     #[arg(long = "url", value_name = "URL", default_value = "http://localhost:9090")]
     urls: Vec<String>,
-    /// The whole URL for remote write, if it is not /api/v1/write below --url.
+    /// Full remote write URL. Default: /api/v1/write under --url.
     #[arg(long = "write-url", value_name = "URL")]
     write_url: Option<String>,
-    /// How long samples are written. By default until SIGINT or SIGTERM.
+    /// How long to write samples. By default until SIGINT or SIGTERM.
     #[arg(long = "duration", value_name = "DURATION", value_parser = duration)]
     duration: Option<Duration>,
-    /// How long complete answers may lack an acknowledged sample. Narthex needs 0s.
+    /// How long an acknowledged sample may be missing from complete query results. Use 0s for Narthex.
     #[arg(long = "grace", value_name = "DURATION", default_value = "1m", value_parser = model_duration)]
     grace: DurationMs,
-    /// How long a request may take.
+    /// Request timeout.
     #[arg(long = "timeout", value_name = "DURATION", default_value = "10s", value_parser = duration)]
     timeout: Duration,
-    /// Where /metrics is served.
+    /// Address to serve /metrics on.
     #[arg(long = "web.listen-address", value_name = "HOST:PORT")]
     listen_address: Option<String>,
     #[command(flatten)]

@@ -7,7 +7,7 @@ use clap::Args;
 
 #[derive(Args, Debug, Clone)]
 pub(super) struct CertificateFlags {
-    /// The folder for tls.crt, tls.key, ca.crt and grpc.yml. Files that exist stay.
+    /// Output directory for tls.crt, tls.key, ca.crt and grpc.yml. Existing files are kept.
     #[arg(value_name = "DIR")]
     folder: PathBuf,
 }

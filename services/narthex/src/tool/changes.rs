@@ -18,16 +18,16 @@ pub(super) struct ChangesFlags {
     /// The server: one process, or a querier.
     #[arg(long = "url", value_name = "URL", default_value = "http://localhost:9090")]
     url: String,
-    /// The start of the range: -2h, 2026-01-31, a date of RFC 3339, or seconds since 1970.
+    /// The start of the range: -2h, 2026-01-31, an RFC 3339 time, or Unix seconds.
     #[arg(long = "start", value_name = "TIME", default_value = "-15m", allow_hyphen_values = true, value_parser = time)]
     start: TimestampMs,
     /// The end of the range.
     #[arg(long = "end", value_name = "TIME", default_value = "now", allow_hyphen_values = true, value_parser = time)]
     end: TimestampMs,
-    /// How many changes are listed.
+    /// Maximum number of changes to list.
     #[arg(long = "limit", value_name = "N", default_value_t = 20)]
     limit: usize,
-    /// The form of the output. JSON also has the curves.
+    /// Output format. JSON includes the curves.
     #[arg(long = "format", short = 'o', value_name = "FORMAT", default_value = "text")]
     format: Format,
     #[command(flatten)]

@@ -25,7 +25,7 @@ pub(super) type Header = (HeaderName, HeaderValue);
 
 #[derive(Args, Debug, Clone)]
 pub(super) struct ConnectionFlags {
-    /// How to connect: `http_config` in a file of its own.
+    /// HTTP client configuration file, in the format of `http_config`.
     #[arg(long = "http.config.file", value_name = "FILE", global = true)]
     http_config_file: Option<PathBuf>,
     /// The tenant, sent as X-Scope-OrgID. Queries may name several: a|b.
@@ -39,7 +39,7 @@ pub(super) struct ConnectionFlags {
 /// The same for the server that an import reads. It never gets the credentials of the destination.
 #[derive(Args, Debug, Clone)]
 pub(super) struct SourceConnectionFlags {
-    /// How to connect to the source: `http_config` in a file of its own.
+    /// HTTP client configuration file for the source, in the format of `http_config`.
     #[arg(long = "from.http.config.file", value_name = "FILE", conflicts_with = "objstore_config_file")]
     from_http_config_file: Option<PathBuf>,
     /// The tenant in the source, sent as X-Scope-OrgID.

@@ -10,7 +10,7 @@ use tool::{Console, Outcome};
 
 #[derive(Subcommand, Debug, Clone)]
 pub(super) enum Promql {
-    /// Prints an expression in lines of a readable length.
+    /// Pretty-prints an expression.
     Format {
         #[arg(value_name = "EXPR")]
         query: String,

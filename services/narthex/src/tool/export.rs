@@ -15,7 +15,7 @@ use super::tsdb::block_name;
 #[derive(Args, Debug, Clone)]
 #[command(group = ArgGroup::new("from").arg("start").required(true))]
 pub(super) struct ExportFlags {
-    /// Gets a file or a block for each day. The same command continues in it.
+    /// Output directory, with one file or block per day. Run the same command again to resume.
     #[arg(value_name = "DIR")]
     folder: PathBuf,
     /// The server: one process, or a querier.
@@ -24,19 +24,19 @@ pub(super) struct ExportFlags {
     /// A selector. May be repeated. All series if absent.
     #[arg(long = "match", value_name = "SELECTOR")]
     matches: Vec<String>,
-    /// The first time: -30d, 2026-01-31, a date of RFC 3339, or seconds since 1970.
+    /// Start time: -30d, 2026-01-31, an RFC 3339 time, or Unix seconds.
     #[arg(long = "start", value_name = "TIME", allow_hyphen_values = true)]
     start: Option<String>,
-    /// Only samples before this time.
+    /// Export only samples before this time.
     #[arg(long = "end", value_name = "TIME", default_value = "now", allow_hyphen_values = true)]
     end: String,
-    /// Only blocks hold native histograms and staleness markers.
+    /// Output format. Only blocks hold native histograms and staleness markers.
     #[arg(long = "format", value_name = "FORMAT", default_value = "parquet")]
     format: FormatFlag,
-    /// Labels that get a column of their own in CSV, with commas between them.
+    /// Comma-separated labels that get their own CSV column.
     #[arg(long = "labels", value_name = "NAME,…", value_delimiter = ',')]
     labels: Vec<String>,
-    /// Go on where the server has lost data for good.
+    /// Continue past time ranges in which the server has permanently lost data.
     #[arg(long = "allow-gaps")]
     allow_gaps: bool,
     #[command(flatten)]

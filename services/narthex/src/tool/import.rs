@@ -19,11 +19,11 @@ const PRINT_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Args, Debug, Clone)]
 pub(super) struct ImportFlags {
-    /// Blocks, or the data directory of a Prometheus that does not run. With --url also an export, OpenMetrics text (- is
-    /// standard input), or the URL of a Prometheus, Mimir, Narthex or VictoriaMetrics. It is not changed.
+    /// Blocks, or the data directory of a stopped Prometheus. With --url also an export, OpenMetrics text (- is
+    /// standard input), or the URL of a Prometheus, Mimir, Narthex or VictoriaMetrics. The source is not modified.
     #[arg(long = "from", value_name = "SOURCE")]
     from: PathBuf,
-    /// The server that gets the samples: `narthex all`, or a querier.
+    /// The destination server: `narthex all`, or a querier.
     #[arg(long = "url", value_name = "URL", required_unless_present = "objstore_config_file")]
     url: Option<String>,
     #[command(flatten)]
@@ -34,13 +34,13 @@ pub(super) struct ImportFlags {
     intake: IntakeFlags,
     #[command(flatten)]
     source: SourceConnectionFlags,
-    /// Instead of --url: the bucket of the cluster, in Thanos' form.
+    /// Instead of --url: the cluster's bucket configuration, in Thanos' format.
     #[arg(long = "objstore.config-file", value_name = "FILE", conflicts_with_all = ["url", "UploadFlags", "IntakeFlags"])]
     objstore_config_file: Option<PathBuf>,
-    /// The id of the cluster that merges and expires the blocks. Needed only if several have written to the bucket.
+    /// The id of the cluster that compacts and expires the blocks. Needed only if several have written to the bucket.
     #[arg(long = "cluster", value_name = "ID", value_parser = cluster_id, conflicts_with = "url")]
     cluster: Option<ClusterId>,
-    /// Also import what the tenant has got before. This brings back samples that were deleted since.
+    /// Also import data that was already imported for the tenant. This brings back samples that were deleted since.
     #[arg(long = "again")]
     again: bool,
 }
@@ -48,16 +48,16 @@ pub(super) struct ImportFlags {
 /// Flags that need `--url`.
 #[derive(Args, Debug, Clone)]
 struct UploadFlags {
-    /// A compactor, if the querier of --url does not pass on the uploads.
+    /// A compactor, if the querier of --url does not proxy uploads.
     #[arg(long = "compactor-url", value_name = "URL")]
     compactor_url: Option<String>,
-    /// Which series of a server are imported. May be repeated. Default: all.
+    /// Selector for the series to import from a server. May be repeated. Default: all.
     #[arg(long = "match", value_name = "SELECTOR")]
     selectors: Vec<String>,
-    /// From when a server is read, such as -30d or 2026-01-31. Default: its oldest sample.
+    /// Start of the range to read from a server, such as -30d or 2026-01-31. Default: its oldest sample.
     #[arg(long = "start", value_name = "TIME", allow_hyphen_values = true)]
     start: Option<String>,
-    /// Before when a server is read. Default: now.
+    /// Exclusive end of the range to read from a server. Default: now.
     #[arg(long = "end", value_name = "TIME", allow_hyphen_values = true)]
     end: Option<String>,
     /// Import the external labels that a server adds to its series.
@@ -74,16 +74,16 @@ pub(super) struct IntakeFlags {
     /// Where the server has a series with other timestamps, add samples only in its gaps.
     #[arg(long = "fill-gaps")]
     fill_gaps: bool,
-    /// Go on although the server has series of the same time with more or fewer labels.
+    /// Continue even if the server has series in the same time range with extra or missing labels.
     #[arg(long = "allow-twins")]
     allow_twins: bool,
-    /// Only print the plan: how the samples fit to the stored ones, and what the retention would delete.
+    /// Only print the plan: how the samples overlap with stored ones, and what the retention would delete.
     #[arg(long = "dry-run")]
     dry_run: bool,
-    /// Go on although the retention deletes samples. Those that have expired are left out.
+    /// Continue even if retention will delete samples. Already expired samples are skipped.
     #[arg(long = "accept-retention")]
     accept_retention: bool,
-    /// How long queries may take to see an uploaded block.
+    /// How long to wait for an uploaded block to become queryable.
     #[arg(long = "compare-timeout", value_name = "DURATION", default_value = "2m", value_parser = model_duration)]
     compare_timeout: DurationMs,
 }
@@ -92,17 +92,17 @@ pub(super) struct IntakeFlags {
 pub(super) struct AdoptFlags {
     #[command(flatten)]
     target: TargetFlags,
-    /// The id of a cluster that is lost. --cluster gets its blocks, deletions and stored rule groups.
+    /// The ID of a lost cluster. --cluster takes over its blocks, deletions and stored rule groups.
     #[arg(long = "from-cluster", value_name = "ID", value_parser = cluster_id, requires = "cluster")]
     from_cluster: Option<ClusterId>,
 }
 
 #[derive(Args, Debug, Clone)]
 struct TargetFlags {
-    /// The bucket of the cluster, in Thanos' form.
+    /// The cluster's bucket configuration, in Thanos' format.
     #[arg(long = "objstore.config-file", value_name = "FILE")]
     objstore_config_file: PathBuf,
-    /// The id of the cluster that merges and expires the blocks. Needed only if several have written to the bucket.
+    /// The id of the cluster that compacts and expires the blocks. Needed only if several have written to the bucket.
     #[arg(long = "cluster", value_name = "ID", value_parser = cluster_id)]
     cluster: Option<ClusterId>,
 }

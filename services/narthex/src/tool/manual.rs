@@ -10,7 +10,7 @@ use clap_complete::Shell;
 pub(super) enum Manual {
     /// Prints the completions for a shell.
     Completions { shell: Shell },
-    /// Writes a man page for each command into a folder.
+    /// Writes a man page for each command into a directory.
     ManPages {
         #[arg(value_name = "DIR")]
         folder: PathBuf,

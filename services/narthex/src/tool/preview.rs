@@ -14,7 +14,7 @@ use super::connection::{ConnectionFlags, QUERY_TIMEOUT};
 
 #[derive(Subcommand, Debug, Clone)]
 pub(super) enum Preview {
-    /// Shows how often each alert of rule files would have fired, and how often the loaded rule of its name.
+    /// Shows how often each alert in the rule files would have fired, compared with the loaded rule of the same name.
     Rules(RulesFlags),
 }
 
@@ -26,16 +26,16 @@ pub(super) struct RulesFlags {
     /// The server: one process, or a querier.
     #[arg(long = "url", value_name = "URL", default_value = "http://localhost:9090")]
     url: String,
-    /// The start of the range: -30d, 2026-01-31, a date of RFC 3339, or seconds since 1970.
+    /// The start of the range: -30d, 2026-01-31, an RFC 3339 time, or Unix seconds.
     #[arg(long = "start", value_name = "TIME", default_value = "-7d", allow_hyphen_values = true, value_parser = time)]
     start: TimestampMs,
     /// The end of the range.
     #[arg(long = "end", value_name = "TIME", default_value = "now", allow_hyphen_values = true, value_parser = time)]
     end: TimestampMs,
-    /// The form of the output. JSON also lists the episodes.
+    /// Output format. JSON also lists the episodes.
     #[arg(long = "format", short = 'o', value_name = "FORMAT", default_value = "text")]
     format: Format,
-    /// Makes the exit code 3 if an alert would have fired more often.
+    /// Exit with code 3 if an alert would have fired more often than this.
     #[arg(long = "max-firings", value_name = "N")]
     max_firings: Option<u64>,
     #[command(flatten)]

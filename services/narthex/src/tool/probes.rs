@@ -34,7 +34,7 @@ pub(super) struct CheckDiscovery {
     /// The name of the job.
     #[arg(value_name = "JOB")]
     job: String,
-    /// How long to wait at most until every mechanism has looked for targets.
+    /// Maximum time to wait for the results of every service discovery mechanism.
     #[arg(long = "timeout", value_name = "DURATION", default_value = "30s", value_parser = duration)]
     timeout: Duration,
     /// Replace %{NAME} in the values of the configuration with the environment variable NAME.

@@ -31,19 +31,19 @@ struct Metrics {
     /// The receiver's URL.
     #[arg(value_name = "URL")]
     url: String,
-    /// The files of metrics; standard input without them.
+    /// The metrics files. Default: standard input.
     #[arg(value_name = "FILE")]
     files: Vec<String>,
     /// A label for every series. May be repeated.
     #[arg(long = "label", value_name = "NAME=VALUE", default_value = "job=promtool", value_parser = label)]
     labels: Vec<(String, String)>,
-    /// How long a request may take.
+    /// Request timeout.
     #[arg(long = "timeout", value_name = "DURATION", default_value = "30s", value_parser = duration)]
     timeout: Duration,
-    /// More headers. May be repeated.
+    /// Extra HTTP header. May be repeated.
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = header)]
     headers: Vec<Header>,
-    /// The version of remote write.
+    /// Remote write protocol version.
     #[arg(long = "protobuf_message", value_name = "MESSAGE", default_value = "prometheus.WriteRequest")]
     message: MessageName,
     /// The path of the receiver, unless the URL ends with it.

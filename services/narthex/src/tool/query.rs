@@ -15,7 +15,7 @@ use crate::flags::{duration, model_duration};
 
 #[derive(Args, Debug, Clone)]
 pub(super) struct Query {
-    /// How answers are printed.
+    /// Output format.
     #[arg(long = "format", short = 'o', value_name = "FORMAT", default_value = "promql", global = true)]
     format: OutputFormat,
     #[command(flatten)]
@@ -32,15 +32,15 @@ enum OutputFormat {
 
 #[derive(Subcommand, Debug, Clone)]
 enum QueryKind {
-    /// The value of an expression at a time.
+    /// Runs an instant query.
     Instant(Instant),
-    /// The values of an expression over a time.
+    /// Runs a range query.
     Range(Range),
-    /// The series that selectors find.
+    /// Lists the series that match selectors.
     Series(Series),
-    /// The values of a label.
+    /// Lists the values of a label.
     Labels(Labels),
-    /// How many buckets of histograms are populated.
+    /// Shows how many histogram buckets are populated.
     Analyze(Analyze),
 }
 
@@ -51,7 +51,7 @@ struct Expression {
     server: String,
     #[arg(value_name = "EXPR")]
     expr: String,
-    /// More headers. May be repeated.
+    /// Extra HTTP header. May be repeated.
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = header)]
     headers: Vec<Header>,
 }
@@ -60,7 +60,7 @@ struct Expression {
 struct Instant {
     #[command(flatten)]
     expression: Expression,
-    /// When: -2h, a date of RFC 3339, or seconds since 1970. Now if absent.
+    /// Evaluation time: -2h, an RFC 3339 time, or Unix seconds. Now if absent.
     #[arg(
         long = "time",
         value_name = "TIME",
@@ -73,7 +73,7 @@ struct Instant {
 
 #[derive(Args, Debug, Clone)]
 struct Span {
-    /// The first time: -2h, a date of RFC 3339, or seconds since 1970.
+    /// Start time: -2h, an RFC 3339 time, or Unix seconds.
     #[arg(
         long = "start",
         value_name = "TIME",
@@ -82,7 +82,7 @@ struct Span {
         hide_default_value = true
     )]
     start: String,
-    /// The last time.
+    /// End time.
     #[arg(
         long = "end",
         value_name = "TIME",
@@ -99,7 +99,7 @@ struct Range {
     expression: Expression,
     #[command(flatten)]
     span: Span,
-    /// From one value to the next. A 250th of the time if absent.
+    /// Query resolution step. Default: 1/250 of the range.
     #[arg(long = "step", value_name = "DURATION", value_parser = duration)]
     step: Option<Duration>,
 }
@@ -142,13 +142,13 @@ struct Analyze {
     /// The server's URL.
     #[arg(long = "server", value_name = "URL")]
     server: String,
-    /// What is analysed.
+    /// Metric type to analyse.
     #[arg(long = "type", value_name = "TYPE", default_value = "histogram", value_parser = ["histogram"])]
     metric_type: String,
     /// How far back samples are read.
     #[arg(long = "duration", value_name = "DURATION", default_value = "1h", value_parser = model_duration)]
     duration: DurationMs,
-    /// The end of that time: -2h, a date of RFC 3339, or seconds since 1970. Now if absent.
+    /// End time: -2h, an RFC 3339 time, or Unix seconds. Now if absent.
     #[arg(
         long = "time",
         value_name = "TIME",

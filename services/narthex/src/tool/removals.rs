@@ -11,7 +11,7 @@ pub(super) struct RemovalsFlags {
     /// The server.
     #[arg(long = "url", value_name = "URL", default_value = "http://localhost:9090")]
     url: String,
-    /// End the wait of all announced removals. That cannot be undone, and needs --web.enable-admin-api.
+    /// Skip the delay of all announced removals. This cannot be undone, and needs --web.enable-admin-api.
     #[arg(long = "now")]
     now: bool,
     #[command(flatten)]

@@ -13,10 +13,10 @@ use crate::{environment, startup};
 
 #[derive(Args, Debug, Clone)]
 pub(super) struct SqlViewFlags {
-    /// The bucket: a folder such as data/bucket, or a file that describes one in Thanos' form. It is not changed.
+    /// The bucket: a directory such as data/bucket, or a configuration file in Thanos' format. It is not modified.
     #[arg(value_name = "BUCKET")]
     bucket: PathBuf,
-    /// Whose samples the view has. The default tenant is stored as `anonymous`.
+    /// The tenant whose samples the view shows. The default tenant is stored as `anonymous`.
     #[arg(long = "tenant", value_name = "NAME", default_value = TenantId::ANONYMOUS, value_parser = tenant)]
     tenant: TenantId,
 }

@@ -8,10 +8,10 @@ use tool::{Console, Outcome};
 
 #[derive(Args, Debug, Clone)]
 pub(super) struct NewToken {
-    /// Who uses the token.
+    /// Name of the client that uses the token.
     #[arg(long = "name", value_name = "NAME", default_value = "client")]
     name: String,
-    /// What it allows: read, write, rules, admin, upload, backup.
+    /// The token's permissions: read, write, rules, admin, upload, backup.
     #[arg(long = "rights", value_name = "RIGHT,…", value_delimiter = ',', default_value = "read", value_parser = right)]
     rights: Vec<Right>,
 }

@@ -25,15 +25,15 @@ use crate::flags::model_duration;
 pub(super) enum Tsdb {
     /// Prints a table of blocks.
     List(List),
-    /// Prints which labels make a block large.
+    /// Analyses the label cardinality of a block.
     Analyze(Analyze),
     /// Prints the samples of blocks.
     Dump(DumpSamples),
     /// Prints the samples of blocks as OpenMetrics, which `create-blocks-from` reads.
     DumpOpenmetrics(Selection),
-    /// Makes blocks.
+    /// Creates blocks.
     CreateBlocksFrom(CreateBlocks),
-    /// Writes the blocks of a folder into another, as Parquet or in Prometheus' format.
+    /// Copies blocks to another directory, converting them to Parquet or Prometheus' format.
     Convert(Convert),
 }
 
@@ -42,10 +42,10 @@ pub(super) struct Convert {
     /// The format of the new blocks: parquet or prometheus.
     #[arg(long = "format", value_name = "FORMAT")]
     format: Format,
-    /// A data directory, or another folder with blocks. It is not changed.
+    /// A data directory, or another directory with blocks. It is not changed.
     #[arg(value_name = "FROM")]
     from: PathBuf,
-    /// The folder for the new blocks.
+    /// The directory for the new blocks.
     #[arg(value_name = "TO")]
     to: PathBuf,
 }
@@ -55,7 +55,7 @@ pub(super) struct List {
     /// The data directory.
     #[arg(value_name = "DIR", default_value = "data/")]
     path: PathBuf,
-    /// Whether times and sizes are printed for people.
+    /// Print human-readable times and sizes.
     #[arg(long = "human-readable", short = 'r')]
     human_readable: bool,
 }
@@ -68,10 +68,10 @@ pub(super) struct Analyze {
     /// The block. The newest if absent.
     #[arg(value_name = "BLOCK", default_value = "", hide_default_value = true)]
     block: String,
-    /// Most lines of each list.
+    /// Maximum number of lines per list.
     #[arg(long = "limit", value_name = "COUNT", default_value = "20")]
     limit: usize,
-    /// Whether chunks are looked at, too.
+    /// Also analyse chunks.
     #[arg(long = "extended")]
     extended: bool,
     /// A selector of series. All if absent.
@@ -84,10 +84,10 @@ pub(super) struct Selection {
     /// The data directory.
     #[arg(value_name = "DIR", default_value = "data/")]
     path: PathBuf,
-    /// The first time, in milliseconds since 1970, as a date, or such as -2h.
+    /// Start time, in Unix milliseconds, as a date, or relative, such as -2h.
     #[arg(long = "min-time", value_name = "MS", allow_hyphen_values = true, value_parser = time_ms)]
     min_time: Option<i64>,
-    /// The last time.
+    /// End time.
     #[arg(long = "max-time", value_name = "MS", allow_hyphen_values = true, value_parser = time_ms)]
     max_time: Option<i64>,
     /// A selector of series. May be repeated.
@@ -99,7 +99,7 @@ pub(super) struct Selection {
 pub(super) struct DumpSamples {
     #[command(flatten)]
     selection: Selection,
-    /// Whether samples are printed or labels alone.
+    /// Whether to print samples or only labels.
     #[arg(long = "format", value_name = "FORMAT", default_value = "prom")]
     format: DumpFormat,
 }
@@ -113,13 +113,13 @@ enum DumpFormat {
 
 #[derive(Args, Debug, Clone)]
 pub(super) struct CreateBlocks {
-    /// Whether times and sizes are printed for people.
+    /// Print human-readable times and sizes.
     #[arg(long = "human-readable", short = 'r', global = true)]
     human_readable: bool,
-    /// Whether the blocks are not printed.
+    /// Do not list the created blocks.
     #[arg(long = "quiet", short = 'q', global = true)]
     quiet: bool,
-    /// How much time a block may cover.
+    /// Maximum time range of a block.
     #[arg(long = "max-block-duration", value_name = "DURATION", default_value = "2h", value_parser = model_duration, global = true)]
     max_block_duration: DurationMs,
     #[command(subcommand)]
@@ -128,25 +128,25 @@ pub(super) struct CreateBlocks {
 
 #[derive(Subcommand, Debug, Clone)]
 enum BlockSource {
-    /// From samples with timestamps, as a target says them.
+    /// Creates blocks from OpenMetrics text with timestamps.
     Openmetrics(Openmetrics),
-    /// From the past of recording rules, which a server evaluates.
+    /// Backfills recording rules into blocks by querying a server.
     Rules(Rules),
 }
 
 #[derive(Args, Debug, Clone)]
 #[command(group = clap::ArgGroup::new("from").arg("start").required(true))]
 struct Rules {
-    /// The rule files. Alerting rules are passed over.
+    /// The rule files. Alerting rules are ignored.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<String>,
     /// The server's URL.
     #[arg(long = "url", value_name = "URL", default_value = "http://localhost:9090")]
     url: String,
-    /// The first time: -2h, a date of RFC 3339, or seconds since 1970.
+    /// Start time: -2h, an RFC 3339 time, or Unix seconds.
     #[arg(long = "start", value_name = "TIME", allow_hyphen_values = true)]
     start: Option<String>,
-    /// The last time. Three hours ago if absent.
+    /// End time. Three hours ago if absent.
     #[arg(
         long = "end",
         value_name = "TIME",
@@ -158,7 +158,7 @@ struct Rules {
     /// The data directory.
     #[arg(long = "output-dir", value_name = "DIR", default_value = "data/")]
     output: PathBuf,
-    /// The interval of groups that have none.
+    /// Evaluation interval for groups that set none.
     #[arg(long = "eval-interval", value_name = "DURATION", default_value = "60s", value_parser = model_duration)]
     interval: DurationMs,
     #[command(flatten)]
@@ -172,7 +172,7 @@ struct Openmetrics {
     /// The data directory.
     #[arg(value_name = "DIR", default_value = "data/")]
     output: PathBuf,
-    /// One more label for every series. May be repeated.
+    /// Extra label for every series. May be repeated.
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = label)]
     labels: Vec<(String, String)>,
 }

@@ -11,16 +11,16 @@ use super::connection::ConnectionFlags;
 
 #[derive(Args, Debug, Clone)]
 pub(super) struct UsageFlags {
-    /// Shows the labels and selectors of this metric, and the lines to copy.
+    /// Shows the labels and selectors of this metric, and the configuration to copy.
     #[arg(value_name = "METRIC")]
     metric: Option<String>,
     /// The server: one process, or a querier.
     #[arg(long = "url", value_name = "URL", default_value = "http://localhost:9090")]
     url: String,
-    /// How many of the metrics with the most series are listed.
+    /// Number of highest-cardinality metrics to list.
     #[arg(long = "limit", value_name = "N", default_value_t = 20)]
     limit: usize,
-    /// Earlier uses do not count: -30d, 2026-01-31, a date of RFC 3339, or seconds since 1970.
+    /// Ignore usage before this time: -30d, 2026-01-31, an RFC 3339 time, or Unix seconds.
     #[arg(long = "since", value_name = "TIME", allow_hyphen_values = true)]
     since: Option<String>,
     /// Prints the sum over this label, even if it is used. May be repeated.

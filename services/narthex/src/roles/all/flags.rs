@@ -39,21 +39,21 @@ const SERVER_ONLY: [&str; 14] = [
     "web.search.",
 ];
 
-const CONTROL_PLANE_HELP: &str = "Makes this process a node of a cluster, with every role: the gRPC addresses of the \
+const CONTROL_PLANE_HELP: &str = "Makes this process an all-in-one node of a cluster: the gRPC addresses of the \
     first three nodes, the same for all nodes";
 
 #[derive(Args, Debug, Clone)]
 #[command(mut_args(only_in_cluster))]
 #[command(mut_arg("control_plane", |flag| flag.help(CONTROL_PLANE_HELP)))]
-#[command(mut_arg("node_id", |flag| flag.help("The node's name, unique in the cluster [default: the host's name]")))]
-#[command(mut_arg("zone", |flag| flag.help("What the node fails with [default: host.NAME, with the host's name]")))]
+#[command(mut_arg("node_id", |flag| flag.help("The node's name, unique in the cluster [default: the hostname]")))]
+#[command(mut_arg("zone", |flag| flag.help("Failure domain of this node [default: host.HOSTNAME]")))]
 pub(crate) struct AllFlags {
     #[command(flatten)]
     pub(crate) config: ConfigFlags,
-    /// Only scrape, receive and send by remote_write: no queries, no rules, no history.
+    /// Agent mode: only scrape, receive and forward with remote_write. No queries, rules or long-term storage.
     #[arg(long = "agent")]
     agent: bool,
-    /// Where the data of --agent lies [default: data-agent/].
+    /// Data directory in agent mode [default: data-agent/].
     #[arg(long = "storage.agent.path", value_name = "DIR")]
     pub(crate) agent_path: Option<PathBuf>,
     #[command(flatten)]
@@ -68,7 +68,7 @@ pub(crate) struct AllFlags {
     pub(crate) bucket: BucketFlags,
     #[command(flatten)]
     pub(crate) page_cache: PageCacheFlags,
-    /// Merge the blocks of the object store. Not beside another compactor, such as Thanos'.
+    /// Compact the blocks in object storage. Do not use alongside another compactor, such as Thanos'.
     #[arg(long = "objstore.compact", requires = "objstore_config_file")]
     pub(crate) objstore_compact: bool,
     #[command(flatten)]
