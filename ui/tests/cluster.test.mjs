@@ -45,7 +45,7 @@ check('names refused series and a store that takes nothing, and what is in the b
   await see(page, /New series of metric ".*" of job "node".* are rejected/);
   await see(page, 'Sending to http://127.0.0.1:1/write fails');
   await see(page, /Bucket: all samples before .* are uploaded/);
-  await page.getByRole('list', { name: 'Load' }).getByText('3 ingesters').waitFor();
+  await page.getByRole('list', { name: 'Utilisation' }).getByText('3 ingesters').waitFor();
 });
 
 check('says that nothing is scraped without the only scraper', async (page, cluster) => {
@@ -85,7 +85,7 @@ check(
     await see(page, /last confirmed .* ago/);
     await see(page, 'ruler-1 unknown');
     assert.equal(await page.getByText(/of 3 up/).count(), 0);
-    assert.equal(await page.getByRole('list', { name: 'Load' }).count(), 0);
+    assert.equal(await page.getByRole('list', { name: 'Utilisation' }).count(), 0);
     assert.equal(await isWiderThanScreen(page), false);
   },
   PHONE,

@@ -51,7 +51,7 @@ check('lists endpoints, those that fail first', async (page, server) => {
   const first = page.locator('.body .row').first();
   assert.match(await first.textContent(), /^down.*10.0.0.2:10901.*<b>connection refused/);
   await first.click();
-  await see(page, 'It has not answered yet.');
+  await see(page, 'It has not responded yet.');
   await page.goto(`${base(server)}${ENDPOINTS}&search=cluster=us`);
   await page.getByRole('row', { name: /10.0.0.3/ }).waitFor();
   assert.equal(await page.locator('.body .row').count(), 1);

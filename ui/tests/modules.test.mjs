@@ -230,7 +230,7 @@ test('the address chooses the tenants, as far as the server allows', () => {
     [true, ['main'], 'main|x', ['main', 'x'], 'The tenant x is not in the tenants file.'],
     [false, ['b', 'a'], '', ['a', 'b']],
     [false, ['a', 'b'], 'b', ['b'], 'A gateway sets the tenants of all requests: a, b.'],
-    [false, ['closed'], '', [], 'This token lacks the right “read”.'],
+    [false, ['closed'], '', [], 'This token lacks the “read” permission.'],
     [false, [], 'a', ['a'], 'This server needs a token or a password.'],
   ]) {
     const status = { enabled: true, operator, default: 'main', tenants: names.map(listed) };

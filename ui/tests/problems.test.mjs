@@ -107,7 +107,7 @@ function problem(name, severity, description, node = null) {
 check('lists the problems of a cluster, the worst first, with a badge of its colour', async (page, { url }) => {
   const data = [
     problem('NarthexGroupWithoutQuorum', 'critical', 'Writes to group 0 fail.'),
-    problem('NarthexLogFailing', 'critical', 'The log takes no samples.', 'ingester-1'),
+    problem('NarthexLogFailing', 'critical', 'The WAL accepts no samples.', 'ingester-1'),
     problem('NarthexNoLeader', 'critical', 'No Raft leader among the rulers responds to this node.'),
     problem('NarthexBucketUnreachable', 'warning', 'The bucket cannot be used.', 'ingester-1'),
     problem('NarthexBucketUnreachable', 'warning', 'The bucket cannot be used.', 'ingester-2'),

@@ -71,7 +71,7 @@ for (const screen of [DESKTOP, PHONE]) {
   const run = async (page, { url }) => {
     await page.goto(`${url}senders`);
     await see(page, '3 of 1,000 sites are overdue.');
-    await see(page, 'Samples of 1 connection are refused. 1 connection has to retry.');
+    await see(page, 'Samples of 1 connection are rejected. 1 connection has to retry.');
     await page.evaluate(readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8'));
     assert.deepEqual((await page.evaluate(() => window.axe.run())).violations, []);
     await look(page, 'senders');
@@ -85,7 +85,7 @@ for (const screen of [DESKTOP, PHONE]) {
     await page.getByRole('searchbox').fill('shop-0');
     await see(page, '5 of 5,000');
     await rows(page, 'Sites').getByText('Silent').click();
-    await rows(page, 'Connections').getByText('Refused').click();
+    await rows(page, 'Connections').getByText('Rejected').click();
     await see(page, '1,200 requests for removed_token');
     await look(page, 'senders-filtered');
     const target = new URL(await rows(page, 'Sites').getByRole('link').getAttribute('href'), url);
@@ -107,7 +107,7 @@ check('a kept alert says why, and the badge of Targets leaves out the targets of
   await look(page, 'senders');
 });
 
-check('a real server shows a site, and why its samples are refused', async (page) => {
+check('a real server shows a site, and why its samples are rejected', async (page) => {
   const narthex = await Narthex.start({ configuration: () => '{}' });
   try {
     await page.goto(`${narthex.url}senders`);
@@ -121,7 +121,7 @@ check('a real server shows a site, and why its samples are refused', async (page
     await remoteWrite(narthex.api, [[up, 0, 1000]], { 'user-agent': 'bad' });
     await page.reload();
     await page.getByRole('row', { name: /^Current cluster eu/ }).waitFor();
-    await page.getByRole('row', { name: /^Refused 127.0.0.1 bad/ }).click();
+    await page.getByRole('row', { name: /^Rejected 127.0.0.1 bad/ }).click();
     await see(page, '1 request for too_old');
     await look(page, 'real-senders');
     await page.goto('about:blank');

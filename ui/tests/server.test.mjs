@@ -438,9 +438,9 @@ check('goes on after a restart of the server', async (page, narthex) => {
   await narthex.stop();
   await page.getByRole('button', { name: 'Run' }).click();
   await see(page, /^Last result:/);
-  await see(page, 'Narthex does not answer.');
+  await see(page, 'Narthex is not responding.');
   await narthex.launch();
-  await page.getByText('Narthex does not answer.').waitFor({ state: 'hidden' });
+  await page.getByText('Narthex is not responding.').waitFor({ state: 'hidden' });
   await page.getByText(/^Last result:/).waitFor({ state: 'hidden' });
   await seeGraph(page);
 });

@@ -174,7 +174,7 @@ check('shows the load of 16 groups, and when a draining one can be switched off'
   await page.goto(`${url}cluster`);
   await see(page, /4 queriers.*91 %.*CPU of querier-2.*Add a querier/);
   await see(page, 'Moving 4 partitions from group 15 to 4 groups');
-  await see(page, /Group 15 is draining.*Switch it off once it is drained, at about/);
+  await see(page, /Group 15 is draining.*Shut it down once it is drained, at about/);
   await page.getByRole('row', { name: /^15 draining .* 55 %$/ }).waitFor();
   assert.equal(await page.locator('.node-table .bad, [role=row] .bad').count(), 0);
   cluster = clusterWithLostIngester;
@@ -202,7 +202,7 @@ check('shows what the compactor merges, and damaged blocks', async (page, { url 
   const compactor = { node: '', pendingMerges: 3, merge, damagedBlocks, lastRound: Date.now() / 1000 - 20 };
   cluster = () => ({ mode: 'single', bucket: null, compactors: [compactor] });
   await page.goto(`${url}cluster`);
-  await see(page, /merging 6 blocks from 1970-01-01 .* 120,000 series written. 3 merges are due./);
+  await see(page, /compacting 6 blocks from 1970-01-01 .* 120,000 series written. 3 compactions are due./);
   await see(page, '01HZZZ: the index ends early');
   cluster = clusterWithLostIngester;
 });

@@ -90,10 +90,10 @@ for (const [screen, options] of Object.entries({ desktop: DESKTOP, phone: PHONE 
 
   checkOn('lists jobs without targets, and says why', async (page, { url }) => {
     await page.goto(`${url}targets`);
-    await see(page, '2 jobs may lack targets. Samples of 1 target are refused.');
+    await see(page, '2 jobs may lack targets. Samples of 1 target are rejected.');
     await page.getByRole('row', { name: 'Discovery fails payments' }).click();
     await see(page, 'payments.json: no file of that name');
-    await page.getByRole('row', { name: '1 refused billing' }).click();
+    await page.getByRole('row', { name: '1 rejected billing' }).click();
     await see(page, 'leave out the scheme and the path');
     await look(page, 'jobs');
     await page.getByRole('row', { name: 'No targets pods' }).click();
@@ -133,7 +133,7 @@ for (const [screen, options] of Object.entries({ desktop: DESKTOP, phone: PHONE 
 
   checkOn('shows refused samples, and the fate of each line of the next scrape', async (page, { url }) => {
     await openTarget(page, url, 'lossy');
-    await see(page, '1 sample of the last scrape refused: the timestamp is too old.');
+    await see(page, '1 sample of the last scrape rejected: the timestamp is too old.');
     await page.getByRole('button', { name: 'Show the next scrape' }).click();
     await see(page, 'because the series already has a value for this time');
     await see(page, 'old{text="<b>not bold</b>"} 1 1000');

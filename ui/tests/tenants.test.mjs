@@ -100,7 +100,7 @@ check('shows an operator the homes of tenants', async (page, { trusting: { url }
   await row(page, /team-b .*all groups/).waitFor();
   await area(page, 'Cluster').click();
   await row(page, /team-a 3 moving to groups 3, 5 75/).waitFor();
-  await row(page, `${ODD_TENANT} 1, 2 queries still ask group 0`).waitFor();
+  await row(page, `${ODD_TENANT} 1, 2 queries still read group 0`).waitFor();
 });
 
 check('shows an operator the server, and the limits and pairs of all', async (page, { trusting: { url } }) => {
@@ -110,7 +110,7 @@ check('shows an operator the server, and the limits and pairs of all', async (pa
   await part(page, 'Limits').click();
   await row(page, /team-a 3 of 100 .*30d/).waitFor();
   await page.locator('.body .row').first().click();
-  await see(page, 'New series of requests are refused.');
+  await see(page, 'New series of requests are rejected.');
   await see(page, `job ${ODD_TEXT}`);
   await part(page, 'HA pairs').click();
   await row(page, `team-a ${ODD_TEXT} prom-0`).waitFor();
@@ -126,12 +126,12 @@ check('shows an operator the server, and the limits and pairs of all', async (pa
   assert.deepEqual([...withTenant], ['query']);
 });
 
-check('tells a tenant on every page that its series are refused', async (page, { trusting: { url } }) => {
+check('tells a tenant on every page that its series are rejected', async (page, { trusting: { url } }) => {
   await page.goto(`${url}${queryPath('stock')}&tenant=team-b`);
   await see(page, 'bananas');
   await tenantButton(page).click();
   await enterToken(page, TOKENS.b);
-  await see(page, 'team-b has reached a limit: new series are refused.');
+  await see(page, 'team-b has reached a limit: new series are rejected.');
 });
 
 check('says why the tenant of a link is refused', async (page, { trusting: { url } }) => {
@@ -154,7 +154,7 @@ check('takes a token for this tab, and shows only what its tenant may see', asyn
   await enterToken(page, 'wrong');
   await see(page, 'the token or password is wrong');
   await enterToken(page, TOKENS.sender);
-  await see(page, 'lacks the right “read”');
+  await see(page, 'lacks the “read” permission');
 
   const refused = watchRefusals(page);
   await enterToken(page, TOKENS.a);

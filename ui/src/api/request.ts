@@ -68,7 +68,7 @@ export async function send(address: string, options: RequestInit): Promise<Respo
     return await fetch(address, options);
   } catch (error) {
     if (options.signal?.aborted) throw error;
-    throw new ApiError('unreachable', 'Narthex does not answer.');
+    throw new ApiError('unreachable', 'Narthex is not responding.');
   }
 }
 
@@ -101,10 +101,10 @@ function parseEnvelope<T>(text: string): Envelope<T> | undefined {
 function failureOf(status: number, envelope: Envelope<unknown> | undefined, text: string): ApiError {
   const message = envelope?.error ?? text.trim().slice(0, 400);
   if (status === 503 && !envelope) return new ApiError('starting', 'Narthex is starting.', status);
-  if (status === 502 || status === 504) return new ApiError('unreachable', 'Narthex does not answer.', status);
+  if (status === 502 || status === 504) return new ApiError('unreachable', 'Narthex is not responding.', status);
   if (status === 404) return new ApiError('missing', message, status);
   if (envelope?.errorType === 'timeout') return new ApiError('timeout', message, status);
   if (envelope?.error && (status === 401 || status === 403)) return new ApiError('denied', message, status);
   const kind = status === 400 || status === 422 ? 'rejected' : 'failed';
-  return new ApiError(kind, message || `The server answered with status ${status}.`, status);
+  return new ApiError(kind, message || `The server responded with status ${status}.`, status);
 }

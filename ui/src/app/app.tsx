@@ -109,8 +109,8 @@ function ServerBanner({ health }: { health: ServerHealth }) {
   return (
     <div class="banner">
       <Note tone="wait">
-        {health.state === 'starting' ? `Narthex is starting${replayed}.` : 'Narthex does not answer.'} This page updates
-        as soon as it does.
+        {health.state === 'starting' ? `Narthex is starting${replayed}.` : 'Narthex is not responding.'} This page
+        updates as soon as it does.
       </Note>
     </div>
   );

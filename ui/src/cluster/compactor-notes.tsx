@@ -11,7 +11,7 @@ export function CompactorNotes({ compactors = [] }: { compactors?: CompactorStat
   const running = compactors.filter(({ merge }) => merge).length;
   return (
     <details class="hint" open={compactors.some(({ damagedBlocks }) => damagedBlocks.length > 0)}>
-      <summary>Compaction: {running ? `${formatCount(running, 'merge')} running` : 'idle'}</summary>
+      <summary>Compaction: {running ? `${formatCount(running, 'job')} running` : 'idle'}</summary>
       {notes}
     </details>
   );
@@ -24,9 +24,9 @@ function CompactorNote({ compactor }: { compactor: CompactorStatus }) {
       <p class="hint">
         {node ? `Compaction on ${node}: ` : 'Compaction: '}
         {merge
-          ? `merging ${formatCount(merge.blocks, 'block')} from ${formatDateTime(merge.mint)} to ${formatDateTime(merge.maxt)}, ${formatCount(merge.series, 'series', 'series')} written.`
-          : 'no merge is running.'}
-        {pendingMerges > 0 && ` ${formatCount(pendingMerges, 'merge is', 'merges are')} due.`}
+          ? `compacting ${formatCount(merge.blocks, 'block')} from ${formatDateTime(merge.mint)} to ${formatDateTime(merge.maxt)}, ${formatCount(merge.series, 'series', 'series')} written.`
+          : 'none is running.'}
+        {pendingMerges > 0 && ` ${formatCount(pendingMerges, 'compaction is', 'compactions are')} due.`}
         {formats &&
           ` ${formatCount(formats.parquetBlocks, 'Parquet block saves', 'Parquet blocks save')} about ${formatBytes(formats.savedBytes)}.`}
         {formats &&
@@ -41,8 +41,8 @@ function CompactorNote({ compactor }: { compactor: CompactorStatus }) {
       </p>
       {damagedBlocks.length > 0 && (
         <Note tone="warn">
-          <b>Corrupt blocks are not merged.</b> Restore them from a backup or delete their folders, then restart the
-          compactor.
+          <b>Corrupt blocks are not compacted.</b> Restore them from a backup or delete their directories, then restart
+          the compactor.
           {damagedBlocks.map(({ block, problem }) => (
             <p key={block}>
               <code>

@@ -10,10 +10,10 @@ export function HomeRows({ homes }: { homes: Home[] }) {
   const isNarrow = useNarrowScreen();
   return (
     <>
-      <h2>Homes of tenants</h2>
+      <h2>Shuffle sharding</h2>
       <Rows
-        name="Homes"
-        unit="homes"
+        name="Shuffle sharding"
+        unit="tenants"
         rows={homes.toSorted((a, b) => (b.share ?? 0) - (a.share ?? 0))}
         columns={isNarrow ? [TENANT, SUMMARY] : [TENANT, GROUPS, CHANGE, MEMORY]}
         keyOf={({ tenant }) => tenant}
@@ -31,7 +31,7 @@ export function describeHome(home?: Home): string {
 
 function describeChange({ nextGroups, formerGroups }: Home): string {
   if (nextGroups) return `moving to ${nextGroups.length ? nameGroups(nextGroups) : 'all groups'}`;
-  return formerGroups.length ? `queries still ask ${nameGroups(formerGroups)}` : '';
+  return formerGroups.length ? `queries still read ${nameGroups(formerGroups)}` : '';
 }
 
 const TENANT: Column<Home> = {
@@ -40,7 +40,7 @@ const TENANT: Column<Home> = {
   width: 'minmax(80px, 1fr)',
   cell: ({ tenant }) => <bdi title={tenant}>{tenant}</bdi>,
 };
-const SUMMARY: Column<Home> = { id: 'home', head: 'home', width: '180px', cell: describeHome };
+const SUMMARY: Column<Home> = { id: 'home', head: 'groups', width: '180px', cell: describeHome };
 const GROUPS: Column<Home> = {
   id: 'groups',
   head: 'groups',

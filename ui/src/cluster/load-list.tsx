@@ -17,8 +17,8 @@ const SHARE_HIGH = 0.7;
 export function LoadList({ roles }: { roles: RoleLoad[] }) {
   return (
     <>
-      <h2>Load</h2>
-      <ul class="load-list" aria-label="Load">
+      <h2>Utilisation</h2>
+      <ul class="load-list" aria-label="Utilisation">
         {roles.map(({ role, nodes, node, limit, share, advice }) => (
           <li key={role}>
             <b>{formatCount(nodes, role === 'all' ? 'node' : role)}</b>

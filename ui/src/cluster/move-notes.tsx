@@ -30,7 +30,7 @@ function describeMoves({ moves = [], load }: ClusterStatus): string[] {
   const way = `from ${nameGroups(moves.map(({ from }) => from))} to ${nameGroups(moves.map(({ to }) => to))}`;
   const last = Math.max(...moves.map(({ last }) => last));
   const freedAt = Math.max(0, ...(load?.groups ?? []).map(({ freedAt }) => freedAt ?? 0));
-  const freed = freedAt ? ` Their old series take memory until about ${formatDateTime(freedAt)}.` : '';
+  const freed = freedAt ? ` Their old series use memory until about ${formatDateTime(freedAt)}.` : '';
   return [`${last > Date.now() ? 'Moving' : 'Moved'} ${count} ${way}, the last at ${formatDateTime(last)}.${freed}`];
 }
 
@@ -46,6 +46,6 @@ function describeDrains({ groups = [], load }: ClusterStatus): string[] {
     if (partitions) return `Group ${group} is draining, and still owns ${formatCount(partitions, 'partition')}.`;
     const end = load?.groups.find((of) => of.group === group)?.freedAt ?? 0;
     const when = end > Date.now() ? `, at about ${formatDateTime(end)}` : '';
-    return `Group ${group} is draining, and has the only copies of its samples. Switch it off once it is drained${when}.`;
+    return `Group ${group} is draining and has the only copies of its samples. Shut it down once it is drained${when}.`;
   });
 }

@@ -8,7 +8,7 @@ import { formatCount, formatInteger } from '../format/number';
 import type { Connection } from './senders-response';
 
 const STATES: Record<Connection['state'], { tone: Tone; word: string; sentence: string }> = {
-  refused: { tone: 'bad', word: 'Refused', sentence: 'Some or all of its samples are refused, and lost.' },
+  refused: { tone: 'bad', word: 'Rejected', sentence: 'Some or all of its samples are rejected, and lost.' },
   unknown: { tone: 'unknown', word: 'Unknown', sentence: 'Its writes time out. They may or may not be stored.' },
   delayed: { tone: 'warn', word: 'Delayed', sentence: 'It has to retry requests, and may fall behind.' },
   writing: { tone: 'ok', word: 'Writing', sentence: 'Its requests succeed.' },
@@ -42,7 +42,7 @@ function ConnectionDetails({ connection }: { connection: Connection }) {
     'writes to': isCluster && nodes.join(', '),
     'last request': ago(idleSeconds),
     refused: counts.join(', '),
-    'last refusal': lastRefusal && `${ago(lastRefusal.ageSeconds)}: ${lastRefusal.message}`,
+    'last rejection': lastRefusal && `${ago(lastRefusal.ageSeconds)}: ${lastRefusal.message}`,
   }).filter(([, text]) => text);
   return (
     <>
@@ -103,7 +103,7 @@ const TOKEN: Column<Connection> = {
 
 const REFUSAL: Column<Connection> = {
   id: 'refusal',
-  head: 'last refusal',
+  head: 'last rejection',
   width: 'minmax(80px, 9fr)',
   cell: ({ state, lastRefusal }) => {
     if (!lastRefusal) return null;

@@ -95,7 +95,7 @@ function SendersHeadline({
   const rate = active.reduce((sum, { samplesPerSecond }) => sum + samplesPerSecond, 0);
   const [first, ...more] = [
     overdue && `${formatInteger(overdue)} of ${formatCount(live, 'site')} ${overdue === 1 ? 'is' : 'are'} overdue.`,
-    refused && `Samples of ${formatCount(refused, 'connection')} are refused.`,
+    refused && `Samples of ${formatCount(refused, 'connection')} are rejected.`,
     timedOut && `Writes of ${formatCount(timedOut, 'connection')} time out.`,
     unknown && `The state of ${formatCount(unknown, 'site')} is unknown.`,
     delayed && `${formatCount(delayed, 'connection has', 'connections have')} to retry.`,

@@ -99,7 +99,7 @@ function EndpointDetails({ endpoint }: { endpoint: Endpoint }) {
             Last answer <Ago ms={answeredMs} />.
           </>
         ) : (
-          'It has not answered yet.'
+          'It has not responded yet.'
         )}
       </p>
       <p>Time range: {describeTime(endpoint)}.</p>

@@ -123,7 +123,7 @@ function byUrgency(a: TenantLimits, b: TenantLimits): number {
 }
 
 function stateOf(limits: TenantLimits): { tone: Tone; word: string } {
-  if (limits.refused.length) return { tone: 'bad', word: 'refusing' };
+  if (limits.refused.length) return { tone: 'bad', word: 'rejecting' };
   if (shareOf(limits) >= 1) return { tone: 'warn', word: 'full' };
   return shareOf(limits) >= NEARLY_FULL ? { tone: 'warn', word: 'nearly full' } : { tone: 'ok', word: 'ok' };
 }
@@ -141,7 +141,7 @@ function LimitDetails({ limits }: { limits: TenantLimits }) {
       {limits.refused.map(({ job, metric, message, refusals, lastRefused }, index) => (
         <Note key={index} tone="bad">
           <b>
-            New series of <code>{metric}</code> are refused.
+            New series of <code>{metric}</code> are rejected.
           </b>
           <p>
             <bdi>{message}</bdi>
@@ -152,14 +152,14 @@ function LimitDetails({ limits }: { limits: TenantLimits }) {
                 job <bdi>{job}</bdi> ·{' '}
               </>
             )}
-            {formatCount(refusals, 'refusal')} · last <Ago ms={Date.parse(lastRefused)} />
+            {formatCount(refusals, 'rejection')} · last <Ago ms={Date.parse(lastRefused)} />
           </p>
         </Note>
       ))}
       <dl class="pairs">
         <Fact name="Tenant">{limits.tenant}</Fact>
         <Fact name="Series">{use(limits.series, limits.seriesLimit)}</Fact>
-        {limits.home && <Fact name="Home">{limits.home}</Fact>}
+        {limits.home && <Fact name="Groups">{limits.home}</Fact>}
         <Fact name="Exemplars">{use(limits.exemplars, limits.exemplarsLimit)}</Fact>
         <Fact name="Metadata">{use(limits.metadata, limits.metadataLimit)}</Fact>
         <Fact name="Samples per second">{atMost(limits.samplesPerSecondLimit)}</Fact>
@@ -212,7 +212,7 @@ const SERIES_BAR: Column<TenantLimits> = {
     return <ShareBar parts={parts} title={formatPercent(shareOf(limits))} />;
   },
 };
-const HOME: Column<TenantLimits> = { id: 'home', head: 'home', width: 'minmax(60px, 3fr)', cell: ({ home }) => home };
+const HOME: Column<TenantLimits> = { id: 'home', head: 'groups', width: 'minmax(60px, 3fr)', cell: ({ home }) => home };
 const EXEMPLARS = columnOfUse('exemplars', 'minmax(60px, 2fr)');
 const METADATA = columnOfUse('metadata', 'minmax(60px, 2fr)');
 const RETENTION: Column<TenantLimits> = {

@@ -106,7 +106,7 @@ export function QueriesView({ filter }: { filter: string }) {
       )}
       {ranking('Slowest', response.data.slowest)}
       {ranking('Most frequent', response.data.frequent)}
-      <p class="hint">Queries of the API since each querier started, without those that this page asks by itself.</p>
+      <p class="hint">API queries since each querier started, excluding the web UI’s automatic queries.</p>
     </>
   );
 }

@@ -59,7 +59,7 @@ export function RemovalsView({
   filter: string;
 }) {
   const columns = useNarrowScreen() ? NARROW_COLUMNS : COLUMNS;
-  if (error?.status === 404) return <p class="hint">This process removes no blocks. Open the page of a compactor.</p>;
+  if (error?.status === 404) return <p class="hint">This process removes no blocks. Open the web UI of a compactor.</p>;
   if (!response) return error ? <Failure error={error} subject="list of removals" /> : null;
   const { delay, announced, announcedCount, removed, deletions } = response.data;
   const matches = textFilter(filter);
@@ -78,7 +78,7 @@ export function RemovalsView({
       <p class="hint">
         {announcedCount > announced.length &&
           `${formatInteger(announcedCount - announced.length)} more are announced. `}
-        A removal is announced {delay} ahead. To stop it, correct its setting. To end the wait, run{' '}
+        A removal is announced {delay} ahead. To stop it, correct its setting. To skip the delay, run{' '}
         <code>narthex tool removals --now</code>.
       </p>
     </>

@@ -11,7 +11,7 @@ const SHOWN: View[] = ['queries', 'limits', 'pairs', 'removals', 'endpoints'];
 
 const FILTERS = {
   queries: 'Filter queries',
-  limits: 'Filter by tenant, refused metric or budget',
+  limits: 'Filter by tenant, rejected metric or budget',
   pairs: 'Filter pairs',
   removals: 'Filter removals',
   endpoints: 'Filter endpoints',

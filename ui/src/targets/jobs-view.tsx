@@ -118,7 +118,7 @@ function jobColumns(isNarrow: boolean): Column<Job>[] {
 function JobState({ job: { targets, downCount, status } }: { job: Job }) {
   if (downCount) return <State tone="bad">{formatInteger(downCount)} down</State>;
   if (status?.discoveryErrors.length) return <State tone="bad">Discovery fails</State>;
-  if (status?.refused) return <State tone="bad">{formatInteger(status.refused)} refused</State>;
+  if (status?.refused) return <State tone="bad">{formatInteger(status.refused)} rejected</State>;
   if (!targets.length && !status?.isDiscovering) return <State tone="none">No targets</State>;
   if (targets.some(countRefused)) return <State tone="warn">Partly stored</State>;
   const isUp = targets.some(({ health }) => health === 'up');
@@ -133,7 +133,7 @@ function countColumn(id: string, countOf: (job: Job) => number | undefined): Col
 const WIDE_JOB_COLUMNS: Column<Job>[] = [
   countColumn('found', ({ status }) => status?.found),
   countColumn('dropped', ({ droppedCount }) => droppedCount),
-  countColumn('refused', ({ status }) => status?.refused),
+  countColumn('rejected', ({ status }) => status?.refused),
   {
     id: 'share',
     head: <span class="unseen">share of targets that are up</span>,

@@ -29,7 +29,7 @@ interface Scrape {
 /** The worst first. */
 const FATES: Record<string, { label: string; tone: Tone }> = {
   invalid: { label: 'Invalid', tone: 'bad' },
-  refused: { label: 'Refused', tone: 'warn' },
+  refused: { label: 'Rejected', tone: 'warn' },
   mixed: { label: 'Mixed', tone: 'warn' },
   discarded: { label: 'Discarded', tone: 'warn' },
   dropped: { label: 'Dropped', tone: 'none' },
@@ -117,7 +117,7 @@ function Lines({ scrape: { time, error, writeRefusals, counts, lines }, search }
       )}
       {writeRefusals.map((refusal) => (
         <Note key={refusal} tone="warn">
-          Storage refused samples of this or another target, which may be listed as stored: <code>{refusal}</code>
+          Storage rejected samples of this or another target, which may be listed as stored: <code>{refusal}</code>
         </Note>
       ))}
       {fates.length > 0 && (

@@ -8,10 +8,10 @@ export interface Cause {
 }
 
 const CAUSES: Record<string, [name: string, advice: string]> = {
-  lookup: ['Name not resolved', 'DNS does not know this name, or does not answer.'],
+  lookup: ['Name not resolved', 'DNS does not know this name, or does not respond.'],
   connectionRefused: [
     'Connection refused',
-    'The machine answers, but nothing listens on this port. Is the exporter running?',
+    'The host is reachable, but nothing listens on this port. Is the exporter running?',
   ],
   unreachable: ['Unreachable', 'There is no route to this address from here.'],
   timeout: ['Timeout', 'The target took longer than the scrape timeout, or a firewall drops the packets.'],
@@ -21,10 +21,10 @@ const CAUSES: Record<string, [name: string, advice: string]> = {
   credentials: ['No credentials', 'Narthex cannot get the credentials or headers for its request, and sent none.'],
   accessDenied: [
     'Access denied',
-    'The target refuses the request: see authorization or basic_auth in the configuration.',
+    'The target rejects the request: see authorization or basic_auth in the configuration.',
   ],
   notFound: ['Not found (404)', 'The target has no metrics at this path: see metrics_path in the configuration.'],
-  webPage: ['No metrics', 'The target answered with HTML or XML, such as a login page: see metrics_path.'],
+  webPage: ['No metrics', 'The target responded with HTML or XML, such as a login page: see metrics_path.'],
   contentType: [
     'Unknown format',
     'The Content-Type names no format of metrics. If the response has metrics, set fallback_scrape_protocol.',
@@ -37,7 +37,7 @@ const CAUSES: Record<string, [name: string, advice: string]> = {
     'Invalid labels',
     'A series has invalid labels, so no sample is stored. Correct the exporter or metric_relabel_configs.',
   ],
-  invalidBody: ['Invalid response', 'The response is incomplete or damaged, so none of its samples is stored.'],
+  invalidBody: ['Invalid response', 'The response is incomplete or corrupt, so none of its samples is stored.'],
   limit: ['Limit exceeded', 'No sample is stored until the limit below is kept or raised.'],
   memory: ['No memory', 'The scraper has no memory for this response: see --memory.limit.'],
   nodeDown: ['Node down', 'The only node that reaches this target is down.'],
@@ -51,7 +51,7 @@ export function causeOf({ lastError, details }: Pick<Target, 'lastError' | 'deta
   if (known) return { name: known[0], advice: known[1] };
   if (details?.lastErrorKind === 'httpStatus') {
     const code = parseInt(lastError.replace('server returned HTTP status', ''));
-    return { name: `HTTP error ${code}`, advice: 'The target answered with an error.' };
+    return { name: `HTTP error ${code}`, advice: 'The target responded with an error.' };
   }
   return { name: withoutUrl(lastError).slice(0, NAME_LENGTH_MAX) || 'Unknown', advice: '' };
 }
@@ -66,9 +66,9 @@ const REFUSALS: Record<string, string> = {
   outOfOrder: 'the series has a newer sample',
   tooOld: 'the timestamp is too old',
   tooFarInFuture: 'the timestamp is in the future',
-  seriesLimit: 'there is no room for the new series',
+  seriesLimit: 'the series limit is reached',
 };
 
 export function describeRefusal(reason = ''): string {
-  return REFUSALS[reason] ?? 'the log says why';
+  return REFUSALS[reason] ?? 'see the logs for the reason';
 }

@@ -36,7 +36,7 @@ export function TargetDetails({ target }: { target: Target }) {
       )}
       {refusedSamples.map(({ reason, count, example }) => (
         <Note key={reason} tone="warn">
-          <b>{formatCount(count, 'sample')} of the last scrape refused:</b> {describeRefusal(reason)}.
+          <b>{formatCount(count, 'sample')} of the last scrape rejected:</b> {describeRefusal(reason)}.
           <br />
           For example <code>{example}</code>
         </Note>

@@ -87,7 +87,7 @@ const ERROR_OR_LABELS: Column<Target> = {
           {withoutUrl(lastError)}
         </span>
       );
-    if (refusedCount) return `${formatCount(refusedCount, 'sample')} refused`;
+    if (refusedCount) return `${formatCount(refusedCount, 'sample')} rejected`;
     return <LabelList labels={labels} hide={['instance', 'job']} />;
   },
 };

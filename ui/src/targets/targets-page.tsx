@@ -149,7 +149,7 @@ function describeFaults(targets: Target[], jobs: Job[]): string | undefined {
   const targetCount = targets.filter(countRefused).length;
   const sentences = [
     jobCount && `${formatCount(jobCount, 'job')} may lack targets.`,
-    targetCount && `Samples of ${formatCount(targetCount, 'target')} are refused.`,
+    targetCount && `Samples of ${formatCount(targetCount, 'target')} are rejected.`,
   ];
   return sentences.filter(Boolean).join(' ') || undefined;
 }

@@ -21,7 +21,7 @@ export function LimitNote() {
   if (!full) return null;
   return (
     <Note tone="warn">
-      Tenant <bdi>{full.tenant}</bdi> has reached a limit: new series are refused.{' '}
+      Tenant <bdi>{full.tenant}</bdi> has reached a limit: new series are rejected.{' '}
       <a href={link('status')}>Show the limits</a>
     </Note>
   );

@@ -49,7 +49,7 @@ export async function watchSession(): Promise<void> {
       adopt(next);
       if (next.refusal) return;
     } catch (error) {
-      const failure = error instanceof ApiError ? error : new ApiError('unreachable', 'Narthex does not answer.');
+      const failure = error instanceof ApiError ? error : new ApiError('unreachable', 'Narthex is not responding.');
       if (failure.passes) pauseMs = ASK_AGAIN_MS;
       // The pages show what works of a server that is starting or broken, unless they might show the wrong tenant.
       if (!session.value && !token && !named.length) adopt(WITHOUT_TENANTS);

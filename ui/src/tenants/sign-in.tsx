@@ -47,7 +47,7 @@ export function SignIn({ session }: { session: Session }) {
 async function signInWithToken(token: string, { chosen }: Session): Promise<string> {
   if (!/^[ -~]+$/.test(token)) return 'A token consists of printable ASCII characters.';
   const readable = readableTenants(await readTenantsStatus(token));
-  if (!readable.length) return 'This token lacks the right “read”.';
+  if (!readable.length) return 'This token lacks the “read” permission.';
   if (!writeToken(token)) return 'The browser does not let this page keep a token. Allow it to store site data.';
   reloadAt(withTenants(address.value, chosen.filter((name) => readable.includes(name)).join('|')));
   return '';

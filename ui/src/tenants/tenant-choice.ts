@@ -39,7 +39,9 @@ export function tenantHeaderOf(chosen: string[]): string | undefined {
 export function refusalOf(status: TenantsStatus, chosen: string[]): string | undefined {
   const readable = readableTenants(status);
   if (!readable.length && !status.operator) {
-    return status.tenants.length ? 'This token lacks the right “read”.' : 'This server needs a token or a password.';
+    return status.tenants.length
+      ? 'This token lacks the “read” permission.'
+      : 'This server needs a token or a password.';
   }
   if (!chosen.length) return 'This server needs a token.';
   if (chosen.length > CHOSEN_MAX) return `A query reads at most ${CHOSEN_MAX} tenants.`;
