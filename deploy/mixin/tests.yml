@@ -67,8 +67,8 @@ tests:
         exp_alerts: &down
           - exp_labels: {job: any, instance: a, severity: critical}
             exp_annotations:
-              summary: Narthex at a does not answer
-              description: a of job any has not answered a scrape for 5 minutes.
+              summary: Narthex at a is down
+              description: a of job any has not responded to scrapes for 5 minutes.
               runbook: docs/runbooks.md#narthexdown
       - {alertname: NarthexDown, eval_time: 130m, exp_alerts: *down}
       - {alertname: NarthexDown, eval_time: 133m}
@@ -128,22 +128,22 @@ tests:
           - exp_labels: {job: any, instance: slow, severity: warning}
             exp_annotations:
               summary: The disk of slow will be full within a day
-              description: 15.08% of the disk of slow is free, and it becomes less.
+              description: 15.08% of the disk of slow is free, and free space is shrinking.
               runbook: docs/runbooks.md#narthexdiskfilling
           - exp_labels: {job: any, instance: quick, severity: warning}
             exp_annotations:
               summary: The disk of quick will be full within a day
-              description: 11% of the disk of quick is free, and it becomes less.
+              description: 11% of the disk of quick is free, and free space is shrinking.
               runbook: docs/runbooks.md#narthexdiskfilling
           - exp_labels: {job: any, instance: quick, severity: critical}
             exp_annotations:
               summary: The disk of quick is nearly full
-              description: 11% of the disk of quick is free. A full disk takes no samples.
+              description: 11% of the disk of quick is free. Ingestion stops when the disk is full.
               runbook: docs/runbooks.md#narthexdiskfilling
           - exp_labels: {job: any, instance: tiny, severity: critical}
             exp_annotations:
               summary: The disk of tiny is nearly full
-              description: 2% of the disk of tiny is free. A full disk takes no samples.
+              description: 2% of the disk of tiny is free. Ingestion stops when the disk is full.
               runbook: docs/runbooks.md#narthexdiskfilling
 
   - name: a clock that is a minute behind
@@ -286,7 +286,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: any, instance: a, remote_name: slow, url: s, severity: warning}
             exp_annotations:
-              summary: Sending to slow is behind
+              summary: Remote write to slow is behind
               description: a is 5m 0s behind in sending samples to s.
               runbook: docs/runbooks.md#narthexremotewritebehind
               may_be_empty: "true"
@@ -464,7 +464,7 @@ tests:
           - exp_labels: {job: any, severity: warning}
             exp_annotations:
               summary: Nodes have no connection to the rulers
-              description: "Running nodes of job any whose heartbeats do not reach the rulers: 2. They use an old cluster map."
+              description: "Running nodes of job any whose heartbeats do not reach the rulers: 2. They use a stale cluster map."
               runbook: docs/runbooks.md#narthexnodescutoff
               may_be_empty: "true"
 
