@@ -1,15 +1,18 @@
 //! Our files for HAProxy, with a DNS server and nodes that the test plays.
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::{TcpListener, UdpSocket};
-use std::sync::Arc;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream, UdpSocket};
+use std::path::Path;
 use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use e2e::cluster::PATIENCE;
 use e2e::process::{self, Process};
 use e2e::{peer, wait};
-use harness::{Client, free_address};
+use harness::{Client, Response, free_address};
+use tempfile::TempDir;
 
 const THREE_MACHINES: &str = include_str!("../../../deploy/haproxy/haproxy.cfg");
 const COMPOSE: &str = include_str!("../../../deploy/compose/haproxy.cfg");
@@ -32,6 +35,56 @@ fn serve_dns(socket: &UdpSocket, host: &AtomicU8) -> Result<()> {
     }
 }
 
+/// Reads the head of a request, and returns its first line.
+fn read_request(stream: &TcpStream) -> Option<String> {
+    let lines = BufReader::new(stream).lines().map_while(Result::ok);
+    lines.take_while(|line| !line.is_empty()).reduce(|first, _| first)
+}
+
+/// HAProxy with its DNS server. It runs under a file limit that allows fewer than 256 connections.
+struct Proxy {
+    process: Process,
+    address: String,
+    /// The `host` of [`serve_dns`].
+    resolved: Arc<AtomicU8>,
+    _folder: TempDir,
+}
+
+impl Proxy {
+    fn start(program: &Path, config: &str, node_port: &str) -> Result<Proxy> {
+        let dns = UdpSocket::bind("127.0.0.1:0")?;
+        let address = free_address()?;
+        let config = config.replace("parse-resolv-conf", &format!("nameserver test {}", dns.local_addr()?));
+        let config = config.replace(" :9090", &format!(" {address}")).replace(":9090", &format!(":{node_port}"));
+        // Each thread needs files, too.
+        let config = config.replace("global\n", "global\n    nbthread 1\n");
+        let resolved = Arc::new(AtomicU8::new(0));
+        let served = resolved.clone();
+        std::thread::spawn(move || serve_dns(&dns, &served));
+
+        let folder = tempfile::tempdir()?;
+        std::fs::write(folder.path().join("config"), config)?;
+        let mut command = process::command(Path::new("sh"));
+        command.args(["-c", "ulimit -n 512 && exec \"$0\" -db -f config"]).arg(program).current_dir(folder.path());
+        let process = Process::start(command, &folder.path().join("log"))?;
+        let proxy = Proxy { process, address, resolved, _folder: folder };
+        wait::until_ok("HAProxy has started", PATIENCE, || proxy.get("/"))?;
+        Ok(proxy)
+    }
+
+    fn get(&self, path: &str) -> Result<Response> {
+        Client::new(&self.address, PATIENCE).get(path).with_context(|| self.process.log())
+    }
+
+    /// Sends a request on a new connection, which stays open.
+    fn send(&self, path: &str) -> Result<TcpStream> {
+        let mut stream = TcpStream::connect(&self.address)?;
+        stream.set_read_timeout(Some(Duration::from_secs(30)))?;
+        write!(stream, "GET {path} HTTP/1.1\r\nHost: narthex\r\n\r\n")?;
+        Ok(stream)
+    }
+}
+
 /// Each step has what DNS answers, and the host that must then get requests.
 fn check(config: &str, steps: &[(u8, u8)]) -> Result<()> {
     let Some(program) = peer::find("HAPROXY")? else { return Ok(()) };
@@ -42,9 +95,7 @@ fn check(config: &str, steps: &[(u8, u8)]) -> Result<()> {
         let listener = TcpListener::bind(format!("127.0.0.{host}:{port}"))?;
         std::thread::spawn(move || {
             for mut stream in listener.incoming().flatten() {
-                let lines = BufReader::new(&stream).lines().map_while(Result::ok);
-                let head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
-                if let Some(request) = head.first() {
+                if let Some(request) = read_request(&stream) {
                     // Like a role that takes no writes.
                     let status = if request.contains("/write") { "404 Not Found" } else { "200 OK" };
                     drop(write!(stream, "HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: 1\r\n\r\n{host}"));
@@ -52,27 +103,13 @@ fn check(config: &str, steps: &[(u8, u8)]) -> Result<()> {
             }
         });
     }
-    let dns = UdpSocket::bind("127.0.0.1:0")?;
-    let front = free_address()?;
-    let config = config.replace("parse-resolv-conf", &format!("nameserver test {}", dns.local_addr()?));
-    let config = config.replace(" :9090", &format!(" {front}")).replace(":9090", &format!(":{port}"));
-    let resolved = Arc::new(AtomicU8::new(0));
-    let served = resolved.clone();
-    std::thread::spawn(move || serve_dns(&dns, &served));
-
-    let folder = tempfile::tempdir()?;
-    std::fs::write(folder.path().join("config"), config)?;
-    let mut command = process::command(&program);
-    command.args(["-db", "-n", "200", "-f"]).arg(folder.path().join("config"));
-    let haproxy = Process::start(command, &folder.path().join("log"))?;
-    let get = |path| Client::new(&front, PATIENCE).get(path).with_context(|| haproxy.log());
-    wait::until_ok("HAProxy has started", PATIENCE, || get("/"))?;
+    let proxy = Proxy::start(&program, config, port)?;
     for (answer, host) in steps {
-        resolved.store(*answer, Ordering::Relaxed);
+        proxy.resolved.store(*answer, Ordering::Relaxed);
         for (path, status) in [("/", 200), ("/api/v1/write", write_status)] {
             wait::until_ok(&format!("host {host} gets {path}"), PATIENCE, || {
-                let response = get(path)?;
-                ensure!(response.status == status && response.body == [b'0' + host], "{}", haproxy.log());
+                let response = proxy.get(path)?;
+                ensure!(response.status == status && response.body == [b'0' + host], "{}", proxy.process.log());
                 Ok(())
             })?;
         }
@@ -94,4 +131,73 @@ fn machines_that_only_the_hosts_file_names_get_requests() -> Result<()> {
         &names.iter().fold(THREE_MACHINES.to_owned(), |config, name| config.replace(name, " ipv4@localhost:")),
         &[(0, 1)],
     )
+}
+
+/// The states of [`serve_node`].
+const READY: u8 = 0;
+const NOT_READY: u8 = 1;
+const PAUSED: u8 = 2;
+
+/// Plays a node. It leaves requests for `/slow` to the test, and all requests while it is paused.
+fn serve_node(listener: &TcpListener, state: &AtomicU8, slow: &mpsc::Sender<TcpStream>) {
+    for stream in listener.incoming().flatten() {
+        let Some(request) = read_request(&stream) else { continue };
+        match state.load(Ordering::Relaxed) {
+            state if state == PAUSED || request.contains("/slow") => drop(slow.send(stream)),
+            NOT_READY if request.contains("/-/ready") => respond(stream, 503),
+            _ => respond(stream, 200),
+        }
+    }
+}
+
+fn respond(mut stream: TcpStream, status: u16) {
+    drop(write!(stream, "HTTP/1.1 {status} Status\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"));
+}
+
+fn check_status(mut stream: &TcpStream, expected: u16) -> Result<()> {
+    let mut start = [0; 12];
+    stream.read_exact(&mut start)?;
+    let start = String::from_utf8_lossy(&start);
+    ensure!(start == format!("HTTP/1.1 {expected}"), "{start}, not {expected}");
+    Ok(())
+}
+
+fn check_sessions(config: &str) -> Result<()> {
+    let Some(program) = peer::find("HAPROXY")? else { return Ok(()) };
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let port = listener.local_addr()?.port().to_string();
+    let state = Arc::new(AtomicU8::new(READY));
+    let node_state = state.clone();
+    let (slow, pending) = mpsc::channel();
+    std::thread::spawn(move || serve_node(&listener, &node_state, &slow));
+    let config = config.replace("inter 2s", "inter 50ms").replace("check 5s", "check 300ms");
+    let proxy = Proxy::start(&program, &config.replace("keep-alive 12s", "keep-alive 500ms"), &port)?;
+    proxy.resolved.store(1, Ordering::Relaxed);
+    wait::until_ok("the node gets requests", PATIENCE, || check_status(&proxy.send("/")?, 200))?;
+
+    check_status(&proxy.send(&"/".repeat(64 << 10))?, 200).context("a long URL")?;
+
+    let idle = (0..260).map(|_| {
+        let stream = proxy.send("/")?;
+        check_status(&stream, 200).map(|()| stream)
+    });
+    drop(idle.collect::<Result<Vec<_>>>().context("more idle senders than connections")?);
+
+    let finishing = proxy.send("/slow")?;
+    let at_node = pending.recv_timeout(PATIENCE)?;
+    let hanging = proxy.send("/slow")?;
+    let _unanswered = pending.recv_timeout(PATIENCE)?;
+    state.store(NOT_READY, Ordering::Relaxed);
+    // Twenty health checks.
+    std::thread::sleep(Duration::from_secs(1));
+    respond(at_node, 200);
+    check_status(&finishing, 200).context("a request to a node that stops")?;
+    state.store(PAUSED, Ordering::Relaxed);
+    check_status(&hanging, 502).context("a request to a paused node")
+}
+
+#[test]
+fn haproxy_accepts_long_urls_and_closes_only_idle_and_hung_sessions() -> Result<()> {
+    check_sessions(&THREE_MACHINES.replace("libc,none", "none")).context("three machines")?;
+    check_sessions(COMPOSE).context("compose")
 }
