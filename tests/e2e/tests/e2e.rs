@@ -47,6 +47,7 @@ mod exporters;
 mod foreign_buckets;
 mod garage;
 mod global_view;
+mod guide_pages;
 mod haproxy;
 mod history;
 mod homes;
