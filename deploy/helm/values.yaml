@@ -3,26 +3,31 @@ image: narthex:local
 # Empty for Kubernetes' default.
 imagePullPolicy: ""
 
-## Size
+## Topology
 
-# Separate roles in three zones, in the place of the pods of the role `all`. Needs a bucket.
+# Runs each role as its own workload (microservices mode) instead of all-in-one pods. Needs object storage.
 cluster: false
+# With `cluster`: the failure domain that the three replicas of a sample never share. It cannot be changed later.
+#   zone  needs three availability zones.
+#   node  for a single availability zone. Needs one Kubernetes node per ingester.
+#   pod   for trials. All pods may run on one node.
+failureDomain: zone
 
 replicas:
-  # Without `cluster`: 1, or 3 equal pods, which need a bucket and three nodes. An upgrade from 1 to 3 keeps the data.
+  # Without `cluster`: 1 or 3 all-in-one pods. Three need object storage and three nodes. Scaling from 1 to 3 keeps the data.
   all: 1
-  # With `cluster`. Ingesters are added in threes, and drained before they are removed. There are always three rulers.
+  # With `cluster`. Ingesters scale in groups of three, and must be drained before scaling in. There are always three rulers.
   ingester: 3
   querier: 2
   distributor: 2
   scraper: 2
   store: 2
   compactor: 1
-# Roles whose number of pods is left to an autoscaler of yours, such as [querier, distributor]. Not ingester or ruler. The upgrade
-# that adds a role here may leave it one pod until the autoscaler acts. No autoscaler was ever run with the chart.
+# Roles whose replicas your own autoscaler manages, such as [querier, distributor]. Not ingester or ruler. The upgrade that adds a
+# role here may leave it with one pod until the autoscaler acts. The chart was never tested with a live autoscaler.
 autoscaled: []
-# Autoscalers that the chart makes, for querier, distributor and scraper: {querier: {min: 2, max: 8, cpu: 700m}}. `cpu` is the mean
-# use of a pod to aim at, and needs the metrics server. `metrics` replaces it, in the form of a HorizontalPodAutoscaler.
+# HorizontalPodAutoscalers for querier, distributor and scraper: {querier: {min: 2, max: 8, cpu: 700m}}. `cpu` is the target
+# average usage per pod, and needs metrics-server. `metrics` replaces it, in the format of the HPA's spec.metrics.
 autoscalers: {}
 
 resources:
@@ -35,36 +40,63 @@ resources:
   store: {requests: {cpu: 100m, memory: 128Mi}, limits: {memory: 2Gi}}
   compactor: {requests: {cpu: 100m, memory: 128Mi}, limits: {memory: 2Gi}}
 
-# Of the role `all`. With Parallel, a pod that cannot start does not keep later pods from being created. Kubernetes refuses an
-# upgrade that changes this; docs/start/kubernetes.md says what to do.
+# For all-in-one pods. With Parallel, a pod that cannot start does not block the creation of later pods. The field is immutable;
+# docs/reference/kubernetes.md shows how to change it.
 podManagementPolicy: ""
+
+## Upgrades
+
+# A pre-upgrade hook that refuses to restart stateful pods while a group or Raft is degraded, and verifies `confirmDrain`:
+# docs/operate/upgrades.md.
+upgradeCheck:
+  enabled: true
+  # Also renders the hook where the chart cannot look up live objects (helm template, Argo CD). It then runs before every sync.
+  # Set it only once the cluster runs.
+  withoutLookup: false
+  # Skips the restart check for one version of the pod templates, to roll out a repair. A refused upgrade prints the value.
+  skipFor: ""
+  # Includes scheduling and pulling the image. Keep it below Helm's --timeout.
+  deadlineSeconds: 120
+  # Added to those of the Raft voters, for example to disable sidecar injection.
+  podLabels: {}
+  podAnnotations: {}
+  resources: {requests: {cpu: 10m, memory: 32Mi}, limits: {cpu: 500m, memory: 256Mi}}
+
+# Confirms that the ingesters that a lower replicas.ingester removes are drained. The refused upgrade prints the value.
+confirmDrain: ""
 
 ## Storage
 
-# The size of each volume with samples. Kubernetes refuses an upgrade that changes this or storageClass; docs/start/kubernetes.md
-# says how to enlarge volumes.
+# The volume size of each ingester or all-in-one pod. This and storageClass are immutable; docs/reference/kubernetes.md shows how
+# to resize volumes.
 storage: 50Gi
 # Empty for the default class.
 storageClass: ""
-# The volume on which the compactor of a cluster merges blocks.
+# The size of the compactor's ephemeral scratch volume.
 compactorStorage: 80Gi
-# The volume of each store, for its page cache and index headers, and the size of that cache.
+# The size of each store's ephemeral volume, which holds its page cache and index headers, and the size of that cache.
 storeStorage: 20Gi
 storeCacheSize: 10GiB
 
-# Where blocks are stored, as text or as a map: docs/guides/storage.md. Each release needs its own bucket or prefix. Without a
-# bucket, one pod keeps its blocks on its volume.
+# The object storage configuration, as text or as a map: docs/guides/storage.md. Each release needs its own bucket or prefix.
+# Without it, a single pod keeps its blocks on its volume.
 bucket:
-# In the place of `bucket`: a secret of your own with the key bucket.yml. Restart the pods after you change it.
+# Instead of `bucket`: an existing Secret with the key bucket.yml. Restart the pods after you change it.
 bucketSecret: ""
+# Instead of `bucket`, for trials: runs Garage, an S3-compatible object store, as one pod without replication.
+garage:
+  enabled: false
+  image: dxflrs/garage:v2.2.0
+  storage: 20Gi
+  resources: {requests: {cpu: 40m, memory: 128Mi}, limits: {memory: 1Gi}}
 
 retention:
-  # How long samples are kept, such as 90d; 0s is for ever. Several pods need at least 2d. Empty: 15d, with `cluster` for ever.
+  # Time-based retention, such as 90d; 0s is unlimited. A cluster needs at least 2d. Empty: 15d, or unlimited with `cluster`.
   time: ""
-  # The most bytes that are kept, such as 400GB; 0B is no limit. Empty: 80 % of storage, with a bucket no limit.
+  # Size-based retention, such as 400GB; 0B is unlimited. Empty: 80 % of `storage`, or unlimited with object storage.
   size: ""
 
-# The format of merged and older blocks: parquet, or prometheus for the way back. Empty: blocks keep their format. Read
+# The format of compacted and older blocks: parquet, or prometheus to convert them back. Empty: blocks keep their format. Read
 # docs/guides/parquet.md first: Thanos and promtool cannot read Parquet blocks.
 blockFormat: ""
 
@@ -74,21 +106,21 @@ blockUpload: false
 # With a schedule, such as "17 * * * *", a CronJob runs `narthex tool backup`. docs/guides/backup.md says how to restore.
 backup:
   schedule: ""
-  # One of these two: a secret whose key bucket.yml describes another bucket, or an existing claim of a volume.
+  # The destination: either a Secret whose key bucket.yml describes another bucket, or an existing PersistentVolumeClaim.
   bucketSecret: ""
   volumeClaim: ""
-  # With a bucket: a volume for the largest block. It exists as long as the pod of a run.
+  # With bucketSecret: the size of an ephemeral volume, which must fit the largest block.
   scratchStorage: 80Gi
-  # A run that takes longer fails, so that the next one can begin.
+  # The Job's activeDeadlineSeconds, so that a stuck backup does not block the next one.
   deadlineSeconds: 21600
-  # How many failed runs are kept with their logs.
+  # The number of failed Jobs to keep, with their logs.
   failedJobs: 2
   # Such as [--prune].
   extraArgs: []
   resources: {requests: {cpu: 100m, memory: 256Mi}, limits: {memory: 2Gi}}
 
-# Runs `narthex tool canary`: docs/reference/canary.md. The job `pods` scrapes it. Without that job, add a PodMonitor for the
-# label app.kubernetes.io/name=narthex-canary, or its alerts cannot fire.
+# Runs `narthex tool canary` continuously, and in `helm test`: docs/reference/canary.md. The job `pods` scrapes it. Without that
+# job, add a PodMonitor for the label app.kubernetes.io/name=narthex-canary, or its alerts cannot fire.
 canary:
   enabled: false
   # Such as [--tenant=canary].
@@ -104,13 +136,13 @@ config:
 externalLabels: {}
 # Each is an address, such as alertmanager.monitoring:9093, or an entry of `alerting.alertmanagers`.
 alertmanagers: []
-# More entries of `scrape_configs`.
+# Additional `scrape_configs`.
 extraScrapeConfigs: []
-# More rights for their discovery, such as [{apiGroups: [""], resources: [services, endpoints], verbs: [list, watch]}].
+# Additional RBAC rules for service discovery: [{apiGroups: [""], resources: [services, endpoints], verbs: [list, watch]}].
 extraClusterRoleRules: []
 
-# Switches the jobs of files/prometheus.yml on or off: narthex, pods, kubelet, cadvisor, apiserver. By default all are on. With
-# `monitors` only narthex is, so that no target is scraped twice. Such as {kubelet: true, cadvisor: true}.
+# Enables or disables the jobs of files/prometheus.yml: narthex, pods, kubelet, cadvisor, apiserver. By default all are enabled.
+# With `monitors` only narthex is, so that no target is scraped twice. Such as {kubelet: true, cadvisor: true}.
 defaultJobs: {}
 
 # Rule files by name. Names end with .rules.yml.
@@ -118,18 +150,18 @@ rules:
   # `builtin` stands for the alerts about Narthex in files/alerts.yml; null leaves them out.
   narthex.rules.yml: builtin
 
-# Whether to take jobs and rules from objects of the Prometheus Operator.
+# Reads ServiceMonitors, PrometheusRules and the other resources of the Prometheus Operator.
 monitors: false
-# Selectors for the labels of these objects and of their namespaces, such as team=shop. Empty for all.
+# Label selectors for these resources and for their namespaces, such as team=shop. Empty selects all.
 monitorSelector: ""
 monitorNamespaceSelector: ""
-# Namespaces whose objects may name local files, besides that of the release.
+# Namespaces whose monitors may reference local files, in addition to the release's namespace.
 monitorFileNamespaces: []
 
 # Our dashboards as ConfigMaps, for the sidecar of Grafana's chart.
 dashboards:
   enabled: false
-  # Empty for that of the release.
+  # Empty for the release's namespace.
   namespace: ""
   # Empty for {grafana_dashboard: "1"}.
   labels: {}
@@ -137,41 +169,41 @@ dashboards:
 
 ## Access
 
-# The URL under which users reach Narthex, for links in alerts. Empty: that of the ingress, if there is one.
+# The external URL, for links in alerts. Empty: the URL of the Ingress, if there is one.
 externalUrl: ""
-# With a host, an ingress leads to queries, remote write and the web page.
+# With a host, an Ingress exposes queries, remote write and the web UI.
 ingress:
   host: ""
   className: ""
   annotations: {}
-  # A secret with the certificate of the host.
+  # A Secret with the host's TLS certificate.
   tlsSecret: ""
 
-# Accepts OpenTelemetry's metrics: over HTTP on port 9090, and over gRPC on this port of the services.
+# Enables the OTLP receiver: HTTP on port 9090, and gRPC on this port of the Services.
 otlp:
   enabled: false
   port: 4317
 
-# Whether HTTP needs passwords, from the secret `web`. docs/start/kubernetes.md says how to make it.
+# Enables basic authentication with the users in the Secret `web`. docs/start/kubernetes.md shows how to create it.
 users: false
 
 # The tenants file, as text or as a map: docs/guides/tenants.md.
 tenants:
 
-# TLS between pods, unless there is only one.
+# mTLS between the pods of a cluster.
 tls:
   enabled: true
-  # A secret of your own with tls.crt, tls.key and ca.crt, for the name narthex-node. Empty: the chart makes one when it is
-  # installed, and keeps it. Tools that only render charts, such as Argo CD, need one of your own, or certManager.
-  # With node-tls, you take over the secret that the chart has made.
+  # An existing Secret with tls.crt, tls.key and ca.crt, for the DNS name narthex-node. Empty: the chart generates one on install,
+  # and keeps it. Tools that only render charts, such as Argo CD, need an existing Secret or certManager. With node-tls, you take
+  # over the generated Secret.
   secret: ""
-  # Lets cert-manager make and renew the secret.
+  # Lets cert-manager issue and renew the certificate.
   certManager:
     enabled: false
-    # Such as {kind: ClusterIssuer, name: internal}. The issuer must supply ca.crt, and whoever gets a certificate from it can
-    # join the cluster. Empty: the chart adds an authority for this release alone.
+    # Such as {kind: ClusterIssuer, name: internal}. The issuer must supply ca.crt, and any certificate that it issues grants
+    # access to the cluster. Empty: the chart adds a CA for this release.
     issuerRef: {}
-  # Allows an upgrade to make the certificate. Read "From a cluster without TLS" in docs/start/kubernetes.md first.
+  # Allows an upgrade to generate the certificate. Read "From a cluster without TLS" in docs/start/kubernetes.md first.
   createOnUpgrade: false
 
 ## All objects
@@ -181,10 +213,10 @@ commonAnnotations: {}
 # Leaves runAsUser, runAsGroup and fsGroup of all pods to OpenShift. The chart was never run there.
 openshift: false
 
-## All pods, with those of the backup and the canary
+## All pods, including the backup, the canary and Garage
 
 serviceAccount:
-  # False for an account that exists. The chart grants it the rights for discovery in both cases.
+  # False for an existing ServiceAccount. In both cases, the chart grants it the RBAC permissions for service discovery.
   create: true
   # Empty for narthex.
   name: ""
@@ -195,14 +227,14 @@ imagePullSecrets: []
 nodeSelector: {}
 tolerations: []
 affinity: {}
-# Adds to the chart's constraints, and replaces those with the same topologyKey. By the chart's, three equal pods need three
-# nodes, rulers and ingesters need three zones, and all other pods prefer different zones.
+# Adds to the chart's constraints, and replaces those with the same topologyKey. By default, three all-in-one pods need three
+# nodes, rulers and ingesters need three failure domains, and all other pods prefer different ones.
 topologySpreadConstraints: []
 priorityClassName: ""
 podLabels: {}
 podAnnotations: {}
-# These two change single keys of contexts that meet the `restricted` standard. Null removes a key, but Helm drops such
-# nulls if this chart is a dependency of another.
+# These two override keys of the default contexts, which meet the `restricted` Pod Security Standard. Null removes a key, but Helm
+# drops such nulls if this chart is a subchart.
 podSecurityContext: {}
 securityContext: {}
 extraEnv: []
@@ -210,12 +242,12 @@ extraEnvFrom: []
 extraVolumes: []
 extraVolumeMounts: []
 
-## Single roles: all, ruler, ingester, querier, distributor, scraper, store, compactor
+## Per role: all, ruler, ingester, querier, distributor, scraper, store, compactor
 
-# The values of "All pods" for one role, `backup` or `canary`, such as {ingester: {nodeSelector: {disk: ssd}}}. A role's value
-# changes single keys of a map, adds to a list named extra…, and replaces any other value. A role with `serviceAccount` gets an
-# account of its own, by default narthex-ROLE.
+# Overrides the values of "All pods" for a role, `backup`, `canary` or `garage`, such as {ingester: {nodeSelector: {disk: ssd}}}.
+# Maps are merged by key, lists named extra… are appended, and other values are replaced. A role with `serviceAccount` gets its
+# own ServiceAccount, by default narthex-ROLE.
 roles: {}
 
-# More flags by role, such as {querier: [--query.timeout=1m]}.
+# Additional flags by role, such as {querier: [--query.timeout=1m]}.
 extraArgs: {}

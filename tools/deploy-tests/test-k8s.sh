@@ -24,7 +24,7 @@ groups_own() {
     jq -e "[.data.groups[].partitions] == $0 and all(.data.moves[]; .last < now * 1000)"' "$1"
 }
 # The drain goes on when the command is interrupted.
-drain() { k exec ruler-0 -- timeout 10 narthex admin drain --group=1 --cluster.control-plane=ruler-0.ruler:9095 --grpc.config.file=/etc/grpc/grpc.yml "$@"; }
+drain() { k exec ruler-0 -- timeout 10 narthex admin drain --group=1 "$@"; }
 is_draining() { drain || true; shows status/cluster ':"draining"'; }
 scale_stateless() {
   k scale deployment/{querier,distributor,scraper} --replicas="$1" >/dev/null

@@ -55,7 +55,9 @@ metadata:
 
 {{/* The bucket.yml of the chart's own secret, if it has one. Separate roles fall back to the placeholder, as in version 0.4. */}}
 {{- define "narthex.bucketFile" -}}
-{{- if .Values.bucketSecret -}}
+{{- if (.Values.garage).enabled -}}
+{{- if or .Values.bucketSecret (include "narthex.bucket" .) }}{{ fail "with a bucket of your own, set garage.enabled=false" }}{{ end -}}
+{{- else if .Values.bucketSecret -}}
 {{- if include "narthex.bucket" . }}{{ fail "set either bucket or bucketSecret" }}{{ end -}}
 {{- else if .Values.cluster -}}
 {{- include "narthex.text" .Values.bucket | default (.Files.Get "files/bucket.yml") -}}
@@ -66,6 +68,7 @@ metadata:
 
 {{/* The name of the secret with the bucket, if there is one. Its hash makes pods restart after a change. */}}
 {{- define "narthex.bucketSecret" -}}
+{{- if (.Values.garage).enabled }}garage{{ end -}}
 {{- with include "narthex.bucketFile" . }}bucket-{{ sha256sum . | trunc 10 }}{{ else }}{{ .Values.bucketSecret | default "" }}{{ end -}}
 {{- end -}}
 
@@ -120,4 +123,20 @@ resources: {requests: {storage: {{ .size }}}}
 {{/* Not empty if an autoscaler decides the number of pods. Takes `root` and `role`. */}}
 {{- define "narthex.isAutoscaled" -}}
 {{- if or (has .role (.root.Values.autoscaled | default list)) (hasKey (.root.Values.autoscalers | default dict) .role) }}true{{ end -}}
+{{- end -}}
+
+{{/* What the members of a group do not share: `zone`, `node` or `pod`. Only separate roles have the choice. */}}
+{{- define "narthex.failureDomain" -}}
+{{- and .Values.cluster .Values.failureDomain | default "zone" -}}
+{{- end -}}
+
+{{/* The addresses of the Raft voters. */}}
+{{- define "narthex.controlPlane" -}}
+{{- if .Values.cluster }}ruler-0.ruler:9095,ruler-1.ruler:9095,ruler-2.ruler:9095{{ else }}narthex-0:9095,narthex-1:9095,narthex-2:9095{{ end -}}
+{{- end -}}
+
+{{/* The value of a flag, if it is given. Takes a list of the flag's name and the arguments. */}}
+{{- define "narthex.flagValue" -}}
+{{- $flag := print "--" (first .) "[= ]" -}}
+{{- regexReplaceAll $flag (last . | default list | join " " | regexFind (print $flag "[^ ]+")) "" -}}
 {{- end -}}

@@ -54,13 +54,21 @@ A pod template with the values of its role. Takes `root`, `role`, and `pod`: the
 {{- with $values.extraVolumeMounts }}{{ $_ := set $container "volumeMounts" (concat $container.volumeMounts .) }}{{ end -}}
 
 {{- $spec := $pod.spec -}}
-{{- $_ := set $spec "containers" (list $container) -}}
+{{- $_ := set $spec "containers" (append ($spec.containers | default list) $container) -}}
 {{- $_ := set $spec "enableServiceLinks" false -}}
 {{- $_ := set $spec "serviceAccountName" $values.serviceAccount.name -}}
 {{- $_ := set $spec "securityContext" $values.podSecurityContext -}}
 {{- with $values.extraVolumes }}{{ $_ := set $spec "volumes" (concat $spec.volumes .) }}{{ end -}}
+{{- $antiAffinity := ($spec.affinity).podAntiAffinity -}}
 {{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" "affinity" "priorityClassName" -}}
 {{- with get $values $key }}{{ $_ := set $spec $key . }}{{ end -}}
+{{- end -}}
+
+{{- /* An affinity in the values adds to the chart's anti-affinity. */ -}}
+{{- if and $antiAffinity $values.affinity -}}
+  {{- $merged := $values.affinity.podAntiAffinity | default dict -}}
+  {{- range $key, $terms := $antiAffinity }}{{ $_ := set $merged $key (concat (get $merged $key | default list) $terms) }}{{ end -}}
+  {{- $_ := set $spec.affinity "podAntiAffinity" $merged -}}
 {{- end -}}
 
 {{- /* The chart's constraints keep replicas apart, so each stays unless the values have one with its topologyKey. */ -}}
@@ -91,6 +99,8 @@ spec: {{- toYaml $spec | nindent 2 }}
 {{- $isStateful := has $role (list "all" "ruler" "ingester") -}}
 {{- $bucket := and (has $role (list "all" "ingester" "store" "compactor")) (include "narthex.bucketSecret" $root) -}}
 {{- $tls := include "narthex.tlsSecret" $root -}}
+{{- $domain := include "narthex.failureDomain" $root -}}
+{{- $extraArgs := get $values.extraArgs $role -}}
 labels:
   app.kubernetes.io/name: narthex
   app.kubernetes.io/component: {{ $role }}
@@ -101,6 +111,10 @@ labels:
   equal-node: "true"
   {{- end }}
 container:
+  {{- if and (ne $domain "zone") $isStateful }}
+  # The zone is the pod's ordinal modulo 3, so it survives rescheduling. Kubernetes reads $$ as $.
+  command: [sh, -c, 'exec /bin/prometheus "$@" --cluster.zone=ordinal-$$((${POD##*-} % 3))', narthex]
+  {{- end }}
   args:
   - {{ $role }}
   {{- if not (has $role (list "store" "compactor")) }}
@@ -120,12 +134,16 @@ container:
   {{- end }}
   {{- if eq $size "roles" }}
   - --cluster.node-id=$(POD)
+  {{- if eq $domain "zone" }}
   - --cluster.zone-of-node=$(NODE)
+  {{- else if not $isStateful }}
+  - --cluster.zone=$({{ upper $domain }})
+  {{- end }}
   - --grpc.advertise-address=$(HOST):9095
   - --storage.path=/data
   {{- if ne $role "ruler" }}
   # One ingester or another, for a start without rulers.
-  - --cluster.control-plane=ruler-0.ruler:9095,ruler-1.ruler:9095,ruler-2.ruler:9095,ingester:9095
+  - --cluster.control-plane={{ include "narthex.controlPlane" $root }},ingester:9095
   {{- end }}
   {{- end }}
   {{- include "narthex.flags" . | indent 2 }}
@@ -142,7 +160,16 @@ container:
   {{- else if eq $size "roles" }}
   - {name: HOST, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
   {{- end }}
+  {{- if ne $size "single" }}
+  - {name: NARTHEX_ADMIN_CONTROL_PLANE, value: {{ include "narthex.controlPlane" $root | quote }}}
+  {{- end }}
   - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+  {{- with and $tls "/etc/grpc/grpc.yml" | default (include "narthex.flagValue" (list "grpc.config.file" $extraArgs)) }}
+  - {name: NARTHEX_ADMIN_GRPC_CONFIG_FILE, value: {{ quote . }}}
+  {{- end }}
+  {{- with include "narthex.flagValue" (list "cluster.name" $extraArgs) }}
+  - {name: NARTHEX_ADMIN_CLUSTER_NAME, value: {{ quote . }}}
+  {{- end }}
   ports:
   - {name: http-metrics, containerPort: 9090}
   {{- if ne $size "single" }}
@@ -198,11 +225,17 @@ container:
 spec:
   # After SIGTERM, Narthex finishes open requests and writes what is in memory to disk.
   terminationGracePeriodSeconds: 120
-  {{- if ne $size "single" }}
+  {{- if and (eq $domain "node") $isStateful }}
+  affinity:
+    podAntiAffinity:
+      requiredDuringSchedulingIgnoredDuringExecution:
+      - topologyKey: kubernetes.io/hostname
+        labelSelector: {matchLabels: {{ include "narthex.selector" $role }}}
+  {{- else if ne $size "single" }}
   topologySpreadConstraints:
-  - topologyKey: topology.kubernetes.io/zone
+  - topologyKey: {{ ternary "topology.kubernetes.io/zone" "kubernetes.io/hostname" (eq $domain "zone") }}
     maxSkew: 1
-    whenUnsatisfiable: {{ ternary "DoNotSchedule" "ScheduleAnyway" (and (eq $size "roles") $isStateful) }}
+    whenUnsatisfiable: {{ ternary "DoNotSchedule" "ScheduleAnyway" (and (eq $size "roles") (eq $domain "zone") $isStateful) }}
     labelSelector: {matchLabels: {app.kubernetes.io/name: narthex}}
     matchLabelKeys: [app.kubernetes.io/component]
   {{- end }}

@@ -9,9 +9,8 @@ WARNING: the value {{ $.path }}{{ $key }} is unknown, and has no effect.
 
 {{/* A number of ingesters that leaves some idle, or gives a group over a fifth more than the mean. Takes the values. */}}
 {{- define "narthex.ingesterWarnings" -}}
-{{- $flags := (.extraArgs).ruler | default list | join " " -}}
-{{- $factor := regexFind "cluster.replication-factor[= ][0-9]+" $flags | regexFind "[0-9]+" | int | default 3 -}}
-{{- $partitions := regexFind "cluster.partitions[= ][0-9]+" $flags | regexFind "[0-9]+" | int | default 64 -}}
+{{- $factor := include "narthex.flagValue" (list "cluster.replication-factor" (.extraArgs).ruler) | int | default 3 -}}
+{{- $partitions := include "narthex.flagValue" (list "cluster.partitions" (.extraArgs).ruler) | int | default 64 -}}
 {{- $count := int .replicas.ingester -}}
 {{- $groups := min (div $count $factor) $partitions -}}
 {{- with sub $count (mul $groups $factor) }}
@@ -33,7 +32,9 @@ WARNING: {{ $groups }} groups share {{ $partitions }} partitions unevenly: some 
   "replicas" $scaled
   "resources" (print $scaled " ruler")
   "extraArgs" (print $scaled " ruler")
-  "roles" (print $scaled " ruler backup canary")
+  "roles" (print $scaled " ruler backup canary garage")
+  "garage" "enabled image storage resources"
+  "upgradeCheck" "enabled withoutLookup skipFor deadlineSeconds podLabels podAnnotations resources"
   "canary" "enabled extraArgs resources"
   "backup" "schedule bucketSecret volumeClaim scratchStorage deadlineSeconds failedJobs extraArgs resources"
   "defaultJobs" "narthex pods kubelet cadvisor apiserver"
@@ -44,7 +45,7 @@ WARNING: {{ $groups }} groups share {{ $partitions }} partitions unevenly: some 
   "serviceAccount" $account -}}
 {{- $top := list $pod (keys $known | join " ")
   "global enabled image imagePullPolicy openshift cluster autoscaled autoscalers podManagementPolicy storage storageClass compactorStorage storeStorage storeCacheSize"
-  "bucket bucketSecret retention blockFormat blockUpload config externalLabels alertmanagers extraScrapeConfigs extraClusterRoleRules"
+  "failureDomain confirmDrain bucket bucketSecret retention blockFormat blockUpload config externalLabels alertmanagers extraScrapeConfigs extraClusterRoleRules"
   "rules monitors monitorSelector monitorNamespaceSelector monitorFileNamespaces externalUrl users tenants commonLabels commonAnnotations" -}}
 
 {{- include "narthex.unknownKeys" (dict "values" $values "known" (join " " $top) "path" "") -}}
@@ -61,7 +62,7 @@ WARNING: {{ $groups }} groups share {{ $partitions }} partitions unevenly: some 
 {{- range $role := splitList " " (print $scaled " ruler") -}}
 {{- range $key := list "roles" "extraArgs" -}}
 {{- if and (get (index $values $key | default dict) $role) (not (has $role (splitList " " $roles))) }}
-WARNING: the value {{ $key }}.{{ $role }} has no effect, because this size has only these roles: {{ $roles }}.
+WARNING: the value {{ $key }}.{{ $role }} has no effect, because this topology has only these roles: {{ $roles }}.
 {{- end -}}
 {{- end -}}
 {{- end -}}
@@ -73,8 +74,14 @@ WARNING: the value replicas.all has no effect with cluster=true, which means sep
 WARNING: the value {{ $key }} has no effect without cluster=true.
 {{- end -}}
 {{- end -}}
+{{- if ne ($values.failureDomain | default "zone") (include "narthex.failureDomain" .) }}
+WARNING: the value failureDomain has no effect without cluster=true.
+{{- end -}}
+{{- if and ($values.garage).enabled (ne (include "narthex.failureDomain" .) "pod") }}
+WARNING: the bundled Garage keeps all blocks on one volume, without replication. Use it only for trials.
+{{- end -}}
 {{- if $values.cluster }}{{ include "narthex.ingesterWarnings" $values }}{{ end -}}
-{{- if and $values.cluster (not $values.bucketSecret) (not (include "narthex.bucket" .)) }}
+{{- if and $values.cluster (not $values.bucketSecret) (not ($values.garage).enabled) (not (include "narthex.bucket" .)) }}
 WARNING: a cluster needs a bucket, and this one has only the placeholder of files/bucket.yml. Set bucket or bucketSecret.
 {{- end -}}
 {{- if include "narthex.hasDefaultConfig" . -}}

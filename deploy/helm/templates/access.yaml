@@ -1,13 +1,14 @@
-{{- /* The accounts of all pods by name, and those that get rights. The backup and the canary need none. */}}
+{{- /* The accounts of all pods by name, and those that get RBAC permissions. The backup, the canary and Garage need none. */}}
 {{- $accounts := dict }}
 {{- $subjects := list }}
 {{- $roles := include "narthex.roles" . | splitList " " }}
 {{- if (.Values.backup).schedule }}{{ $roles = append $roles "backup" }}{{ end }}
 {{- if (.Values.canary).enabled }}{{ $roles = append $roles "canary" }}{{ end }}
+{{- if (.Values.garage).enabled }}{{ $roles = append $roles "garage" }}{{ end }}
 {{- range $role := $roles }}
 {{- $account := (include "narthex.podValues" (dict "root" $ "role" $role) | fromJson).serviceAccount }}
 {{- $_ := set $accounts $account.name (merge (get $accounts $account.name | default dict) $account) }}
-{{- if not (has $role (list "backup" "canary")) }}
+{{- if not (has $role (list "backup" "canary" "garage")) }}
 {{- $subjects = append $subjects (dict "kind" "ServiceAccount" "name" $account.name "namespace" $.Release.Namespace) | uniq }}
 {{- end }}
 {{- end }}

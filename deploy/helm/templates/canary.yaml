@@ -15,25 +15,34 @@ data:
   {{- else }}
   http.yml: {{ include "narthex.operatorHeader" . | default "{}" | quote }}
   {{- end }}
+---
+{{- $test := include "narthex.pod" (dict "root" . "role" "canary" "pod" "narthex.canary" "isTest" true) | fromYaml }}
+{{- $annotations := merge (dict "helm.sh/hook" "test") ($test.metadata.annotations | default dict) }}
+apiVersion: v1
+kind: Pod
+{{ include "narthex.metadata" (dict "root" . "name" "canary-test" "labels" $test.metadata.labels "annotations" $annotations) }}
+spec: {{- toYaml $test.spec | nindent 2 }}
 {{- end }}
 
-{{- /* The pod of the canary, for `narthex.pod`. */}}
+{{- /* The pod of the canary, for `narthex.pod`. With `isTest`, it exits with its verdict, for `helm test`. */}}
 {{- define "narthex.canary" -}}
 {{- $values := .root.Values -}}
 # Not named narthex: it may not use gRPC.
-labels: {app.kubernetes.io/name: narthex-canary}
+labels: {app.kubernetes.io/name: narthex-canary{{ if .isTest }}-test{{ end }}}
 container:
   args:
   - tool
   - canary
   - --url=http://narthex:9090
   - --grace=0s
-  - --web.listen-address=:9090
+  - {{ if .isTest }}--duration=20s{{ else }}--web.listen-address=:9090{{ end }}
   - --http.config.file=/etc/client/http.yml
   {{- range $values.canary.extraArgs }}
   - {{ quote . }}
   {{- end }}
+  {{- if not .isTest }}
   ports: [{name: http-metrics, containerPort: 9090}]
+  {{- end }}
   resources: {{ $values.canary.resources | default dict | toJson }}
   volumeMounts:
   - {name: client, mountPath: /etc/client}
@@ -41,6 +50,9 @@ container:
   - {name: web, mountPath: /etc/web}
   {{- end }}
 spec:
+  {{- if .isTest }}
+  restartPolicy: Never
+  {{- end }}
   automountServiceAccountToken: false
   volumes:
   - {name: client, configMap: {name: canary}}

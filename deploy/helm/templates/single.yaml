@@ -14,13 +14,15 @@
 {{- $flags = append $flags (print "--storage.tsdb.retention.size=" (include "narthex.sizeOfStorage" .)) }}
 {{- end }}
 {{- if $isEqual }}
-{{- $flags = append $flags "--cluster.control-plane=narthex-0:9095,narthex-1:9095,narthex-2:9095" }}
+{{- $flags = append $flags (print "--cluster.control-plane=" (include "narthex.controlPlane" .)) }}
 {{- else if $hasBucket }}
 {{- $flags = append $flags "--objstore.compact" }}
 {{- end }}
+{{- $template := include "narthex.pod" (dict "root" . "role" "all" "pod" "narthex.node" "flags" $flags) }}
+{{- $annotations := and $isEqual (dict "narthex/pod-template" (include "narthex.templateHash" $template)) }}
 apiVersion: apps/v1
 kind: StatefulSet
-{{ include "narthex.metadata" (dict "root" . "name" "narthex") }}
+{{ include "narthex.metadata" (dict "root" . "name" "narthex" "annotations" $annotations) }}
 spec:
   serviceName: narthex
   replicas: {{ ternary 3 1 $isEqual }}
@@ -32,7 +34,7 @@ spec:
   minReadySeconds: 15
   {{- end }}
   selector: {matchLabels: {app.kubernetes.io/name: narthex}}
-  template: {{- include "narthex.pod" (dict "root" . "role" "all" "pod" "narthex.node" "flags" $flags) | nindent 4 }}
+  template: {{- $template | nindent 4 }}
   volumeClaimTemplates:
   - apiVersion: v1
     kind: PersistentVolumeClaim
@@ -53,5 +55,6 @@ spec:
   selector: {statefulset.kubernetes.io/pod-name: {{ . }}, equal-node: "true"}
   ports: [{name: http, port: 9090, targetPort: http-metrics}, {name: grpc, port: 9095}]
 {{- end }}
+{{ include "narthex.upgradeCheck" (dict "root" . "templates" (dict "narthex" $template)) }}
 {{- end }}
 {{- end }}

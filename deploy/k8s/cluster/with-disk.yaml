@@ -19,6 +19,7 @@ spec:
         - {name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
         - {name: ROLE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['app.kubernetes.io/component']"}}}
         - {name: HOST, value: $(POD).$(ROLE)}
+        - {name: NARTHEX_ADMIN_CONTROL_PLANE, value: "ruler-0.ruler:9095,ruler-1.ruler:9095,ruler-2.ruler:9095"}
         ports:
         - {name: http-metrics, containerPort: 9090}
         - {name: grpc, containerPort: 9095}

@@ -17,6 +17,7 @@ spec:
         - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
         - {name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
         - {name: HOST, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+        - {name: NARTHEX_ADMIN_CONTROL_PLANE, value: "ruler-0.ruler:9095,ruler-1.ruler:9095,ruler-2.ruler:9095"}
         ports:
         - {name: http-metrics, containerPort: 9090}
         - {name: grpc, containerPort: 9095}

@@ -6,6 +6,7 @@ spec:
     spec:
       containers:
       - name: narthex
+        env: [{name: NARTHEX_ADMIN_GRPC_CONFIG_FILE, value: /etc/grpc/grpc.yml}]
         volumeMounts:
         - {name: grpc, mountPath: /etc/grpc}
         - {name: tls, mountPath: /etc/tls}

@@ -1,4 +1,7 @@
-//! The Helm chart, rendered without a Kubernetes. `tools/test-chart-upgrade.sh` installs it.
+//! The Helm chart, rendered without a Kubernetes. `tools/deploy-tests/test-k8s-chart.sh` installs it.
+
+mod topologies;
+mod upgrades;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -154,6 +157,10 @@ fn the_chart_renders_the_manifests() -> Result<()> {
     let normalized = |mut objects: Objects| -> Result<Objects> {
         objects.remove("Namespace/narthex");
         for object in objects.values_mut() {
+            // Only the chart has the hash of the pod template, for its hook.
+            if object["kind"] == "StatefulSet" {
+                object["metadata"]["annotations"] = Value::Null;
+            }
             if let Some(Value::Array(arguments)) = object.pointer_mut("/spec/template/spec/containers/0/args") {
                 arguments.sort_by_key(Value::to_string);
             }
@@ -213,6 +220,7 @@ fn wrong_values_are_refused() -> Result<()> {
         (json!({"replicas": {"all": 2}}), "replicas/all"),
         (json!({"replicas": {"all": 3}, "bucket": read("deploy/k8s/cluster/bucket.yml")?}), "three pods need a bucket"),
         (json!({"bucket": BUCKET, "bucketSecret": "a"}), "either bucket or bucketSecret"),
+        (json!({"bucket": BUCKET, "garage": {"enabled": true}}), "set garage.enabled=false"),
         (json!({"backup": {"schedule": "@daily"}}), "either bucketSecret or volumeClaim"),
         (json!({"roles": {"store": {"tolerations": "all"}}}), "roles/store/tolerations"),
         (json!({"config": "global: [", "externalLabels": {"a": "b"}}), "config is not valid"),
@@ -720,7 +728,7 @@ fn an_upgrade_that_removes_pods_with_data_is_refused() -> Result<()> {
     let single = json!(chart.render(&json!({}))?);
     let only_rulers = json!({"StatefulSet/ruler": six["StatefulSet/ruler"]});
     let cases = [
-        (&six, roles(3), "scale statefulset/ingester --replicas=3"),
+        (&six, roles(3), "--set confirmDrain=6-to-3"),
         (&six, json!({}), "cluster=false would remove the StatefulSet ingester"),
         (&only_rulers, json!({}), "cluster=false would remove the StatefulSet ruler"),
         (&single, roles(3), "cluster=true would remove the StatefulSet narthex"),

@@ -1,0 +1,146 @@
+//! The pre-upgrade hook, and scaling in.
+
+use super::*;
+
+/// Separate roles, with these values in addition.
+fn roles(values: &Value) -> Value {
+    let mut all = json!({"cluster": true, "bucket": BUCKET, "tls": {"secret": "own"}, "tenants": "enabled: false"});
+    for (key, value) in values.as_object().into_iter().flatten() {
+        all[key] = value.clone();
+    }
+    all
+}
+
+/// Empty if there is no hook.
+fn hook_variable<'a>(objects: &'a Objects, name: &str) -> &'a str {
+    let Some(pod) = pods(objects).remove("upgrade-check") else { return "" };
+    let variable = items(&pod["spec"]["containers"][0]["env"]).iter().find(|variable| variable["name"] == name);
+    variable.map_or("", |variable| text_of(&variable["value"]))
+}
+
+#[test]
+fn the_hook_runs_only_if_replicated_stateful_pods_restart() -> Result<()> {
+    let Some(chart) = Chart::new()? else { return Ok(()) };
+    let unreplicated = json!({"ruler": ["--cluster.replication-factor=1"]});
+    let cases = [
+        (json!({}), json!({"image": "new"}), true),
+        (json!({}), json!({"resources": {"ruler": {"limits": {"memory": "2Gi"}}}}), true),
+        (json!({}), json!({"rules": {"a.rules.yml": "groups: []"}, "tenants": "enabled: true"}), false),
+        (json!({}), json!({"replicas": {"ingester": 6}, "extraArgs": {"querier": ["--query.timeout=1m"]}}), false),
+        (json!({}), json!({"image": "new", "upgradeCheck": {"enabled": false}}), false),
+        (json!({}), json!({"image": "new", "upgradeCheck": null, "garage": null, "failureDomain": null}), true),
+        (json!({"tls": {"enabled": false}}), json!({}), false),
+        (json!({"extraArgs": unreplicated}), json!({"extraArgs": unreplicated, "image": "new"}), false),
+        (json!({"cluster": false}), json!({"cluster": false, "image": "new"}), false),
+        (
+            json!({"cluster": false}),
+            json!({"cluster": false, "replicas": {"all": 3}, "tls": {"enabled": false}}),
+            false,
+        ),
+        (
+            json!({"cluster": false, "replicas": {"all": 3}}),
+            json!({"cluster": false, "replicas": {"all": 3}, "image": "new"}),
+            true,
+        ),
+    ];
+    for (before, after, expected) in cases {
+        let objects = chart.upgrade(&json!(chart.render(&roles(&before))?), &roles(&after))?;
+        assert_eq!(objects.contains_key("Job/upgrade-check"), expected, "from {before} to {after}");
+    }
+    Ok(())
+}
+
+#[test]
+fn without_lookups_the_hook_is_opt_in() -> Result<()> {
+    let Some(chart) = Chart::new()? else { return Ok(()) };
+    assert!(!chart.upgrade(&json!({}), &roles(&json!({})))?.contains_key("Job/upgrade-check"));
+    let objects = chart.render(&roles(&json!({"upgradeCheck": {"withoutLookup": true}, "confirmDrain": "5-to-3"})))?;
+    assert_eq!(objects["Job/upgrade-check"]["metadata"]["annotations"]["helm.sh/hook"], "pre-upgrade");
+    assert_eq!(hook_variable(&objects, "REMOVED"), "ingester-3 ingester-4");
+    Ok(())
+}
+
+#[test]
+fn the_override_holds_for_one_pod_template() -> Result<()> {
+    let Some(chart) = Chart::new()? else { return Ok(()) };
+    let live = json!(chart.render(&roles(&json!({})))?);
+    let refused = chart.upgrade(&live, &roles(&json!({"image": "repair"})))?;
+    let hash = hook_variable(&refused, "OVERRIDE").strip_prefix("--set upgradeCheck.skipFor=").unwrap();
+    for (image, expected) in [("repair", false), ("later", true)] {
+        let objects = chart.upgrade(&live, &roles(&json!({"image": image, "upgradeCheck": {"skipFor": hash}})))?;
+        assert_eq!(objects.contains_key("Job/upgrade-check"), expected, "{image}");
+    }
+    Ok(())
+}
+
+#[test]
+fn the_hook_needs_no_new_object_and_passes_the_network_policy() -> Result<()> {
+    let Some(chart) = Chart::new()? else { return Ok(()) };
+    let mut live = json!(chart.render(&roles(&json!({"extraArgs": {"ruler": ["--cluster.name=paris"]}})))?);
+    live["Pod/ruler-1"] =
+        json!({"spec": {"nodeName": "b"}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}});
+    let values = json!({
+        "image": "new", "serviceAccount": {"name": "missing"}, "tls": {"secret": "missing"}, "priorityClassName": "missing",
+        "extraEnvFrom": [{"secretRef": {"name": "missing"}}], "extraVolumes": [{"name": "a", "configMap": {"name": "missing"}}],
+        "affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": "rack"}]}},
+    });
+    let objects = chart.upgrade(&live, &roles(&values))?;
+    let pod = pods(&objects)["upgrade-check"];
+    assert!(!pod.to_string().contains("missing"), "{pod}");
+    assert_eq!(pod["spec"]["containers"][0]["image"], "new");
+    assert_eq!(pod["spec"]["nodeName"], "b");
+    assert_eq!(hook_variable(&objects, "NARTHEX_ADMIN_CLUSTER_NAME"), "paris");
+    let admitted = &live["NetworkPolicy/narthex"]["spec"]["ingress"][1]["from"][0]["podSelector"]["matchLabels"];
+    for (name, value) in admitted.as_object().unwrap() {
+        assert_eq!(pod["metadata"]["labels"][name], *value);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_confirmation_holds_for_one_drain_which_the_hook_verifies() -> Result<()> {
+    let Some(chart) = Chart::new()? else { return Ok(()) };
+    let mut live = json!(chart.render(&roles(&json!({"replicas": {"ingester": 6}})))?);
+    let confirmed = roles(&json!({"confirmDrain": "6-to-3-g2"}));
+    live["StatefulSet/ingester"]["metadata"]["generation"] = json!(2);
+    let objects = chart.upgrade(&live, &confirmed)?;
+    assert_eq!(hook_variable(&objects, "REMOVED"), "ingester-3 ingester-4 ingester-5");
+    assert_eq!(hook_variable(&objects, "OVERRIDE"), "");
+    live["StatefulSet/ingester"]["metadata"]["generation"] = json!(4);
+    assert!(chart.upgrade(&live, &confirmed).unwrap_err().to_string().contains("--set confirmDrain=6-to-3-g4"));
+    Ok(())
+}
+
+#[test]
+fn a_conflict_with_kubectl_scale_is_refused_before_anything_is_applied() -> Result<()> {
+    let Some(chart) = Chart::new()? else { return Ok(()) };
+    let mut live = json!(chart.render(&roles(&json!({})))?);
+    for (operation, count, expected) in [("Apply", 6, true), ("Apply", 3, false), ("Update", 6, false)] {
+        live["StatefulSet/ingester"]["metadata"]["managedFields"] = json!([
+            {"manager": "helm", "operation": operation}, {"manager": "kubectl", "operation": "Update", "subresource": "scale"},
+        ]);
+        let error = chart.upgrade(&live, &roles(&json!({"replicas": {"ingester": count}}))).err();
+        assert_eq!(error.map(|error| error.to_string().contains("/managedFields/1")), expected.then_some(true));
+    }
+    Ok(())
+}
+
+#[test]
+fn existing_volumes_decide_the_minimum_of_ingesters_and_the_failure_domain() -> Result<()> {
+    let Some(chart) = Chart::new()? else { return Ok(()) };
+    let claims =
+        ["data-ingester-2", "data-ingester-11", "data-other-20"].map(|name| json!({"metadata": {"name": name}}));
+    let uninstalled = json!({"PersistentVolumeClaim/": {"items": claims}});
+    let by_node = roles(&json!({"failureDomain": "node"}));
+    let by_zone = roles(&json!({}));
+    for (live, values, expected) in [
+        (&uninstalled, &by_zone, "delete pvc data-ingester-11`"),
+        (&uninstalled, &by_node, "formed with failureDomain=zone"),
+        (&json!(chart.render(&by_zone)?), &by_node, "formed with failureDomain=zone"),
+        (&json!(chart.render(&by_node)?), &by_zone, "formed with failureDomain=node"),
+    ] {
+        let error = chart.upgrade(live, values).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+    chart.upgrade(&uninstalled, &roles(&json!({"replicas": {"ingester": 12}}))).map(drop)
+}
