@@ -201,3 +201,41 @@ fn haproxy_accepts_long_urls_and_closes_only_idle_and_hung_sessions() -> Result<
     check_sessions(&THREE_MACHINES.replace("libc,none", "none")).context("three machines")?;
     check_sessions(COMPOSE).context("compose")
 }
+
+/// `config` has a node at 127.0.0.1, and one at 127.0.0.2 that the test pauses.
+fn check_rotation(config: &str) -> Result<()> {
+    let Some(program) = peer::find("HAPROXY")? else { return Ok(()) };
+    let address = free_address()?;
+    let port = address.rsplit(':').next().context("a port")?;
+    let state = Arc::new(AtomicU8::new(READY));
+    let (slow, _unanswered) = mpsc::channel();
+    for (host, state) in [(1, Arc::new(AtomicU8::new(READY))), (2, state.clone())] {
+        let listener = TcpListener::bind(format!("127.0.0.{host}:{port}"))?;
+        let slow = slow.clone();
+        std::thread::spawn(move || serve_node(&listener, &state, &slow));
+    }
+    let config = config.replace("inter 2s", "inter 50ms").replace("check 5s", "check 300ms");
+    // `leastconn` would hide that the paused node is in the rotation.
+    let config = config.replace("leastconn", "roundrobin");
+    // The cutoff never comes.
+    let proxy = Proxy::start(&program, &config.replace("fall 6", "fall 100000"), port)?;
+    // Until a node has passed a health check, a single failure marks it down.
+    std::thread::sleep(Duration::from_millis(300));
+    state.store(PAUSED, Ordering::Relaxed);
+    let timeout = Duration::from_millis(500);
+    for path in ["/", "/api/v1/write"] {
+        wait::until_ok("the paused node gets no requests", PATIENCE, || {
+            (0..10).try_for_each(|_| Client::new(&proxy.address, timeout).get(path)?.success(path).map(drop))
+        })?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_paused_node_leaves_the_rotation_before_its_sessions_are_closed() -> Result<()> {
+    let config = THREE_MACHINES.replace(" a:", " 127.0.0.1:").replace(" b:", " 127.0.0.1:");
+    check_rotation(&config.replace(" c:", " 127.0.0.2:")).context("three machines")?;
+    let servers = "server a 127.0.0.1:9090\nserver b 127.0.0.2:9090";
+    let lines = COMPOSE.lines().map(|line| if line.contains("server-template") { servers } else { line });
+    check_rotation(&(Vec::from_iter(lines).join("\n") + "\n")).context("compose")
+}
