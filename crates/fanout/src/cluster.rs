@@ -1,8 +1,8 @@
 //! The cluster as a `Queryable`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use cluster::{ClusterMap, Group, GroupId, MapVersion, NodeId, NodeState, Replica as ReplicaId, Ring};
@@ -92,6 +92,8 @@ pub(crate) struct Shared {
     pub(crate) timing: Timing,
     pub(crate) clock: Clock,
     pub(crate) metrics: Metrics,
+    /// This node, if it prefers the replicas in its zone.
+    pub(crate) prefers_zone_of: OnceLock<NodeId>,
     /// The last version of the map that a query has waited for in vain.
     missed_map: Mutex<MapVersion>,
     /// Counts queries, to spread them evenly over the replicas of a group.
@@ -141,6 +143,7 @@ impl Cluster {
             timing,
             clock,
             metrics,
+            prefers_zone_of: OnceLock::new(),
             missed_map,
             turn,
             unresponsive,
@@ -155,6 +158,11 @@ impl Cluster {
             seen_imported: SeenBlocks::default(),
         };
         Cluster { shared: Arc::new(shared) }
+    }
+
+    /// Among equally healthy and fast replicas, reads then go to the one in the zone of `own`.
+    pub fn prefer_zone_of(&self, own: NodeId) {
+        self.shared.prefers_zone_of.get_or_init(|| own);
     }
 
     pub(crate) fn shared(&self) -> &Arc<Shared> {
@@ -255,8 +263,8 @@ impl Shared {
         self.map()
     }
 
-    /// The members of a group in the order in which to query them: this node, rotated for each turn, then slow ones, then those
-    /// that are being filled, then unresponsive ones, then those that are down, then those in `avoid`.
+    /// The members of a group in the order in which to query them: this node, those in the preferred zone, the others
+    /// rotated for each turn, slow ones, those that are being filled, unresponsive ones, those that are down, those in `avoid`.
     pub(crate) fn preferred(&self, group: &Group, avoid: &[ReplicaId]) -> Vec<ReplicaId> {
         self.preferring(group, avoid, |_| false)
     }
@@ -298,10 +306,14 @@ impl Shared {
             |id: &ReplicaId| unresponsive.get(id).is_some_and(|since| now.duration_since(*since) < UNRESPONSIVE_TIME);
         // A quorum of filled members of the newest generation is also a quorum of all earlier ones.
         let is_full = |id: &ReplicaId| group.newest().members.iter().any(|m| m.replica == *id && m.filled);
+        let zone_of = |node: &NodeId| map.node(node).map(|node| &node.zone);
+        let own_zone = self.prefers_zone_of.get().and_then(zone_of);
         members.sort_by_cached_key(|id| {
             let slowness = slow.get(&id.node).copied();
             let is_first = wanted(id) && slowness < Some(VERY_SLOW);
-            (!is_first, avoid.contains(id), is_down(&map, &id.node), is_unresponsive(id), !is_full(id), slowness)
+            let health = (is_down(&map, &id.node), is_unresponsive(id), !is_full(id));
+            let is_in_other_zone = own_zone.is_some() && zone_of(&id.node) != own_zone;
+            (!is_first, avoid.contains(id), health, slowness, is_in_other_zone)
         });
         members
     }

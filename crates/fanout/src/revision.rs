@@ -83,6 +83,10 @@ async fn of_all_groups(shared: &Shared, changes: &Changes) -> Option<Revision> {
         }
     }
     if let Some(scope) = ReadScope::current() {
+        if shared.prefers_zone_of.get().is_some() {
+            // Reads follow their barrier. Marks stay with their replicas, which may both be in other zones.
+            passed.retain(|barrier| shared.preferred(&barrier.entry, &[]).first() == Some(&barrier.replica));
+        }
         let own = shared.members.own();
         passed.sort_by_key(|barrier| own.as_ref() == Some(&barrier.replica));
         barrier::on_revision(&scope, &revision.marks, passed);

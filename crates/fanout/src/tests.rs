@@ -12,6 +12,7 @@ mod revision;
 mod small;
 mod spread;
 mod takeover;
+mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -6,7 +6,7 @@ use storage::{DividedSelection, RevisionRequest, Size};
 use super::*;
 
 /// A fake cluster as the member `own` of its group reads it, or as another node.
-fn start(own: Option<usize>) -> (Fake, Cluster, watch::Sender<Arc<ClusterMap>>) {
+pub(super) fn start(own: Option<usize>) -> (Fake, Cluster, watch::Sender<Arc<ClusterMap>>) {
     let fake = plain(|fake_cluster| fake_cluster.own = own.map(|number| replica(0, number)));
     let map = fake.fake_cluster.lock().map();
     let (cluster, _, sender) = cluster(&fake, map);
@@ -14,14 +14,14 @@ fn start(own: Option<usize>) -> (Fake, Cluster, watch::Sender<Arc<ClusterMap>>) 
 }
 
 /// The calls to members since the last look, and the listings and selections of stores.
-fn take_calls(fake: &Fake) -> String {
+pub(super) fn take_calls(fake: &Fake) -> String {
     let calls = std::mem::take(&mut fake.fake_cluster.lock().calls);
     let listed = calls.iter().filter(|(call, _)| !call.starts_with("index s") && !call.starts_with("blocks"));
     listed.map(|(call, count)| format!("{count} {call}")).collect::<Vec<_>>().join(", ")
 }
 
 /// Reads a range, and checks that it has all acknowledged samples.
-async fn read_all(fake: &Fake, cluster: &Cluster, range: TimeRange) {
+pub(super) async fn read_all(fake: &Fake, cluster: &Cluster, range: TimeRange) {
     let acked = fake.fake_cluster.lock().groups[&GroupId(0)].acked.clone();
     let (found, warnings) = read(cluster, request(range)).await.unwrap();
     assert_eq!(warnings, Vec::<String>::new());
@@ -144,6 +144,9 @@ async fn reads_behind_a_barrier_are_complete_or_say_what_is_missing() {
             let mut case = Case::new(seed, faults);
             case.fake.fake_cluster.lock().own = (seed % 4 < 3).then(|| replica(0, seed as usize % 4));
             let (cluster, _, _sender) = cluster(&case.fake, case.map.clone());
+            if seed % 8 == 3 {
+                cluster.prefer_zone_of(replica(0, seed as usize % 3).node);
+            }
             let reads = async {
                 for range in [RECENT, case.range, span(BASE, NOW)] {
                     case.range = range;

@@ -115,6 +115,9 @@ pub(crate) struct QueryFlags {
     /// Maximum number of samples that a query may hold in memory.
     #[arg(long = "query.max-samples", value_name = "N", default_value_t = 50_000_000)]
     pub(crate) query_max_samples: u64,
+    /// Read from the ingester in this node's zone while it is healthy and fast. Run queriers in every zone.
+    #[arg(long = "query.prefer-own-zone")]
+    pub(crate) prefer_own_zone: bool,
     /// Comma-separated labels that identify remote write senders (sites). Empty disables site tracking.
     #[arg(long = "query.site-labels", value_name = "NAMES", default_value = sites::DEFAULT_LABELS)]
     pub(crate) site_labels: String,

@@ -125,10 +125,13 @@ impl Node {
         let config = self.config();
         let (recent, own) = match &self.mode {
             Mode::Single(local) => (RecentSamples::Local(local.clone()), local.own.clone()),
-            Mode::Cluster(_) => {
+            Mode::Cluster(member) => {
                 let metrics = fanout::Metrics::default();
                 self.process.metrics.register(|registry| metrics.register(registry));
                 let cluster = self.cluster_reader(Timing { recent: config.window(), ..Timing::default() }, metrics);
+                if flags.prefer_own_zone {
+                    cluster.prefer_zone_of(member.own.replica.node.clone());
+                }
                 expect_scraper(self.map.clone(), &self.process, &config);
                 (RecentSamples::Cluster(cluster.clone()), OwnStorage::of_cluster(cluster, self.map.clone()))
             }
