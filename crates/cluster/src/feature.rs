@@ -50,10 +50,12 @@ pub enum Feature {
     Homes = 17,
     /// The rules API stores more groups, so snapshots are larger. `max_rule_groups` sets the share of a tenant.
     MoreRules = 18,
+    /// Rule groups may have `source_tenants`, which rulers must know to evaluate a stored group.
+    FederatedRules = 19,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 17] = [
+    pub const ALL: [Feature; 18] = [
         Feature::NodeVersions,
         Feature::Rules,
         Feature::Compaction,
@@ -71,6 +73,7 @@ impl Feature {
         Feature::StableTargets,
         Feature::Homes,
         Feature::MoreRules,
+        Feature::FederatedRules,
     ];
 
     /// The name in API responses and messages.
@@ -93,6 +96,7 @@ impl Feature {
             Feature::StableTargets => "stable-targets",
             Feature::Homes => "homes",
             Feature::MoreRules => "more-rules",
+            Feature::FederatedRules => "federated-rules",
         }
     }
 
@@ -134,6 +138,7 @@ impl Features {
         .with(Feature::ParquetBlocks)
         .with(Feature::RetentionBySeries)
         .with(Feature::MoreRules)
+        .with(Feature::FederatedRules)
         .with(Feature::Takeover)
         .with(Feature::Homes);
 

@@ -10,13 +10,13 @@ use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 
 use limits::shortened;
-use model::{DurationMs, METRIC_NAME};
+use model::{DurationMs, METRIC_NAME, TenantId};
 
 use crate::error::{Position, TextError};
 use crate::go;
 use crate::scheme::NameValidation;
 pub use crate::yaml::UnknownKeys;
-pub use print::print_namespaces;
+pub use print::{print_namespaces, yaml_of_stored};
 use read::{LocatedText, RawGroup, RawRule};
 
 /// How to check names, keys, expressions and templates.
@@ -62,6 +62,10 @@ pub struct RuleGroup {
     pub query_offset: Option<DurationMs>,
     /// Maximum number of series or alerts per rule. 0 or less means no limit.
     pub limit: i64,
+    /// The tenants that the rules read, as requests call them. If empty, the rules read their owner.
+    pub source_tenants: Vec<TenantId>,
+    /// Whether evaluation times are multiples of the interval.
+    pub is_aligned: bool,
     /// Labels of all rules in the group.
     pub labels: BTreeMap<String, String>,
     /// In the order of evaluation.
@@ -228,6 +232,9 @@ impl Errors<'_> {
             for name in group.labels.0.keys().filter(|name| !allows_label(names, name)) {
                 self.add(group.at, format!("invalid label name: {name}"));
             }
+            for name in group.source_tenants.iter().filter(|name| TenantId::new(name).is_none()) {
+                self.add(group.at, format!("invalid tenant name in source_tenants: {}", go::quote(name)));
+            }
             for (index, rule) in group.rules.0.iter().enumerate() {
                 let rule_name = if rule.alert.text.is_empty() { &rule.record.text } else { &rule.alert.text };
                 let group_name = go::quote(&shortened(&group.name));
@@ -316,6 +323,8 @@ impl RawGroup {
             interval: Some(self.interval).filter(|interval| *interval != DurationMs::ZERO),
             query_offset: self.query_offset,
             limit: self.limit,
+            source_tenants: self.source_tenants.iter().filter_map(|name| TenantId::new(name)).collect(),
+            is_aligned: self.is_aligned,
             labels: self.labels.0,
             rules: self.rules.0.into_iter().map(RawRule::checked).collect(),
         }

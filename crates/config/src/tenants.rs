@@ -1,6 +1,7 @@
 //! The file of `--tenants.file`: tenants with their tokens, limits, scrape jobs and rule files.
 
 mod blocked_queries;
+mod grants;
 mod read;
 mod series_retention;
 #[cfg(test)]
@@ -10,12 +11,16 @@ mod values;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::{DurationMs, TenantId};
+use model::{DurationMs, Labels, LabelsBuilder, TenantId};
 
 use crate::{AlertmanagerConfig, RelabelConfig};
 pub use blocked_queries::{AskedQuery, BlockedQuery};
+pub use grants::GrantError;
 pub use read::{parse_next_tenants, parse_tenants};
 pub use series_retention::{SelectorError, SelectorParser, SeriesRetention};
+
+/// Names the tenant of a series in a read across tenants, and that of an alert at a shared Alertmanager.
+pub const TENANT_LABEL: &str = "__tenant_id__";
 
 /// The checked file. The default is that of a process without the flag.
 #[derive(Clone, Debug, Default)]
@@ -37,6 +42,8 @@ pub struct TenantsFile {
     pub switched_off: bool,
     /// Not a key of the file: a process sets it, and clears `enabled`, while its file and the cluster map disagree.
     pub pause: Option<Pause>,
+    /// Not a key of the file: a process sets it while the file has grants, and the cluster map lacks their feature.
+    pub are_grants_waiting: bool,
 }
 
 /// Why a process must not treat anything of a named tenant as the default tenant's, although tenants are not enabled.
@@ -70,6 +77,10 @@ pub struct Tenant {
     pub rule_files: Vec<String>,
     /// If empty, the tenant's alerts go to the Alertmanagers of `prometheus.yml`.
     pub alertmanagers: Vec<AlertmanagerConfig>,
+    /// The stored names of the tenants that its rule groups may read. All are listed in the file.
+    pub allowed_source_tenants: BTreeSet<TenantId>,
+    /// They override the global ones in its alerts and templates. An empty value removes a label.
+    pub external_labels: BTreeMap<String, String>,
 }
 
 /// `None` means that the tenant has no limit of its own.
@@ -144,6 +155,16 @@ impl TenantsFile {
     /// The limits in force. There are none while tenants are off, or for a tenant that the file does not list.
     pub fn limits(&self, tenant: &TenantId) -> TenantLimits {
         self.tenants.get(tenant).filter(|_| self.enabled).map(|tenant| tenant.limits).unwrap_or_default()
+    }
+
+    /// The external labels of a tenant's alerts and templates. `None` if it has only the `global` ones.
+    pub fn external_labels(&self, tenant: &TenantId, global: &Labels) -> Option<Labels> {
+        let tenant = self.tenants.get(tenant).filter(|of| self.enabled && !of.external_labels.is_empty())?;
+        let mut labels = LabelsBuilder::from_labels(global);
+        for (name, value) in &tenant.external_labels {
+            labels.set(name, value);
+        }
+        Some(labels.build())
     }
 
     /// Whether these settings may not be the cluster's. Then nothing may be deleted by them. `map_has_tenants` says

@@ -14,9 +14,8 @@ use storage::{
     DividedSelection, Division, LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest,
     Selection, SeriesBatch, Shard, Size, WantedLabels,
 };
-use tenants::TenantsFile;
+use tenants::{TENANT_LABEL, TenantsFile};
 
-const TENANT_LABEL: &str = "__tenant_id__";
 const STORED_PREFIX: &str = "original_";
 
 /// Tenants that are read at the same time. Each takes a call to every group and store, and those admit few calls.

@@ -383,7 +383,9 @@ impl Evaluator {
     ) -> Result<QueryOutcome, EvaluateError> {
         if let Some(table) = &self.rule_usage {
             let times = usage::ReadTimes { now: process::clock::now(), start: params.start, lookback: params.lookback };
-            table.record_rule(tenant, expr, times);
+            for read in self.read_tenants(tenant) {
+                table.record_rule(read, expr, times);
+            }
         }
         let is_divisible = engine::can_slice(expr, &params);
         let memory = Reservation::new(&self.memory_of(tenant));

@@ -46,6 +46,7 @@ const SHARED: &[&str] = &[
     "NarthexSiteClockSkewed",
     "NarthexSiteOverdue",
     "NarthexSitesNotWatched",
+    "NarthexSourceTenantsExposed",
     "NarthexTenantHeaderIgnored",
     "NarthexTenantJobMissing",
     "NarthexTenantNearLimit",

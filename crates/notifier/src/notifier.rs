@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use config::tenants::TenantsFile;
+use config::tenants::{TENANT_LABEL, TenantsFile};
 use config::{AlertingConfig, AlertmanagerConfig};
 use discovery::{Discovery, TargetGroups};
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -24,9 +24,6 @@ use crate::metrics::NotifierMetrics;
 use crate::target;
 use crate::tenant_queues::{BurstBudget, Sender};
 use crate::transport::{Post, TENANT_HEADER, Transport};
-
-/// Names the tenant of an alert at Alertmanagers that tenants share.
-const TENANT_LABEL: &str = "__tenant_id__";
 
 /// Settings from flags.
 #[derive(Clone, Copy, Debug)]
@@ -268,7 +265,8 @@ impl Notifier {
 
     /// Relabels the operator's alerts and queues them for the Alertmanagers of `prometheus.yml`, without waiting.
     pub fn send(&self, alerts: Vec<Notification>) {
-        Notifier::queue(&self.state.lock(), &TenantId::anonymous(), alerts, None, &|_, _| true);
+        let state = self.state.lock();
+        Notifier::queue(&state, &TenantId::anonymous(), alerts, &state.external_labels, None, &|_, _| true);
     }
 
     /// The same for the alerts of a tenant's rules.
@@ -318,7 +316,9 @@ impl Notifier {
         let state = self.state.lock();
         // The last evaluation of a tenant may end after it was removed.
         if state.tenants.runs(tenant) {
-            Notifier::queue(&state, tenant, alerts, state.tenant_sets.get(tenant), is_due);
+            let own_labels = state.tenants.external_labels(tenant, &state.external_labels);
+            let external_labels = own_labels.as_ref().unwrap_or(&state.external_labels);
+            Notifier::queue(&state, tenant, alerts, external_labels, state.tenant_sets.get(tenant), is_due);
         }
     }
 
@@ -327,6 +327,7 @@ impl Notifier {
         state: &State,
         tenant: &TenantId,
         alerts: Vec<Notification>,
+        external_labels: &Labels,
         own_sets: Option<&Vec<Arc<Set>>>,
         is_due: IsDue<'_>,
     ) {
@@ -343,7 +344,7 @@ impl Notifier {
             if is_enabled && own_sets.is_none() {
                 labels.set(TENANT_LABEL, if tenant.is_anonymous() { "" } else { tenant.as_str() });
             }
-            for external in &state.external_labels {
+            for external in external_labels {
                 if labels.get(external.name).is_empty() {
                     labels.set(external.name, external.value);
                 }

@@ -326,6 +326,11 @@ fn digest(groups: &[GroupDefinition]) -> u64 {
         add(&group.file);
         add(&group.name);
         add(&format!("{:?}", (group.interval, group.query_offset, group.limit, group.rules.len())));
+        // Other groups keep the digest that earlier versions compute.
+        if group.is_federated() || group.is_aligned {
+            let sources = Vec::from_iter(group.source_tenants.iter().map(TenantId::as_str));
+            add(&format!("{:?}", (sources, group.is_aligned)));
+        }
         for rule in &group.rules {
             let alerting = rule.alerting().map(|a| (a.hold, a.keep_firing_for, &a.annotations));
             add(&rule.name);

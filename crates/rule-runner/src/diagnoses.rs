@@ -176,6 +176,10 @@ mod tests {
     }
 
     impl Storage for EmptyStorage {
+        fn across(self: Arc<Self>, _: &[model::TenantId]) -> Arc<dyn Storage> {
+            self
+        }
+
         fn query<'a>(
             &'a self,
             _: &'a Expr,

@@ -1,7 +1,7 @@
 //! Finds the [gaps](Gap) that concern a rule, beside its own failures: outages of the storage, and the gaps of the
 //! recording rules whose series it reads. Their series vanish, although the queries that read them succeed.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -38,11 +38,18 @@ struct State {
 
 /// The recording rules of all groups by tenant and name, whichever ruler evaluates them.
 #[derive(Default)]
-pub(crate) struct Recorders(HashMap<TenantId, BTreeMap<String, Vec<Recorder>>>);
+pub(crate) struct Recorders {
+    by_tenant: HashMap<TenantId, BTreeMap<String, Vec<Recorder>>>,
+    /// The tenants that own a federated group.
+    federating: HashSet<TenantId>,
+}
 
 struct Recorder {
     group: RuleGroupId,
     key: RuleKey,
+    owner: TenantId,
+    /// Whose series it reads.
+    tenants: Vec<TenantId>,
     reads: Vec<NameMatchers>,
     windows: Vec<Window>,
 }
@@ -124,25 +131,45 @@ impl Gaps {
         GroupGaps { all: Arc::clone(self), group, number }
     }
 
-    /// The last outage, and the gaps of the recording rules that `rule` reads, directly or through others.
-    pub(crate) fn of_input(&self, tenant: &TenantId, rule: &RuleDefinition) -> Vec<Gap> {
-        let (outages, recorders) = {
+    /// The gaps of the recording rules that `rule` reads, directly or through others, and the last outages of the owner
+    /// and of all tenants that these rules read.
+    pub(crate) fn of_input(&self, group: &GroupDefinition, rule: &RuleDefinition) -> Vec<Gap> {
+        let recorders = Arc::clone(&self.state.lock().recorders);
+        let read = recorders.read_by(group, rule);
+        let direct = group.tenants_read_by(rule);
+        let indirect = read.iter().flat_map(|recorder| &recorder.tenants);
+        let mut gaps: Vec<Gap> = Vec::new();
+        for tenant in BTreeSet::from_iter(indirect.chain(&direct).chain([&group.tenant])) {
             let state = self.state.lock();
-            ([state.outage_of(tenant), state.tenant_outages.get(tenant).copied()], Arc::clone(&state.recorders))
-        };
-        let read = recorders.read_by(tenant, rule);
-        outages
-            .into_iter()
-            .flatten()
-            .chain(read.into_iter().filter_map(|recorder| self.of_recorder(recorder)))
-            .collect()
+            gaps.extend(state.outage_of(tenant));
+            gaps.extend(state.tenant_outages.get(tenant).copied());
+        }
+        gaps.extend(read.into_iter().filter_map(|recorder| self.of_recorder(recorder)));
+        gaps
+    }
+
+    /// The tenants whose senders may hold alerts of `rule`: those that it reads, directly or through the owner's
+    /// recording rules. Sources of other tenants' rules are left out, because the reason of a hold names their sites.
+    pub(crate) fn sender_tenants(&self, group: &GroupDefinition, rule: &RuleDefinition) -> BTreeSet<TenantId> {
+        let recorders = Arc::clone(&self.state.lock().recorders);
+        let mut tenants = BTreeSet::from_iter(group.tenants_read_by(rule));
+        if recorders.federating.contains(&group.tenant) {
+            let own = recorders.read_by(group, rule).into_iter().filter(|recorder| recorder.owner == group.tenant);
+            tenants.extend(own.flat_map(|recorder| &recorder.tenants).cloned());
+        }
+        tenants
     }
 
     /// The shortest range or lookback of `rule` and of the recording rules that it reads, directly or through others.
-    pub(crate) fn shortest_window(&self, tenant: &TenantId, rule: &RuleDefinition, lookback: DurationMs) -> DurationMs {
+    pub(crate) fn shortest_window(
+        &self,
+        group: &GroupDefinition,
+        rule: &RuleDefinition,
+        lookback: DurationMs,
+    ) -> DurationMs {
         let recorders = Arc::clone(&self.state.lock().recorders);
         let mut all = windows(rule);
-        all.extend(recorders.read_by(tenant, rule).into_iter().flat_map(|recorder| &recorder.windows));
+        all.extend(recorders.read_by(group, rule).into_iter().flat_map(|recorder| &recorder.windows));
         let length = |window| match window {
             Window::Lookback => lookback,
             Window::Range(range) => range,
@@ -174,10 +201,19 @@ impl Recorders {
         let mut recorders = Recorders::default();
         for definition in groups {
             let group = id_of(definition);
-            let by_name = recorders.0.entry(definition.tenant.clone()).or_default();
+            if definition.is_federated() {
+                recorders.federating.insert(definition.tenant.clone());
+            }
+            let by_name = recorders.by_tenant.entry(definition.tenant.clone()).or_default();
             for (index, rule) in definition.rules.iter().enumerate().filter(|(_, rule)| rule.alerting().is_none()) {
-                let recorder =
-                    Recorder { group, key: definition.rule_key(index), reads: reads(rule), windows: windows(rule) };
+                let recorder = Recorder {
+                    group,
+                    key: definition.rule_key(index),
+                    owner: definition.tenant.clone(),
+                    tenants: definition.tenants_read_by(rule),
+                    reads: reads(rule),
+                    windows: windows(rule),
+                };
                 by_name.entry(rule.name.clone()).or_default().push(recorder);
             }
         }
@@ -185,24 +221,33 @@ impl Recorders {
     }
 
     /// The rules whose series `rule` reads, directly or through others.
-    fn read_by(&self, tenant: &TenantId, rule: &RuleDefinition) -> Vec<&Recorder> {
-        let Some(by_name) = self.0.get(tenant) else { return Vec::new() };
+    fn read_by(&self, group: &GroupDefinition, rule: &RuleDefinition) -> Vec<&Recorder> {
+        let tenants = group.tenants_read_by(rule);
         let own = reads(rule);
-        let mut pending = Vec::from_iter(&own);
+        let mut pending = Vec::from_iter(in_each(&tenants, &own));
         let mut names = HashSet::new();
         let mut found = Vec::new();
-        while let Some(matchers) = pending.pop() {
+        while let Some((tenant, matchers)) = pending.pop() {
+            let Some(by_name) = self.by_tenant.get(tenant) else { continue };
             let exact = matchers.iter().find(|matcher| matcher.op() == MatchOp::Equal).map(Matcher::value);
             let candidates = by_name.range(exact.unwrap_or("").to_owned()..);
             for (name, recorders) in candidates.take_while(|(name, _)| exact.is_none_or(|exact| exact == *name)) {
-                if matchers.iter().all(|matcher| matcher.matches(name)) && names.insert(name) {
-                    pending.extend(recorders.iter().flat_map(|recorder| &recorder.reads));
+                if matchers.iter().all(|matcher| matcher.matches(name)) && names.insert((tenant, name)) {
+                    pending.extend(recorders.iter().flat_map(|recorder| in_each(&recorder.tenants, &recorder.reads)));
                     found.extend(recorders);
                 }
             }
         }
         found
     }
+}
+
+/// Each selector in each tenant.
+fn in_each<'a>(
+    tenants: &'a [TenantId],
+    selectors: &'a [NameMatchers],
+) -> impl Iterator<Item = (&'a TenantId, &'a NameMatchers)> {
+    tenants.iter().flat_map(move |tenant| selectors.iter().map(move |matchers| (tenant, matchers)))
 }
 
 fn reads(rule: &RuleDefinition) -> Vec<NameMatchers> {
@@ -260,7 +305,7 @@ mod tests {
         let group = load_group("n", text, &LoadOptions::default()).unwrap().0;
         let gaps = Gaps::default();
         gaps.set_recorders(Arc::new(Recorders::new(std::slice::from_ref(&group))));
-        let windows = group.rules.iter().map(|rule| gaps.shortest_window(&group.tenant, rule, DurationMs::mins(5)));
+        let windows = group.rules.iter().map(|rule| gaps.shortest_window(&group, rule, DurationMs::mins(5)));
         assert_eq!(Vec::from_iter(windows), [1, 1, 1, 60, 5, 2, 0].map(DurationMs::mins));
     }
 
@@ -274,6 +319,36 @@ mod tests {
         let of_group = gaps.group(&group);
         of_group.set(group.rule_key(0), Some(Gap::open(TimeNs(1))));
         gaps.add_outage_of(&a, Gap::closed(TimeNs(2), TimeNs(3)));
-        assert_eq!([&a, &b].map(|tenant| gaps.of_input(tenant, &group.rules[1]).len()), [2, 0]);
+        let of_b = GroupDefinition { tenant: b, ..group.clone() };
+        assert_eq!([&group, &of_b].map(|group| gaps.of_input(group, &group.rules[1]).len()), [2, 0]);
+    }
+
+    #[test]
+    fn gaps_follow_all_sources_and_holds_only_the_granted_ones() {
+        let id = |name: &str| TenantId::new(name).unwrap();
+        let file = "{enabled: true, tenants: {p: {allowed_source_tenants: [a, b]}, a: {allowed_source_tenants: [c]}, b: {}, c: {}}}";
+        let file = config::tenants::parse_tenants(file, "").unwrap();
+        let groups = [
+            ("a", "{name: g, source_tenants: [c], rules: [{record: of_c, expr: up}]}"),
+            ("p", "{name: g, source_tenants: [a, b], rules: [{record: all, expr: of_c}]}"),
+            ("p", "{name: h, source_tenants: [a, b], rules: [{alert: A, expr: 'of_c{__tenant_id__=`b`}'}]}"),
+            ("p", "{name: i, rules: [{alert: A, expr: all}]}"),
+            ("p", "{name: j, rules: [{alert: A, expr: of_c}]}"),
+        ];
+        let groups = groups.map(|(owner, text)| {
+            let mut group =
+                load_group("n", text, &LoadOptions { tenant: id(owner), ..LoadOptions::default() }).unwrap().0;
+            group.apply_tenants(&file);
+            group
+        });
+        let gaps = Arc::new(Gaps::default());
+        gaps.set_recorders(Arc::new(Recorders::new(&groups)));
+        let of_a = gaps.group(&groups[0]);
+        of_a.set(groups[0].rule_key(0), Some(Gap::open(TimeNs(1))));
+        gaps.add_outage_of(&id("c"), Gap::closed(TimeNs(2), TimeNs(3)));
+        for (group, (count, senders)) in groups.iter().zip([(1, "c"), (2, "a b"), (0, "b"), (2, "a b p"), (0, "p")]) {
+            assert_eq!(gaps.of_input(group, &group.rules[0]).len(), count, "{senders}");
+            assert_eq!(gaps.sender_tenants(group, &group.rules[0]), BTreeSet::from_iter(senders.split(' ').map(id)));
+        }
     }
 }

@@ -41,7 +41,7 @@ use crate::pace::Pace;
 use crate::problems::named;
 use crate::retries::Retries;
 use crate::runner::Shared;
-use crate::senders::{Announcement, SenderHolds};
+use crate::senders::{Announcement, InputHolds};
 use crate::storage::keep_usage_recorded;
 use crate::{Storage, StorageError};
 
@@ -102,8 +102,10 @@ pub(crate) struct GroupLoop {
     group: Group,
     shared: Arc<Shared>,
     tenant: TenantId,
-    /// The series of that tenant. Rules and templates read no others.
+    /// The series of that tenant.
     storage: Arc<dyn Storage>,
+    /// What rules, templates and diagnoses read: `storage`, or the sources of a federated group.
+    input: Arc<dyn Storage>,
     metrics: GroupMetrics,
     empty_selectors: EmptySelectorSeries,
     diagnoses: Arc<GroupDiagnoses>,
@@ -139,7 +141,7 @@ pub(crate) struct GroupLoop {
     blind: BlindGroup,
     gaps: GroupGaps,
     /// Those of the current evaluation.
-    holds: Option<SenderHolds>,
+    holds: Option<InputHolds>,
     announcement: Announcement,
     keep_firing: KeepFiring,
 }
@@ -182,9 +184,15 @@ impl GroupLoop {
             0 => (0..definition.rules.len()).map(|rule| vec![rule]).collect(),
             _ => rules::batches(&definition),
         };
+        let storage = (shared.storage)(&definition.tenant);
+        let input = match definition.is_federated() {
+            true => Arc::clone(&storage).across(&definition.granted_sources),
+            false => Arc::clone(&storage),
+        };
         GroupLoop {
             tenant: definition.tenant.clone(),
-            storage: (shared.storage)(&definition.tenant),
+            storage,
+            input,
             metrics: shared.metrics.of(&definition),
             empty_selectors: shared.metrics.empty_selectors(&definition),
             diagnoses: Arc::new(GroupDiagnoses::new(Arc::clone(&definition))),
@@ -252,7 +260,7 @@ impl GroupLoop {
     /// Never ends.
     fn keep_diagnosing(&self) -> impl Future<Output = ()> + use<> {
         let diagnoses = Arc::clone(&self.diagnoses);
-        let storage = Arc::clone(&self.storage);
+        let storage = Arc::clone(&self.input);
         let shared = Arc::clone(&self.shared);
         let status = Arc::clone(&self.status);
         async move {
@@ -638,7 +646,7 @@ impl GroupLoop {
         let reads = Arc::clone(&self.shared_reads);
         let asked_at = self.group.query_time(at, shared.query_offset());
         let retries = Arc::clone(&self.retries);
-        let storage = Arc::clone(&self.storage);
+        let storage = Arc::clone(&self.input);
         async move {
             let started_at = shared.now();
             let started = Instant::now();
@@ -776,7 +784,7 @@ impl GroupLoop {
                 );
                 // A stopped group does not retry. Its timeout may come from a pause of this ruler, and proves no outage.
                 if matches!(error, StorageError::Unavailable(_)) && !*self.stop.borrow() {
-                    self.shared.senders.backlogs.lock().record_failed_write(&self.tenant, self.shared.now());
+                    self.shared.record_failed_write(group, self.shared.now());
                 }
                 for write in writes {
                     self.metrics.failures.inc();

@@ -7,6 +7,7 @@
 //! No failure of the storage ends an alert (`gaps.rs`, `outages.rs`, `keep_firing.rs`), nor one of other rulers (`stand_in.rs`).
 //! Nor do samples that their senders have not delivered yet (`senders.rs`).
 //! Each group belongs to a tenant, whose series it reads and writes (`rule_files.rs` decides whose a file is).
+//! A federated group reads its source tenants instead, if the tenants file grants them (`sources.rs`).
 //! [`Manager`] connects all of this with the sources of rules (`sources.rs`) and the Alertmanagers.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 

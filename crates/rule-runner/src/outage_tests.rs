@@ -64,6 +64,10 @@ impl Outside {
 }
 
 impl Storage for Outside {
+    fn across(self: Arc<Self>, _: &[model::TenantId]) -> Arc<dyn Storage> {
+        self
+    }
+
     fn query<'a>(
         &'a self,
         _: &'a Expr,

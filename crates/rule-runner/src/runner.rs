@@ -407,7 +407,7 @@ impl Runner {
         let now = self.shared.now();
         let Settings { for_outage_tolerance, for_grace_period, .. } = self.shared.settings;
         if saved.alive_at.is_some_and(|alive_at| now.is_past(alive_at, UNNOTICED_STOP)) {
-            self.shared.senders.backlogs.lock().record_stop(&definition.tenant, now);
+            self.shared.record_stop(definition, now);
         }
         match saved.alive_at {
             Some(alive_at) if !now.is_past(alive_at, for_outage_tolerance) => {

@@ -2,27 +2,36 @@
 //!
 //! `backlogs.rs` notices when Narthex has held up the senders of a tenant, and the crate `sites` knows what each site has
 //! delivered. From both, `holds.rs` decides which alerts wait, and `announcement.rs` tells the tenant.
+//! `inputs.rs` chooses whose senders count if a rule reads several tenants.
 
 mod announcement;
 mod backlogs;
 mod holds;
+mod inputs;
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::stream::FuturesOrdered;
 use health::{Problem, Registry};
-use model::DurationMs;
+use model::{DurationMs, TenantId};
 use parking_lot::Mutex;
 use receivers::Receivers;
-use rules::{Alert, Group, TimeNs};
+use rules::{Alert, Group, GroupDefinition, TimeNs};
 use sites::{Freshness, Sites};
 
 use crate::runner::Shared;
 pub(crate) use announcement::{ALERTS_HELD, Announcement, HeldAlert};
 use backlogs::{Backlog, Backlogs};
-pub(crate) use holds::SenderHolds;
+use holds::SenderHolds;
+use inputs::Input;
+pub(crate) use inputs::InputHolds;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Tenants whose sites a group reads at the same time.
+const CONCURRENT_SURVEYS_MAX: usize = 16;
 
 pub(crate) struct Senders {
     /// No alert is held without it.
@@ -64,22 +73,78 @@ impl Shared {
         }
     }
 
+    /// Records that Narthex accepted no writes until `now`, for the owner of a group and the tenants that it reads.
+    pub(crate) fn record_stop(&self, group: &GroupDefinition, now: TimeNs) {
+        for tenant in self.sender_tenants(group).iter().chain([&group.tenant]) {
+            self.senders.backlogs.lock().record_stop(tenant, now);
+        }
+    }
+
+    /// Records that the storage rejects the samples of a group's owner. That also holds up the senders of its sources,
+    /// which may have no rules to notice it. A source with shuffle sharding may write to other ingesters.
+    pub(crate) fn record_failed_write(&self, group: &GroupDefinition, now: TimeNs) {
+        let file = self.tenants.current();
+        let mut tenants = self.sender_tenants(group);
+        tenants.retain(|tenant| file.tenants.get(tenant).is_some_and(|source| source.groups.is_none()));
+        tenants.insert(group.tenant.clone());
+        for tenant in &tenants {
+            self.senders.backlogs.lock().record_failed_write(tenant, now);
+        }
+    }
+
     /// The holds for the evaluation at `at`. Call it before the queries, so that they see all that a site has delivered.
-    pub(crate) async fn holds(&self, group: &Group, at: TimeNs, query_offset: DurationMs) -> Option<SenderHolds> {
+    pub(crate) async fn holds(&self, group: &Group, at: TimeNs, query_offset: DurationMs) -> Option<InputHolds> {
         let definition = group.definition();
-        let tenant = &definition.tenant;
-        let has_alerts = definition.rules.iter().any(|rule| rule.alerting().is_some());
-        let sites = self.senders.sites.get().filter(|_| has_alerts && self.settings.holds_alerts)?;
+        let sites = self.senders.sites.get().filter(|_| self.settings.holds_alerts)?;
+        let file = self.tenants.current();
+        let mut holds = InputHolds::default();
+        for tenant in self.sender_tenants(definition) {
+            let name = file.name(&tenant).to_owned();
+            let is_owner = tenant == definition.tenant;
+            holds.inputs.insert(name, Input { tenant, is_owner, holds: SenderHolds::default() });
+        }
+        let mut running = FuturesOrdered::new();
+        let mut surveyed: Vec<SenderHolds> = Vec::new();
+        for input in holds.inputs.values() {
+            let firing =
+                Vec::from_iter(group.firing_alerts().filter(|alert| holds.may_come_from(&alert.labels, input)));
+            let times = SenderHolds { at, query_offset, interval: definition.interval, ..SenderHolds::default() };
+            running.push_back(self.holds_of_tenant(sites, &input.tenant, firing, times));
+            if running.len() == CONCURRENT_SURVEYS_MAX {
+                surveyed.extend(running.next().await);
+            }
+        }
+        surveyed.extend(running.collect::<Vec<_>>().await);
+        for (input, of_tenant) in holds.inputs.values_mut().zip(surveyed) {
+            input.holds = of_tenant;
+        }
+        Some(holds)
+    }
+
+    /// The tenants whose senders may hold alerts of a group.
+    fn sender_tenants(&self, group: &GroupDefinition) -> BTreeSet<TenantId> {
+        let alerting = group.rules.iter().filter(|rule| rule.alerting().is_some());
+        alerting.flat_map(|rule| self.gaps.sender_tenants(group, rule)).collect()
+    }
+
+    /// Adds the state of a tenant's senders to `times`. `firing` are the alerts that may come from this tenant.
+    async fn holds_of_tenant(
+        &self,
+        sites: &Sites,
+        tenant: &TenantId,
+        firing: Vec<&Alert>,
+        times: SenderHolds,
+    ) -> SenderHolds {
         let backlog = self.senders.backlogs.lock().of(tenant);
         let site_labels = sites.labels(tenant);
         let has_site_label = |alert: &Alert| site_labels.iter().any(|name| alert.labels.get(name).is_some());
         let is_waiting = |alert: &Alert| alert.keep_firing_since.is_some() && alert.held_because.is_some();
-        let has_site_alerts = group.firing_alerts().any(has_site_label);
-        let has_waiting = group.firing_alerts().any(|alert| is_waiting(alert) && has_site_label(alert));
+        let has_site_alerts = firing.iter().copied().any(has_site_label);
+        let has_waiting = firing.iter().any(|alert| is_waiting(alert) && has_site_label(alert));
         let last = sites.last_survey(tenant);
         let is_restored =
             |alert: &&Alert| alert.active_at < self.started_at && has_site_label(alert) && !last.is_own(&alert.labels);
-        let restored = Vec::from_iter(group.firing_alerts().filter(is_restored));
+        let restored = Vec::from_iter(firing.iter().copied().filter(is_restored));
         let was_held = |alert: &Alert| alert.keep_firing_since.is_some_and(|since| since < self.started_at);
         if restored.iter().any(|alert| !sites.remembers_pushes(alert.active_at.to_ms()) || was_held(alert)) {
             sites.assume_pushes(tenant);
@@ -95,17 +160,14 @@ impl Shared {
         let only_scrapes = survey.has_own_targets() && survey.sites().is_empty();
         let has_backlog = backlog.is_some_and(|backlog| backlog == Backlog::Expected || !only_scrapes);
         let file = self.tenants.current();
-        Some(SenderHolds {
+        SenderHolds {
             survey,
             unread_site_labels,
-            at,
-            query_offset,
-            interval: definition.interval,
-            allowed_lag: DurationMs::ZERO,
             has_backlog,
-            holds_absent: has_backlog && self.senders.backlogs.lock().holds_absent(tenant, at),
+            holds_absent: has_backlog && self.senders.backlogs.lock().holds_absent(tenant, times.at),
             failover_timeout: file.tenants.get(tenant).and_then(|of| Some(of.ha_pairs.as_ref()?.failover_timeout)),
-        })
+            ..times
+        }
     }
 }
 

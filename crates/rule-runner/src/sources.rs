@@ -101,6 +101,9 @@ impl Sources {
         }
         groups.extend(loaded.load(keys, stored, &self.options, &self.tenants));
         groups.retain(|group| self.tenants.runs(&group.tenant));
+        for group in &mut groups {
+            group.apply_tenants(&self.tenants);
+        }
         remove_forged(&mut groups);
         (groups, refused)
     }

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evaluator::{EmptyQuery, EvaluateError, Evaluator, Inquiry, SharedReads, Trace};
+use evaluator::{AcrossTenants, EmptyQuery, EvaluateError, Evaluator, Inquiry, NamedTenant, SharedReads, Trace};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use model::{Clock, DurationMs, Labels, METRIC_NAME, SampleValue, TenantId, TimestampMs, stale_nan};
@@ -69,6 +69,9 @@ impl From<AppendError> for StorageError {
 
 /// The storage that rules read and write.
 pub trait Storage: Send + Sync + 'static {
+    /// The storage for the queries of a federated group. It reads `sources`, and adds `__tenant_id__` to each series.
+    fn across(self: Arc<Self>, sources: &[TenantId]) -> Arc<dyn Storage>;
+
     /// Evaluates an instant query. Fails if data is missing that may come back. `lookback` replaces the usual limit for the age of the
     /// newest sample of a series.
     fn query<'a>(
@@ -131,6 +134,7 @@ pub struct QueryOptions {
 }
 
 /// The storage of the process or of the cluster.
+#[derive(Clone)]
 pub struct EvaluatorStorage {
     pub evaluator: Evaluator,
     pub writer: Arc<Writer>,
@@ -142,6 +146,14 @@ pub struct EvaluatorStorage {
 }
 
 impl Storage for EvaluatorStorage {
+    fn across(self: Arc<Self>, sources: &[TenantId]) -> Arc<dyn Storage> {
+        let named = NamedTenant::all(sources, &self.evaluator.tenants().current());
+        let store = Arc::new(AcrossTenants::new(Arc::clone(self.evaluator.store()), named));
+        // Summaries are cached by owner and expression, which a group with other sources may share.
+        let evaluator = self.evaluator.over(store).across(sources).without_summaries();
+        Arc::new(EvaluatorStorage { evaluator, ..Arc::unwrap_or_clone(self) })
+    }
+
     fn why_empty<'a>(&'a self, rule: &'a RuleDefinition, at: TimestampMs) -> BoxFuture<'a, Vec<Reason>> {
         let deadline = Instant::now() + self.options.timeout.min(DIAGNOSIS_TIMEOUT);
         let inquiry = Inquiry::new(&self.evaluator, &self.tenant, self.params(at), deadline);
@@ -154,14 +166,14 @@ impl Storage for EvaluatorStorage {
         let Some(table) = self.evaluator.rule_usage() else { return };
         let now = (self.now)();
         let start = now - group.query_offset.unwrap_or(DurationMs::ZERO);
-        for rule in &group.rules {
-            table.record_rule(
-                &self.tenant,
-                &rule.expr,
-                usage::ReadTimes { now, start, lookback: self.options.lookback },
-            );
-            for text in rule.alerting().into_iter().flat_map(|alerting| alerting.query_texts()) {
-                table.record_template(&self.tenant, &text, now);
+        let tenants =
+            if group.is_federated() { &group.granted_sources[..] } else { std::slice::from_ref(&self.tenant) };
+        for tenant in tenants {
+            for rule in &group.rules {
+                table.record_rule(tenant, &rule.expr, usage::ReadTimes { now, start, lookback: self.options.lookback });
+                for text in rule.alerting().into_iter().flat_map(|alerting| alerting.query_texts()) {
+                    table.record_template(tenant, &text, now);
+                }
             }
         }
     }

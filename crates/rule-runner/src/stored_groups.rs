@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use cluster::StoredRules;
+use config::rule_files::yaml_of_stored;
 use config::scheme::NameValidation;
 use limits::{Budget, Exceeded, Reservation, shortened};
 use model::DurationMs;
@@ -95,7 +96,8 @@ impl LoadedGroup {
             _reservation: reservation,
         };
         let mut wanted_bytes = None;
-        let failure = match load_group(namespace, text, options) {
+        let yaml = yaml_of_stored(text);
+        let failure = match load_group(namespace, yaml, options) {
             Err(errors) => shortened(&messages(&errors).join("; ")).into_owned(),
             // The interval of the configuration is the operator's choice.
             Ok((group, _))
@@ -120,7 +122,7 @@ impl LoadedGroup {
             errors = failure,
             "a stored rule group is not evaluated"
         );
-        let mut failing = load_failing_group(namespace, text, options, failure).ok();
+        let mut failing = load_failing_group(namespace, yaml, options, failure).ok();
         let mut reservation = budget.reservation();
         if let Some(group) = &mut failing {
             if group.memory() > LISTED_BYTES_MAX && reserve(budget, group.memory()).is_err() {

@@ -270,6 +270,10 @@ impl ControlPlane for Connection {
 }
 
 impl Storage for Connection {
+    fn across(self: Arc<Self>, _: &[model::TenantId]) -> Arc<dyn Storage> {
+        self
+    }
+
     fn query<'a>(
         &'a self,
         expr: &'a Expr,

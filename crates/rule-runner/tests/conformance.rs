@@ -66,6 +66,10 @@ impl Fixture {
 struct InMemory(Arc<Fixture>);
 
 impl Storage for InMemory {
+    fn across(self: Arc<Self>, _: &[model::TenantId]) -> Arc<dyn Storage> {
+        self
+    }
+
     fn query<'a>(
         &'a self,
         expr: &'a Expr,

@@ -7,7 +7,7 @@ use promql_engine::{Value, VectorSample};
 use rule_status::{Alert, Delays, TimeNs};
 use template::{ExternalUrl, Query, Sample};
 
-use crate::definition::{AlertingDefinition, RuleDefinition};
+use crate::definition::{AlertingDefinition, GroupDefinition, RuleDefinition};
 use crate::error::RuleError;
 use crate::group::{RuleSample, elements_of, value_of};
 use crate::holds::{self, Holds};
@@ -43,6 +43,7 @@ pub fn template_samples(value: Value) -> Result<Vec<Sample>, RuleError> {
 
 /// An evaluation of an alerting rule.
 pub(crate) struct Evaluation<'a> {
+    pub(crate) group: &'a GroupDefinition,
     pub(crate) rule: &'a RuleDefinition,
     pub(crate) alerting: &'a AlertingDefinition,
     pub(crate) at: TimeNs,
@@ -115,7 +116,7 @@ impl Evaluation<'_> {
             labels.set(&template.name, &text);
         }
         labels.set(ALERT_NAME, &self.rule.name);
-        labels.build()
+        self.group.with_source_label(labels.build())
     }
 
     /// The samples of `ALERTS` and `ALERTS_FOR_STATE` for an alert.

@@ -14,23 +14,31 @@ use crate::schedule::Schedule;
 
 #[derive(Clone, Debug)]
 pub struct GroupDefinition {
-    /// Whose series the rules read and write.
+    /// The owner, which gets the results and alerts.
     pub tenant: TenantId,
+    /// The tenants that a federated group reads instead of its owner, as requests call them. Sorted and unique.
+    pub source_tenants: Vec<TenantId>,
+    /// The stored name of each of `source_tenants`. Empty unless [`GroupDefinition::apply_tenants`] has found all granted.
+    pub granted_sources: Vec<TenantId>,
     /// The file that contains the group.
     pub file: String,
     /// The name, which is unique in the file.
     pub name: String,
     /// Time between two evaluations.
     pub interval: DurationMs,
+    /// Whether evaluation times are multiples of the interval.
+    pub is_aligned: bool,
     /// How far back in time queries are evaluated. `None` uses `rule_query_offset` of the configuration.
     pub query_offset: Option<DurationMs>,
     /// Maximum number of series or alerts per rule. 0 or less means no limit.
     pub limit: i64,
     /// The labels in `$externalLabels` of templates, as of the last load.
     pub external_labels: Labels,
+    /// They replace `external_labels` if the owner has external labels of its own.
+    pub tenant_external_labels: Option<Labels>,
     /// In the order of evaluation.
     pub rules: Vec<RuleDefinition>,
-    /// Why a stored group cannot be evaluated. Each of its rules fails with this text.
+    /// Why the group cannot be evaluated. Each of its rules fails with this text.
     pub failure: Option<String>,
 }
 
@@ -78,6 +86,9 @@ pub(crate) struct NamedTemplate {
 impl GroupDefinition {
     /// The times at which the group is evaluated.
     pub fn schedule(&self) -> Schedule {
+        if self.is_aligned {
+            return Schedule::aligned(self.interval);
+        }
         if self.tenant.is_anonymous() {
             return Schedule::new(&self.file, &self.name, self.interval);
         }
@@ -108,11 +119,14 @@ impl GroupDefinition {
         Ok(())
     }
 
-    /// Whether the group does not change if a reload returns `other`. As in Prometheus, external labels are ignored.
+    /// Whether the group does not change if a reload returns `other`. As in Prometheus, global external labels are ignored.
     pub fn is_same(&self, other: &GroupDefinition) -> bool {
-        let settings = |g: &GroupDefinition| (g.interval, g.query_offset, g.limit);
+        let settings = |g: &GroupDefinition| (g.interval, g.is_aligned, g.query_offset, g.limit);
         (&self.tenant, &self.file, &self.name) == (&other.tenant, &other.file, &other.name)
             && settings(self) == settings(other)
+            && self.source_tenants == other.source_tenants
+            && self.granted_sources == other.granted_sources
+            && self.tenant_external_labels == other.tenant_external_labels
             && self.failure == other.failure
             && self.rules.len() == other.rules.len()
             && self.rules.iter().zip(&other.rules).all(|(a, b)| a.is_same(b))

@@ -147,9 +147,10 @@ impl Expansion<'_> {
     /// An invalid template only affects its own label or annotation. The alert must still be sent.
     pub(crate) fn expand(&self, template: &NamedTemplate, element: &VectorSample, steps: &mut usize) -> String {
         let outside = self.outside;
+        let external_labels = self.group.tenant_external_labels.as_ref().unwrap_or(&self.group.external_labels);
         let data = AlertData {
-            labels: element.labels.clone().into(),
-            external_labels: self.group.external_labels.clone().into(),
+            labels: self.group.with_source_label(element.labels.clone()).into(),
+            external_labels: external_labels.clone().into(),
             value: value_of(element),
         };
         let environment =

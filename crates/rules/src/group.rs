@@ -189,7 +189,7 @@ impl Group {
                     .and_then(|samples| self.definition.check_limit(samples.len(), "series").map(|()| samples));
             }
             Some(alerting) => {
-                let evaluation = Evaluation { rule: definition, alerting, at };
+                let evaluation = Evaluation { group: &self.definition, rule: definition, alerting, at };
                 self.decide_alerts(&evaluation, holds.as_deref(), &elements, texts, &mut decision);
             }
         }

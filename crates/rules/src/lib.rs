@@ -36,6 +36,7 @@ mod schedule;
 mod sending;
 pub mod simulation;
 mod state;
+mod tenancy;
 
 pub use alerting::{TemplateContext, template_samples};
 pub use config::rule_files::RuleFileError;

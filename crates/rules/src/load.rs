@@ -1,6 +1,6 @@
 //! Loads rule files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use config::rule_files::{self, RuleChecks, RuleFileError, UnknownKeys, parse_rule_group, parse_rules};
@@ -68,15 +68,15 @@ pub fn load_wrapped(
 }
 
 /// Loads a group without a file around it. Its namespace takes the place of the file. Also returns the group as it is
-/// printed.
+/// stored.
 pub fn load_group(
     namespace: &str,
     text: &str,
     options: &LoadOptions,
 ) -> Result<(GroupDefinition, String), Vec<RuleFileError>> {
     let group = with_checks(options, &|_| true, |checks| parse_rule_group(namespace, text, checks))?;
-    let printed = group.to_yaml();
-    Ok((group_of(namespace, group, options), printed))
+    let stored = group.to_stored();
+    Ok((group_of(namespace, group, options), stored))
 }
 
 /// Loads a group while `reserve` grants its memory, and returns `None` after a refusal. A short text can make a large
@@ -130,12 +130,16 @@ fn group_of(file: &str, group: rule_files::RuleGroup, options: &LoadOptions) -> 
     let rules = group.rules.iter().map(|rule| rule_of(&group, rule, options)).collect();
     GroupDefinition {
         tenant: options.tenant.clone(),
+        source_tenants: BTreeSet::from_iter(group.source_tenants).into_iter().collect(),
+        granted_sources: Vec::new(),
         file: file.to_owned(),
         name: group.name,
         interval: group.interval.unwrap_or(options.interval),
+        is_aligned: group.is_aligned,
         query_offset: group.query_offset,
         limit: group.limit,
         external_labels: options.external_labels.clone(),
+        tenant_external_labels: None,
         rules,
         failure: None,
     }

@@ -376,7 +376,7 @@ impl Templates {
 
     fn labels(&mut self, element: &VectorSample, at: TimeNs) -> Result<Labels, PreviewError> {
         let texts = self.expand(&Arc::clone(&self.alerting().label_templates), element, at)?;
-        let evaluation = Evaluation { rule: self.definition(), alerting: self.alerting(), at };
+        let evaluation = Evaluation { group: &self.group, rule: self.definition(), alerting: self.alerting(), at };
         Ok(evaluation.labels_of(element, &mut texts.into_iter()))
     }
 

@@ -56,7 +56,7 @@ impl Group {
             if gap.0 > 2 * definition.interval.0 {
                 state.settling = SETTLING_EVALUATIONS;
             }
-            let evaluation = Evaluation { rule, alerting, at: TimeNs::default() };
+            let evaluation = Evaluation { group: &definition, rule, alerting, at: TimeNs::default() };
             for alert in state.alerts.values_mut().filter(|alert| alert.is_active()) {
                 state.series.extend(evaluation.samples(alert).map(|sample| sample.labels));
                 if alert.state == AlertState::Pending && gap > gap_max {

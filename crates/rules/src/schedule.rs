@@ -29,6 +29,11 @@ impl Schedule {
         Schedule { interval, offset: i64::try_from(hash).expect("below the interval") }
     }
 
+    /// A schedule without an offset.
+    pub(crate) fn aligned(interval: DurationMs) -> Schedule {
+        Schedule { interval: nanos(interval).max(1), offset: 0 }
+    }
+
     /// The offset of all times in nanoseconds.
     pub fn offset_ns(&self) -> i64 {
         self.offset

@@ -62,6 +62,8 @@ pub(crate) struct InForce {
     /// The file that was accepted last. It is `loaded`, unless it waits to switch tenants off.
     pub(crate) newest: Arc<LoadedFile>,
     pub(crate) mode: Mode,
+    /// Whether the cluster map has [`Feature::FederatedRules`].
+    has_federated_rules: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -131,7 +133,9 @@ impl Access {
     /// The settings by the newest map. A request does not wait for the task that follows the map.
     pub(crate) fn in_force(&self) -> InForce {
         let in_force = self.0.in_force.read().clone();
-        if in_force.mode == self.mode_of(&in_force.loaded.file) { in_force } else { self.publish(None) }
+        let is_current = in_force.mode == self.mode_of(&in_force.loaded.file)
+            && in_force.has_federated_rules == self.has_federated_rules();
+        if is_current { in_force } else { self.publish(None) }
     }
 
     /// Applies a new file, or the current one to a new map.
@@ -157,13 +161,19 @@ impl Access {
             in_force.loaded = next.clone();
             in_force.newest = next;
         }
+        in_force.has_federated_rules = self.has_federated_rules();
         let file = &in_force.loaded.file;
         let mode = in_force.mode;
         let pause = if let Mode::Paused(pause) = mode { Some(pause) } else { None };
-        if is_new || pause != self.0.tenants.current().pause {
+        let are_grants_waiting = !in_force.has_federated_rules && file.has_grants();
+        let published = self.0.tenants.current();
+        if is_new || pause != published.pause || are_grants_waiting != published.are_grants_waiting {
             self.0.tenants.set(match pause {
+                None if are_grants_waiting => Arc::new(TenantsFile { are_grants_waiting, ..TenantsFile::clone(file) }),
                 None => file.clone(),
-                Some(Pause::Waiting) => Arc::new(TenantsFile { enabled: false, pause, ..TenantsFile::clone(file) }),
+                Some(Pause::Waiting) => {
+                    Arc::new(TenantsFile { enabled: false, pause, are_grants_waiting, ..TenantsFile::clone(file) })
+                }
                 Some(Pause::FileMissing) => Arc::new(TenantsFile { pause, ..TenantsFile::default() }),
             });
         }
@@ -181,6 +191,10 @@ impl Access {
     fn mode_of(&self, file: &TenantsFile) -> Mode {
         let map = self.0.map.get().map(watch::Receiver::borrow);
         Mode::of(file, map.as_deref().map(|map| &**map), || self.may_switch_off())
+    }
+
+    fn has_federated_rules(&self) -> bool {
+        self.0.map.get().is_some_and(|map| map.borrow().features().contains(Feature::FederatedRules))
     }
 
     fn may_switch_off(&self) -> bool {
@@ -223,6 +237,7 @@ pub(crate) fn wanted_features(file: &TenantsFile) -> Features {
         (file.enabled, Feature::Tenants),
         (file.has_pairs(), Feature::HaPairs),
         (file.has_retention_by_series(), Feature::RetentionBySeries),
+        (file.has_grants(), Feature::FederatedRules),
     ];
     asked.into_iter().filter(|(asks, _)| *asks).fold(Features::default(), |all, (_, feature)| all.with(feature))
 }

@@ -20,7 +20,13 @@ pub(crate) fn report(access: &Access, health: &Registry) {
 
 impl Access {
     /// Lists a problem while tenants have tokens or a gateway, and a request without credentials is an operator's.
+    /// Lists another while such a request can read the results of federated rules.
     pub fn warn_of_open_routes(&self, health: &Registry, has_users: impl Fn() -> bool + Send + Sync + 'static) {
+        let has_users = Arc::new(has_users);
+        let has_passwords = Arc::clone(&has_users);
+        let tenants = self.tenants().clone();
+        health
+            .add_source(move || (tenants.current().exposes_source_tenants() && !has_passwords()).then(exposed_sources));
         let access = Arc::downgrade(&self.0);
         health.add_source(move || {
             let loaded = Access(access.upgrade()?).in_force().loaded;
@@ -45,6 +51,13 @@ impl Access {
             Some(Problem::warning("NarthexOperatorRoutesOpen", "", description, advice))
         });
     }
+}
+
+fn exposed_sources() -> Problem {
+    let description = "The default tenant has allowed_source_tenants and needs no credentials. Anyone can read what its \
+                       rules copy from those tenants.";
+    let advice = "Set `require_tenant: true` in --tenants.file, or move the grant and the rules to a named tenant.";
+    Problem::warning("NarthexSourceTenantsExposed", "", description, advice)
 }
 
 fn problems(access: &Access) -> Vec<Problem> {

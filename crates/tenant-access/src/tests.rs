@@ -345,6 +345,37 @@ async fn a_link_that_is_swapped_is_followed() {
 }
 
 #[tokio::test]
+async fn grants_ask_for_their_feature_and_have_no_effect_before_it() {
+    assert!(!Node::on("").access.report().wanted.contains(Feature::FederatedRules));
+    let text = file("") + "  p: {allowed_source_tenants: [a]}\n";
+    let node = Node::new(Some(&text), map(&[Feature::Tenants]));
+    assert!(node.access.report().wanted.contains(Feature::FederatedRules));
+    let id = |name: &str| model::TenantId::new(name).unwrap();
+    let sources = || node.access.tenants().current().granted_sources(&id("p"), &[id("a")]);
+    assert_eq!(sources(), Err(tenants::GrantError::Waiting));
+    assert_eq!(node.problems(), ["NarthexTenantsFileWaiting"]);
+    let mut changes = node.access.tenants().changes();
+    node.map.send_replace(map(&[Feature::Tenants, Feature::FederatedRules]));
+    tokio::time::timeout(Duration::from_secs(10), changes.changed()).await.unwrap().unwrap();
+    assert_eq!(sources(), Ok(vec![id("a")]));
+}
+
+#[tokio::test]
+async fn a_grant_to_a_tenant_that_anyone_can_read_is_a_problem() {
+    for (keys, owner, has_users, is_listed) in [
+        ("", "anonymous", false, true),
+        ("", "anonymous", true, false),
+        ("require_tenant: true", "anonymous", false, false),
+        ("", "p", false, false),
+    ] {
+        let text = format!("{}  {owner}: {{allowed_source_tenants: [a]}}\n", file(keys));
+        let node = Node::new(Some(&text), map(&[Feature::Tenants, Feature::FederatedRules]));
+        node.access.warn_of_open_routes(&node.process.health, move || has_users);
+        assert_eq!(node.problems().iter().any(|name| name == "NarthexSourceTenantsExposed"), is_listed, "{text}");
+    }
+}
+
+#[tokio::test]
 async fn tokens_beside_open_operator_routes_are_a_problem() {
     let node = Node::on("");
     node.access.warn_of_open_routes(&node.process.health, || true);

@@ -6,7 +6,9 @@ mod rate;
 
 use std::sync::Arc;
 
-pub use config::tenants::{AskedQuery, PairLabels, Pause, Right, Tenant, TenantLimits, TenantsFile, Token};
+pub use config::tenants::{
+    AskedQuery, GrantError, PairLabels, Pause, Right, TENANT_LABEL, Tenant, TenantLimits, TenantsFile, Token,
+};
 pub use limits::{FairSemaphore, Permit};
 use model::TenantId;
 pub use rate::{Backlog, Rates};

@@ -105,6 +105,7 @@ impl Backfill {
                 files::rule_groups(file, &self.load).map_err(Error::Input)?.into_iter().map(|(group, _)| group),
             );
         }
+        files::check_backfill(&groups).map_err(Error::Input)?;
         Ok(groups)
     }
 

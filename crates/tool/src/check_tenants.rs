@@ -52,6 +52,11 @@ fn warnings(file: &TenantsFile) -> Vec<String> {
     if file.trust_header && file.tenants.values().any(|tenant| !tenant.tokens.is_empty()) {
         warnings.push("with `trust_header: true`, X-Scope-OrgID gives all rights without a token".to_owned());
     }
+    if file.exposes_source_tenants() {
+        let warning = "the default tenant has allowed_source_tenants: without `require_tenant: true` or \
+                       basic_auth_users, anyone can read what its rules copy";
+        warnings.push(warning.to_owned());
+    }
     warnings.extend(file.hidden_retentions().into_values());
     for name in file.tenants_named_like_keys() {
         warnings.push(format!("the tenant {name} is named like a key: check its indentation"));

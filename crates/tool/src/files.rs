@@ -51,3 +51,14 @@ fn names(folder: &str) -> Vec<String> {
     names.sort();
     names
 }
+
+/// A backfill queries one tenant, so it would record the wrong data for a group with `source_tenants`.
+pub(crate) fn check_backfill(groups: &[GroupDefinition]) -> Result<(), String> {
+    let records = |group: &GroupDefinition| group.rules.iter().any(|rule| rule.alerting().is_none());
+    match groups.iter().find(|group| group.is_federated() && records(group)) {
+        Some(group) => {
+            Err(format!("{}: group {} has source_tenants, and cannot be backfilled", group.file, group.name))
+        }
+        None => Ok(()),
+    }
+}

@@ -168,6 +168,9 @@ impl PreviewRules {
             name: group.name.clone(),
             interval,
             query_offset: group.query_offset,
+            source_tenants: group.source_tenants.clone(),
+            // Previews are always aligned, and older servers reject the key.
+            is_aligned: false,
             limit,
             labels: BTreeMap::new(),
             rules: vec![rule],

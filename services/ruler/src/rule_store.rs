@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::body::Bytes;
 use cluster::{Command, NewRuleGroup, StoredRules};
-use config::rule_files::{RuleChecks, RuleFileError, parse_rule_group, print_namespaces};
+use config::rule_files::{RuleChecks, RuleFileError, parse_rule_group, print_namespaces, yaml_of_stored};
 use control_plane::single;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -17,7 +17,7 @@ use promql::{REGEXP_BYTES_MAX, parse_expr};
 use raft::{Node, ProposeError};
 use rule_runner::check_stored_interval;
 use rules::{LoadOptions, load_group};
-use tenants::{Tenants, TenantsFile};
+use tenants::{GrantError, Tenants, TenantsFile};
 use tokio::sync::watch;
 
 /// Why groups were not changed.
@@ -116,7 +116,7 @@ impl RuleStore {
             for (of, _, definition) in
                 stored.groups(&owner).filter(|(of, ..)| namespace.as_ref().is_none_or(|n| n == of))
             {
-                if let Ok(group) = parse_rule_group(of, definition, &RuleChecks::NONE) {
+                if let Ok(group) = parse_rule_group(of, yaml_of_stored(definition), &RuleChecks::NONE) {
                     namespaces.entry(of.to_owned()).or_default().push(group);
                 }
             }
@@ -127,13 +127,13 @@ impl RuleStore {
 
     /// A group as YAML.
     pub(crate) fn group(&self, tenant: &TenantId, namespace: &str, name: &str) -> Option<String> {
-        self.stored().group(tenant, namespace, name).map(str::to_owned)
+        self.stored().group(tenant, namespace, name).map(|stored| yaml_of_stored(stored).to_owned())
     }
 
     /// Stores a group, which replaces one with the same name.
     pub(crate) async fn set(&self, tenant: TenantId, namespace: String, group: String) -> Result<(), StoreError> {
         let of = namespace.clone();
-        let options = (self.options)();
+        let options = LoadOptions { tenant: tenant.clone(), ..(self.options)() };
         let tenants = self.tenants.current();
         let (name, definition) = self.in_turn(&tenant, move || check(&of, &group, &options, &tenants)).await??;
         let groups_max = self.tenants.limits(&tenant).max_rule_groups;
@@ -169,11 +169,16 @@ fn check(
     if let Some(interval) = group.interval {
         check_stored_interval(interval, tenants).map_err(StoreError::Refused)?;
     }
+    // This also keeps the key out of the Raft log until all rulers know it.
+    tenants.granted_sources(&options.tenant, &group.source_tenants).map_err(|error| match error {
+        GrantError::Waiting => StoreError::Unavailable(error.to_string()),
+        GrantError::TenantsOff | GrantError::Missing { .. } => StoreError::Refused(error.to_string()),
+    })?;
     let label_bytes: usize = group.labels.iter().map(|(name, value)| name.len() + value.len()).sum();
     for (what, bytes, max) in [
         ("namespace", namespace.len(), StoredRules::NAME_BYTES_MAX),
         ("name", group.name.len(), StoredRules::NAME_BYTES_MAX),
-        ("definition", group.to_yaml().len(), StoredRules::GROUP_BYTES_MAX),
+        ("definition", group.to_stored().len(), StoredRules::GROUP_BYTES_MAX),
         ("list of labels, counted once for each rule,", label_bytes * group.rules.len(), SHARED_LABEL_BYTES_MAX),
     ] {
         if bytes > max {
@@ -289,5 +294,16 @@ mod tests {
             assert!(refused.contains(expected) && refused.len() <= 1024, "{refused}");
         }
         assert!(check("n", &format!("name: g\nrules: [&r {rule}, *r]"), &LoadOptions::default(), tenants).is_ok());
+    }
+
+    #[test]
+    fn a_federated_group_is_stored_only_with_its_grant_and_the_cluster_feature() {
+        let file = "{enabled: true, tenants: {anonymous: {allowed_source_tenants: [a]}, a: {}}}";
+        let file = config::tenants::parse_tenants(file, "").unwrap();
+        let stored = |file: &TenantsFile| check("n", "{name: g, source_tenants: [a]}", &LoadOptions::default(), file);
+        assert!(stored(&file).unwrap().1.contains("source_tenants"));
+        assert!(matches!(stored(&TenantsFile::default()), Err(StoreError::Refused(_))));
+        let waiting = TenantsFile { are_grants_waiting: true, ..file };
+        assert!(matches!(stored(&waiting), Err(StoreError::Unavailable(_))));
     }
 }

@@ -44,6 +44,7 @@ mod equal_nodes;
 mod errors;
 mod export;
 mod exporters;
+mod federated_rules;
 mod foreign_buckets;
 mod garage;
 mod global_view;

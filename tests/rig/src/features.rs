@@ -5,8 +5,16 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 /// A cluster enables these only if `--tenants.file` or a flag asks for them.
-pub const ON_REQUEST: [&str; 7] =
-    ["tenants", "more-rules", "homes", "ha-pairs", "parquet-blocks", "retention-by-series", "takeover"];
+pub const ON_REQUEST: [&str; 8] = [
+    "tenants",
+    "more-rules",
+    "homes",
+    "ha-pairs",
+    "parquet-blocks",
+    "retention-by-series",
+    "takeover",
+    "federated-rules",
+];
 
 /// The features that the node knows.
 pub fn listed(status: &Value) -> BTreeSet<String> {

@@ -160,3 +160,24 @@ fn without_the_feature_its_commands_are_refused_and_the_old_format_is_written() 
     let expected = "which this program does not read: run a newer version of Narthex";
     assert_eq!(error, format!("the cluster uses feature 63, {expected}"));
 }
+
+#[test]
+fn federated_rules_wait_for_a_grant_and_for_the_last_released_node() {
+    let cluster = cluster();
+    let mut programs = Programs::default();
+    let feature = Feature::FederatedRules;
+    let is_due = |programs: &mut Programs| {
+        let pending = programs.pending(cluster.map(), &names("r"), Duration::ZERO, at(0));
+        pending.iter().any(|one| one.feature == feature && one.command(cluster.map()).is_some())
+    };
+    for name in ["i", "q", "r"] {
+        report(&mut programs, &cluster, name, &Program::this());
+    }
+    assert!(!is_due(&mut programs), "without a grant, a rollback stays possible");
+    programs.on_demand(&node("q"), Features::default().with(feature));
+    assert!(is_due(&mut programs));
+    // Version 0.7 reads the features up to number 18.
+    let released = Program { reads: Features::from_bits((1 << 19) - 1), ..Program::this() };
+    report(&mut programs, &cluster, "r", &released);
+    assert!(!is_due(&mut programs));
+}

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use model::DurationMs;
 
+use super::read::ALIGN_KEY;
 use super::{Rule, RuleGroup, RuleKind};
 use crate::yaml::{Encode, Out};
 
@@ -13,10 +14,25 @@ pub fn print_namespaces(namespaces: &BTreeMap<String, Vec<RuleGroup>>) -> String
     Out::Map(namespaces.iter().map(|(name, of_name)| (name.clone(), groups(of_name))).collect()).print()
 }
 
+/// The YAML of a group that [`RuleGroup::to_stored`] has printed.
+pub fn yaml_of_stored(stored: &str) -> &str {
+    stored.strip_prefix("# ").unwrap_or(stored)
+}
+
 impl RuleGroup {
     /// Prints the group. [`super::parse_rule_group`] reads it.
     pub fn to_yaml(&self) -> String {
         self.encode().print()
+    }
+
+    /// Prints the group for the control plane. The alignment is stored as a comment: rulers up to version 0.7 reject its
+    /// key, and must still evaluate the group during a rolling upgrade and after a rollback.
+    pub fn to_stored(&self) -> String {
+        if !self.is_aligned {
+            return self.to_yaml();
+        }
+        let unaligned = RuleGroup { is_aligned: false, ..self.clone() };
+        format!("# {ALIGN_KEY}: true\n{}", unaligned.to_yaml())
     }
 
     fn encode(&self) -> Out {
@@ -28,6 +44,13 @@ impl RuleGroup {
         }
         keys.push(("rules".to_owned(), Out::Seq(self.rules.iter().map(Rule::encode).collect())));
         put_texts(&mut keys, "labels", &self.labels);
+        if !self.source_tenants.is_empty() {
+            let names = Vec::from_iter(self.source_tenants.iter().map(|name| name.as_str().to_owned()));
+            keys.push(("source_tenants".to_owned(), names.encode()));
+        }
+        if self.is_aligned {
+            keys.push((ALIGN_KEY.to_owned(), self.is_aligned.encode()));
+        }
         Out::Map(keys)
     }
 }

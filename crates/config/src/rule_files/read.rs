@@ -32,6 +32,8 @@ pub(super) struct RawGroup {
     pub(super) interval: DurationMs,
     pub(super) query_offset: Option<DurationMs>,
     pub(super) limit: i64,
+    pub(super) source_tenants: Vec<String>,
+    pub(super) is_aligned: bool,
     pub(super) labels: Texts,
     pub(super) rules: List<RawRule>,
 }
@@ -163,6 +165,7 @@ fn has_groups(doc: &Document, id: NodeId) -> bool {
     pairs.iter().any(|(key, _)| matches!(&doc.node(*key).kind, Kind::Scalar { value, .. } if value == "groups"))
 }
 
+pub(super) const ALIGN_KEY: &str = "align_evaluation_time_on_interval";
 const GROUP_KEYS: [&str; 6] = ["name", "interval", "query_offset", "limit", "labels", "rules"];
 
 impl Decode for RawGroup {
@@ -182,7 +185,8 @@ impl Decode for RawGroup {
                 "rules" => d.fill(entry.value, &mut self.rules)?,
                 // Mimir's older name of `query_offset`.
                 "evaluation_delay" => d.fill(entry.value, &mut evaluation_delay)?,
-                "source_tenants" if is_empty_list(d.doc(), entry.value) => true,
+                "source_tenants" => d.fill(entry.value, &mut self.source_tenants)?,
+                ALIGN_KEY => d.fill(entry.value, &mut self.is_aligned)?,
                 // Thanos' key. Rules always fail if data is missing, which is its `abort`.
                 "partial_response_strategy" => d.fill(entry.value, &mut String::new())?,
                 name => d.unknown_key(entry.key, name, &Self::type_name(), &GROUP_KEYS),
@@ -259,10 +263,6 @@ impl<T: Decode> Decode for List<T> {
         }
         Ok(true)
     }
-}
-
-fn is_empty_list(doc: &Document, id: NodeId) -> bool {
-    is_null(doc, id) || matches!(&doc.node(doc.resolve(id)).kind, Kind::Sequence(items) if items.is_empty())
 }
 
 fn is_null(doc: &Document, id: NodeId) -> bool {

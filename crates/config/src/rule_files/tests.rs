@@ -141,7 +141,7 @@ fn a_group_alone_reads_back_as_it_was_printed() {
 }
 
 #[test]
-fn groups_of_thanos_and_mimir_load_unless_they_read_other_tenants() {
+fn groups_of_thanos_and_mimir_load() {
     for (keys, offset_secs) in [
         ("partial_response_strategy: abort", None),
         ("partial_response_strategy: WARN, source_tenants: []", None),
@@ -151,7 +151,17 @@ fn groups_of_thanos_and_mimir_load_unless_they_read_other_tenants() {
         let group = loaded(&format!("groups: [{{name: g, {keys}}}]")).groups.remove(0);
         assert_eq!(group.query_offset, offset_secs.map(model::DurationMs::secs), "{keys}");
     }
-    assert!(parse("groups: [{name: g, source_tenants: [a]}]", UnknownKeys::Refuse).is_err());
+    assert!(parse("groups: [{name: g, source_tenants: [a|b]}]", UnknownKeys::Refuse).is_err());
+}
+
+#[test]
+fn a_stored_group_keeps_its_sources_and_hides_its_alignment_from_released_rulers() {
+    let read = |text: &str| parse_rule_group("n", text, &CHECKS).unwrap();
+    let group = read("{name: g, source_tenants: [b, '1'], align_evaluation_time_on_interval: true}");
+    assert!(group.is_aligned && group.source_tenants.len() == 2);
+    assert_eq!(read(&group.to_yaml()), group);
+    assert_eq!(read(super::yaml_of_stored(&group.to_stored())), group);
+    assert!(!read(&group.to_stored()).is_aligned);
 }
 
 #[test]

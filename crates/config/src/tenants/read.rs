@@ -1,13 +1,13 @@
 //! Reads and checks the tenants file.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use model::{DurationMs, METRIC_NAME, TenantId};
 
 use super::blocked_queries::{self, RawBlockedQuery};
 use super::series_retention::{self, RawEntry};
 use super::values::{Count, Text, Texts};
-use super::{PairLabels, Right, Tenant, TenantLimits, TenantsFile, Token};
+use super::{PairLabels, Right, TENANT_LABEL, Tenant, TenantLimits, TenantsFile, Token};
 use crate::error::{Position, TextError};
 use crate::glob::Pattern;
 use crate::raw::alerting::{RawAlerting, RawAlertmanager};
@@ -57,6 +57,8 @@ record! {
         scrape_jobs: Vec<Text> = "scrape_jobs" [];
         rule_files: Vec<Text> = "rule_files" [];
         alertmanagers: Vec<Option<RawAlertmanager>> = "alertmanagers" [];
+        allowed_source_tenants: Vec<Text> = "allowed_source_tenants" [];
+        external_labels: BTreeMap<String, Text> = "external_labels" [];
     }
 }
 
@@ -155,6 +157,7 @@ impl RawFile {
                 return refuse(&[name.at], "the default tenant always uses all groups: remove its `groups`");
             }
             let mut tenant = raw.check(name.at, &self.defaults, dir)?;
+            tenant.allowed_source_tenants = self.grants(raw, default_tenant.as_ref())?;
             if raw.settings.retention_by_series.is_none() {
                 tenant.retention_by_series = default_list.clone();
             }
@@ -185,6 +188,7 @@ impl RawFile {
             tenants,
             switched_off: self.switched_off,
             pause: None,
+            are_grants_waiting: false,
         })
     }
 
@@ -193,6 +197,21 @@ impl RawFile {
         let max = TenantId::BYTES_MAX;
         let problem = || format!("{text:?} is not the name of a tenant: use 1 to {max} of a-z A-Z 0-9 ! - _ . * ' ( )");
         TenantId::new(text).map_or_else(|| refuse(&[name.at, self.at], problem()), Ok)
+    }
+
+    /// A grant for an unlisted name is rejected, because it would open the data of whoever gets that name later.
+    fn grants(&self, owner: &RawTenant, default_tenant: Option<&TenantId>) -> Result<BTreeSet<TenantId>, TextError> {
+        let stored_name = |name: &Text| -> Result<TenantId, TextError> {
+            let id = self.tenant_id(name)?;
+            if default_tenant.map_or(id.is_anonymous(), |default| *default == id) {
+                Ok(TenantId::anonymous())
+            } else if self.tenants.contains_key(name) {
+                Ok(id)
+            } else {
+                refuse(&[name.at], format!("allowed_source_tenants has {id}, which is not listed under tenants"))
+            }
+        };
+        owner.allowed_source_tenants.iter().map(stored_name).collect()
     }
 
     /// A token and a job each name one tenant.
@@ -278,7 +297,17 @@ impl RawTenant {
             scrape_jobs: self.scrape_jobs.iter().map(|job| job.text.clone()).collect(),
             rule_files: self.rule_files.iter().map(|pattern| go::join_dir(dir, &pattern.text)).collect(),
             alertmanagers: self.alertmanagers(at, dir)?,
+            allowed_source_tenants: BTreeSet::new(),
+            external_labels: self.external_labels(at)?,
         })
+    }
+
+    fn external_labels(&self, at: Position) -> Result<BTreeMap<String, String>, TextError> {
+        let check = |(name, value): (&String, &Text)| match name.as_str() {
+            "" | METRIC_NAME | TENANT_LABEL => refuse(&[value.at, at], format!("external_labels cannot set {name:?}")),
+            _ => Ok((name.clone(), value.text.clone())),
+        };
+        self.external_labels.iter().map(check).collect()
     }
 
     fn alertmanagers(&self, at: Position, dir: &str) -> Result<Vec<AlertmanagerConfig>, TextError> {

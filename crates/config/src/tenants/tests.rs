@@ -83,6 +83,10 @@ fn mistakes_are_refused_with_their_line() {
         ("defaults:\n  metric_relabel_configs:\n  - action: drop\n    regex: (", 4, "missing closing )"),
         ("tenants:\n  a:\n    metric_relabel_configs:\n    - {regex: a}", 4, "requires 'target_label'"),
         ("tenants:\n  a: {metric_relabel_configs: [~]}", 2, "an empty entry"),
+        ("defaults:\n  allowed_source_tenants: [a]", 2, "allowed_source_tenants not found in type defaults"),
+        ("tenants:\n  a: {allowed_source_tenants: ['*']}", 2, "has *, which is not listed"),
+        ("default_tenant: main\ntenants:\n  a: {allowed_source_tenants: [anonymous]}", 3, "is not listed"),
+        ("tenants:\n  a:\n    external_labels: {__tenant_id__: b}", 3, "cannot set \"__tenant_id__\""),
         (&twice, 3, "also in line 2"),
         (&format!("tenants:\n  a: {}", token("secret", "read")), 2, "64 hexadecimal digits"),
         (&format!("tenants:\n  a: {}", token(&format!("{HASH}0"), "read")), 2, "64 hexadecimal digits"),
@@ -163,4 +167,28 @@ fn groups_is_a_power_of_two_and_only_for_named_tenants() {
 fn the_order_of_cluster_labels_does_not_matter() {
     let file = parse_tenants("defaults: {ha_pairs: {enabled: true, cluster_label: [b, a, b]}}", "").unwrap();
     assert_eq!(file.tenants[&TenantId::anonymous()].ha_pairs.as_ref().unwrap().cluster_labels, ["a", "b"]);
+}
+
+#[test]
+fn a_group_gets_all_its_source_tenants_or_none() {
+    let text = "{enabled: true, default_tenant: main, tenants: {p: {allowed_source_tenants: [a, main]}, \
+                a: {allowed_source_tenants: [b]}, b: {}}}";
+    let file = parse_tenants(text, "").unwrap();
+    let sources = file.granted_sources(&id("p"), &["a", "main", "p"].map(id));
+    assert_eq!(sources.unwrap(), ["a", "anonymous", "p"].map(id));
+    for (owner, name) in [("p", "b"), ("p", "unknown"), ("p", "anonymous"), ("a", "p"), ("b", "a")] {
+        let missing = GrantError::Missing { owner: owner.to_owned(), name: id(name) };
+        assert_eq!(file.granted_sources(&id(owner), &["a", name].map(id)), Err(missing));
+    }
+    assert!(file.granted_sources(&id("b"), &[id("b")]).is_err());
+    let off = TenantsFile { enabled: false, ..file };
+    assert_eq!(off.granted_sources(&id("p"), &[id("a")]), Err(GrantError::TenantsOff));
+}
+
+#[test]
+fn external_labels_of_a_tenant_override_and_remove_global_ones() {
+    let file = parse_tenants("{enabled: true, tenants: {a: {external_labels: {x: own, y: ''}}, b: {}}}", "").unwrap();
+    let global = Labels::from_pairs([("x", "1"), ("y", "2"), ("z", "3")]).unwrap();
+    assert_eq!(file.external_labels(&id("a"), &global), Labels::from_pairs([("x", "own"), ("z", "3")]));
+    assert_eq!(file.external_labels(&id("b"), &global), None);
 }

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use limits::Budget;
-use model::TenantId;
+use model::{Labels, TenantId};
 use promql_engine::{QueryError, QueryParams};
-use tenants::{FairSemaphore, Tenants};
+use tenants::{FairSemaphore, TENANT_LABEL, Tenants};
 
 use super::{EvaluateError, Evaluator};
 
@@ -68,7 +68,15 @@ impl Evaluator {
             .then(|| self.read_tenants(tenant).iter().map(|tenant| file.name(tenant)).collect::<Vec<_>>().join("|"))
     }
 
-    fn read_tenants<'a>(&'a self, tenant: &'a TenantId) -> &'a [TenantId] {
+    /// The tenant that stores a series which a query of `tenant` has selected.
+    pub(crate) fn tenant_of<'a>(&'a self, tenant: &'a TenantId, series: &Labels) -> Option<&'a TenantId> {
+        let Some(tenants) = self.across.as_deref() else { return Some(tenant) };
+        let name = series.get(TENANT_LABEL)?;
+        let file = self.tenants.current();
+        tenants.iter().find(|id| file.name(id) == name)
+    }
+
+    pub(super) fn read_tenants<'a>(&'a self, tenant: &'a TenantId) -> &'a [TenantId] {
         self.across.as_deref().unwrap_or(std::slice::from_ref(tenant))
     }
 }

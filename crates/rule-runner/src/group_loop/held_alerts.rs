@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rules::TimeNs;
 
 use super::GroupLoop;
-use crate::senders::{HeldAlert, SenderHolds};
+use crate::senders::{HeldAlert, InputHolds};
 
 /// With the value `false`, a rule never waits for senders. It is an annotation, because Prometheus rejects unknown keys.
 const HOLD_ANNOTATION: &str = "narthex_hold";
@@ -18,19 +18,17 @@ impl GroupLoop {
         self.add_delay(began);
     }
 
-    pub(super) fn holds_of(&self, rule: usize) -> Option<SenderHolds> {
-        let definition = &self.group.definition().rules[rule];
+    pub(super) fn holds_of(&self, rule: usize) -> Option<InputHolds> {
+        let group = self.group.definition();
+        let definition = &group.rules[rule];
         let opts_out = definition.alerting()?.annotations.get(HOLD_ANNOTATION).is_some_and(|text| text == "false");
-        let holds = self.holds.clone().filter(|_| !opts_out)?;
+        let holds =
+            self.holds.as_ref().filter(|_| !opts_out)?.only(&self.shared.gaps.sender_tenants(group, definition));
         // The window only matters for resolutions.
         if !self.group.has_active_alerts(rule) {
             return Some(holds);
         }
-        Some(holds.with_window(self.shared.gaps.shortest_window(
-            &self.tenant,
-            definition,
-            self.shared.settings.lookback,
-        )))
+        Some(holds.with_window(self.shared.gaps.shortest_window(group, definition, self.shared.settings.lookback)))
     }
 
     /// Call it after the status of the evaluation at `at` is published.

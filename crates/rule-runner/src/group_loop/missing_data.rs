@@ -50,7 +50,7 @@ impl GroupLoop {
         if !self.group.has_active_alerts(rule) {
             return;
         }
-        let of_input = self.shared.gaps.of_input(&self.tenant, &self.group.definition().rules[rule]);
+        let of_input = self.shared.gaps.of_input(self.group.definition(), &self.group.definition().rules[rule]);
         for gap in of_input.into_iter().chain(self.overcome_gap(at)) {
             let gap = self.with_query_offset(gap, at);
             if !gap.is_settled(at) {
@@ -104,7 +104,7 @@ impl GroupLoop {
     /// Nothing was scraped or received in this time.
     fn record_stop(&self, since: TimeNs, now: TimeNs) {
         self.shared.gaps.add_outage(Gap::closed(since, now));
-        self.shared.senders.backlogs.lock().record_stop(&self.tenant, now);
+        self.shared.record_stop(self.group.definition(), now);
     }
 
     fn lacks_data(&mut self, rule: usize, at: TimeNs, gap: Gap) {

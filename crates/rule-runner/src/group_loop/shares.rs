@@ -43,7 +43,7 @@ impl GroupLoop {
         let cpu = Cell::new(Some(shared.cpu.acquire(&tenant, 1).await));
         let runtime = Handle::current();
         let templates = self.metrics.templates.clone();
-        let storage = Arc::clone(&self.storage);
+        let storage = Arc::clone(&self.input);
         let mut steps_left = self.template_steps_left;
         let expand = move || {
             let query = |text: &str| {

@@ -28,6 +28,10 @@ struct SlowStorage {
 }
 
 impl Storage for SlowStorage {
+    fn across(self: Arc<Self>, _: &[TenantId]) -> Arc<dyn Storage> {
+        self
+    }
+
     fn query<'a>(
         &'a self,
         _: &'a Expr,

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use health::Problem;
-use model::{DurationMs, Labels, LabelsBuilder};
+use model::{DurationMs, Labels, LabelsBuilder, TenantId};
 use rules::{GroupDefinition, Notification, TimeNs};
 use tracing::warn;
 
@@ -21,6 +21,8 @@ const EXAMPLES_MAX: usize = 3;
 
 /// An alert that waits for senders.
 pub(crate) struct HeldAlert {
+    /// Whose senders it waits for.
+    pub(super) tenant: TenantId,
     pub(super) labels: Labels,
     pub(super) reason: String,
     /// When it would have changed without the hold.
@@ -47,7 +49,7 @@ impl Announcement {
 
     /// Raises, repeats or resolves the warning after the evaluation at `at`.
     pub(crate) fn update(&mut self, shared: &Shared, group: &GroupDefinition, mut held: Vec<HeldAlert>, at: TimeNs) {
-        self.retain_due(shared, group, &mut held, at);
+        self.retain_due(shared, &mut held, at);
         let before = self.0.take();
         if held.is_empty() {
             if let Some(warning) = before {
@@ -69,12 +71,12 @@ impl Announcement {
         }
     }
 
-    fn retain_due(&self, shared: &Shared, group: &GroupDefinition, held: &mut Vec<HeldAlert>, at: TimeNs) {
-        let (is_recovering, recovering_at) = {
-            let backlogs = shared.senders.backlogs.lock();
-            (backlogs.is_recovering(&group.tenant, shared.now()), backlogs.recovering_at(&group.tenant))
-        };
+    fn retain_due(&self, shared: &Shared, held: &mut Vec<HeldAlert>, at: TimeNs) {
         held.retain(|alert| {
+            let (is_recovering, recovering_at) = {
+                let backlogs = shared.senders.backlogs.lock();
+                (backlogs.is_recovering(&alert.tenant, shared.now()), backlogs.recovering_at(&alert.tenant))
+            };
             let since = recovering_at.map_or(alert.since, |recovering_at| recovering_at.max(alert.since));
             let is_overdue = alert.overdue_at.is_some_and(|overdue_at| overdue_at.to_ms() >= since.to_ms());
             match &self.0 {

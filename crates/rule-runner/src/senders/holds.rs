@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use model::{DurationMs, Labels, LabelsBuilder, MatchOp, TimestampMs};
+use model::{DurationMs, Labels, LabelsBuilder, MatchOp, TenantId, TimestampMs};
 use promql::ast::{Expr, ExprKind, VectorSelector};
 use rules::{Alert, AlertState, Gap, Holds, RuleDefinition, TimeNs};
 use sites::{ALLOWED_LAG_MAX, SILENCE_MAX, Site, State, Survey};
@@ -18,7 +18,7 @@ const BACKOFF: DurationMs = DurationMs::secs(5);
 const BACKLOG: &str = "Narthex did not take writes for a while, and senders may still have a backlog.";
 const UNREAD: &str = "This ruler has not been able to read the sites since it started.";
 
-/// What one evaluation of a group knows about the senders of its tenant.
+/// What one evaluation of a group knows about the senders of one tenant.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SenderHolds {
     pub(super) survey: Arc<Survey>,
@@ -68,7 +68,7 @@ impl SenderHolds {
     }
 
     /// `None` if the held alert does not wait for senders, but only for a [`Gap`].
-    pub(crate) fn held_alert(&self, rule: &RuleDefinition, alert: &Alert) -> Option<HeldAlert> {
+    pub(crate) fn held_alert(&self, tenant: &TenantId, rule: &RuleDefinition, alert: &Alert) -> Option<HeldAlert> {
         let alerting = rule.alerting()?;
         let (since, cause) = if alert.state == AlertState::Pending {
             self.keeps_pending(&rule.expr)?;
@@ -82,11 +82,17 @@ impl SenderHolds {
             Cause::Other(reason) => (reason.to_owned(), false),
         };
         Some(HeldAlert {
+            tenant: tenant.clone(),
             labels: alert.labels.clone(),
             reason,
             since,
             overdue_at: is_overdue.then(|| self.survey.at.into()),
         })
+    }
+
+    /// Whether the alert belongs to a site that has not ended.
+    pub(super) fn has_site(&self, alert: &Labels) -> bool {
+        self.survey.sites_of(alert).iter().any(|site| !site.is_stale && site.is_recent(self.query_time().to_ms()))
     }
 
     fn cause(&self, alert: &Labels, missed_at: TimeNs) -> Option<Cause<'_>> {
@@ -181,6 +187,7 @@ mod tests {
     use sites::Delays;
 
     use super::*;
+    use crate::senders::inputs::{Input, InputHolds};
 
     fn labels(text: &str) -> Labels {
         Labels::from_pairs(text.split(' ').filter_map(|pair| pair.split_once('='))).unwrap()
@@ -304,6 +311,33 @@ mod tests {
             let failover_timeout = Some(DurationMs::secs(timeout));
             let holds = SenderHolds { failover_timeout, ..holds(second, vec![site("cluster=eu", second)]) };
             assert_eq!(["", "cluster=eu", "job=own"].map(|alert| keeps(&holds, alert)), [is_kept, false, false]);
+        }
+    }
+
+    #[test]
+    fn an_alert_over_several_tenants_waits_only_for_its_source() {
+        let input = |name: &str, holds: SenderHolds| {
+            (name.to_owned(), Input { tenant: TenantId::new(name).unwrap(), is_owner: name == "p", holds })
+        };
+        let inputs = [
+            input("a", holds(1015, vec![site("cluster=eu", 900), site("cluster=us", 900)])),
+            input("b", holds(1015, vec![site("cluster=eu", 1010)])),
+            input("c", SenderHolds { has_backlog: true, ..holds(1015, Vec::new()) }),
+            input("p", holds(1015, Vec::new())),
+        ];
+        let all = InputHolds { inputs: inputs.into() };
+        for (alert, expected) in [
+            ("__tenant_id__=a cluster=eu", Some("Tenant a")),
+            ("__tenant_id__=b cluster=eu", None),
+            ("__tenant_id__=b cluster=us", None),
+            ("__tenant_id__=p original___tenant_id__=a cluster=eu", Some("Tenant a")),
+            ("__tenant_id__=b original___tenant_id__=a cluster=eu", None),
+            ("cluster=us", Some("Tenant a")),
+            ("cluster=eu", None),
+            ("", Some("Tenant c")),
+        ] {
+            let reason = all.keeps_firing(&labels(alert), time(1000).into());
+            assert_eq!(reason.as_deref().and_then(|reason| reason.split(':').next()), expected, "{alert}");
         }
     }
 }

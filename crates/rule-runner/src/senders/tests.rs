@@ -44,7 +44,15 @@ fn draw(seed: u64) -> Scenario {
         1 => Event::BadRollout(at),
         _ => Event::Restart(at..at + random.pick(&[2, 30, 400])),
     };
-    Scenario { interval: random.pick(&[15, 30]), has_pairs, senders, event, unreadable: 0..0 }
+    Scenario {
+        owner: "shop",
+        is_federated: false,
+        interval: random.pick(&[15, 30]),
+        has_pairs,
+        senders,
+        event,
+        unreadable: 0..0,
+    }
 }
 
 fn name(alert: &Labels) -> &str {
@@ -92,7 +100,7 @@ fn late_absence(scenario: &Scenario, held: &History, plain: &History) -> Option<
     let allowed = match scenario.event {
         Event::None => 0,
         Event::BadRollout(_) => 60 + scenario.interval,
-        Event::Restart(_) => return None,
+        Event::Restart(_) | Event::FullDisk(_) => return None,
     };
     (delay > allowed).then(|| format!("late absence: by {delay}"))
 }
@@ -146,7 +154,15 @@ async fn holds_differ_from_prometheus_only_on_evidence_and_never_silently() {
 
 fn partition(cut: Range<i64>) -> Scenario {
     let sender = Sender { interval: 15, batch: 1, behind: 0, speed: 1000, recovers_at: [200; 2], cut };
-    Scenario { interval: 15, has_pairs: false, senders: vec![sender], event: Event::None, unreadable: 0..0 }
+    Scenario {
+        owner: "shop",
+        is_federated: false,
+        interval: 15,
+        has_pairs: false,
+        senders: vec![sender],
+        event: Event::None,
+        unreadable: 0..0,
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -173,5 +189,39 @@ async fn a_new_ruler_resolves_nothing_until_it_has_read_the_sites() {
         let scenario =
             Scenario { event: Event::Restart(at..at + 2), unreadable: at..at + 400, ..partition(601..SECONDS) };
         assert_eq!(false_resolution(&play(&scenario, Settings::default()).await), None);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_partition_of_a_source_tenant_resolves_no_federated_alert() {
+    let scenario =
+        Scenario { owner: "platform", is_federated: true, event: Event::Restart(1000..1030), ..partition(601..1400) };
+    let history = play(&scenario, Settings::default()).await;
+    assert_eq!(false_resolution(&history), None);
+    assert!(history.span(WARNING, ("subject", "r.yml;Threshold in tenant platform")).is_some());
+    assert!(history.held_because.iter().any(|reason| reason.starts_with("Tenant shop: ")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn held_because_names_no_site_of_a_tenant_that_the_rule_does_not_read() {
+    // The model gives all tenants the same series, but only `shop` has sites.
+    let plain = play(&Scenario { owner: "platform", ..partition(601..1400) }, Settings::default()).await;
+    assert!(false_resolution(&plain).is_some());
+    assert!(plain.held_because.is_empty() && plain.warning().is_none(), "{:?}", plain.held_because);
+    let scenario = Scenario { owner: "stranger", is_federated: true, ..partition(601..1400) };
+    let ungranted = play(&scenario, Settings::default()).await;
+    assert!(ungranted.held_because.is_empty() && ungranted.firing.iter().all(BTreeSet::is_empty));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_federated_alert_waits_for_the_backlog_of_its_source_after_failed_writes() {
+    let mut scenario =
+        Scenario { owner: "platform", is_federated: true, event: Event::FullDisk(700..1300), ..partition(0..0) };
+    // The backlog then outlasts the settling time of the gap.
+    scenario.senders[0].speed = 3;
+    for holds_alerts in [true, false] {
+        let history = play(&scenario, Settings { holds_alerts, ..Settings::default() }).await;
+        let is_resolved = history.resolved.iter().any(|(_, alert)| name(alert) == "Total");
+        assert_eq!(is_resolved, !holds_alerts, "{:?}", history.resolved);
     }
 }

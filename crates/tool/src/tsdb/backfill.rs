@@ -115,6 +115,7 @@ impl Backfill {
             let first = |errors: Vec<_>| errors.first().map(ToString::to_string).unwrap_or_default();
             groups.extend(loaded.map_err(|errors| refused(first(errors)))?.groups);
         }
+        files::check_backfill(&groups).map_err(Stop::Said)?;
         Ok(groups)
     }
 

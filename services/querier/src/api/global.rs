@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use evaluator::Evaluator;
+use evaluator::{AcrossTenants, Evaluator, NamedTenant};
 use global_view::{GlobalView, Scope};
 use json::put_tree;
 use model::TenantId;
@@ -38,6 +38,11 @@ impl View {
             _ => Some(is_on(form, "partial_response")?),
         };
         Ok(View { store, caller, global, partial_response })
+    }
+
+    /// Reads only these tenants of the caller, and adds `__tenant_id__` even if there is one.
+    pub(crate) fn federated(self, sources: Vec<NamedTenant>) -> View {
+        View { store: Arc::new(AcrossTenants::new(Arc::new(self.global.clone()), sources)), ..self }
     }
 
     pub(crate) fn store(&self) -> &Arc<dyn Queryable> {

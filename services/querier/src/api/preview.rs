@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ::limits::shortened;
-use evaluator::{CancelOnDrop, EmptyQuery, EvaluateError, Evaluator, Progress, QueryOutcome};
+use evaluator::{CancelOnDrop, EmptyQuery, EvaluateError, Evaluator, NamedTenant, Progress, QueryOutcome};
 use futures::StreamExt;
 use json::{put_labels, put_list, put_number, put_text, put_tree, put_uint};
-use model::{DurationMs, METRIC_NAME, Matcher, TimeRange, TimestampMs, date};
+use model::{DurationMs, METRIC_NAME, Matcher, TenantId, TimeRange, TimestampMs, date};
 use promql::numbers::format_e;
 use promql_engine::{Interrupt, QueryError, QueryParams, Reservation, Value};
 use rules::{
@@ -63,7 +63,10 @@ pub(crate) async fn preview(api: &Api, form: &Form) -> ApiResult {
     let deadline = Instant::now() + params::timeout(form, api.options.query_timeout)?;
     let group = Arc::new(load(api, form).await?);
     let (first, last) = evaluation_times(form, group.interval)?;
-    let view = View::of(api, form)?;
+    let mut view = View::of(api, form)?;
+    if group.is_federated() {
+        view = view.federated(sources(api, form, &group)?);
+    }
     let progress = Progress::default();
     let evaluator = view.evaluator(&query::evaluator(api, form)?).counting(progress.clone());
     let mut run = Run {
@@ -127,7 +130,30 @@ async fn load(api: &Api, form: &Form) -> Result<GroupDefinition, ApiError> {
         rules::load_group_within("group", &text, &options, &|bytes| memory.grow(bytes))
     });
     let group = loaded.await?.map_err(|errors| refused(&errors[0].to_string()))?;
-    Ok(group.expect("a refusal of memory replaces the result of the parser"))
+    let mut group = group.expect("a refusal of memory replaces the result of the parser");
+    // The request of a federated group names its sources, so the owner is unknown.
+    if !group.is_federated()
+        && let Ok(owner) = form.caller.tenant()
+    {
+        group.tenant_external_labels = api.evaluator.tenants().current().external_labels(owner, &group.external_labels);
+    }
+    Ok(group)
+}
+
+/// The sources of a federated group, which the caller itself must be able to read. Grants do not count: a preview needs
+/// only the permission `read`, and would let every reader of the owner query the sources.
+fn sources(api: &Api, form: &Form, group: &GroupDefinition) -> Result<Vec<NamedTenant>, ApiError> {
+    let file = api.evaluator.tenants().current();
+    let mut sources: Vec<TenantId> = Vec::new();
+    for name in &group.source_tenants {
+        let Some(id) = form.caller.tenants().iter().find(|id| file.name(id) == name.as_str()) else {
+            let problem =
+                format!("the request does not read the source tenant {name}: name all sources in X-Scope-OrgID");
+            return Err(ApiError::parameter("group", problem));
+        };
+        sources.push(id.clone());
+    }
+    Ok(NamedTenant::all(&sources, &file))
 }
 
 /// The first and the last multiple of `interval` from `start` to `end`. So the same past always gives the same episodes.

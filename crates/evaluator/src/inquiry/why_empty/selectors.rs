@@ -252,7 +252,8 @@ impl Search<'_> {
 
     /// A sentence about the site of a series, with a space before it.
     fn overdue_site(&self, series: &Labels) -> Option<String> {
-        let survey = self.inquiry.evaluator.sites()?.last_survey(&self.inquiry.tenant);
+        let tenant = self.inquiry.evaluator.tenant_of(&self.inquiry.tenant, series)?;
+        let survey = self.inquiry.evaluator.sites()?.last_survey(tenant);
         let at = survey.at.min(self.query.at);
         let site = survey.sites_of(series).into_iter().find(|site| site.state(at).is_overdue())?;
         Some(format!(" {}", site.describe(at)))

@@ -47,6 +47,10 @@ pub(super) struct Scenario {
     /// Of evaluations.
     pub(super) interval: i64,
     pub(super) has_pairs: bool,
+    /// The tenant of the rules. The senders write to `shop`.
+    pub(super) owner: &'static str,
+    /// Whether all groups have `shop` as their source tenant.
+    pub(super) is_federated: bool,
     /// The index is the label `cluster`.
     pub(super) senders: Vec<Sender>,
     pub(super) event: Event,
@@ -61,6 +65,8 @@ pub(super) enum Event {
     Restart(Range<i64>),
     /// The receiver is replaced by one that no sender reaches.
     BadRollout(i64),
+    /// The storage rejects the writes of senders and rules, while the receiver stays up.
+    FullDisk(Range<i64>),
 }
 
 #[derive(Debug)]
@@ -83,10 +89,12 @@ pub(super) struct History {
     pub(super) is_recovering: Vec<bool>,
     pub(super) resolved: Vec<(i64, Labels)>,
     pub(super) problems: BTreeSet<String>,
+    pub(super) held_because: BTreeSet<Arc<str>>,
 }
 
 struct World {
     began: Instant,
+    unwritable: Range<i64>,
     unreadable: Range<i64>,
     series: Mutex<BTreeMap<Labels, BTreeMap<i64, SampleValue>>>,
     /// The second and the lag of each write to the current receiver.
@@ -95,6 +103,7 @@ struct World {
 }
 
 struct Ruler {
+    owner: TenantId,
     runner: Runner,
     process: Process,
     groups: Vec<GroupDefinition>,
@@ -104,6 +113,7 @@ struct Ruler {
 pub(super) async fn play(scenario: &Scenario, settings: Settings) -> History {
     let world = Arc::new(World {
         began: Instant::now(),
+        unwritable: if let Event::FullDisk(full) = &scenario.event { full.clone() } else { 0..0 },
         unreadable: scenario.unreadable.clone(),
         series: Mutex::default(),
         writes: Mutex::default(),
@@ -141,6 +151,12 @@ pub(super) async fn play(scenario: &Scenario, settings: Settings) -> History {
                 .problems
                 .extend(ruler.process.health.own(TimestampMs(0)).into_iter().map(|listed| listed.problem.name));
         }
+        if second % 60 == 0 {
+            for status in ruler.runner.groups(&ruler.owner) {
+                let alerts = status.rules[0].alerting.iter().flat_map(|alerting| &alerting.alerts);
+                history.held_because.extend(alerts.filter_map(|alert| alert.held_because.clone()));
+            }
+        }
         for Notification { labels, ends_at, .. } in world.notifications.lock().drain(..) {
             if ends_at <= world.now() {
                 history.resolved.push((second, labels.clone()));
@@ -168,7 +184,7 @@ impl Sender {
 
     /// Sends what is due. Returns whether it is draining a backlog.
     fn deliver(&self, world: &World, index: usize, sent_until: &mut i64, second: i64) -> bool {
-        if self.cut.contains(&second) {
+        if self.cut.contains(&second) || world.unwritable.contains(&second) {
             return false;
         }
         let due = second - second % self.batch;
@@ -197,7 +213,10 @@ impl Ruler {
         let [of_process, clock, storage, alertmanager, receiver] = [(); 5].map(|()| Arc::clone(world));
         let process = Process { clock: Arc::new(move || of_process.now().to_ms()), ..Process::default() };
         let pairs = format!("{{enabled: {}, failover_timeout: {FAILOVER_TIMEOUT}s}}", scenario.has_pairs);
-        let file = format!("{{enabled: true, trust_header: true, tenants: {{shop: {{ha_pairs: {pairs}}}}}}}");
+        let others = "platform: {allowed_source_tenants: [shop]}, stranger: {}";
+        let file = format!("{{enabled: true, trust_header: true, tenants: {{{others}, shop: {{ha_pairs: {pairs}}}}}}}");
+        let owner = TenantId::new(scenario.owner).unwrap();
+        let recipient = owner.clone();
         let tenants = Tenants::default();
         tenants.set(Arc::new(config::tenants::parse_tenants(&file, "").unwrap()));
         let options =
@@ -206,7 +225,7 @@ impl Ruler {
         let dependencies = Dependencies {
             storage: Box::new(move |_| storage.clone()),
             send: Box::new(move |to, alerts| {
-                assert_eq!(*to, tenant());
+                assert_eq!(*to, recipient);
                 alertmanager.notifications.lock().extend(alerts);
             }),
             log: None,
@@ -216,18 +235,25 @@ impl Ruler {
         };
         let runner = Runner::new(Settings { expands_inline: true, ..settings.clone() }, dependencies, saved, &process);
         runner.shared.senders.sites.get_or_init(|| Arc::clone(&sites));
-        let options =
-            LoadOptions { tenant: tenant(), interval: DurationMs::secs(scenario.interval), ..LoadOptions::default() };
-        let groups = load("r.yml", RULES, &options).unwrap().groups;
+        let options = LoadOptions {
+            tenant: owner.clone(),
+            interval: DurationMs::secs(scenario.interval),
+            ..LoadOptions::default()
+        };
+        let mut groups = load("r.yml", RULES, &options).unwrap().groups;
+        for group in groups.iter_mut().filter(|_| scenario.is_federated) {
+            group.source_tenants = vec![tenant()];
+            group.apply_tenants(&runner.shared.tenants.current());
+        }
         runner.apply(groups.clone(), DurationMs::ZERO).await;
         let pushing =
             move || ready(Vec::from_iter(receiver.report().into_iter().map(|(tenant, writes)| (tenant, writes.lag))));
-        Ruler { runner, process, groups, watch: tokio::spawn(async move { sites.run(pushing).await }) }
+        Ruler { owner, runner, process, groups, watch: tokio::spawn(async move { sites.run(pushing).await }) }
     }
 
     async fn stop(&self) -> SavedStates {
         let mut saved = SavedStates { alive_at: Some(self.runner.now()), ..SavedStates::default() };
-        for status in self.runner.groups(&tenant()) {
+        for status in self.runner.groups(&self.owner) {
             let rule = self.groups.iter().find(|group| group.name == status.name).unwrap().rule_key(0);
             for alert in status.rules[0].alerting.iter().flat_map(|alerting| &alerting.alerts) {
                 let stored = Alert { held_because: None, last_sent_at: None, ..alert.clone() };
@@ -278,6 +304,10 @@ impl World {
 }
 
 impl Storage for World {
+    fn across(self: Arc<Self>, _: &[TenantId]) -> Arc<dyn Storage> {
+        self
+    }
+
     fn query<'a>(
         &'a self,
         expr: &'a Expr,
@@ -296,6 +326,9 @@ impl Storage for World {
     }
 
     fn write<'a>(&'a self, writes: &'a [Write]) -> BoxFuture<'a, Result<Vec<Vec<RejectedSample>>, StorageError>> {
+        if self.unwritable.contains(&self.now().to_secs()) {
+            return ready(Err(StorageError::Unavailable("the disk is full".to_owned()))).boxed();
+        }
         for write in writes {
             write.samples.iter().for_each(|sample| self.store(&sample.labels, write.at, sample.value.clone()));
             write.ended.iter().for_each(|labels| self.store(labels, write.at, SampleValue::Float(stale_nan())));
@@ -317,7 +350,7 @@ impl Queryable for World {
         });
         let batch = match self.unreadable.contains(&self.now().to_secs()) {
             true => Err(SelectError::Unavailable("an ingester".to_owned())),
-            false => Ok(Vec::from_iter(series)),
+            false => Ok(Vec::from_iter(series.filter(|_| request.tenant == tenant()))),
         };
         Selection::new(stream::iter([batch]).boxed(), Missing::new())
     }
