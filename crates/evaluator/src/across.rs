@@ -18,6 +18,8 @@ use tenants::{TENANT_LABEL, TenantsFile};
 
 const STORED_PREFIX: &str = "original_";
 
+/// Limit of the tenants that one selector reads. It bounds the calls to ingesters and stores.
+const SELECTED_TENANTS_MAX: usize = 100;
 /// Tenants that are read at the same time. Each takes a call to every group and store, and those admit few calls.
 const ROUND_TENANTS: usize = 8;
 /// The highest bits of an id are replaced by the number of its round, so that all series are sorted by id.
@@ -35,9 +37,26 @@ impl NamedTenant {
         tenants.iter().map(|id| NamedTenant { id: id.clone(), name: file.name(id).into() }).collect()
     }
 
+    /// Fails if too many of `tenants` are left after the matchers on `__tenant_id__`. Empty `sets` select all.
+    pub fn check_limit(tenants: &[NamedTenant], sets: &[Vec<Matcher>]) -> Result<(), SelectError> {
+        let is_selected = |tenant: &&NamedTenant| sets.is_empty() || sets.iter().any(|set| tenant.is_selected(set));
+        let count = tenants.iter().filter(is_selected).count();
+        if count <= SELECTED_TENANTS_MAX {
+            return Ok(());
+        }
+        Err(SelectError::Limit(format!(
+            "the query selects {count} tenants, and the limit is {SELECTED_TENANTS_MAX}, counted after matchers on \
+             {TENANT_LABEL}: narrow each selector with such a matcher"
+        )))
+    }
+
+    fn is_selected(&self, matchers: &[Matcher]) -> bool {
+        matchers.iter().all(|m| m.name() != TENANT_LABEL || m.matches(&self.name))
+    }
+
     /// The matchers on its stored series. `None` if `matchers` exclude this tenant.
     pub fn stored_matchers(&self, matchers: &[Matcher]) -> Option<Vec<Matcher>> {
-        if matchers.iter().any(|m| m.name() == TENANT_LABEL && !m.matches(&self.name)) {
+        if !self.is_selected(matchers) {
             return None;
         }
         let mut stored: Vec<_> = matchers.iter().filter_map(|m| Some(m.renamed(stored_name(m.name())?))).collect();
@@ -109,6 +128,9 @@ impl AcrossTenants {
 impl Queryable for AcrossTenants {
     fn select(&self, mut request: SelectRequest) -> Selection {
         debug_assert_eq!(request.shard, Shard::ALL, "ids change");
+        if let Err(error) = NamedTenant::check_limit(&self.tenants, std::slice::from_ref(&request.matchers)) {
+            return Selection::new(stream::iter([Err(error)]).boxed(), Missing::new());
+        }
         if matches!(&request.labels, WantedLabels::Named { names, .. } if names.iter().any(|n| n != TENANT_LABEL && is_reserved(n)))
         {
             request.labels = WantedLabels::All;
@@ -137,6 +159,9 @@ impl Queryable for AcrossTenants {
     }
 
     fn label_names(&self, query: LabelQuery) -> Answer {
+        if let Err(error) = NamedTenant::check_limit(&self.tenants, &query.matcher_sets) {
+            return ready(Err(error)).boxed();
+        }
         let shown = |_: &NamedTenant, names: Vec<String>| {
             let added = (!names.is_empty()).then(|| TENANT_LABEL.to_owned());
             names.into_iter().map(|name| prefixed(&name).unwrap_or(name)).chain(added).collect()
@@ -146,6 +171,12 @@ impl Queryable for AcrossTenants {
     }
 
     fn label_values(&self, name: &str, query: LabelQuery) -> Answer {
+        // Clients list the tenants in order to select some, so that list has no limit.
+        if name != TENANT_LABEL
+            && let Err(error) = NamedTenant::check_limit(&self.tenants, &query.matcher_sets)
+        {
+            return ready(Err(error)).boxed();
+        }
         match stored_name(name).map(str::to_owned) {
             Some(name) => self.texts(query, move |store, query| store.label_values(&name, query), |_, values| values),
             // The tenants that have a matching series.

@@ -14,7 +14,8 @@ use server::{Client, Login, short_header};
 use tracing::info;
 
 use crate::access::InForce;
-use crate::identity::Identity;
+use crate::identity::{ALL_TENANTS, Identity};
+use crate::routes;
 
 /// Limit of the target and of the body in the line. A longer one ends with `...`.
 const QUOTED_BYTES_MAX: usize = 8 << 10;
@@ -46,10 +47,14 @@ impl Record {
             return (request, None);
         }
         let headers = request.headers();
-        let identity = Identity::of(in_force, headers, login).ok();
+        let identity =
+            Identity::resolve(in_force, headers, login, routes::unlisted_tenants(request.method(), path)).ok();
         let token = identity.as_ref().and_then(|identity| identity.token).map(|token| format!("token {}", token.name));
         let operator = identity.as_ref().filter(|identity| identity.is_operator).map(|_| "operator".to_owned());
         let tenant = identity.map(|identity| {
+            if identity.reads_all() {
+                return ALL_TENANTS.to_owned();
+            }
             let file = &in_force.loaded.file;
             let named = if identity.named.is_empty() { vec![TenantId::anonymous()] } else { identity.named };
             named.iter().map(|id| file.name(id)).collect::<Vec<_>>().join("|")

@@ -15,7 +15,10 @@ use crate::Denial;
 pub struct Caller {
     /// Stored names: sorted, unique, and at least one.
     tenants: Arc<[TenantId]>,
+    /// The tenant whose permits and memory the request takes.
+    account: TenantId,
     is_operator: bool,
+    reads_all: bool,
 }
 
 impl Caller {
@@ -39,13 +42,34 @@ impl Caller {
     pub fn for_tests(names: &[&str], is_operator: bool) -> Caller {
         let mut tenants: Vec<_> = names.iter().map(|name| TenantId::new(name).expect("a valid name")).collect();
         tenants.sort();
-        Caller { tenants: tenants.into(), is_operator }
+        Caller::new(tenants, is_operator)
     }
 
     /// A request that names no tenant belongs to the default tenant.
     pub(crate) fn new(named: Vec<TenantId>, is_operator: bool) -> Caller {
-        let tenants = if named.is_empty() { [TenantId::anonymous()].into() } else { named.into() };
-        Caller { tenants, is_operator }
+        let tenants: Arc<[TenantId]> = if named.is_empty() { [TenantId::anonymous()].into() } else { named.into() };
+        Caller { account: tenants[0].clone(), tenants, is_operator, reads_all: false }
+    }
+
+    /// The caller of `@all`. `tenants` are those of the tenants file, sorted. Public for tests of handlers.
+    #[doc(hidden)]
+    pub fn reading_all(tenants: Vec<TenantId>) -> Caller {
+        Caller { account: TenantId::anonymous(), reads_all: true, ..Caller::new(tenants, true) }
+    }
+
+    /// The tenant that is charged for the request: the default tenant for `@all`, and otherwise the first.
+    pub fn account(&self) -> &TenantId {
+        &self.account
+    }
+
+    /// Whether the request names `@all`.
+    pub fn reads_all(&self) -> bool {
+        self.reads_all
+    }
+
+    /// Whether results name their tenants. Those of `@all` always do, so that a second tenant changes no labels.
+    pub fn is_cross_tenant(&self) -> bool {
+        self.reads_all || self.tenants.len() > 1
     }
 
     /// Several only for the right `read`.
@@ -56,7 +80,7 @@ impl Caller {
     /// The tenant of a request that is for one.
     pub fn tenant(&self) -> Result<&TenantId, Denial> {
         match &*self.tenants {
-            [tenant] => Ok(tenant),
+            [tenant] if !self.reads_all => Ok(tenant),
             _ => Err(Denial::SeveralTenants),
         }
     }

@@ -13,6 +13,12 @@ pub enum Denial {
     SeveralTenants,
     #[error("X-Scope-OrgID names more than {TENANTS_MAX} tenants")]
     TooManyTenants,
+    #[error("X-Scope-OrgID has both @all and a tenant: send only @all, and select tenants by __tenant_id__")]
+    AllWithTenant,
+    #[error("X-Scope-OrgID: @all only reads, and takes no backups: name one tenant for this request")]
+    AllOnlyReads,
+    #[error("X-Scope-OrgID: @all needs an operator's password or, behind a gateway, the operator_name as in NAME|@all")]
+    AllNeedsOperator,
     #[error(
         "X-Scope-OrgID is malformed: a tenant has 1 to {} of a-z A-Z 0-9 ! - _ . * ' ( ), and | separates tenants",
         TenantId::BYTES_MAX
@@ -53,8 +59,12 @@ impl Denial {
     pub fn status(&self) -> StatusCode {
         use Denial::*;
         match self {
-            SeveralTenants | TooManyTenants | MalformedName | RepeatedHeader(_) => StatusCode::BAD_REQUEST,
-            WrongCredentials | NoCredentials | UntrustedHeader | NoTenant => StatusCode::UNAUTHORIZED,
+            SeveralTenants | TooManyTenants | AllWithTenant | AllOnlyReads | MalformedName | RepeatedHeader(_) => {
+                StatusCode::BAD_REQUEST
+            }
+            WrongCredentials | NoCredentials | UntrustedHeader | NoTenant | AllNeedsOperator => {
+                StatusCode::UNAUTHORIZED
+            }
             OtherTenant | UnknownTenant(_) | MissingRight(_) | NotOperator => StatusCode::FORBIDDEN,
             NotOnYet | NoMap | FileMissing | FilesDiffer(_) | TooManyConnections => StatusCode::SERVICE_UNAVAILABLE,
         }
@@ -62,7 +72,16 @@ impl Denial {
 
     pub(crate) fn depends_on_file(&self) -> bool {
         use Denial::*;
-        matches!(self, WrongCredentials | UntrustedHeader | NoTenant | OtherTenant | UnknownTenant(_) | MissingRight(_))
+        matches!(
+            self,
+            WrongCredentials
+                | UntrustedHeader
+                | NoTenant
+                | AllNeedsOperator
+                | OtherTenant
+                | UnknownTenant(_)
+                | MissingRight(_)
+        )
     }
 
     /// `errorType` of the response.

@@ -15,7 +15,7 @@ use tower::ServiceExt;
 
 use crate::access::{InForce, Mode};
 use crate::audit::Record;
-use crate::identity::{self, Identity, TENANT_HEADER};
+use crate::identity::{self, AllTenants, Identity, TENANT_HEADER};
 use crate::routes::{self, Route};
 use crate::{Access, Caller, Denial, Need};
 
@@ -88,8 +88,8 @@ impl Guard {
         let is_counted = in_force.mode == Mode::On
             && request.version() < Version::HTTP_2
             && matches!(route, Some(Route::Needs(Need::Right(_))));
-        let admitted = admit(in_force, route, request.headers(), login).and_then(|caller| {
-            let take = || self.connections.try_acquire(&caller.tenants()[0], 1).ok_or(Denial::TooManyConnections);
+        let admitted = admit(in_force, route, &request, login).and_then(|caller| {
+            let take = || self.connections.try_acquire(caller.account(), 1).ok_or(Denial::TooManyConnections);
             Ok((is_counted.then(take).transpose()?, caller))
         });
         match admitted {
@@ -178,8 +178,9 @@ impl Guard {
     }
 }
 
-fn admit(in_force: &InForce, route: Option<Route>, headers: &HeaderMap, login: Login) -> Result<Caller, Denial> {
-    let identity = match Identity::of(in_force, headers, login) {
+fn admit(in_force: &InForce, route: Option<Route>, request: &Request, login: Login) -> Result<Caller, Denial> {
+    let unlisted = routes::unlisted_tenants(request.method(), request.uri().path());
+    let identity = match Identity::resolve(in_force, request.headers(), login, unlisted) {
         Err(_) if route == Some(Route::Probe) && login == Login::NotNeeded => {
             return Ok(Caller::new(Vec::new(), false));
         }
@@ -190,6 +191,7 @@ fn admit(in_force: &InForce, route: Option<Route>, headers: &HeaderMap, login: L
         Some(Route::Overview) if identity.is_operator && identity.named.is_empty() => Need::Operator,
         Some(Route::Overview) => Need::Right(Right::Read),
         Some(Route::Needs(need)) => need,
+        None if identity.reads_all() && !request.method().is_safe() => return Err(Denial::AllOnlyReads),
         None => Need::Operator,
     };
     identity.admit(need)
@@ -232,7 +234,12 @@ fn list_tenants(in_force: &InForce, headers: &HeaderMap, login: Login) -> Result
         false => identity.named.iter().map(entry).collect(),
     };
     tenants.sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
-    Ok(json!({ "enabled": enabled, "operator": identity.is_operator, "default": name(&default), "tenants": tenants }))
+    let mut list =
+        json!({ "enabled": enabled, "operator": identity.is_operator, "default": name(&default), "tenants": tenants });
+    if enabled && identity.all_tenants != AllTenants::Forbidden {
+        list["canReadAll"] = Value::Bool(true);
+    }
+    Ok(list)
 }
 
 fn as_json(status: StatusCode, body: &Value) -> Response {

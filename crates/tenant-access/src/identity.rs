@@ -14,7 +14,9 @@ use crate::{Caller, Denial, Need};
 
 /// Names the tenants of a request, as in Mimir.
 pub const TENANT_HEADER: &str = "X-Scope-OrgID";
-/// Limit of tenants in one request. A query selects from each.
+/// Stands for all tenants in [`TENANT_HEADER`]. No tenant's name has an `@`, whereas `*` is a valid name.
+pub const ALL_TENANTS: &str = "@all";
+/// Limit of names in the header. A query selects from each.
 pub(crate) const TENANTS_MAX: usize = 100;
 const AUTHORIZATION: &str = "Authorization";
 const THANOS_HEADER: &str = "thanos-tenant";
@@ -26,6 +28,31 @@ pub fn token_hash(token: &[u8]) -> [u8; 32] {
     Sha256::digest(token).into()
 }
 
+/// Whether an operator may name a tenant that is not in the tenants file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Unlisted {
+    Reject,
+    Accept,
+}
+
+/// The access of a request to `@all`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AllTenants {
+    Forbidden,
+    /// The request has an operator's password or the `operator_name`.
+    Permitted,
+    /// The same, and the request names `@all`.
+    Requested,
+}
+
+/// The content of [`TENANT_HEADER`].
+#[derive(Default)]
+struct TenantHeader {
+    /// The tenants, as the request calls them.
+    names: Vec<TenantId>,
+    has_all: bool,
+}
+
 /// Who has sent a request, whatever its route.
 pub(crate) struct Identity<'a> {
     file: &'a TenantsFile,
@@ -34,15 +61,33 @@ pub(crate) struct Identity<'a> {
     pub(crate) named: Vec<TenantId>,
     pub(crate) token: Option<&'a Token>,
     pub(crate) is_operator: bool,
+    pub(crate) all_tenants: AllTenants,
     /// The request has a header that this node cannot judge.
     is_undecided: bool,
 }
 
 impl<'a> Identity<'a> {
     pub(crate) fn of(in_force: &'a InForce, headers: &HeaderMap, login: Login) -> Result<Identity<'a>, Denial> {
+        Identity::resolve(in_force, headers, login, Unlisted::Reject)
+    }
+
+    pub(crate) fn resolve(
+        in_force: &'a InForce,
+        headers: &HeaderMap,
+        login: Login,
+        unlisted: Unlisted,
+    ) -> Result<Identity<'a>, Denial> {
         let file = &*in_force.loaded.file;
         let mode = in_force.mode;
-        let operator = Identity { file, mode, named: Vec::new(), token: None, is_operator: true, is_undecided: false };
+        let operator = Identity {
+            file,
+            mode,
+            named: Vec::new(),
+            token: None,
+            is_operator: true,
+            all_tenants: AllTenants::Forbidden,
+            is_undecided: false,
+        };
         if !file.enabled {
             let has_token = login != Login::User && headers.contains_key(AUTHORIZATION);
             let is_undecided = mode != Mode::Off && (has_token || headers.contains_key(TENANT_HEADER));
@@ -56,28 +101,48 @@ impl<'a> Identity<'a> {
                 }
             };
         }
-        let names = names(headers)?;
+        let TenantHeader { names, has_all } = parse_header(headers)?;
         let names_operator = file.operator_name.as_ref().is_some_and(|name| names.contains(name));
-        let others = || names.iter().filter(|name| Some(*name) != file.operator_name.as_ref()).cloned().collect();
         if login == Login::User {
-            return Ok(Identity { named: stored(file, others())?, ..operator });
+            return operator.with_operator_header(TenantHeader { names, has_all }, unlisted);
         }
-        let tenant = Identity { is_operator: false, ..operator };
-        let only = |id: &TenantId| names.iter().all(|name| name.as_str() == file.name(id));
+        let tenant = Identity { named: Vec::new(), is_operator: false, ..operator };
+        let only = |id: &TenantId| !has_all && names.iter().all(|name| name.as_str() == file.name(id));
         match token(&in_force.loaded, headers)? {
             Some((id, token)) if only(id) => Ok(Identity { named: vec![id.clone()], token: Some(token), ..tenant }),
             Some(_) => Err(Denial::OtherTenant),
             // `trust_header` does not replace the passwords of the listener.
             None if login == Login::Missing => Err(Denial::NoCredentials),
-            None if names_operator => Ok(Identity { named: stored(file, others())?, ..operator }),
+            None if names_operator => operator.with_operator_header(TenantHeader { names, has_all }, unlisted),
+            // Without users, an anonymous caller is an operator, but must not read the tenants that have tokens.
+            None if has_all => Err(Denial::AllNeedsOperator),
             None if names.is_empty() && file.operator_name.is_some() => Err(Denial::NoTenant),
             None if names.is_empty() => Ok(Identity { is_operator: true, ..tenant }),
             // To name the default tenant gives no more than to name none.
             None if file.trust_header || (only(&TenantId::anonymous()) && !file.require_tenant) => {
-                Ok(Identity { named: stored(file, names)?, ..tenant })
+                Ok(Identity { named: stored(file, names, Unlisted::Reject)?, ..tenant })
             }
             None => Err(Denial::UntrustedHeader),
         }
+    }
+
+    /// Adds the tenants that an authenticated operator names.
+    fn with_operator_header(self, header: TenantHeader, unlisted: Unlisted) -> Result<Identity<'a>, Denial> {
+        let file = self.file;
+        let TenantHeader { mut names, has_all } = header;
+        names.retain(|name| Some(name) != file.operator_name.as_ref());
+        if !has_all {
+            return Ok(Identity { named: stored(file, names, unlisted)?, all_tenants: AllTenants::Permitted, ..self });
+        }
+        if !names.is_empty() {
+            return Err(Denial::AllWithTenant);
+        }
+        // A parsed file always has the default tenant.
+        Ok(Identity { named: file.tenants.keys().cloned().collect(), all_tenants: AllTenants::Requested, ..self })
+    }
+
+    pub(crate) fn reads_all(&self) -> bool {
+        self.all_tenants == AllTenants::Requested
     }
 
     pub(crate) fn has(&self, right: Right) -> bool {
@@ -92,7 +157,7 @@ impl<'a> Identity<'a> {
             Need::Operator => return Err(Denial::NotOperator),
             Need::Right(right) => self.check(right)?,
         }
-        Ok(Caller::new(self.named, self.is_operator))
+        Ok(if self.reads_all() { Caller::reading_all(self.named) } else { Caller::new(self.named, self.is_operator) })
     }
 
     fn check(&self, right: Right) -> Result<(), Denial> {
@@ -103,6 +168,7 @@ impl<'a> Identity<'a> {
             Mode::Paused(Pause::FileMissing) => Err(Denial::FileMissing),
             _ if self.named.is_empty() && self.file.require_tenant => Err(Denial::NoTenant),
             _ if !self.has(right) => Err(Denial::MissingRight(right)),
+            _ if self.reads_all() && right != Right::Read => Err(Denial::AllOnlyReads),
             _ if self.named.len() > 1 && right != Right::Read => Err(Denial::SeveralTenants),
             Mode::Paused(Pause::Waiting) if !self.named.iter().all(TenantId::is_anonymous) => Err(Denial::NotOnYet),
             Mode::Paused(Pause::Waiting) | Mode::On => Ok(()),
@@ -136,14 +202,15 @@ pub(crate) fn sent_hash(headers: &HeaderMap) -> Result<Option<[u8; 32]>, Denial>
     found.map(Some).ok_or(Denial::WrongCredentials)
 }
 
-/// The tenants in the header, as the request calls them.
-fn names(headers: &HeaderMap) -> Result<Vec<TenantId>, Denial> {
-    let Some(value) = one_value(headers, TENANT_HEADER)? else { return Ok(Vec::new()) };
-    let names = value.to_str().map_err(|_| Denial::MalformedName)?.split('|');
+fn parse_header(headers: &HeaderMap) -> Result<TenantHeader, Denial> {
+    let Some(value) = one_value(headers, TENANT_HEADER)? else { return Ok(TenantHeader::default()) };
+    let names = value.to_str().map_err(|_| Denial::MalformedName)?.split('|').map(str::trim);
     if names.clone().count() > TENANTS_MAX {
         return Err(Denial::TooManyTenants);
     }
-    names.map(|name| TenantId::new(name.trim()).ok_or(Denial::MalformedName)).collect()
+    let has_all = names.clone().any(|name| name == ALL_TENANTS);
+    let names: Option<Vec<_>> = names.filter(|name| *name != ALL_TENANTS).map(TenantId::new).collect();
+    Ok(TenantHeader { names: names.ok_or(Denial::MalformedName)?, has_all })
 }
 
 /// A proxy that appends its header to the client's must not leave the choice to the client.
@@ -154,10 +221,11 @@ fn one_value<'a>(headers: &'a HeaderMap, name: &'static str) -> Result<Option<&'
 }
 
 /// The names under which the data of these tenants is stored.
-fn stored(file: &TenantsFile, names: Vec<TenantId>) -> Result<Vec<TenantId>, Denial> {
+fn stored(file: &TenantsFile, names: Vec<TenantId>, unlisted: Unlisted) -> Result<Vec<TenantId>, Denial> {
+    let is_accepted = |name: &TenantId| unlisted == Unlisted::Accept || file.tenants.contains_key(name);
     let stored = |name: TenantId| match &file.default_tenant {
         Some(default) if *default == name => Ok(TenantId::anonymous()),
-        _ if file.tenants.contains_key(&name) && file.name(&name) == name.as_str() => Ok(name),
+        _ if is_accepted(&name) && file.name(&name) == name.as_str() => Ok(name),
         _ => Err(Denial::UnknownTenant(name)),
     };
     let mut ids = names.into_iter().map(stored).collect::<Result<Vec<_>, _>>()?;

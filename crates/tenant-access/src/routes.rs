@@ -4,6 +4,7 @@ use axum::http::Method;
 use tenants::Right::{Admin, Backup, Read, Rules, Upload, Write};
 
 use crate::Need;
+use crate::identity::Unlisted;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Route {
@@ -21,7 +22,6 @@ pub(crate) fn route(method: &Method, path: &str) -> Option<Route> {
     if let Some(rest) = path.strip_prefix("/api/v1/") {
         return below_api(rest);
     }
-    let rules = path.strip_prefix("/prometheus").unwrap_or(path).strip_prefix("/config/v1/rules");
     let need = match path {
         "/-/healthy" | "/-/ready" => return Some(Route::Probe),
         "/version" => Need::Nothing,
@@ -29,12 +29,23 @@ pub(crate) fn route(method: &Method, path: &str) -> Option<Route> {
         "/otlp/v1/metrics" => Need::Right(Write),
         // Cortex' write path. Its 404 names the right URL.
         "/api/prom/push" => Need::Right(Write),
-        _ if rules.is_some_and(|rest| rest.is_empty() || rest.starts_with('/')) => {
+        _ if is_rules_api(path) => {
             Need::Right(if matches!(*method, Method::GET | Method::HEAD) { Read } else { Rules })
         }
         _ => return None,
     };
     Some(Route::Needs(need))
+}
+
+/// Stored rule groups outlive their tenant's entry in the file, so operators can still list and delete them.
+pub(crate) fn unlisted_tenants(method: &Method, path: &str) -> Unlisted {
+    let is_cleanup = is_rules_api(path) && matches!(*method, Method::GET | Method::HEAD | Method::DELETE);
+    if is_cleanup { Unlisted::Accept } else { Unlisted::Reject }
+}
+
+fn is_rules_api(path: &str) -> bool {
+    let rest = path.strip_prefix("/prometheus").unwrap_or(path).strip_prefix("/config/v1/rules");
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 fn below_api(path: &str) -> Option<Route> {

@@ -531,3 +531,78 @@ async fn a_write_with_a_removed_token_is_a_problem_until_the_token_is_back() {
     node.reload(&file("")).await.unwrap();
     assert!(node.problems().is_empty());
 }
+
+#[tokio::test]
+async fn only_an_authenticated_operator_reads_all_tenants() {
+    let all = (ORG, "@all");
+    for keys in ["", "require_tenant: true", "trust_header: true", "trust_header: true\noperator_name: ops"] {
+        let node = Node::on(keys);
+        let cases: &[(&str, Headers<'_>, u16, &str)] = &[
+            (QUERY, &[all], 200, "operator a|anonymous|b "),
+            (QUERY, &[(ORG, "a|@all")], 400, "both @all and a tenant"),
+            (QUERY, &[(ORG, "@ALL")], 400, "malformed"),
+            (QUERY, &[(ORG, "*")], 403, "not in the tenants file"),
+        ];
+        node.check(User, cases).await;
+        for login in [NotNeeded, Missing] {
+            let cases: &[(&str, Headers<'_>, u16, &str)] = &[
+                (QUERY, &[all], 401, "password"),
+                (QUERY, &[(ORG, "anonymous|@all")], 401, "password"),
+                (QUERY, &[READER, all], 403, "another tenant"),
+                (QUERY, &[READER, (ORG, "a|@all")], 403, "another tenant"),
+                (QUERY, &[READER, (ORG, "ops|@all")], 403, "another tenant"),
+            ];
+            node.check(login, cases).await;
+            assert!(node.listed(login, &[]).await["canReadAll"].is_null());
+        }
+        assert_eq!(node.listed(User, &[]).await["canReadAll"], true);
+    }
+    let gateway = Node::on("trust_header: true\noperator_name: ops");
+    gateway.check(NotNeeded, &[(QUERY, &[(ORG, "ops|@all")], 200, "operator a|anonymous|b ")]).await;
+    gateway.check(Missing, &[(QUERY, &[(ORG, "ops|@all")], 401, "password")]).await;
+    assert_eq!(gateway.listed(NotNeeded, &[(ORG, "ops")]).await["canReadAll"], true);
+}
+
+#[tokio::test]
+async fn all_tenants_are_only_read_and_the_default_tenant_is_charged() {
+    let only_default = Node::new(Some("enabled: true"), map(&[Feature::Tenants]));
+    let all: Headers<'_> = &[(ORG, "@all")];
+    for node in [Node::on(""), only_default] {
+        for line in [
+            "POST /api/v1/push",
+            "POST /config/v1/rules/n",
+            "DELETE /config/v1/rules/n",
+            "POST /api/v1/admin/tsdb/delete_series",
+            "POST /api/v1/admin/tsdb/snapshot",
+            "POST /api/v1/upload/block/b/start",
+            "GET /api/v1/backup",
+            "POST /-/quit",
+        ] {
+            node.check(User, &[(line, all, 400, "only reads")]).await;
+        }
+        node.check(User, &[("POST /api/v1/query", all, 200, ""), ("GET /api/v1/status/flags", all, 200, "")]).await;
+        let mut headers = HeaderMap::new();
+        headers.insert(ORG, "@all".parse().unwrap());
+        let caller = node.access.identify_after(User, &headers, Need::Right(Right::Read)).unwrap();
+        assert!(caller.account().is_anonymous());
+        assert_eq!(caller.tenant(), Err(Denial::SeveralTenants));
+    }
+}
+
+#[tokio::test]
+async fn an_operator_lists_and_deletes_the_rules_of_an_unlisted_tenant() {
+    let node = Node::on("trust_header: true\noperator_name: ops\ndefault_tenant: main");
+    let delete = "DELETE /prometheus/config/v1/rules/n";
+    for (login, name) in [(User, "gone"), (NotNeeded, "ops|gone")] {
+        let cases: &[(&str, Headers<'_>, u16, &str)] = &[
+            ("GET /config/v1/rules", &[(ORG, name)], 200, "operator gone "),
+            (delete, &[(ORG, name)], 200, "operator gone "),
+            ("POST /config/v1/rules/n", &[(ORG, name)], 403, "not in the tenants file"),
+            (QUERY, &[(ORG, name)], 403, "not in the tenants file"),
+            (delete, &[(ORG, "ops|anonymous")], 403, "not in the tenants file"),
+        ];
+        node.check(login, cases).await;
+    }
+    node.check(NotNeeded, &[(delete, &[(ORG, "gone")], 403, "not in the tenants file")]).await;
+    node.check(NotNeeded, &[(delete, &[WRITER, (ORG, "gone")], 403, "another tenant")]).await;
+}

@@ -71,7 +71,7 @@ use crate::{
     Administration, ExemplarSource, Lifecycle, MetadataSource, Readiness, RuleSource, StatusSource, TargetSource,
     UsageKeeper,
 };
-use admission::{Admission, account};
+use admission::Admission;
 pub use agent::refuse_queries;
 use answer::{Answer, ApiResult, Encoding};
 use error::{ApiError, ErrorType};
@@ -437,12 +437,12 @@ impl Api {
     }
 
     fn bodies(&self, caller: &Caller) -> Budget {
-        self.sources.process.memory.budget(Purpose::ReadBodies).of_tenant(account(caller))
+        self.sources.process.memory.budget(Purpose::ReadBodies).of_tenant(caller.account())
     }
 
     /// For an answer that the evaluator does not make.
     fn reservation(&self, caller: &Caller) -> engine::Reservation {
-        engine::Reservation::new(&self.evaluator.memory_of(account(caller)))
+        engine::Reservation::new(&self.evaluator.memory_of(caller.account()))
     }
 
     async fn compute<T: Send + 'static>(&self, f: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {

@@ -71,8 +71,9 @@ impl EvaluatingNode for ForQueriers {
         if !self.voter.has_vote() {
             return ready(Err(Unanswered("a node without a vote lacks the stored rule groups".to_owned()))).boxed();
         }
-        // This ruler would not know the limit. The querier asks the next one.
-        if !self.rules.get().is_some_and(|rules| rules.tenants().current().runs(tenant)) {
+        // This ruler would not know the limit for a new group. The querier asks the next one.
+        let needs_limit = request.method == "POST";
+        if !self.rules.get().is_some_and(|rules| !needs_limit || rules.tenants().current().runs(tenant)) {
             return ready(Err(Unanswered("--tenants.file of this ruler does not have the tenant".to_owned()))).boxed();
         }
         answer(api, tenant.clone(), request).map(|answered| answered.map(Some)).boxed()

@@ -96,3 +96,47 @@ fn tenants_read_their_own_series_in_a_cluster_and_several_together() -> Result<(
     ensure!(value(client, "a", "sum(x)")?.is_null() && value(client, "a|b", "sum(x)")? == "25");
     Ok(())
 }
+
+#[test]
+fn a_gateways_operator_reads_all_tenants_of_a_cluster_and_deletes_the_rules_of_a_removed_one() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let file = folder.path().join("tenants.yml");
+    let replace_file = |keys: &str| {
+        let new = folder.path().join("tenants.new");
+        std::fs::write(&new, format!("enabled: true\ntrust_header: true\n{keys}\n"))?;
+        std::fs::rename(new, &file)
+    };
+    // The harness reads the status without a header while it starts the cluster.
+    replace_file("tenants: {a: {}, b: {}}")?;
+    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    cluster.add("store", "z1")?;
+    cluster.names().iter().for_each(|node| cluster.flag(node, format!("--tenants.file={}", file.display())));
+    cluster.flag("ruler-1", "--web.enable-rules-api".to_owned());
+    cluster.flag("ruler-1", format!("--config.file={}", cluster.config_file("ruler-1").display()));
+    cluster.start_all()?;
+    replace_file("operator_name: ops\ntenants: {a: {}, b: {}}")?;
+    let client = &mut Client::new(cluster.http("querier-1"), PATIENCE);
+    let ruler = &mut Client::new(cluster.http("ruler-1"), PATIENCE);
+    for (tenant, count) in [("anonymous", 1), ("a", 3), ("b", 5)] {
+        write(client, tenant, count, now_ms() - 60_000)?;
+    }
+    let until = |client: &mut Client, method: &str, tenants: &str, target: &str, expected: &str| {
+        let body = if method == "POST" { "{name: g, rules: [{alert: A, expr: x == 0}]}" } else { "" };
+        wait::until_ok(target, PATIENCE, || {
+            let response = client.request(method, target, &[("X-Scope-OrgID", tenants)], body.as_bytes())?;
+            ensure!(String::from_utf8_lossy(&response.body).contains(expected), "{}", response.excerpt());
+            Ok(())
+        })
+    };
+    let sum = "/api/v1/query?query=sum(x)";
+    until(client, "GET", "ops|@all", sum, r#""35""#)?;
+    until(client, "POST", "b", "/config/v1/rules/shop", "success")?;
+    until(client, "GET", "ops|@all", "/api/v1/rules", r#""tenant":"b""#)?;
+
+    replace_file("operator_name: ops\ntenants: {a: {}}")?;
+    until(client, "GET", "ops|@all", sum, r#""10""#)?;
+    until(ruler, "GET", "b", "/config/v1/rules", "not in the tenants file")?;
+    until(client, "GET", "ops|b", "/config/v1/rules", "shop:")?;
+    until(client, "DELETE", "ops|b", "/config/v1/rules/shop", "success")?;
+    until(client, "GET", "ops|b", "/config/v1/rules", "{}")
+}

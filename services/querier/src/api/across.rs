@@ -28,7 +28,7 @@ pub(crate) fn store(api: &Api, caller: &Caller, store: Arc<dyn Queryable>) -> Ar
 
 /// `evaluator` with the limits of all tenants of the caller.
 pub(crate) fn evaluator(caller: &Caller, evaluator: Evaluator) -> Evaluator {
-    if caller.tenants().len() > 1 { evaluator.across(caller.tenants()) } else { evaluator }
+    if caller.is_cross_tenant() { evaluator.across(caller.tenants()) } else { evaluator }
 }
 
 /// Sorted by the labels of the series. `sets` is not empty.
@@ -48,6 +48,7 @@ pub(crate) async fn exemplars(
         let tenant = caller.tenant()?;
         return Ok(merged(tenant, source.exemplars(tenant, range, sets).await?));
     };
+    NamedTenant::check_limit(&tenants, &sets)?;
     let mut all = Vec::new();
     let memory = api.reservation(caller);
     let ask = |tenant: NamedTenant| {
@@ -89,5 +90,5 @@ pub(crate) async fn metadata(
 }
 
 fn several(api: &Api, caller: &Caller) -> Option<Vec<NamedTenant>> {
-    (caller.tenants().len() > 1).then(|| NamedTenant::all(caller.tenants(), &api.evaluator.tenants().current()))
+    caller.is_cross_tenant().then(|| NamedTenant::all(caller.tenants(), &api.evaluator.tenants().current()))
 }

@@ -52,11 +52,6 @@ pub(crate) struct Admission {
 /// Counts a request until it is dropped.
 pub(crate) struct AdmissionGuard<'a>(&'a Admission, &'a TenantId);
 
-/// The tenant whose permits and memory a request takes.
-pub(crate) fn account(caller: &Caller) -> &TenantId {
-    &caller.tenants()[0]
-}
-
 /// How many requests are parsed at once. Patterns are reserved only when they are compiled, so each needs room for its
 /// largest. With two, one tenant cannot take all.
 pub(crate) fn parser_count(threads: usize, pattern_bytes_max: usize) -> usize {
@@ -84,7 +79,7 @@ impl Admission {
         if !self.tenants.are_enabled() {
             return Ok(None);
         }
-        let tenant = account(caller);
+        let tenant = caller.account();
         let mut requests = self.requests.lock();
         let count = requests.entry(tenant.clone()).or_default();
         if *count >= self.requests_max && !self.gate.shed_oldest(tenant) {
@@ -126,7 +121,7 @@ impl Admission {
     }
 
     async fn permit(&self, semaphore: &FairSemaphore, caller: &Caller) -> Option<Permit> {
-        if self.tenants.are_enabled() { Some(semaphore.acquire(account(caller), 1).await) } else { None }
+        if self.tenants.are_enabled() { Some(semaphore.acquire(caller.account(), 1).await) } else { None }
     }
 }
 
@@ -172,7 +167,7 @@ impl Api {
         work: impl Future<Output = Result<T, ApiError>>,
     ) -> Result<T, ApiError> {
         let jobs = Jobs::default();
-        let acquire = || semaphore.acquire(account(caller), 1);
+        let acquire = || semaphore.acquire(caller.account(), 1);
         let in_turn = async { run_in_slot(acquire().await, acquire, &jobs, JOBS.scope(jobs.clone(), work)).await };
         let late = |_| ApiError::new(ErrorType::Timeout, "the request took longer than --query.timeout");
         tokio::time::timeout(self.options.query_timeout, in_turn).await.map_err(late)?

@@ -23,7 +23,7 @@ pub(crate) async fn evaluate(
     // Statistics count all steps, and the other two change how series are read.
     let is_switched_off = |name| matches!(form.get(name).first(), Some(b'0' | b'f' | b'F'));
     // A cached result belongs to one tenant.
-    let is_unwanted = form.no_store || form.caller.tenants().len() > 1;
+    let is_unwanted = form.no_store || form.caller.is_cross_tenant();
     if is_unwanted || !form.get("stats").is_empty() || is_switched_off("pushdown") || is_switched_off("dedup") {
         let Query { tenant, expr, params, timeout } = query;
         let evaluator = evaluator.without_summaries();

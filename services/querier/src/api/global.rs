@@ -9,7 +9,6 @@ use model::TenantId;
 use storage::Queryable;
 use tenant_access::Caller;
 
-use super::admission::account;
 use super::answer::{Answer, ApiResult};
 use super::error::{ApiError, ErrorType};
 use super::form::Form;
@@ -51,7 +50,7 @@ impl View {
 
     /// The tenant for requests to [`View::store`].
     pub(crate) fn tenant(&self) -> &TenantId {
-        account(&self.caller)
+        self.caller.account()
     }
 
     pub(crate) fn evaluator(&self, own: &Evaluator) -> Evaluator {
@@ -84,7 +83,7 @@ pub(crate) fn store(api: &Api, caller: &Caller, scope: Scope) -> Arc<dyn Queryab
 }
 
 fn global_view(api: &Api, caller: &Caller, scope: Scope) -> GlobalView {
-    api.options.external.view(api.evaluator.store().clone(), scope, api.evaluator.memory_of(account(caller)))
+    api.options.external.view(api.evaluator.store().clone(), scope, api.evaluator.memory_of(caller.account()))
 }
 
 /// The parameter `dedup`.

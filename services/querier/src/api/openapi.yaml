@@ -1941,6 +1941,7 @@ paths:
                     properties:
                       enabled: {type: boolean}
                       operator: {type: boolean}
+                      canReadAll: {type: boolean, description: "Present if the credentials may send X-Scope-OrgID: @all."}
                       default: {type: string}
                       tenants:
                         type: array

@@ -7,7 +7,6 @@ use model::Matcher;
 use tenant_access::Caller;
 
 use super::Api;
-use super::admission::account;
 use super::error::{ApiError, ErrorType};
 use super::form::{COPIES, Form};
 
@@ -73,7 +72,7 @@ impl Api {
     }
 
     fn parser_budget(&self, caller: &Caller) -> Budget {
-        self.sources.process.memory.budget(Purpose::Patterns).of_tenant(account(caller))
+        self.sources.process.memory.budget(Purpose::Patterns).of_tenant(caller.account())
     }
 
     /// Like [`Api::parse_reserved`], for parameters of `form`, which keeps the reservation.

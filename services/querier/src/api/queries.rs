@@ -16,7 +16,7 @@ use json::{put_list, put_number, put_text, put_uint};
 use model::{DurationMs, TenantId, TimestampMs, date};
 use parking_lot::Mutex;
 use proto::CallTimes;
-use tenant_access::Caller;
+use tenant_access::{ALL_TENANTS, Caller};
 use tenants::{FairSemaphore, Tenants, TenantsFile};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -58,6 +58,8 @@ struct Lists {
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 struct Query {
     text: Arc<str>,
+    /// For `@all`, `tenants` is empty, so that an entry does not grow with the tenants file.
+    reads_all: bool,
     tenants: Arc<[TenantId]>,
 }
 
@@ -110,7 +112,9 @@ impl Queries {
     ) -> Option<T> {
         let text = text[..text.floor_char_boundary(TEXT_BYTES_MAX)].into();
         let cancel = Arc::new(Notify::new());
-        let query = Query { text, tenants: caller.tenants().into() };
+        let reads_all = caller.reads_all();
+        let tenants: &[TenantId] = if reads_all { &[] } else { caller.tenants() };
+        let query = Query { text, reads_all, tenants: tenants.into() };
         let started_at = process::clock::now();
         let started = Instant::now();
         let calls = CallTimes::default();
@@ -189,7 +193,8 @@ impl Queries {
 
 impl Query {
     fn is_shown_to(&self, caller: &Caller) -> bool {
-        caller.is_operator() || self.tenants.iter().all(|tenant| caller.tenants().binary_search(tenant).is_ok())
+        let is_own = |tenant: &TenantId| caller.tenants().binary_search(tenant).is_ok();
+        caller.is_operator() || (!self.reads_all && self.tenants.iter().all(is_own))
     }
 
     fn put_members(&self, out: &mut Vec<u8>, file: &TenantsFile) {
@@ -202,6 +207,9 @@ impl Query {
     }
 
     fn tenant_names(&self, file: &TenantsFile) -> Option<String> {
+        if self.reads_all {
+            return Some(ALL_TENANTS.to_owned());
+        }
         file.enabled.then(|| self.tenants.iter().map(|tenant| file.name(tenant)).collect::<Vec<_>>().join("|"))
     }
 }

@@ -11,7 +11,6 @@ use promql::{ParseErrors, tree_json};
 use promql_engine::{Limits, QueryError, QueryParams, QueryStats, Severity, StepStats, Value};
 use tokio::time::Instant;
 
-use super::admission::account;
 use super::answer::{Answer, ApiResult, put_envelope_end};
 use super::error::ApiError;
 use super::form::Form;
@@ -134,7 +133,7 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
         _ => HistogramForm::Buckets,
     };
     let expr = super::usage::record(api, form, parse_query(api, form).await?, &params).await?;
-    let tenant = account(&form.caller);
+    let tenant = form.caller.account();
     let text = params.text.clone();
     let progress = evaluator::Progress::default();
     let view = View::of(api, form)?;

@@ -14,7 +14,6 @@ use storage::{Chunk, Missing, SelectError, SelectRequest, Shard, WantedLabels, W
 use tenant_access::Caller;
 use usage::{ReadTimes, Source};
 
-use super::admission::account;
 use super::error::{ApiError, ErrorType};
 use super::{Api, across, global};
 
@@ -78,11 +77,11 @@ impl<'a> RawReader<'a> {
             RawView::Stored(shard) => (across::store(self.api, self.caller, self.api.evaluator.store().clone()), shard),
         };
         let request = SelectRequest {
-            tenant: account(self.caller).clone(),
+            tenant: self.caller.account().clone(),
             range,
             matchers: with_name(matchers),
             // The series of several tenants get other ids, so the store cannot select them.
-            shard: if self.caller.tenants().len() > 1 { Shard::ALL } else { shard },
+            shard: if self.caller.is_cross_tenant() { Shard::ALL } else { shard },
             samples,
             labels: WantedLabels::All,
             series_max: self.api.evaluator.limits().series_max,

@@ -20,7 +20,6 @@ use storage::{Chunk, ChunkEncoding, Shard, WantedSamples};
 use tenant_access::Caller;
 use tokio::time::Instant;
 
-use super::admission::account;
 use super::error::ApiError;
 use super::form::Form;
 use super::global::{incomplete, is_on};
@@ -210,7 +209,7 @@ async fn answer_queries(
 /// The lowest of the flag and of the limits of the tenants; `None` without any.
 fn samples_max(api: &Api, caller: &Caller) -> Option<u64> {
     let of_tenants =
-        across::evaluator(caller, api.evaluator.clone()).samples_limit(account(caller)).map(|(max, _)| max);
+        across::evaluator(caller, api.evaluator.clone()).samples_limit(caller.account()).map(|(max, _)| max);
     of_tenants.into_iter().chain([api.options.remote_read.samples_max]).filter(|max| *max > 0).min()
 }
 

@@ -35,7 +35,7 @@ async fn groups(api: &Api, form: &Form) -> Result<WithWarnings<Vec<TenantGroup>>
     let tenants = form.caller.tenants();
     let file = api.evaluator.tenants().current();
     let groups = tenants.iter().zip(value).flat_map(|(tenant, status)| {
-        let name = (tenants.len() > 1).then(|| file.name(tenant).to_owned());
+        let name = form.caller.is_cross_tenant().then(|| file.name(tenant).to_owned());
         status.groups.into_iter().map(move |group| (name.clone(), group))
     });
     Ok(WithWarnings { value: groups.collect(), warnings })

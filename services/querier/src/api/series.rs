@@ -8,7 +8,6 @@ use promql_engine::Reservation;
 use storage::{LabelQuery, Missing, SelectRequest, Shard, WantedLabels, WantedSamples};
 
 use super::Api;
-use super::admission::account;
 use super::answer::ApiResult;
 use super::error::ApiError;
 use super::form::Form;
@@ -171,7 +170,7 @@ async fn label_query(api: &Api, form: &Form, limit: Option<usize>) -> Result<Lab
     super::usage::record_lookup(api, form, &matcher_sets, range);
     // One more than the limit, to know whether there are more.
     let limit = limit.map(|limit| limit.saturating_add(1));
-    Ok(LabelQuery { tenant: account(&form.caller).clone(), range, matcher_sets, limit })
+    Ok(LabelQuery { tenant: form.caller.account().clone(), range, matcher_sets, limit })
 }
 
 /// Prometheus only checks whether two ranges overlap here. So a range that ends before it starts counts as its reverse.

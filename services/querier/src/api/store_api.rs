@@ -25,7 +25,6 @@ use tenant_access::{Access, Caller, Denial, Need, TENANT_HEADER};
 use tenants::{FairSemaphore, Right};
 use tokio::time::Instant;
 
-use super::admission::account;
 use super::error::{ApiError, ErrorType};
 use super::global::incomplete;
 use super::raw::{RawReader, RawView, disjoint, pieces, undecodable, with_name};
@@ -261,7 +260,7 @@ impl StoreApi {
         let times = usage::ReadTimes::from_start(request.range.mint, process::clock::now());
         self.api.options.usage.table().record_selector(caller.tenants(), &matchers, usage::Source::Lookup, times);
         let matcher_sets = if matchers.is_empty() { Vec::new() } else { vec![with_name(matchers)] };
-        let query = LabelQuery { tenant: account(caller).clone(), range: request.range, matcher_sets, limit: None };
+        let query = LabelQuery { tenant: caller.account().clone(), range: request.range, matcher_sets, limit: None };
         let store = global::store(&self.api, caller, Scope::Served);
         let announced = self.labels.get(&request.label);
         if !is_names && announced.is_none() {

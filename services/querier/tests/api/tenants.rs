@@ -156,8 +156,12 @@ fn router(stores: Stores) -> Router {
     api(&stores, evaluator(&stores, 4), ApiOptions::default()).router()
 }
 
+/// `@all:a|b` stands for `@all` with these tenants in the file.
 async fn send(router: &Router, tenants: &str, request: Request<Body>) -> (u16, Vec<u8>) {
-    let caller = Caller::for_tests(&tenants.split('|').collect::<Vec<_>>(), false);
+    let caller = match tenants.strip_prefix("@all:") {
+        Some(listed) => Caller::reading_all(listed.split('|').map(id).collect()),
+        None => Caller::for_tests(&tenants.split('|').collect::<Vec<_>>(), false),
+    };
     let response = router.clone().layer(Extension(caller)).oneshot(request).await.unwrap();
     (response.status().as_u16(), response.into_body().collect().await.unwrap().to_bytes().into())
 }
@@ -206,6 +210,7 @@ async fn a_query_reads_its_tenants_and_tells_several_apart_by_a_label() {
         ("a", "x", &["n=1 10", "n=2 20"][..]),
         ("b", "x", &["n=1 100"]),
         ("c", "x", &[]),
+        ("@all:anonymous", "x", &["__tenant_id__=main n=1 1"]),
         ("b", r#"x{__tenant_id__="a"}"#, &[]),
         ("a|b", "x", &["__tenant_id__=a n=1 10", "__tenant_id__=a n=2 20", "__tenant_id__=b n=1 100"]),
         ("a|anonymous", "sum by (__tenant_id__) (x)", &["__tenant_id__=a 30", "__tenant_id__=main 1"]),
@@ -253,6 +258,36 @@ async fn lists_have_the_tenants_of_the_request() {
     }
     for route in ["status/tsdb", "status/tsdb/blocks"] {
         assert_eq!(get(&router, "a|b", route).await["errorType"], "bad_data");
+    }
+}
+
+#[tokio::test]
+async fn the_limit_of_100_tenants_counts_after_matchers() {
+    let router = router(three());
+    let teams: Vec<_> = (0..98).map(|n| format!("t{n:02}")).collect();
+    let all = format!("@all:a|anonymous|b|{}", teams.join("|"));
+    for route in ["query?query", "query_exemplars?query", "series?match[]", "labels?match[]", "label/n/values?match[]"]
+    {
+        let rejected = get(&router, &all, &format!("{route}=x")).await.to_string();
+        let reason = "selects 101 tenants, and the limit is 100, counted after matchers on __tenant_id__";
+        assert!(rejected.contains(reason), "{route}: {rejected}");
+        let accepted = get(&router, &all, &format!(r#"{route}=x{{__tenant_id__!="a"}}"#)).await;
+        assert_eq!(accepted["status"], "success", "{route}: {accepted}");
+    }
+    assert_eq!(query(&router, &all, r#"sum(x{__tenant_id__!="a"})"#).await, [" 101"]);
+    assert_eq!(get(&router, &all, "labels").await["errorType"], "execution");
+    assert_eq!(get(&router, &all, "label/__tenant_id__/values").await["data"], json!(["a", "b", "main"]));
+}
+
+#[tokio::test]
+async fn a_query_of_all_tenants_is_listed_only_for_operators() {
+    let router = router(three());
+    let all = "@all:a|anonymous";
+    assert_eq!(query(&router, all, "sum(x)").await, [" 31"]);
+    assert!(get(&router, all, "status/queries").await.to_string().contains(r#""tenant":"@all""#));
+    for tenants in ["a", "anonymous", "a|anonymous"] {
+        let listed = get(&router, tenants, "status/queries").await;
+        assert!(listed["status"] == "success" && !listed.to_string().contains("sum(x)"), "{listed}");
     }
 }
 

@@ -13,9 +13,9 @@ use tonic::{Request, Response, Status};
 
 use super::merged::MergedLists;
 use super::{LISTED_MAX, Queries};
+use crate::api::Api;
 use crate::api::answer::{Answer, ApiResult};
 use crate::api::error::ApiError;
-use crate::api::{Api, account};
 
 /// More than are listed, because a query may rank lower on one querier than on all together.
 const RANKED_MAX: usize = 3 * LISTED_MAX;
@@ -59,7 +59,7 @@ impl QueryLists for QueryListsService {
 
 /// The lists of all queriers. It does not use the compute pool, which the listed queries may fill.
 pub(super) async fn list(api: &Api, peers: &Peers, caller: &Caller) -> ApiResult {
-    let _permit = api.queries.fan_outs.acquire(account(caller), 1).await;
+    let _permit = api.queries.fan_outs.acquire(caller.account(), 1).await;
     let mut own = Vec::new();
     api.queries.put(&mut own, caller, RANKED_MAX);
     let mut lists = MergedLists::default();
@@ -81,7 +81,7 @@ pub(super) async fn list(api: &Api, peers: &Peers, caller: &Caller) -> ApiResult
 /// Whether the query was running on another querier.
 pub(super) async fn cancel(api: &Api, caller: &Caller, id: u64) -> Result<bool, ApiError> {
     let Some(peers) = &api.options.receivers.peers else { return Ok(false) };
-    let _permit = api.queries.fan_outs.acquire(account(caller), 1).await;
+    let _permit = api.queries.fan_outs.acquire(caller.account(), 1).await;
     let call = |channel: proto::Channel| async move {
         QueryListsClient::new(channel).cancel(request(peers, caller, id)).await
     };

@@ -8,6 +8,9 @@ use crate::isolation::routes::{Changes, Check};
 use crate::isolation::store_api;
 use crate::isolation::tenant::{Headers, bearer, contains};
 
+/// A tenant that is not in the tenants file.
+const UNLISTED: &str = "nobody";
+
 /// Bad credentials, and what they get.
 struct Refusal {
     headers: Headers,
@@ -84,12 +87,19 @@ impl Walk {
         let refusal = |headers, status, reason: &str| Refusal { headers, status, reason: reason.to_owned() };
         let of_second = || vec![bearer(&second.token("all"))];
         let mut all = vec![
-            refusal(naming(self.operator.clone(), "nobody"), 403, "nobody"),
+            refusal(naming(self.operator.clone(), UNLISTED), 403, UNLISTED),
             refusal(naming(self.operator.clone(), "../a"), 400, "X-Scope-OrgID"),
             refusal(naming(vec![bearer("wrong")], &first.name), 401, "token"),
             refusal(vec![bearer("wrong")], 401, "token"),
             refusal(naming(of_second(), &first.name), 403, "token"),
+            refusal(naming(of_second(), "@all"), 403, "token"),
         ];
+        if right.is_some() {
+            all.push(refusal(naming(Vec::new(), "@all"), 401, ""));
+        }
+        if !self.operator.is_empty() && right.is_some_and(|right| right != "read") {
+            all.push(refusal(naming(self.operator.clone(), "@all"), 400, "only reads"));
+        }
         if right == Some("read") {
             all.push(refusal(naming(of_second(), &format!("{}|{}", second.name, first.name)), 403, "token"));
         }
@@ -102,10 +112,19 @@ impl Walk {
     }
 
     fn check_refused(&self, node: &Node, right: Option<&str>, request: &Request) -> Result<()> {
+        // An operator with a password may list and delete the rule groups of an unlisted tenant.
+        let accepts_unlisted =
+            !self.operator.is_empty() && request.target.contains("/config/v1/rules") && request.method != "POST";
         for Refusal { headers, status, reason } in self.refusals(right) {
             let response = node.send(&headers, request)?;
             let method = request.method;
             let text = response.excerpt();
+            if accepts_unlisted && reason == UNLISTED {
+                // The request names a namespace of another tenant, or lists all namespaces.
+                let is_empty = response.status == 404 || (response.status == 200 && text.trim() == "{}");
+                ensure!(is_empty, "{method} {} of an unlisted tenant: {} {text}", request.target, response.status);
+                continue;
+            }
             let is_refused = response.status == status && text.contains(&reason);
             ensure!(is_refused, "{method} with {headers:?}: not {status} with {reason:?}: {} {text}", response.status);
             self.ensure_no_data(&request.target, &response.body)?;
