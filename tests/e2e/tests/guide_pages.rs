@@ -1,4 +1,6 @@
-//! Runs the examples of the pages on a central cluster, cardinality, Grafana, monitoring and chaos testing.
+//! Runs the examples of the pages on a central cluster, cardinality, Grafana, tenants, monitoring and chaos testing.
+
+mod tenants;
 
 use std::fs;
 use std::path::Path;

@@ -1,0 +1,146 @@
+//! Runs the recipes of the multi-tenancy guide.
+
+use std::fs;
+
+use anyhow::{Context, Result, ensure};
+use e2e::cluster::PATIENCE;
+use e2e::narthex::Setup;
+use e2e::process::Process;
+use e2e::wait;
+
+use super::{Examples, command};
+use crate::documents::code_after;
+
+const TENANTS: &str = include_str!("../../../../docs/guides/tenants.md");
+/// The password is `secret`.
+const USERS: &str = "basic_auth_users: {alice: $2y$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW}\n";
+const TEAMS: [&str; 2] = ["team-a", "team-b"];
+
+/// A server with the operator `alice`, and a token file for each of [`TEAMS`].
+struct Site {
+    _process: Process,
+    examples: Examples,
+    /// The entries of the teams in the tenants file.
+    entries: Vec<String>,
+}
+
+impl Site {
+    fn start() -> Result<Site> {
+        let examples = Examples::new()?;
+        let mut entries = Vec::new();
+        for team in TEAMS {
+            let printed = examples.check("narthex tool token --name=sender --rights=read,write", "sha256")?;
+            let line =
+                |start: &str| printed.lines().find(|line| line.starts_with(start)).with_context(|| printed.clone());
+            fs::write(examples.tool.path(&format!("{team}.token")), line("narthex_")?)?;
+            entries.push(format!("  {team}:\n    tokens:\n    {}\n", line("- {")?));
+        }
+        fs::write(examples.tool.path("tenants.yml"), format!("enabled: true\ntenants:\n{}", entries.concat()))?;
+        fs::write(examples.tool.path("web.yml"), USERS)?;
+        fs::write(examples.tool.path("login.yml"), "basic_auth: {username: alice, password: secret}")?;
+        let mut setup = examples.setup.clone().with_config("{}");
+        setup.flags.push(format!("--web.config.file={}", examples.tool.path("web.yml").display()));
+        setup.flags.extend(["rules-api", "backup-api", "lifecycle"].map(|name| format!("--web.enable-{name}")));
+        let site = Site { _process: setup.launch()?, examples, entries };
+        site.until("curl -u alice localhost:9090/-/ready", "")?;
+        Ok(site)
+    }
+
+    /// Runs a command with the password for which curl would prompt.
+    fn check(&self, line: &str, expected: &str) -> Result<String> {
+        self.examples.check(&line.replace("-u alice ", "-u alice:secret "), expected)
+    }
+
+    fn until(&self, line: &str, expected: &str) -> Result<String> {
+        wait::until_ok(line, PATIENCE, || self.check(line, expected))
+    }
+
+    /// Replaces the tenants file with `tenants` and the entry of `team-b`.
+    fn reload(&self, tenants: &str) -> Result<()> {
+        let new = self.examples.tool.path("tenants.new");
+        fs::write(&new, format!("enabled: true\n{tenants}{}", self.entries[1]))?;
+        fs::rename(new, self.examples.tool.path("tenants.yml"))?;
+        self.check("curl -u alice -X POST localhost:9090/-/reload", "").map(drop)
+    }
+}
+
+/// A command of the operator.
+fn curl(tenant: &str, rest: &str) -> String {
+    format!("curl -u alice -H 'X-Scope-OrgID: {tenant}' localhost:9090{rest}")
+}
+
+#[test]
+fn one_prometheus_writes_to_several_tenants() -> Result<()> {
+    harness::use_real_clock();
+    let site = Site::start()?;
+    let folder = site.examples.tool.path("prometheus");
+    let Some(prometheus) = Setup::prometheus(&folder)? else { return Ok(()) };
+    fs::create_dir_all(&folder)?;
+    for file in TEAMS.map(|team| format!("{team}.token")) {
+        fs::copy(site.examples.tool.path(&file), folder.join(&file))?;
+    }
+    let targets = ["namespace: shop", "namespace: checkout", "namespace: search", "namespace: shop-test", "node: n"]
+        .map(|label| format!("{{targets: ['narthex:9090'], labels: {{{label}}}}}"));
+    let job =
+        format!("scrape_configs: [{{job_name: j, scrape_interval: 1s, static_configs: [{}]}}]", targets.join(","));
+    let config = code_after(TENANTS, "## Write from one Prometheus", "yaml")?.to_owned() + &job;
+    let _prometheus = prometheus.with_config(&site.examples.localise(&config)).start()?;
+
+    let verify = command(TENANTS, "count by (__tenant_id__, namespace)")?;
+    for labels in [
+        r#""team-a","namespace":"shop""#,
+        r#""team-a","namespace":"checkout""#,
+        r#""team-b","namespace":"search""#,
+        r#""team-b","namespace":"shop-test""#,
+        r#""team-b""#,
+    ] {
+        site.until(&verify, &format!("{{\"__tenant_id__\":{labels}}}"))?;
+    }
+    let result = site.check(&verify, "")?;
+    ensure!(result.matches("__tenant_id__").count() == targets.len(), "a series is in both tenants: {result}");
+    Ok(())
+}
+
+#[test]
+fn offboarding_removes_the_tokens_rules_samples_and_backup_of_one_tenant() -> Result<()> {
+    let site = Site::start()?;
+    let tool = &site.examples.tool;
+    fs::write(tool.path("page"), "orders 7\n")?;
+    let push = |team: &str| format!("narthex tool push metrics --token-file={team}.token http://localhost:9090 page");
+    for team in TEAMS {
+        site.check(&push(team), "")?;
+        for namespace in ["shop", "forgotten"] {
+            let group = "{name: g, rules: [{alert: NoOrders, expr: orders == 0}]}";
+            site.until(&curl(team, &format!("/config/v1/rules/{namespace} -d '{group}'")), "success")?;
+        }
+    }
+    let total = curl("@all", "/api/v1/query -d 'query=sum(orders)'");
+    site.until(&total, r#""14""#)?;
+    let backup = "narthex tool backup --http.config.file=login.yml --url=http://localhost:9090 backup/";
+    site.check(backup, "team-a")?;
+
+    let (_, recipe) = TENANTS.split_once("## Offboard a tenant").context("the guide has the recipe")?;
+    site.reload(code_after(recipe, "### Revoke", "yaml")?)?;
+    let rejected = site.check(&push("team-a"), "").err().context("the token still writes")?.to_string();
+    ensure!(rejected.contains("the token or password is wrong"), "{rejected}");
+    let list_rules = command(recipe, "config/v1/rules")?;
+    let delete_rules = command(recipe, "-X DELETE")?;
+    site.check(&list_rules, "shop:")?;
+    site.check(&delete_rules, "success")?;
+    site.check(&command(recipe, "delete_series")?, "")?;
+    site.check(&total, r#""7""#)?;
+    site.until(&command(recipe, "tool removals")?, r#"team-a {__name__=~".+"}: "#)?;
+
+    site.reload("tenants:\n")?;
+    site.check(&curl("team-a", "/api/v1/labels --no-fail"), "not in the tenants file")?;
+    site.check(&list_rules, "forgotten:")?;
+    site.check(&delete_rules.replace("/shop", "/forgotten"), "success")?;
+    site.until(&list_rules, "{}")?;
+
+    site.check(&command(recipe, "rm -r")?, "")?;
+    site.check(backup, "team-b")?;
+    site.check(&command(recipe, "--verify")?, "team-b")?;
+    ensure!(!tool.path("backup/team-a").exists());
+    site.check(&curl("team-b", "/config/v1/rules/shop"), "NoOrders")?;
+    site.check(&total, r#""7""#).map(drop)
+}
