@@ -20,6 +20,7 @@ mod blocks;
 mod churn;
 mod cluster;
 mod cpu;
+mod cross_tenant;
 mod dashboards;
 mod forward;
 mod history;
@@ -87,6 +88,8 @@ pub enum Phase {
     Kubernetes,
     /// Remote write to Narthex without tenants, with one, with an HA pair, and with many tenants.
     Tenants,
+    /// An aggregation over 100 tenants, and over the same series in one tenant.
+    CrossTenant,
     /// The commands `export`, `import` and `backup`.
     Moving,
     /// Query shapes over two hours in the head.
@@ -120,7 +123,7 @@ pub enum Phase {
 }
 
 impl Phase {
-    pub const ALL: [Phase; 30] = [
+    pub const ALL: [Phase; 31] = [
         Phase::Write1,
         Phase::Query,
         Phase::Dashboards,
@@ -136,6 +139,7 @@ impl Phase {
         Phase::Churn,
         Phase::Kubernetes,
         Phase::Tenants,
+        Phase::CrossTenant,
         Phase::Moving,
         Phase::Promql,
         Phase::PromqlBlocks,
@@ -186,6 +190,7 @@ impl Phase {
             Phase::Churn => "churn",
             Phase::Kubernetes => "kubernetes",
             Phase::Tenants => "tenants",
+            Phase::CrossTenant => "cross-tenant",
             Phase::Moving => "moving",
             Phase::Away => "away",
             Phase::Promql => "promql",
@@ -328,6 +333,10 @@ impl Bench {
         }
         if wants(Phase::Tenants) {
             self.each(report, Phase::Tenants, |system, report| tenants::measure(self, run, system, report));
+        }
+        if wants(Phase::CrossTenant) {
+            let measured = cross_tenant::measure(self, run, report);
+            report.attempt(Phase::CrossTenant.id(), measured);
         }
         if wants(Phase::Moving) {
             self.each(report, Phase::Moving, |system, report| moving::measure(self, run, system, report));

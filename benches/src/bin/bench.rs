@@ -21,8 +21,8 @@ struct Arguments {
     #[arg(long, default_value = "full")]
     scale: Scale,
     /// Only these phases: write1, query, dashboards, restart, write10, scrape, blocks, rules, forward, otlp, window, sizes,
-    /// churn, kubernetes, tenants, moving, promql, promql-blocks, history, object-store, recent, cluster, cluster500,
-    /// fill, away, scale, homes, groups, replicas, overload.
+    /// churn, kubernetes, tenants, cross-tenant, moving, promql, promql-blocks, history, object-store, recent, cluster,
+    /// cluster500, fill, away, scale, homes, groups, replicas, overload.
     #[arg(long, value_delimiter = ',')]
     phases: Vec<Phase>,
     /// Only these systems: narthex, narthex-interval, prometheus, victoriametrics. Default: all that are installed.
