@@ -16,7 +16,7 @@ const { formatValue } = await loadModule('src/format/number.ts');
 const { formatReadable } = await loadModule('src/format/unit.ts');
 const { mendExpression } = await loadModule('src/promql/mends.ts');
 const { mergeWarnings } = await loadModule('src/api/warnings.ts');
-const { chooseTenants, parseTenants, refusalOf } = await loadModule('src/tenants/tenant-choice.ts');
+const { chooseTenants, parseTenants, refusalOf, tenantHeaderOf } = await loadModule('src/tenants/tenant-choice.ts');
 const { pointsAsCsv, tableAsCsv } = await loadModule('src/query/copies.ts');
 const { tableOfInstant, tableOfRange } = await loadModule('src/query/answer/series-table.ts');
 const { textFilter } = await loadModule('src/components/text-filter.ts');
@@ -274,4 +274,12 @@ test('a query across tenants is blocked at the first of them, with a warning abo
   const entry = '      - pattern: "x > 1"\n        reason: too slow\n';
   assert.equal(linesForQuery('x > 1', 'a|b'), `tenants:\n  a:\n    blocked_queries:\n${warning}${entry}`);
   assert.doesNotMatch(linesForQuery('x > 1'), /#/);
+});
+
+test('reads all tenants only if the server permits it', () => {
+  const status = { enabled: true, operator: true, default: 'a', tenants: [{ name: 'a', rights: ['read'] }] };
+  assert.match(refusalOf(status, ['@all']), /authenticated operator/);
+  assert.equal(refusalOf({ ...status, canReadAll: true }, ['@all']), undefined);
+  assert.equal(tenantHeaderOf(['@all']), '@all');
+  assert.match(linesForQuery('x > 1', '@all'), /^defaults:/);
 });

@@ -87,6 +87,28 @@ check('queries across tenants, and asks for one where a page needs one', async (
   assert.deepEqual(refused, []);
 });
 
+check('offers all tenants only to an operator with a password', async (page, { trusting, closed }) => {
+  const refused = watchRefusals(page);
+  const offer = page.getByRole('dialog').getByRole('button', { name: 'All tenants' });
+  await page.goto(`${trusting.url}${queryPath('stock')}&tenant=@all`);
+  await see(page, 'Only an authenticated operator can read all tenants.');
+  await tenantButton(page).click();
+  await see(page, '900 more');
+  assert.equal(await offer.count(), 0);
+
+  await page.setExtraHTTPHeaders({ authorization: `Basic ${btoa(`${OPERATOR.username}:${OPERATOR.password}`)}` });
+  await page.goto(`${closed.url}${queryPath('stock')}&tenant=team-a`);
+  await tenantButton(page).click();
+  await offer.click();
+  await row(page, /team-b.*bananas|bananas.*team-b/).waitFor();
+  await row(page, /team-a.*apples|apples.*team-a/).waitFor();
+  assert.equal(tenantInAddress(page), '@all');
+  await area(page, 'Series').click();
+  await page.getByRole('link', { name: 'team-a' }).click();
+  await see(page, '3 series in memory.');
+  assert.deepEqual(refused, []);
+});
+
 check('shows an operator the homes of tenants', async (page, { trusting: { url } }) => {
   const homes = [
     { tenant: 'team-a', groups: [3], nextGroups: [3, 5], formerGroups: [], share: 0.75 },

@@ -1,4 +1,5 @@
 import { scalar } from '../format/yaml';
+import { ALL_TENANTS } from '../tenants/tenant-choice';
 
 /** The server lists only the first 2,048 bytes of a query, and cuts no character. */
 const CUT_BYTES_MIN = 2045;
@@ -18,6 +19,7 @@ export function linesForDashboard(dashboard: string, tenant?: string): string {
 }
 
 function lines(keys: string[], tenant?: string): string {
+  if (tenant === ALL_TENANTS) return lines(keys);
   const path = [...(tenant ? ['tenants', scalar(tenant.split('|')[0]!)] : ['defaults']), 'blocked_queries'];
   const indent = (depth: number) => '  '.repeat(depth);
   const entry = [...keys, 'reason: too slow'].map((key, n) => `${indent(path.length)}${n ? ' ' : '-'} ${key}\n`);

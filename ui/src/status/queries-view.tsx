@@ -17,7 +17,7 @@ import { Fact } from './server-facts';
 
 interface Query {
   query: string;
-  /** `a` or `a|b`, while tenants are on. */
+  /** `a`, `a|b` or `@all`, while tenants are on. */
   tenant?: string;
   /** The others are those of its slowest request. */
   rangeSeconds?: number;

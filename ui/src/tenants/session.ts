@@ -6,6 +6,7 @@ import { keepTenantsInAddress, tenantsOf } from '../app/address';
 import { Observable } from '../app/observable';
 import {
   chooseTenants,
+  isAllTenants,
   parseTenants,
   readableTenants,
   refusalOf,
@@ -18,6 +19,7 @@ export interface Session extends Credentials {
   hasTenants: boolean;
   /** The tenants that can be chosen. */
   readable: string[];
+  canReadAll?: boolean;
   chosen: string[];
   /** Whether only the default tenant is chosen, or tenants are off. */
   isDefault: boolean;
@@ -74,9 +76,17 @@ async function readSession(token: string | undefined, named: string[]): Promise<
     const chosen = chooseTenants(status, named);
     const tenantHeader = tenantHeaderOf(chosen);
     const isDefault = chosen.length === 1 && chosen[0] === status.default;
-    known = { ...known, isOperator: status.operator, readable, chosen, isDefault, tenantHeader };
+    known = {
+      ...known,
+      isOperator: status.operator,
+      canReadAll: status.canReadAll,
+      readable,
+      chosen,
+      isDefault,
+      tenantHeader,
+    };
     // An operator's list is complete. For others, the server may refuse the header, or a gateway may replace it.
-    const isDecided = status.operator || chosen.join('|') === readable.join('|');
+    const isDecided = status.operator || isAllTenants(chosen) || chosen.join('|') === readable.join('|');
     return { ...known, refusal: refusalOf(isDecided ? status : await readTenantsStatus(token, tenantHeader), chosen) };
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;

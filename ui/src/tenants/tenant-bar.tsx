@@ -2,6 +2,7 @@ import { useEffect, useRef, useState } from 'preact/hooks';
 import { Icon } from '../components/icon';
 import type { Session } from './session';
 import { SignIn } from './sign-in';
+import { isAllTenants } from './tenant-choice';
 import { TenantList } from './tenant-list';
 
 /** Names the chosen tenants on every page, and opens the dialog that changes them. */
@@ -11,8 +12,14 @@ export function TenantBar({ session }: { session: Session }) {
   return (
     <header class="tenant-bar">
       <button aria-haspopup="dialog" title={chosen.join(', ')} onClick={() => setIsOpen(true)}>
-        <span class="quiet">{chosen.length > 1 ? `${chosen.length} tenants` : 'Tenant'}</span>{' '}
-        <bdi>{chosen.join(', ') || 'none'}</bdi>
+        {isAllTenants(chosen) ? (
+          'All tenants'
+        ) : (
+          <>
+            <span class="quiet">{chosen.length > 1 ? `${chosen.length} tenants` : 'Tenant'}</span>{' '}
+            <bdi>{chosen.join(', ') || 'none'}</bdi>
+          </>
+        )}
         <Icon name="down" />
       </button>
       {isOpen && <TenantDialog session={session} onClose={() => setIsOpen(false)} />}

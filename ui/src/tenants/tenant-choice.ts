@@ -4,12 +4,20 @@
 export interface TenantsStatus {
   enabled: boolean;
   operator: boolean;
+  canReadAll?: boolean;
   default: string;
   tenants: { name: string; rights: string[] }[];
 }
 
 /** The server reads no more in one query. */
 export const CHOSEN_MAX = 100;
+
+/** Stands for all tenants, in the address and in the header. */
+export const ALL_TENANTS = '@all';
+
+export function isAllTenants(chosen: string[]): boolean {
+  return chosen.length === 1 && chosen[0] === ALL_TENANTS;
+}
 
 const byName = new Intl.Collator('en', { numeric: true }).compare;
 
@@ -32,6 +40,7 @@ export function chooseTenants(status: TenantsStatus, named: string[]): string[] 
 
 /** Valid names stay as they are. Others must fit into a header, so that the server can say what is wrong with them. */
 export function tenantHeaderOf(chosen: string[]): string | undefined {
+  if (isAllTenants(chosen)) return ALL_TENANTS;
   return chosen.map(encodeURIComponent).join('|') || undefined;
 }
 
@@ -44,6 +53,8 @@ export function refusalOf(status: TenantsStatus, chosen: string[]): string | und
       : 'This server needs a token or a password.';
   }
   if (!chosen.length) return 'This server needs a token.';
+  if (isAllTenants(chosen))
+    return status.canReadAll ? undefined : 'Only an authenticated operator can read all tenants.';
   if (chosen.length > CHOSEN_MAX) return `A query reads at most ${CHOSEN_MAX} tenants.`;
   if (!status.operator) {
     const isReplaced = readable.join('|') !== chosen.join('|');

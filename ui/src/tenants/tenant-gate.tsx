@@ -4,6 +4,7 @@ import type { Area } from '../app/areas';
 import { Headline } from '../components/headline';
 import type { Session } from './session';
 import { SignIn } from './sign-in';
+import { CHOSEN_MAX, isAllTenants } from './tenant-choice';
 
 interface TenantGateProps {
   area: Area;
@@ -33,17 +34,19 @@ export function TenantGate({ area, session, children }: TenantGateProps) {
       </>
     );
   }
-  if (area.scope === 'tenant' && chosen.length > 1) {
+  if (area.scope === 'tenant' && (chosen.length > 1 || isAllTenants(chosen))) {
+    const offered = isAllTenants(chosen) ? readable : chosen;
     return (
       <>
         <Headline tone="none">This page shows one tenant at a time.</Headline>
         <p>
-          {chosen.map((name) => (
+          {offered.slice(0, CHOSEN_MAX).map((name) => (
             <a key={name} class="chip" href={withTenants(address.value, name)}>
               <bdi>{name}</bdi>
             </a>
           ))}
         </p>
+        {offered.length > CHOSEN_MAX && <p class="hint">The button at the top finds the other tenants.</p>}
       </>
     );
   }

@@ -3,7 +3,7 @@ import { address, withTenants } from '../app/address';
 import { textFilter } from '../components/text-filter';
 import { formatCount, formatInteger } from '../format/number';
 import type { Session } from './session';
-import { CHOSEN_MAX, parseTenants } from './tenant-choice';
+import { ALL_TENANTS, CHOSEN_MAX, parseTenants } from './tenant-choice';
 
 /** A longer list is searched, not read. All chosen tenants fit. */
 const SHOWN_MAX = CHOSEN_MAX;
@@ -74,6 +74,7 @@ export function TenantList({ session, onUnchanged }: { session: Session; onUncha
           <button disabled={!ticked.length} onClick={() => open(ticked)}>
             Show {formatCount(ticked.length, 'tenant')}
           </button>
+          {session.canReadAll && <button onClick={() => open([ALL_TENANTS])}>All tenants</button>}
           <span class="hint">
             {isFull ? `A query reads at most ${CHOSEN_MAX}.` : 'Tick several to query across them.'}
           </span>

@@ -91,7 +91,11 @@ function useMetrics() {
   const returns = useObservable(serverReturns);
   useEffect(() => {
     const ignore = () => {}; // the banner of the page says what is wrong
-    loadMetricList().then(setList, (error) => error instanceof ApiError && error.isFinal && setRefusal(error));
+    // 422 is a limit, such as that of the tenants in a query.
+    loadMetricList().then(
+      setList,
+      (error) => error instanceof ApiError && (error.isFinal || error.status === 422) && setRefusal(error),
+    );
     loadMetadata().then(setMetadata, ignore);
   }, [returns]);
   return { list, metadata, refusal };
