@@ -244,5 +244,25 @@ fn all_six_roles_use_mutual_tls_and_refuse_clients_without_a_certificate() -> Re
     ensure!(hidden.status.code() == Some(1) && hidden.stdout.is_empty(), "{hidden:?}");
     let said = String::from_utf8_lossy(&hidden.stderr);
     ensure!(said.contains(cluster.grpc("ruler-2")) && said.contains("--grpc.config.file"), "{said}");
-    Ok(())
+    checks_need_no_flags(&mut cluster, folder.path())
+}
+
+/// Runs `narthex admin` with the environment of a pod.
+fn checks_need_no_flags(cluster: &mut Cluster, folder: &Path) -> Result<()> {
+    let ruler = cluster.grpc("ruler-2").to_owned();
+    let check = |words: [&str; 2], code: i32, reason: &str| -> Result<()> {
+        let mut command = Command::new(binary()?);
+        command.env("NARTHEX_ADMIN_CONTROL_PLANE", &ruler).env("NARTHEX_ADMIN_CLUSTER_NAME", "c");
+        command.env("NARTHEX_ADMIN_GRPC_CONFIG_FILE", folder.join("grpc.yml"));
+        let output = command.arg("admin").args(words).output()?;
+        ensure!(
+            output.status.code() == Some(code) && String::from_utf8_lossy(&output.stderr).contains(reason),
+            "{output:?}"
+        );
+        Ok(())
+    };
+    check(["check-restart", "--wait=2m"], 0, "")?;
+    check(["check-removal", "ingester-1"], 1, "ingester-1 is in group 0")?;
+    cluster.kill("ingester-1")?;
+    check(["check-restart", "--wait=0s"], 1, "ingester-1 is down")
 }
