@@ -44,6 +44,8 @@ pub struct Programs {
     /// Whether it has skeletons, Parquet blocks and `retention_by_series`, which came in one version.
     pub is_recent: bool,
     pub has_removal_delay: bool,
+    /// Whether all nodes have `--query.prefer-own-zone`.
+    pub has_zone_preference: bool,
     pub prometheus: PathBuf,
     pub promtool: PathBuf,
     pub alertmanager: PathBuf,
@@ -57,11 +59,14 @@ impl Programs {
         let absolute = |path: &Path| path.canonicalize().with_context(|| format!("find {}", path.display()));
         let narthex = absolute(narthex)?;
         let help = bucket::output(rig::process::command(&narthex).args(["compactor", "--help"]))?;
+        let oldest = earlier.unwrap_or(&narthex);
+        let querier_help = bucket::output(rig::process::command(oldest).args(["querier", "--help"]))?;
         Ok(Programs {
             narthex,
             earlier: earlier.map(absolute).transpose()?,
             is_recent: help.contains("--compactor.format"),
             has_removal_delay: help.contains("--storage.removal-delay"),
+            has_zone_preference: querier_help.contains("--query.prefer-own-zone"),
             prometheus: peer("PROMETHEUS")?,
             promtool: peer("PROMTOOL")?,
             alertmanager: peer("ALERTMANAGER")?,

@@ -149,6 +149,10 @@ impl<'a> Nodes<'a> {
             // Old samples must expire within the run.
             flags.push("--storage.removal-delay=0s".to_owned());
         }
+        let reads = is_equal || matches!(role, Role::Querier | Role::Ruler);
+        if reads && self.run.programs.has_zone_preference && self.run.seed % 2 == 1 {
+            flags.push("--query.prefer-own-zone".to_owned());
+        }
         flags.push(format!("--tenants.file={name}.tenants"));
         flags.extend(more_flags.iter().map(|flag| (*flag).to_owned()));
         let description = Node {
