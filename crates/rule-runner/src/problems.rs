@@ -34,7 +34,7 @@ pub(crate) fn rules_lack_data((count, FailingRule { group, rule, error }): (usiz
     Problem::critical(
         "NarthexRulesLackData",
         "",
-        format!("{rules} for missing data, so alerts neither fire nor resolve. Rule {rule} of group {group}: {error}"),
+        format!("{rules} for missing data, so no alert starts or resolves. Rule {rule} of group {group}: {error}"),
         "Restore the nodes named in the error. If a query times out, make the rule cheaper.",
     )
 }

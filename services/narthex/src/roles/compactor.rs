@@ -60,7 +60,7 @@ pub(crate) struct MergeFlags {
     /// Time from marking a block for deletion to deleting it.
     #[arg(long = "compactor.delete-delay", value_name = "DURATION", default_value = "2h", value_parser = model_duration)]
     pub(crate) delete_delay: DurationMs,
-    /// Maximum size of a time window's blocks for those of different groups to be compacted into one.
+    /// Blocks of different groups are compacted into one if their time window has at most this size.
     #[arg(long = "compactor.small-window-size", value_name = "SIZE", default_value = "1GiB", value_parser = byte_size)]
     pub(crate) small_window: ByteSize,
     /// Keep deletions active after their samples are removed from the blocks. Needed if separate queriers read

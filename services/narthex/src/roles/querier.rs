@@ -34,7 +34,7 @@ const CONFIG_HELP: &str = "Configuration in the format of prometheus.yml: global
 
 #[derive(Args, Debug, Clone)]
 #[command(mut_arg("config_file", |flag| flag.help(CONFIG_HELP)))]
-#[command(mut_arg("enable_backup_api", |flag| flag.help("Proxy /api/v1/backup to a compactor with this flag")))]
+#[command(mut_arg("enable_backup_api", |flag| flag.help("Proxy /api/v1/backup to a compactor, which needs it too")))]
 pub(crate) struct QuerierFlags {
     #[command(flatten)]
     pub(crate) node: NodeFlags,
