@@ -24,6 +24,10 @@ pub use forget::OtherCopies;
 pub use request::{DeletionRequest, RequestError, SelectorTooLong, ShareExceeded};
 pub use tasks::select_without;
 
+/// Each deletion is compared with this many matchers of a selector, on a thread that also serves sockets. Ignoring the
+/// others only filters more responses. The last ones count, because the parser puts the metric name there.
+const COMPARED_MATCHERS_MAX: usize = 32;
+
 /// Samples of some series that were deleted.
 #[derive(Clone, Debug)]
 pub struct DeletedRange {
@@ -71,6 +75,7 @@ impl DeletedRange {
 
     /// Whether a response to these matchers may contain deleted samples.
     fn may_match(&self, tenant: &TenantId, range: TimeRange, matchers: &[Matcher]) -> bool {
+        let matchers = &matchers[matchers.len().saturating_sub(COMPARED_MATCHERS_MAX)..];
         let excludes =
             |a: &Matcher, b: &Matcher| a.name() == b.name() && b.op() == MatchOp::Equal && !a.matches(b.value());
         let is_disjoint = |own: &Matcher| matchers.iter().any(|other| excludes(own, other) || excludes(other, own));
@@ -272,6 +277,16 @@ mod tests {
         let _held = reserve(r#"{a=~".{1000}"}"#).unwrap();
         assert!(matches!(reserve(r#"{a=~".{1000}"}"#), Err(RequestError::Memory(_))));
         assert!(reserve(r#"m{a=~"\\pL+-[0-9a-f]{8}-.*",b!~"x|y"}"#).is_ok());
+    }
+
+    #[test]
+    fn many_deletions_and_many_matchers_take_linear_time() {
+        let DeletionRequest { tenant, matchers, range } = request(r#"m{n="1"}"#);
+        let deleted = DeletedRange { id: 1, tenant, matchers: matchers.into(), range, requested: None };
+        assert!(harness::takes_linear_time(4000, |count| {
+            let of_query = vec![Matcher::equal("a", ""); count];
+            assert!((0..count).all(|_| deleted.may_match(&deleted.tenant, range, &of_query)));
+        }));
     }
 
     #[test]
