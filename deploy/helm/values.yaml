@@ -12,6 +12,9 @@ cluster: false
 #   node  for a single availability zone. Needs one Kubernetes node per ingester.
 #   pod   for trials. All pods may run on one node.
 failureDomain: zone
+# Queries and rules read from the ingesters in their own zone, which reduces cross-zone traffic: docs/guides/cost.md. It also
+# enforces an even spread of queriers over the zones, so run a multiple of three.
+preferOwnZone: false
 
 replicas:
   # Without `cluster`: 1 or 3 all-in-one pods. Three need object storage and three nodes. Scaling from 1 to 3 keeps the data.

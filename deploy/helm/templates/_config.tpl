@@ -96,6 +96,7 @@ then stays a string, and removing the marks after `toYaml` restores its spelling
 {{- if has $role (list "all" "ruler" "querier") -}}
 {{- $ofIngress := and $values.ingress.host (print (ternary "http" "https" (empty $values.ingress.tlsSecret)) "://" $values.ingress.host) -}}
 {{- with $values.externalUrl | default $ofIngress }}{{ $flags = append $flags (print "--web.external-url=" .) }}{{ end -}}
+{{- if $values.preferOwnZone }}{{ $flags = append $flags "--query.prefer-own-zone" }}{{ end -}}
 {{- end -}}
 {{- if has $role (list "all" "querier" "distributor") -}}
 {{- with include "narthex.otlpPort" .root }}{{ $flags = concat $flags (list "--web.enable-otlp-receiver" (print "--otlp.listen-address=:" .)) }}{{ end -}}

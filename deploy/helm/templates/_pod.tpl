@@ -231,6 +231,16 @@ spec:
       requiredDuringSchedulingIgnoredDuringExecution:
       - topologyKey: kubernetes.io/hostname
         labelSelector: {matchLabels: {{ include "narthex.selector" $role }}}
+  {{- else if and $values.preferOwnZone (eq $domain "zone") (eq $role "querier") }}
+  topologySpreadConstraints:
+  - topologyKey: topology.kubernetes.io/zone
+    maxSkew: 1
+    whenUnsatisfiable: DoNotSchedule
+    # The nodes of a failed zone are tainted, so its queriers can move to the other zones.
+    nodeTaintsPolicy: Honor
+    labelSelector: {matchLabels: {{ include "narthex.selector" $role }}}
+    # Each revision is spread separately, so a rollout ends balanced.
+    matchLabelKeys: [pod-template-hash]
   {{- else if ne $size "single" }}
   topologySpreadConstraints:
   - topologyKey: {{ ternary "topology.kubernetes.io/zone" "kubernetes.io/hostname" (eq $domain "zone") }}

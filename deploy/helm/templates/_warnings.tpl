@@ -45,7 +45,7 @@ WARNING: {{ $groups }} groups share {{ $partitions }} partitions unevenly: some 
   "serviceAccount" $account -}}
 {{- $top := list $pod (keys $known | join " ")
   "global enabled image imagePullPolicy openshift cluster autoscaled autoscalers podManagementPolicy storage storageClass compactorStorage storeStorage storeCacheSize"
-  "failureDomain confirmDrain bucket bucketSecret retention blockFormat blockUpload config externalLabels alertmanagers extraScrapeConfigs extraClusterRoleRules"
+  "failureDomain preferOwnZone confirmDrain bucket bucketSecret retention blockFormat blockUpload config externalLabels alertmanagers extraScrapeConfigs extraClusterRoleRules"
   "rules monitors monitorSelector monitorNamespaceSelector monitorFileNamespaces externalUrl users tenants commonLabels commonAnnotations" -}}
 
 {{- include "narthex.unknownKeys" (dict "values" $values "known" (join " " $top) "path" "") -}}
@@ -76,6 +76,13 @@ WARNING: the value {{ $key }} has no effect without cluster=true.
 {{- end -}}
 {{- if ne ($values.failureDomain | default "zone") (include "narthex.failureDomain" .) }}
 WARNING: the value failureDomain has no effect without cluster=true.
+{{- end -}}
+{{- if and $values.preferOwnZone $values.cluster -}}
+{{- if ne (include "narthex.failureDomain" .) "zone" }}
+WARNING: the value preferOwnZone saves no traffic without failureDomain=zone.
+{{- else if and (lt (int $values.replicas.querier) 3) (not (include "narthex.isAutoscaled" (dict "root" . "role" "querier"))) }}
+WARNING: with preferOwnZone, only the ingesters in zones with a querier serve queries. Set replicas.querier to a multiple of 3.
+{{- end -}}
 {{- end -}}
 {{- if and ($values.garage).enabled (ne (include "narthex.failureDomain" .) "pod") }}
 WARNING: the bundled Garage keeps all blocks on one volume, without replication. Use it only for trials.

@@ -1,4 +1,4 @@
-//! Separate roles without three availability zones.
+//! The placement of pods in zones and on nodes.
 
 use super::*;
 
@@ -43,5 +43,23 @@ fn in_one_zone_replicas_avoid_each_other_and_keep_their_zones() -> Result<()> {
         let line = chart.run("sh", &["-c", &format!("POD={role}-{ordinal}; {script}"), "narthex", role])?;
         assert_eq!(line, format!("{role} --cluster.zone=ordinal-{expected}\n"));
     }
+    Ok(())
+}
+
+#[test]
+fn zone_aware_reads_spread_the_queriers() -> Result<()> {
+    const FLAG: &str = "--query.prefer-own-zone";
+    let Some(chart) = Chart::new()? else { return Ok(()) };
+    for (is_enabled, owners, policy) in [(false, "", "ScheduleAnyway"), (true, "querier ruler", "DoNotSchedule")] {
+        let values = json!({"cluster": true, "preferOwnZone": is_enabled});
+        let objects = chart.render(&values)?;
+        assert_eq!(with_flag(&objects, FLAG), owners);
+        let spread = &pods(&objects)["querier"]["spec"]["topologySpreadConstraints"];
+        assert_eq!(each(spread, "whenUnsatisfiable"), [policy]);
+        assert_eq!(chart.notes(&values)?.contains("replicas.querier"), is_enabled);
+    }
+    let all_in_one = json!({"replicas": {"all": 3}, "bucket": BUCKET, "preferOwnZone": true});
+    assert_eq!(with_flag(&chart.render(&all_in_one)?, FLAG), "narthex");
+    assert!(!chart.notes(&all_in_one)?.contains("WARNING"));
     Ok(())
 }
