@@ -1,4 +1,5 @@
 # The pre-upgrade hook. REMOVED lists the ingesters that the upgrade removes. OVERRIDE is set if it restarts stateful pods.
+# TERMINATING lists the stateful pods that are shutting down. They may still serve, so check-restart counts them as up.
 exec 2>&1
 narthex --version >/dev/null || exit 1
 refuse() { echo "The upgrade is refused, and has changed nothing. $*"; exit 1; }
@@ -12,6 +13,7 @@ if [ -n "$REMOVED" ]; then
   narthex admin check-removal --timeout=15s $REMOVED || refuse "Finish the drain, then retry."
 fi
 if [ -n "$OVERRIDE" ]; then
-  narthex admin check-restart --timeout=15s --allow-unreplicated ||
-    refuse "Retry when the cluster is healthy. If this upgrade is the repair, accept a possible outage with $OVERRIDE"
+  advice="Retry when the cluster is healthy. If this upgrade is the repair, accept a possible outage with $OVERRIDE"
+  [ -z "$TERMINATING" ] || refuse "These pods are terminating: $TERMINATING. $advice"
+  narthex admin check-restart --timeout=15s --allow-unreplicated || refuse "$advice"
 fi

@@ -21,3 +21,15 @@
 {{- end -}}
 {{- join " " $names -}}
 {{- end -}}
+
+{{/* The terminating pods that these StatefulSets will recreate, separated by spaces. Takes `root` and `names`. */}}
+{{- define "narthex.terminatingPods" -}}
+{{- $pods := list -}}
+{{- range $name := sortAlpha .names -}}
+  {{- range include "narthex.liveSet" (dict "root" $.root "name" $name) | fromJson | dig "spec" "replicas" 0 | int | until -}}
+    {{- $pod := include "narthex.lookup" (dict "root" $.root "api" "v1" "kind" "Pod" "name" (print $name "-" .)) | fromJson -}}
+    {{- if ($pod.metadata).deletionTimestamp }}{{ $pods = append $pods (print $name "-" .) }}{{ end -}}
+  {{- end -}}
+{{- end -}}
+{{- join " " $pods -}}
+{{- end -}}

@@ -60,6 +60,7 @@ spec:
   # `helm uninstall` does not delete hooks.
   ttlSecondsAfterFinished: 3600
   {{- $pod := dict "root" $root "voters" $voters "running" $running "tlsFile" $tlsFile "override" $override "removed" $removed }}
+  {{- $_ := set $pod "terminating" (include "narthex.terminatingPods" (dict "root" $root "names" (keys .templates))) }}
   template: {{- include "narthex.upgradeCheckPod" $pod | nindent 4 }}
 {{- end -}}
 {{- end -}}
@@ -120,6 +121,7 @@ spec:
     command: [sh, -c, {{ $root.Files.Get "files/upgrade-check.sh" | quote }}]
     env:
     - {name: OVERRIDE, value: {{ quote .override }}}
+    - {name: TERMINATING, value: {{ quote .terminating }}}
     - {name: REMOVED, value: {{ join " " .removed | quote }}}
     - {name: NARTHEX_ADMIN_CONTROL_PLANE, value: {{ include "narthex.controlPlane" $root | quote }}}
     - {name: NARTHEX_ADMIN_GRPC_CONFIG_FILE, value: {{ quote .tlsFile }}}

@@ -74,6 +74,26 @@ fn the_override_holds_for_one_pod_template() -> Result<()> {
 }
 
 #[test]
+fn the_hook_refuses_a_restart_while_a_stateful_pod_terminates() -> Result<()> {
+    let Some(chart) = Chart::new()? else { return Ok(()) };
+    let mut live = json!(chart.render(&roles(&json!({})))?);
+    // An earlier upgrade has removed ingester-3.
+    for pod in ["Pod/ingester-0", "Pod/ingester-3", "Pod/ruler-2"] {
+        live[pod] = json!({"metadata": {"deletionTimestamp": "2000-01-01T00:00:00Z"}});
+    }
+    assert!(!chart.upgrade(&live, &roles(&json!({})))?.contains_key("Job/upgrade-check"));
+    let objects = chart.upgrade(&live, &roles(&json!({"image": "new"})))?;
+    assert_eq!(hook_variable(&objects, "TERMINATING"), "ingester-0 ruler-2");
+
+    let script = read("deploy/helm/files/upgrade-check.sh")?;
+    for (terminating, passes) in [("", true), ("ingester-0", false)] {
+        let healthy = format!("narthex() {{ true; }}; OVERRIDE=set TERMINATING={terminating}\n{script}");
+        assert_eq!(chart.run("sh", &["-c", &healthy]).is_ok(), passes);
+    }
+    Ok(())
+}
+
+#[test]
 fn the_hook_needs_no_new_object_and_passes_the_network_policy() -> Result<()> {
     let Some(chart) = Chart::new()? else { return Ok(()) };
     let mut live = json!(chart.render(&roles(&json!({"extraArgs": {"ruler": ["--cluster.name=paris"]}})))?);
