@@ -22,8 +22,8 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "Narthex at {{ $labels.instance }} does not answer"
-          description: "{{ $labels.instance }} of job {{ $labels.job }} has not answered a scrape for 5 minutes."
+          summary: "Narthex at {{ $labels.instance }} is down"
+          description: "{{ $labels.instance }} of job {{ $labels.job }} has not responded to scrapes for 5 minutes."
           runbook: docs/runbooks.md#narthexdown
 
       # More often than an upgrade that is taken back.
@@ -33,7 +33,7 @@ groups:
           and on (job, instance) prometheus_build_info{revision=~"narthex-.+"}
         labels: {severity: warning}
         annotations:
-          summary: "Narthex at {{ $labels.instance }} restarts again and again"
+          summary: "Narthex at {{ $labels.instance }} is restarting frequently"
           description: "{{ $labels.instance }} has started {{ $value }} times within an hour."
           runbook: docs/runbooks.md#narthexrestartsoften
 
@@ -46,7 +46,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has rejected its configuration"
-          description: "{{ $labels.instance }} continues with the configuration that it had before the last reload."
+          description: "{{ $labels.instance }} failed its last reload, and still uses the previous configuration."
           runbook: docs/runbooks.md#narthexconfigrejected
 
       - alert: NarthexDiskFilling
@@ -58,7 +58,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} will be full within a day"
-          description: "{{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} is free, and it becomes less."
+          description: "{{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} is free, and free space is shrinking."
           runbook: docs/runbooks.md#narthexdiskfilling
       - alert: NarthexDiskFilling
         expr: |
@@ -72,7 +72,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} is nearly full"
-          description: "{{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} is free. A full disk takes no samples."
+          description: "{{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} is free. Ingestion stops when the disk is full."
           runbook: docs/runbooks.md#narthexdiskfilling
 
       # Ingesters compare their clocks and tolerate a minute.
@@ -95,7 +95,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} stores no samples"
-          description: "{{ $labels.instance }} cannot write its log."
+          description: "{{ $labels.instance }} cannot write its write-ahead log (WAL)."
           runbook: docs/runbooks.md#narthexlogfailing
           may_be_empty: "true"
 
@@ -108,8 +108,8 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: "Narthex refuses remote write requests"
-          description: "{{ $value | humanizePercentage }} of the remote write requests to job {{ $labels.job }} fail. Their senders try again."
+          summary: "Remote write requests to Narthex are failing"
+          description: "{{ $value | humanizePercentage }} of the remote write requests to job {{ $labels.job }} fail. Their senders retry."
           runbook: docs/runbooks.md#narthexwritesfailing
           may_be_empty: "true"
 
@@ -118,7 +118,7 @@ groups:
         labels: {severity: info}
         annotations:
           summary: "Site {{ $labels.sender }} is overdue"
-          description: "The samples of site {{ $labels.sender }} have been overdue for {{ $value | humanizeDuration }}. Its alerts do not end meanwhile."
+          description: "The samples of site {{ $labels.sender }} have been overdue for {{ $value | humanizeDuration }}. Its alerts do not resolve meanwhile."
           runbook: docs/runbooks.md#narthexsiteoverdue
           may_be_empty: "true"
 
@@ -128,8 +128,8 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Samples of remote write are rejected: {{ $labels.reason }}"
-          description: "{{ $value | humanize }} samples a second are lost for the reason {{ $labels.reason }}."
+          summary: "Remote write samples are rejected: {{ $labels.reason }}"
+          description: "{{ $value | humanize }} samples per second are lost for the reason {{ $labels.reason }}."
           runbook: docs/runbooks.md#narthexsamplesrejected
           may_be_empty: "true"
 
@@ -140,7 +140,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Tenant {{ $labels.tenant }} is near its limit of series"
+          summary: "Tenant {{ $labels.tenant }} is near its series limit"
           description: "Tenant {{ $labels.tenant }} uses {{ $value | humanizePercentage }} of its max_series."
           runbook: docs/runbooks.md#narthextenantnearlimit
           may_be_empty: "true"
@@ -154,8 +154,8 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Tenant {{ $labels.tenant }} sends more samples than it may"
-          description: "Requests of tenant {{ $labels.tenant }} are refused at its max_samples_per_second. Its senders fall behind."
+          summary: "Tenant {{ $labels.tenant }} is rate limited"
+          description: "Requests of tenant {{ $labels.tenant }} are rejected at its max_samples_per_second. Its senders fall behind."
           runbook: docs/runbooks.md#narthextenantratelimited
           may_be_empty: "true"
 
@@ -167,7 +167,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "HA pairs change their owner all the time"
+          summary: "HA pairs keep failing over"
           description: "There were {{ $value | humanize }} failovers in 30 minutes."
           runbook: docs/runbooks.md#narthexpairsflapping
           may_be_empty: "true"
@@ -200,7 +200,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Job {{ $labels.scrape_job }} has no targets any more"
-          description: "Discovery finds no target of job {{ $labels.scrape_job }}. A while ago it did."
+          description: "Service discovery no longer finds any target for job {{ $labels.scrape_job }}."
           runbook: docs/runbooks.md#narthexjobwithouttargets
           may_be_empty: "true"
 
@@ -219,7 +219,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Service discovery of {{ $labels.instance }} fails"
-          description: "{{ $labels.instance }} does not learn about changes of targets."
+          description: "{{ $labels.instance }} does not see target changes."
           runbook: docs/runbooks.md#narthexdiscoveryfailing
           may_be_empty: "true"
 
@@ -233,7 +233,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Sending to {{ $labels.remote_name }} is behind"
+          summary: "Remote write to {{ $labels.remote_name }} is behind"
           description: "{{ $labels.instance }} is {{ $value | humanizeDuration }} behind in sending samples to {{ $labels.url }}."
           runbook: docs/runbooks.md#narthexremotewritebehind
           may_be_empty: "true"
@@ -251,7 +251,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Samples for {{ $labels.remote_name }} are lost"
-          description: "{{ $value | humanize }} samples a second of {{ $labels.instance }} do not get to {{ $labels.url }}, and are not sent again."
+          description: "{{ $value | humanize }} samples per second from {{ $labels.instance }} do not reach {{ $labels.url }}, and are not retried."
           runbook: docs/runbooks.md#narthexremotewritelosessamples
           may_be_empty: "true"
 
@@ -282,7 +282,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} writes no blocks"
-          description: "{{ $labels.instance }} has samples in memory that should be in a block for hours. Its memory and its log grow."
+          description: "{{ $labels.instance }} has samples in memory that should have been cut into a block hours ago. Its memory use and WAL grow."
           runbook: docs/runbooks.md#narthexrangesnotclosed
           may_be_empty: "true"
 
@@ -311,8 +311,8 @@ groups:
         for: 6h
         labels: {severity: warning}
         annotations:
-          summary: "No blocks are merged"
-          description: "Compactors of job {{ $labels.job }} have merged nothing for hours, although there is work or the bucket cannot be read."
+          summary: "Compaction is stuck"
+          description: "Compactors of job {{ $labels.job }} have compacted nothing for hours, although there is work or the bucket cannot be read."
           runbook: docs/runbooks.md#narthexcompactionstuck
           may_be_empty: "true"
 
@@ -322,8 +322,8 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Blocks in the bucket are damaged"
-          description: "Blocks that cannot be read: {{ $value }}. Answers that need them name them as missing."
+          summary: "Blocks in the bucket are corrupt"
+          description: "Blocks that cannot be read: {{ $value }}. Queries that need them report them as missing."
           runbook: docs/runbooks.md#narthexblocksdamaged
           may_be_empty: "true"
 
@@ -355,7 +355,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.rule_group }} is evaluated too slowly"
-          description: "Evaluations of {{ $labels.rule_group }} that were left out within 5 minutes, because the one before took too long: {{ $value | humanize }}."
+          description: "Evaluations of {{ $labels.rule_group }} that were skipped within 5 minutes, because the previous one took too long: {{ $value | humanize }}."
           runbook: docs/runbooks.md#narthexrulesmissed
           may_be_empty: "true"
 
@@ -388,8 +388,8 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Answers to queries are incomplete"
-          description: "Samples are missing in {{ $value | humanizePercentage }} of the answers of job {{ $labels.job }}. Each has a warning that says which."
+          summary: "Query results are incomplete"
+          description: "Samples are missing in {{ $value | humanizePercentage }} of the query results of job {{ $labels.job }}. Each has a warning that says which."
           runbook: docs/runbooks.md#narthexanswersincomplete
           may_be_empty: "true"
 
@@ -402,7 +402,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "A lost ingester is not replaced"
-          description: "Lost ingesters whose place nothing takes: {{ $value }}. The next loss in the same group loses samples."
+          description: "Lost ingesters without a replacement: {{ $value }}. The next loss in the same group loses samples."
           runbook: docs/runbooks.md#narthexingesterlost
           may_be_empty: "true"
 
@@ -418,7 +418,7 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "A group of ingesters is not complete"
+          summary: "An ingester group is degraded"
           description: "For an hour, some ingester has been missing or has not held all samples of its group. The next loss can lose samples."
           runbook: docs/runbooks.md#narthexgroupnotrepaired
           may_be_empty: "true"
@@ -429,8 +429,8 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} knows no leader of the rulers"
-          description: "Without a leader, no node joins, and nobody takes over the work of a lost one. Samples and queries continue."
+          summary: "{{ $labels.instance }} has no Raft leader"
+          description: "Without a leader, nodes cannot join and there is no failover. Ingestion and queries continue."
           runbook: docs/runbooks.md#narthexnoleader
           may_be_empty: "true"
 
@@ -443,7 +443,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Nodes have no connection to the rulers"
-          description: "Running nodes of job {{ $labels.job }} whose heartbeats do not reach the rulers: {{ $value }}. They use an old cluster map."
+          description: "Running nodes of job {{ $labels.job }} whose heartbeats do not reach the rulers: {{ $value }}. They use a stale cluster map."
           runbook: docs/runbooks.md#narthexnodescutoff
           may_be_empty: "true"
 
@@ -464,6 +464,6 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The canary {{ $labels.instance }} cannot check its server"
-          description: "Its writes have failed, or answers were incomplete, for {{ $value | humanizeDuration }}."
+          description: "Its writes have failed, or query results were incomplete, for {{ $value | humanizeDuration }}."
           runbook: docs/runbooks.md#narthexcanarycannotcheck
           may_be_empty: "true"
