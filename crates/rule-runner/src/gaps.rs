@@ -324,6 +324,28 @@ mod tests {
     }
 
     #[test]
+    fn revoking_one_source_keeps_the_holds_of_the_others() {
+        let [owner, granted] = ["p", "b"].map(|name| TenantId::new(name).unwrap());
+        let file = "{enabled: true, tenants: {p: {allowed_source_tenants: [b]}, a: {}, b: {}}}";
+        let file = config::tenants::parse_tenants(file, "").unwrap();
+        let options = LoadOptions { tenant: owner.clone(), ..LoadOptions::default() };
+        let groups = [
+            "{name: g, source_tenants: [a, b], rules: [{record: all, expr: up}]}",
+            "{name: h, rules: [{alert: A, expr: all}]}",
+        ];
+        let groups = groups.map(|text| {
+            let mut group = load_group("n", text, &options).unwrap().0;
+            group.apply_tenants(&file);
+            group
+        });
+        let gaps = Gaps::default();
+        gaps.set_recorders(Arc::new(Recorders::new(&groups)));
+        let [recording, alerting] = &groups;
+        assert!(recording.failure.is_some() && recording.granted_sources.is_empty());
+        assert_eq!(gaps.sender_tenants(alerting, &alerting.rules[0]), BTreeSet::from([owner, granted]));
+    }
+
+    #[test]
     fn gaps_follow_all_sources_and_holds_only_the_granted_ones() {
         let id = |name: &str| TenantId::new(name).unwrap();
         let file = "{enabled: true, tenants: {p: {allowed_source_tenants: [a, b]}, a: {allowed_source_tenants: [c]}, b: {}, c: {}}}";

@@ -20,6 +20,9 @@ pub struct GroupDefinition {
     pub source_tenants: Vec<TenantId>,
     /// The stored name of each of `source_tenants`. Empty unless [`GroupDefinition::apply_tenants`] has found all granted.
     pub granted_sources: Vec<TenantId>,
+    /// The name and stored name of each granted source, even if the group fails for another source. Their outages and
+    /// senders still hold the alerts over this group's recorded series. Queries must use `granted_sources`.
+    pub watched_sources: Vec<(TenantId, TenantId)>,
     /// The file that contains the group.
     pub file: String,
     /// The name, which is unique in the file.
@@ -126,6 +129,7 @@ impl GroupDefinition {
             && settings(self) == settings(other)
             && self.source_tenants == other.source_tenants
             && self.granted_sources == other.granted_sources
+            && self.watched_sources == other.watched_sources
             && self.tenant_external_labels == other.tenant_external_labels
             && self.failure == other.failure
             && self.rules.len() == other.rules.len()

@@ -132,6 +132,7 @@ fn group_of(file: &str, group: rule_files::RuleGroup, options: &LoadOptions) -> 
         tenant: options.tenant.clone(),
         source_tenants: BTreeSet::from_iter(group.source_tenants).into_iter().collect(),
         granted_sources: Vec::new(),
+        watched_sources: Vec::new(),
         file: file.to_owned(),
         name: group.name,
         interval: group.interval.unwrap_or(options.interval),

@@ -16,6 +16,10 @@ impl GroupDefinition {
     /// Applies the owner's settings to a newly loaded group. If one source is not granted, the whole group fails.
     pub fn apply_tenants(&mut self, file: &TenantsFile) {
         self.tenant_external_labels = file.external_labels(&self.tenant, &self.external_labels);
+        let with_stored_name = |name: &TenantId| {
+            Some((name.clone(), file.granted_sources(&self.tenant, std::slice::from_ref(name)).ok()?.pop()?))
+        };
+        self.watched_sources = self.source_tenants.iter().filter_map(with_stored_name).collect();
         match file.granted_sources(&self.tenant, &self.source_tenants) {
             Ok(sources) => self.granted_sources = sources,
             Err(error) => self.failure = Some(error.to_string()),
@@ -32,8 +36,7 @@ impl GroupDefinition {
             let allows = |matcher: &Matcher| matcher.name() != TENANT_LABEL || matcher.matches(name.as_str());
             selectors.iter().any(|selector| selector.matchers.iter().all(allows))
         };
-        let sources = self.source_tenants.iter().zip(&self.granted_sources);
-        sources.filter(|(name, _)| is_selected(name)).map(|(_, id)| id.clone()).collect()
+        self.watched_sources.iter().filter(|(name, _)| is_selected(name)).map(|(_, id)| id.clone()).collect()
     }
 
     /// In a federated group, copies [`TENANT_LABEL`] to [`SOURCE_LABEL`], so that no source can pose as another.
