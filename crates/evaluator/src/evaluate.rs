@@ -268,6 +268,12 @@ impl Evaluator {
         crate::metrics::register_memory(&process.metrics, self.memory().clone());
     }
 
+    /// The slots of `--query.max-concurrency` that are in use.
+    pub fn held_slots(&self) -> impl Fn() -> usize + Send + use<> {
+        let running = self.running.clone();
+        move || running.held()
+    }
+
     /// Lets all queries share a budget of memory.
     pub fn with_memory(self, budget: Budget) -> Evaluator {
         Evaluator { memory: budget, ..self }

@@ -98,9 +98,11 @@ pub(super) async fn add(node: &mut Node, flags: &QuerierFlags) -> anyhow::Result
     let lifecycle_enabled = flags.config.enable_lifecycle;
     let cache = flags.api.cache(&node.process.memory);
     let has_fixed_concurrency = flags.node.web.given.names.iter().any(|name| name == "query.max-concurrency");
+    // The scaled limit protects the heartbeats between nodes. In a single process it would only delay cheap queries.
+    let is_single = node.mode.member().is_none();
     let options = ApiOptions {
         connections_max: crate::startup::listener_limits(&flags.node.web, &node.process).connections_max,
-        cores: if has_fixed_concurrency { None } else { Some(limits::usable_cores) },
+        cores: if has_fixed_concurrency || is_single { None } else { Some(limits::usable_cores) },
         cache,
         cors_origin,
         administration,

@@ -39,7 +39,7 @@ pub(crate) struct Admission {
     /// Requests that run or wait, of the tenants that have some. Held for one look-up.
     requests: Mutex<HashMap<TenantId, usize>>,
     requests_max: usize,
-    gate: Gate,
+    pub(super) gate: Gate,
     /// Queries of all tenants that wait at the gate. They leave a quarter of the connections to other requests.
     waiting_max: usize,
     /// For series, labels, exemplars, metadata and federation.

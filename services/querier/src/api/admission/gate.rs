@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use health::Problem;
@@ -33,7 +34,7 @@ pub(crate) struct GateLimits {
 }
 
 pub(crate) struct Gate {
-    limits: GateLimits,
+    limits: Arc<GateLimits>,
     /// Taken after the lock of `Admission`.
     state: Mutex<State>,
     metrics: GateMetrics,
@@ -84,7 +85,13 @@ impl GateLimits {
 impl Gate {
     pub(crate) fn new(limits: GateLimits, process: &Process) -> Gate {
         let metrics = GateMetrics::register(&process.metrics);
-        Gate { limits, state: Mutex::default(), metrics, health: process.health.clone() }
+        Gate { limits: Arc::new(limits), state: Mutex::default(), metrics, health: process.health.clone() }
+    }
+
+    /// Reports the evaluator's slots in use as a share of the scaled limit. A small node never fills all slots.
+    pub(crate) fn report_load(&self, process: &Process, held_slots: impl Fn() -> usize + Send + 'static) {
+        let limits = Arc::clone(&self.limits);
+        process.load.add(process::Limit::Queries, move || Some(held_slots() as f64 / limits.busy_max() as f64));
     }
 
     /// Waits until the query may start. If over `waiting_max` queries of all tenants wait, the longest queue loses its

@@ -116,3 +116,14 @@ fn the_limit_is_scaled_below_one_core() {
     let limits = cores.map(|read| GateLimits { concurrency_max: 20, cores: Some(Cores::new(read)) }.busy_max());
     assert_eq!(limits, [4, 10, 20, 20]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_small_node_is_fully_utilised_at_its_scaled_limit() {
+    let process = Process::default();
+    let gate = Gate::new(GateLimits { concurrency_max: 20, cores: Some(Cores::new(|| 0.5)) }, &process);
+    gate.report_load(&process, || 10);
+    let (_running, stop) = tokio::sync::watch::channel(false);
+    process.measure_load("querier", None, &stop);
+    sleep(5 * SECOND).await;
+    assert_eq!(process.load.shares()[&process::Limit::Queries], 1.0);
+}
