@@ -97,7 +97,7 @@ pub(super) async fn add(node: &mut Node, flags: &QuerierFlags) -> anyhow::Result
     let cors_origin = flags.api.cors_origin()?;
     let lifecycle_enabled = flags.config.enable_lifecycle;
     let cache = flags.api.cache(&node.process.memory);
-    let has_fixed_concurrency = flags.node.web.given.names.iter().any(|name| name == "query.max-concurrency");
+    let has_fixed_concurrency = node.flags.web.given.names.iter().any(|name| name == "query.max-concurrency");
     // The scaled limit protects the heartbeats between nodes. In a single process it would only delay cheap queries.
     let is_single = node.mode.member().is_none();
     let options = ApiOptions {
