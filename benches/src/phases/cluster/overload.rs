@@ -63,13 +63,13 @@ struct Run<'a> {
 pub(super) fn measure(bench: &Bench, number: usize, report: &mut Report) -> Result<()> {
     let plots = Default::default();
     let mut run = Run { bench, number, report, own_storms: Vec::new(), comparisons: Vec::new(), plots };
-    for layout in Layout::ALL {
-        let measured = run.measure_system(&bench.narthex, layout);
-        run.report.attempt(&format!("overload of {}", layout.name()), measured);
-    }
-    for peer in bench.systems.iter().filter(|system| !system.kind.is_narthex()) {
-        let measured = run.measure_system(peer, Layout::OneProcess);
-        run.report.attempt(&format!("overload of {}", peer.kind.id()), measured);
+    // `--wal.sync=interval` does not change admission.
+    for system in bench.systems.iter().filter(|system| system.kind != Kind::NarthexInterval) {
+        let layouts: &[Layout] = if system.kind == Kind::Narthex { &Layout::ALL } else { &[Layout::OneProcess] };
+        for &layout in layouts {
+            let measured = run.measure_system(system, layout);
+            run.report.attempt(&format!("overload of {}, {}", system.kind.id(), layout.name()), measured);
+        }
     }
     for (workload, lines) in Workload::ALL.iter().zip(&run.plots) {
         let path = bench.work.join(format!("overload-{}.svg", workload.name()));
