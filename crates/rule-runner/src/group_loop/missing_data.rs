@@ -50,9 +50,10 @@ impl GroupLoop {
         if !self.group.has_active_alerts(rule) {
             return;
         }
-        let of_input = self.shared.gaps.of_input(self.group.definition(), &self.group.definition().rules[rule]);
+        let definition = self.group.definition();
+        let of_input = self.shared.gaps.of_input(definition, &definition.rules[rule], self.shared.query_offset());
         for gap in of_input.into_iter().chain(self.overcome_gap(at)) {
-            let gap = self.with_query_offset(gap, at);
+            let gap = gap.delayed_by(self.query_offset(at));
             if !gap.is_settled(at) {
                 self.lacks_data(rule, at, gap);
             }
@@ -63,7 +64,7 @@ impl GroupLoop {
     pub(super) async fn close_gaps(&mut self, at: TimeNs) {
         // Earlier rules were decided before the failure.
         if let Some(gap) = self.overcome_gap(at) {
-            let gap = self.with_query_offset(gap, at);
+            let gap = gap.delayed_by(self.query_offset(at));
             (0..self.group.definition().rules.len()).for_each(|rule| self.lacks_data(rule, at, gap));
         }
         self.blind.remove_recovered(at);
@@ -120,11 +121,6 @@ impl GroupLoop {
             Overcome::Unexplained => {}
         }
         Some(gap)
-    }
-
-    /// Queries with an offset pass the end of a gap later.
-    fn with_query_offset(&self, gap: Gap, at: TimeNs) -> Gap {
-        Gap { until: gap.until.map(|until| until + self.query_offset(at)), ..gap }
     }
 
     pub(super) fn query_offset(&self, at: TimeNs) -> DurationMs {
