@@ -166,6 +166,10 @@ fn cause(status: &tonic::Status) -> Option<String> {
     if ["tcp connect error", "dns error"].contains(&status.message()) {
         return Some(format!("cannot connect: {root}"));
     }
+    // With TLS, the connect timeout includes the handshake, which a hung node never completes.
+    if root.downcast_ref::<std::io::Error>().is_some_and(|error| error.kind() == std::io::ErrorKind::TimedOut) {
+        return Some("cannot connect: timed out. The node hangs, or the network drops its packets".to_owned());
+    }
     Some(format!(
         "TLS or gRPC fails: {root}. If the nodes use TLS, give their file with --grpc.config.file; if not, leave it out"
     ))

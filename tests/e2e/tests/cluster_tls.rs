@@ -247,6 +247,21 @@ fn all_six_roles_use_mutual_tls_and_refuse_clients_without_a_certificate() -> Re
     checks_need_no_flags(&mut cluster, folder.path())
 }
 
+#[test]
+fn admin_reports_a_hung_node_as_a_timeout_and_not_as_a_tls_error() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    write_files(folder.path(), &Authority::new()?)?;
+    let hung = std::net::TcpListener::bind("127.0.0.1:0")?;
+    let address = hung.local_addr()?;
+    let mut command = Command::new(binary()?);
+    command.args(["admin", "check-restart", "--timeout=1s", &format!("--cluster.control-plane={address}")]);
+    let output = command.arg("--grpc.config.file").arg(folder.path().join("grpc.yml")).output()?;
+    let message = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.code() == Some(1), "{output:?}");
+    ensure!(message.contains(&format!("{address}: cannot connect: timed out")), "{message}");
+    Ok(())
+}
+
 /// Runs `narthex admin` with the environment of a pod.
 fn checks_need_no_flags(cluster: &mut Cluster, folder: &Path) -> Result<()> {
     let ruler = cluster.grpc("ruler-2").to_owned();
