@@ -1,4 +1,4 @@
-# Narthex in the place of the Prometheus of kube-prometheus-stack, which is installed in the namespace `monitoring`.
+# Narthex replaces the Prometheus of kube-prometheus-stack, which is installed in the namespace `monitoring`.
 # docs/start/kube-prometheus-stack.md has the commands.
 monitors: true
 # The stack's monitors of the kubelet and the control plane name the token of the service account.

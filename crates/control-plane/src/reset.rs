@@ -30,7 +30,7 @@ impl Reset {
     pub(crate) async fn request(&self, id: u64) -> Result<(), String> {
         let own = self.node.peer();
         if !self.has_all_roles {
-            return Err(format!("{} is a separate ruler, and this command is for equal nodes", own.name));
+            return Err(format!("{} is a separate ruler, and this command is for all-in-one nodes", own.name));
         }
         if own.id.0 != id {
             return Ok(());

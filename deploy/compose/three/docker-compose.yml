@@ -1,4 +1,4 @@
-# Three equal nodes of Narthex, and SeaweedFS as their object store.
+# Three all-in-one nodes of Narthex, and SeaweedFS as their object store.
 #
 #   docker compose up -d                      # the first time, it builds the image
 #   curl 'localhost:9090/api/v1/query?query=up'

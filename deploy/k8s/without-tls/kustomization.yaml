@@ -1,4 +1,4 @@
-# In the place of ../tls. Only the NetworkPolicy then keeps other pods from changing the cluster.
+# Use instead of ../tls. Only the NetworkPolicy then keeps other pods from changing the cluster.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:

@@ -64,8 +64,7 @@ pub(crate) struct ClusterFlags {
     /// Failure domain of this node, such as its availability zone. Replicas are placed in different zones.
     #[arg(long = "cluster.zone", value_name = "NAME", value_parser = zone)]
     pub(crate) zone: Option<Zone>,
-    /// In a pod, in the place of --cluster.zone: the name of the pod's node, whose label topology.kubernetes.io/zone is
-    /// the zone.
+    /// Name of the pod's Kubernetes node, whose label topology.kubernetes.io/zone is used instead of --cluster.zone.
     #[arg(long = "cluster.zone-of-node", value_name = "NAME", conflicts_with = "zone")]
     pub(crate) zone_of_node: Option<String>,
 }
