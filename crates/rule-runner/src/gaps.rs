@@ -52,7 +52,6 @@ struct Recorder {
     tenants: Vec<TenantId>,
     reads: Vec<NameMatchers>,
     windows: Vec<Window>,
-    query_offset: Option<DurationMs>,
 }
 
 /// How far back a selector or subquery reads.
@@ -134,25 +133,16 @@ impl Gaps {
 
     /// The gaps of the recording rules that `rule` reads, directly or through others, and the last outages of the owner
     /// and of all tenants that these rules read.
-    pub(crate) fn of_input(
-        &self,
-        group: &GroupDefinition,
-        rule: &RuleDefinition,
-        default_offset: DurationMs,
-    ) -> Vec<Gap> {
+    pub(crate) fn of_input(&self, group: &GroupDefinition, rule: &RuleDefinition) -> Vec<Gap> {
         let recorders = Arc::clone(&self.state.lock().recorders);
         let read = recorders.read_by(group, rule);
         let direct = group.tenants_read_by(rule);
         let indirect = read.iter().flat_map(|recorder| &recorder.tenants);
-        // A recording rule with a larger query offset passes an outage later than `rule` does.
-        let own_offset = group.query_offset.unwrap_or(default_offset);
-        let offsets = read.iter().map(|recorder| recorder.query_offset.unwrap_or(default_offset));
-        let delay = DurationMs(offsets.fold(own_offset, DurationMs::max).0 - own_offset.0);
         let mut gaps: Vec<Gap> = Vec::new();
         for tenant in BTreeSet::from_iter(indirect.chain(&direct).chain([&group.tenant])) {
             let state = self.state.lock();
-            let outages = [state.outage_of(tenant), state.tenant_outages.get(tenant).copied()];
-            gaps.extend(outages.into_iter().flatten().map(|outage| outage.delayed_by(delay)));
+            gaps.extend(state.outage_of(tenant));
+            gaps.extend(state.tenant_outages.get(tenant).copied());
         }
         gaps.extend(read.into_iter().filter_map(|recorder| self.of_recorder(recorder)));
         gaps
@@ -223,7 +213,6 @@ impl Recorders {
                     tenants: definition.tenants_read_by(rule),
                     reads: reads(rule),
                     windows: windows(rule),
-                    query_offset: definition.query_offset,
                 };
                 by_name.entry(rule.name.clone()).or_default().push(recorder);
             }
@@ -331,7 +320,7 @@ mod tests {
         of_group.set(group.rule_key(0), Some(Gap::open(TimeNs(1))));
         gaps.add_outage_of(&a, Gap::closed(TimeNs(2), TimeNs(3)));
         let of_b = GroupDefinition { tenant: b, ..group.clone() };
-        assert_eq!([&group, &of_b].map(|group| gaps.of_input(group, &group.rules[1], DurationMs::ZERO).len()), [2, 0]);
+        assert_eq!([&group, &of_b].map(|group| gaps.of_input(group, &group.rules[1]).len()), [2, 0]);
     }
 
     #[test]
@@ -380,7 +369,7 @@ mod tests {
         of_a.set(groups[0].rule_key(0), Some(Gap::open(TimeNs(1))));
         gaps.add_outage_of(&id("c"), Gap::closed(TimeNs(2), TimeNs(3)));
         for (group, (count, senders)) in groups.iter().zip([(1, "c"), (2, "a b"), (0, "b"), (2, "a b p"), (0, "p")]) {
-            assert_eq!(gaps.of_input(group, &group.rules[0], DurationMs::ZERO).len(), count, "{senders}");
+            assert_eq!(gaps.of_input(group, &group.rules[0]).len(), count, "{senders}");
             assert_eq!(gaps.sender_tenants(group, &group.rules[0]), BTreeSet::from_iter(senders.split(' ').map(id)));
         }
     }

@@ -54,12 +54,6 @@ impl Gap {
         Gap { since: earlier.since, until: earlier.until.zip(later.until).map(|(a, b)| a.max(b)) }
     }
 
-    /// The gap as queries with this offset meet it. It keeps its length, which determines its settling time. An open gap
-    /// is unchanged, because a reload may lower the offset before it closes.
-    pub fn delayed_by(self, offset: DurationMs) -> Gap {
-        self.until.map_or(self, |until| Gap::closed(self.since + offset, until + offset))
-    }
-
     /// The gap without any time after `latest`.
     pub fn not_after(self, latest: TimeNs) -> Gap {
         Gap { since: self.since.min(latest), until: self.until.map(|until| until.min(latest)) }

@@ -50,10 +50,9 @@ impl GroupLoop {
         if !self.group.has_active_alerts(rule) {
             return;
         }
-        let definition = self.group.definition();
-        let of_input = self.shared.gaps.of_input(definition, &definition.rules[rule], self.shared.query_offset());
+        let of_input = self.shared.gaps.of_input(self.group.definition(), &self.group.definition().rules[rule]);
         for gap in of_input.into_iter().chain(self.overcome_gap(at)) {
-            let gap = gap.delayed_by(self.query_offset(at));
+            let gap = self.with_query_offset(gap, at);
             if !gap.is_settled(at) {
                 self.lacks_data(rule, at, gap);
             }
@@ -64,7 +63,7 @@ impl GroupLoop {
     pub(super) async fn close_gaps(&mut self, at: TimeNs) {
         // Earlier rules were decided before the failure.
         if let Some(gap) = self.overcome_gap(at) {
-            let gap = gap.delayed_by(self.query_offset(at));
+            let gap = self.with_query_offset(gap, at);
             (0..self.group.definition().rules.len()).for_each(|rule| self.lacks_data(rule, at, gap));
         }
         self.blind.remove_recovered(at);
@@ -121,6 +120,11 @@ impl GroupLoop {
             Overcome::Unexplained => {}
         }
         Some(gap)
+    }
+
+    /// Queries with an offset pass the end of a gap later.
+    fn with_query_offset(&self, gap: Gap, at: TimeNs) -> Gap {
+        Gap { until: gap.until.map(|until| until + self.query_offset(at)), ..gap }
     }
 
     pub(super) fn query_offset(&self, at: TimeNs) -> DurationMs {

@@ -22,18 +22,11 @@ struct Scenario {
 impl Scenario {
     /// Runs until the failure begins. Each alert has a group of its own. `m` has no samples for `lost` seconds.
     async fn start(expr: &str, interval: &str, lost: u64) -> Scenario {
-        Scenario::with_offsets(expr, interval, lost, 0, 0).await
-    }
-
-    /// Like `start`, with the `query_offset` of the alerts and of the recording rule `first`, in seconds.
-    async fn with_offsets(expr: &str, interval: &str, lost: u64, offset: u64, recording_offset: u64) -> Scenario {
         let is_lost = |second: &u64| (FAILS_AT..FAILS_AT + lost).contains(second);
         let values: String = (0..ENDS_AT).step_by(5).map(|second| if is_lost(&second) { " _" } else { " 1" }).collect();
-        let timing = format!("interval: {interval}, query_offset: {offset}s");
-        let alert = |n| format!("{{name: g{n}, {timing}, rules: [{{alert: A{n}, expr: '{expr}'}}]}}, ");
+        let alert = |n| format!("{{name: g{n}, interval: {interval}, rules: [{{alert: A{n}, expr: '{expr}'}}]}}, ");
         let text = format!(
-            "groups: [{}{{name: first, interval: 5s, query_offset: {recording_offset}s, \
-             rules: [{{record: first, expr: 'count_over_time(m[20s])'}}]}}, \
+            "groups: [{}{{name: first, interval: 5s, rules: [{{record: first, expr: 'count_over_time(m[20s])'}}]}}, \
              {{name: second, interval: 5s, rules: [{{record: second, expr: 'last_over_time(first[1m])'}}]}}]",
             (0..ALERTS).map(alert).collect::<String>()
         );
@@ -119,38 +112,6 @@ async fn the_loss_of_one_scraper_ends_no_alert() {
     let scenario = Scenario::of_short_windows("5s", 10).await;
     silence(&scenario.simulated, "scraper1", Duration::from_secs(11)).await;
     scenario.check("a scraper", AS_USUAL).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_query_offset_delays_the_end_of_a_hold_by_only_the_offset() {
-    let settled = FAILS_AT + LEASE.as_secs() + 60;
-    for offset in [0, 15, 60, 300] {
-        for (lost, ends) in [(ENDS_AT, settled..settled + 10), (10 + NEXT_SCRAPE, AS_USUAL)] {
-            let scenario = Scenario::with_offsets("count_over_time(m[20s])", "5s", lost, offset, 0).await;
-            silence(&scenario.simulated, "scraper1", Duration::from_secs(11)).await;
-            scenario.check(&format!("offset {offset}, {lost} s lost"), ends.start + offset..ends.end + offset).await;
-        }
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_hold_waits_for_a_recording_rule_with_a_larger_query_offset() {
-    for (offset, recording) in [(0, 60), (60, 120)] {
-        let scenario = Scenario::with_offsets("first", "5s", 10 + NEXT_SCRAPE, offset, recording).await;
-        silence(&scenario.simulated, "scraper1", Duration::from_secs(11)).await;
-        // The alert may be evaluated just before the recording rule.
-        let ends = AS_USUAL.start + recording..AS_USUAL.end + recording + 5;
-        scenario.check(&format!("offsets {offset} and {recording}"), ends).await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_storage_outage_resolves_no_alert_with_a_query_offset() {
-    for (time, offset) in [(9, 60), (22, 15), (55, 60), (55, 300)] {
-        let scenario = Scenario::with_offsets("count_over_time(m[20s])", "5s", time + NEXT_SCRAPE, offset, 0).await;
-        scenario.refuse(time).await;
-        scenario.check(&format!("{time} s, offset {offset}"), AS_USUAL.start + offset..AS_USUAL.end + offset).await;
-    }
 }
 
 #[tokio::test(start_paused = true)]
