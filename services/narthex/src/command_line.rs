@@ -84,7 +84,7 @@ pub(crate) enum Command {
     Compactor(Box<CompactorFlags>),
     /// Scrapes its shard of the targets.
     Scraper(Box<ScraperFlags>),
-    /// Operates a cluster: shows its health, drains and recovers nodes, and manages Raft voters.
+    /// Operates a cluster: shows its groups, drains ingesters and groups, recovers a group, and changes who votes.
     Admin(Box<Admin>),
     /// Starts a cluster on this machine that you can break, and checks that it loses no sample.
     Demo(Box<DemoFlags>),
