@@ -7,10 +7,11 @@
 //!
 //! The [`random`] run (`chaos-random`) switches every feature of a cluster on, draws its faults from a seed, and checks
 //! every promise. The [`ordinary`] run (`chaos-ordinary`) plays reloads and restarts, and compares with an undisturbed
-//! process.
+//! process. The [`failover`] run (`chaos-failover`) makes that comparison while nodes fail.
 #![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 
 pub mod block_pass;
+pub mod failover;
 pub mod fake_prometheus;
 pub mod fault;
 pub mod features;

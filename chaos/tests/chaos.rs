@@ -2,6 +2,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 
 mod canary_tool;
+mod failover;
 mod faults;
 mod ordinary;
 mod rules;

@@ -1,0 +1,146 @@
+//! Compares the monitoring of a cluster with that of an undisturbed process, while one node or zone fails at a time.
+//!
+//! A [`Scenario`] follows from a seed. Both sides scrape the targets of one `workload`, get its pushed samples and
+//! evaluate its rules. `nodes` performs the faults, and [`check`] compares what the sides have stored and sent.
+
+pub mod check;
+mod nodes;
+mod workload;
+
+use std::path::Path;
+use std::thread::sleep;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use clap::ValueEnum;
+use harness::{Client, Random, free_address, now_ms};
+use rig::api::{self, Points};
+use rig::cluster::PATIENCE;
+use rig::process::{self, Process};
+use rig::wait;
+
+use check::{History, Observations};
+use nodes::Nodes;
+use workload::{Side, Workload};
+
+/// Longer than a lease, so that the cluster map shows the failure.
+const FAULT_DURATION: Duration = Duration::from_secs(20);
+/// After a repair, targets and rule groups move back within this time.
+const RECOVERY_DURATION: Duration = Duration::from_secs(10);
+const EVALUATION_INTERVAL_MS: i64 = 15_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Layout {
+    /// Three all-in-one nodes.
+    AllInOne,
+    /// A ruler, ingester, scraper, distributor and querier in each of three zones.
+    Roles,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Fault {
+    Kill,
+    /// Kills, and starts again at once.
+    Restart,
+    Freeze,
+    /// Holds back all traffic between nodes. Targets and the Alertmanager stay reachable.
+    CutOff,
+}
+
+#[derive(Clone, Debug)]
+pub struct Scenario {
+    pub layout: Layout,
+    pub scrape_interval_ms: i64,
+    pub query_offset_ms: i64,
+    pub steps: Vec<Step>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Step {
+    pub fault: Fault,
+    /// From 1 to 3.
+    pub zone: usize,
+    /// With separate roles, only the node of this role fails. `None` is the whole zone.
+    pub role: Option<&'static str>,
+}
+
+impl Scenario {
+    /// Has each fault once. Seeds 1 to 6 cover each interval and each offset in both layouts.
+    pub fn from_seed(seed: u64) -> Scenario {
+        let mut random = Random::new(seed);
+        let mut below = |count: i64| usize::try_from(random.between(0, count)).expect("not negative");
+        let mut faults = Fault::value_variants().to_vec();
+        let mut steps = Vec::new();
+        for left in (1..=4).rev() {
+            let role = [None, None, Some("scraper"), Some("ruler"), Some("ingester")][below(5)];
+            steps.push(Step { fault: faults.remove(below(left)), zone: 1 + below(3), role });
+        }
+        let third = |number: u64| usize::try_from(number % 3).expect("below 3");
+        Scenario {
+            layout: if seed % 2 == 1 { Layout::AllInOne } else { Layout::Roles },
+            scrape_interval_ms: [15_000, 30_000, 60_000][third(seed / 2)],
+            query_offset_ms: [0, 60_000, 300_000][third(seed / 2 + seed / 6)],
+            steps,
+        }
+    }
+
+    /// `folder` must be empty. Both paths must be absolute.
+    pub fn perform(&self, program: &Path, folder: &Path) -> Result<History> {
+        let mut workload = Workload::start(self, folder)?;
+        let (_reference, reference_address) = start_reference(program, folder, &workload)?;
+        let mut nodes = Nodes::start(self.layout, program, folder, workload.config(Side::Subject))?;
+        workload.start_pushing(Side::Reference, vec![reference_address.clone()]);
+        workload.start_pushing(Side::Subject, nodes.addresses_of("distributor"));
+        // Rates need two scrapes, and the alerts over recorded rates two evaluations.
+        sleep_ms(2 * self.scrape_interval_ms + 2 * EVALUATION_INTERVAL_MS + self.query_offset_ms);
+
+        let began_ms = now_ms();
+        for step in &self.steps {
+            nodes.perform(step).with_context(|| format!("{step:?}"))?;
+            sleep(RECOVERY_DURATION);
+        }
+        // The rules see the last fault a query offset later.
+        sleep_ms(self.query_offset_ms);
+        let ended_ms = now_ms();
+        sleep_ms(check::delay_max_ms(self.scrape_interval_ms));
+
+        let observe = |side: Side, address: &str| -> Result<Observations> {
+            let read = |selector: &str| read_samples(address, selector, began_ms - 2 * self.scrape_interval_ms);
+            let notifications = workload.notifications(side);
+            Ok(Observations { up: read("up")?, recorded: read(r#"{__name__=~".+:sum"}"#)?, notifications })
+        };
+        Ok(History {
+            scenario: self.clone(),
+            began_ms,
+            ended_ms,
+            subject: observe(Side::Subject, &nodes.addresses_of("querier")[0])?,
+            reference: observe(Side::Reference, &reference_address)?,
+            longest_stall: workload.longest_stall(),
+        })
+    }
+}
+
+/// Returns the process and its HTTP address.
+fn start_reference(program: &Path, folder: &Path, workload: &Workload) -> Result<(Process, String)> {
+    let address = free_address()?;
+    std::fs::write(folder.join("reference.yml"), workload.config(Side::Reference)).context("write reference.yml")?;
+    let mut command = process::command(program);
+    command.current_dir(folder).args(["all", "--config.file=reference.yml", "--storage.path=reference"]);
+    command.arg(format!("--web.listen-address={address}"));
+    let mut process = Process::start(command, &folder.join("reference.log"))?;
+    process.until_ready(&address, "/-/ready", PATIENCE)?;
+    Ok((process, address))
+}
+
+fn read_samples(address: &str, selector: &str, since_ms: i64) -> Result<Vec<Points>> {
+    wait::until_ok("a complete result", PATIENCE, || {
+        let now = now_ms();
+        let found = api::query(&mut Client::new(address, PATIENCE), &format!("{selector}[{}ms]", now - since_ms), now)?;
+        ensure!(found.annotations.is_empty(), "the result has warnings: {:?}", found.annotations);
+        Ok(found.answer.series().to_vec())
+    })
+}
+
+fn sleep_ms(duration_ms: i64) {
+    sleep(Duration::from_millis(duration_ms.unsigned_abs()));
+}

@@ -1,0 +1,173 @@
+//! The targets, the sender, the rules and the Alertmanager of both sides.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::thread::{sleep, spawn};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use harness::{Client, now_ms};
+use rig::write::{self, Series};
+use serde_json::{Value, json};
+
+use super::{EVALUATION_INTERVAL_MS, Scenario};
+use crate::random::history::Notification;
+use crate::random::surroundings::parse_notifications;
+use crate::serve::{Reply, Request, Server};
+
+/// So many that each scraper has a tick in every second or two.
+pub(super) const TARGETS: i64 = 60;
+const PUSHED_SERIES: i64 = 6;
+const PUSH_INTERVAL: Duration = Duration::from_secs(5);
+/// The sender tries the next node after this time, as a load balancer would.
+const PUSH_TIMEOUT: Duration = Duration::from_secs(2);
+const STALL_PROBE_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Side {
+    Subject,
+    Reference,
+}
+
+/// Its threads end when it is dropped.
+pub(super) struct Workload {
+    shared: Arc<Shared>,
+    server: Server,
+    rule_file: PathBuf,
+}
+
+struct Shared {
+    scenario: Scenario,
+    /// By side.
+    notifications: Mutex<[Vec<Notification>; 2]>,
+    longest_stall: Mutex<Duration>,
+}
+
+impl Workload {
+    pub(super) fn start(scenario: &Scenario, folder: &Path) -> Result<Workload> {
+        // Both sides use one path, so that they evaluate at the same times.
+        let rule_file = folder.join("rules.yml");
+        std::fs::write(&rule_file, rules(scenario.scrape_interval_ms).to_string()).context("write rules.yml")?;
+        let shared = Arc::new(Shared {
+            scenario: scenario.clone(),
+            notifications: Mutex::default(),
+            longest_stall: Mutex::default(),
+        });
+        let served = shared.clone();
+        let server = Server::start(Arc::new(move |request: &Request| {
+            Some(served.respond(request).unwrap_or_else(|error| Reply::text(500, &format!("{error:#}"))))
+        }))?;
+        let probed = Arc::downgrade(&shared);
+        spawn(move || measure_stalls(&probed));
+        Ok(Workload { shared, server, rule_file })
+    }
+
+    pub(super) fn config(&self, side: Side) -> String {
+        let address = self.server.address();
+        let target = |number| {
+            let labels = json!({"instance": format!("t{number}"), "__metrics_path__": format!("/metrics/{number}")});
+            json!({"targets": [address], "labels": labels})
+        };
+        let alertmanager = json!({"path_prefix": format!("/{side:?}"), "static_configs": [{"targets": [address]}]});
+        let config = json!({
+            "global": {
+                "scrape_interval": format!("{}ms", self.shared.scenario.scrape_interval_ms),
+                "evaluation_interval": format!("{EVALUATION_INTERVAL_MS}ms"),
+                "rule_query_offset": format!("{}ms", self.shared.scenario.query_offset_ms),
+            },
+            "rule_files": [self.rule_file],
+            "scrape_configs": [{"job_name": "app", "fallback_scrape_protocol": "PrometheusText0.0.4", "static_configs": Value::from_iter((0..TARGETS).map(target))}],
+            "alerting": {"alertmanagers": [alertmanager]},
+        });
+        config.to_string()
+    }
+
+    /// Sends each request to the first of `addresses` that accepts it.
+    pub(super) fn start_pushing(&mut self, side: Side, mut addresses: Vec<String>) {
+        let shared = Arc::downgrade(&self.shared);
+        let mut pending = Vec::new();
+        spawn(move || {
+            while let Some(shared) = shared.upgrade() {
+                let sample = |number: i64| {
+                    let value = shared.broken(number * TARGETS / PUSHED_SERIES);
+                    Series::new("pushed_broken", &[("device", &number.to_string())]).with_sample(now_ms(), value)
+                };
+                pending.extend((0..PUSHED_SERIES).map(sample));
+                for _ in 0..addresses.len() {
+                    match write::push(&mut Client::new(&addresses[0], PUSH_TIMEOUT), &pending) {
+                        Ok(()) => pending.clear(),
+                        Err(_) => addresses.rotate_left(1),
+                    }
+                    if pending.is_empty() {
+                        break;
+                    }
+                }
+                if !pending.is_empty() {
+                    eprintln!("no node of the side {side:?} accepts writes");
+                }
+                drop(shared);
+                sleep(PUSH_INTERVAL);
+            }
+        });
+    }
+
+    pub(super) fn notifications(&self, side: Side) -> Vec<Notification> {
+        self.shared.notifications.lock().unwrap_or_else(PoisonError::into_inner)[side as usize].clone()
+    }
+
+    /// The longest time for which the test machine stood still.
+    pub(super) fn longest_stall(&self) -> Duration {
+        *self.shared.longest_stall.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Shared {
+    fn respond(&self, request: &Request) -> Result<Reply> {
+        if let Some(number) = request.path.strip_prefix("/metrics/") {
+            let seconds = now_ms() as f64 / 1000.0;
+            return Ok(Reply::text(
+                200,
+                &format!("seconds_total {seconds}\nbroken {}\n", self.broken(number.parse()?)),
+            ));
+        }
+        let side = if request.path.starts_with("/Subject/") { Side::Subject } else { Side::Reference };
+        let notifications = parse_notifications(&request.body)?;
+        self.notifications.lock().unwrap_or_else(PoisonError::into_inner)[side as usize].extend(notifications);
+        Ok(Reply::text(200, ""))
+    }
+
+    /// Alternates between 1 and 0, at another time for each target. Each state lasts for a scrape and two evaluations,
+    /// so that both sides see it, also through `for`.
+    fn broken(&self, target: i64) -> f64 {
+        let state_ms = self.scenario.scrape_interval_ms + 2 * EVALUATION_INTERVAL_MS + 5000;
+        ((now_ms() + target * 2 * state_ms / TARGETS) / state_ms % 2) as f64
+    }
+}
+
+/// Each rule has its own group, so that all rulers evaluate some.
+fn rules(scrape_interval_ms: i64) -> Value {
+    let short_rate = format!("rate(seconds_total[{}ms])", 2 * scrape_interval_ms);
+    let rules = [
+        json!({"record": "traffic:sum", "expr": format!("sum(rate(seconds_total[{}ms]))", 4 * scrape_interval_ms)}),
+        json!({"record": "instance:broken", "expr": "broken"}),
+        json!({"record": "instance:rate", "expr": short_rate}),
+        json!({"alert": "Broken", "expr": "broken == 1"}),
+        json!({"alert": "BrokenFor", "expr": "broken == 1", "for": format!("{EVALUATION_INTERVAL_MS}ms")}),
+        json!({"alert": "BrokenRecorded", "expr": "instance:broken == 1"}),
+        json!({"alert": "BrokenPushed", "expr": "pushed_broken == 1"}),
+        json!({"alert": "Steady", "expr": format!("rate(seconds_total[{}ms]) > 0", 3 * scrape_interval_ms)}),
+        json!({"alert": "SteadyRecorded", "expr": "last_over_time(instance:rate[35s]) > 0"}),
+    ];
+    let group = |(number, rule): (usize, &Value)| json!({"name": format!("g{number}"), "rules": [rule]});
+    json!({"groups": Value::from_iter(rules.iter().enumerate().map(group))})
+}
+
+fn measure_stalls(shared: &Weak<Shared>) {
+    loop {
+        let began = Instant::now();
+        sleep(STALL_PROBE_INTERVAL);
+        let Some(shared) = shared.upgrade() else { return };
+        let mut longest = shared.longest_stall.lock().unwrap_or_else(PoisonError::into_inner);
+        *longest = began.elapsed().saturating_sub(STALL_PROBE_INTERVAL).max(*longest);
+    }
+}
