@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-const FILES: [&str; 14] = [
+const FILES: [&str; 15] = [
     "narthex/v1/frame.proto",
     "narthex/v1/raft.proto",
     "narthex/v1/control_plane.proto",
@@ -12,6 +12,7 @@ const FILES: [&str; 14] = [
     "narthex/v1/store.proto",
     "narthex/v1/tasks.proto",
     "narthex/v1/scraper.proto",
+    "narthex/v1/covering.proto",
     "narthex/v1/rules.proto",
     "narthex/v1/usage.proto",
     "narthex/v1/reloads.proto",

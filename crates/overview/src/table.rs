@@ -40,6 +40,7 @@ pub(crate) const CAUSES: &[(&str, &[&str])] = &[
     (RAFT_FAILING, &[WAL_FAILING]),
     (NO_LEADER, &[RAFT_FAILING, RAFT_SLOW]),
     (UNREACHABLE, &[STALLED]),
+    ("NarthexScraperUnreachable", &[UNREACHABLE, STALLED]),
     (NO_QUORUM, &[NO_LEADER]),
     (DEGRADED, &[WAL_FAILING, OUT_OF_MEMORY, UNREACHABLE, NO_QUORUM, NO_LEADER]),
     ("NarthexVoterBehind", &[RAFT_FAILING, RAFT_SLOW, UNREACHABLE]),

@@ -62,6 +62,8 @@ pub struct ClusterRuler {
     pub map: watch::Receiver<Arc<ClusterMap>>,
     pub rule_groups: watch::Receiver<Arc<RuleGroups>>,
     pub control_plane: Arc<dyn ControlPlane>,
+    /// Finds out whether the failure of a scraper was covered.
+    pub scrapers: Arc<dyn covering::Transport>,
     pub propose: Propose,
     pub clock: ClusterClock,
 }
@@ -119,13 +121,16 @@ impl ClusterGroups {
         while !*stopped.borrow() {
             let defined = definitions.borrow_and_update().clone();
             let groups = rule_groups.borrow_and_update().clone();
-            let is_enabled = map.borrow_and_update().features().contains(Feature::Rules);
+            let observed = map.borrow_and_update().clone();
+            let is_enabled = observed.features().contains(Feature::Rules);
             let is_current = self.ruler.control_plane.is_current();
             if !is_current {
                 connected_at = runner.now();
             }
             let loses_scrapes = self.ruler.control_plane.loses_scrapes();
-            outages.observe(&map.borrow(), is_current, loses_scrapes, runner.now(), runner.gaps());
+            // The groups of a failed node start after this, so that their first evaluation finds the outage.
+            outages.observe_failures(&observed, &*self.ruler.scrapers, runner).await;
+            outages.observe(&observed, is_current, loses_scrapes, runner.now(), runner.gaps());
             if is_current {
                 let map = map.borrow().clone();
                 for group in membership::groups_without_quorum(&map) {
@@ -146,7 +151,7 @@ impl ClusterGroups {
                 let is_same = |(old, old_state): &(_, (u64, bool))| Arc::ptr_eq(old, &defined) && *old_state == state;
                 if !assigned.as_ref().is_some_and(is_same) {
                     runner.gaps().set_recorders(Arc::clone(&defined.recorders));
-                    let mut own = self.assigned(&defined, &groups, connected_at);
+                    let mut own = self.assigned(runner, &defined, &groups, connected_at);
                     // A node with all roles that is cut off from the leader gets the map from others. It must not go on
                     // beside the next owner: it is slower, skips other evaluations, and gives alerts a second start.
                     own.retain(|own| is_up || self.other_rulers(own.term.group, &groups).next().is_none());
@@ -270,7 +275,13 @@ impl ClusterGroups {
     }
 
     /// `connected_at` is when this ruler has started, or was last without a leader.
-    fn assigned(&self, defined: &Definitions, groups: &RuleGroups, connected_at: TimeNs) -> Vec<AssignedGroup> {
+    fn assigned(
+        &self,
+        runner: &Runner,
+        defined: &Definitions,
+        groups: &RuleGroups,
+        connected_at: TimeNs,
+    ) -> Vec<AssignedGroup> {
         let ClusterRuler { replica, process, map, .. } = &self.ruler;
         let is_equal_node = map.borrow().node(&replica.node).is_some_and(cluster::Node::is_equal);
         let own = defined.groups.iter().filter_map(|(id, definition)| {
@@ -286,8 +297,8 @@ impl ClusterGroups {
             deletions.retain(|change| change.rule != GRID_KEY);
             let grid = Grid::of(group);
             // No majority has evaluated the group, and equal nodes store no scrapes without one.
-            let was_unscraped =
-                is_equal_node && connected_at.is_past(TimeNs(evaluated_at) + definition.interval, FAILOVER_MAX);
+            let due = TimeNs(evaluated_at) + definition.interval + runner.shared.evaluation_lag(definition);
+            let was_unscraped = is_equal_node && connected_at.is_past(due, FAILOVER_MAX);
             let term =
                 Term { group: id, number, commits, evaluated_at, takes_over: true, was_unscraped, deletions, grid };
             AssignedGroup { definition: definition.clone(), term, states }

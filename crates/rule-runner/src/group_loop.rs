@@ -273,7 +273,7 @@ impl GroupLoop {
     async fn follow_schedule(&mut self) {
         let schedule = self.group.definition().schedule();
         let interval = self.group.definition().interval.to_std();
-        let mut slot = schedule.first(self.shared.now());
+        let mut slot = schedule.first(self.schedule_now());
         if let Some(last) = self.term.as_ref().and_then(last_of_previous_owner) {
             self.suspect_outage_since(last);
             if !self.was_unscraped() {
@@ -286,10 +286,10 @@ impl GroupLoop {
         }
         let mut evaluations = 0;
         while self.wait_until(slot.at, interval).await {
-            let began = self.shared.now();
+            let began = self.schedule_now();
             if self.term.is_none() && slot.at.is_past(began, AHEAD_MAX) {
-                self.shared.gaps.set_back(began);
-                self.set_back(began);
+                self.shared.gaps.set_back(self.shared.now());
+                self.set_back(self.shared.now());
                 slot = schedule.first(began);
                 continue;
             }
@@ -304,19 +304,28 @@ impl GroupLoop {
                 self.restore(slot.at).await;
             }
             slot = self.next_slot(slot.at, self.on_time(slot.at));
-            if slot.at > self.shared.now() || self.pace.is_slow() {
+            if slot.at > self.schedule_now() || self.pace.is_slow() {
                 self.delay = 0;
             }
         }
+    }
+
+    /// The present, less the evaluation lag. An evaluation is due when this reaches its timestamp, and late only after that.
+    fn schedule_now(&self) -> TimeNs {
+        self.shared.now() - self.evaluation_lag()
+    }
+
+    fn evaluation_lag(&self) -> DurationMs {
+        self.shared.evaluation_lag(self.group.definition())
     }
 
     fn was_unscraped(&self) -> bool {
         self.term.as_ref().is_some_and(|term| term.was_unscraped)
     }
 
-    /// Records the evaluation for the time `at`, which has just ended.
+    /// Records the evaluation for the time `at`, which has just ended. `began` is by `schedule_now`.
     fn record_pace(&mut self, at: TimeNs, began: TimeNs) {
-        let now = self.shared.now();
+        let now = self.schedule_now();
         self.metrics.lag.set((now.to_ms() - at.to_ms()).max(DurationMs::ZERO).as_secs_f64());
         self.pace.record(at, began, now);
         if self.retries.has_given_up() {
@@ -341,12 +350,12 @@ impl GroupLoop {
     fn cannot_catch_up(&self, last: TimeNs) -> bool {
         let next = self.grid().after(last, self.group.definition().interval);
         (self.pace.is_slow() || self.grid().skips())
-            && (self.term.is_none() || self.shared.now().is_past(next, DELAY_MAX))
+            && (self.term.is_none() || self.schedule_now().is_past(next, DELAY_MAX))
     }
 
     /// The time up to which the evaluations after the one at `last` are not skipped.
     fn on_time(&self, last: TimeNs) -> TimeNs {
-        let now = self.shared.now();
+        let now = self.schedule_now();
         // While the storage fails, evaluations that are made up would fail, too.
         if self.retries.has_given_up() || self.cannot_catch_up(last) {
             return now;
@@ -398,7 +407,7 @@ impl GroupLoop {
     /// `None` if the group must stop.
     async fn catch_up(&mut self, schedule: &Schedule, last: TimeNs) -> Option<TimeNs> {
         let interval = self.group.definition().interval;
-        let started = self.shared.now();
+        let started = self.schedule_now();
         let oldest = started - self.shared.catch_up_max() + interval;
         // Recording rules first repeat the last evaluation. That shows which series have to end when they vanish. It
         // writes nothing: a rule that reads itself or a later rule would get other values than the first time.
@@ -409,7 +418,7 @@ impl GroupLoop {
         loop {
             let newest = self.grid().floor(schedule.last(started), interval);
             let scope = Scope { alerts: at > last && !started.is_past(at, MISSED_ALERTS_MAX), notifies: at >= newest };
-            let began = self.shared.now();
+            let began = self.schedule_now();
             // The first time is before the last evaluation if the group had another interval.
             self.is_repeating = at == last;
             if *self.stop.borrow() || at >= last && !self.evaluate(Slot { at, missed }, scope).await {
@@ -418,7 +427,7 @@ impl GroupLoop {
             self.is_repeating = false;
             self.record_pace(at, began);
             if self.grid().after(at, interval) > started || at >= newest {
-                self.delay = if at > newest { 0 } else { self.shared.now().since(started) };
+                self.delay = if at > newest { 0 } else { self.schedule_now().since(started) };
                 let GroupStatus { file, name, .. } = &**self.status.lock();
                 info!(
                     tenant = named(&self.tenant),
@@ -433,17 +442,17 @@ impl GroupLoop {
                 // While the storage fails, each evaluation would only wait for its timeouts.
                 at = newest;
             } else {
-                let on_time = if self.cannot_catch_up(at) { self.shared.now() } else { at };
+                let on_time = if self.cannot_catch_up(at) { self.schedule_now() } else { at };
                 Slot { at, missed } = self.next_slot(at, on_time);
             }
             evaluated += 1;
         }
     }
 
-    /// Waits until `at`. Returns false if the group must stop. Waits for one interval at most, so that evaluations
+    /// Waits until the evaluation at `at` is due. Returns false if the group must stop. Waits for one interval at most, so that evaluations
     /// continue if the clock was set back.
     async fn wait_until(&mut self, at: TimeNs, interval: Duration) -> bool {
-        let began = self.shared.now();
+        let began = self.schedule_now();
         let wait = Duration::from_nanos(u64::try_from(at.since(began)).unwrap_or(0)).min(interval);
         let goes_on = tokio::select! {
             biased;
@@ -451,7 +460,7 @@ impl GroupLoop {
             _ = self.stop.wait_for(|stop| *stop) => false,
             () = tokio::time::sleep(wait) => true,
         };
-        self.woke_up(at.max(began));
+        self.woke_up(at.max(began) + self.evaluation_lag());
         goes_on
     }
 

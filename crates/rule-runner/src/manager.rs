@@ -85,6 +85,16 @@ pub enum AlertState<'a> {
     Cluster(ClusterRuler),
 }
 
+impl AlertState<'_> {
+    /// A scrape is written within half a second. In a cluster, covering for a failed scraper takes two more.
+    pub fn default_evaluation_lag(&self) -> DurationMs {
+        match self {
+            AlertState::Folder(_) => DurationMs(500),
+            AlertState::Cluster(_) => DurationMs::secs(3),
+        }
+    }
+}
+
 /// What flags decide about rules.
 pub struct Options {
     pub settings: Settings,

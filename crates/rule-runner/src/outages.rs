@@ -3,11 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use cluster::{ClusterMap, Feature, NodeId, NodeState, Role};
+use cluster::{ClusterMap, Feature, NodeId, NodeState, Role, live_scrapers};
 use model::DurationMs;
 use rules::{Gap, TimeNs};
+use tracing::{info, warn};
 
 use crate::gaps::Gaps;
+use crate::runner::Runner;
 
 /// The map shows a failure when the lease of the node has ended.
 const LEASE: DurationMs = DurationMs::secs(10);
@@ -26,7 +28,23 @@ pub(crate) struct Outages {
 }
 
 impl Outages {
-    /// Records in `gaps` what the map shows. If it is not current, ingesters may be back without a change of the map.
+    /// Records an outage if scrapers have failed since the last [`Outages::observe`], unless the others have covered them.
+    pub(crate) async fn observe_failures(&self, map: &ClusterMap, scrapers: &dyn covering::Transport, runner: &Runner) {
+        let failed = BTreeSet::from_iter(failed_scrapers(map).filter(|id| self.scrapers.contains(*id)).cloned());
+        if failed.is_empty() {
+            return;
+        }
+        let now = runner.now();
+        let names = Vec::from_iter(failed.iter().map(NodeId::as_str)).join(",");
+        if covering::covered_since(scrapers, map, &failed).await.is_some() {
+            info!(scrapers = names, "failed scrapers were covered; no alert is held");
+        } else {
+            warn!(scrapers = names, "failed scrapers were not covered completely; active alerts are held");
+            runner.gaps().add_outage(Gap::closed(now - LEASE, now));
+        }
+    }
+
+    /// Records in `gaps` what else the map shows. If it is not current, ingesters may be back without a change of the map.
     /// `loses_scrapes` is the leader's word that a scraper which is up cannot store its samples.
     pub(crate) fn observe(
         &mut self,
@@ -36,21 +54,12 @@ impl Outages {
         now: TimeNs,
         gaps: &Gaps,
     ) {
-        let scrapers = || map.nodes().filter(|(_, node)| node.roles.contains(Role::Scraper));
-        let up = scrapers().filter(|(_, node)| node.state == NodeState::Up).map(|(id, _)| id.clone());
-        let were_up = std::mem::replace(&mut self.scrapers, up.collect());
+        let were_up = std::mem::replace(&mut self.scrapers, live_scrapers(map).cloned().collect());
         if !self.scrapers.is_empty() || !were_up.is_empty() {
             self.without_scrapers_since = self.scrapers.is_empty().then_some(now);
         }
         let is_last_stopped = self.without_scrapers_since.is_some_and(|since| !now.is_past(since, STOP_MAX));
-        // A scraper that is stopped hands its targets over, if there is another.
-        let failed = scrapers().filter(|(_, node)| matches!(node.state, NodeState::Down | NodeState::Lost));
-        let failed: Vec<&NodeId> = failed.map(|(id, _)| id).collect();
-        // Its targets were not scraped until now.
-        if failed.iter().any(|id| were_up.contains(*id)) {
-            gaps.add_outage(Gap::closed(now - LEASE, now));
-        }
-        let is_unscraped = self.scrapers.is_empty() && (!failed.is_empty() || is_last_stopped);
+        let is_unscraped = self.scrapers.is_empty() && (failed_scrapers(map).next().is_some() || is_last_stopped);
         let without_quorum = if is_current { membership::groups_without_quorum(map) } else { Vec::new() };
         if map.features().contains(Feature::Takeover) && map.unplaced().next().is_some() {
             gaps.add_outage(Gap::open(now - TAKEOVER_LEAD));
@@ -60,4 +69,10 @@ impl Outages {
             gaps.set_failed_groups(map.homes(), &without_quorum, now - LEASE, now);
         }
     }
+}
+
+/// Without those that were stopped: they hand their targets over, if there is another scraper.
+fn failed_scrapers(map: &ClusterMap) -> impl Iterator<Item = &NodeId> {
+    let scrapers = map.nodes().filter(|(_, node)| node.roles.contains(Role::Scraper));
+    scrapers.filter(|(_, node)| matches!(node.state, NodeState::Down | NodeState::Lost)).map(|(id, _)| id)
 }

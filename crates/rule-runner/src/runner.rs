@@ -36,6 +36,8 @@ const ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 const STOP_TIME_MAX: Duration = Duration::from_secs(10);
 /// A shorter stop of a single process delays pushed samples no more than a slow batch does.
 const UNNOTICED_STOP: DurationMs = DurationMs::secs(10);
+/// The evaluation lag is at most this fraction of a group's interval.
+const LAG_OF_INTERVAL: i64 = 5;
 /// Rules whose templates may wait for queries at the same time. Each blocks one of Tokio's 512 blocking threads.
 const TEMPLATE_THREADS_MAX: usize = 256;
 
@@ -56,6 +58,8 @@ pub struct Settings {
     /// Maximum number of rules that are evaluated at the same time, in addition to one rule of each group. With 0, the
     /// rules of a group are evaluated one after the other.
     pub concurrent_rules_max: usize,
+    /// How long after its timestamp an evaluation starts.
+    pub evaluation_lag: DurationMs,
     /// Expands templates without queries on the task of the group. Threads would keep a simulation from repeating.
     pub expands_inline: bool,
     /// The lookback of queries.
@@ -75,6 +79,7 @@ impl Default for Settings {
             for_grace_period: DurationMs::mins(10),
             parse: ParseOptions::STABLE,
             concurrent_rules_max: 0,
+            evaluation_lag: DurationMs::ZERO,
             expands_inline: false,
             lookback: DurationMs::mins(5),
             holds_alerts: true,
@@ -152,6 +157,13 @@ impl Shared {
 
     pub(crate) fn query_offset(&self) -> DurationMs {
         *self.query_offset.lock()
+    }
+
+    /// How long after their timestamps the evaluations of a group start. The newest scrapes are written in that time.
+    pub(crate) fn evaluation_lag(&self, group: &GroupDefinition) -> DurationMs {
+        let lag = self.settings.evaluation_lag.min(DurationMs(group.interval.0 / LAG_OF_INTERVAL));
+        let query_offset = group.query_offset.unwrap_or_else(|| self.query_offset());
+        DurationMs(lag.0.saturating_sub(query_offset.0).clamp(0, lag.0))
     }
 
     /// See [`SendSettings::period`].

@@ -3,6 +3,8 @@
 #![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 #![expect(clippy::unwrap_used, reason = "what fails is to fail the test")]
 
+#[path = "cluster/failover.rs"]
+mod failover;
 #[path = "cluster/outages.rs"]
 mod outages;
 #[path = "cluster/pace.rs"]
@@ -103,6 +105,9 @@ struct SimulatedCluster {
     standby: Mutex<Standby>,
     /// Whether rulers join with all roles.
     has_equal_nodes: Mutex<bool>,
+    evaluation_lag: Mutex<DurationMs>,
+    /// The scrapers that cover for each other.
+    scrapers: covering::testing::Network,
 }
 
 impl SimulatedCluster {
@@ -133,6 +138,8 @@ impl SimulatedCluster {
             without_leader: Mutex::default(),
             standby: Mutex::default(),
             has_equal_nodes: Mutex::default(),
+            evaluation_lag: Mutex::default(),
+            scrapers: covering::testing::Network::default(),
         };
         let cluster = ClusterId(1);
         let partition_count = 4;
@@ -422,6 +429,7 @@ fn start_with_clock(simulated: &Arc<SimulatedCluster>, name: &str, offset: Durat
         map: connection.follow(simulated.map.subscribe(), |_| true),
         rule_groups: connection.follow(simulated.rule_groups.subscribe(), |connection| !connection.is_without_leader()),
         control_plane: Arc::new(connection.clone()),
+        scrapers: simulated.scrapers.of(&replica(name).node),
         propose: connection.propose(),
         clock: clock.clone(),
     };
@@ -434,7 +442,9 @@ fn start_with_clock(simulated: &Arc<SimulatedCluster>, name: &str, offset: Durat
         window: Box::new(|| DurationMs::hours(3)),
         tenants: tenants::Tenants::default(),
     };
-    let settings = Settings { resend_delay: DurationMs::secs(30), expands_inline: true, ..Settings::default() };
+    let evaluation_lag = *simulated.evaluation_lag.lock().unwrap();
+    let settings =
+        Settings { resend_delay: DurationMs::secs(30), evaluation_lag, expands_inline: true, ..Settings::default() };
     let process = Process::default();
     let runner = Runner::new(settings, dependencies, SavedStates::default(), &process);
     let groups_of_ruler = ClusterGroups::new(ruler);

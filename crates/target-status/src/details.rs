@@ -42,7 +42,7 @@ impl JobStatus {
     }
 }
 
-/// What went wrong in the last scrape of a target.
+/// What went wrong in the last scrape of a target, or with its scraper.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ScrapeDetails {
@@ -56,6 +56,9 @@ pub struct ScrapeDetails {
     pub last_response: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub refused_samples: Vec<RefusedSamples>,
+    /// The silent scraper that owns the target.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub covering_for: Option<String>,
 }
 
 /// Why a scrape failed.

@@ -28,6 +28,7 @@ fn target(pool: &str, url: &str) -> ActiveTarget {
             last_error_line: Some(3),
             last_response: Some("a-b 1".to_owned()),
             refused_samples: vec![RefusedSamples { reason: RefusalReason::TooOld, count: 2, example: "m".to_owned() }],
+            covering_for: Some("a".to_owned()),
         },
     }
 }

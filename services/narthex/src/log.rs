@@ -60,6 +60,7 @@ const OWN_CRATES: &[&str] = &[
     "cloud_login",
     "compactor",
     "control_plane",
+    "covering",
     "data_dir",
     "deletions",
     "discovery",

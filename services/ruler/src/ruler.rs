@@ -67,6 +67,7 @@ impl Ruler {
         reach: Reach,
         clock: ClusterClock,
         summaries: Summaries,
+        scrapers: Arc<dyn covering::Transport>,
     ) -> AlertState<'static> {
         let node = self.control_plane.node();
         AlertState::Cluster(ClusterRuler {
@@ -75,6 +76,7 @@ impl Ruler {
             map,
             rule_groups: node.rule_groups(),
             control_plane: Arc::new(Voter { node, status: self.control_plane.status().clone(), reach, summaries }),
+            scrapers,
             propose: propose(reporter),
             clock,
         })

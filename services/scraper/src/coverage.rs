@@ -1,7 +1,9 @@
 //! How many targets of each job this scraper knows and scrapes. Heartbeats read that, and must not wait for a pool.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use covering::JobDigests;
 use health::Problem;
 use parking_lot::Mutex;
 use proto::v1::JobTargets;
@@ -14,11 +16,17 @@ pub(crate) struct JobCoverage {
     pub(crate) targets: JobTargets,
     /// Whether the job has loopback targets that move between machines.
     pub(crate) mixes_machines: bool,
+    /// `None` while the job must not run.
+    pub(crate) digest: Option<u64>,
 }
 
 impl Coverage {
     pub(crate) fn set(&self, job: JobCoverage) {
         self.0.lock().insert(job.targets.job.clone(), job);
+    }
+
+    pub(crate) fn digests(&self) -> JobDigests {
+        Arc::new(self.0.lock().values().filter_map(|job| job.digest).collect())
     }
 
     pub(crate) fn remove(&self, job: &str) {

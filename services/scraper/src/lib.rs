@@ -12,6 +12,8 @@
 //! one wrote. If a series vanishes during the handover, it gets no staleness marker and ends with the lookback, as
 //! after a crash of Prometheus. While scrapers have different configurations, a target that only some of them know is
 //! only scraped if it belongs to one of these. The leader finds that out by their `coverage`.
+//!
+//! A scraper also runs loops for the targets of silent peers, which the crate `covering` names.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
 mod body;

@@ -101,6 +101,8 @@ pub(crate) struct ScraperMetrics {
     pub(crate) samples: Counter,
     pub(crate) sharing_scrapers: Gauge,
     pub(crate) handed_over_targets: Counter,
+    pub(crate) covered_targets: Gauge,
+    pub(crate) covered_scrapes: Counter,
 }
 
 impl ScraperMetrics {
@@ -141,6 +143,8 @@ impl ScraperMetrics {
             samples: Counter::default(),
             sharing_scrapers: Gauge::default(),
             handed_over_targets: Counter::default(),
+            covered_targets: Gauge::default(),
+            covered_scrapes: Counter::default(),
         };
         all.register(metrics);
         all
@@ -255,6 +259,16 @@ impl ScraperMetrics {
                 "narthex_scraper_given_targets",
                 "Targets that were held and became another scraper's.",
                 self.handed_over_targets.clone(),
+            );
+            r.register(
+                "narthex_scraper_covered_targets",
+                "Targets of silent scrapers that this scraper covers.",
+                self.covered_targets.clone(),
+            );
+            r.register(
+                "narthex_scraper_covered_scrapes",
+                "Scrapes that were written for a silent scraper.",
+                self.covered_scrapes.clone(),
             );
         });
     }

@@ -4,13 +4,14 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
+use covering::{CatchUp, CoveredTarget};
 use discovery::{Discovery, Group, TargetGroups};
 use futures::FutureExt;
 use model::{DurationMs, Labels, TenantId, TimestampMs};
 use parking_lot::Mutex;
 use process::task;
 use proto::v1::JobTargets;
-use target_status::{ActiveTarget, ErrorKind, JOB_EXAMPLES_MAX, JobStatus, RefusedTarget, TargetFilter};
+use target_status::{ActiveTarget, ErrorKind, JOB_EXAMPLES_MAX, JobStatus, RefusedTarget, ScrapeDetails, TargetFilter};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{error, info};
@@ -50,7 +51,9 @@ pub(crate) struct Pool {
     handed_over: HashMap<u64, RunningTarget>,
     /// Targets of other scrapers, by hash.
     remote: HashMap<u64, Target>,
-    /// How many of them no scraper reports, although nothing is wrong.
+    /// How many of `loops` cover for silent peers.
+    covered_count: GaugePart,
+    /// How many remote targets no scraper reports, although nothing is wrong.
     unreported_count: usize,
     /// Removed targets of other scrapers, each with the time by which its scraper has ended it or is known to be gone.
     removed_remote: Vec<(Target, TimestampMs)>,
@@ -86,6 +89,13 @@ struct RunningTarget {
     shared_until: Option<TimestampMs>,
 }
 
+/// How this scraper scrapes a target. It can change while the loop runs.
+#[derive(Default)]
+struct LoopMode {
+    forced_error: Option<ForcedError>,
+    covered: Option<CoveredTarget>,
+}
+
 /// A loop that another one replaces.
 struct Predecessor {
     running: RunningTarget,
@@ -105,6 +115,7 @@ enum ExistingLoops {
 impl Pool {
     pub(crate) fn new(shared: Arc<Shared>, settings: Arc<JobSettings>) -> Pool {
         Pool {
+            covered_count: GaugePart::new(shared.metrics.covered_targets.clone()),
             shared,
             settings,
             tenant: None,
@@ -209,7 +220,11 @@ impl Pool {
             self.tenant.clone_from(&tenant);
         }
         let Some(tenant) = tenant else { return self.after_change() };
-        let share = self.shared.share.lock().clone();
+        let (share, cover) = {
+            let share = self.shared.share.lock();
+            (share.clone(), self.shared.cover.lock().clone())
+        };
+        let digest = self.settings.digest(&tenant);
         let was_shared = std::mem::replace(&mut self.has_other_scrapers, share.has_others()) || share.has_others();
         let mut held = std::mem::take(&mut self.loops);
         let mut handed_over = std::mem::take(&mut self.handed_over);
@@ -225,7 +240,8 @@ impl Pool {
             if self.loops.contains_key(&hash) {
                 continue;
             }
-            let duty = share.duty(&target);
+            let covered = share.covered(&target, &cover, digest);
+            let duty = if covered.is_some() { Duty::Scrape } else { share.duty(&target) };
             let schedule = share.schedule(&target);
             // A loop with other ticks overlaps with its successor like that of another scraper, so that no gap arises.
             let mut running = held.remove(&hash);
@@ -242,10 +258,11 @@ impl Pool {
                     continue;
                 }
             };
+            let mode = LoopMode { forced_error, covered };
             match previous {
                 Some(previous) if running.is_none() && previous.scrape_loop.schedule == schedule => {
                     let predecessor = self.predecessor(previous);
-                    self.start(&tenant, target, schedule, Some(predecessor), forced_error);
+                    self.start(&tenant, target, schedule, Some(predecessor), mode);
                     continue;
                 }
                 Some(previous) => drop(self.handed_over.insert(hash, previous)),
@@ -253,12 +270,13 @@ impl Pool {
             }
             match running {
                 Some(running) if existing == ExistingLoops::Keep => {
-                    *running.scrape_loop.forced_error.lock() = forced_error;
+                    *running.scrape_loop.forced_error.lock() = mode.forced_error;
+                    *running.scrape_loop.covered.lock() = mode.covered;
                     self.loops.insert(hash, RunningTarget { discovered: target.discovered, ..running });
                 }
                 running => {
                     let predecessor = running.map(|running| self.predecessor(running));
-                    self.start(&tenant, target, schedule, predecessor, forced_error);
+                    self.start(&tenant, target, schedule, predecessor, mode);
                 }
             }
         }
@@ -287,7 +305,7 @@ impl Pool {
             if share.duty(&target) == Duty::Scrape {
                 let last = self.shared.overlap.last_tick_max(now, target.interval);
                 let schedule = share.schedule(&target);
-                let ended = self.new_loop(tenant, target, schedule, None, None);
+                let ended = self.new_loop(tenant, target, schedule, None, LoopMode::default());
                 self.shared.spawn_write(end_of_run::run(ended, Some(last)));
             } else {
                 self.removed_remote.push((target, until));
@@ -390,14 +408,18 @@ impl Pool {
         target: Target,
         schedule: Schedule,
         predecessor: Option<Predecessor>,
-        forced_error: Option<ForcedError>,
+        mode: LoopMode,
     ) {
+        // A running predecessor has scraped the last tick.
+        let is_continued = predecessor.as_ref().is_some_and(|predecessor| !predecessor.was_handed_over);
+        let covered = mode.covered.as_ref().filter(|_| !is_continued);
+        let start_after = covered.map(|covered| catch_up(covered, schedule, (self.shared.clock)()));
         let hash = target.hash;
         let discovered = target.discovered.clone();
         let shared_until = predecessor.as_ref().and_then(|p| p.running.shared_until);
-        let scrape_loop = self.new_loop(tenant, target, schedule, predecessor.as_ref(), forced_error);
+        let scrape_loop = self.new_loop(tenant, target, schedule, predecessor.as_ref(), mode);
         self.shared.loops.add(&scrape_loop);
-        let run = self.shared.until_shutdown(run_after(predecessor, scrape_loop.clone()));
+        let run = self.shared.until_shutdown(run_after(predecessor, start_after, scrape_loop.clone()));
         let task = task::spawn_on(&self.shared.threads.next(), "target", run.map(Option::flatten));
         self.loops.insert(hash, RunningTarget { scrape_loop, discovered, task, shared_until });
     }
@@ -408,7 +430,7 @@ impl Pool {
         target: Target,
         schedule: Schedule,
         predecessor: Option<&Predecessor>,
-        forced_error: Option<ForcedError>,
+        mode: LoopMode,
     ) -> Arc<ScrapeLoop> {
         let rules = SampleRules { job: self.settings.clone(), target_labels: target.labels.clone() };
         let memory = match predecessor {
@@ -425,7 +447,8 @@ impl Pool {
             rules,
             memory,
             status: Mutex::new(status.unwrap_or_default()),
-            forced_error: Mutex::new(forced_error),
+            forced_error: Mutex::new(mode.forced_error),
+            covered: Mutex::new(mode.covered),
             waiters: Mutex::default(),
             last_write: Mutex::new(None),
             metadata_entries: GaugePart::new(self.shared.metrics.metadata_entries.get_or_create(&label).clone()),
@@ -467,7 +490,9 @@ impl Pool {
                 .max()
                 .unwrap_or(0),
         };
-        self.shared.coverage.set(JobCoverage { targets, mixes_machines: self.mixes_machines });
+        self.covered_count.set(self.scrape_loops().filter(|one| one.covered.lock().is_some()).count());
+        let digest = self.tenant.as_ref().map(|tenant| self.settings.digest(tenant));
+        self.shared.coverage.set(JobCoverage { targets, mixes_machines: self.mixes_machines, digest });
     }
 
     fn count_discovered(&self) {
@@ -524,6 +549,7 @@ impl RunningTarget {
         let target = &self.scrape_loop.target;
         let status = self.scrape_loop.status.lock().clone();
         let [scrape_interval, scrape_timeout] = target.time_texts.clone().map(String::from);
+        let covering_for = self.scrape_loop.covered.lock().as_ref().map(|covered| covered.owner().to_string());
         ActiveTarget {
             discovered_labels: target::with_defaults(&self.discovered, &self.scrape_loop.rules.job.config).build(),
             labels: target.labels.clone(),
@@ -537,19 +563,32 @@ impl RunningTarget {
             scrape_interval,
             scrape_timeout,
             scraper: None,
-            details: status.details,
+            details: ScrapeDetails { covering_for, ..status.details },
         }
     }
 }
 
+/// The tick after which the loop of a covered target starts.
+fn catch_up(covered: &CoveredTarget, schedule: Schedule, now: TimestampMs) -> TimestampMs {
+    let last_tick = schedule.at_or_before(now);
+    match covered.catch_up(last_tick, schedule.interval(), now) {
+        CatchUp::ScrapeLastTick => last_tick - schedule.interval(),
+        CatchUp::WaitForNextTick => last_tick,
+    }
+}
+
 /// Starts a loop after the one that it replaces has ended, so that a target is never scraped twice at the same time.
-async fn run_after(predecessor: Option<Predecessor>, scrape_loop: Arc<ScrapeLoop>) -> Option<TimestampMs> {
-    let mut before = None;
+/// The loop continues after the last tick of its predecessor, or else after `before`.
+async fn run_after(
+    predecessor: Option<Predecessor>,
+    mut before: Option<TimestampMs>,
+    scrape_loop: Arc<ScrapeLoop>,
+) -> Option<TimestampMs> {
     if let Some(Predecessor { running, continues_series, was_handed_over }) = predecessor {
         running.scrape_loop.stop.send_replace(Stop::Now);
         let last = running.task.await.ok().flatten();
         if continues_series {
-            before = last.filter(|_| !was_handed_over);
+            before = last.filter(|_| !was_handed_over).or(before);
         } else {
             // A counter that the target has shown under the old rules is not new.
             let new_counters = std::mem::take(&mut running.scrape_loop.memory.lock().new_counters);

@@ -44,6 +44,11 @@ impl Room {
         if fits { Ok(()) } else { Err(NoRoom::Memory { body_bytes }) }
     }
 
+    /// Checks the body of a covered target. Even small ones must leave the remaining memory to this scraper's own targets.
+    pub(crate) fn check_covered(&self, body_bytes: usize) -> Result<(), NoRoom> {
+        if self.memory.has_room(Mark::High, body_bytes) { Ok(()) } else { Err(NoRoom::Memory { body_bytes }) }
+    }
+
     /// Waits for the turn of a large body, and updates `admitted_bytes`. Small growth leaves them as they are, so that it
     /// adds up.
     pub(crate) async fn admit(

@@ -55,7 +55,7 @@ impl Schedule {
     }
 
     /// The last tick up to and including `now`.
-    fn at_or_before(&self, now: TimestampMs) -> TimestampMs {
+    pub(crate) fn at_or_before(&self, now: TimestampMs) -> TimestampMs {
         let since = (now.0.saturating_sub(self.phase_ms)).rem_euclid(self.interval_ms);
         TimestampMs(now.0 - since)
     }

@@ -65,7 +65,7 @@ impl ScrapeError {
             last_error_kind: Some(kind),
             last_error_line: line,
             last_response: (!quote.is_empty()).then(|| quote.to_owned()),
-            refused_samples: Vec::new(),
+            ..ScrapeDetails::default()
         }
     }
 

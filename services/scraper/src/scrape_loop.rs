@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use covering::{Cover, CoveredTarget, Covering};
 use httpclient::{BodyError, HeaderName, HeaderValue, Inflate, header};
 use model::{Clock, DurationMs, TenantId, TimestampMs};
 use parking_lot::Mutex;
 use process::task;
 use target_status::{RefusalReason, RefusedSamples, ScrapeDetails, TargetHealth};
-use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::sync::{Semaphore, SemaphorePermit, oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 use tracing::{debug, info, warn};
 use writer::Writer;
@@ -33,7 +34,7 @@ use crate::schedule::Schedule;
 use crate::scrape_error::{ForcedError, ScrapeError};
 use crate::share::{Overlap, Share};
 use crate::source::Scrape;
-use crate::target::Target;
+use crate::target::{Host, Target};
 use crate::threads::Threads;
 
 /// Larger bodies are read on a separate thread. This size is about 2,000 lines. Reading them takes a tenth of a
@@ -73,6 +74,12 @@ pub(crate) struct Shared {
     /// Never held across an await; only the lock of a pool may be held while it is taken.
     pub(crate) share: Mutex<Share>,
     pub(crate) overlap: Overlap,
+    /// `None` outside of a cluster.
+    pub(crate) covering: Option<Covering>,
+    /// The silent peers. It changes together with `share`, whose lock is taken first.
+    pub(crate) cover: Mutex<Cover>,
+    /// A permit for each body of a covered target that is being read. Own targets wait for no more than these.
+    pub(crate) covered_reads: Semaphore,
     /// Follows the configuration. No other lock is taken while it is held.
     pub(crate) older_samples: Mutex<OlderSamples>,
     pub(crate) remote_targets: RemoteTargets,
@@ -87,6 +94,13 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// Lets peers know which jobs they may cover.
+    pub(crate) fn publish_jobs(&self) {
+        if let Some(covering) = &self.covering {
+            covering.set_jobs(self.coverage.digests());
+        }
+    }
+
     /// Starts a write, which is cancelled when the scraper stops.
     pub(crate) fn spawn_write(&self, write: impl Future<Output = ()> + Send + 'static) {
         task::spawn_short_on(&self.threads.next(), self.until_shutdown(write));
@@ -150,6 +164,8 @@ pub(crate) struct ScrapeLoop {
     pub(crate) status: Mutex<Status>,
     /// If set, every scrape fails with this error. Never held across an await.
     pub(crate) forced_error: Mutex<Option<ForcedError>>,
+    /// Set while the target belongs to a silent peer. Never held across an await.
+    pub(crate) covered: Mutex<Option<CoveredTarget>>,
     /// The requests that wait for the next scrape. Never held across an await.
     pub(crate) waiters: Mutex<Vec<oneshot::Sender<FinishedScrape>>>,
     /// The last write, if it succeeded.
@@ -223,6 +239,12 @@ impl ScrapeLoop {
             if let Some(last) = last_started.replace(Instant::now()) {
                 intervals.observe(last.elapsed().as_secs_f64());
             }
+            if self.was_covered(tick).await {
+                // Continues with the newest tick, unless peers have scraped that too.
+                let newest = self.schedule.at_or_before((self.shared.clock)());
+                last = Some(if newest > tick { newest - self.schedule.interval() } else { tick });
+                continue;
+            }
             let started = (self.shared.clock)();
             let tick = self.schedule.actual_tick(tick, started);
             self.count_missed(last, tick);
@@ -239,6 +261,23 @@ impl ScrapeLoop {
         if let Some(last) = last {
             let missed = (tick - last).0 / self.schedule.interval().0 - 1;
             self.shared.metrics.missed_ticks.inc_by(u64::try_from(missed).unwrap_or(0));
+            if missed > 0 {
+                self.record_missed_cover();
+            }
+        }
+    }
+
+    fn record_missed_cover(&self) {
+        if let Some(covered) = &*self.covered.lock() {
+            covered.record_missed_scrape();
+        }
+    }
+
+    /// Whether peers have scraped this tick while the process was paused.
+    async fn was_covered(&self, tick: TimestampMs) -> bool {
+        match (&self.shared.covering, &self.target.host) {
+            (Some(covering), Host::Fixed | Host::Loopback) => covering.was_covered(tick).await,
+            (None, _) | (_, Host::Pinned(_)) => false,
         }
     }
 
@@ -250,8 +289,19 @@ impl ScrapeLoop {
             Some((kind, text)) => Err(ScrapeError::Forced(kind, text)),
             None => self.fetch(*expected_bytes).await,
         };
-        let (fetched, turn) = match self.admit(fetched, started).await {
+        // A pause during the request makes it time out, or its values late.
+        if self.was_covered(at).await {
+            return;
+        }
+        let is_covered = self.covered.lock().is_some();
+        let read_permit = if is_covered { self.covered_read_permit().await } else { None };
+        let (fetched, turn) = match self.admit(fetched, started, is_covered).await {
             Ok((response, turn)) => (Ok(response), turn),
+            // The target is not at fault, and its owner may be alive.
+            Err(e @ ScrapeError::NoRoom(_)) if is_covered => {
+                debug!(target = %self.shown_url(), error = %e, "covering a scrape failed");
+                return self.record_missed_cover();
+            }
             Err(e) => (Err(e), None),
         };
         let body_bytes = match &fetched {
@@ -275,6 +325,7 @@ impl ScrapeLoop {
             Ok(response) if response.bytes.is_empty() => (Vec::new(), self.memory.lock().end_all(at), None, None),
             Ok(response) => self.read(response, at, &mut counts).await,
         };
+        drop(read_permit);
         let duration_seconds = started.elapsed().as_secs_f64();
         self.count(&error, &rows);
         self.set_status(at, duration_seconds, &error, &body);
@@ -303,6 +354,9 @@ impl ScrapeLoop {
         let written = hold_turn(turn, write, self.shared.writer.wait_for_failed_group(&self.tenant)).await;
         if written.is_none() {
             self.memory.lock().families.forget_written();
+            self.record_missed_cover();
+        } else if is_covered {
+            self.shared.metrics.covered_scrapes.inc();
         }
         self.last_write.lock().clone_from(&written);
         self.status.lock().last_error = self.last_error(&error);
@@ -318,13 +372,25 @@ impl ScrapeLoop {
         }
     }
 
+    /// Many covered targets are due at once, and all their series are new. So each of them lets the other loops of its
+    /// thread run first.
+    async fn covered_read_permit(&self) -> Option<SemaphorePermit<'_>> {
+        let permit = self.shared.covered_reads.acquire().await.ok();
+        tokio::task::yield_now().await;
+        permit
+    }
+
     /// Waits until the process has room for reading a response.
     async fn admit(
         &self,
         fetched: Result<ScrapeResponse, ScrapeError>,
         started: Instant,
+        is_covered: bool,
     ) -> Result<(ScrapeResponse, Option<limits::FairReservation>), ScrapeError> {
         let response = fetched?;
+        if is_covered {
+            self.shared.room.check_covered(response.bytes.len())?;
+        }
         let deadline = started + self.schedule.interval().to_std();
         let mut admitted_bytes = self.memory.lock().admitted_bytes;
         let turn = self.shared.room.admit(response.bytes.len(), &mut admitted_bytes, deadline).await?;

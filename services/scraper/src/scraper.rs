@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{ClusterId, ClusterMap};
+use cluster::ClusterId;
 use config::{Config, ScrapeConfig};
+use covering::Covering;
 use discovery::{Discovery, TargetGroups};
 use limits::Purpose;
 use model::{DurationMs, TenantId};
@@ -145,7 +146,7 @@ impl Scraper {
         mut sharing: ShareInputs,
     ) -> std::io::Result<Scraper> {
         let first = Share::of(&sharing.me, &sharing.map.borrow_and_update());
-        let scraper = Scraper::build(writer, process_settings, limits, process, first, Some(sharing.map.clone()))?;
+        let scraper = Scraper::build(writer, process_settings, limits, process, first, Some(&sharing))?;
         let shared = scraper.shared.clone();
         let jobs = scraper.jobs.clone();
         let left = scraper.left.subscribe();
@@ -160,7 +161,7 @@ impl Scraper {
         limits: Limits,
         process: &Process,
         share: Share,
-        map: Option<watch::Receiver<Arc<ClusterMap>>>,
+        sharing: Option<&ShareInputs>,
     ) -> std::io::Result<Scraper> {
         let (shutdown, watched) = watch::channel(false);
         let threads = Threads::start(limits.threads, &watched)?;
@@ -177,7 +178,7 @@ impl Scraper {
         let shared = Shared {
             writer,
             clock: process.clock.clone(),
-            owners: JobOwners::new(process_settings.tenants.clone(), map),
+            owners: JobOwners::new(process_settings.tenants.clone(), sharing.map(|sharing| sharing.map.clone())),
             metrics,
             loops: Loops::default(),
             endings: Endings::default(),
@@ -186,6 +187,9 @@ impl Scraper {
             threads,
             share: Mutex::new(share),
             overlap: Overlap { propagation: limits.propagation, max: limits.handover_max },
+            covering: sharing.map(|sharing| sharing.covering.clone()),
+            cover: Mutex::default(),
+            covered_reads: Semaphore::new(limits.threads.max(1)),
             older_samples: Mutex::default(),
             remote_targets: RemoteTargets::default(),
             coverage: Coverage::default(),
@@ -201,9 +205,12 @@ impl Scraper {
         let jobs = Arc::default();
         let pools = Pools::default();
         let weak = Arc::downgrade(&shared);
-        let problems = |shared: Arc<Shared>| [shared.owners.missing(), shared.coverage.problems()].concat();
+        let problems = |shared: Arc<Shared>| {
+            let of_peers = shared.covering.as_ref().map(Covering::problems).unwrap_or_default();
+            [shared.owners.missing(), shared.coverage.problems(), of_peers].concat()
+        };
         health.add_source(move || weak.upgrade().map(problems).unwrap_or_default());
-        let follow = follow_tenants(Arc::clone(&jobs), process_settings.tenants.changes());
+        let follow = follow_tenants(shared.clone(), Arc::clone(&jobs), process_settings.tenants.changes());
         // Cancel-safe because pools are updated under their locks on another thread.
         task::spawn("tenants of the jobs", shared.until_shutdown(follow));
         Ok(Scraper { shared, process_settings, limits, jobs, pools, left, shutdown })
@@ -262,6 +269,9 @@ impl Scraper {
     /// Stops all loops, and gives running scrapes some time to finish. No series is ended, because a restarted process
     /// continues them.
     pub async fn stop(&self) {
+        if let Some(covering) = &self.shared.covering {
+            covering.stop();
+        }
         let jobs = std::mem::take(&mut *self.jobs.lock().await);
         let mut tasks = Vec::new();
         for job in jobs.into_values() {
@@ -376,25 +386,29 @@ impl Scraper {
 
 type Jobs = OwnedMutexGuard<BTreeMap<String, Job>>;
 
-/// Updates the shares of all pools when the set of live scrapers changes.
+/// Updates the shares of all pools when the set of live or of silent scrapers changes.
 async fn follow_map(
     shared: Arc<Shared>,
     jobs: Arc<tokio::sync::Mutex<BTreeMap<String, Job>>>,
     sharing: ShareInputs,
     mut left: watch::Receiver<bool>,
 ) {
-    let ShareInputs { me, mut map } = sharing;
+    let ShareInputs { me, mut map, covering } = sharing;
+    let mut covers = covering.cover();
     let mut has_handed_over = false;
     loop {
         tokio::select! {
-            // Cancel-safe because only a change, a timer and a flag are awaited.
+            // Cancel-safe because only changes, a timer and a flag are awaited.
             changed = map.changed() => if changed.is_err() {
                 // No further maps will arrive. The scraper continues with its targets.
                 return;
             },
+            Ok(()) = covers.changed() => {}
             () = tokio::time::sleep(CLEANUP_INTERVAL), if has_handed_over => {}
             _ = left.wait_for(|left| *left) => return,
         }
+        // In this order, a silence that a map has ended comes with that map.
+        let cover = covers.borrow_and_update().clone();
         let now = map.borrow_and_update().clone();
         // This lock waits for a configuration that is being applied. Its pools may have been created with the old share
         // and are updated here.
@@ -402,12 +416,13 @@ async fn follow_map(
         let is_new = {
             let mut share = shared.share.lock();
             let next = if *left.borrow() { None } else { share.updated(&me, &now) };
-            next.is_some_and(|next| {
+            let is_new = std::mem::replace(&mut *shared.cover.lock(), cover.clone()) != cover || next.is_some();
+            if let Some(next) = next {
                 info!(scrapers = next.scrapers(), "shares of the scrapers changed");
                 shared.metrics.sharing_scrapers.set(i64::try_from(next.scrapers()).unwrap_or(i64::MAX));
                 *share = next;
-                true
-            })
+            }
+            is_new
         };
         has_handed_over = false;
         for job in jobs.values() {
@@ -421,11 +436,13 @@ async fn follow_map(
             })
             .await;
         }
+        cover.record_applied(&shared.coverage.digests());
     }
 }
 
 /// Moves jobs to their tenants when the settings of tenants change.
 async fn follow_tenants(
+    shared: Arc<Shared>,
     jobs: Arc<tokio::sync::Mutex<BTreeMap<String, Job>>>,
     mut tenants: watch::Receiver<Arc<TenantsFile>>,
 ) {
@@ -433,6 +450,7 @@ async fn follow_tenants(
         let jobs = jobs.lock().await;
         let pools: Vec<_> = jobs.values().map(|job| job.pool.clone()).collect();
         run_blocking(move || pools.iter().for_each(|pool| pool.lock().update_tenant())).await;
+        shared.publish_jobs();
     }
 }
 
@@ -452,6 +470,7 @@ async fn apply(shared: Arc<Shared>, pools: Pools, mut jobs: Jobs, gone: Vec<Stri
     // A job that has waited for the return of another one starts now.
     let all: Vec<_> = jobs.values().map(|job| job.pool.clone()).collect();
     run_blocking(move || all.iter().for_each(|pool| pool.lock().update_tenant())).await;
+    shared.publish_jobs();
     pools.set(jobs.iter().map(|(name, job)| (name.clone(), job.pool.clone())).collect());
     shared.metrics.pools.set(i64::try_from(jobs.len()).unwrap_or(i64::MAX));
 }

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
-use config::ScrapeConfig;
+use config::{ScrapeConfig, ServiceDiscovery};
 use exposition::ScrapeProtocol;
 use httpclient::header::{ACCEPT, ACCEPT_ENCODING};
 use httpclient::{Client, EnvironmentProxy, HeaderMap, HeaderValue, UnsupportedOption};
+use model::TenantId;
 use relabel::Rule;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// No `body_size_limit` allows more. Protects a process that has no memory limit.
 const BODY_BYTES_MAX: usize = 512 << 20;
@@ -47,6 +49,7 @@ pub(crate) struct JobSettings {
     pub(crate) fallback: Option<ScrapeProtocol>,
     /// Maximum size of a body. A smaller one is still refused if [`crate::room::Room`] has no memory for it.
     pub(crate) body_bytes_limit: usize,
+    config_digest: u64,
 }
 
 impl JobSettings {
@@ -75,8 +78,14 @@ impl JobSettings {
             headers,
             fallback: config.fallback_scrape_protocol,
             body_bytes_limit: if limit == 0 { body_bytes_max } else { limit.min(BODY_BYTES_MAX) },
+            config_digest: config_digest(config),
             config: config.clone(),
         }))
+    }
+
+    /// Equal on scrapers that may cover this job for each other.
+    pub(crate) fn digest(&self, tenant: &TenantId) -> u64 {
+        xxh3_64_with_seed(tenant.as_str().as_bytes(), self.config_digest)
     }
 
     /// Whether the memory of bodies that were read with `other` is still valid: known lines are neither relabelled nor
@@ -96,9 +105,54 @@ impl JobSettings {
     }
 }
 
+/// Hashes the settings that decide which series a job writes, and when. It omits credentials and the settings of dynamic
+/// discovery, whose paths may differ between nodes. Versions that hash other text do not cover for each other.
+fn config_digest(config: &ScrapeConfig) -> u64 {
+    let static_groups = config.service_discoveries.iter().filter(|one| matches!(one, ServiceDiscovery::Static(_)));
+    let targets = (&config.job_name, Vec::from_iter(static_groups), &config.relabel_configs);
+    let requests =
+        (&config.scheme, &config.metrics_path, &config.params, &config.scrape_protocols, config.name_escaping);
+    let times = (config.scrape_interval.0, config.scrape_timeout.0, config.honor_timestamps);
+    let series = (config.honor_labels, &config.metric_relabel_configs, &config.limits, config.extra_scrape_metrics);
+    let histograms = [
+        config.scrape_native_histograms,
+        config.always_scrape_classic_histograms,
+        config.convert_classic_histograms_to_nhcb,
+    ];
+    xxh3_64(format!("{:?}", (targets, requests, times, series, histograms, config.features)).as_bytes())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn digest(job: &str, folder: &str) -> u64 {
+        let text = format!("scrape_configs: [{{job_name: j, file_sd_configs: [{{files: [t.json]}}], {job}}}]");
+        let config = config::parse(&text, folder, &config::Defaults::default(), &|_| None).unwrap();
+        config_digest(&config.scrape_configs[0])
+    }
+
+    #[test]
+    fn the_digest_changes_with_the_series_of_a_job_and_not_with_its_paths() {
+        let usual = digest("", "/a");
+        assert_eq!(digest("bearer_token_file: token", "/b"), usual);
+        for job in [
+            "static_configs: [{targets: [a]}]",
+            "scrape_interval: 30s",
+            "relabel_configs: [{target_label: a, replacement: b}]",
+            "metric_relabel_configs: [{action: labeldrop, regex: a}]",
+        ] {
+            assert_ne!(digest(job, "/a"), usual, "{job}");
+        }
+    }
+
+    /// If this fails, scrapers do not cover for those of the last release during an upgrade.
+    #[test]
+    fn the_digest_is_that_of_released_versions() {
+        let job =
+            "static_configs: [{targets: [a], labels: {b: c}}], relabel_configs: [{target_label: a, replacement: b}]";
+        assert_eq!(digest(job, "/a"), 1_788_331_387_570_638_304);
+    }
 
     #[test]
     fn body_size_limit_may_exceed_the_default_of_the_process() {

@@ -14,6 +14,7 @@ use std::time::Duration;
 use cluster::{
     ClusterId, ClusterMap, Feature, NodeId, NodeState, Ring, Role, is_loopback, live_scrapers, scraper_ring, split_port,
 };
+use covering::{Cover, CoveredTarget, Covering};
 use model::{DurationMs, TimestampMs};
 use tokio::sync::watch;
 
@@ -21,12 +22,14 @@ use crate::schedule::Schedule;
 use crate::target::{Host, Target};
 
 /// What a scraper needs to share the targets with others.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct ShareInputs {
     /// The name of this node in the map.
     pub me: NodeId,
     /// The newest cluster map.
     pub map: watch::Receiver<Arc<ClusterMap>>,
+    /// The caller runs it. The scraper stops it.
+    pub covering: Covering,
 }
 
 /// How long both scrapers scrape a target that moves.
@@ -96,6 +99,10 @@ impl Layout {
         }
         Layout { offset_seed, machines, mixes_machines }
     }
+
+    fn ring_hash(&self, target: &Target) -> u64 {
+        if self.offset_seed.is_some() { target.ring_hash } else { target.hash }
+    }
 }
 
 /// Shifts the times of scrapes, so that two clusters or servers do not scrape a target at the same moment.
@@ -157,7 +164,7 @@ impl Share {
     pub(crate) fn duty(&self, target: &Target) -> Duty {
         let scrape_if = |is_mine| if is_mine { Duty::Scrape } else { Duty::Remote };
         let Share::Arcs { me, layout, .. } = self else { return scrape_if(self.is_mine(target.hash)) };
-        let is_mine = self.is_mine(if layout.offset_seed.is_some() { target.ring_hash } else { target.hash });
+        let is_mine = self.is_mine(layout.ring_hash(target));
         let Host::Pinned(host) = &target.host else { return scrape_if(is_mine) };
         match layout.machines.get(host).and_then(Option::as_ref) {
             Some(node) => scrape_if(me.as_ref() == Some(node)),
@@ -165,6 +172,16 @@ impl Share {
                 Duty::ReportDown(format!("the node on {host} is down, and no other reaches its localhost").into())
             }
             None => Duty::Remote,
+        }
+    }
+
+    /// Returns `Some` if this scraper covers the target for a silent peer. No other node reaches a pinned target.
+    pub(crate) fn covered(&self, target: &Target, cover: &Cover, job_digest: u64) -> Option<CoveredTarget> {
+        match (self, &target.host) {
+            (Share::Arcs { me: Some(me), ring, layout }, Host::Fixed | Host::Loopback) => {
+                cover.target(me, ring, layout.ring_hash(target), job_digest)
+            }
+            _ => None,
         }
     }
 

@@ -4,6 +4,7 @@ mod bodies;
 mod coalesced;
 mod connections;
 pub(crate) mod control_plane;
+mod covering;
 mod discovered;
 mod explained;
 mod hanging;

@@ -15,9 +15,9 @@ impl GroupLoop {
     /// Records an outage if the evaluation after `last` was long overdue when this process started. Then all rulers
     /// were down, and in a power failure the other nodes, too.
     pub(super) fn suspect_outage_since(&self, last: TimeNs) {
-        if self.was_unscraped() || self.shared.started_at.is_past(last + self.group.definition().interval, FAILOVER_MAX)
-        {
-            self.record_stop(last, self.shared.now());
+        let due = last + self.group.definition().interval + self.evaluation_lag();
+        if self.was_unscraped() || self.shared.started_at.is_past(due, FAILOVER_MAX) {
+            self.record_stop(last + self.evaluation_lag(), self.shared.now());
         }
     }
 
@@ -41,7 +41,7 @@ impl GroupLoop {
     pub(super) fn failed(&mut self, rule: usize, at: TimeNs, error: &StorageError) {
         if error.is_missing_data() {
             self.blind.mark(rule, at, error.to_string());
-            self.lacks_data(rule, at, Gap::open(at));
+            self.lacks_data(rule, at, Gap::open(at + self.evaluation_lag()));
         }
     }
 
@@ -114,7 +114,7 @@ impl GroupLoop {
 
     /// The gap from a failure that retries of the evaluation at `at` have overcome. An outage concerns all groups.
     fn overcome_gap(&self, at: TimeNs) -> Option<Gap> {
-        let gap = Gap::closed(at, self.shared.now());
+        let gap = Gap::closed(at + self.evaluation_lag(), self.shared.now());
         match self.retries.overcome()? {
             Overcome::Outage => self.shared.gaps.add_outage_of(&self.tenant, gap),
             Overcome::Unexplained => {}

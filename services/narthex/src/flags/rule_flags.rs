@@ -25,6 +25,10 @@ pub(crate) struct RuleFlags {
     /// Minimum interval between resends of a firing alert.
     #[arg(long = "rules.alert.resend-delay", value_name = "DURATION", default_value = "1m", value_parser = model_duration)]
     pub(crate) resend_delay: DurationMs,
+    /// How long after its timestamp a rule evaluation starts, so that it sees the newest scrapes. At most a fifth of the
+    /// group's interval; the query offset counts towards it. Default: 3s in a cluster, 500ms in a single process.
+    #[arg(long = "rules.evaluation-lag", value_name = "DURATION", value_parser = model_duration)]
+    evaluation_lag: Option<DurationMs>,
     /// Whether alerts keep their state while the samples of a remote write sender are missing.
     #[arg(
         long = "rules.hold-alerts",
@@ -71,7 +75,13 @@ pub(crate) struct RuleFlags {
 
 impl RuleFlags {
     /// Rules use the same timeout, lookback and limits as queries of the API.
-    pub(crate) fn options(&self, web: &WebFlags, query: &QueryFlags, api: &ApiOptions) -> rule_runner::Options {
+    pub(crate) fn options(
+        &self,
+        web: &WebFlags,
+        query: &QueryFlags,
+        api: &ApiOptions,
+        default_lag: DurationMs,
+    ) -> rule_runner::Options {
         let settings = Settings {
             external_url: web.external_url(),
             resend_delay: self.resend_delay,
@@ -79,6 +89,7 @@ impl RuleFlags {
             for_grace_period: self.for_grace_period,
             parse: api.parse,
             concurrent_rules_max: if query.enables(CONCURRENT_RULES) { self.max_concurrent_evals } else { 0 },
+            evaluation_lag: self.evaluation_lag.unwrap_or(default_lag),
             expands_inline: false,
             lookback: api.lookback,
             holds_alerts: self.holds_alerts,

@@ -57,6 +57,8 @@ pub(crate) struct Member {
     /// Connections to other nodes. A role registers itself with `set_own`, so that this node calls it directly.
     pub(crate) connections: Arc<Connections>,
     pub(crate) dialer: Dialer,
+    /// The thread for heartbeats, probes and the cluster map. It does no heavy work.
+    pub(crate) membership: Handle,
     /// Sends commands to the control plane.
     pub(crate) reporter: Reporter,
     pub(crate) reach: Reach,
@@ -75,6 +77,11 @@ impl Member {
     /// Only for a node whose [`Setup`] has a voter.
     pub(crate) fn ruler(&self) -> &Ruler {
         self.ruler.as_ref().expect("the node is a ruler")
+    }
+
+    pub(crate) fn covering_transport(&self) -> Arc<dyn covering::Transport> {
+        let dialer = self.dialer.on(self.membership.clone());
+        Arc::new(covering::GrpcTransport { cluster: self.own.cluster.clone(), map: self.held.map(), dialer })
     }
 }
 
@@ -144,8 +151,6 @@ struct Host {
     identity: Identity,
     caller: Caller,
     noticed: ShortcomingTimes,
-    /// The thread for heartbeats, probes and the cluster map.
-    membership: Handle,
 }
 
 /// Checks flags and configuration, then listens, starts the voter and follows the cluster map.
@@ -231,6 +236,7 @@ async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
         had_map,
         connections,
         dialer,
+        membership,
         reporter: Reporter::new(identity.clone(), caller.clone()),
         reach,
         clock: ClusterClock::new(clock::now),
@@ -241,7 +247,7 @@ async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
         skips_handover: watch::Sender::new(false),
     };
     let node = Node::new(setup, basics, &running, Mode::Cluster(Arc::new(member)));
-    Ok((node, Host { running, grpc, follower, identity, caller, noticed, membership }))
+    Ok((node, Host { running, grpc, follower, identity, caller, noticed }))
 }
 
 fn admin_flags(setup: &Setup, identity: &Identity) -> overview::AdminFlags {
@@ -340,7 +346,7 @@ fn join(node: &mut Node, host: &mut Host, setup: &Setup) -> Presence {
         status
     });
     let presence = {
-        let _membership = host.membership.enter();
+        let _membership = member.membership.enter();
         Presence::start_with_status(host.identity.clone(), host.caller.clone(), status, member.clock.clone())
     };
     member.replication.get_or_init(|| presence.replication());

@@ -98,11 +98,13 @@ async fn add_rules(node: &mut Node, flags: &RulerFlags) -> anyhow::Result<()> {
                 reach.clone(),
                 clock.clone(),
                 summaries.clone(),
+                member.covering_transport(),
             );
             (state, member.ruler().stored_rules())
         }
     };
-    let options = flags.rules.options(&node.flags.web, &flags.query, &flags.query.api_options(&active_config));
+    let api_options = flags.query.api_options(&active_config);
+    let options = flags.rules.options(&node.flags.web, &flags.query, &api_options, state.default_evaluation_lag());
     let components = Components {
         state,
         active_config: &active_config,

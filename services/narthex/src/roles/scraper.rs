@@ -7,8 +7,10 @@ use active_config::{Source, SupportedParts};
 use anyhow::Context;
 use clap::Args;
 use cluster::Role;
+use covering::{Covering, CoveringInputs, CoveringService};
 use futures::FutureExt;
 use grpc::ScraperService;
+use process::task;
 use scraper::{Scraper, ShareInputs};
 use tracing::warn;
 
@@ -53,10 +55,20 @@ pub(super) async fn add(node: &mut Node, flags: &ScraperFlags) -> anyhow::Result
     let scraper = match &node.mode {
         Mode::Single(local) => Scraper::new(writer, settings, limits, &node.process, local.cluster),
         Mode::Cluster(member) => {
-            let sharing = ShareInputs { me: member.own.replica.node.clone(), map: node.map.clone() };
             // A clock that is ahead would put samples into the future, and then destinations of remote write refuse the present.
             let clock = member.clock.clone();
             let process = process::Process { clock: Arc::new(move || clock.now()), ..node.process.clone() };
+            let me = member.own.replica.node.clone();
+            let covering = Covering::new(CoveringInputs {
+                me: me.clone(),
+                process: rand::random(),
+                map: member.held.clone(),
+                transport: member.covering_transport(),
+                clock: process.clock.clone(),
+            });
+            task::spawn_on(&member.membership, "covering", covering.clone().run());
+            node.parts.services.add_service(CoveringService::server(&member.own.cluster, &me, covering.clone()));
+            let sharing = ShareInputs { me, map: node.map.clone(), covering };
             Scraper::of_cluster(writer, settings, limits, &process, sharing)
         }
     };

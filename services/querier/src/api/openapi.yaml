@@ -2336,6 +2336,7 @@ components:
                 httpStatus, webPage, contentType, invalidLine, invalidSeries, invalidBody, limit, memory, nodeDown, other]
             lastErrorLine: {type: integer}
             lastResponse: {type: string, description: "For operators: the invalid line, or the start of the response."}
+            coveringFor: {type: string, description: The silent scraper that owns the target.}
             refusedSamples:
               type: array
               items:

@@ -68,7 +68,7 @@ async fn an_error_has_a_kind_and_quotes_the_response() {
             last_error_kind: Some(kind),
             last_error_line: line,
             last_response: quote.map(str::to_owned),
-            refused_samples: Vec::new(),
+            ..ScrapeDetails::default()
         };
         details(&fixture, &format!("{expected:?}"), |details| *details == expected).await;
         fixture.scraper.stop().await;

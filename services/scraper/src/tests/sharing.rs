@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use cluster::{ClusterMap, NodeState};
 use config::ScrapeFeatures;
+use covering::testing::Network;
 use model::TimestampMs;
 use parking_lot::Mutex;
 use role_api::ScrapingNode;
@@ -150,7 +151,9 @@ impl Cluster {
     async fn add(&mut self, name: &str) {
         let map = watch::channel(Arc::new(self.control_plane.map().clone())).0;
         let limits = Limits { propagation: Duration::from_millis(500), ..Limits::default() };
-        let sharing = ShareInputs { me: node(name), map: map.subscribe() };
+        // Nothing runs it, so only the map moves targets.
+        let covering = Network::default().add(&node(name), 1, map.subscribe(), Arc::new(process::clock::now));
+        let sharing = ShareInputs { me: node(name), map: map.subscribe(), covering };
         let fixture = ScraperFixture::with(|writer, process_settings, metrics| {
             Scraper::of_cluster(writer, process_settings, limits, metrics, sharing).unwrap()
         });

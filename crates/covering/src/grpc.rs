@@ -1,0 +1,173 @@
+//! Covering over gRPC.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::{ClusterMap, NodeId};
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream};
+use futures::{FutureExt, StreamExt};
+use model::TimestampMs;
+use proto::v1::covering_client::CoveringClient;
+use proto::v1::covering_server::{self, CoveringServer};
+use proto::v1::{self, CoveredScrapers, CoveringRequest, ScrapeConfirmation, SilenceReport, SilenceReportReply};
+use proto::{Channel, Dialer};
+use tokio::sync::watch;
+use tonic::{Code, Request, Response, Status};
+use tracing::debug;
+
+use crate::node::Covering;
+use crate::transport::{Confirmation, CoveredPeers, JobDigests, Transport, WatchResponse};
+
+/// For the start of a response. A later report would be outdated.
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Enough for 100,000 jobs.
+const MESSAGE_BYTES_MAX: usize = 1 << 20;
+
+/// Opens a connection for each call. Calls are rare or long, and must not queue behind other traffic.
+pub struct GrpcTransport {
+    /// `--cluster.name`.
+    pub cluster: String,
+    pub map: watch::Receiver<Arc<ClusterMap>>,
+    pub dialer: Dialer,
+}
+
+impl GrpcTransport {
+    fn connect(&self, id: &NodeId) -> Option<(CoveringClient<Channel>, CoveringRequest)> {
+        let address = self.map.borrow().node(id)?.address.clone();
+        let channel = self.dialer.dial(address.as_str(), CALL_TIMEOUT).ok()?;
+        let recipient = CoveringRequest { cluster: self.cluster.clone(), node: id.to_string() };
+        Some((CoveringClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX), recipient))
+    }
+}
+
+impl Transport for GrpcTransport {
+    fn watch(&self, peer: &NodeId) -> BoxStream<'static, WatchResponse> {
+        let Some((mut client, recipient)) = self.connect(peer) else { return stream::empty().boxed() };
+        let open = async move {
+            let messages = match client.watch(recipient).await {
+                Ok(response) => response.into_inner(),
+                Err(status) if status.code() == Code::Unimplemented => {
+                    return stream::iter([WatchResponse::Unsupported]).boxed();
+                }
+                Err(_) => return stream::empty().boxed(),
+            };
+            let confirmations = messages.scan(JobDigests::default(), |jobs, message| {
+                let confirmation = message.ok().map(|message| decode(message, jobs));
+                futures::future::ready(confirmation.map(WatchResponse::Confirmed))
+            });
+            confirmations.boxed()
+        };
+        open.flatten_stream().boxed()
+    }
+
+    fn report_silence(&self, recipient: &NodeId, silent: &NodeId, last: &Confirmation) -> BoxFuture<'static, ()> {
+        let connected = self.connect(recipient);
+        let silent_node = silent.to_string();
+        let last_confirmation = Some(encode(last, &mut None));
+        Box::pin(async move {
+            let Some((mut client, recipient)) = connected else { return };
+            let report = SilenceReport { recipient: Some(recipient), silent_node, last_confirmation };
+            if let Err(status) = client.report_silence(report).await {
+                debug!(error = status.message(), "reporting a silent scraper failed");
+            }
+        })
+    }
+
+    fn list_covered(&self, scraper: &NodeId) -> BoxFuture<'static, CoveredPeers> {
+        let connected = self.connect(scraper);
+        Box::pin(async move {
+            let Some((mut client, recipient)) = connected else { return CoveredPeers::new() };
+            let listed = client.list_covered(recipient).await.map(Response::into_inner).unwrap_or_default();
+            let peer = |(name, at_ms): (String, i64)| Some((NodeId::new(&name)?, decode_time(at_ms)));
+            listed.last_confirmation_ms.into_iter().filter_map(peer).collect()
+        })
+    }
+}
+
+/// Serves a [`Covering`] to other nodes.
+pub struct CoveringService {
+    own: CoveringRequest,
+    covering: Covering,
+}
+
+impl CoveringService {
+    pub fn server(cluster: &str, me: &NodeId, covering: Covering) -> CoveringServer<CoveringService> {
+        let own = CoveringRequest { cluster: cluster.to_owned(), node: me.to_string() };
+        CoveringServer::new(CoveringService { own, covering }).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    /// Another node may have got the address of the one that the caller means.
+    fn check(&self, recipient: &CoveringRequest) -> Result<(), Status> {
+        if *recipient == self.own {
+            return Ok(());
+        }
+        Err(Status::failed_precondition(format!("this is {} of cluster {:?}", self.own.node, self.own.cluster)))
+    }
+}
+
+#[tonic::async_trait]
+impl covering_server::Covering for CoveringService {
+    type WatchStream = BoxStream<'static, Result<ScrapeConfirmation, Status>>;
+
+    async fn watch(&self, request: Request<CoveringRequest>) -> Result<Response<Self::WatchStream>, Status> {
+        self.check(request.get_ref())?;
+        let mut sent_jobs = None;
+        Ok(Response::new(self.covering.confirmations().map(move |one| Ok(encode(&one, &mut sent_jobs))).boxed()))
+    }
+
+    async fn report_silence(&self, request: Request<SilenceReport>) -> Result<Response<SilenceReportReply>, Status> {
+        let SilenceReport { recipient, silent_node, last_confirmation } = request.into_inner();
+        self.check(&recipient.unwrap_or_default())?;
+        let Some((silent, last)) = NodeId::new(&silent_node).zip(last_confirmation) else {
+            return Err(Status::invalid_argument("the report lacks a valid node or a confirmation"));
+        };
+        self.covering.on_report(&silent, decode(last, &mut JobDigests::default()));
+        Ok(Response::new(SilenceReportReply {}))
+    }
+
+    async fn list_covered(&self, request: Request<CoveringRequest>) -> Result<Response<CoveredScrapers>, Status> {
+        self.check(request.get_ref())?;
+        let covered = self.covering.covered().into_iter().map(|(peer, at)| (peer.to_string(), at.0));
+        Ok(Response::new(CoveredScrapers { last_confirmation_ms: covered.collect() }))
+    }
+}
+
+/// Omits the jobs if they are `sent_jobs`, which it updates.
+fn encode(confirmation: &Confirmation, sent_jobs: &mut Option<JobDigests>) -> ScrapeConfirmation {
+    let Confirmation { process, at, jobs } = confirmation;
+    let are_new = sent_jobs.replace(jobs.clone()).as_ref() != Some(jobs);
+    let jobs = are_new.then(|| v1::JobDigests { digests: jobs.iter().copied().collect() });
+    ScrapeConfirmation { process: *process, time_ms: at.0, jobs }
+}
+
+/// `jobs` are those of the previous message, and are updated.
+fn decode(message: ScrapeConfirmation, jobs: &mut JobDigests) -> Confirmation {
+    if let Some(new) = message.jobs {
+        *jobs = Arc::new(new.digests.into_iter().collect());
+    }
+    Confirmation { process: message.process, at: decode_time(message.time_ms), jobs: jobs.clone() }
+}
+
+/// Sums and differences of times must not overflow.
+fn decode_time(at_ms: i64) -> TimestampMs {
+    TimestampMs(at_ms.clamp(0, i64::MAX / 2))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_map::confirmation;
+
+    #[test]
+    fn a_stream_repeats_the_jobs_only_when_they_change() {
+        let without_jobs = Confirmation { jobs: JobDigests::default(), ..confirmation(1, 1000) };
+        let mut sent = None;
+        let mut received = JobDigests::default();
+        for (one, has_jobs) in [(confirmation(1, 0), true), (confirmation(1, 500), false), (without_jobs, true)] {
+            let message = encode(&one, &mut sent);
+            assert_eq!(message.jobs.is_some(), has_jobs);
+            assert_eq!(decode(message, &mut received), one);
+        }
+    }
+}

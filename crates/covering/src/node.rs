@@ -1,0 +1,305 @@
+//! Runs covering for one scraper: sends its confirmations, follows those of its peers, and publishes its [`Cover`].
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use cluster::NodeId;
+use futures::stream::{self, BoxStream, FuturesUnordered};
+use futures::{FutureExt, StreamExt, future};
+use health::Problem;
+use membership::MapSource;
+use model::{Clock, TimestampMs};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::cover::{COVERED_WITHIN, Cover, Silence};
+use crate::peers::{Peers, SILENT_AFTER};
+use crate::transport::{Confirmation, CoveredPeers, JobDigests, Transport, WatchResponse};
+use crate::verdict::covered_since;
+
+/// Also the pause before a failed stream is opened again.
+const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(500);
+/// The pause before a peer of an earlier version is called again.
+const UNSUPPORTED_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// An older map may lack failures, because there is no Raft leader.
+const MAP_AGE_MAX: Duration = Duration::from_secs(5);
+
+const _: () = assert!(3 * CONFIRMATION_INTERVAL.as_millis() < SILENT_AFTER.as_millis(), "two may be late");
+
+pub struct CoveringInputs {
+    pub me: NodeId,
+    /// Random for each start of the process.
+    pub process: u64,
+    pub map: Arc<dyn MapSource>,
+    pub transport: Arc<dyn Transport>,
+    /// The clock that schedules scrapes.
+    pub clock: Clock,
+}
+
+/// Covering for one scraper. Clones share it.
+///
+/// [`Covering::run`] needs a thread without heavy work. It confirms while the map shows the scraper as up, so the node
+/// must serve [`Covering::confirmations`] only once its loops run. The scraper starts loops for each new [`Covering::cover`], and then calls [`Cover::record_applied`].
+#[derive(Clone)]
+pub struct Covering(Arc<Shared>);
+
+struct Shared {
+    inputs: CoveringInputs,
+    /// No other lock is taken while it is held.
+    peers: Mutex<Peers>,
+    /// Wakes `run` after a report.
+    reported: Notify,
+    jobs: Mutex<JobDigests>,
+    confirmation: watch::Sender<Option<Confirmation>>,
+    cover: watch::Sender<Cover>,
+    stopped: watch::Sender<bool>,
+    pauses: Mutex<Pauses>,
+    /// When peers were last asked whether they have covered for this scraper, and since which tick they have.
+    own_verdict: tokio::sync::Mutex<Option<(Instant, Option<TimestampMs>)>>,
+}
+
+/// Shows when this process stood still.
+#[derive(Clone, Copy)]
+struct Pauses {
+    /// When `run` last woke up.
+    awake_at: Instant,
+    /// When it last woke up after such a long pause that peers may have covered.
+    resumed_at: Option<Instant>,
+}
+
+impl Covering {
+    pub fn new(inputs: CoveringInputs) -> Covering {
+        Covering(Arc::new(Shared {
+            peers: Mutex::new(Peers::new(inputs.me.clone())),
+            inputs,
+            reported: Notify::new(),
+            jobs: Mutex::default(),
+            confirmation: watch::Sender::default(),
+            cover: watch::Sender::default(),
+            stopped: watch::Sender::new(false),
+            pauses: Mutex::new(Pauses { awake_at: Instant::now(), resumed_at: None }),
+            own_verdict: tokio::sync::Mutex::default(),
+        }))
+    }
+
+    /// Sets the jobs whose loops run.
+    pub fn set_jobs(&self, jobs: JobDigests) {
+        *self.0.jobs.lock() = jobs;
+    }
+
+    pub fn cover(&self) -> watch::Receiver<Cover> {
+        self.0.cover.subscribe()
+    }
+
+    /// Ends `run` and all streams of confirmations.
+    pub fn stop(&self) {
+        self.0.stopped.send_replace(true);
+    }
+
+    pub fn problems(&self) -> Vec<Problem> {
+        self.0.peers.lock().problems(Instant::now())
+    }
+
+    /// Whether peers have scraped a tick of this scraper while it was paused. Its late values would replace theirs. Waits
+    /// only after a pause.
+    pub async fn was_covered(&self, tick: TimestampMs) -> bool {
+        let CoveringInputs { me, map, transport, clock, .. } = &self.0.inputs;
+        let age = clock() - tick;
+        if age <= COVERED_WITHIN {
+            return false;
+        }
+        let Pauses { awake_at, resumed_at } = *self.0.pauses.lock();
+        if awake_at.elapsed() < SILENT_AFTER && resumed_at.is_none_or(|at| at.elapsed() > age.to_std()) {
+            return false;
+        }
+        // All loops wake up together, and share one verdict.
+        let mut verdict = self.0.own_verdict.lock().await;
+        if verdict.is_none_or(|(at, _)| at.elapsed() > SILENT_AFTER) {
+            let map = map.map().borrow().clone();
+            let since = covered_since(&**transport, &map, &[me.clone()].into()).await;
+            *verdict = Some((Instant::now(), since));
+        }
+        verdict.and_then(|(_, since)| since).is_some_and(|since| since <= tick)
+    }
+
+    /// Serves [`Transport::watch`].
+    pub fn confirmations(&self) -> BoxStream<'static, Confirmation> {
+        let mut confirmations = self.0.confirmation.subscribe();
+        confirmations.mark_changed();
+        let all = stream::unfold(confirmations, async |mut confirmations| {
+            confirmations.changed().await.ok()?;
+            let confirmation = confirmations.borrow_and_update().clone();
+            Some((confirmation, confirmations))
+        });
+        all.filter_map(future::ready).take_until(self.stopped()).boxed()
+    }
+
+    /// Serves [`Transport::report_silence`].
+    pub fn on_report(&self, silent: &NodeId, last: Confirmation) {
+        self.0.peers.lock().on_report(silent, last, Instant::now());
+        self.0.reported.notify_one();
+    }
+
+    /// Serves [`Transport::list_covered`].
+    pub fn covered(&self) -> CoveredPeers {
+        self.0.peers.lock().covered()
+    }
+
+    /// Returns after [`Covering::stop`].
+    pub async fn run(self) {
+        let mut map = self.0.inputs.map.map();
+        map.mark_changed();
+        let mut streams = BTreeMap::new();
+        let mut reports = FuturesUnordered::new();
+        let mut stopped = self.stopped().boxed();
+        let mut confirm_at = Instant::now();
+        loop {
+            let due = self.0.peers.lock().next_deadline().map_or(confirm_at, |deadline| deadline.min(confirm_at));
+            let mut silences = Vec::new();
+            tokio::select! {
+                biased;
+                // Cancel-safe because streams and reports stay in their collections, and the rest only waits.
+                () = &mut stopped => return,
+                Ok(()) = map.changed() => {
+                    let map = map.borrow_and_update().clone();
+                    self.0.peers.lock().on_map(map, Instant::now());
+                }
+                (peer, response) = next_response(&mut streams) => {
+                    silences.extend(self.0.peers.lock().on_response(&peer, response, Instant::now()));
+                }
+                () = self.0.reported.notified() => {}
+                Some(()) = reports.next() => {}
+                () = sleep_until(due) => {
+                    let now = Instant::now();
+                    silences = self.on_timer(due, now);
+                    if confirm_at <= now {
+                        self.confirm();
+                        confirm_at = now + CONFIRMATION_INTERVAL;
+                    }
+                }
+            }
+            let peers = self.0.peers.lock();
+            let cover = peers.cover();
+            self.0.cover.send_if_modified(|current| std::mem::replace(current, cover.clone()) != cover);
+            let transport = &self.0.inputs.transport;
+            for Silence { peer, last, .. } in silences.iter().map(|silence| &**silence) {
+                let recipients = peers.others().filter(|recipient| *recipient != peer);
+                reports.extend(recipients.map(|recipient| transport.report_silence(recipient, peer, last)));
+            }
+            streams.retain(|id, _| peers.followed().any(|followed| followed == id));
+            for id in peers.followed() {
+                streams.entry(id.clone()).or_insert_with(|| watch_forever(transport.clone(), id.clone()));
+            }
+        }
+    }
+
+    /// The timer was set for `due`.
+    fn on_timer(&self, due: Instant, now: Instant) -> Vec<Arc<Silence>> {
+        {
+            let mut pauses = self.0.pauses.lock();
+            if now - std::mem::replace(&mut pauses.awake_at, now) >= SILENT_AFTER {
+                pauses.resumed_at = Some(now);
+            }
+        }
+        let is_map_current = self.0.inputs.map.age().is_some_and(|age| age < MAP_AGE_MAX);
+        let mut peers = self.0.peers.lock();
+        peers.on_pause(now - due, now);
+        peers.on_timer(is_map_current, now)
+    }
+
+    fn confirm(&self) {
+        let CoveringInputs { process, clock, .. } = &self.0.inputs;
+        let is_live = self.0.peers.lock().is_live();
+        let jobs = is_live.then(|| self.0.jobs.lock().clone());
+        self.0.confirmation.send_replace(jobs.map(|jobs| Confirmation { process: *process, at: clock(), jobs }));
+    }
+
+    fn stopped(&self) -> impl Future<Output = ()> + use<> {
+        let mut stopped = self.0.stopped.subscribe();
+        async move { process::stopped(&mut stopped).await }
+    }
+}
+
+/// Opens the stream of a peer's confirmations again whenever it fails.
+fn watch_forever(transport: Arc<dyn Transport>, peer: NodeId) -> BoxStream<'static, WatchResponse> {
+    let responses =
+        stream::unfold((transport.watch(&peer), CONFIRMATION_INTERVAL), move |(mut responses, mut pause)| {
+            let transport = transport.clone();
+            let peer = peer.clone();
+            async move {
+                loop {
+                    match responses.next().await {
+                        Some(confirmed @ WatchResponse::Confirmed(_)) => {
+                            return Some((confirmed, (responses, CONFIRMATION_INTERVAL)));
+                        }
+                        Some(unsupported @ WatchResponse::Unsupported) => {
+                            return Some((unsupported, (responses, UNSUPPORTED_RETRY_INTERVAL)));
+                        }
+                        None => sleep(std::mem::replace(&mut pause, CONFIRMATION_INTERVAL)).await,
+                    }
+                    responses = transport.watch(&peer);
+                }
+            }
+        });
+    responses.boxed()
+}
+
+async fn next_response(streams: &mut BTreeMap<NodeId, BoxStream<'static, WatchResponse>>) -> (NodeId, WatchResponse) {
+    future::poll_fn(|context| {
+        for (peer, responses) in streams.iter_mut() {
+            if let Poll::Ready(Some(response)) = responses.poll_next_unpin(context) {
+                return Poll::Ready((peer.clone(), response));
+            }
+        }
+        Poll::Pending
+    })
+    .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_map::{TestMap, node};
+    use crate::testing::Network;
+
+    /// Pauses the scraper `a`, and perhaps its peer too. Returns whether `a` then skips the ticks of these seconds. The
+    /// pause lasts from 10 s to 20 s.
+    async fn skipped_ticks<const N: usize>(is_peer_paused: bool, seconds: [i64; N]) -> [bool; N] {
+        let began = Instant::now();
+        let clock: Clock = Arc::new(move || TimestampMs(i64::try_from(began.elapsed().as_millis()).unwrap()));
+        let map = watch::Sender::new(TestMap::new(&["a", "b"]).get());
+        let network = Network::default();
+        let [a, b] = ["a", "b"].map(|name| network.add(&node(name), 1, map.subscribe(), clock.clone()));
+        let mut covers = b.cover();
+        tokio::spawn(async move {
+            while covers.changed().await.is_ok() {
+                covers.borrow().record_applied(&JobDigests::default());
+            }
+        });
+        let mut run_a = a.clone().run().boxed();
+        let mut run_b = b.run().boxed();
+        let ten_seconds = Duration::from_secs(10);
+        tokio::time::timeout(ten_seconds, future::join(&mut run_a, &mut run_b)).await.unwrap_err();
+        if is_peer_paused {
+            sleep(ten_seconds).await;
+        } else {
+            tokio::time::timeout(ten_seconds, &mut run_b).await.unwrap_err();
+        }
+        tokio::spawn(future::join(run_a, run_b));
+        let mut skipped = Vec::new();
+        for second in seconds {
+            skipped.push(a.was_covered(TimestampMs(second * 1000)).await);
+            sleep(Duration::from_millis(100)).await;
+        }
+        skipped.try_into().unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn after_a_pause_a_scraper_skips_the_old_ticks_that_a_peer_has_covered() {
+        assert_eq!(skipped_ticks(false, [16, 11, 8, 18]).await, [true, true, false, false]);
+        assert_eq!(skipped_ticks(true, [16, 11, 8, 18]).await, [false; 4]);
+    }
+}

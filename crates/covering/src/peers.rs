@@ -1,0 +1,266 @@
+//! Tracks which peers of a scraper are silent. It reads no clock and sends nothing.
+//!
+//! A scraper follows the peers that it watches, and those that other watchers have reported. A peer becomes silent when
+//! its confirmations stop, or come from a new process. The silence ends when the peer confirms again, or leaves the ring.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::{ClusterMap, NodeId, NodeState, live_scrapers};
+use health::Problem;
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use crate::cover::{Cover, Silence};
+use crate::transport::{Confirmation, CoveredPeers, WatchResponse};
+use crate::watchers::watched_by;
+
+/// A peer is silent if it has not confirmed for this long.
+pub(crate) const SILENT_AFTER: Duration = Duration::from_secs(2);
+/// A failed peer is down in a current map long before. So after this time, only the link to the peer is broken.
+const BROKEN_AFTER: Duration = Duration::from_secs(30);
+/// A watcher continues this long after a new map has relieved it, until its successor has a confirmation.
+const WATCH_OVERLAP: Duration = Duration::from_secs(5);
+/// How long a silence is listed after the peer is back. Rulers may get the map that shows it as down that late.
+const LISTED_AFTER_RETURN: Duration = Duration::from_secs(15);
+
+pub(crate) struct Peers {
+    me: NodeId,
+    map: Arc<ClusterMap>,
+    /// Empty unless this scraper is one of them.
+    live: BTreeSet<NodeId>,
+    watched: BTreeSet<NodeId>,
+    followed: BTreeMap<NodeId, Peer>,
+    /// The last silence of each peer that has ended, and when it is forgotten.
+    ended: BTreeMap<NodeId, (Arc<Silence>, Instant)>,
+}
+
+struct Peer {
+    state: PeerState,
+    /// Unless it is silent, the peer is followed until this time.
+    followed_until: Instant,
+}
+
+enum PeerState {
+    /// The peer has not confirmed yet, or runs a version without covering.
+    Unknown,
+    Confirming {
+        last: Confirmation,
+        deadline: Instant,
+    },
+    Silent(SilentPeer),
+}
+
+struct SilentPeer {
+    silence: Arc<Silence>,
+    is_covered: bool,
+    /// Since when a current map has shown the peer as up.
+    up_since: Instant,
+}
+
+impl Peers {
+    pub(crate) fn new(me: NodeId) -> Peers {
+        Peers {
+            me,
+            map: Arc::default(),
+            live: BTreeSet::new(),
+            watched: BTreeSet::new(),
+            followed: BTreeMap::new(),
+            ended: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn on_map(&mut self, map: Arc<ClusterMap>, now: Instant) {
+        self.live = live_scrapers(&map).cloned().collect();
+        if !self.is_live() {
+            self.live.clear();
+            // A scraper without targets covers nothing.
+            for silent in self.silent_mut() {
+                silent.silence.record_missed_scrape();
+            }
+        }
+        self.watched = watched_by(&map, &self.me);
+        self.map = map;
+        for (id, peer) in self.followed.extract_if(.., |id, _| !self.live.contains(id)) {
+            if let PeerState::Silent(SilentPeer { silence, .. }) = peer.state {
+                let is_complete = silence.is_covered_completely();
+                info!(peer = %id, is_complete, "covering ends, because the cluster map has reassigned the targets");
+                self.ended.insert(id, (silence, now + LISTED_AFTER_RETURN));
+            }
+        }
+        self.follow_watched(now);
+    }
+
+    /// Returns a silence that the caller must report to all other scrapers.
+    pub(crate) fn on_response(&mut self, id: &NodeId, response: WatchResponse, now: Instant) -> Option<Arc<Silence>> {
+        let peer = self.followed.get_mut(id)?;
+        match (&peer.state, &response) {
+            (PeerState::Confirming { last, .. }, WatchResponse::Confirmed(new)) if last.process != new.process => {
+                let last = last.clone();
+                return Some(self.begin_silence(id, last, now));
+            }
+            // The ticks since the last confirmation must be scraped, however soon the peer is back.
+            (PeerState::Silent(silent), _) if silent.is_covered && !silent.silence.is_applied() => return None,
+            (PeerState::Silent(SilentPeer { silence, .. }), _) => {
+                info!(peer = %id, is_complete = silence.is_covered_completely(), "covering ends, because the scraper is back");
+                self.ended.insert(id.clone(), (silence.clone(), now + LISTED_AFTER_RETURN));
+            }
+            (PeerState::Unknown | PeerState::Confirming { .. }, _) => {}
+        }
+        peer.state = match response {
+            WatchResponse::Confirmed(last) => PeerState::Confirming { last, deadline: now + SILENT_AFTER },
+            WatchResponse::Unsupported => PeerState::Unknown,
+        };
+        None
+    }
+
+    /// Takes the report of another watcher.
+    pub(crate) fn on_report(&mut self, id: &NodeId, last: Confirmation, now: Instant) {
+        let is_older = |silence: &Silence| silence.last.at < last.at;
+        let is_news = match self.followed.get(id).map(|peer| &peer.state) {
+            None | Some(PeerState::Unknown) => self.ended.get(id).is_none_or(|(silence, _)| is_older(silence)),
+            // This scraper notices a failure by itself.
+            Some(PeerState::Confirming { .. }) => false,
+            Some(PeerState::Silent(silent)) => !silent.is_covered && is_older(&silent.silence),
+        };
+        if is_news && *id != self.me && self.live.contains(id) {
+            self.begin_silence(id, last, now);
+        }
+    }
+
+    /// Leaves a pause of this scraper out of the peers' time, because their confirmations may wait unread.
+    pub(crate) fn on_pause(&mut self, pause: Duration, now: Instant) {
+        for peer in self.followed.values_mut() {
+            match &mut peer.state {
+                PeerState::Confirming { deadline, .. } => *deadline = (*deadline + pause).min(now + SILENT_AFTER),
+                PeerState::Silent(silent) => silent.up_since = (silent.up_since + pause).min(now),
+                PeerState::Unknown => {}
+            }
+        }
+    }
+
+    /// Checks all timers. Returns the silences that the caller must report to all other scrapers.
+    pub(crate) fn on_timer(&mut self, is_map_current: bool, now: Instant) -> Vec<Arc<Silence>> {
+        self.follow_watched(now);
+        self.followed.retain(|_, peer| matches!(peer.state, PeerState::Silent(_)) || now < peer.followed_until);
+        self.ended.retain(|id, (_, forget_at)| {
+            if self.map.node(id).is_some_and(|node| matches!(node.state, NodeState::Down | NodeState::Lost)) {
+                *forget_at = now + LISTED_AFTER_RETURN;
+            }
+            now < *forget_at
+        });
+        for silent in self.silent_mut() {
+            if !is_map_current {
+                silent.up_since = now;
+            } else if silent.is_link_broken(now) {
+                silent.stop_covering("it is up, so only the link to it is broken");
+            }
+        }
+        let overdue = self.followed.iter().filter_map(|(id, peer)| match &peer.state {
+            PeerState::Confirming { last, deadline } if *deadline <= now => Some((id.clone(), last.clone())),
+            PeerState::Unknown | PeerState::Confirming { .. } | PeerState::Silent(_) => None,
+        });
+        Vec::from_iter(overdue).into_iter().map(|(id, last)| self.begin_silence(&id, last, now)).collect()
+    }
+
+    /// When the next peer becomes silent, unless it confirms.
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
+        let deadlines = self.followed.values().filter_map(|peer| match peer.state {
+            PeerState::Confirming { deadline, .. } => Some(deadline),
+            PeerState::Unknown | PeerState::Silent(_) => None,
+        });
+        deadlines.min()
+    }
+
+    /// Whether the map gives this scraper a share of the targets.
+    pub(crate) fn is_live(&self) -> bool {
+        self.live.contains(&self.me)
+    }
+
+    pub(crate) fn others(&self) -> impl Iterator<Item = &NodeId> {
+        self.live.iter().filter(|id| **id != self.me)
+    }
+
+    /// The peers whose confirmations this scraper needs.
+    pub(crate) fn followed(&self) -> impl Iterator<Item = &NodeId> {
+        self.followed.keys()
+    }
+
+    pub(crate) fn cover(&self) -> Cover {
+        Cover::new(self.silent().filter(|silent| silent.is_covered).map(|silent| silent.silence.clone()))
+    }
+
+    pub(crate) fn covered(&self) -> CoveredPeers {
+        let all = self.ended.values().map(|(silence, _)| silence).chain(self.silent().map(|silent| &silent.silence));
+        let complete = all.filter(|silence| silence.is_covered_completely());
+        complete.map(|silence| (silence.peer.clone(), silence.last.at)).collect()
+    }
+
+    pub(crate) fn problems(&self, now: Instant) -> Vec<Problem> {
+        let problem = |silent: &SilentPeer| {
+            let peer = &silent.silence.peer;
+            let description = format!(
+                "The scraper {} gets no confirmations from the scraper {peer}, which is up. A failure of {peer} can lose scrapes.",
+                self.me
+            );
+            let advice = "Check the network, firewalls and certificates between these nodes, on the gRPC port.";
+            Problem::warning("NarthexScraperUnreachable", peer.as_str(), description, advice)
+        };
+        self.silent().filter(|silent| silent.is_link_broken(now)).map(problem).collect()
+    }
+
+    fn follow_watched(&mut self, now: Instant) {
+        for id in &self.watched {
+            let new = Peer { state: PeerState::Unknown, followed_until: now };
+            self.followed.entry(id.clone()).or_insert(new).followed_until = now + WATCH_OVERLAP;
+        }
+    }
+
+    fn begin_silence(&mut self, id: &NodeId, last: Confirmation, now: Instant) -> Arc<Silence> {
+        warn!(peer = %id, "a scraper is silent or has restarted; covering its targets");
+        let silence = Silence::new(id.clone(), last);
+        let new = Peer { state: PeerState::Unknown, followed_until: now };
+        self.followed.entry(id.clone()).or_insert(new).state =
+            PeerState::Silent(SilentPeer { silence: silence.clone(), is_covered: true, up_since: now });
+        self.ended.remove(id);
+        // Covering must not overload the rest. More likely, this scraper is the one that is cut off.
+        if 2 * self.silent().count() > self.live.len() {
+            for silent in self.silent_mut() {
+                silent.stop_covering("more than half of all scrapers are silent");
+            }
+        }
+        silence
+    }
+
+    fn silent(&self) -> impl Iterator<Item = &SilentPeer> {
+        self.followed.values().filter_map(|peer| match &peer.state {
+            PeerState::Silent(silent) => Some(silent),
+            PeerState::Unknown | PeerState::Confirming { .. } => None,
+        })
+    }
+
+    fn silent_mut(&mut self) -> impl Iterator<Item = &mut SilentPeer> {
+        self.followed.values_mut().filter_map(|peer| match &mut peer.state {
+            PeerState::Silent(silent) => Some(silent),
+            PeerState::Unknown | PeerState::Confirming { .. } => None,
+        })
+    }
+}
+
+impl SilentPeer {
+    fn is_link_broken(&self, now: Instant) -> bool {
+        now >= self.up_since + BROKEN_AFTER
+    }
+
+    /// Covering does not resume during this silence: it would replace the owner's samples with late ones.
+    fn stop_covering(&mut self, reason: &str) {
+        if std::mem::take(&mut self.is_covered) {
+            self.silence.record_missed_scrape();
+            warn!(peer = %self.silence.peer, reason, "no longer covering for a silent scraper");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

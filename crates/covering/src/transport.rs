@@ -1,0 +1,47 @@
+//! The messages and calls between scrapers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cluster::NodeId;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use model::{DurationMs, TimestampMs};
+
+/// A scrape that began this shortly before a confirmation may not be written yet.
+pub(crate) const IN_FLIGHT: DurationMs = DurationMs(500);
+
+/// A hash of each job that a scraper runs. Jobs with equal hashes write the same series.
+pub type JobDigests = Arc<BTreeSet<u64>>;
+
+/// The peers for which a scraper has covered without missing a scrape, each with the time of its last confirmation.
+pub type CoveredPeers = BTreeMap<NodeId, TimestampMs>;
+
+/// A scraper's statement that it scrapes its share of the targets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Confirmation {
+    /// Random for each start, so that watchers notice a quick restart.
+    pub process: u64,
+    /// By the clock that schedules the sender's scrapes.
+    pub at: TimestampMs,
+    pub jobs: JobDigests,
+}
+
+#[derive(Clone, Debug)]
+pub enum WatchResponse {
+    Confirmed(Confirmation),
+    /// The peer runs a version without covering. It is alive, but its jobs are unknown.
+    Unsupported,
+}
+
+/// Calls other scrapers.
+pub trait Transport: Send + Sync + 'static {
+    /// Streams the confirmations of `peer`. The stream ends when the connection fails.
+    fn watch(&self, peer: &NodeId) -> BoxStream<'static, WatchResponse>;
+
+    /// Ignores failures, because a recipient that misses the report does not count as having covered.
+    fn report_silence(&self, recipient: &NodeId, silent: &NodeId, last: &Confirmation) -> BoxFuture<'static, ()>;
+
+    /// Returns nothing if the call fails.
+    fn list_covered(&self, scraper: &NodeId) -> BoxFuture<'static, CoveredPeers>;
+}

@@ -1,0 +1,149 @@
+//! A scraper covers for a peer that the test plays.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use covering::testing::Network;
+use covering::{Confirmation, Covering};
+use futures::StreamExt;
+use limits::{Memory, MemoryPlan};
+use model::{DurationMs, TenantId};
+use process::{Process, clock};
+use target_status::ActiveTarget;
+use tokio::sync::watch;
+
+use super::control_plane::{TestControlPlane, node};
+use super::support::{Reply, ScraperFixture, TestServer, until};
+use crate::{Limits, Scraper, ShareInputs};
+
+const TARGETS: usize = 200;
+/// So long that a test sees only the first ticks, and no stall of the machine makes one too old.
+const INTERVAL: DurationMs = DurationMs::mins(10);
+
+/// The scraper `me`, whose peer `peer` never confirms.
+struct Pair {
+    fixture: ScraperFixture,
+    covering: Covering,
+    control_plane: TestControlPlane,
+    map: watch::Sender<Arc<cluster::ClusterMap>>,
+    server: TestServer,
+    /// As a peer with the same configuration would send it.
+    confirmation: Confirmation,
+}
+
+impl Pair {
+    async fn start(memory_in_use: fn() -> usize) -> Pair {
+        let control_plane = TestControlPlane::of(&["me", "peer"]);
+        let map = watch::Sender::new(Arc::new(control_plane.map().clone()));
+        let covering = Network::default().add(&node("me"), 1, map.subscribe(), Arc::new(clock::now));
+        let sharing = ShareInputs { me: node("me"), map: map.subscribe(), covering: covering.clone() };
+        let fixture = ScraperFixture::with(|writer, settings, process| {
+            let memory = Memory::measured_by(MemoryPlan::new(Some(100 << 20), limits::Role::All), memory_in_use);
+            let process = Process { memory, ..process.clone() };
+            Scraper::of_cluster(writer, settings, Limits::default(), &process, sharing).unwrap()
+        });
+        let server = TestServer::start(|_| Reply::text("a 1\n")).await;
+        let target = |n| format!("{{targets: ['{}'], labels: {{instance: t{n}}}}}, ", server.address);
+        let targets = String::from_iter((0..TARGETS).map(target));
+        fixture
+            .apply(&format!(
+                "scrape_configs: [{{job_name: j, scrape_interval: {INTERVAL}, static_configs: [{targets}]}}]"
+            ))
+            .await;
+        until("it has its share", || !fixture.pool().active.is_empty()).await;
+        tokio::spawn(covering.clone().run());
+        let confirmation = covering.confirmations().next().await.unwrap();
+        Pair { fixture, covering, control_plane, map, server, confirmation }
+    }
+
+    /// Reports the peer as silent for so long.
+    fn report(&self, silence: DurationMs) {
+        self.covering
+            .on_report(&node("peer"), Confirmation { at: clock::now() - silence, ..self.confirmation.clone() });
+    }
+
+    fn covered_targets(&self) -> Vec<ActiveTarget> {
+        let mut targets = self.fixture.pool().active;
+        targets.retain(|target| target.details.covering_for.as_deref() == Some("peer"));
+        targets
+    }
+
+    async fn until_all_are_held(&self) {
+        until("it holds all targets", || self.fixture.pool().active.len() == TARGETS).await;
+    }
+
+    fn metric(&self, name: &str) -> usize {
+        let text = self.fixture.process.metrics.encode();
+        text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')).unwrap().parse().unwrap()
+    }
+}
+
+#[tokio::test]
+async fn the_ticks_since_the_last_confirmation_are_scraped_at_once() {
+    let mut pair = Pair::start(|| 0).await;
+    let own_count = pair.fixture.pool().active.len();
+    let silence = DurationMs::mins(4);
+    let reported_at = clock::now();
+    pair.report(silence);
+    pair.until_all_are_held().await;
+    assert_eq!(pair.covered_targets().len(), TARGETS - own_count);
+    assert_eq!(pair.metric("narthex_scraper_covered_targets"), TARGETS - own_count);
+
+    let share = crate::share::Share::of(&node("me"), pair.control_plane.map());
+    let loops = pair
+        .fixture
+        .scraper
+        .pools()
+        .read(&[TenantId::anonymous()], |pool| Vec::from_iter(pool.scrape_loops().cloned()));
+    let remote = loops[0].iter().filter(|one| share.duty(&one.target) == crate::share::Duty::Remote);
+    let last_ticks = Vec::from_iter(remote.map(|one| one.schedule.at_or_before(reported_at).0));
+    let written =
+        || BTreeSet::from_iter(pair.fixture.replica.series(&[("__name__", "a")]).into_iter().map(|(at, _)| at));
+    let due = BTreeSet::from_iter(last_ticks.iter().copied().filter(|tick| *tick > (reported_at - silence).0 + 10_000));
+    assert!(due.len() > 10, "{due:?}");
+    until("the due ticks are written", || written().is_superset(&due)).await;
+    assert!(written().first() >= Some(&((reported_at - silence).0 - 500)), "the peer has written older ticks");
+    until("they are counted", || pair.metric("narthex_scraper_covered_scrapes_total") >= due.len()).await;
+    until("the failure counts as covered", || pair.covering.covered().contains_key(&node("peer"))).await;
+
+    pair.control_plane.set("peer", cluster::NodeState::Down);
+    pair.map.send_replace(Arc::new(pair.control_plane.map().clone()));
+    until("the targets are its own", || pair.metric("narthex_scraper_covered_targets") == 0).await;
+    assert_eq!((pair.fixture.pool().active.len(), pair.covered_targets().len()), (TARGETS, 0));
+    assert!(pair.covering.covered().contains_key(&node("peer")));
+    pair.fixture.scraper.stop().await;
+}
+
+#[tokio::test]
+async fn a_failure_with_a_lost_tick_does_not_count_as_covered() {
+    let pair = Pair::start(|| 0).await;
+    pair.report(DurationMs::mins(9));
+    pair.until_all_are_held().await;
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    assert!(pair.covering.covered().is_empty());
+    pair.fixture.scraper.stop().await;
+}
+
+#[tokio::test]
+async fn a_covered_scrape_that_finds_no_memory_writes_nothing() {
+    let pair = Pair::start(|| 85 << 20).await;
+    pair.report(DurationMs::mins(4));
+    until("targets are scraped", || pair.server.hits() > 10).await;
+    until("the failure counts as an outage", || pair.covering.covered().is_empty()).await;
+    pair.fixture.scraper.stop().await;
+    assert_eq!(pair.metric("narthex_scraper_covered_scrapes_total"), 0);
+    assert!(!pair.fixture.replica.values(&[("__name__", "up")]).contains(&Some(0.0)));
+}
+
+#[tokio::test]
+async fn a_job_with_another_configuration_is_not_covered() {
+    let mut pair = Pair::start(|| 0).await;
+    pair.confirmation.jobs = Arc::new([1].into());
+    let mut cover = pair.covering.cover();
+    pair.report(DurationMs::mins(4));
+    cover.changed().await.unwrap();
+    tokio::time::sleep(Duration::from_millis(300)).await;
+    assert_eq!((pair.covered_targets().len(), pair.covering.covered().len()), (0, 0));
+    pair.fixture.scraper.stop().await;
+}
