@@ -101,6 +101,19 @@ for (const [screen, options] of Object.entries({ desktop: DESKTOP, phone: PHONE 
     await see(page, '1 to 50 of 15,000');
   });
 
+  checkOn('shows which targets are covered for a silent scraper', async (page, { url }) => {
+    await page.route('**/api/v1/targets?*', async (route) => {
+      const json = await (await route.fetch()).json();
+      for (const target of json.data.activeTargets.filter(({ scrapePool }) => scrapePool !== 'hyphen'))
+        Object.assign(target, { scraper: 'node-1', details: { ...target.details, coveringFor: 'node-2' } });
+      await route.fulfill({ json });
+    });
+    await openTarget(page, url, 'lossy');
+    await see(page, 'The scraper node-2 is silent. Other scrapers cover 2 targets.');
+    await see(page, 'Scraped by node-1, which covers for node-2.');
+    await look(page, 'covering');
+  });
+
   checkOn('fetches dropped targets in pages, and searches all of them', async (page, { url }) => {
     const sizes = [];
     page.on('requestfinished', async (request) => {

@@ -13,7 +13,7 @@ import type { Target } from './targets-response';
 
 export function TargetDetails({ target }: { target: Target }) {
   const { lastError, globalUrl, labels, scrapeInterval, scrapeTimeout, lastScrapeDuration, scraper } = target;
-  const { lastErrorLine, lastResponse, refusedSamples = [] } = target.details ?? {};
+  const { lastErrorLine, lastResponse, refusedSamples = [], coveringFor } = target.details ?? {};
   const cause = causeOf(target);
   const selector = seriesSelector({ job: labels.job, instance: labels.instance });
   return (
@@ -46,7 +46,8 @@ export function TargetDetails({ target }: { target: Target }) {
       </p>
       <p class="quiet">
         Scraped every {scrapeInterval} with a timeout of {scrapeTimeout}; the last scrape took{' '}
-        {formatElapsed(lastScrapeDuration * 1000)}.{scraper && ` Scraped by ${scraper}.`}
+        {formatElapsed(lastScrapeDuration * 1000)}.
+        {scraper && ` Scraped by ${scraper}${coveringFor ? `, which covers for ${coveringFor}` : ''}.`}
       </p>
       <p>
         <a class="chip" href={queryLink(`up${selector}`, { range_input: '1d' })}>

@@ -14,7 +14,14 @@ import { DroppedTargets } from './dropped-targets';
 import type { Job } from './job-details';
 import { causesOf, jobsOf, JobsView } from './jobs-view';
 import { TargetRows } from './target-rows';
-import { countRefused, hasFault, isDown, type Target, type TargetsResponse } from './targets-response';
+import {
+  countRefused,
+  describeCovering,
+  hasFault,
+  isDown,
+  type Target,
+  type TargetsResponse,
+} from './targets-response';
 
 type View = 'jobs' | 'down' | 'all' | 'dropped';
 
@@ -35,11 +42,13 @@ export function TargetsPage() {
   const all = response.data.activeTargets;
   const downCount = all.filter(isDown).length;
   const droppedCount = countDropped(response.data);
+  const covering = describeCovering(all);
   const shown = view === 'down' ? targets.filter(isDown) : targets;
   const show = (next: View) => writeAddress(next, next === 'jobs' ? '' : filter);
   return (
     <>
       <TargetsHeadline targets={all} jobs={jobs} mayBeBlind={mayBeBlind} />
+      {covering && <Note tone="warn">{covering}</Note>}
       {!jobs.length && !mayBeBlind && <FirstTarget />}
       <div class="tools">
         <Choice<View>

@@ -1,5 +1,6 @@
 // What `targets` answers.
 import type { Labels } from '../api/types';
+import { formatCount } from '../format/number';
 
 export interface Target {
   /** Absent where the page asked for a short answer. */
@@ -27,6 +28,8 @@ export interface ScrapeDetails {
   /** That line, or the start of the response. Only operators get it. */
   lastResponse?: string;
   refusedSamples?: { reason: string; count: number; example: string }[];
+  /** The silent scraper that owns the target. */
+  coveringFor?: string;
 }
 
 export interface JobStatus {
@@ -65,6 +68,15 @@ export function countRefused({ details }: Target): number {
 /** Several targets may have one address, and those of different jobs even the same labels. */
 export function keyOfTarget({ scrapePool, scrapeUrl, labels }: Target): string {
   return `${scrapePool} ${scrapeUrl} ${JSON.stringify(labels)}`;
+}
+
+/** Which scrapers are silent, and how many of their targets others cover. */
+export function describeCovering(targets: Target[]): string | undefined {
+  const owners = targets.flatMap(({ details }) => details?.coveringFor ?? []);
+  if (!owners.length) return undefined;
+  const silent = [...new Set(owners)].sort();
+  const subject = silent.length === 1 ? `The scraper ${silent[0]} is` : `The scrapers ${silent.join(', ')} are`;
+  return `${subject} silent. Other scrapers cover ${formatCount(owners.length, 'target')}.`;
 }
 
 export function isDown(target: Target): boolean {
