@@ -38,6 +38,8 @@ pub enum Error {
     Ended { node: String, last_log_line: String },
     #[error("the cluster is not repaired after {0:?}")]
     NotRepaired(Duration),
+    #[error("the alert TargetDown still fires {0:?} after the repair")]
+    NotResolved(Duration),
     #[error("the demo was stopped before the cluster was ready")]
     Stopped,
 }

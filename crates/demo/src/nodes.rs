@@ -5,6 +5,7 @@ use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -19,10 +20,9 @@ const NODES_MAX: usize = 15;
 /// HTTP uses the free ones of this many ports, and gRPC those of the next as many.
 const PORTS: u16 = 100;
 
-const CONFIG: &str = "global: {scrape_interval: 2s, evaluation_interval: 2s}
-rule_files: [rules.yml]
-scrape_configs: [{job_name: narthex, file_sd_configs: [{files: [targets/nodes.json], refresh_interval: 5s}]}]
-";
+/// Covering loses no scrape at intervals from six seconds on.
+pub(crate) const SCRAPE_INTERVAL: Duration = Duration::from_secs(8);
+const JOBS: &str = "[{job_name: narthex, file_sd_configs: [{files: [targets/nodes.json], refresh_interval: 5s}]}]";
 const RULES: &str = "groups: [{name: demo, rules: [{alert: TargetDown, expr: up == 0, for: 4s}]}]\n";
 
 pub(crate) struct Nodes {
@@ -51,7 +51,9 @@ impl Nodes {
         }
         let bucket = json!({"type": "FILESYSTEM", "config": {"directory": sandbox.path("bucket").to_string_lossy()}})
             .to_string();
-        for (name, text) in [("prometheus.yml", CONFIG), ("rules.yml", RULES), ("bucket.yml", &bucket)] {
+        let global = format!("{{scrape_interval: {SCRAPE_INTERVAL:?}, scrape_timeout: 2s, evaluation_interval: 2s}}");
+        let config = format!("global: {global}\nrule_files: [rules.yml]\nscrape_configs: {JOBS}\n");
+        for (name, text) in [("prometheus.yml", config.as_str()), ("rules.yml", RULES), ("bucket.yml", &bucket)] {
             fs::write(sandbox.path(name), text).map_err(failed("write the configuration"))?;
         }
         let mut nodes = Nodes { all: Vec::new(), sandbox, program, first_address, voters: Vec::new(), added: 0 };

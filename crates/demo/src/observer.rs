@@ -6,10 +6,12 @@ use std::time::Duration;
 use httpclient::{Client, HeaderMap};
 use serde_json::Value;
 
-use crate::nodes::{GROUP_SIZE, Node};
+use crate::nodes::{GROUP_SIZE, Node, SCRAPE_INTERVAL};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 const PAGE_BYTES_MAX: usize = 1 << 20;
+/// The samples of this time fit into a response.
+const COUNTED_TIME_MAX: Duration = Duration::from_secs(3 * 3600);
 
 pub(crate) struct Observer {
     client: Client,
@@ -23,6 +25,7 @@ pub(crate) struct Observer {
     was_disturbed: bool,
     /// The nodes whose alert has fired, including drained ones.
     alerted: BTreeSet<String>,
+    pub(crate) has_firing_alerts: bool,
     do_writes_fail: bool,
 }
 
@@ -35,6 +38,7 @@ impl Observer {
             is_repaired: false,
             was_disturbed: false,
             alerted: BTreeSet::new(),
+            has_firing_alerts: false,
             do_writes_fail: false,
         }
     }
@@ -78,6 +82,17 @@ impl Observer {
     pub(crate) fn summary(&self) -> String {
         let state = |name: &str| self.status["overview"][name]["state"].as_str().unwrap_or("unknown");
         ["writes", "queries", "alerting"].map(|name| format!("{name}: {}", state(name))).join(", ")
+    }
+
+    /// Counts the stored and the lost scrapes of the last `duration`.
+    pub(crate) async fn scrapes(&self, nodes: &[Node], duration: Duration) -> String {
+        let path = format!("query?query=up%5B{}s%5D", duration.min(COUNTED_TIME_MAX).as_secs().max(1));
+        for node in nodes.iter().filter(|node| node.is_running()) {
+            if let Some(data) = self.get_api(node, &path).await {
+                return count_scrapes(items(&data["result"]));
+            }
+        }
+        "scrapes: unknown, because no node returns a complete result".to_owned()
     }
 
     /// Keeps the status with the newest map, if possible a confirmed one. Without any, the last overview is outdated.
@@ -128,6 +143,7 @@ impl Observer {
         }
         let firing = items(&rule["alerts"]).iter().filter(|alert| alert["state"] == "firing");
         let firing = BTreeMap::from_iter(firing.map(|alert| (text(&alert["labels"]["instance"]).to_owned(), alert)));
+        self.has_firing_alerts = !firing.is_empty();
         self.alerted.extend(firing.keys().cloned());
         let mut statements = Vec::new();
         for node in &self.alerted {
@@ -163,6 +179,20 @@ impl Observer {
     }
 }
 
+/// A scrape is lost if it is missing between two samples of `up`.
+fn count_scrapes(series: &[Value]) -> String {
+    let mut stored = 0;
+    let mut lost = 0.0;
+    for one in series {
+        let seconds = Vec::from_iter(items(&one["values"]).iter().filter_map(|sample| sample[0].as_f64()));
+        stored += seconds.len();
+        for pair in seconds.windows(2) {
+            lost += ((pair[1] - pair[0]) / SCRAPE_INTERVAL.as_secs_f64()).round().max(1.0) - 1.0;
+        }
+    }
+    format!("scrapes: {stored} stored, {lost} lost")
+}
+
 fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
@@ -180,6 +210,13 @@ mod tests {
     fn observer() -> Observer {
         let config = config::HttpClientConfig::parse("follow_redirects: false", "").unwrap();
         Observer::new(Client::new(&config, &httpclient::EnvironmentProxy::default(), "test").unwrap())
+    }
+
+    #[test]
+    fn a_missing_tick_is_a_lost_scrape() {
+        let series = |seconds: &[f64]| json!({"values": Value::from_iter(seconds.iter().map(|at| json!([at, "1"])))});
+        let all = [series(&[0.5, 8.5, 32.5]), series(&[16.0, 24.0, 25.0])];
+        assert_eq!(count_scrapes(&all), "scrapes: 6 stored, 2 lost");
     }
 
     #[tokio::test]

@@ -14,6 +14,8 @@ use crate::{Error, Options, failed};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// For the start, a repair or a drain.
 const PATIENCE: Duration = Duration::from_secs(120);
+/// Longer than any hold after an outage.
+const ALERT_PATIENCE: Duration = Duration::from_secs(180);
 /// Longer than a lease, so that other nodes take over the targets and rules.
 const FAULT_DURATION: Duration = Duration::from_secs(20);
 const CALM_DURATION: Duration = Duration::from_secs(3);
@@ -32,6 +34,7 @@ struct Session<'a> {
     observer: Observer,
     screen: &'a Screen,
     canary: &'a Canary,
+    ready_at: Instant,
 }
 
 /// Runs the demo until it ends or `stop` resolves, and prints the verdict.
@@ -52,7 +55,7 @@ pub async fn run(options: Options, stop: impl Future) -> Result<Verdict, Error> 
     }
 
     let canary = Canary::new(options.canary);
-    let mut session = Session { nodes, observer, screen: &screen, canary: &canary };
+    let mut session = Session { nodes, observer, screen: &screen, canary: &canary, ready_at: Instant::now() };
     session.update_servers();
     let commands = async {
         match options.chaos {
@@ -69,6 +72,7 @@ pub async fn run(options: Options, stop: impl Future) -> Result<Verdict, Error> 
     };
     let result = canary.run_during(until_stopped).await;
     screen.close_prompt();
+    screen.event(&session.scrapes().await);
     screen.event("reading the samples once more");
     let verdict = canary.finish().await;
     match result {
@@ -95,11 +99,27 @@ impl Session<'_> {
             self.screen.event(&self.canary.verdict().counts.to_string());
             self.execute(&format!("start {name}")).await?;
             until_repaired(&mut self.nodes, &mut self.observer, |change| self.screen.event(change)).await?;
+            self.until_alerts_resolve().await?;
             if began.elapsed() + CALM_DURATION >= duration {
                 break;
             }
         }
         Ok(())
+    }
+
+    async fn until_alerts_resolve(&mut self) -> Result<(), Error> {
+        let began = Instant::now();
+        while self.observer.has_firing_alerts {
+            if began.elapsed() >= ALERT_PATIENCE {
+                return Err(Error::NotResolved(ALERT_PATIENCE));
+            }
+            self.watch(POLL_INTERVAL).await?;
+        }
+        Ok(())
+    }
+
+    async fn scrapes(&self) -> String {
+        self.observer.scrapes(&self.nodes.all, self.ready_at.elapsed()).await
     }
 
     async fn prompt(&mut self) -> Result<(), Error> {
@@ -134,6 +154,7 @@ impl Session<'_> {
             [] | ["status"] => {
                 self.screen.text(&self.observer.summary());
                 self.print_nodes();
+                self.screen.text(&self.scrapes().await);
                 self.screen.text(&self.canary.verdict().counts.to_string());
             }
             [command @ ("kill" | "pause" | "wipe" | "start" | "drain"), ..] => {

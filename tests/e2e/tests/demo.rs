@@ -117,6 +117,7 @@ fn chaos_breaks_a_node_and_exits_with_the_verdict() -> Result<()> {
     ensure!(demo.end(|demo| demo.until_printed("\nPASSED\n"))? == Some(0));
     let output = demo.output();
     ensure!(output.matches("s > ").count() == 2 && output.contains("s repaired\n"), "{output}");
+    ensure!(output.lines().any(|line| line.contains("s scrapes: ") && line.ends_with(" lost")), "{output}");
     Ok(())
 }
 
