@@ -126,12 +126,13 @@ test-ui: setup
 
 # All scenarios of chaos/scenarios, Debian's Prometheus and VictoriaMetrics among them; about ten minutes. Then random
 # faults with every feature switched on: on separate roles (twenty minutes), and on three and on six nodes with all roles.
-# Then ordinary lives of one process and of three nodes, three minutes each.
+# Then ordinary lives of one process and of three nodes, three minutes each, and failovers, 5 to 20 minutes each.
 SEEDS := 1-4
 LIVES := 1-8
+FAILOVERS := 1-6
 ROUNDS := 36
 JOBS := 2
-chaos: setup ## make it fail under load, and check its promises: SEEDS=1-4 ROUNDS=36 LIVES=1-8 JOBS=2
+chaos: setup ## make it fail under load, and check its promises: SEEDS=1-4 ROUNDS=36 LIVES=1-8 FAILOVERS=1-6 JOBS=2
 	tools/peers.sh prometheus victoria-metrics alertmanager libfaketime haproxy >/dev/null
 	$(BUILD) --bins
 	$(if $(RELEASED),NARTHEX_RELEASED=$(RELEASED)) $(TARGET)/debug/chaos-run chaos/scenarios
@@ -139,6 +140,7 @@ chaos: setup ## make it fail under load, and check its promises: SEEDS=1-4 ROUND
 	$(TARGET)/debug/chaos-random --homes --seeds $(SEEDS) --jobs $(JOBS)
 	for nodes in 3 6; do $(TARGET)/debug/chaos-random --equal-nodes $$nodes --links --slow --seeds $(SEEDS) --rounds $(ROUNDS) --jobs $(JOBS) || exit; done
 	for layout in one three centre; do $(TEST_DATA) $(TARGET)/debug/chaos-ordinary --layout $$layout --seeds $(LIVES) --jobs 1 || exit; done
+	$(TARGET)/debug/chaos-failover --seeds $(FAILOVERS) --jobs $(JOBS)
 
 overload: setup ## at 512 MiB: five million new series, large targets, heavy queries, a greedy tenant
 	$(BUILD) --bin narthex

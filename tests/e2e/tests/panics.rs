@@ -31,6 +31,7 @@ const OF_CLUSTER: [&str; 25] = [
     "ingester",
     "leader",
     "listing of blocks",
+    "covering",
     "log of the cluster map",
     "probes",
     "pull from a peer",
