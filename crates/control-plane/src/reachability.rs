@@ -20,6 +20,8 @@ const HEARTBEAT_AGE_MAX: Duration = Duration::from_secs(7);
 /// A node begins or ceases to stand by when the reports have called for it this long. Nodes notice and report a failure
 /// that concerns all of them, and its end, within less time of each other.
 const SETTLING_TIME: Duration = Duration::from_secs(10);
+/// After a partition, a node's probes succeed again within this time.
+const PROBES_RECOVER_WITHIN: Duration = Duration::from_secs(5);
 /// Pause after an attempt to hand the leadership over. Each attempt interrupts commits.
 const HANDOVER_PAUSE: Duration = Duration::from_secs(30);
 
@@ -33,6 +35,8 @@ pub(crate) struct Reachability {
 /// The last heartbeat of a node.
 struct Report {
     at: Duration,
+    /// The first heartbeat after a silence.
+    first_at: Duration,
     replica: Replica,
     roles: Roles,
     /// Groups, and whether stores are lacking. Less is better.
@@ -66,6 +70,7 @@ impl Reachability {
         };
         let should_stand_by = self.nodes.values().any(does_better);
         let mut stands_by = before.as_ref().map_or(reach.is_some_and(|reach| reach.stands_by), |last| last.stands_by);
+        let first_at = before.as_ref().map_or(now, |before| before.first_at);
         let since = before.and_then(|before| before.contradicted_since).unwrap_or(now);
         if should_stand_by != stands_by && now.saturating_sub(since) >= SETTLING_TIME {
             stands_by = should_stand_by;
@@ -76,7 +81,8 @@ impl Reachability {
         }
         let contradicted_since = (should_stand_by != stands_by).then_some(since);
         let replica = from.clone();
-        let report = Report { at: now, replica, roles, lacking, redirected_nodes, stands_by, contradicted_since };
+        let report =
+            Report { at: now, first_at, replica, roles, lacking, redirected_nodes, stands_by, contradicted_since };
         self.nodes.insert(from.node.clone(), report);
         self.reply(map, &from.node)
     }
@@ -115,7 +121,10 @@ impl Reachability {
         let listed = self.nodes.iter().filter(|(id, report)| *id == to || report.roles.contains(Role::Ruler));
         let nodes = listed.filter(|(_, report)| report.stands_by).map(|(id, _)| id.to_string()).collect();
         let loses_scrapes = self.nodes.iter().any(|(id, report)| {
-            report.roles.contains(Role::Scraper)
+            // A node that returns from a partition first reports the failed probes of that time. Other scrapers still
+            // have its targets then.
+            report.at - report.first_at >= PROBES_RECOVER_WITHIN
+                && report.roles.contains(Role::Scraper)
                 && report.lacking.is_some_and(|(groups, _)| groups > 0)
                 && map.is_node_up(id)
         });

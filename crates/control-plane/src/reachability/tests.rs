@@ -100,6 +100,17 @@ fn a_scraper_that_is_cut_off_is_down_until_it_recovers_whoever_leads() {
 }
 
 #[test]
+fn a_scraper_that_returns_from_a_partition_loses_no_scrapes_unless_it_still_lacks_a_group() {
+    let mut cluster = Cluster::of("scraper1 scraper2");
+    cluster.run_scrapers(9, 0, 0);
+    cluster.run(21, &[("scraper2", Some(0))]);
+    for loses_scrapes in [false, false, true] {
+        cluster.run_scrapers(3, 1, 0);
+        assert_eq!(cluster.replies["scraper2"].loses_scrapes, loses_scrapes);
+    }
+}
+
+#[test]
 fn nothing_moves_if_all_are_cut_off_and_notice_it_at_different_times() {
     let mut cluster = Cluster::of("scraper1 scraper2");
     for (seconds, first, second) in [(9, 0, 0), (9, 1, 0), (120, 1, 1), (9, 0, 1), (60, 0, 0)] {
