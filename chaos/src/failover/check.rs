@@ -1,6 +1,6 @@
 //! Compares the cluster with the undisturbed process. Each check is a pure function that returns its violations.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rig::api::Points;
@@ -52,6 +52,8 @@ impl History {
             ("wrong recorded samples", self.wrong_recorded_samples()),
             ("missing or late notifications", self.unmatched(&self.reference, &self.subject, RULER_FAILOVER_MS)),
             ("false notifications", self.unmatched(&self.subject, &self.reference, 0)),
+            ("wrong steady alerts", self.unsteady_alerts()),
+            ("false alerts about Narthex", self.false_own_alerts()),
         ];
         let describe = |(name, found): (&str, Vec<String>)| {
             format!("{} {name}, such as:\n    {}", found.len(), found[..found.len().min(SHOWN_MAX)].join("\n    "))
@@ -66,7 +68,7 @@ impl History {
 
     pub fn summary(&self) -> String {
         let names = self.subject.notifications.iter().map(|one| one.name.as_str());
-        let own = std::collections::BTreeSet::from_iter(names.filter(|name| name.starts_with("Narthex")));
+        let own = BTreeSet::from_iter(names.filter(|name| name.starts_with("Narthex")));
         format!(
             "{} scrapes, {} alerts fired or resolved, alerts about Narthex: {own:?}, longest stall: {:?}",
             self.subject.up.iter().map(|series| series.samples.len()).sum::<usize>(),
@@ -77,6 +79,12 @@ impl History {
 
     fn is_judged(&self, at_ms: i64) -> bool {
         (self.began_ms..self.ended_ms).contains(&at_ms)
+    }
+
+    /// Each fault ends before a scraper may suspect a broken link, and none is an outage for rules.
+    fn false_own_alerts(&self) -> Vec<String> {
+        let names = self.subject.notifications.iter().map(|one| one.name.clone());
+        names.filter(|name| matches!(name.as_str(), "NarthexScraperUnreachable" | "NarthexAlertsHeld")).collect()
     }
 
     fn lost_scrapes(&self) -> Vec<String> {
@@ -125,18 +133,36 @@ impl History {
                     && (allowance_ms == 0 || other.received_ms <= one.received_ms + margin_ms + allowance_ms)
             })
         };
-        // A steady alert begins during the start, when the sides have different samples.
-        let is_start = |one: &Transition<'_>| one.is_firing && one.at_ms < self.began_ms + margin_ms;
         let mut judged = transitions(side);
-        judged.retain(|one| self.is_judged(one.at_ms) && !(is_start(one) && one.labels.contains("Steady")));
+        judged.retain(|one| self.is_judged(one.at_ms) && !one.is_steady());
         if judged.is_empty() {
             return vec!["no alert has fired or resolved".to_owned()];
         }
-        let describe = |one: &Transition<'_>| {
-            let verb = if one.is_firing { "fires" } else { "resolves" };
-            format!("{} {verb} at {} ms", one.labels, one.at_ms - self.began_ms)
-        };
-        judged.iter().filter(|one| !is_matched(one)).map(describe).collect()
+        judged.iter().filter(|one| !is_matched(one)).map(|one| one.describe(self.began_ms)).collect()
+    }
+
+    /// These alerts need no reference: each target has two, which fire from the start.
+    fn unsteady_alerts(&self) -> Vec<String> {
+        let mut steady = transitions(&self.subject);
+        steady.retain(Transition::is_steady);
+        let firing = BTreeSet::from_iter(steady.iter().map(|one| one.labels)).len();
+        let resolved = steady.iter().filter(|one| !one.is_firing && one.at_ms >= self.began_ms);
+        let mut found = Vec::from_iter(resolved.map(|one| one.describe(self.began_ms)));
+        if firing != 2 * TARGETS as usize {
+            found.push(format!("{firing} of {} have fired", 2 * TARGETS));
+        }
+        found
+    }
+}
+
+impl Transition<'_> {
+    fn is_steady(&self) -> bool {
+        self.labels.contains("Steady")
+    }
+
+    fn describe(&self, began_ms: i64) -> String {
+        let verb = if self.is_firing { "fires" } else { "resolves" };
+        format!("{} {verb} at {} ms", self.labels, self.at_ms - began_ms)
     }
 }
 

@@ -71,11 +71,20 @@ impl Cover {
 
     /// Records that the scraper has started a loop for each target that it covers. It runs the jobs `own_jobs`.
     pub fn record_applied(&self, own_jobs: &JobDigests) {
+        self.record_jobs(own_jobs);
         for silence in self.0.values() {
-            if !silence.last.jobs.is_subset(own_jobs) {
-                silence.record_missed_scrape();
-            }
             silence.is_applied.store(true, Ordering::SeqCst);
+        }
+    }
+
+    pub fn is_applied(&self) -> bool {
+        self.0.values().all(|silence| silence.is_applied())
+    }
+
+    /// Records a missed scrape for each peer with a job that this scraper does not run.
+    pub(crate) fn record_jobs(&self, own_jobs: &JobDigests) {
+        for silence in self.0.values().filter(|silence| !silence.last.jobs.is_subset(own_jobs)) {
+            silence.record_missed_scrape();
         }
     }
 }
@@ -124,7 +133,8 @@ impl CoveredTarget {
         }
     }
 
-    /// The first tick that may be unwritten. A skipped scraper that has outlived the owner has covered the target until its own failure.
+    /// The first tick that may be unwritten. A skipped scraper that has outlived the owner has covered the target
+    /// until its own failure.
     fn uncertain_since(&self) -> TimestampMs {
         let times = self.skipped.iter().map(|silence| silence.last.at - IN_FLIGHT);
         times.reduce(|since, next| if next > since + COVERED_WITHIN { next } else { since }).expect("has an owner")

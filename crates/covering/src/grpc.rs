@@ -128,7 +128,7 @@ impl covering_server::Covering for CoveringService {
 
     async fn list_covered(&self, request: Request<CoveringRequest>) -> Result<Response<CoveredScrapers>, Status> {
         self.check(request.get_ref())?;
-        let covered = self.covering.covered().into_iter().map(|(peer, at)| (peer.to_string(), at.0));
+        let covered = self.covering.covered_peers().into_iter().map(|(peer, at)| (peer.to_string(), at.0));
         Ok(Response::new(CoveredScrapers { last_confirmation_ms: covered.collect() }))
     }
 }

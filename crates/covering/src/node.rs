@@ -42,7 +42,8 @@ pub struct CoveringInputs {
 /// Covering for one scraper. Clones share it.
 ///
 /// [`Covering::run`] needs a thread without heavy work. It confirms while the map shows the scraper as up, so the node
-/// must serve [`Covering::confirmations`] only once its loops run. The scraper starts loops for each new [`Covering::cover`], and then calls [`Cover::record_applied`].
+/// must serve [`Covering::confirmations`] only once its loops run. The scraper starts loops for each new
+/// [`Covering::cover`], and then calls [`Cover::record_applied`].
 #[derive(Clone)]
 pub struct Covering(Arc<Shared>);
 
@@ -87,6 +88,7 @@ impl Covering {
 
     /// Sets the jobs whose loops run.
     pub fn set_jobs(&self, jobs: JobDigests) {
+        self.0.cover.borrow().record_jobs(&jobs);
         *self.0.jobs.lock() = jobs;
     }
 
@@ -105,7 +107,7 @@ impl Covering {
 
     /// Whether peers have scraped a tick of this scraper while it was paused. Its late values would replace theirs. Waits
     /// only after a pause.
-    pub async fn was_covered(&self, tick: TimestampMs) -> bool {
+    pub async fn was_scraped_by_peers(&self, tick: TimestampMs) -> bool {
         let CoveringInputs { me, map, transport, clock, .. } = &self.0.inputs;
         let age = clock() - tick;
         if age <= COVERED_WITHIN {
@@ -144,7 +146,7 @@ impl Covering {
     }
 
     /// Serves [`Transport::list_covered`].
-    pub fn covered(&self) -> CoveredPeers {
+    pub fn covered_peers(&self) -> CoveredPeers {
         self.0.peers.lock().covered()
     }
 
@@ -181,17 +183,20 @@ impl Covering {
                     }
                 }
             }
-            let peers = self.0.peers.lock();
-            let cover = peers.cover();
+            let (cover, followed, others) = {
+                let peers = self.0.peers.lock();
+                let others = if silences.is_empty() { Vec::new() } else { peers.others().cloned().collect() };
+                (peers.cover(), Vec::from_iter(peers.followed().cloned()), others)
+            };
             self.0.cover.send_if_modified(|current| std::mem::replace(current, cover.clone()) != cover);
             let transport = &self.0.inputs.transport;
             for Silence { peer, last, .. } in silences.iter().map(|silence| &**silence) {
-                let recipients = peers.others().filter(|recipient| *recipient != peer);
+                let recipients = others.iter().filter(|recipient| *recipient != peer);
                 reports.extend(recipients.map(|recipient| transport.report_silence(recipient, peer, last)));
             }
-            streams.retain(|id, _| peers.followed().any(|followed| followed == id));
-            for id in peers.followed() {
-                streams.entry(id.clone()).or_insert_with(|| watch_forever(transport.clone(), id.clone()));
+            streams.retain(|id, _| followed.contains(id));
+            for id in followed {
+                streams.entry(id).or_insert_with_key(|id| watch_forever(transport.clone(), id.clone()));
             }
         }
     }
@@ -207,7 +212,10 @@ impl Covering {
         let is_map_current = self.0.inputs.map.age().is_some_and(|age| age < MAP_AGE_MAX);
         let mut peers = self.0.peers.lock();
         peers.on_pause(now - due, now);
-        peers.on_timer(is_map_current, now)
+        if !is_map_current {
+            peers.on_outdated_map(now);
+        }
+        peers.on_timer(now)
     }
 
     fn confirm(&self) {
@@ -291,7 +299,7 @@ mod tests {
         tokio::spawn(future::join(run_a, run_b));
         let mut skipped = Vec::new();
         for second in seconds {
-            skipped.push(a.was_covered(TimestampMs(second * 1000)).await);
+            skipped.push(a.was_scraped_by_peers(TimestampMs(second * 1000)).await);
             sleep(Duration::from_millis(100)).await;
         }
         skipped.try_into().unwrap()

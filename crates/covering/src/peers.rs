@@ -32,8 +32,13 @@ pub(crate) struct Peers {
     live: BTreeSet<NodeId>,
     watched: BTreeSet<NodeId>,
     followed: BTreeMap<NodeId, Peer>,
-    /// The last silence of each peer that has ended, and when it is forgotten.
-    ended: BTreeMap<NodeId, (Arc<Silence>, Instant)>,
+    ended: BTreeMap<NodeId, EndedSilence>,
+}
+
+struct EndedSilence {
+    silence: Arc<Silence>,
+    /// `None` while the map shows the peer as failed.
+    returned_at: Option<Instant>,
 }
 
 struct Peer {
@@ -54,7 +59,7 @@ enum PeerState {
 
 struct SilentPeer {
     silence: Arc<Silence>,
-    is_covered: bool,
+    is_covering: bool,
     /// Since when a current map has shown the peer as up.
     up_since: Instant,
 }
@@ -86,7 +91,12 @@ impl Peers {
             if let PeerState::Silent(SilentPeer { silence, .. }) = peer.state {
                 let is_complete = silence.is_covered_completely();
                 info!(peer = %id, is_complete, "covering ends, because the cluster map has reassigned the targets");
-                self.ended.insert(id, (silence, now + LISTED_AFTER_RETURN));
+                self.ended.insert(id, EndedSilence { silence, returned_at: None });
+            }
+        }
+        for (id, ended) in &mut self.ended {
+            if !self.map.node(id).is_some_and(|node| matches!(node.state, NodeState::Down | NodeState::Lost)) {
+                ended.returned_at.get_or_insert(now);
             }
         }
         self.follow_watched(now);
@@ -101,10 +111,10 @@ impl Peers {
                 return Some(self.begin_silence(id, last, now));
             }
             // The ticks since the last confirmation must be scraped, however soon the peer is back.
-            (PeerState::Silent(silent), _) if silent.is_covered && !silent.silence.is_applied() => return None,
+            (PeerState::Silent(silent), _) if silent.is_covering && !silent.silence.is_applied() => return None,
             (PeerState::Silent(SilentPeer { silence, .. }), _) => {
                 info!(peer = %id, is_complete = silence.is_covered_completely(), "covering ends, because the scraper is back");
-                self.ended.insert(id.clone(), (silence.clone(), now + LISTED_AFTER_RETURN));
+                self.ended.insert(id.clone(), EndedSilence { silence: silence.clone(), returned_at: Some(now) });
             }
             (PeerState::Unknown | PeerState::Confirming { .. }, _) => {}
         }
@@ -119,10 +129,10 @@ impl Peers {
     pub(crate) fn on_report(&mut self, id: &NodeId, last: Confirmation, now: Instant) {
         let is_older = |silence: &Silence| silence.last.at < last.at;
         let is_news = match self.followed.get(id).map(|peer| &peer.state) {
-            None | Some(PeerState::Unknown) => self.ended.get(id).is_none_or(|(silence, _)| is_older(silence)),
+            None | Some(PeerState::Unknown) => self.ended.get(id).is_none_or(|ended| is_older(&ended.silence)),
             // This scraper notices a failure by itself.
             Some(PeerState::Confirming { .. }) => false,
-            Some(PeerState::Silent(silent)) => !silent.is_covered && is_older(&silent.silence),
+            Some(PeerState::Silent(silent)) => !silent.is_covering && is_older(&silent.silence),
         };
         if is_news && *id != self.me && self.live.contains(id) {
             self.begin_silence(id, last, now);
@@ -140,22 +150,20 @@ impl Peers {
         }
     }
 
+    /// An outdated map shows failed peers as up, so it proves no broken link.
+    pub(crate) fn on_outdated_map(&mut self, now: Instant) {
+        for silent in self.silent_mut() {
+            silent.up_since = now;
+        }
+    }
+
     /// Checks all timers. Returns the silences that the caller must report to all other scrapers.
-    pub(crate) fn on_timer(&mut self, is_map_current: bool, now: Instant) -> Vec<Arc<Silence>> {
+    pub(crate) fn on_timer(&mut self, now: Instant) -> Vec<Arc<Silence>> {
         self.follow_watched(now);
         self.followed.retain(|_, peer| matches!(peer.state, PeerState::Silent(_)) || now < peer.followed_until);
-        self.ended.retain(|id, (_, forget_at)| {
-            if self.map.node(id).is_some_and(|node| matches!(node.state, NodeState::Down | NodeState::Lost)) {
-                *forget_at = now + LISTED_AFTER_RETURN;
-            }
-            now < *forget_at
-        });
-        for silent in self.silent_mut() {
-            if !is_map_current {
-                silent.up_since = now;
-            } else if silent.is_link_broken(now) {
-                silent.stop_covering("it is up, so only the link to it is broken");
-            }
+        self.ended.retain(|_, ended| ended.returned_at.is_none_or(|at| now < at + LISTED_AFTER_RETURN));
+        for silent in self.silent_mut().filter(|silent| silent.is_link_broken(now)) {
+            silent.stop_covering("it is up, so only the link to it is broken");
         }
         let overdue = self.followed.iter().filter_map(|(id, peer)| match &peer.state {
             PeerState::Confirming { last, deadline } if *deadline <= now => Some((id.clone(), last.clone())),
@@ -188,11 +196,11 @@ impl Peers {
     }
 
     pub(crate) fn cover(&self) -> Cover {
-        Cover::new(self.silent().filter(|silent| silent.is_covered).map(|silent| silent.silence.clone()))
+        Cover::new(self.silent().filter(|silent| silent.is_covering).map(|silent| silent.silence.clone()))
     }
 
     pub(crate) fn covered(&self) -> CoveredPeers {
-        let all = self.ended.values().map(|(silence, _)| silence).chain(self.silent().map(|silent| &silent.silence));
+        let all = self.ended.values().map(|ended| &ended.silence).chain(self.silent().map(|silent| &silent.silence));
         let complete = all.filter(|silence| silence.is_covered_completely());
         complete.map(|silence| (silence.peer.clone(), silence.last.at)).collect()
     }
@@ -222,9 +230,10 @@ impl Peers {
         let silence = Silence::new(id.clone(), last);
         let new = Peer { state: PeerState::Unknown, followed_until: now };
         self.followed.entry(id.clone()).or_insert(new).state =
-            PeerState::Silent(SilentPeer { silence: silence.clone(), is_covered: true, up_since: now });
-        self.ended.remove(id);
-        // Covering must not overload the rest. More likely, this scraper is the one that is cut off.
+            PeerState::Silent(SilentPeer { silence: silence.clone(), is_covering: true, up_since: now });
+        // Peers that are back must cover their part of this silence, so they no longer count as skipped.
+        self.ended.retain(|other, ended| other != id && ended.returned_at.is_none());
+        // The rest could not bear the load. Of three scrapers, this one is more likely cut off.
         if 2 * self.silent().count() > self.live.len() {
             for silent in self.silent_mut() {
                 silent.stop_covering("more than half of all scrapers are silent");
@@ -255,7 +264,7 @@ impl SilentPeer {
 
     /// Covering does not resume during this silence: it would replace the owner's samples with late ones.
     fn stop_covering(&mut self, reason: &str) {
-        if std::mem::take(&mut self.is_covered) {
+        if std::mem::take(&mut self.is_covering) {
             self.silence.record_missed_scrape();
             warn!(peer = %self.silence.peer, reason, "no longer covering for a silent scraper");
         }

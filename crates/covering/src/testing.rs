@@ -89,7 +89,10 @@ impl Transport for Caller {
     }
 
     fn list_covered(&self, scraper: &NodeId) -> BoxFuture<'static, CoveredPeers> {
-        self.clone().reach(scraper.clone()).map(|found| found.map(|one| one.covered()).unwrap_or_default()).boxed()
+        self.clone()
+            .reach(scraper.clone())
+            .map(|found| found.map(|one| one.covered_peers()).unwrap_or_default())
+            .boxed()
     }
 }
 

@@ -310,7 +310,7 @@ impl GroupLoop {
         }
     }
 
-    /// The present, less the evaluation lag. An evaluation is due when this reaches its timestamp, and late only after that.
+    /// The present, less the evaluation lag. An evaluation is due when this reaches its timestamp.
     fn schedule_now(&self) -> TimeNs {
         self.shared.now() - self.evaluation_lag()
     }

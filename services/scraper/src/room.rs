@@ -26,12 +26,18 @@ pub(crate) struct Room {
     memory: Memory,
     /// For bodies that are read, or whose new series are written.
     turns: FairBudget,
+    /// Held by the one covered body that waits for a turn, so that own bodies wait behind no more.
+    covered_queue: tokio::sync::Mutex<()>,
 }
 
 impl Room {
     pub(crate) fn new(memory: &Memory) -> Room {
         // The operator writes the jobs, so tenants have no shares.
-        Room { memory: memory.clone(), turns: FairBudget::new(memory.budget(Purpose::Scrapes), Sharing::default()) }
+        Room {
+            memory: memory.clone(),
+            turns: FairBudget::new(memory.budget(Purpose::Scrapes), Sharing::default()),
+            covered_queue: tokio::sync::Mutex::default(),
+        }
     }
 
     /// Checks a body, or its beginning, of a target for which `admitted_bytes` were admitted before.
@@ -44,9 +50,18 @@ impl Room {
         if fits { Ok(()) } else { Err(NoRoom::Memory { body_bytes }) }
     }
 
-    /// Checks the body of a covered target. Even small ones must leave the remaining memory to this scraper's own targets.
-    pub(crate) fn check_covered(&self, body_bytes: usize) -> Result<(), NoRoom> {
-        if self.memory.has_room(Mark::High, body_bytes) { Ok(()) } else { Err(NoRoom::Memory { body_bytes }) }
+    /// Like [`Room::admit`], for a covered target. Even a small body must leave the remaining memory to own targets.
+    pub(crate) async fn admit_covered(
+        &self,
+        body_bytes: usize,
+        admitted_bytes: &mut usize,
+        deadline: Instant,
+    ) -> Result<Option<FairReservation>, NoRoom> {
+        let _place = if body_bytes > SMALL_BYTES_MAX { Some(self.covered_queue.lock().await) } else { None };
+        if !self.memory.has_room(Mark::High, body_bytes) {
+            return Err(NoRoom::Memory { body_bytes });
+        }
+        self.admit(body_bytes, admitted_bytes, deadline).await
     }
 
     /// Waits for the turn of a large body, and updates `admitted_bytes`. Small growth leaves them as they are, so that it
@@ -110,6 +125,23 @@ mod tests {
         assert!(hold_turn(turn, admit(Duration::from_millis(10)), std::future::pending()).await.is_err());
         let turn = admit(Duration::ZERO).await.unwrap();
         assert!(hold_turn(turn, admit(Duration::from_secs(60)), std::future::ready(())).await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_own_body_waits_behind_one_covered_body_at_most() {
+        let room = room(|| 0);
+        let deadline = Instant::now() + Duration::from_secs(60);
+        let order = parking_lot::Mutex::new(String::new());
+        let read = async |name: char| {
+            let _turn = match name {
+                'c' => room.admit_covered(2 * MIB, &mut 0, deadline).await.unwrap(),
+                _ => room.admit(2 * MIB, &mut 0, deadline).await.unwrap(),
+            };
+            order.lock().push(name);
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        };
+        futures::future::join_all("cccco".chars().map(read)).await;
+        assert_eq!(*order.lock(), "ccocc");
     }
 
     #[test]

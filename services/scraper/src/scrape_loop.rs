@@ -55,6 +55,10 @@ const ERROR_BODY_BYTES_MAX: usize = 4 << 10;
 /// Minimum time for a write, however long the scrape took.
 const WRITE_TIME_MIN: Duration = Duration::from_millis(500);
 
+/// A covered scrape that is not written this long after its response counts as missed. Rulers ask for the verdict about
+/// then, and rules have run without it.
+const COVERED_STORE_TIME_MAX: Duration = Duration::from_secs(5);
+
 /// A problem about mixed series is listed for two intervals, and at least this long.
 const MIXED_LISTED_MIN: DurationMs = DurationMs::mins(1);
 
@@ -212,6 +216,13 @@ async fn summarize_refusals(scrape: &Arc<Scrape>, written: &Option<WriteOutcome>
     tokio::task::spawn_blocking(move || refusals::summary(&scrape, written.as_ref())).await.unwrap_or_default()
 }
 
+/// A scraper's own targets go before those that it covers.
+#[derive(Clone, Copy, PartialEq)]
+enum Priority {
+    Own,
+    Covered,
+}
+
 /// The response of a target.
 struct ScrapeResponse {
     bytes: Vec<u8>,
@@ -239,7 +250,7 @@ impl ScrapeLoop {
             if let Some(last) = last_started.replace(Instant::now()) {
                 intervals.observe(last.elapsed().as_secs_f64());
             }
-            if self.was_covered(tick).await {
+            if self.was_scraped_by_peers(tick).await {
                 // Continues with the newest tick, unless peers have scraped that too.
                 let newest = self.schedule.at_or_before((self.shared.clock)());
                 last = Some(if newest > tick { newest - self.schedule.interval() } else { tick });
@@ -274,9 +285,9 @@ impl ScrapeLoop {
     }
 
     /// Whether peers have scraped this tick while the process was paused.
-    async fn was_covered(&self, tick: TimestampMs) -> bool {
+    async fn was_scraped_by_peers(&self, tick: TimestampMs) -> bool {
         match (&self.shared.covering, &self.target.host) {
-            (Some(covering), Host::Fixed | Host::Loopback) => covering.was_covered(tick).await,
+            (Some(covering), Host::Fixed | Host::Loopback) => covering.was_scraped_by_peers(tick).await,
             (None, _) | (_, Host::Pinned(_)) => false,
         }
     }
@@ -290,28 +301,50 @@ impl ScrapeLoop {
             None => self.fetch(*expected_bytes).await,
         };
         // A pause during the request makes it time out, or its values late.
-        if self.was_covered(at).await {
+        if self.was_scraped_by_peers(at).await {
             return;
         }
-        let is_covered = self.covered.lock().is_some();
-        let read_permit = if is_covered { self.covered_read_permit().await } else { None };
-        let (fetched, turn) = match self.admit(fetched, started, is_covered).await {
+        if let Ok(response) = &fetched
+            && !response.bytes.is_empty()
+        {
+            *expected_bytes = response.bytes.len();
+        }
+        let Some(covered) = self.covered.lock().clone() else {
+            return self.store(at, started, fetched, Priority::Own).await;
+        };
+        let mut store = std::pin::pin!(self.store(at, started, fetched, Priority::Covered));
+        // Cancel-safe because it continues below.
+        if tokio::time::timeout(COVERED_STORE_TIME_MAX, &mut store).await.is_err() {
+            covered.record_missed_scrape();
+            store.await;
+        }
+    }
+
+    /// Reads a response and writes its samples.
+    async fn store(
+        self: &Arc<Self>,
+        at: TimestampMs,
+        started: Instant,
+        fetched: Result<ScrapeResponse, ScrapeError>,
+        priority: Priority,
+    ) {
+        let (fetched, turn) = match self.admit(fetched, started, priority).await {
             Ok((response, turn)) => (Ok(response), turn),
             // The target is not at fault, and its owner may be alive.
-            Err(e @ ScrapeError::NoRoom(_)) if is_covered => {
+            Err(e @ ScrapeError::NoRoom(_)) if priority == Priority::Covered => {
                 debug!(target = %self.shown_url(), error = %e, "covering a scrape failed");
                 return self.record_missed_cover();
             }
             Err(e) => (Err(e), None),
         };
+        let queued = Instant::now();
+        let read_permit = self.read_permit(priority).await;
+        let queue_time = queued.elapsed();
         let body_bytes = match &fetched {
             Ok(response) => i64::try_from(response.bytes.len()).unwrap_or(i64::MAX),
             Err(ScrapeError::Body(BodyError::TooLong { .. })) => -1,
             Err(_) => 0,
         };
-        if body_bytes > 0 {
-            *expected_bytes = usize::try_from(body_bytes).unwrap_or(0);
-        }
         // Refused and skipped series are not known to the writer.
         let has_skipped_series = self.memory.lock().newest.has_skipped_series;
         let last_epoch = self.last_write.lock().as_ref().filter(|last| last.refused.is_none()).map(|last| last.epoch);
@@ -326,7 +359,7 @@ impl ScrapeLoop {
             Ok(response) => self.read(response, at, &mut counts).await,
         };
         drop(read_permit);
-        let duration_seconds = started.elapsed().as_secs_f64();
+        let duration_seconds = (started.elapsed() - queue_time).as_secs_f64();
         self.count(&error, &rows);
         self.set_status(at, duration_seconds, &error, &body);
         let report = Report {
@@ -355,7 +388,7 @@ impl ScrapeLoop {
         if written.is_none() {
             self.memory.lock().families.forget_written();
             self.record_missed_cover();
-        } else if is_covered {
+        } else if priority == Priority::Covered {
             self.shared.metrics.covered_scrapes.inc();
         }
         self.last_write.lock().clone_from(&written);
@@ -374,7 +407,10 @@ impl ScrapeLoop {
 
     /// Many covered targets are due at once, and all their series are new. So each of them lets the other loops of its
     /// thread run first.
-    async fn covered_read_permit(&self) -> Option<SemaphorePermit<'_>> {
+    async fn read_permit(&self, priority: Priority) -> Option<SemaphorePermit<'_>> {
+        if priority == Priority::Own {
+            return None;
+        }
         let permit = self.shared.covered_reads.acquire().await.ok();
         tokio::task::yield_now().await;
         permit
@@ -385,15 +421,16 @@ impl ScrapeLoop {
         &self,
         fetched: Result<ScrapeResponse, ScrapeError>,
         started: Instant,
-        is_covered: bool,
+        priority: Priority,
     ) -> Result<(ScrapeResponse, Option<limits::FairReservation>), ScrapeError> {
         let response = fetched?;
-        if is_covered {
-            self.shared.room.check_covered(response.bytes.len())?;
-        }
         let deadline = started + self.schedule.interval().to_std();
         let mut admitted_bytes = self.memory.lock().admitted_bytes;
-        let turn = self.shared.room.admit(response.bytes.len(), &mut admitted_bytes, deadline).await?;
+        let room = &self.shared.room;
+        let turn = match priority {
+            Priority::Own => room.admit(response.bytes.len(), &mut admitted_bytes, deadline).await?,
+            Priority::Covered => room.admit_covered(response.bytes.len(), &mut admitted_bytes, deadline).await?,
+        };
         self.memory.lock().admitted_bytes = admitted_bytes;
         Ok((response, turn))
     }

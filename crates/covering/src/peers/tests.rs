@@ -38,7 +38,10 @@ impl Scraper {
             for peer in confirming {
                 self.respond(peer, WatchResponse::Confirmed(confirmation(1, self.now_ms)));
             }
-            let silences = self.peers.on_timer(self.is_map_current, self.now());
+            if !self.is_map_current {
+                self.peers.on_outdated_map(self.now());
+            }
+            let silences = self.peers.on_timer(self.now());
             self.reported.extend(silences.iter().map(|silence| silence.peer.to_string()));
         }
     }
@@ -58,7 +61,7 @@ impl Scraper {
     }
 
     fn covering(&self) -> Vec<&str> {
-        self.peers.silent().filter(|silent| silent.is_covered).map(|silent| silent.silence.peer.as_str()).collect()
+        self.peers.silent().filter(|silent| silent.is_covering).map(|silent| silent.silence.peer.as_str()).collect()
     }
 
     fn covered(&self) -> Vec<String> {
@@ -91,6 +94,15 @@ fn a_covered_peer_is_listed_while_it_is_down_and_shortly_after() {
     assert_eq!(scraper.covered(), ["b1"]);
     scraper.run(1000, &THREE);
     assert_eq!(scraper.covered(), [""; 0]);
+}
+
+#[test]
+fn a_peer_that_is_back_does_not_count_as_skipped_in_the_next_silence() {
+    let mut scraper = Scraper::new(&THREE);
+    scraper.run(3000, &["c1"]);
+    scraper.run(500, &THREE);
+    scraper.run(3000, &["b1"]);
+    assert_eq!(scraper.covered(), ["c1"]);
 }
 
 #[test]

@@ -385,7 +385,9 @@ async fn an_evaluation_starts_after_the_lag_less_the_query_offset_and_is_not_lat
         *simulated.evaluation_lag.lock().unwrap() = EVALUATION_LAG;
         let ruler = start(&simulated, "a");
         sleep(Duration::from_secs(200)).await;
-        for (at, _) in simulated.calls.lock().unwrap().iter() {
+        let calls = simulated.calls.lock().unwrap().clone();
+        assert!(calls.len() >= 3);
+        for (at, _) in &calls {
             let after_ms = at.since(schedule.last(*at)) / 1_000_000;
             assert!((lag_ms..lag_ms + 100).contains(&after_ms), "{interval}, {query_offset}: {after_ms} ms");
         }
