@@ -15,7 +15,7 @@ const ENDING: [&str; 5] = ["spawn(", "spawn_loop(", "spawn_owned(", "spawn_on(",
 const RESTARTING: [&str; 1] = ["survive("];
 
 /// The tasks that only a cluster has, and those that it starts in another place than a single process.
-const OF_CLUSTER: [&str; 25] = [
+const OF_CLUSTER: [&str; 26] = [
     "agreement on the retention",
     "announcements to rulers",
     "certificates",
