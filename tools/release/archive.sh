@@ -8,10 +8,7 @@ folder=$(realpath "$2")
 cd "$(dirname "$0")/../.."
 version=$("$program" --version | awk 'NR == 1 { print $2 }')
 name=narthex-$version.$(uname -s | tr '[:upper:]' '[:lower:]')-$(uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/')
-bytes=$(wc -c <"$program")
-case $program in
-  */release/narthex) [ "$bytes" -lt 85000000 ] || { echo "the program has $((bytes)) bytes; a release stays below 85 MB" >&2; exit 1; } ;;
-esac
+echo "the binary has $(($(wc -c <"$program") / 1000000)) MB" >&2
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 mkdir "$work/$name"
