@@ -57,6 +57,36 @@ jobs:
           done
       - run: .ci/run
 
+  upgrades:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container:
+      image: rust:1.95-bookworm
+      options: --init
+    steps:
+      # The last release is built from the history.
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/cache@v5
+        with:
+          path: |
+            ~/.cache/narthex-released/*/narthex.xz
+            ~/.cache/narthex-released/*/flags.txt
+          key: released-${{ runner.arch }}-${{ hashFiles('tests/released.txt') }}
+      - run: make test-upgrades
+
+  promql-conformance:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v5
+      - run: make setup
+      - run: git clone --depth 1 --branch v3.14.0 https://github.com/prometheus/prometheus /tmp/prometheus
+      - run: NARTHEX_PROMETHEUS_SOURCE=/tmp/prometheus cargo test -p promql-engine promqltest
+
   build:
     strategy:
       fail-fast: false
