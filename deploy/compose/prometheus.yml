@@ -33,7 +33,7 @@ scrape_configs:
       - targets: ["node-exporter:9100"]
 
   - job_name: sample
-    scrape_interval: 5s
+    scrape_interval: 10s
     scrape_timeout: 4s
     static_configs:
       - targets: ["sample:8000"]

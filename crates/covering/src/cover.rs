@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use cluster::{NodeId, Ring};
 use model::{DurationMs, TimestampMs};
+use tracing::warn;
 
 use crate::transport::{Confirmation, IN_FLIGHT, JobDigests};
 
@@ -35,8 +36,11 @@ impl Silence {
         self.is_applied() && !self.has_missed_scrape.load(Ordering::SeqCst)
     }
 
-    pub(crate) fn record_missed_scrape(&self) {
-        self.has_missed_scrape.store(true, Ordering::SeqCst);
+    /// Logs the first cause.
+    pub(crate) fn record_missed_scrape(&self, cause: &str) {
+        if !self.has_missed_scrape.swap(true, Ordering::SeqCst) {
+            warn!(peer = %self.peer, cause, "covering misses scrapes");
+        }
     }
 }
 
@@ -84,7 +88,7 @@ impl Cover {
     /// Records a missed scrape for each peer with a job that this scraper does not run.
     pub(crate) fn record_jobs(&self, own_jobs: &JobDigests) {
         for silence in self.0.values().filter(|silence| !silence.last.jobs.is_subset(own_jobs)) {
-            silence.record_missed_scrape();
+            silence.record_missed_scrape("the peer has a job that this scraper lacks, or has with other settings");
         }
     }
 }
@@ -121,15 +125,15 @@ impl CoveredTarget {
         // A later scrape counts for the next tick.
         let is_in_time = (now - last_tick).0 <= interval.0 / 2;
         if !is_in_time || last_tick - interval >= since {
-            self.record_missed_scrape();
+            self.record_missed_scrape(&format!("covering began too late for a scrape interval of {interval}"));
         }
         if is_in_time { CatchUp::ScrapeLastTick } else { CatchUp::WaitForNextTick }
     }
 
     /// Makes rulers treat the failure as an outage.
-    pub fn record_missed_scrape(&self) {
+    pub fn record_missed_scrape(&self, cause: &str) {
         for silence in &self.skipped {
-            silence.record_missed_scrape();
+            silence.record_missed_scrape(cause);
         }
     }
 

@@ -80,9 +80,8 @@ impl Peers {
         self.live = live_scrapers(&map).cloned().collect();
         if !self.is_live() {
             self.live.clear();
-            // A scraper without targets covers nothing.
             for silent in self.silent_mut() {
-                silent.silence.record_missed_scrape();
+                silent.silence.record_missed_scrape("this scraper is not up in the cluster map");
             }
         }
         self.watched = watched_by(&map, &self.me);
@@ -265,7 +264,7 @@ impl SilentPeer {
     /// Covering does not resume during this silence: it would replace the owner's samples with late ones.
     fn stop_covering(&mut self, reason: &str) {
         if std::mem::take(&mut self.is_covering) {
-            self.silence.record_missed_scrape();
+            self.silence.record_missed_scrape(reason);
             warn!(peer = %self.silence.peer, reason, "no longer covering for a silent scraper");
         }
     }

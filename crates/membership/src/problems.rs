@@ -131,7 +131,7 @@ fn no_leader(map: &ClusterMap) -> Problem {
     Problem::critical(
         NO_LEADER,
         "",
-        "No Raft leader among the rulers responds to this node. There is no failover, and this list omits failures of \
+        "No Raft leader among the rulers responds to this node. Only scrapes fail over, and this list omits failures of \
          other nodes.",
         "Start a quorum of rulers, and check that nodes can reach their gRPC port.",
     )

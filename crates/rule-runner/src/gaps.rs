@@ -13,6 +13,9 @@ use rules::{Gap, GroupDefinition, RuleDefinition, RuleKey, TimeNs};
 
 use crate::assignment::{ControlPlane, id_of};
 
+/// Bounds the list of hosts, whose addresses may change with each start. Longer than any hold.
+const HOST_OUTAGE_RETENTION: DurationMs = DurationMs::hours(1);
+
 /// What a process knows about gaps.
 #[derive(Default)]
 pub(crate) struct Gaps {
@@ -31,6 +34,8 @@ struct State {
     home_outages: HashMap<TenantId, Option<Gap>>,
     /// The last outage that the rules of a named tenant have met. Its own load may be the cause, so it concerns no other.
     tenant_outages: HashMap<TenantId, Gap>,
+    /// The last covered failure of each host with an all-in-one node. No other node reaches its `localhost` targets.
+    host_outages: HashMap<String, Gap>,
     recorders: Arc<Recorders>,
     /// The groups that this process evaluates, each with the number of its [`GroupGaps`].
     groups: HashMap<RuleGroupId, (u64, HashMap<RuleKey, Gap>)>,
@@ -101,6 +106,17 @@ impl Gaps {
             let outages = &mut state.tenant_outages;
             outages.insert(tenant.clone(), gap.join(outages.get(tenant).copied()));
         }
+    }
+
+    /// Records an outage that concerns only the alerts whose `instance` is on this host.
+    pub(crate) fn add_host_outage(&self, host: &str, gap: Gap) {
+        let outages = &mut self.state.lock().host_outages;
+        outages.retain(|_, old| !gap.since.is_past(old.since, HOST_OUTAGE_RETENTION));
+        outages.insert(host.to_owned(), gap.join(outages.get(host).copied()));
+    }
+
+    pub(crate) fn host_outages(&self) -> Vec<(String, Gap)> {
+        self.state.lock().host_outages.iter().map(|(host, gap)| (host.clone(), *gap)).collect()
     }
 
     /// A clock that jumps ahead looks like an outage, which must not last until that time comes.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use cluster::{ClusterMap, Feature, NodeId, NodeState, Role, live_scrapers};
+use cluster::{ClusterMap, Feature, NodeId, NodeState, Role, is_loopback, live_scrapers, split_port};
 use model::DurationMs;
 use rules::{Gap, TimeNs};
 use tracing::{info, warn};
@@ -35,12 +35,20 @@ impl Outages {
             return;
         }
         let now = runner.now();
+        let outage = Gap::closed(now - LEASE, now);
         let names = Vec::from_iter(failed.iter().map(NodeId::as_str)).join(",");
         if covering::covered_since(scrapers, map, &failed).await.is_some() {
-            info!(scrapers = names, "failed scrapers were covered; no alert is held");
+            info!(scrapers = names, "failed scrapers were covered");
+            let nodes = failed.iter().filter_map(|id| map.node(id));
+            for node in nodes.filter(|node| node.is_equal() && !is_loopback(node.address.as_str())) {
+                runner.gaps().add_host_outage(split_port(node.address.as_str()).0, outage);
+            }
         } else {
-            warn!(scrapers = names, "failed scrapers were not covered completely; active alerts are held");
-            runner.gaps().add_outage(Gap::closed(now - LEASE, now));
+            warn!(
+                scrapers = names,
+                "failed scrapers were not covered completely; active alerts are held. The scrapers log why"
+            );
+            runner.gaps().add_outage(outage);
         }
     }
 

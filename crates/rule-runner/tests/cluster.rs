@@ -176,7 +176,7 @@ impl SimulatedCluster {
     fn join(&self, name: &str, role: Role) {
         let Replica { node, incarnation } = replica(name);
         let zone = Zone::new("z").unwrap();
-        let address = Address::new("r:1").unwrap();
+        let address = Address::new(&format!("{name}:1")).unwrap();
         let roles = if *self.has_equal_nodes.lock().unwrap() { Roles::ALL } else { Roles::one(role) };
         self.apply(&Command::Join { node, roles, zone, address, incarnation });
     }

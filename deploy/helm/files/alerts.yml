@@ -430,7 +430,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has no Raft leader"
-          description: "Without a leader, nodes cannot join and there is no failover. Ingestion and queries continue."
+          description: "Without a leader, nodes cannot join and only scrapes fail over. Ingestion and queries continue."
           runbook: docs/runbooks.md#narthexnoleader
           may_be_empty: "true"
 

@@ -62,7 +62,9 @@ impl ClusterScrapers {
             match answer {
                 Ok(answer) => replies.value.push((name, answer)),
                 Err(reason) => {
-                    replies.warnings.push(format!("scraper {name} did not answer, its targets are missing: {reason}"));
+                    replies
+                        .warnings
+                        .push(format!("scraper {name} did not answer, its targets may be missing: {reason}"));
                 }
             }
         }

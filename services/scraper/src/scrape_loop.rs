@@ -273,14 +273,14 @@ impl ScrapeLoop {
             let missed = (tick - last).0 / self.schedule.interval().0 - 1;
             self.shared.metrics.missed_ticks.inc_by(u64::try_from(missed).unwrap_or(0));
             if missed > 0 {
-                self.record_missed_cover();
+                self.record_missed_cover("a scrape began too late");
             }
         }
     }
 
-    fn record_missed_cover(&self) {
+    fn record_missed_cover(&self, cause: &str) {
         if let Some(covered) = &*self.covered.lock() {
-            covered.record_missed_scrape();
+            covered.record_missed_scrape(&format!("job {}: {cause}", self.rules.job.config.job_name));
         }
     }
 
@@ -315,7 +315,7 @@ impl ScrapeLoop {
         let mut store = std::pin::pin!(self.store(at, started, fetched, Priority::Covered));
         // Cancel-safe because it continues below.
         if tokio::time::timeout(COVERED_STORE_TIME_MAX, &mut store).await.is_err() {
-            covered.record_missed_scrape();
+            covered.record_missed_scrape("a scrape was not written in time");
             store.await;
         }
     }
@@ -332,8 +332,7 @@ impl ScrapeLoop {
             Ok((response, turn)) => (Ok(response), turn),
             // The target is not at fault, and its owner may be alive.
             Err(e @ ScrapeError::NoRoom(_)) if priority == Priority::Covered => {
-                debug!(target = %self.shown_url(), error = %e, "covering a scrape failed");
-                return self.record_missed_cover();
+                return self.record_missed_cover(&e.to_string());
             }
             Err(e) => (Err(e), None),
         };
@@ -387,7 +386,7 @@ impl ScrapeLoop {
         let written = hold_turn(turn, write, self.shared.writer.wait_for_failed_group(&self.tenant)).await;
         if written.is_none() {
             self.memory.lock().families.forget_written();
-            self.record_missed_cover();
+            self.record_missed_cover("a write failed");
         } else if priority == Priority::Covered {
             self.shared.metrics.covered_scrapes.inc();
         }

@@ -356,6 +356,29 @@ fn without_covering_failures_lose_scrapes_and_change_alerts() {
     assert!(!found.notifications.is_superset(&expected.notifications));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_covered_failure_holds_the_alerts_of_the_localhost_targets_of_its_node() {
+    // No scraper reaches these targets from 120 s to 165 s. The alert of another host resolves meanwhile.
+    let series = "load 5s\n  m{instance='b:9100'} 1x23 _x9 1x60\n  m{instance='other:9100'} 1x23\n";
+    let alert = |host| format!("{{alert: {host}, expr: 'count_over_time(m{{instance=\"{host}:9100\"}}[20s])'}}");
+    let text = format!("groups: [{{name: g, interval: 5s, rules: [{}, {}]}}]", alert("b"), alert("other"));
+    let simulated = SimulatedCluster::with(1, series, load("r.yml", &text, &LoadOptions::default()).unwrap().groups);
+    *simulated.has_equal_nodes.lock().unwrap() = true;
+    let scenario = Scenario::from_seed(0);
+    let mut nodes = Nodes { scenario, simulated: simulated.clone(), scrapes: Arc::default(), running: BTreeMap::new() };
+    for name in RULERS {
+        nodes.start(name);
+    }
+    sleep(Duration::from_secs(120)).await;
+    nodes.fail("b", Fault::Kill);
+    silence(&simulated, "b", Duration::from_secs(30)).await;
+    nodes.start("b");
+    sleep(Duration::from_secs(25)).await;
+    let sent = simulated.sent.lock().unwrap();
+    let resolved = Vec::from_iter(sent.iter().filter(|note| note.contains("Some")));
+    assert!(sent.len() == 3 && resolved.len() == 1 && resolved[0].contains("other"), "{sent:#?}");
+}
+
 #[test]
 fn only_with_a_lag_or_a_query_offset_rules_see_the_newest_scrape_of_each_target() {
     for (lag_ms, offset_ms, sees_all) in [(0, 0, false), (500, 0, true), (0, 500, true)] {
