@@ -175,7 +175,7 @@ groups:
       - alert: NarthexScrapesLost
         expr: |
           increase(narthex_scraper_dropped_scrapes_total[5m]) + increase(narthex_scraper_missed_ticks_total[5m]) > 0
-        # Without a second replica, the restart of an ingester costs some scrapes.
+        # A short overload costs some scrapes, and needs no action.
         for: 10m
         labels: {severity: critical}
         annotations:
