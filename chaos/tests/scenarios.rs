@@ -34,6 +34,14 @@ fn a_cluster_whose_ingesters_are_killed_in_turn_keeps_what_it_acknowledged() -> 
 }
 
 #[test]
+fn a_cluster_without_a_zone_and_one_more_ingester_keeps_writing_and_has_each_sample_once() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let row = run(&load("50-cluster-zone-and-one-more")?, folder.path())?;
+    ensure!(!row.failed && row.verdict == "holds", "{row:?}");
+    Ok(())
+}
+
+#[test]
 fn a_cluster_of_a_released_version_is_upgraded_under_load_and_keeps_what_it_acknowledged() -> Result<()> {
     from_newest_version("41-cluster-upgrade")
 }

@@ -92,6 +92,21 @@ async function answer(page, answers) {
   }
 }
 
+check('says which groups could fail over, and when one has', async (page, { url }) => {
+  const groups = [
+    { group: 0, failoverObstacle: '' },
+    { group: 1, failoverObstacle: 'group 0 would use 90 % of its memory for series' },
+  ];
+  const data = { ...clusterWithLostIngester(), mode: 'cluster', load: { roles: [], groups } };
+  await answer(page, { 'status/cluster': { data } });
+  await page.goto(`${url}cluster`);
+  await see(page, 'Ready for group 0: other groups take the writes');
+  await see(page, 'Not possible for group 1: group 0 would use 90 %');
+  data.failover = { group: 0, survivor: 'ingester-3', substitutes: [1], since: Date.now() };
+  await page.reload();
+  await see(page, 'Its writes go to group 1, and rules read its samples from ingester-3.');
+});
+
 function problem(name, severity, description, node = null) {
   return {
     name,

@@ -352,8 +352,7 @@ impl Nodes<'_> {
         self.wait_for("features that the earlier program lacks", |nodes| {
             let status = nodes.cluster_status()?;
             let enabled = features::enabled(&status);
-            let is_done = |name: &String| enabled.contains(name) || features::ON_REQUEST.contains(&name.as_str());
-            Ok(enabled != before && features::listed(&status).iter().all(is_done))
+            Ok(enabled != before && features::pending(&status).is_empty())
         })
     }
 

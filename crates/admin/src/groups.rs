@@ -1,6 +1,8 @@
 //! `narthex admin drain --group N`: moves the partitions of a group to the others.
 
-use cluster::{ClusterMap, GroupDrain, GroupId, moves};
+use std::collections::BTreeMap;
+
+use cluster::{ClusterMap, Failover, GroupDrain, GroupId, moves};
 use model::{TimestampMs, date};
 use process::clock;
 use proto::v1::{DrainRequest, Replication};
@@ -97,7 +99,36 @@ pub(crate) fn lines(map: &ClusterMap, replication: &Replication, now: TimestampM
         .collect();
     let draining = map.drains().filter(|(_, drain)| *drain == GroupDrain::Draining);
     lines.extend(draining.map(|(group, _)| progress(map, group, replication, now)));
+    lines.extend(failover_lines(map, replication));
     lines
+}
+
+/// The current failover, or which groups could fail over. Empty in a cluster with one group, and under an older leader.
+fn failover_lines(map: &ClusterMap, replication: &Replication) -> Vec<String> {
+    if let Some(Failover { group, survivor, substitutes, since, .. }) = map.failover() {
+        let since = date::format(*since);
+        let substitutes = group_names(substitutes.iter().map(|group| group.0));
+        return vec![format!(
+            "failover: since {since}, the writes of group {group} go to {substitutes}; its survivor is {}",
+            survivor.node
+        )];
+    }
+    let mut by_obstacle = BTreeMap::<&str, Vec<u32>>::new();
+    for load in replication.load.iter().filter(|load| load.groups.len() > 1).flat_map(|load| &load.groups) {
+        if let Some(obstacle) = &load.failover_obstacle {
+            by_obstacle.entry(obstacle).or_default().push(load.group);
+        }
+    }
+    let line = |(obstacle, groups): (&str, Vec<u32>)| match obstacle {
+        "" => format!("failover: {} can fail over", group_names(groups.into_iter())),
+        _ => format!("failover: {} cannot fail over: {obstacle}", group_names(groups.into_iter())),
+    };
+    by_obstacle.into_iter().map(line).collect()
+}
+
+fn group_names(groups: impl ExactSizeIterator<Item = u32>) -> String {
+    let noun = if groups.len() == 1 { "group" } else { "groups" };
+    format!("{noun} {}", Vec::from_iter(groups.map(|group| group.to_string())).join(", "))
 }
 
 #[cfg(test)]
@@ -156,7 +187,7 @@ mod tests {
             let seen = state.map().homes().version();
             decide(&mut state, &Command::ChangeHomes { seen, step });
         }
-        let load = |group, share| GroupLoad { group, share: Some(share), freed_at_ms: None };
+        let load = |group, share| GroupLoad { group, share: Some(share), ..GroupLoad::default() };
         let load = Load { roles: Vec::new(), groups: vec![load(0, 0.9), load(1, 0.25)] };
         let replication = Replication { load: Some(load), ..Replication::default() };
         let expected = [

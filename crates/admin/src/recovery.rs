@@ -35,7 +35,8 @@ impl ControlPlane {
             tokio::time::sleep(PROGRESS_INTERVAL).await;
         }
         print(&format!(
-            "group {id} takes writes again. A member that is still missing is replaced by a spare of its zone"
+            "group {id} takes writes again. If a missing member returns with its disk, the group copies its samples. \
+             A spare in its zone replaces it for good, so start one only if that disk is lost"
         ))
     }
 

@@ -14,9 +14,9 @@ use crate::pairs::{PairChange, get_changes, put_changes};
 use crate::rule_groups::{get_commit, get_report, put_commit, put_report};
 use crate::stored_rules::{get_definition, get_name};
 use crate::{
-    Address, ClusterId, ClusterMap, Deletion, Feature, GenerationNumber, Group, GroupId, Hole, HomeStep, Incarnation,
-    Learner, MapVersion, NewRuleGroup, NodeId, NodeState, ProgramVersion, Replica, Roles, RuleGroupCommit, RuleGroups,
-    RulerReport, Zone,
+    Address, ClusterId, ClusterMap, Deletion, Failover, Feature, GenerationNumber, Group, GroupId, Hole, HomeStep,
+    Incarnation, Learner, MapVersion, NewRuleGroup, NodeId, NodeState, ProgramVersion, Replica, Roles, RuleGroupCommit,
+    RuleGroups, RulerReport, Zone,
 };
 
 /// A decision to replicate. It contains all random ids and times, so that applying it is deterministic.
@@ -163,6 +163,10 @@ pub enum Command {
         seen: MapVersion,
         step: HomeStep,
     },
+    /// Reroutes the writes of a group. Belongs to [`Feature::GroupFailover`], as the next one.
+    FailOver(Failover),
+    /// The group takes its writes again.
+    EndFailover { group: GroupId, at: TimestampMs },
 }
 
 /// Upper limit of an encoded command. Names, lists and addresses are limited.
@@ -213,6 +217,7 @@ impl Command {
             Command::ChangePairs(_) => Some(Feature::HaPairs),
             Command::RecordTakeover(_) => Some(Feature::Takeover),
             Command::ChangeHomes { .. } => Some(Feature::Homes),
+            Command::FailOver(_) | Command::EndFailover { .. } => Some(Feature::GroupFailover),
         }
     }
 
@@ -375,6 +380,15 @@ impl Command {
                 e.u64(seen.0);
                 step.encode(&mut e);
             }
+            Command::FailOver(failover) => {
+                e.u8(80);
+                failover.encode(&mut e);
+            }
+            Command::EndFailover { group, at } => {
+                e.u8(81);
+                e.u32(group.0);
+                e.i64(at.0);
+            }
             Command::RecordTakeover(at) => {
                 e.u8(70);
                 e.i64(at.0);
@@ -490,6 +504,8 @@ impl Command {
             65 => Command::ChangePairs(get_changes(&mut d)?),
             70 => Command::RecordTakeover(TimestampMs(d.i64()?)),
             75 => Command::ChangeHomes { seen: MapVersion(d.u64()?), step: HomeStep::decode(&mut d)? },
+            80 => Command::FailOver(Failover::decode(&mut d)?),
+            81 => Command::EndFailover { group: GroupId(d.u32()?), at: TimestampMs(d.i64()?) },
             found => return Err(DecodeError::Unknown { field: "command", found: u64::from(found) }),
         };
         d.finish()?;
@@ -623,6 +639,11 @@ impl fmt::Display for Command {
             Command::DrainNode { node, drains: false } => write!(f, "{node} is not drained any more"),
             Command::RecordTakeover(at) => write!(f, "a single process was taken over at {at}"),
             Command::ChangeHomes { step, .. } => write!(f, "{step}"),
+            Command::FailOver(Failover { group, survivor, substitutes, .. }) => {
+                write!(f, "group {group}, with the survivor {survivor}, fails over to groups")?;
+                substitutes.iter().try_for_each(|substitute| write!(f, " {substitute}"))
+            }
+            Command::EndFailover { group, .. } => write!(f, "group {group} takes its writes again"),
             Command::ChangePairs(changes) => {
                 f.write_str(&changes.iter().map(PairChange::to_string).collect::<Vec<_>>().join("; "))
             }

@@ -52,10 +52,12 @@ pub enum Feature {
     MoreRules = 18,
     /// Rule groups may have `source_tenants`, which rulers must know to evaluate a stored group.
     FederatedRules = 19,
+    /// The map records when other groups take the writes of a group without a quorum.
+    GroupFailover = 20,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 18] = [
+    pub const ALL: [Feature; 19] = [
         Feature::NodeVersions,
         Feature::Rules,
         Feature::Compaction,
@@ -74,6 +76,7 @@ impl Feature {
         Feature::Homes,
         Feature::MoreRules,
         Feature::FederatedRules,
+        Feature::GroupFailover,
     ];
 
     /// The name in API responses and messages.
@@ -97,6 +100,7 @@ impl Feature {
             Feature::Homes => "homes",
             Feature::MoreRules => "more-rules",
             Feature::FederatedRules => "federated-rules",
+            Feature::GroupFailover => "group-failover",
         }
     }
 
@@ -131,7 +135,8 @@ impl Features {
         all
     };
 
-    /// Features that are enabled only when the tenants file or a flag of a node asks for them, or when stored rules need room.
+    /// Features that are enabled only when the tenants file or a flag of a node asks for them, when stored rules need room,
+    /// or when the cluster has a second group.
     pub const ON_DEMAND: Features = Features(0)
         .with(Feature::Tenants)
         .with(Feature::HaPairs)
@@ -140,7 +145,8 @@ impl Features {
         .with(Feature::MoreRules)
         .with(Feature::FederatedRules)
         .with(Feature::Takeover)
-        .with(Feature::Homes);
+        .with(Feature::Homes)
+        .with(Feature::GroupFailover);
 
     /// Features that are enabled as soon as all nodes can read them.
     pub const AUTOMATIC: Features = Features::ALL.except(Features::ON_DEMAND);

@@ -111,11 +111,6 @@ impl Homes {
         self.get(tenant).is_none_or(|home| home.writes_to(group) || home.former.contains(&group))
     }
 
-    /// Whether writes of the tenant may go to a group.
-    pub fn writes_to(&self, tenant: &TenantId, group: GroupId) -> bool {
-        self.get(tenant).is_none_or(|home| home.writes_to(group))
-    }
-
     /// Whether some entry names the group.
     pub fn involve(&self, group: GroupId) -> bool {
         self.by_tenant.values().any(|home| home.involves(group))

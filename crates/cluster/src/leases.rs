@@ -18,6 +18,8 @@ pub struct LeaseTimes {
     pub lost_after: Duration,
     /// After this time a node counts as having left, unless it is a member of a group, which would lose its data.
     pub forget_after: Duration,
+    /// A group that has no write quorum for this long fails over. `None` disables that.
+    pub failover_after: Option<Duration>,
 }
 
 impl Default for LeaseTimes {
@@ -26,6 +28,7 @@ impl Default for LeaseTimes {
             lease: Duration::from_secs(10),
             lost_after: Duration::from_secs(300),
             forget_after: Duration::from_secs(3600),
+            failover_after: Some(Duration::from_secs(20)),
         }
     }
 }

@@ -14,6 +14,7 @@ mod bootstrap;
 pub mod codec;
 mod command;
 mod deletion;
+mod failover;
 mod feature;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -45,6 +46,7 @@ pub use bootstrap::{SingleNode, next_step};
 pub use codec::DecodeError;
 pub use command::{COMMAND_BYTES_MAX, Command};
 pub use deletion::Deletion;
+pub use failover::Failover;
 pub use feature::{Feature, Features, Program, ProgramVersion, TenantsNews, TenantsReport, TenantsReporter};
 pub use group::{ChangeError, Generation, GenerationNumber, Group, GroupId, Learner, Member};
 pub use growth::{missing_number, next_growth, next_growth_among};

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use model::{PartitionId, SeriesId, TenantId, TimestampMs};
 
 use crate::{
-    Address, ClusterId, Deletion, Feature, Features, Group, GroupId, Holes, Homes, Incarnation, NodeId, Pairs,
-    ProgramVersion, Replica, Role, Roles, Zone,
+    Address, ClusterId, Deletion, Failover, Feature, Features, Group, GroupId, Holes, Homes, Incarnation, NodeId,
+    Pairs, ProgramVersion, Replica, Role, Roles, Zone,
 };
 
 /// The index of the command that last changed the map. Of two maps of one cluster, the one with the greater version is
@@ -120,13 +120,14 @@ pub struct ClusterMap {
     pub(crate) taken_over_at: Option<TimestampMs>,
     /// Of [`Feature::Homes`]. Copies of the map share them.
     pub(crate) homes: Arc<Homes>,
+    /// Of [`Feature::GroupFailover`].
+    pub(crate) failover: Option<Failover>,
 }
 
-/// The group that holds the samples of a series at a timestamp. `None` until the partition has an owner. No other
-/// function decides this.
+/// The group to which a sample of a series is written. `None` until the partition has an owner.
 pub fn owner(tenant: &TenantId, id: SeriesId, timestamp: TimestampMs, map: &ClusterMap) -> Option<GroupId> {
     let settings = map.fixed.as_ref()?;
-    let owners = map.ownership_in(map.homes.get(tenant), id.partition(settings.partition_count));
+    let owners = map.write_owners(map.homes.get(tenant), id.partition(settings.partition_count));
     let after = owners.partition_point(|o| o.since <= timestamp);
     after.checked_sub(1).map(|last| owners[last].group)
 }
@@ -240,11 +241,19 @@ impl ClusterMap {
         usize::try_from(partition.0).ok().and_then(|p| self.placement.get(p)).map_or(&[], Vec::as_slice)
     }
 
-    /// When the group of `member` last got a partition of another group, up to `until`.
+    /// When the group of `member` last got a partition of another group, by a move or a failover, up to `until`.
     pub fn last_gain(&self, member: &Replica, until: TimestampMs) -> Option<TimestampMs> {
         let group = self.groups().iter().find(|group| group.newest().position(member).is_some())?.id();
         let moves = self.placement.iter().flat_map(|owners| owners.iter().skip(1));
-        moves.filter(|owner| owner.group == group && owner.since <= until).map(|owner| owner.since).max()
+        let moved_at = moves.filter(|owner| owner.group == group).map(|owner| owner.since);
+        let switched_at = self.last_failover().and_then(|failover| {
+            if failover.substitutes.contains(&group) {
+                Some(failover.since)
+            } else {
+                failover.until.filter(|_| failover.group == group)
+            }
+        });
+        moved_at.chain(switched_at).filter(|at| *at <= until).max()
     }
 
     /// The partitions without an owner.
@@ -361,6 +370,10 @@ impl ClusterMap {
         self.pairs.check(self.version)?;
         rule(self.features.contains(Feature::Homes) || *self.homes == Homes::default(), "homes need their feature")?;
         self.homes.check(self)?;
+        if let Some(failover) = &self.failover {
+            rule(self.features.contains(Feature::GroupFailover), "a failover needs its feature")?;
+            failover.check(self)?;
+        }
         self.holes.check()
     }
 

@@ -9,9 +9,9 @@ use model::{TenantId, TimeRange, TimestampMs};
 use crate::codec::{DecodeError, Decoder, Encoder};
 use crate::map::FixedSettings;
 use crate::{
-    Address, ClusterId, ClusterMap, Deletion, Feature, Features, Generation, GenerationNumber, Group, GroupDrain,
-    GroupId, Holes, Incarnation, Learner, MapVersion, Member, Node, NodeId, NodeState, Ownership, ProgramVersion,
-    Replica, Roles, Zone,
+    Address, ClusterId, ClusterMap, Deletion, Failover, Feature, Features, Generation, GenerationNumber, Group,
+    GroupDrain, GroupId, Holes, Incarnation, Learner, MapVersion, Member, Node, NodeId, NodeState, Ownership,
+    ProgramVersion, Replica, Roles, Zone,
 };
 
 /// Layout of a map without features. Released programs read it.
@@ -73,6 +73,12 @@ impl ClusterMap {
             Feature::Tenants | Feature::ParquetBlocks | Feature::RetentionBySeries => {}
             Feature::HaPairs => self.pairs.encode(e),
             Feature::Homes => self.homes.encode(e),
+            Feature::GroupFailover => {
+                e.bool(self.failover.is_some());
+                if let Some(failover) = &self.failover {
+                    failover.encode(e);
+                }
+            }
             Feature::Takeover => {
                 e.bool(self.taken_over_at.is_some());
                 if let Some(at) = self.taken_over_at {
@@ -119,6 +125,7 @@ impl ClusterMap {
             Feature::Tenants | Feature::ParquetBlocks | Feature::RetentionBySeries => {}
             Feature::HaPairs => self.pairs = crate::Pairs::decode(d)?.into(),
             Feature::Homes => self.homes = crate::Homes::decode(d)?.into(),
+            Feature::GroupFailover => self.failover = d.bool("failover")?.then(|| Failover::decode(d)).transpose()?,
             Feature::Takeover => {
                 self.taken_over_at = d.bool("takeover")?.then(|| d.i64().map(TimestampMs)).transpose()?
             }

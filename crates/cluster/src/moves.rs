@@ -30,6 +30,8 @@ pub enum MovesBlocked {
     /// The group that should get partitions is not complete.
     #[error("partitions do not move to group {group}: {member} is not ready")]
     Incomplete { group: GroupId, member: Replica },
+    #[error("partitions do not move while group {0} has failed over")]
+    FailedOver(GroupId),
 }
 
 /// How far a group has closed its ranges. Each field is the minimum over the reports of its members.
@@ -70,6 +72,9 @@ pub fn next_move(
     }
     if owners.is_empty() {
         return Ok(None);
+    }
+    if let Some(failover) = map.failover() {
+        return Err(MovesBlocked::FailedOver(failover.group));
     }
     check_missing(map).map_err(MovesBlocked::Missing)?;
     Ok(Some(Command::MovePartitions { since, owners: owners.into_iter().collect() }))
@@ -160,6 +165,9 @@ pub fn next_forgotten(
     now: TimestampMs,
     closed: &dyn Fn(&Group) -> Option<ClosedRanges>,
 ) -> Option<Command> {
+    if map.failover().is_some() {
+        return None;
+    }
     map.groups_in_use().find_map(|group| {
         let id = group.id();
         let is_owner = map.owners().any(|owner| owner == id);

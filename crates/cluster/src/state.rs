@@ -3,6 +3,7 @@
 //! An illegal command is refused with a reason and changes nothing. The proposer finds the reason in the outcome.
 //! Limits are constants here and not configurable, because every replica must refuse the same commands.
 
+mod failover;
 mod learners;
 mod moves;
 
@@ -78,6 +79,8 @@ pub enum Event {
     PairsChanged,
     TakenOver,
     HomesChanged,
+    FailedOver(GroupId),
+    FailoverEnded(GroupId),
 }
 
 /// Why a command is illegal.
@@ -153,6 +156,11 @@ pub enum Refusal {
     /// The step breaks this rule of homes.
     #[error("{0}")]
     Homes(&'static str),
+    /// The record breaks this rule of failovers.
+    #[error("{0}")]
+    Failover(&'static str),
+    #[error("group {0} has failed over; this change waits until it takes its writes again")]
+    FailedOver(GroupId),
     /// The map of an earlier control plane comes too late.
     #[error("the cluster has groups of its own")]
     HasGroups,
@@ -353,6 +361,8 @@ impl State {
                 self.map.homes = Homes::after(&self.map, step, version)?.into();
                 Ok(Some(Event::HomesChanged))
             }
+            Command::FailOver(failover) => self.fail_over(failover),
+            Command::EndFailover { group, at } => Ok(self.end_failover(*group, *at)),
             Command::RecordTakeover(at) => {
                 self.map.taken_over_at = self.map.taken_over_at.max(Some(*at));
                 Ok(Some(Event::TakenOver))

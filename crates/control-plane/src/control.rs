@@ -223,6 +223,9 @@ impl ControlPlane for Control {
             standby = self.leader.with_reachability(|reachability, now| {
                 reachability.on_heartbeat(&map, &sender.replica, request.reach, request.redirected_nodes, now)
             });
+            if let Some(standby) = &mut standby {
+                standby.loses_scrapes |= self.leader.has_full_substitute(&map);
+            }
             self.problems.record(&sender.replica.node, request.problems, clock::now());
             self.problems.record_flags(&sender.replica.node, request.flags);
             self.problems.record_work(&sender.replica.node, request.work);

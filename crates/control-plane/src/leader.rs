@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use cluster::{
-    Address, ClusterId, ClusterMap, Command, Drain, Feature, Features, HeartbeatOutcome, JoinRefusal, JoiningNode,
-    Learner, LeaseTimes, Leases, MapVersion, NodeId, NodeState, NotRecovered, Obstacle, Outcome, PendingFeature,
-    Program, Programs, Refusal, Replica, Roles, RuleGroupId,
+    Address, ClusterId, ClusterMap, Command, Drain, Feature, Features, GroupId, HeartbeatOutcome, JoinRefusal,
+    JoiningNode, Learner, LeaseTimes, Leases, MapVersion, NodeId, NodeState, NotRecovered, Obstacle, Outcome,
+    PendingFeature, Program, Programs, Refusal, Replica, Roles, RuleGroupId,
 };
 use membership::wire::Sender;
 use model::DurationMs;
@@ -19,6 +19,7 @@ use proto::v1;
 use raft::{Node, Peer, ProposeError};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock, watch};
 
+use crate::failover::{FailoverInputs, FailoverPlanner, has_full_substitute};
 use crate::last_ruler::loses_last_ruler;
 use crate::load::LoadReports;
 use crate::reachability::Reachability;
@@ -151,12 +152,18 @@ struct LeaderState {
     foreign_nodes: WaitingNodes,
     displaced_nodes: WaitingNodes,
     loads: LoadReports,
+    failovers: FailoverPlanner,
     election: ha_pairs::Election,
 }
 
 impl LeaderState {
     fn with_load(&self, report: v1::Replication) -> v1::Replication {
-        v1::Replication { load: Some(self.loads.summary.clone()), ..report }
+        let mut load = self.loads.summary.clone();
+        for group in &mut load.groups {
+            let obstacle = self.failovers.obstacle(GroupId(group.group));
+            group.failover_obstacle = Some(obstacle.map(ToString::to_string).unwrap_or_default());
+        }
+        v1::Replication { load: Some(load), ..report }
     }
 
     /// Called when a majority has confirmed that this node leads. The leases stay valid if the last confirmation is
@@ -186,6 +193,7 @@ impl LeaderState {
                     foreign_nodes: WaitingNodes::default(),
                     displaced_nodes: WaitingNodes::default(),
                     loads: LoadReports::default(),
+                    failovers: FailoverPlanner::default(),
                     election: ha_pairs::Election::default(),
                 });
             }
@@ -281,6 +289,9 @@ impl Leader {
         for command in self.node_states_due() {
             self.propose(command).await?;
         }
+        if let Some(command) = self.next_failover_step() {
+            self.propose(command).await?;
+        }
         for _ in 0..COMMANDS_MAX {
             let Some(command) = self.next_growth() else { break };
             self.propose(command).await?;
@@ -301,6 +312,24 @@ impl Leader {
         let mut state = self.state.lock();
         // The groups of an earlier control plane are restored first.
         state.as_mut().filter(|state| state.earlier_maps.cluster().is_none())?.replication.next_growth(&map, self.now())
+    }
+
+    /// The start or end of a group failover, if one is due.
+    fn next_failover_step(&self) -> Option<Command> {
+        let map = self.map();
+        let uptime = self.now();
+        let mut state = self.state.lock();
+        let state = state.as_mut()?;
+        let inputs = FailoverInputs {
+            map: &map,
+            reports: &state.replication,
+            reached: &state.reachability.reached_ingesters(uptime),
+            lease: self.times.lease,
+            failover_after: self.times.failover_after,
+        };
+        let command = state.failovers.next_command(&inputs, uptime, process::clock::now());
+        // A new leader has not received the reports of all nodes yet.
+        command.filter(|_| uptime.saturating_sub(state.since) >= self.times.lease)
     }
 
     fn update_loads(&self) {
@@ -569,6 +598,10 @@ impl Leader {
     /// Calls `decide` with the reports about connections and the time, if this ruler leads.
     pub(crate) fn with_reachability<T>(&self, decide: impl FnOnce(&mut Reachability, Duration) -> T) -> Option<T> {
         self.state.lock().as_mut().map(|state| decide(&mut state.reachability, self.now()))
+    }
+
+    pub(crate) fn has_full_substitute(&self, map: &ClusterMap) -> bool {
+        self.state.lock().as_ref().is_some_and(|state| has_full_substitute(map, &state.replication))
     }
 
     /// Lets a ruler lead that hears more nodes than this one, before they count as down.

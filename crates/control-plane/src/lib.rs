@@ -8,6 +8,7 @@ mod admission;
 mod clocks;
 mod control;
 mod deletions;
+mod failover;
 mod founders;
 mod last_ruler;
 mod leader;

@@ -17,7 +17,7 @@ use crate::room::NoRoom;
 
 /// How long a rebalance waits for backlogs of `remote_write`. A destination that is gone or too slow must not keep the
 /// cluster from growing.
-const BACKLOG_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
+pub(crate) const BACKLOG_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 /// A rebalance has ended if no move was due for the lead time plus this duration.
 const REBALANCE_GAP: Duration = Duration::from_secs(60);
 
@@ -149,18 +149,23 @@ impl ReplicationReports {
         let current = self.rebalance.filter(|(_, last)| uptime < *last + lead.to_std() + REBALANCE_GAP);
         let began = current.map_or(uptime, |(first, _)| first);
         self.rebalance = Some((began, uptime));
-        for group in owners.iter().filter_map(|(partition, _)| map.group(map.ownership(*partition).last()?.group)) {
-            let members = group.newest().members.iter().filter(|member| is_up(map, &member.replica));
-            let mut urls =
-                members.filter_map(|member| Some(&self.status_of(&member.replica)?.destination_with_backlog));
-            let Some(url) = urls.find(|url| !url.is_empty()) else { continue };
+        for group in owners.iter().filter_map(|(partition, _)| Some(map.ownership(*partition).last()?.group)) {
+            let Some(url) = self.destination_with_backlog(map, group) else { continue };
             if uptime < began + BACKLOG_WAIT_MAX {
-                return Err(MovesWait::Backlog { group: group.id(), url: url.clone() });
+                return Err(MovesWait::Backlog { group, url: url.to_owned() });
             }
-            warn!(group = %group.id(), url, "partitions move although remote_write has a backlog; the destination may refuse it");
+            warn!(%group, url, "partitions move although remote_write has a backlog; the destination may refuse it");
             break;
         }
         Ok(())
+    }
+
+    /// The URL of a destination of `remote_write` for which a running member of the group reports a backlog.
+    pub(crate) fn destination_with_backlog(&self, map: &ClusterMap, group: GroupId) -> Option<&str> {
+        let members = map.group(group)?.newest().members.iter().filter(|member| is_up(map, &member.replica));
+        let mut urls =
+            members.filter_map(|member| Some(self.status_of(&member.replica)?.destination_with_backlog.as_str()));
+        urls.find(|url| !url.is_empty())
     }
 
     /// What all members of a group have reported about closed ranges. `None` if one has not, or is not filled.

@@ -9,7 +9,7 @@
 //!
 //! These records are not replicated. Times are those of the leases.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cluster::{ClusterMap, Command, NodeId, NodeState, Replica, Role, Roles};
@@ -41,6 +41,7 @@ struct Report {
     roles: Roles,
     /// Groups, and whether stores are lacking. Less is better.
     lacking: Option<(u32, bool)>,
+    reached_ingesters: Vec<String>,
     redirected_nodes: u32,
     stands_by: bool,
     /// Since when the reports contradict `stands_by`.
@@ -64,12 +65,13 @@ impl Reachability {
         let Some(roles) = map.node(&from.node).map(|node| node.roles) else { return v1::Standby::default() };
         self.forget_silent(now);
         let before = self.nodes.remove(&from.node).filter(|before| before.replica == *from);
-        let lacking = reach.map(|reach| (reach.lacking_groups, reach.lacks_stores));
+        let lacking = reach.as_ref().map(|reach| (reach.lacking_groups, reach.lacks_stores));
         let does_better = |other: &Report| {
             other.roles == roles && !other.stands_by && other.lacking.is_some() && other.lacking < lacking
         };
         let should_stand_by = self.nodes.values().any(does_better);
-        let mut stands_by = before.as_ref().map_or(reach.is_some_and(|reach| reach.stands_by), |last| last.stands_by);
+        let mut stands_by =
+            before.as_ref().map_or(reach.as_ref().is_some_and(|reach| reach.stands_by), |last| last.stands_by);
         let first_at = before.as_ref().map_or(now, |before| before.first_at);
         let since = before.and_then(|before| before.contradicted_since).unwrap_or(now);
         if should_stand_by != stands_by && now.saturating_sub(since) >= SETTLING_TIME {
@@ -81,8 +83,18 @@ impl Reachability {
         }
         let contradicted_since = (should_stand_by != stands_by).then_some(since);
         let replica = from.clone();
-        let report =
-            Report { at: now, first_at, replica, roles, lacking, redirected_nodes, stands_by, contradicted_since };
+        let reached_ingesters = reach.map(|reach| reach.reached_ingesters).unwrap_or_default();
+        let report = Report {
+            at: now,
+            first_at,
+            replica,
+            roles,
+            lacking,
+            reached_ingesters,
+            redirected_nodes,
+            stands_by,
+            contradicted_since,
+        };
         self.nodes.insert(from.node.clone(), report);
         self.reply(map, &from.node)
     }
@@ -111,6 +123,12 @@ impl Reachability {
         }
         self.no_handover_before = now + HANDOVER_PAUSE;
         Some(ruler.clone())
+    }
+
+    /// The ingesters that are down, but respond to some node.
+    pub(crate) fn reached_ingesters(&mut self, now: Duration) -> BTreeSet<String> {
+        self.forget_silent(now);
+        self.nodes.values().flat_map(|report| &report.reached_ingesters).cloned().collect()
     }
 
     fn forget_silent(&mut self, now: Duration) {

@@ -1,14 +1,15 @@
-//! Whether the series of the partitions that are to move fit into the groups that get them.
+//! Whether the series of the partitions that are to move, or to fail over, fit into the groups that get them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use cluster::{ClusterMap, Group, GroupId, planned_gains};
+use cluster::{ClusterMap, Failover, Group, GroupId, planned_gains};
+use model::PartitionId;
 use proto::v1::{GroupLoad, SeriesMemory};
 
 use crate::replication::ReplicationReports;
 
 /// Above this share of its memory for series, an ingester may refuse the series of a large metric.
-const SHARE_MAX: f64 = 0.8;
+pub(crate) const SHARE_MAX: f64 = 0.8;
 const MIB: f64 = 1024.0 * 1024.0;
 
 #[derive(Debug, thiserror::Error)]
@@ -73,6 +74,7 @@ impl ReplicationReports {
             group: group.id().0,
             share: self.share_of(group, |_| true),
             freed_at_ms: self.series_in(group).filter_map(|member| member.freed_at_ms).max(),
+            failover_obstacle: None,
         }
     }
 
@@ -108,6 +110,63 @@ impl ReplicationReports {
     fn series_in<'a>(&'a self, group: &'a Group) -> impl Iterator<Item = &'a SeriesMemory> {
         let filled = group.newest().members.iter().filter(|member| member.filled);
         filled.filter_map(|member| self.report_of(&member.replica)?.series.as_ref())
+    }
+}
+
+/// Checks the failovers of many groups with one pass over the reports.
+pub(crate) struct FailoverCapacity<'a> {
+    map: &'a ClusterMap,
+    reports: &'a ReplicationReports,
+    partition_bytes: Vec<u64>,
+    /// The members with a memory limit, each with the bytes of all its series.
+    members: BTreeMap<GroupId, Vec<(&'a SeriesMemory, u64)>>,
+}
+
+impl<'a> FailoverCapacity<'a> {
+    pub(crate) fn new(map: &'a ClusterMap, reports: &'a ReplicationReports) -> FailoverCapacity<'a> {
+        let members = map.groups_in_use().map(|group| {
+            let limited = reports.series_in(group).filter(|member| member.bytes_max > 0);
+            (group.id(), limited.map(|member| (member, member.bytes.iter().sum::<u64>() + member.home_bytes)).collect())
+        });
+        FailoverCapacity { map, reports, partition_bytes: reports.partition_bytes(map), members: members.collect() }
+    }
+
+    /// A substitute that would be too full after a failover of `failed`, with the share of its memory for series.
+    pub(crate) fn overfilled(&self, failed: GroupId, substitutes: &[GroupId]) -> Option<(GroupId, f64)> {
+        let mut rerouted = BTreeMap::<GroupId, Vec<usize>>::new();
+        for (partition, _) in (0..).zip(self.map.owners()).filter(|(_, owner)| *owner == failed) {
+            let substitute = Failover::pick(substitutes, PartitionId(partition))?;
+            rerouted.entry(substitute).or_default().push(partition as usize);
+        }
+        let home_bytes = self.rerouted_home_bytes(failed, substitutes);
+        for group in substitutes {
+            let arriving_homes = home_bytes.get(group).copied().unwrap_or(0.0);
+            for (member, used_bytes) in self.members.get(group).into_iter().flatten() {
+                let held = |partition: usize| member.bytes.get(partition).copied().unwrap_or(0);
+                let partitions = rerouted.get(group).into_iter().flatten();
+                let added_bytes: u64 = partitions.map(|p| self.partition_bytes[*p].saturating_sub(held(*p))).sum();
+                let share = ((used_bytes + added_bytes) as f64 + arriving_homes) / member.bytes_max as f64;
+                if share > SHARE_MAX {
+                    return Some((*group, share));
+                }
+            }
+        }
+        None
+    }
+
+    /// What each substitute gets of the tenants with a home in `failed`, if these are of equal size.
+    fn rerouted_home_bytes(&self, failed: GroupId, substitutes: &[GroupId]) -> BTreeMap<GroupId, f64> {
+        let members = self.map.group(failed).into_iter().flat_map(|group| self.reports.series_in(group));
+        let bytes = members.map(|member| member.home_bytes).max().unwrap_or(0) as f64;
+        let homes = Vec::from_iter(self.map.homes().iter().filter(|(_, home)| home.groups.contains(&failed)));
+        let mut by_substitute = BTreeMap::new();
+        for (_, home) in &homes {
+            let own = Vec::from_iter(home.groups.iter().filter(|group| substitutes.contains(group)));
+            for group in &own {
+                *by_substitute.entry(**group).or_default() += bytes / (homes.len() * own.len()) as f64;
+            }
+        }
+        by_substitute
     }
 }
 

@@ -1,4 +1,5 @@
-//! A cluster for tests, with four partitions and the reports of its ingesters. Group N has the one member `nN`.
+//! A cluster for tests, with four partitions and the reports of its ingesters. The members are `n0`, `n1` and so on,
+//! group after group.
 
 use cluster::{
     Address, ClusterId, ClusterMap, Command, Feature, GroupId, Incarnation, NodeId, Outcome, Replica, Role, Roles,
@@ -21,17 +22,22 @@ pub(crate) fn replica(number: u32) -> Replica {
 
 impl TestCluster {
     pub(crate) fn new(groups: u32, owners: [u32; 4]) -> TestCluster {
+        TestCluster::with_factor(1, groups, owners)
+    }
+
+    pub(crate) fn with_factor(factor: u8, groups: u32, owners: [u32; 4]) -> TestCluster {
         let mut test = TestCluster::default();
         let cluster = ClusterId(1);
         test.apply(&Command::CreateCluster {
             cluster,
             partition_count: 4,
-            replication_factor: 1,
-            bootstrap_ingesters: 1,
+            replication_factor: factor,
+            bootstrap_ingesters: factor.into(),
         });
         for number in 0..groups {
-            test.join(number, Role::Ingester);
-            test.apply(&Command::CreateGroup { group: GroupId(number), members: vec![replica(number)] });
+            let members = number * u32::from(factor)..(number + 1) * u32::from(factor);
+            members.clone().for_each(|member| test.join(member, Role::Ingester));
+            test.apply(&Command::CreateGroup { group: GroupId(number), members: members.map(replica).collect() });
         }
         test.apply(&Command::PlacePartitions { owners: (0..).map(PartitionId).zip(owners.map(GroupId)).collect() });
         test.apply(&Command::EnableFeature { feature: Feature::PartitionMoves, seen: test.map().version() });
@@ -49,7 +55,7 @@ impl TestCluster {
 
     pub(crate) fn join(&mut self, number: u32, role: Role) {
         let Replica { node, incarnation } = replica(number);
-        let zone = Zone::new("z").unwrap();
+        let zone = Zone::new(&format!("z{}", number % u32::from(self.map().replication_factor()))).unwrap();
         let address = Address::new(&format!("{node}:1")).unwrap();
         self.apply(&Command::Join { node, roles: Roles::one(role), zone, address, incarnation });
     }

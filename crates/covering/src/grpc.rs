@@ -7,7 +7,7 @@ use cluster::{ClusterMap, NodeId};
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
-use model::TimestampMs;
+use model::{TenantId, TimestampMs};
 use proto::v1::covering_client::CoveringClient;
 use proto::v1::covering_server::{self, CoveringServer};
 use proto::v1::{self, CoveredScrapers, CoveringRequest, ScrapeConfirmation, SilenceReport, SilenceReportReply};
@@ -18,6 +18,7 @@ use tracing::debug;
 
 use crate::node::Covering;
 use crate::transport::{Confirmation, CoveredPeers, JobDigests, Transport, WatchResponse};
+use crate::unwritten::UnwrittenCounts;
 
 /// For the start of a response. A later report would be outdated.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -83,6 +84,15 @@ impl Transport for GrpcTransport {
             listed.last_confirmation_ms.into_iter().filter_map(peer).collect()
         })
     }
+
+    fn count_unwritten(&self, scraper: &NodeId) -> BoxFuture<'static, Option<UnwrittenCounts>> {
+        let connected = self.connect(scraper);
+        Box::pin(async move {
+            let (mut client, recipient) = connected?;
+            let counts = client.count_unwritten(recipient).await.ok()?.into_inner().by_tenant;
+            Some(counts.into_iter().filter_map(|(name, count)| Some((TenantId::new(&name)?, count))).collect())
+        })
+    }
 }
 
 /// Serves a [`Covering`] to other nodes.
@@ -130,6 +140,15 @@ impl covering_server::Covering for CoveringService {
         self.check(request.get_ref())?;
         let covered = self.covering.covered_peers().into_iter().map(|(peer, at)| (peer.to_string(), at.0));
         Ok(Response::new(CoveredScrapers { last_confirmation_ms: covered.collect() }))
+    }
+
+    async fn count_unwritten(
+        &self,
+        request: Request<CoveringRequest>,
+    ) -> Result<Response<v1::UnwrittenScrapes>, Status> {
+        self.check(request.get_ref())?;
+        let counts = self.covering.unwritten().counts().into_iter().map(|(tenant, count)| (tenant.to_string(), count));
+        Ok(Response::new(v1::UnwrittenScrapes { by_tenant: counts.collect() }))
     }
 }
 

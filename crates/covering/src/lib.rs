@@ -16,6 +16,7 @@ mod peers;
 mod test_map;
 pub mod testing;
 mod transport;
+mod unwritten;
 mod verdict;
 mod watchers;
 
@@ -23,4 +24,5 @@ pub use cover::{CatchUp, Cover, CoveredTarget};
 pub use grpc::{CoveringService, GrpcTransport};
 pub use node::{Covering, CoveringInputs};
 pub use transport::{Confirmation, CoveredPeers, JobDigests, Transport, WatchResponse};
+pub use unwritten::{UnwrittenCounts, UnwrittenScrape, UnwrittenScrapes};
 pub use verdict::covered_since;

@@ -10,14 +10,15 @@ use futures::stream::{self, BoxStream, FuturesUnordered};
 use futures::{FutureExt, StreamExt, future};
 use health::Problem;
 use membership::MapSource;
-use model::{Clock, TimestampMs};
+use model::{Clock, DurationMs, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::cover::{COVERED_WITHIN, Cover, Silence};
-use crate::peers::{Peers, SILENT_AFTER};
+use crate::peers::{LISTED_AFTER_RETURN, Peers, SILENT_AFTER};
 use crate::transport::{Confirmation, CoveredPeers, JobDigests, Transport, WatchResponse};
+use crate::unwritten::UnwrittenScrapes;
 use crate::verdict::covered_since;
 
 /// Also the pause before a failed stream is opened again.
@@ -60,6 +61,7 @@ struct Shared {
     pauses: Mutex<Pauses>,
     /// When peers were last asked whether they have covered for this scraper, and since which tick they have.
     own_verdict: tokio::sync::Mutex<Option<(Instant, Option<TimestampMs>)>>,
+    unwritten: UnwrittenScrapes,
 }
 
 /// Shows when this process stood still.
@@ -83,6 +85,7 @@ impl Covering {
             stopped: watch::Sender::new(false),
             pauses: Mutex::new(Pauses { awake_at: Instant::now(), resumed_at: None }),
             own_verdict: tokio::sync::Mutex::default(),
+            unwritten: UnwrittenScrapes::default(),
         }))
     }
 
@@ -108,8 +111,7 @@ impl Covering {
     /// Whether peers have scraped a tick of this scraper while it was paused. Its late values would replace theirs. Waits
     /// only after a pause.
     pub async fn was_scraped_by_peers(&self, tick: TimestampMs) -> bool {
-        let CoveringInputs { me, map, transport, clock, .. } = &self.0.inputs;
-        let age = clock() - tick;
+        let age = (self.0.inputs.clock)() - tick;
         if age <= COVERED_WITHIN {
             return false;
         }
@@ -117,6 +119,23 @@ impl Covering {
         if awake_at.elapsed() < SILENT_AFTER && resumed_at.is_none_or(|at| at.elapsed() > age.to_std()) {
             return false;
         }
+        self.own_covered_since().await.is_some_and(|since| since <= tick)
+    }
+
+    /// A time in which peers have scraped all ticks of this scraper, because it was cut off until lately.
+    pub async fn time_scraped_by_peers(&self) -> Option<TimeRange> {
+        let listed_for = LISTED_AFTER_RETURN + SILENT_AFTER;
+        let until = (self.0.inputs.clock)() - DurationMs::secs(listed_for.as_secs().cast_signed());
+        self.own_covered_since().await.filter(|since| *since < until).map(|since| TimeRange::new(since, until))
+    }
+
+    /// Serves [`Transport::count_unwritten`].
+    pub fn unwritten(&self) -> &UnwrittenScrapes {
+        &self.0.unwritten
+    }
+
+    async fn own_covered_since(&self) -> Option<TimestampMs> {
+        let CoveringInputs { me, map, transport, .. } = &self.0.inputs;
         // All loops wake up together, and share one verdict.
         let mut verdict = self.0.own_verdict.lock().await;
         if verdict.is_none_or(|(at, _)| at.elapsed() > SILENT_AFTER) {
@@ -124,7 +143,7 @@ impl Covering {
             let since = covered_since(&**transport, &map, &[me.clone()].into()).await;
             *verdict = Some((Instant::now(), since));
         }
-        verdict.and_then(|(_, since)| since).is_some_and(|since| since <= tick)
+        verdict.and_then(|(_, since)| since)
     }
 
     /// Serves [`Transport::watch`].

@@ -23,7 +23,7 @@ const BROKEN_AFTER: Duration = Duration::from_secs(30);
 /// A watcher continues this long after a new map has relieved it, until its successor has a confirmation.
 const WATCH_OVERLAP: Duration = Duration::from_secs(5);
 /// How long a silence is listed after the peer is back. Rulers may get the map that shows it as down that late.
-const LISTED_AFTER_RETURN: Duration = Duration::from_secs(15);
+pub(crate) const LISTED_AFTER_RETURN: Duration = Duration::from_secs(15);
 
 pub(crate) struct Peers {
     me: NodeId,

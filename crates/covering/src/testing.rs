@@ -13,7 +13,7 @@ use model::Clock;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::{Confirmation, CoveredPeers, Covering, CoveringInputs, Transport, WatchResponse};
+use crate::{Confirmation, CoveredPeers, Covering, CoveringInputs, Transport, UnwrittenCounts, WatchResponse};
 
 /// Clones share the nodes.
 #[derive(Clone, Default)]
@@ -93,6 +93,10 @@ impl Transport for Caller {
             .reach(scraper.clone())
             .map(|found| found.map(|one| one.covered_peers()).unwrap_or_default())
             .boxed()
+    }
+
+    fn count_unwritten(&self, scraper: &NodeId) -> BoxFuture<'static, Option<UnwrittenCounts>> {
+        self.clone().reach(scraper.clone()).map(|found| found.map(|one| one.unwritten().counts())).boxed()
     }
 }
 

@@ -8,6 +8,8 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use model::{DurationMs, TimestampMs};
 
+use crate::unwritten::UnwrittenCounts;
+
 /// A scrape that began this shortly before a confirmation may not be written yet.
 pub(crate) const IN_FLIGHT: DurationMs = DurationMs(500);
 
@@ -44,4 +46,7 @@ pub trait Transport: Send + Sync + 'static {
 
     /// Returns nothing if the call fails.
     fn list_covered(&self, scraper: &NodeId) -> BoxFuture<'static, CoveredPeers>;
+
+    /// Returns `None` if the call fails.
+    fn count_unwritten(&self, scraper: &NodeId) -> BoxFuture<'static, Option<UnwrittenCounts>>;
 }

@@ -65,6 +65,10 @@ mod tests {
             unreachable!("a verdict only lists")
         }
 
+        fn count_unwritten(&self, _: &NodeId) -> BoxFuture<'static, Option<crate::UnwrittenCounts>> {
+            unreachable!("a verdict only lists")
+        }
+
         fn list_covered(&self, scraper: &NodeId) -> BoxFuture<'static, CoveredPeers> {
             match self.0.iter().find(|(name, _)| *name == scraper.as_str()) {
                 Some((_, peers)) => {

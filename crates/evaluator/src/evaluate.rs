@@ -127,7 +127,7 @@ pub struct QueryOutcome {
     pub timings: Timings,
     /// Nodes and blocks that could not be read, as texts for `warnings`. Empty if the result is complete.
     pub missing: Vec<String>,
-    /// Those of `missing` that a later query may be able to read.
+    /// Those of `missing` for which rules wait ([`storage::Missing::awaited`]).
     pub missing_for_now: Vec<String>,
     /// See [`storage::Missing::mark_outage`].
     pub is_outage: bool,
@@ -455,7 +455,7 @@ impl Evaluator {
                     result,
                     timings,
                     missing: missing.to_vec(),
-                    missing_for_now: missing.temporary(),
+                    missing_for_now: missing.awaited(),
                     is_outage: missing.is_outage(),
                     text,
                     memory,

@@ -191,7 +191,7 @@ async fn keep(reads: &SharedReads, read: &mut Read, mut selection: Selection, mi
     }
     selection.copy_missing(&missing);
     // A rule that repeats its query for missing data must read again.
-    if missing.temporary().is_empty() {
+    if missing.awaited().is_empty() {
         *read = Read::Kept { batches: batches.clone(), missing };
     }
     stream::iter(batches).map(Ok).boxed()

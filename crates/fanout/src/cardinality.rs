@@ -67,7 +67,7 @@ impl Cluster {
         let shared = self.shared();
         let is_filled = |id: &_| group.newest().members.iter().any(|m| m.replica == *id && m.filled);
         for replica in shared.preferred(group, &[]).into_iter().filter(is_filled) {
-            let Some(member) = shared.members.member(&replica) else { continue };
+            let Some(member) = shared.reachable_member(&replica) else { continue };
             // Cancel-safe because counting changes nothing.
             match tokio::time::timeout(REPLICA_TIMEOUT, call(&*member)).await {
                 Ok(Ok(answer)) => return Some(answer),

@@ -12,7 +12,7 @@ use model::{Clock, DurationMs, TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use replication::latency::Latencies;
 use replication::live_members;
-use role_api::{LabelRequest, Members, ReadScope, Stores, groups_to_read};
+use role_api::{LabelRequest, Member, Members, ReadScope, Stores, groups_to_read};
 use storage::{LabelQuery, LabelQueryAnswer, Queryable, SelectError, SelectRequest, Selection};
 use storage::{Revision, RevisionRequest, SeenBlocks};
 use tokio::sync::watch;
@@ -228,6 +228,11 @@ impl Shared {
     /// The newest map.
     pub(crate) fn map(&self) -> Arc<ClusterMap> {
         self.map.borrow().clone()
+    }
+
+    /// `None` if the address of the member is unknown, or if a call could only time out.
+    pub(crate) fn reachable_member(&self, replica: &ReplicaId) -> Option<Arc<dyn Member>> {
+        self.members.member(replica).filter(|_| !self.members.is_dead(replica))
     }
 
     /// The number of groups with samples, at least 1.

@@ -68,7 +68,7 @@ impl Cluster {
         let groups = Vec::from_iter(map.groups_with_samples().filter(|group| map.homes().may_hold(tenant, group.id())));
         for group in &groups {
             for (rank, replica) in live_members(group).into_iter().enumerate() {
-                let Some(member) = shared.members.member(&replica) else { continue };
+                let Some(member) = shared.reachable_member(&replica) else { continue };
                 let answer = call(&*member);
                 let place = (group.id(), rank);
                 calls.push(async move { (place, answer.await) });

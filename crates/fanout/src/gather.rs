@@ -12,6 +12,7 @@ use replication::reader::{self, Ask, Reader};
 use role_api::{Index, MapSummary, groups_to_read, new_groups};
 use storage::ForeignBlocks;
 
+use crate::closed_time::skip_closed_time;
 use crate::cluster::Shared;
 use crate::imports::{ImportListing, list_blocks};
 use crate::members::{GroupReplies, query_group, query_new_group};
@@ -77,7 +78,11 @@ pub(crate) async fn gather<Q: Request>(shared: &Shared, request: &Q) -> AnswerSo
             round = query_groups(shared, request, &map).await;
         }
     }
-    let Round { groups, clients, index, open_since, foreign } = round;
+    let Round { mut groups, clients, index, open_since, foreign } = round;
+    if let BlockList::Read(index) = &index {
+        let readers = groups.iter_mut().map(|group| &mut group.reader).filter(|reader| !reader.replicas_done());
+        skip_closed_time(shared, &clients, request, index, readers.collect()).await;
+    }
     let mut gathering = SourceCollector { shared, request, map: &map, clients, missing: Vec::new(), index };
     gathering.check_map(newer.as_deref());
     gathering.check_drained();
@@ -248,6 +253,11 @@ impl<Q: Request> SourceCollector<'_, Q> {
             members.extend(group.parts.into_iter().map(|(replica, part)| (id, replica, part)));
             readers.push(group.reader);
         }
+        let failed_over = self.map.failover().filter(|failover| {
+            !self.map.writes_to(self.request.tenant(), failover.group)
+                && members.iter().any(|(group, replica, _)| *group == failover.group && *replica == failover.survivor)
+        });
+        let failed_over = failed_over.map(|failover| failover.group);
         self.read_manifests(&mut readers).await;
         self.apply_index(&mut readers).await;
         let (wanted, contents) = self.wanted(&readers, imported);
@@ -263,7 +273,12 @@ impl<Q: Request> SourceCollector<'_, Q> {
         }
         for reader in &readers {
             let holes = self.map.holes().of(reader.entry().id());
-            self.missing.extend(reader.missing(holes).into_iter().map(MissingData::from));
+            for mut missing in reader.missing(holes).into_iter().map(MissingData::from) {
+                if missing.reason == Reason::Replicas && missing.group == failed_over {
+                    missing.reason = Reason::FailedOver;
+                }
+                self.missing.push(missing);
+            }
         }
         let of_imported = served.unserved.iter().flat_map(|block| without_block(&contents, *block));
         // The readers report the blocks of other groups.

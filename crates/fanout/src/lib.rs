@@ -18,6 +18,7 @@
 mod barrier;
 mod busy;
 mod cardinality;
+mod closed_time;
 mod cluster;
 mod divide;
 mod dropped;

@@ -56,7 +56,7 @@ impl<Q: Request> Requests<'_, Q> {
             if alone {
                 self.asked_alone = Some(to.clone());
             }
-            let call = match self.shared.members.member(&to) {
+            let call = match self.shared.reachable_member(&to) {
                 Some(member) => {
                     let call = match (&self.scope, alone) {
                         (_, false) => self.request.send_to_member(&*member, entry, self.call),
@@ -68,7 +68,7 @@ impl<Q: Request> Requests<'_, Q> {
                     self.shared.measured(&to.node, call).map(move |answer| (to, answer)).boxed()
                 }
                 None => {
-                    let unknown = Unanswered(format!("the address of {to} is unknown"));
+                    let unknown = Unanswered(format!("{to} is down, or its address is unknown"));
                     futures::future::ready((to, Err(unknown))).boxed()
                 }
             };

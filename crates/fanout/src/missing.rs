@@ -29,6 +29,8 @@ pub struct MissingData {
 pub enum Reason {
     /// No quorum of the replicas answered.
     Replicas,
+    /// The same for a group that has failed over, if its survivor has responded and the tenant writes to other groups.
+    FailedOver,
     /// The manifest of a closed range could not be read.
     Manifest,
     /// No store could read a block.
@@ -49,6 +51,9 @@ impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Reason::Replicas => f.write_str("no quorum of its replicas answered"),
+            Reason::FailedOver => {
+                f.write_str("no quorum of its replicas answered; it has failed over, and its survivor has responded")
+            }
             Reason::Manifest => f.write_str("the manifest of a closed range could not be read"),
             Reason::Block(IndexEntry::UNNAMED) => f.write_str("a block of an unknown tenant could not be read"),
             Reason::Block(name) => write!(f, "block {} could not be read", Ulid(*name)),
@@ -62,9 +67,15 @@ impl fmt::Display for Reason {
 }
 
 impl MissingData {
+    /// Whether a source could not be read at all.
+    pub(crate) fn is_unavailable(&self) -> bool {
+        !matches!(self.reason, Reason::Hole | Reason::FailedOver)
+    }
+
     pub(crate) fn add_to(&self, all: &storage::Missing) {
         match self.reason {
             Reason::Hole => all.add_permanent(self.to_string()),
+            Reason::FailedOver => all.add_failed_over(self.to_string()),
             _ => all.add(self.to_string()),
         }
     }
@@ -87,7 +98,7 @@ pub(crate) fn is_outage(
 
 /// Whether every group is unavailable for all of `range` in which it owns partitions.
 fn covers_all_groups(missing: &[MissingData], map: &ClusterMap, tenant: &TenantId, range: TimeRange) -> bool {
-    let mut unavailable = Vec::from_iter(missing.iter().filter(|data| data.reason != Reason::Hole));
+    let mut unavailable = Vec::from_iter(missing.iter().filter(|data| data.is_unavailable()));
     if unavailable.is_empty() {
         return false;
     }

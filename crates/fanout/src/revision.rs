@@ -68,7 +68,7 @@ async fn of_all_groups(shared: &Shared, changes: &Changes) -> Option<Revision> {
                 Some((_, _, (_, reply))) => reply.clone(),
                 // In a group of two, one replica is enough for a read, but is no majority.
                 None if members.len() == 2 => {
-                    shared.members.member(member)?.changes(entry.clone(), changes.request.clone()).await.ok()??
+                    shared.reachable_member(member)?.changes(entry.clone(), changes.request.clone()).await.ok()??
                 }
                 None => continue,
             };

@@ -254,7 +254,7 @@ impl AnswerStream {
                 is_outage(&self.shared, self.request.tenant(), &self.reported, &self.contents, self.request.range())
             }
             // The other sources of the selection may have failed, too.
-            None => self.reported.iter().any(|data| data.reason != Reason::Hole),
+            None => self.reported.iter().any(MissingData::is_unavailable),
         }
     }
 

@@ -79,6 +79,7 @@ impl ClusterTask {
         let [group] = groups[..] else { return Err("partitions have moved, so several groups hold their samples") };
         let entry = Arc::new(shared.map().group(group).ok_or("its group is gone")?.clone());
         let replicas = shared.preferred_in_turn(&entry, &[], self.turn).into_iter();
+        let replicas = replicas.filter(|replica| !shared.members.is_dead(replica));
         let nodes = replicas.filter_map(|replica| shared.members.task_node(&replica).map(|node| (replica.node, node)));
         let dropped = self.dropped.starts.iter().copied().collect();
         let watermark = self.dropped.watermark;

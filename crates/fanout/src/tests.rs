@@ -12,6 +12,7 @@ mod revision;
 mod small;
 mod spread;
 mod takeover;
+mod without_quorum;
 mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};

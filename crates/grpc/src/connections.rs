@@ -22,6 +22,9 @@ use crate::{Limits, Traffic};
 /// earlier generations still refer to the old incarnation.
 const INCARNATIONS_MAX: usize = 4;
 
+/// A node that is down in the map, but reachable, responds to probes more often (`membership/src/reach/probe.rs`).
+const SILENCE_MAX: std::time::Duration = std::time::Duration::from_secs(10);
+
 /// Connections to the nodes of a cluster. Each node of the map has one, and an ingester a second one for writes and
 /// replication. The first call establishes a connection.
 pub struct Connections {
@@ -186,6 +189,13 @@ impl Members for Connections {
         }
         connected.members.insert(replica.incarnation, member.clone());
         Some(member)
+    }
+
+    fn is_dead(&self, replica: &Replica) -> bool {
+        let map = self.map.borrow().clone();
+        let Some(node) = map.node(&replica.node).filter(|node| node.state != NodeState::Up) else { return false };
+        let answered = self.dialer.contact(node.address.as_str()).answered;
+        answered.is_none_or(|at| at.elapsed() > SILENCE_MAX) && self.pool.lock().own(replica).is_none()
     }
 
     fn own(&self) -> Option<Replica> {

@@ -95,6 +95,7 @@ problem_names! {
     SamplesLost,
     SamplesRejected,
     ScraperUnreachable,
+    ScrapesLost,
     SeriesMixed,
     SeriesNearLimit,
     SeriesRefused,
@@ -225,6 +226,7 @@ impl ProblemName {
             | RulesMissed
             | SamplesLost
             | ScraperUnreachable
+            | ScrapesLost
             | SeriesNearLimit
             | SeriesRetentionShortened
             | SeriesRetentionUnused

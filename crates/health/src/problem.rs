@@ -57,7 +57,7 @@ pub struct Facts {
     pub group: Option<u32>,
     /// The node that the problem is about, which need not be the one that reports it.
     pub node: Option<String>,
-    /// Whether another Alertmanager of the same tenants works.
+    /// Whether another Alertmanager of the same tenants works, or other groups take the writes of the group.
     pub has_fallback: bool,
     /// The commands in the advice.
     pub commands: Vec<String>,

@@ -43,6 +43,8 @@ pub enum Purpose {
     /// Labels of series that a writer sends again.
     Definitions,
     Scrapes,
+    /// Scrapes that could not be written yet.
+    ScrapeBuffer,
     /// Labels of discovered targets.
     Discovery,
     Queries,
@@ -163,7 +165,7 @@ impl MemoryPlan {
                 &[Distributor, Querier]
             }
             Purpose::KnownSeries | Purpose::Definitions => &[Distributor, Querier, Ruler, Scraper],
-            Purpose::Scrapes | Purpose::Discovery => &[Scraper],
+            Purpose::Scrapes | Purpose::ScrapeBuffer | Purpose::Discovery => &[Scraper],
             Purpose::Queries => &[Ingester, Querier, Store],
             Purpose::ReadBodies | Purpose::Patterns | Purpose::Summaries | Purpose::ForeignBlocks => &[Querier, Ruler],
             Purpose::CachedResults => &[Querier],
@@ -209,6 +211,7 @@ impl Part {
             Purpose::KnownSeries => one_in(10),
             Purpose::Definitions => 64 * MIB,
             Purpose::Scrapes => one_in(if has_series { 32 } else { 16 }).min(512 * MIB),
+            Purpose::ScrapeBuffer => limit_bytes.map_or(1024 * MIB, |_| one_in(if has_series { 16 } else { 4 })),
             Purpose::Discovery => one_in(if has_series { 4 } else { 2 }),
             Purpose::Queries | Purpose::BlockReads => queries,
             Purpose::ReadBodies => one_in(8).clamp(32 * MIB, 512 * MIB),
@@ -260,7 +263,7 @@ impl Part {
 
 impl Purpose {
     /// In the order of their declaration.
-    pub const ALL: [Purpose; 29] = [
+    pub const ALL: [Purpose; 30] = [
         Purpose::Series,
         Purpose::Metadata,
         Purpose::Exemplars,
@@ -275,6 +278,7 @@ impl Purpose {
         Purpose::KnownSeries,
         Purpose::Definitions,
         Purpose::Scrapes,
+        Purpose::ScrapeBuffer,
         Purpose::Discovery,
         Purpose::Queries,
         Purpose::ReadBodies,
@@ -301,6 +305,7 @@ impl Purpose {
                 | Purpose::Writes
                 | Purpose::Deltas
                 | Purpose::RelabelledSeries
+                | Purpose::ScrapeBuffer
                 | Purpose::Queries
                 | Purpose::ReadBodies
                 | Purpose::Patterns
@@ -330,6 +335,7 @@ impl Purpose {
             Purpose::KnownSeries => "known_series",
             Purpose::Definitions => "definitions",
             Purpose::Scrapes => "scrapes",
+            Purpose::ScrapeBuffer => "scrape_buffer",
             Purpose::Discovery => "discovery",
             Purpose::Queries => "queries",
             Purpose::ReadBodies => "read_bodies",

@@ -36,7 +36,7 @@ pub use map_file::{MapFile, MapFileError};
 pub use pairs::{decode_pair_reports, encode_pairs_reply};
 pub use presence::{Identity, JoinState, Presence, Reporter, RoleStatus, StatusSource, Summaries, TenantsSource};
 pub use problems::{
-    ProblemReports, decode_problems, encode_problems, flags_notice, flags_problem, groups_without_quorum, lacks_quorum,
+    ProblemReports, decode_problems, encode_problems, flags_notice, flags_problem, groups_without_quorum,
     problems_as_json, problems_of, promise_in_force, scraper_missing,
 };
 pub use reach::{Job, Reach, probe_nodes};

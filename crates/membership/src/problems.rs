@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use crate::ClusterClock;
 
 pub use flags::{flags_notice, flags_problem};
-pub use judge::{groups_without_quorum, lacks_quorum, problems_of, promise_in_force, scraper_missing};
+pub use judge::{groups_without_quorum, problems_of, promise_in_force, scraper_missing};
 pub use reports::ProblemReports;
 
 /// A report of the leader counts for this long. An election and the next heartbeat take less.

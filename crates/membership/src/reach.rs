@@ -156,7 +156,11 @@ impl Reach {
         let stands_by = self.stands_by(&self.0.own);
         let state = self.0.state.lock();
         let is_known = self.0.job.can_stand_by() && state.rounds >= UNREACHABLE_AFTER;
-        is_known.then(|| v1::Reach { stands_by, ..self.lacking(&map, |node| state.reaches(node)) })
+        let is_reached = |(id, node): &(&NodeId, &Node)| {
+            node.roles.contains(Role::Ingester) && node.state != NodeState::Up && state.reaches(id)
+        };
+        let reached_ingesters = self.probed(&map).filter(is_reached).map(|(id, _)| id.to_string()).collect();
+        is_known.then(|| v1::Reach { stands_by, reached_ingesters, ..self.lacking(&map, |node| state.reaches(node)) })
     }
 
     /// Takes the leader's reply to a heartbeat.
@@ -213,10 +217,10 @@ impl Reach {
             let members = &group.newest().members;
             members.iter().filter(answers).count() <= members.len() / 2
         };
-        let groups = map.groups_in_use().filter(lacks_quorum).count();
+        let groups = map.groups_in_use().filter(|group| !map.has_failed_over(group.id())).filter(lacks_quorum).count();
         let mut stores = self.probed(map).filter(|(_, node)| node.roles.contains(Role::Store)).peekable();
         let lacks_stores = self.0.job != Job::All && stores.peek().is_some() && !stores.any(|(id, _)| reaches(id));
-        v1::Reach { lacking_groups: u32::try_from(groups).unwrap_or(u32::MAX), lacks_stores, stands_by: false }
+        v1::Reach { lacking_groups: u32::try_from(groups).unwrap_or(u32::MAX), lacks_stores, ..v1::Reach::default() }
     }
 
     fn problem(&self) -> Option<Problem> {

@@ -77,8 +77,10 @@ fn load_as_json(load: &proto::v1::Load) -> Value {
     let roles = load.roles.iter().map(|proto::v1::RoleLoad { role, nodes, node, limit, share, advice }| {
         json!({ "role": role, "nodes": nodes, "node": node, "limit": limit, "share": share, "advice": advice })
     });
-    let groups =
-        load.groups.iter().map(|of| json!({ "group": of.group, "share": of.share, "freedAt": of.freed_at_ms }));
+    let groups = load.groups.iter().map(|of| {
+        let obstacle = &of.failover_obstacle;
+        json!({ "group": of.group, "share": of.share, "freedAt": of.freed_at_ms, "failoverObstacle": obstacle })
+    });
     json!({ "roles": Vec::from_iter(roles), "groups": Vec::from_iter(groups) })
 }
 
@@ -167,7 +169,17 @@ pub fn map_as_json(map: &ClusterMap, age: Option<Duration>, upgrade: Option<&pro
         "groups": map.groups().iter().map(|g| group(map, g, owned.get(&g.id()).copied().unwrap_or(0))).collect::<Vec<_>>(),
         "holes": holes.collect::<Vec<_>>(),
         "moves": cluster::moves(map).map(moved).collect::<Vec<_>>(),
+        "failover": map.failover().map(failover),
         "features": features_as_json(map, upgrade),
+    })
+}
+
+fn failover(failover: &cluster::Failover) -> Value {
+    json!({
+        "group": failover.group.0,
+        "survivor": failover.survivor.node.as_str(),
+        "substitutes": Vec::from_iter(failover.substitutes.iter().map(|group| group.0)),
+        "since": failover.since.0,
     })
 }
 

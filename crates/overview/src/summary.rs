@@ -47,6 +47,9 @@ pub(crate) fn status(observation: &Observation<'_>, service: Service) -> Status 
     if !is_confirmed && findings.is_empty() {
         findings.push((Health::Unknown, "Not confirmed by a Raft leader".to_owned()));
     }
+    if let Some(failover) = observation.map.failover() {
+        findings.push((Health::Degraded, format!("Group {} has failed over", failover.group)));
+    }
     if service == Service::Writes {
         findings.extend(write_quorum_finding(observation));
     }
@@ -72,9 +75,11 @@ pub(crate) fn status(observation: &Observation<'_>, service: Service) -> Status 
     }
 }
 
-/// Almost every write and every rule needs all groups. Queries return the series of the other groups, with a warning.
+/// Almost every write and every rule needs all groups that have not failed over. Queries return the series of the other
+/// groups, with a warning.
 fn quorum_finding(observation: &Observation<'_>, service: Service) -> Option<(Health, String)> {
-    let groups = observation.groups_without_quorum();
+    let mut groups = observation.groups_without_quorum();
+    groups.retain(|group| !observation.map.has_failed_over(*group) || observation.map.tenants_without_substitute() > 0);
     let quorum = if observation.is_confirmed() { "quorum" } else { "reachable quorum" };
     let reason = match groups.as_slice() {
         [] => return None,
@@ -90,12 +95,13 @@ fn write_quorum_finding(observation: &Observation<'_>) -> Option<(Health, String
     let problems = observation.problems.iter().filter(|listed| table::rejects_writes(&listed.problem));
     let rejecting = Vec::from_iter(problems.flat_map(ListedProblem::nodes).map(String::as_str));
     let rejects = |member: &Member| rejecting.contains(&member.replica.node.as_str());
-    let group = observation.map.groups_in_use().find(|group| {
-        let members = &group.newest().members;
-        let accepting =
-            members.iter().filter(|member| !rejects(member) && cluster::is_up(observation.map, &member.replica));
-        members.iter().any(rejects) && accepting.count() <= members.len() / 2
-    })?;
+    let group =
+        observation.map.groups_in_use().filter(|group| !observation.map.has_failed_over(group.id())).find(|group| {
+            let members = &group.newest().members;
+            let accepting =
+                members.iter().filter(|member| !rejects(member) && cluster::is_up(observation.map, &member.replica));
+            members.iter().any(rejects) && accepting.count() <= members.len() / 2
+        })?;
     Some((Health::Failing, format!("Group {} has no write quorum", group.id())))
 }
 

@@ -39,6 +39,7 @@ pub(crate) const CAUSES: &[(ProblemName, &[ProblemName])] = &[
     (GroupNotRepaired, &[LogFailing, OutOfMemory, NodesUnreachable, GroupWithoutQuorum, NoLeader]),
     (VoterBehind, &[RaftLogFailing, RaftLogSlow, NodesUnreachable]),
     (WritesOverloaded, &[GroupWithoutQuorum, LogFailing]),
+    (ScrapesLost, &[GroupWithoutQuorum, LogFailing, NodesUnreachable]),
     (QueriesOverloaded, &[GroupWithoutQuorum]),
     (
         RulesLackData,
@@ -151,6 +152,7 @@ pub(crate) fn effects(problem: &Problem) -> &'static [(Service, Health)] {
         | RetentionSuspended
         | RoleFull
         | SamplesLost
+        | ScrapesLost
         | SeriesNearLimit
         | SeriesRetentionShortened
         | SeriesRetentionUnused
@@ -183,6 +185,7 @@ pub(crate) fn title(problem: &Problem) -> String {
     let title = match &problem.name {
         RoleDown => return format!("No {} is up", problem.subject),
         NoLeader => "No Raft leader",
+        GroupWithoutQuorum if problem.facts.has_fallback => "A group has failed over",
         GroupWithoutQuorum => "A group has no quorum",
         GroupNotRepaired => "A group is degraded",
         LogFailing => "WAL writes fail",
@@ -204,6 +207,9 @@ pub(crate) fn title(problem: &Problem) -> String {
 pub(crate) fn impact(problem: &Problem) -> String {
     let group = problem.facts.group.map_or("further groups".to_owned(), |group| format!("group {group}"));
     match &problem.name {
+        GroupWithoutQuorum if problem.facts.has_fallback => {
+            format!("Other groups take the writes of {group}. Query results can be incomplete.")
+        }
         GroupWithoutQuorum => format!("Writes to {group} fail, and query results are incomplete."),
         GroupNotRepaired => format!("One more failure in {group} can stop writes."),
         NoLeader => "Without a Raft leader, nothing fails over and new alerts may not fire.".to_owned(),

@@ -234,6 +234,11 @@ impl Reader {
         self.replicas_done
     }
 
+    /// Records that the list of older blocks has all samples before `before`, as a watermark does.
+    pub fn raise_watermark(&mut self, before: TimestampMs) {
+        self.watermark = self.watermark.max(before);
+    }
+
     /// Requests for manifests, blocks and the list of older blocks that were not answered yet. The caller repeats them
     /// until they are.
     pub fn blocks_wanted(&self) -> Vec<Ask> {
@@ -285,7 +290,8 @@ impl Reader {
 
     pub fn index_read(&mut self, index: Index) {
         for (start, block) in &index.blocks {
-            if *start < self.watermark {
+            // Without a quorum, no replica may have named the manifest.
+            if *start < self.watermark || !self.replicas_done {
                 self.blocks.entry(*block).or_insert((*start, false));
             }
         }
@@ -310,8 +316,8 @@ impl Reader {
         let group = self.entry.id();
         let part = |range: TimeRange, cause: Cause| MissingRange { group, range: within(range, self.range), cause };
         let mut missing = Vec::new();
-        if !self.replicas_done {
-            missing.push(part(self.range, Cause::Replicas));
+        if !self.replicas_done && self.watermark < self.range.maxt {
+            missing.push(part(TimeRange::new(self.watermark, self.range.maxt), Cause::Replicas));
         }
         for start in self.named.keys() {
             if self.manifests.get(start).is_none_or(Option::is_none) {

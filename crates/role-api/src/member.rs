@@ -220,6 +220,11 @@ pub trait Members: Send + Sync + 'static {
     /// The member, if its address is known. Another incarnation may answer at that address; the call then fails.
     fn member(&self, replica: &ReplicaId) -> Option<Arc<dyn Member>>;
 
+    /// Whether the cluster map shows the member as down, and it does not respond to this node either.
+    fn is_dead(&self, _replica: &ReplicaId) -> bool {
+        false
+    }
+
     /// The ingester of this process, if it has one.
     fn own(&self) -> Option<ReplicaId> {
         None

@@ -62,7 +62,7 @@ pub struct ClusterRuler {
     pub map: watch::Receiver<Arc<ClusterMap>>,
     pub rule_groups: watch::Receiver<Arc<RuleGroups>>,
     pub control_plane: Arc<dyn ControlPlane>,
-    /// Finds out whether the failure of a scraper was covered.
+    /// Finds out whether the failure of a scraper was covered, and which scrapes are buffered.
     pub scrapers: Arc<dyn covering::Transport>,
     pub propose: Propose,
     pub clock: ClusterClock,
@@ -109,7 +109,15 @@ impl ClusterGroups {
     }
 
     /// Evaluates what the control plane assigns, until `stopped` is true.
-    pub async fn run(&self, runner: &Runner, mut stopped: watch::Receiver<bool>) {
+    pub async fn run(&self, runner: &Runner, stopped: watch::Receiver<bool>) {
+        tokio::select! {
+            () = self.follow_assignments(runner, stopped) => {}
+            // Cancel-safe because it only reads. It never ends.
+            () = runner.shared.scrape_buffers.poll(&self.ruler.map, &*self.ruler.scrapers) => {}
+        }
+    }
+
+    async fn follow_assignments(&self, runner: &Runner, mut stopped: watch::Receiver<bool>) {
         let mut definitions = self.definitions.subscribe();
         let mut map = self.ruler.map.clone();
         let mut rule_groups = self.ruler.rule_groups.clone();
@@ -134,7 +142,10 @@ impl ClusterGroups {
             if is_current {
                 let map = map.borrow().clone();
                 for group in membership::groups_without_quorum(&map) {
-                    let is_held_up = |tenant: &model::TenantId| map.homes().writes_to(tenant, group);
+                    let is_held_up = |tenant: &model::TenantId| map.writes_to(tenant, group);
+                    if !map.has_failed_over(group) {
+                        runner.shared.scrape_buffers.record_lost_quorum(is_held_up);
+                    }
                     runner.shared.senders.backlogs.lock().record_lost_quorum(is_held_up, runner.now());
                 }
             }

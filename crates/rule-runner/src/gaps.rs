@@ -1,17 +1,20 @@
 //! Finds the [gaps](Gap) that concern a rule, beside its own failures: outages of the storage, and the gaps of the
 //! recording rules whose series it reads. Their series vanish, although the queries that read them succeed.
 
+mod outage_log;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use cluster::{GroupId, Homes, RuleGroupId};
+use cluster::{ClusterMap, GroupId, RuleGroupId};
 use model::{DurationMs, MatchOp, Matcher, TenantId};
 use parking_lot::Mutex;
 use promql::ast::{DurationExpr, Expr, ExprKind};
 use promql::{ParseOptions, parse_expr};
 use rules::{Gap, GroupDefinition, RuleDefinition, RuleKey, TimeNs};
 
+use self::outage_log::OutageLog;
 use crate::assignment::{ControlPlane, id_of};
 
 /// Bounds the list of hosts, whose addresses may change with each start. Longer than any hold.
@@ -29,12 +32,12 @@ pub(crate) struct Gaps {
 
 #[derive(Default)]
 struct State {
-    /// The last outage, which concerns all tenants without a home.
-    outage: Option<Gap>,
+    /// The outages that concern all tenants without a home.
+    outages: OutageLog,
     /// The same for each tenant with a home, without the outages of other groups.
-    home_outages: HashMap<TenantId, Option<Gap>>,
-    /// The last outage that the rules of a named tenant have met. Its own load may be the cause, so it concerns no other.
-    tenant_outages: HashMap<TenantId, Gap>,
+    home_outages: HashMap<TenantId, OutageLog>,
+    /// The outages that the rules of a named tenant have met. Its own load may be the cause, so they concern no other.
+    tenant_outages: HashMap<TenantId, OutageLog>,
     /// The last covered failure of each host with an all-in-one node. No other node reaches its `localhost` targets.
     host_outages: HashMap<String, Gap>,
     recorders: Arc<Recorders>,
@@ -60,6 +63,15 @@ struct Recorder {
     /// Shared with the rule. Its selectors are rarely needed, and a copy of them would double their memory.
     query: Arc<str>,
     windows: Vec<Window>,
+    query_offset: Option<DurationMs>,
+}
+
+/// The query offsets of a rule, and of the recording rules that it reads.
+#[derive(Clone, Copy)]
+pub(crate) struct QueryOffsets {
+    own: DurationMs,
+    smallest: DurationMs,
+    largest: DurationMs,
 }
 
 /// How far back a selector or subquery reads.
@@ -95,19 +107,16 @@ impl Gaps {
 
     /// Records a time in which samples were not scraped or not stored.
     pub(crate) fn add_outage(&self, gap: Gap) {
-        for outage in self.state.lock().outages() {
-            *outage = Some(gap.join(*outage));
-        }
+        self.state.lock().logs().for_each(|log| log.add(gap));
     }
 
     /// Records an outage that has ended, and that the rules of a tenant have met.
     pub(crate) fn add_outage_of(&self, tenant: &TenantId, gap: Gap) {
         let mut state = self.state.lock();
         if tenant.is_anonymous() {
-            state.outage = Some(gap.join(state.outage));
+            state.outages.add(gap);
         } else {
-            let outages = &mut state.tenant_outages;
-            outages.insert(tenant.clone(), gap.join(outages.get(tenant).copied()));
+            state.tenant_outages.entry(tenant.clone()).or_default().add(gap);
         }
     }
 
@@ -124,23 +133,25 @@ impl Gaps {
 
     /// A clock that jumps ahead looks like an outage, which must not last until that time comes.
     pub(crate) fn set_back(&self, now: TimeNs) {
-        for outage in self.state.lock().outages().flatten() {
-            *outage = outage.not_after(now);
-        }
+        self.state.lock().logs().for_each(|log| log.set_back(now));
     }
 
     /// Opens an outage at `since` for the tenants that write to one of the `failed` groups. Ends that of the others.
-    pub(crate) fn set_failed_groups(&self, homes: &Homes, failed: &[GroupId], since: TimeNs, now: TimeNs) {
-        let update = |outage: Option<Gap>, has_failed: bool| match has_failed {
-            true => Some(Gap::open(since).join(outage)),
-            false => outage.map(|gap| Gap { until: gap.until.or(Some(now)), ..gap }),
-        };
+    pub(crate) fn set_failed_groups(&self, map: &ClusterMap, failed: &[GroupId], since: TimeNs, now: TimeNs) {
+        let update =
+            |tenant: &TenantId, log: &mut OutageLog| match failed.iter().any(|group| map.writes_to(tenant, *group)) {
+                true => log.add(Gap::open(since)),
+                false => log.close(now),
+            };
         let mut state = self.state.lock();
-        let of_homes = homes.iter().map(|(tenant, home)| {
-            (tenant.clone(), update(state.outage_of(tenant), failed.iter().any(|group| home.writes_to(*group))))
-        });
-        state.home_outages = of_homes.collect();
-        state.outage = update(state.outage, !failed.is_empty());
+        let mut before = std::mem::take(&mut state.home_outages);
+        for (tenant, _) in map.homes().iter() {
+            let mut log = before.remove(tenant).unwrap_or_else(|| state.outages.clone());
+            update(tenant, &mut log);
+            state.home_outages.insert(tenant.clone(), log);
+        }
+        // The default tenant has no home.
+        update(&TenantId::anonymous(), &mut state.outages);
     }
 
     pub(crate) fn group(self: &Arc<Gaps>, definition: &GroupDefinition) -> GroupGaps {
@@ -150,21 +161,39 @@ impl Gaps {
         GroupGaps { all: Arc::clone(self), group, number }
     }
 
-    /// The gaps of the recording rules that `rule` reads, directly or through others, and the last outages of the owner
-    /// and of all tenants that these rules read.
-    pub(crate) fn of_input(&self, group: &GroupDefinition, rule: &RuleDefinition) -> Vec<Gap> {
+    /// The gaps of the recording rules that `rule` reads, directly or through others, and the outages of the owner and of all
+    /// tenants that these rules read. They are in the query time of `rule`.
+    pub(crate) fn of_input(
+        &self,
+        group: &GroupDefinition,
+        rule: &RuleDefinition,
+        default_offset: DurationMs,
+    ) -> Vec<Gap> {
         let recorders = Arc::clone(&self.state.lock().recorders);
         let read = recorders.read_by(group, rule);
         let direct = group.tenants_read_by(rule);
         let indirect = read.iter().flat_map(|recorder| &recorder.tenants);
+        let offsets = QueryOffsets::new(group, &read, default_offset);
         let mut gaps: Vec<Gap> = Vec::new();
         for tenant in BTreeSet::from_iter(indirect.chain(&direct).chain([&group.tenant])) {
             let state = self.state.lock();
-            gaps.extend(state.outage_of(tenant));
-            gaps.extend(state.tenant_outages.get(tenant).copied());
+            let logs = [Some(state.outages_of(tenant)), state.tenant_outages.get(tenant)];
+            gaps.extend(logs.into_iter().flatten().flat_map(OutageLog::iter).map(|outage| offsets.shift(outage)));
         }
-        gaps.extend(read.into_iter().filter_map(|recorder| self.of_recorder(recorder)));
+        // A failed evaluation holds at once.
+        let of_recorders = read.into_iter().filter_map(|recorder| self.of_recorder(recorder));
+        gaps.extend(of_recorders.map(|gap| gap.in_query_time(DurationMs::ZERO, offsets.own)));
         gaps
+    }
+
+    pub(crate) fn query_offsets(
+        &self,
+        group: &GroupDefinition,
+        rule: &RuleDefinition,
+        default_offset: DurationMs,
+    ) -> QueryOffsets {
+        let recorders = Arc::clone(&self.state.lock().recorders);
+        QueryOffsets::new(group, &recorders.read_by(group, rule), default_offset)
     }
 
     /// The tenants whose senders may hold alerts of `rule`: those that it reads, directly or through the owner's
@@ -224,13 +253,31 @@ impl Gaps {
     }
 }
 
-impl State {
-    fn outages(&mut self) -> impl Iterator<Item = &mut Option<Gap>> {
-        self.home_outages.values_mut().chain([&mut self.outage])
+impl QueryOffsets {
+    fn new(group: &GroupDefinition, read: &[&Recorder], default_offset: DurationMs) -> QueryOffsets {
+        let resolve = |offset: Option<DurationMs>| offset.unwrap_or(default_offset).max(DurationMs::ZERO);
+        let own = resolve(group.query_offset);
+        let of_recorders = read.iter().map(|recorder| resolve(recorder.query_offset));
+        QueryOffsets {
+            own,
+            smallest: of_recorders.clone().fold(own, DurationMs::min),
+            largest: of_recorders.fold(own, DurationMs::max),
+        }
     }
 
-    fn outage_of(&self, tenant: &TenantId) -> Option<Gap> {
-        self.home_outages.get(tenant).copied().unwrap_or(self.outage)
+    /// Missing samples affect the rule from when the first of these queries reaches them, until the last has passed them.
+    pub(crate) fn shift(self, outage: Gap) -> Gap {
+        outage.in_query_time(self.smallest, self.largest)
+    }
+}
+
+impl State {
+    fn logs(&mut self) -> impl Iterator<Item = &mut OutageLog> {
+        self.home_outages.values_mut().chain([&mut self.outages])
+    }
+
+    fn outages_of(&self, tenant: &TenantId) -> &OutageLog {
+        self.home_outages.get(tenant).unwrap_or(&self.outages)
     }
 }
 
@@ -252,6 +299,7 @@ impl Recorders {
                     reads: reads(rule),
                     query: Arc::clone(&rule.query),
                     windows: windows(rule),
+                    query_offset: definition.query_offset,
                 };
                 by_name.entry(rule.name.clone()).or_default().push(recorder);
             }
@@ -363,7 +411,7 @@ mod tests {
         of_group.set(group.rule_key(0), Some(Gap::open(TimeNs(1))));
         gaps.add_outage_of(&a, Gap::closed(TimeNs(2), TimeNs(3)));
         let of_b = GroupDefinition { tenant: b, ..group.clone() };
-        assert_eq!([&group, &of_b].map(|group| gaps.of_input(group, &group.rules[1]).len()), [2, 0]);
+        assert_eq!([&group, &of_b].map(|group| gaps.of_input(group, &group.rules[1], DurationMs::ZERO).len()), [2, 0]);
     }
 
     #[test]
@@ -412,7 +460,7 @@ mod tests {
         of_a.set(groups[0].rule_key(0), Some(Gap::open(TimeNs(1))));
         gaps.add_outage_of(&id("c"), Gap::closed(TimeNs(2), TimeNs(3)));
         for (group, (count, senders)) in groups.iter().zip([(1, "c"), (2, "a b"), (0, "b"), (2, "a b p"), (0, "p")]) {
-            assert_eq!(gaps.of_input(group, &group.rules[0]).len(), count, "{senders}");
+            assert_eq!(gaps.of_input(group, &group.rules[0], DurationMs::ZERO).len(), count, "{senders}");
             assert_eq!(gaps.sender_tenants(group, &group.rules[0]), BTreeSet::from_iter(senders.split(' ').map(id)));
         }
     }

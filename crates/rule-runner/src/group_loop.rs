@@ -677,7 +677,18 @@ impl GroupLoop {
                 };
             }
             let RuleDefinition { name, expr, query, .. } = &definition.rules[rule];
-            let result = retries.run(|| storage.query_shared(expr, query, asked_at, &reads, &trace)).await;
+            // A rule without selectors, such as a dead man's switch, waits for no scrapes.
+            let tenants = if expr.selectors().is_empty() {
+                Vec::new()
+            } else {
+                definition.tenants_read_by(&definition.rules[rule])
+            };
+            let forget_reads = || {
+                reads.clear();
+                ReadScope::renew();
+            };
+            let attempt = || storage.query_shared(expr, query, asked_at, &reads, &trace);
+            let result = retries.run_query(&shared.scrape_buffers, &tenants, forget_reads, attempt).await;
             if let Err(error) = &result {
                 warn!(
                     tenant = named(&definition.tenant),

@@ -34,6 +34,7 @@ mod problems;
 mod retries;
 mod rule_files;
 mod runner;
+mod scrape_buffers;
 mod senders;
 mod sources;
 mod stand_in;

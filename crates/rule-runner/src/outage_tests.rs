@@ -201,7 +201,7 @@ async fn an_alert_fires_on_while_no_samples_are_written_or_scraped() {
         let (outside, runner, _) = start(ONE_ALERT).await;
         let fail = |fails: bool| match lacks_scrapers {
             true if fails => runner.gaps().add_outage(Gap::open(outside.now())),
-            true => runner.gaps().set_failed_groups(&Default::default(), &[], outside.now(), outside.now()),
+            true => runner.gaps().set_failed_groups(&cluster::ClusterMap::default(), &[], outside.now(), outside.now()),
             false => *outside.takes_writes.lock() = !fails,
         };
         fail(true);

@@ -25,6 +25,8 @@ pub(crate) struct Outages {
     scrapers: BTreeSet<NodeId>,
     /// When the last scraper ceased to be up.
     without_scrapers_since: Option<TimeNs>,
+    /// The start and end of the last time in which the map was not current.
+    outdated: Option<(TimeNs, TimeNs)>,
 }
 
 impl Outages {
@@ -35,7 +37,7 @@ impl Outages {
             return;
         }
         let now = runner.now();
-        let outage = Gap::closed(now - LEASE, now);
+        let outage = Gap::closed(self.outdated_since(now) - LEASE, now).with_lost_scrapes();
         let names = Vec::from_iter(failed.iter().map(NodeId::as_str)).join(",");
         if covering::covered_since(scrapers, map, &failed).await.is_some() {
             info!(scrapers = names, "failed scrapers were covered");
@@ -53,6 +55,11 @@ impl Outages {
         }
     }
 
+    /// A new leader shows a failure a lease after its election, however long ago that failure was.
+    fn outdated_since(&self, now: TimeNs) -> TimeNs {
+        self.outdated.filter(|(_, until)| !now.is_past(*until + LEASE, LEASE)).map_or(now, |(since, _)| since)
+    }
+
     /// Records in `gaps` what else the map shows. If it is not current, ingesters may be back without a change of the map.
     /// `loses_scrapes` is the leader's word that a scraper which is up cannot store its samples.
     pub(crate) fn observe(
@@ -63,6 +70,9 @@ impl Outages {
         now: TimeNs,
         gaps: &Gaps,
     ) {
+        if !is_current {
+            self.outdated = Some((self.outdated_since(now), now));
+        }
         let were_up = std::mem::replace(&mut self.scrapers, live_scrapers(map).cloned().collect());
         if !self.scrapers.is_empty() || !were_up.is_empty() {
             self.without_scrapers_since = self.scrapers.is_empty().then_some(now);
@@ -72,10 +82,10 @@ impl Outages {
         let without_quorum = if is_current { membership::groups_without_quorum(map) } else { Vec::new() };
         if map.features().contains(Feature::Takeover) && map.unplaced().next().is_some() {
             gaps.add_outage(Gap::open(now - TAKEOVER_LEAD));
-        } else if is_unscraped || loses_scrapes && without_quorum.is_empty() {
-            gaps.add_outage(Gap::open(now - LEASE));
+        } else if is_unscraped || loses_scrapes && without_quorum.iter().all(|group| map.has_failed_over(*group)) {
+            gaps.add_outage(Gap::open(now - LEASE).with_lost_scrapes());
         } else {
-            gaps.set_failed_groups(map.homes(), &without_quorum, now - LEASE, now);
+            gaps.set_failed_groups(map, &without_quorum, now - LEASE, now);
         }
     }
 }

@@ -8,12 +8,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use model::TenantId;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::StorageError;
 use crate::gaps::Gaps;
+use crate::scrape_buffers::ScrapeBuffers;
 
 /// Another ruler takes over within this time, if the failure is that of this one.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -35,10 +37,11 @@ pub(crate) enum Overcome {
 /// The attempts of one evaluation.
 pub(crate) struct Retries {
     /// `None` allows only one attempt.
-    deadline: Option<Instant>,
+    deadline: Option<Mutex<Instant>>,
     stop: watch::Receiver<bool>,
     has_failed: AtomicBool,
     has_given_up: AtomicBool,
+    query_failed_at: Mutex<Option<Instant>>,
     overcome: Mutex<Option<Overcome>>,
     gaps: Arc<Gaps>,
 }
@@ -46,14 +49,22 @@ pub(crate) struct Retries {
 impl Retries {
     /// Allows repetitions for some time, or until `stop` is true.
     pub(crate) fn new(stop: watch::Receiver<bool>, gaps: Arc<Gaps>) -> Retries {
-        Retries { deadline: Some(Instant::now() + PATIENCE), ..Retries::none(stop, gaps) }
+        Retries { deadline: Some(Mutex::new(Instant::now() + PATIENCE)), ..Retries::none(stop, gaps) }
     }
 
     /// Allows no repetition.
     pub(crate) fn none(stop: watch::Receiver<bool>, gaps: Arc<Gaps>) -> Retries {
         let has_failed = AtomicBool::new(false);
         let has_given_up = AtomicBool::new(false);
-        Retries { deadline: None, stop, has_failed, has_given_up, overcome: Mutex::default(), gaps }
+        Retries {
+            deadline: None,
+            stop,
+            has_failed,
+            has_given_up,
+            query_failed_at: Mutex::default(),
+            overcome: Mutex::default(),
+            gaps,
+        }
     }
 
     /// Whether an attempt has failed because of the storage.
@@ -68,6 +79,49 @@ impl Retries {
 
     pub(crate) fn overcome(&self) -> Option<Overcome> {
         *self.overcome.lock()
+    }
+
+    /// Like [`Retries::run`], for a query of `tenants`. If their scrapes were buffered when it ran, it waits for these, calls
+    /// `forget_reads`, and runs again.
+    pub(crate) async fn run_query<T, F>(
+        &self,
+        buffers: &ScrapeBuffers,
+        tenants: &[TenantId],
+        forget_reads: impl Fn(),
+        query: impl Fn() -> F,
+    ) -> Result<T, StorageError>
+    where
+        F: Future<Output = Result<T, StorageError>>,
+    {
+        let failed_at = || *self.query_failed_at.lock();
+        let attempt = || async {
+            let must_wait = buffers.are_draining(tenants, failed_at());
+            let result = query().await;
+            if let Err(StorageError::Unavailable(_)) = result {
+                buffers.request_poll();
+                *self.query_failed_at.lock() = Some(Instant::now());
+            }
+            Ok((result?, must_wait))
+        };
+        if let (result, false) = self.run(&attempt).await? {
+            return Ok(result);
+        }
+        // The evaluations that become due meanwhile are made up.
+        self.has_failed.store(true, Ordering::Relaxed);
+        let mut stop = self.stop.clone();
+        tokio::select! {
+            // Cancel-safe because both only wait.
+            () = buffers.wait(tenants, failed_at()) => {}
+            _ = stop.wait_for(|stop| *stop) => {
+                self.has_given_up.store(true, Ordering::Relaxed);
+                return Err(StorageError::Unavailable("scrapers still write their buffered scrapes".to_owned()));
+            }
+        }
+        if let Some(deadline) = &self.deadline {
+            *deadline.lock() = Instant::now() + PATIENCE;
+        }
+        forget_reads();
+        self.run(&query).await
     }
 
     /// Calls `attempt` until it succeeds, fails for good, or the time is over.
@@ -95,7 +149,7 @@ impl Retries {
             } else if began.elapsed() >= CUT_OFF_MAX {
                 failure.get_or_insert(Overcome::Unexplained);
             }
-            let may_retry = self.deadline.is_some_and(|deadline| Instant::now() + PAUSE < deadline);
+            let may_retry = self.deadline.as_ref().is_some_and(|deadline| Instant::now() + PAUSE < *deadline.lock());
             let mut stop = self.stop.clone();
             // Cancel-safe because nothing is lost with the wait.
             if !may_retry || tokio::time::timeout(PAUSE, stop.wait_for(|stop| *stop)).await.is_ok() {

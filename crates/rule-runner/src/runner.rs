@@ -26,6 +26,7 @@ use crate::group_loop::{GroupLoop, MISSED_ALERTS_MAX, StoppedGroup, Term, extern
 use crate::metrics::AlerterMetrics;
 use crate::pace::LateGroups;
 use crate::problems::{self, named};
+use crate::scrape_buffers::ScrapeBuffers;
 use crate::senders::Senders;
 use crate::storage::Storage;
 
@@ -120,6 +121,7 @@ pub(crate) struct Shared {
     pub(crate) late: LateGroups,
     pub(crate) diagnosis_budget: DiagnosisBudget,
     pub(crate) gaps: Arc<Gaps>,
+    pub(crate) scrape_buffers: ScrapeBuffers,
     pub(crate) senders: Senders,
     /// This process knows no outage before this time.
     pub(crate) started_at: TimeNs,
@@ -256,6 +258,7 @@ impl Runner {
             late,
             diagnosis_budget: DiagnosisBudget::default(),
             gaps: Arc::default(),
+            scrape_buffers: ScrapeBuffers::default(),
             senders: Senders::new(&process.health),
             started_at: (dependencies.now)(),
             is_alone: AtomicBool::new(false),

@@ -16,6 +16,8 @@ use crate::state::{AlertChange, AlertStates, RuleKey};
 const SETTLING_FACTOR: i64 = 6;
 /// Two scrapes at the default interval, which `rate` needs.
 const SETTLING_TIME_MAX: DurationMs = DurationMs::mins(2);
+/// A gap holds alerts this long before its start, which a ruler knows only to within an election and a scrape.
+const START_TOLERANCE: DurationMs = DurationMs::secs(20);
 /// How long a gap is kept after its end. Rules that read the series of its rule may be evaluated late.
 const RETENTION: DurationMs = DurationMs::mins(15);
 
@@ -25,43 +27,67 @@ pub struct Gap {
     pub since: TimeNs,
     /// `None` while data is missing.
     pub until: Option<TimeNs>,
+    /// Added to the length from which the settling time follows. Negative for query offsets, which are no missing data.
+    pub extra_length: DurationMs,
 }
 
 impl Gap {
     pub fn open(since: TimeNs) -> Gap {
-        Gap { since, until: None }
+        Gap { since, until: None, extra_length: DurationMs::ZERO }
     }
 
     pub fn closed(since: TimeNs, until: TimeNs) -> Gap {
-        Gap { since, until: Some(until) }
+        Gap { until: Some(until), ..Gap::open(since) }
+    }
+
+    /// The same gap with the longest settling time. However short it is, it may have cost the only scrape of a minute.
+    pub fn with_lost_scrapes(self) -> Gap {
+        Gap { extra_length: SETTLING_TIME_MAX, ..self }
+    }
+
+    /// The gap as queries with these offsets meet it. Its settling time stays.
+    pub fn in_query_time(self, smallest_offset: DurationMs, largest_offset: DurationMs) -> Gap {
+        let extra_length = DurationMs(self.extra_length.0 - (largest_offset.0 - smallest_offset.0));
+        Gap { since: self.since + smallest_offset, until: self.until.map(|until| until + largest_offset), extra_length }
     }
 
     /// Whether results at `at` are not affected any more.
     pub fn is_settled(self, at: TimeNs) -> bool {
-        self.until.is_some_and(|until| {
-            let settling = until.since(self.since).saturating_mul(SETTLING_FACTOR);
-            at.since(until) > settling.clamp(0, nanos(SETTLING_TIME_MAX))
-        })
+        self.until.is_some_and(|until| at.since(until) > self.settling_ns(until))
+    }
+
+    fn settling_ns(self, until: TimeNs) -> i64 {
+        (until + self.extra_length).since(self.since).saturating_mul(SETTLING_FACTOR).clamp(0, nanos(SETTLING_TIME_MAX))
     }
 
     /// One gap for both. If the earlier one had settled when the later one began, that is the later one.
     pub fn join(self, other: Option<Gap>) -> Gap {
         let Some(other) = other else { return self };
         let (earlier, later) = if self.since <= other.since { (self, other) } else { (other, self) };
-        if earlier.is_settled(later.since) {
-            return later;
-        }
-        Gap { since: earlier.since, until: earlier.until.zip(later.until).map(|(a, b)| a.max(b)) }
+        if earlier.is_settled(later.since) { later } else { self.union(other) }
+    }
+
+    /// One gap for both, and for the time between them.
+    pub fn union(self, other: Gap) -> Gap {
+        let (earlier, later) = if self.since <= other.since { (self, other) } else { (other, self) };
+        let until = earlier.until.zip(later.until).map(|(a, b)| a.max(b));
+        // The length counts from the earlier of the two points from which each one counts.
+        let of_later = DurationMs(later.extra_length.0 - (later.since.to_ms() - earlier.since.to_ms()).0);
+        Gap { since: earlier.since, until, extra_length: earlier.extra_length.max(of_later) }
     }
 
     /// The gap without any time after `latest`.
     pub fn not_after(self, latest: TimeNs) -> Gap {
-        Gap { since: self.since.min(latest), until: self.until.map(|until| until.min(latest)) }
+        Gap { since: self.since.min(latest), until: self.until.map(|until| until.min(latest)), ..self }
     }
 
     /// Whether the alert stays as it is, although the evaluation at `at` has no element for it.
     pub(crate) fn keeps(self, alert: &Alert, at: TimeNs) -> bool {
-        !self.is_settled(at) && self.until.is_none_or(|until| alert.active_at <= until)
+        self.has_begun(at) && !self.is_settled(at) && self.until.is_none_or(|until| alert.active_at <= until)
+    }
+
+    fn has_begun(self, at: TimeNs) -> bool {
+        at + START_TOLERANCE >= self.since
     }
 
     /// The key of the [entry](AlertChange::to_entry) with the gap of a rule.
@@ -79,13 +105,14 @@ impl Gap {
         let as_alert = |gap: Gap| Alert {
             state: AlertState::Inactive,
             resolved_at: gap.until,
-            ..Alert::new(Labels::empty(), BTreeMap::new(), 0.0, gap.since)
+            ..Alert::new(Labels::empty(), BTreeMap::new(), gap.extra_length.0 as f64, gap.since)
         };
         AlertChange { rule: rule.of_gap(), labels: Labels::empty(), alert: gap.map(as_alert) }
     }
 
+    #[expect(clippy::cast_possible_truncation, reason = "the value is a duration in whole milliseconds")]
     fn from_alert(alert: &Alert) -> Gap {
-        Gap { since: alert.active_at, until: alert.resolved_at }
+        Gap { since: alert.active_at, until: alert.resolved_at, extra_length: DurationMs(alert.value as i64) }
     }
 }
 
@@ -133,9 +160,15 @@ impl Group {
 
     /// Records a gap that the evaluation of a rule at `at` has met. While the gap is open, alerts are sent even if the
     /// query fails, so that the Alertmanager does not end them either.
+    ///
+    /// A rule stores one gap. Of two separate ones, that is the earlier until it has settled, so the caller must pass the
+    /// later one again.
     pub fn lacks_data(&mut self, rule: usize, at: TimeNs, gap: Gap) {
         let state = &mut self.rules[rule].gap;
-        state.current = Some(gap.join(state.current));
+        let joined = gap.join(state.current);
+        let is_pending =
+            |earlier: &Gap| earlier.since < joined.since && !earlier.is_settled(at) && !joined.has_begun(at);
+        state.current = Some(state.current.into_iter().chain([gap]).find(is_pending).unwrap_or(joined));
         if gap.until.is_none() {
             state.open_at = Some(at);
         }
@@ -147,7 +180,7 @@ impl Group {
         let close = |(rule, GapState { current, open_at, .. }): (usize, &mut GapState)| {
             let gap = (*current)?;
             *current = match gap.until {
-                None if *open_at != Some(at) => Some(Gap::closed(gap.since, until)),
+                None if *open_at != Some(at) => Some(Gap { until: Some(until), ..gap }),
                 Some(end) if at.is_past(end, RETENTION) => None,
                 None | Some(_) => return None,
             };

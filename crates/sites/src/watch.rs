@@ -367,10 +367,7 @@ impl Sites {
         }
         let missing = Missing::new();
         selection.copy_missing(&missing);
-        missing
-            .temporary()
-            .pop()
-            .map_or(Ok(()), |reason| Err(SelectError::Unreadable { what: "up".to_owned(), reason }))
+        missing.awaited().pop().map_or(Ok(()), |reason| Err(SelectError::Unreadable { what: "up".to_owned(), reason }))
     }
 
     /// The usual replica labels that queries do not remove. A stored series that has the one of `ha_pairs` was not deduplicated.

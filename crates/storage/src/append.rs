@@ -84,10 +84,16 @@ pub enum AppendError {
     /// The request cannot be parsed. Nothing was stored.
     #[error("{0}")]
     Malformed(String),
-    /// The limit for bytes in flight was reached.
+    /// An ingester has reached its limit for bytes in flight, or has no memory left.
     #[error("{}", overload_message(*limit_bytes))]
     Overload {
         /// The limit in bytes. It is 0 while an ingester has no memory left.
+        limit_bytes: usize,
+    },
+    /// The writer has reached its own limit for bytes in flight, because replicas do not respond in time.
+    #[error("{}", overload_message(*limit_bytes))]
+    Backpressure {
+        /// The limit in bytes.
         limit_bytes: usize,
     },
     /// The component is not ready or stopping, or the disk fails.
@@ -107,7 +113,7 @@ impl AppendError {
     pub fn class(&self) -> ErrorClass {
         match self {
             AppendError::Malformed(_) => ErrorClass::Caller,
-            AppendError::Overload { .. } => ErrorClass::Overload,
+            AppendError::Overload { .. } | AppendError::Backpressure { .. } => ErrorClass::Overload,
             AppendError::Unavailable(_) => ErrorClass::Unavailable,
         }
     }

@@ -365,10 +365,11 @@ impl SelectError {
 #[derive(Clone, Debug, Default)]
 pub struct Missing(Arc<Mutex<Descriptions>>);
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Descriptions {
     temporary: BTreeSet<String>,
     permanent: BTreeSet<String>,
+    failed_over: BTreeSet<String>,
     is_outage: bool,
 }
 
@@ -388,6 +389,12 @@ impl Missing {
         self.names().permanent.insert(what);
     }
 
+    /// Adds a group that has failed over, and whose survivor has responded. The data is missing temporarily, but rules do
+    /// not wait for it.
+    pub fn add_failed_over(&self, what: String) {
+        self.names().failed_over.insert(what);
+    }
+
     /// Records that a store could read none of its sources for the request, so an empty response proves nothing.
     pub fn mark_outage(&self) {
         self.names().is_outage = true;
@@ -400,25 +407,30 @@ impl Missing {
 
     /// Adds all that `other` has now.
     pub fn add_all(&self, other: &Missing) {
-        let (temporary, permanent, is_outage) = {
-            let other = other.names();
-            (other.temporary.clone(), other.permanent.clone(), other.is_outage)
-        };
+        let Descriptions { temporary, permanent, failed_over, is_outage } = other.names().clone();
         let mut names = self.names();
         names.temporary.extend(temporary);
         names.permanent.extend(permanent);
+        names.failed_over.extend(failed_over);
         names.is_outage |= is_outage;
     }
 
     /// The descriptions of data that a later response may have, sorted.
     pub fn temporary(&self) -> Vec<String> {
+        let names = self.names();
+        names.temporary.union(&names.failed_over).cloned().collect()
+    }
+
+    /// The descriptions of data for which rules wait, sorted.
+    pub fn awaited(&self) -> Vec<String> {
         self.names().temporary.iter().cloned().collect()
     }
 
     /// All descriptions, sorted.
     pub fn to_vec(&self) -> Vec<String> {
         let names = self.names();
-        names.temporary.union(&names.permanent).cloned().collect()
+        let all = names.temporary.iter().chain(&names.permanent).chain(&names.failed_over);
+        BTreeSet::from_iter(all).into_iter().cloned().collect()
     }
 
     fn names(&self) -> MutexGuard<'_, Descriptions> {

@@ -85,8 +85,16 @@ impl Backlog {
 
     /// The start of the earliest outage of the tenant's groups: a sender cannot go on while one refuses its request.
     pub(crate) async fn ask(&self, tenant: &TenantId, now: TimestampMs) -> OutageStart {
-        let homes = self.map.borrow().homes().clone();
-        let own = self.ask_all(now).await.into_iter().filter(|(group, _)| homes.writes_to(tenant, *group));
+        let map = self.map.borrow().clone();
+        if let Some(failover) = map.failover().filter(|failover| map.writes_to(tenant, failover.group))
+            && map.group(failover.group).is_some_and(|group| is_skipped(&map, group))
+        {
+            return Err(Unanswered(format!(
+                "group {} has failed over, and the tenant has no other group",
+                failover.group
+            )));
+        }
+        let own = self.ask_all(now).await.into_iter().filter(|(group, _)| map.writes_to(tenant, *group));
         let starts: Vec<_> = own.map(|(_, start)| start).collect::<Result<_, _>>()?;
         Ok(starts.into_iter().flatten().min())
     }
@@ -101,6 +109,7 @@ impl Backlog {
         // Bounded by the number of groups.
         let calls: FuturesUnordered<_> = map
             .groups_with_samples()
+            .filter(|group| !is_skipped(&map, group))
             .map(|group| outage_of(group, &*self.members).map(move |start| (group.id(), start)))
             .collect();
         let answers: Answers = calls.collect().await;
@@ -115,4 +124,9 @@ impl Backlog {
         *answer = Some((Instant::now(), answers.clone()));
         answers
     }
+}
+
+/// A group that has failed over is not asked until it has a quorum again.
+fn is_skipped(map: &ClusterMap, group: &Group) -> bool {
+    map.has_failed_over(group.id()) && !replication::has_quorum_up(map, group)
 }

@@ -131,7 +131,7 @@ impl<'a> Delivery<'a> {
         let mut caller_calls = CallerCalls::default();
         let submitted = outgoing.submit(batches, coalesce, &mut caller_calls);
         let Submission { request, events, open_parts } = submitted.map_err(|e| match e {
-            SubmitError::Full { max, .. } => AppendError::Overload { limit_bytes: max },
+            SubmitError::Full { max, .. } => AppendError::Backpressure { limit_bytes: max },
             SubmitError::UnknownGroup(_) => AppendError::Unavailable(e.to_string()),
         })?;
         let delivery = Delivery {
@@ -293,10 +293,10 @@ impl<'a> Delivery<'a> {
             }
             Some(_) if self.is_undefined => return Err(NotDelivered::Undefined),
             Some(FailureReason::Moved) => return Err(NotDelivered::Moved),
-            Some(FailureReason::Overload) => {
-                let limit_bytes = replies.limit_bytes.unwrap_or(limits.in_flight.replica_bytes_max);
-                AppendError::Overload { limit_bytes }
-            }
+            Some(FailureReason::Overload) => match replies.limit_bytes {
+                Some(limit_bytes) => AppendError::Overload { limit_bytes },
+                None => AppendError::Backpressure { limit_bytes: limits.in_flight.replica_bytes_max },
+            },
             Some(FailureReason::Deadline) => {
                 let why = replies.unavailable.map_or_else(String::new, |why| format!(" ({why})"));
                 let deadline = limits.in_flight.deadline;

@@ -23,7 +23,7 @@ use limits::{Budget, Purpose, Reservation};
 use model::{DurationMs, TimestampMs};
 use parking_lot::{Mutex, RwLock};
 use process::task;
-use replication::replica::PushReply;
+use replication::replica::{NotNow, PushReply};
 use replication::writer::{Effect, RequestId, SubmitError, Writer as Core};
 use replication::{Entry, Payload, Rules, acks_needed, is_newer};
 use role_api::{Members, Unanswered};
@@ -210,9 +210,27 @@ impl Outgoing {
         drop(inner);
         let before = self.routing().ok();
         let routing = Routing::of(map, before.as_deref(), self.limits.known_series_max).map(Arc::new);
-        if !before.is_some_and(|before| routing.as_ref().is_ok_and(|routing| routing.has_owners_of(&before))) {
-            *self.routing.write() = routing;
-            self.new_owners.notify_waiters();
+        if before.as_ref().is_some_and(|before| routing.as_ref().is_ok_and(|routing| routing.has_owners_of(before))) {
+            return;
+        }
+        *self.routing.write() = routing;
+        self.new_owners.notify_waiters();
+        if let Some(failover) = map.failover()
+            && before.is_some_and(|before| before.failover.as_ref() != Some(failover))
+        {
+            self.reroute(failover.group);
+        }
+    }
+
+    /// Ends the calls to a group that has failed over, so that their requests are encoded again without waiting for members
+    /// that hang.
+    fn reroute(self: &Arc<Outgoing>, group: GroupId) {
+        let mut open = Vec::new();
+        for (key, calls) in self.inner.lock().calls.iter().filter(|(key, _)| key.0 == group) {
+            open.extend(calls.iter().map(|call| (*key, call.to.clone())));
+        }
+        for (key, to) in open {
+            self.answer_for(key, &to, PushReply::NotNow(NotNow::Moved));
         }
     }
 

@@ -29,10 +29,12 @@ pub enum Refusal {
     Refused,
     /// It has no room for new series.
     Limited,
+    /// It has no memory for further series of a group that has failed over.
+    SubstituteFull,
 }
 
 impl Refusal {
-    pub const ALL: [Refusal; 11] = [
+    pub const ALL: [Refusal; 12] = [
         Refusal::Unanswered,
         Refusal::Stale,
         Refusal::NoMember,
@@ -44,6 +46,7 @@ impl Refusal {
         Refusal::Full,
         Refusal::Refused,
         Refusal::Limited,
+        Refusal::SubstituteFull,
     ];
 
     /// The label value in metrics.
@@ -60,6 +63,7 @@ impl Refusal {
             Refusal::Full => "full",
             Refusal::Refused => "refused",
             Refusal::Limited => "limited",
+            Refusal::SubstituteFull => "substitute_full",
         }
     }
 
@@ -73,6 +77,7 @@ impl Refusal {
             Ok(PushReply::NotNow(NotNow::Unfilled)) => Some(Refusal::Unfilled),
             Ok(PushReply::NotNow(NotNow::Unavailable)) => Some(Refusal::Unavailable),
             Ok(PushReply::NotNow(NotNow::Moved)) => Some(Refusal::Moved),
+            Ok(PushReply::NotNow(NotNow::SubstituteFull)) => Some(Refusal::SubstituteFull),
             Ok(PushReply::Sealed(_)) => Some(Refusal::Sealed),
             Ok(PushReply::Need(_)) => Some(Refusal::Need),
             Ok(PushReply::Full { .. }) => Some(Refusal::Full),

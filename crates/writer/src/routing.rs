@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use cluster::{ClusterMap, GroupId, Home, MapVersion, Ownership};
+use cluster::{ClusterMap, Failover, GroupId, Home, MapVersion, Ownership};
 use model::{PartitionId, TenantId};
 
 use crate::known::KnownSeries;
@@ -17,6 +17,7 @@ pub(crate) struct Routing {
     /// The routings of tenants with a home. Equal homes share one.
     homes: HashMap<TenantId, Arc<Routing>>,
     homes_version: MapVersion,
+    pub(crate) failover: Option<Failover>,
     pub(crate) known: Arc<KnownSeries>,
 }
 
@@ -76,7 +77,7 @@ impl Routing {
         let mut several = Vec::new();
         let mut settled_since = i64::MIN;
         for partition in (0..partition_count).map(PartitionId) {
-            let owners = map.ownership_in(home, partition);
+            let owners = map.write_owners(home, partition);
             let Some(last) = owners.last() else { return Err(NoRouting::Unplaced { partition, partition_count }) };
             settled_since = settled_since.max(last.since.0);
             newest.push(slot(last.group));
@@ -86,7 +87,8 @@ impl Routing {
         let owner_count = BTreeSet::from_iter(&newest).len();
         let owners = Owners { groups, newest: newest.into(), settled_since, several: several.into() };
         let homes_version = map.homes().version();
-        Ok(Routing { partition_count, owner_count, owners, homes: HashMap::new(), homes_version, known })
+        let failover = map.failover().cloned();
+        Ok(Routing { partition_count, owner_count, owners, homes: HashMap::new(), homes_version, failover, known })
     }
 
     pub(crate) fn for_tenant(self: &Arc<Routing>, tenant: &TenantId) -> Arc<Routing> {
@@ -95,7 +97,7 @@ impl Routing {
 
     /// Whether both send each sample to the same group.
     pub(crate) fn has_owners_of(&self, other: &Routing) -> bool {
-        self.owners == other.owners && self.homes_version == other.homes_version
+        self.owners == other.owners && self.homes_version == other.homes_version && self.failover == other.failover
     }
 
     /// The groups that own partitions; slots are indexes into this list.

@@ -32,7 +32,7 @@ impl Shedding {
     }
 
     /// Never resolves in a cluster without homes.
-    pub(crate) async fn wait_for_failed_group(&self, tenant: &TenantId) -> GroupId {
+    async fn wait_for_failed_group(&self, tenant: &TenantId) -> GroupId {
         self.wait_for(|map| map.homes().iter().next().and_then(|_| failed_group(map, tenant))).await
     }
 
@@ -57,6 +57,6 @@ impl Shedding {
 /// A group without a quorum that gets current samples of the tenant.
 fn failed_group(map: &ClusterMap, tenant: &TenantId) -> Option<GroupId> {
     let lacks_quorum = |group: &&Group| !has_quorum_up(map, group);
-    let own = map.groups().iter().filter(|group| map.homes().writes_to(tenant, group.id()));
+    let own = map.groups().iter().filter(|group| map.writes_to(tenant, group.id()));
     own.filter(lacks_quorum).map(Group::id).find(|group| map.owners().any(|owner| owner == *group))
 }

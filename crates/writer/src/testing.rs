@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use batch::Batch;
 use cluster::{
-    Address, ClusterId, ClusterMap, Command, Feature, GroupId, HomeStep, Incarnation, NodeId, NodeState, Outcome,
-    Replica as ReplicaId, Role, Roles, State, Zone,
+    Address, ClusterId, ClusterMap, Command, Failover, Feature, GroupId, HomeStep, Incarnation, NodeId, NodeState,
+    Outcome, Replica as ReplicaId, Role, Roles, State, Zone,
 };
 use futures::stream::FuturesOrdered;
 use futures::{FutureExt, TryStreamExt};
@@ -80,6 +80,22 @@ impl ControlPlaneModel {
     /// Needs an earlier [`ControlPlaneModel::set_home`], which enables the feature.
     pub fn change_homes(&mut self, step: HomeStep) {
         self.decide(&Command::ChangeHomes { seen: self.state.map().homes().version(), step });
+    }
+
+    /// Reroutes the writes of a group to all others. Its first member is the survivor.
+    pub fn fail_over(&mut self, group: GroupId) {
+        for feature in [Feature::PartitionMoves, Feature::SeriesLimits, Feature::GroupFailover] {
+            if !self.state.map().features().contains(feature) {
+                self.decide(&Command::EnableFeature { feature, seen: self.state.map().version() });
+            }
+        }
+        let survivor = self.entry(group).newest().members[0].replica.clone();
+        let substitutes = self.state.map().groups().iter().map(|other| other.id()).filter(|id| *id != group).collect();
+        self.decide(&Command::FailOver(Failover { group, survivor, substitutes, since: TimestampMs(0), until: None }));
+    }
+
+    pub fn end_failover(&mut self, group: GroupId) {
+        self.decide(&Command::EndFailover { group, at: TimestampMs(0) });
     }
 
     pub fn mark_down(&mut self, number: u32) {

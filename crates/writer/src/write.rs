@@ -214,12 +214,7 @@ impl Writer {
         self.outgoing.shortage()
     }
 
-    /// Resolves when the map shows a group of the tenant without a quorum. Never resolves in a cluster without homes.
-    pub async fn wait_for_failed_group(&self, tenant: &TenantId) {
-        self.shedding.wait_for_failed_group(tenant).await;
-    }
-
-    /// Like [`Writer::wait_for_failed_group`], in any cluster.
+    /// Resolves when the map shows a group of the tenant without a quorum.
     pub async fn wait_for_lost_quorum(&self, tenant: &TenantId) {
         self.shedding.wait_for_lost_quorum(tenant).await;
     }

@@ -50,7 +50,7 @@ impl Ingester {
     }
 
     pub(crate) async fn observe_outage(&self, now: TimestampMs, memory: &limits::Memory) {
-        let has_quorum = self.has_write_quorum();
+        let has_quorum = self.has_write_quorum() && !self.is_full_substitute();
         let is_up = has_quorum && self.owners.read().as_ref().is_none_or(|owners| takes_writes(&owners.map));
         if is_up {
             self.outages.lock().record_up(now);
@@ -102,13 +102,15 @@ impl Ingester {
     }
 }
 
-/// Whether some node receives samples, and all groups store them. One group that does not holds up all senders.
+/// Whether some node receives samples, and all groups store them. One group that does not holds up all senders,
+/// until it has failed over.
 /// A cluster that never had a node to receive samples has no senders.
 fn takes_writes(map: &ClusterMap) -> bool {
     let nodes = map.nodes().map(|(_, node)| node);
     let receivers = nodes.filter(|node| node.roles.contains(Role::Distributor) || node.roles.contains(Role::Querier));
     let states: Vec<NodeState> = receivers.map(|node| node.state).collect();
-    (states.is_empty() || states.contains(&NodeState::Up)) && !membership::lacks_quorum(map)
+    (states.is_empty() || states.contains(&NodeState::Up))
+        && membership::groups_without_quorum(map).into_iter().all(|group| map.has_failed_over(group))
 }
 
 fn save(file: PathBuf, text: String) -> JoinHandle<()> {

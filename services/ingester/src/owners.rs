@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use batch::{Batch, Column, Section};
 use cluster::{ClusterMap, Feature, GroupId, Ownership};
-use model::{DurationMs, TimestampMs};
+use model::{DurationMs, SeriesId, TenantId, TimestampMs};
 use replication::range::{SLACK, end_of, range_of};
 use replication::replica::{NotNow, PushReply};
 
@@ -44,13 +44,19 @@ impl Owners {
         self.map.features().contains(Feature::SeriesLimits)
     }
 
+    /// Whether this group gets samples of the series only as a substitute.
+    pub(crate) fn is_rerouted(&self, tenant: &TenantId, id: SeriesId) -> bool {
+        let owners = || self.map.ownership_in(self.map.homes().get(tenant), id.partition(self.map.partition_count()));
+        self.map.failover().is_some_and(|failover| owners().last().is_some_and(|owner| owner.group == failover.group))
+    }
+
     /// Why a batch is not accepted. `None` if all of its samples belong here.
     pub(crate) fn refusal(&self, batch: &Batch, time: impl Fn() -> (TimestampMs, DurationMs)) -> Option<PushReply> {
         let (mint, maxt) = batch.time_bounds().filter(|_| self.map.features().contains(Feature::PartitionMoves))?;
         let home = self.map.homes().get(batch.tenant());
         let mut over = None;
         for section in batch.sections() {
-            let owners = &*self.map.ownership_in(home, section.partition);
+            let owners = &*self.map.write_owners(home, section.partition);
             let verdict = |at: i64| {
                 let (now, window) = time();
                 self.verdict(owners, TimestampMs(at), now, window)

@@ -120,6 +120,8 @@ pub(crate) struct Pulls {
     peers: Mutex<BTreeMap<ReplicaId, (Option<TimestampMs>, Option<PullFailure>)>>,
     /// When the newest pull began that reached the end of a peer's log.
     pub(crate) complete_at: Mutex<Option<Instant>>,
+    /// Since when the cluster map shows the group without a quorum.
+    pub(crate) quorum_lost_at: Mutex<Option<Instant>>,
     /// The peers, as they pull from this replica.
     followers: Mutex<BTreeMap<ReplicaId, Follower>>,
     /// Set when the first pull starts.

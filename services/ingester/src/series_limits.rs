@@ -33,6 +33,10 @@ const METRIC_FACTOR: usize = 4;
 const JOB_FACTOR: usize = 32;
 /// Above that of a metric, so that a tenant has room left when one of its metrics has exploded.
 const TENANT_FACTOR: usize = 8;
+/// A substitute keeps the rest of its memory for series for its own partitions.
+const REROUTED_PERCENT: u64 = 80;
+/// A substitute counts as full for this long after it has rejected rerouted series. Senders retry sooner.
+const FULL_SUBSTITUTE_LASTS: model::DurationMs = model::DurationMs::secs(30);
 
 /// The state of an ingester's limits.
 pub(crate) struct SeriesLimiter {
@@ -56,6 +60,7 @@ pub(crate) struct SeriesLimiter {
     /// A deletion cannot free its series before the peers have the log.
     is_deletion_waiting: AtomicBool,
     pub(crate) refused_series: AtomicU64,
+    rerouted_rejected_at: Mutex<Option<model::TimestampMs>>,
 }
 
 impl SeriesLimiter {
@@ -71,6 +76,7 @@ impl SeriesLimiter {
             measured_bytes_max: AtomicU64::new(u64::MAX),
             markings: AtomicU64::new(0),
             stopped_pulls: AtomicU64::new(0),
+            rerouted_rejected_at: Mutex::default(),
             is_deletion_waiting: AtomicBool::new(false),
             refused_series: AtomicU64::new(0),
         }
@@ -139,6 +145,11 @@ impl Budget {
         Budget { limit, max, used, used_by_tenant, unit: |size| size.series }
     }
 
+    fn is_full_for_rerouted(&self, added: Size) -> bool {
+        matches!(self.limit, Limit::Bytes(_) | Limit::MeasuredBytes(_))
+            && self.used + added.bytes > self.max / 100 * REROUTED_PERCENT
+    }
+
     /// `added` are the series of the same batch that were admitted before.
     fn admits(&self, added: Size, held: SeriesCounts) -> bool {
         let unit = self.unit;
@@ -185,13 +196,23 @@ impl Ingester {
         let size = new.iter().fold(Size::default(), |all, series| all + series.size);
         let mut pending = admission.pending.lock();
         let own_pending = pending.by_tenant.get(tenant).copied().unwrap_or_default();
-        let (budgets, held) = self.budgets(tenant, &pending).ok_or(PushReply::NotNow(NotNow::Moved))?;
+        let (mut budgets, held) = self.budgets(tenant, &pending).ok_or(PushReply::NotNow(NotNow::Moved))?;
+        // Rerouted series wait for their own group, so they get no permanent rejection for lack of memory.
+        let is_full = budgets.last().is_some_and(|budget| budget.is_full_for_rerouted(size))
+            && owners.is_some_and(|owners| new.iter().any(|series| owners.is_rerouted(tenant, series.id)));
+        if is_full {
+            budgets.pop();
+        }
         let everything = SeriesCounts { metric: held + size, job: held + size, is_vital: false };
         if !budgets.iter().all(|budget| budget.admits(size, everything))
             && let Some((limit, refused)) = refused(head, tenant, &budgets, own_pending, new)
         {
             drop(pending);
             return Err(self.refuse(tenant, limit, &refused));
+        }
+        if is_full {
+            *admission.rerouted_rejected_at.lock() = Some(self.now());
+            return Err(PushReply::NotNow(NotNow::SubstituteFull));
         }
         pending.all += size;
         *pending.by_tenant.entry(tenant.clone()).or_default() += size;
@@ -208,8 +229,13 @@ impl Ingester {
         self.admission.has_caught_up.load(Ordering::Relaxed)
     }
 
-    /// The budgets for new series of a tenant, and the size of all its series. `None` if the group has no share of a
-    /// limit, because other groups own all partitions of the tenant.
+    /// Whether rerouted series were lately rejected. That stalls their senders, like a lost quorum.
+    pub(crate) fn is_full_substitute(&self) -> bool {
+        self.admission.rerouted_rejected_at.lock().is_some_and(|at| self.now() - at < FULL_SUBSTITUTE_LASTS)
+    }
+
+    /// The budgets for new series of a tenant, with that of memory last, and the size of all its series. `None` if the group
+    /// has no share of a limit, because other groups own all partitions of the tenant.
     fn budgets(&self, tenant: &TenantId, pending: &Pending) -> Option<(Vec<Budget>, Size)> {
         let head = self.head();
         let shares = &self.admission.shares;

@@ -39,15 +39,17 @@ impl Ingester {
         let series = self.head().size().series.saturating_sub(self.admission.shares.owned().series(self.head()));
         let moves = cluster::moves(map).filter(|moved| moved.from == group).map(|moved| moved.last);
         let homes = map.homes().iter().filter(|(tenant, _)| series > 0 && map.homes().may_hold(tenant, group));
+        let failover = map.last_failover().filter(|failover| series > 0 && failover.substitutes.contains(&group));
+        let rerouted_until = failover.map(|failover| failover.until.unwrap_or(self.now()));
         let window = self.accepted_age();
         // The map forgets a move when its range is closed, which is before it is freed.
         let forgotten = self.now() - window - SLACK - RANGE;
-        let last_move =
-            match moves.chain(homes.filter_map(|(_, home)| home.since).filter(|since| *since > forgotten)).max() {
-                Some(at) => at,
-                None if series > 0 => forgotten,
-                None => return None,
-            };
+        let switches = homes.filter_map(|(_, home)| home.since).chain(rerouted_until);
+        let last_move = match moves.chain(switches.filter(|at| *at > forgotten)).max() {
+            Some(at) => at,
+            None if series > 0 => forgotten,
+            None => return None,
+        };
         Some((series * self.mean_series_bytes(), due_at(range_of(last_move), window, 0) + HELD_AFTER_DROP))
     }
 

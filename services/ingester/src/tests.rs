@@ -12,6 +12,7 @@ mod owners;
 mod series_limits;
 mod shuffle_sharding;
 mod snapshots;
+mod substitute;
 mod tenant_limits;
 mod test_group;
 mod waiting;

@@ -5,16 +5,18 @@
 //! bounded by the number of loops, because each has one scrape at a time.
 
 use std::collections::{BTreeMap, HashSet};
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
 use model::{DurationMs, SeriesId, TenantId};
 use parking_lot::Mutex;
-use storage::{AppendError, Appender, RejectReason, Rejection, SampleSource};
+use storage::{AppendError, AppendOutcome, Appender, RejectReason, Rejection, SampleSource};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tracing::warn;
 
+use crate::buffer;
 use crate::scrape_loop::Shared;
 use crate::source::Scrape;
 
@@ -71,7 +73,7 @@ impl PendingWrite {
         std::mem::replace(self, PendingWrite { number, ..PendingWrite::default() })
     }
 
-    async fn write(self, shared: &Shared) {
+    async fn write(self, shared: &Arc<Shared>) {
         let Some(deadline) = self.deadline else { return };
         let outcome = write(shared, &self.scrapes, deadline).await;
         for (waiter, scrape) in self.waiters.into_iter().zip(&self.scrapes) {
@@ -97,7 +99,7 @@ pub(crate) struct WriteOutcome {
 }
 
 /// Adds a scrape to the pending ones of its interval and waits until they are written. Returns the result of [`write`].
-/// Retries end at the latest deadline of these scrapes.
+/// Retries end at the latest deadline of these scrapes, but the caller waits only until its own.
 pub(crate) async fn write_coalesced(
     shared: &Arc<Shared>,
     scrape: Arc<Scrape>,
@@ -105,7 +107,7 @@ pub(crate) async fn write_coalesced(
     deadline: Instant,
 ) -> Option<WriteOutcome> {
     let key = (interval, scrape.tenant.clone());
-    let bytes_max = (BYTES_MAX * shared.writer.group_count()).min(ALL_BYTES_MAX);
+    let bytes_max = write_bytes_max(shared);
     let (outcome, full, timer) = {
         let mut by_interval = shared.pending_writes.by_interval.lock();
         let pending = by_interval.entry(key.clone()).or_default();
@@ -139,70 +141,79 @@ pub(crate) async fn write_coalesced(
         });
     }
     // The sender is dropped if the scraper was stopped. It is then unknown whether the write succeeded.
-    outcome.await.unwrap_or(None)
+    tokio::time::timeout_at(deadline, outcome).await.ok()?.ok()?
 }
 
-/// Writes scrapes, with retries until `deadline`. If none is acknowledged, the scrapes are counted as dropped, although
-/// replicas may have stored them.
-pub(crate) async fn write(shared: &Shared, scrapes: &[Arc<Scrape>], deadline: Instant) -> Option<WriteOutcome> {
+/// The size from which scrapes are divided into several writes.
+pub(crate) fn write_bytes_max(shared: &Shared) -> usize {
+    (BYTES_MAX * shared.writer.group_count()).min(ALL_BYTES_MAX)
+}
+
+/// Writes scrapes, with retries until `deadline`. If no attempt is acknowledged, the scrapes are buffered, unless the
+/// ingesters have rejected them.
+async fn write(shared: &Arc<Shared>, scrapes: &[Arc<Scrape>], deadline: Instant) -> Option<WriteOutcome> {
     let first = scrapes.first()?;
     debug_assert!(scrapes.iter().all(|scrape| scrape.tenant == first.tenant));
     let source = CoalescedScrapes(scrapes);
     let mut pause = RETRY_PAUSE;
     let mut last_error: Option<AppendError> = None;
-    let mut has_timed_out = false;
+    let mut unwritten = None;
     for attempt in 1..=WRITE_ATTEMPTS_MAX {
         let epoch = shared.writer.epoch();
         // Cancel-safe because a write that timed out is not reported as stored.
         let write = shared.writer.write(&first.tenant, &source, (shared.clock)());
         match tokio::time::timeout_at(deadline, write).await {
             Ok(Ok(outcome)) => {
-                shared.metrics.writes.inc();
-                shared.metrics.samples.inc_by(outcome.stored_samples);
-                let mut refused = None;
-                let mut rejections = Vec::new();
-                for rejection in outcome.rejections {
-                    // The ingesters count and log these.
-                    if rejection.reason == RejectReason::SeriesLimit {
-                        let ids = outcome.limited_series.iter().copied().collect();
-                        refused = Some(Arc::new((ids, rejection.example)));
-                        continue;
-                    }
-                    shared.metrics.out_of_bounds.inc_by(rejection.sample_count);
-                    let reason = rejection.reason.as_str();
-                    let before = shared.pending_writes.last_rejections.lock().insert(reason, Instant::now());
-                    if before.is_none_or(|at| at.elapsed() > REJECTION_PAUSE_MIN) {
-                        warn!(scrapes = scrapes.len(), first = %first.rules.target_labels, reason,
-                            count = rejection.sample_count, example = %rejection.example, "samples refused");
-                    }
-                    rejections.push(rejection);
-                }
+                count_written(shared, &outcome, &first.rules.target_labels);
+                let mut rejections = outcome.rejections;
+                let limited =
+                    rejections.extract_if(.., |rejection| rejection.reason == RejectReason::SeriesLimit).last();
+                let refused =
+                    limited.map(|limited| Arc::new((outcome.limited_series.into_iter().collect(), limited.example)));
                 return Some(WriteOutcome { epoch, refused, rejections });
             }
             Ok(Err(e)) => last_error = Some(e),
             Err(_) => {
-                has_timed_out = true;
+                shared.metrics.timed_out_scrapes.inc_by(scrapes.len() as u64);
+                last_error = None;
                 break;
             }
         }
         if attempt == WRITE_ATTEMPTS_MAX || Instant::now() + pause >= deadline {
             break;
         }
+        unwritten
+            .get_or_insert_with(|| Vec::from_iter(scrapes.iter().map(|_| shared.buffer.unwritten.add(&first.tenant))));
         shared.metrics.write_retries.inc();
         tokio::time::sleep(pause).await;
         pause *= 2;
     }
-    shared.metrics.dropped_scrapes.inc_by(scrapes.len() as u64);
-    let outcome = if has_timed_out {
-        shared.metrics.timed_out_scrapes.inc_by(scrapes.len() as u64);
-        "may still be stored"
-    } else {
-        "are lost"
-    };
-    let error = last_error.map_or_else(|| "no answer in time".to_owned(), |e| e.to_string());
-    warn!(scrapes = scrapes.len(), first = %first.rules.target_labels, error,
-        "write scrapes failed; their samples {outcome}");
+    match last_error {
+        Some(error @ (AppendError::Overload { .. } | AppendError::Malformed(_))) => {
+            shared.metrics.dropped_scrapes.inc_by(scrapes.len() as u64);
+            warn!(scrapes = scrapes.len(), first = %first.rules.target_labels, %error, "write scrapes failed; their samples are lost");
+        }
+        Some(error @ (AppendError::Backpressure { .. } | AppendError::Unavailable(_))) => {
+            buffer::add(shared, scrapes.to_vec(), error.to_string()).await;
+        }
+        None => buffer::add(shared, scrapes.to_vec(), "no response in time".to_owned()).await,
+    }
     None
+}
+
+/// Counts an acknowledged write, and logs rejected samples. `first` names the first scrape in it.
+pub(crate) fn count_written(shared: &Shared, outcome: &AppendOutcome, first: &dyn Display) {
+    shared.metrics.writes.inc();
+    shared.metrics.samples.inc_by(outcome.stored_samples);
+    // The ingesters count and log series limits.
+    for rejection in outcome.rejections.iter().filter(|rejection| rejection.reason != RejectReason::SeriesLimit) {
+        shared.metrics.out_of_bounds.inc_by(rejection.sample_count);
+        let reason = rejection.reason.as_str();
+        let before = shared.pending_writes.last_rejections.lock().insert(reason, Instant::now());
+        if before.is_none_or(|at| at.elapsed() > REJECTION_PAUSE_MIN) {
+            warn!(%first, reason, count = rejection.sample_count, example = %rejection.example, "samples refused");
+        }
+    }
 }
 
 /// Several scrapes of one tenant as one source. Each scrape that fits into a batch is written in one batch.

@@ -126,6 +126,7 @@ fn markers(ended: &ScrapeLoop, at: TimestampMs, mut rows: Rows, left: &HashSet<S
         rows,
         report: (ended.report.clone(), at.0, Vec::new()),
         written_at: None,
+        yields_to_peers: false,
         known_labels: OnceLock::new(),
     }
 }

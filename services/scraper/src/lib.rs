@@ -2,8 +2,8 @@
 //!
 //! Pure parts: `target` (converts labels to a target), `schedule` (times of scrapes), `sample_rules` (labels of series)
 //! and `body` (converts bytes to samples, with a memory of the body before). `scrape_loop` is a task for one target,
-//! `pool` manages a job, and [`Scraper`] all jobs. Samples go to a [`writer::Writer`]. The HTTP API reads the state
-//! with [`Scraper::snapshot`].
+//! `pool` manages a job, and [`Scraper`] all jobs. Samples go to a [`writer::Writer`], or wait in `buffer`.
+//! The HTTP API reads the state with [`Scraper::snapshot`].
 //!
 //! Each job writes as one tenant (`owners`). If that changes, its loops end and others start.
 //!
@@ -17,6 +17,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
 mod body;
+mod buffer;
 mod coalesce;
 mod coverage;
 mod end_of_run;

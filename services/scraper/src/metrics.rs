@@ -98,6 +98,7 @@ pub(crate) struct ScraperMetrics {
     pub(crate) write_retries: Counter,
     pub(crate) dropped_scrapes: Counter,
     pub(crate) timed_out_scrapes: Counter,
+    pub(crate) buffered_scrapes: Gauge,
     pub(crate) samples: Counter,
     pub(crate) sharing_scrapers: Gauge,
     pub(crate) handed_over_targets: Counter,
@@ -140,6 +141,7 @@ impl ScraperMetrics {
             write_retries: Counter::default(),
             dropped_scrapes: Counter::default(),
             timed_out_scrapes: Counter::default(),
+            buffered_scrapes: Gauge::default(),
             samples: Counter::default(),
             sharing_scrapers: Gauge::default(),
             handed_over_targets: Counter::default(),
@@ -241,12 +243,12 @@ impl ScraperMetrics {
             r.register("narthex_scraper_write_retries", "Writes tried again.", self.write_retries.clone());
             r.register(
                 "narthex_scraper_dropped_scrapes",
-                "Scrapes whose write was not acknowledged within their interval.",
+                "Scrapes that are lost, because ingesters were overloaded or the scrape buffer was full.",
                 self.dropped_scrapes.clone(),
             );
             r.register(
                 "narthex_scraper_timed_out_scrapes",
-                "Dropped scrapes whose write timed out, and may be stored.",
+                "Scrapes whose write was not acknowledged within their interval.",
                 self.timed_out_scrapes.clone(),
             );
             r.register("narthex_scraper_samples", "Samples written.", self.samples.clone());
@@ -259,6 +261,11 @@ impl ScraperMetrics {
                 "narthex_scraper_given_targets",
                 "Targets that were held and became another scraper's.",
                 self.handed_over_targets.clone(),
+            );
+            r.register(
+                "narthex_scraper_buffered_scrapes",
+                "Scrapes that could not be written, and wait in the scrape buffer.",
+                self.buffered_scrapes.clone(),
             );
             r.register(
                 "narthex_scraper_covered_targets",

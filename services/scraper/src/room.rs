@@ -86,8 +86,8 @@ impl Room {
     }
 }
 
-/// Holds a turn until the write ends or its group fails. The write then waits for a whole interval, and tenants with a
-/// home in other groups need the turn.
+/// Holds a turn until the write ends or its group fails. The write then waits for a whole interval, and other targets
+/// need the turn.
 pub(crate) async fn hold_turn<T>(
     turn: Option<FairReservation>,
     write: impl Future<Output = T>,

@@ -16,6 +16,7 @@ use tracing::{debug, info, warn};
 use writer::Writer;
 
 use crate::body::{self, Context, Counts, Memory, ReadError, Rows};
+use crate::buffer::ScrapeBuffer;
 use crate::coalesce::{self, PendingWrites, WriteOutcome};
 use crate::coverage::Coverage;
 use crate::end_of_run::Endings;
@@ -89,6 +90,7 @@ pub(crate) struct Shared {
     pub(crate) remote_targets: RemoteTargets,
     pub(crate) coverage: Coverage,
     pub(crate) pending_writes: PendingWrites,
+    pub(crate) buffer: ScrapeBuffer,
     pub(crate) room: Room,
     /// A permit for each request that waits for a scrape.
     pub(crate) waiter_permits: Arc<Semaphore>,
@@ -378,12 +380,14 @@ impl ScrapeLoop {
             report: (self.report.clone(), at.0, report.values()),
             known_labels: OnceLock::new(),
             written_at: last_epoch.filter(|_| !has_skipped_series),
+            yields_to_peers: error.is_some() && !matches!(self.target.host, Host::Pinned(_)),
         });
         // Only definitions take much memory while they are written.
         let turn = turn.filter(|_| scrape.may_define_many());
-        let deadline = (started + self.schedule.interval().to_std()).max(Instant::now() + WRITE_TIME_MIN);
+        // The rest of the interval is for coalescing and buffering, so that the next scrape is on time.
+        let deadline = (started + self.schedule.interval().to_std() * 9 / 10).max(Instant::now() + WRITE_TIME_MIN);
         let write = coalesce::write_coalesced(&self.shared, scrape.clone(), self.schedule.interval(), deadline);
-        let written = hold_turn(turn, write, self.shared.writer.wait_for_failed_group(&self.tenant)).await;
+        let written = hold_turn(turn, write, self.shared.writer.wait_for_lost_quorum(&self.tenant)).await;
         if written.is_none() {
             self.memory.lock().families.forget_written();
             self.record_missed_cover("a write failed");

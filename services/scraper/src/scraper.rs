@@ -19,6 +19,7 @@ use tokio::task::JoinHandle;
 use tracing::{info, warn};
 use writer::Writer;
 
+use crate::buffer::ScrapeBuffer;
 use crate::coalesce::PendingWrites;
 use crate::coverage::Coverage;
 use crate::end_of_run::Endings;
@@ -175,6 +176,8 @@ impl Scraper {
         let room = Room::new(&process.memory);
         let metrics = ScraperMetrics::new(&process.metrics);
         metrics.sharing_scrapers.set(i64::try_from(share.scrapers()).unwrap_or(i64::MAX));
+        let unwritten = sharing.map(|sharing| sharing.covering.unwritten().clone()).unwrap_or_default();
+        let buffer = ScrapeBuffer::new(&process.memory, &metrics, unwritten);
         let shared = Shared {
             writer,
             clock: process.clock.clone(),
@@ -194,6 +197,7 @@ impl Scraper {
             remote_targets: RemoteTargets::default(),
             coverage: Coverage::default(),
             pending_writes: PendingWrites::default(),
+            buffer,
             room,
             waiter_permits: Arc::new(Semaphore::new(WAITERS_MAX)),
             health: health.clone(),
@@ -207,7 +211,8 @@ impl Scraper {
         let weak = Arc::downgrade(&shared);
         let problems = |shared: Arc<Shared>| {
             let of_peers = shared.covering.as_ref().map(Covering::problems).unwrap_or_default();
-            [shared.owners.missing(), shared.coverage.problems(), of_peers].concat()
+            [shared.owners.missing(), shared.coverage.problems(), of_peers, Vec::from_iter(shared.buffer.problem())]
+                .concat()
         };
         health.add_source(move || weak.upgrade().map(problems).unwrap_or_default());
         let follow = follow_tenants(shared.clone(), Arc::clone(&jobs), process_settings.tenants.changes());
@@ -283,9 +288,13 @@ impl Scraper {
                 // A loop that panicked has ended as well.
                 drop(task.await);
             }
+            while !self.shared.buffer.is_empty() {
+                tokio::time::sleep(LEAVE_POLL_INTERVAL).await;
+            }
         };
         if tokio::time::timeout(self.limits.stop_timeout, all_ended).await.is_err() {
-            warn!("some scrapes did not end within the stop timeout");
+            let buffered = self.shared.metrics.buffered_scrapes.get();
+            warn!(buffered, "some scrapes were not written within the stop timeout");
         }
         self.shutdown.send_replace(true);
     }

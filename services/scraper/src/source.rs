@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::OnceLock;
 
 use exposition::{Entry, Format, LabelsScratch, Parser};
-use model::{Labels, MetricType, SeriesId, TenantId, stale_nan};
+use model::{Labels, MetricType, SeriesId, TenantId, TimestampMs, stale_nan};
 use storage::Appender;
 use writer::histogram_bytes_max;
 
@@ -14,7 +14,7 @@ use crate::report::ReportSeries;
 use crate::sample_rules::SampleRules;
 
 /// Size of a sample with the id of its series in a batch.
-const SAMPLE_BYTES: usize = 32;
+pub(crate) const SAMPLE_BYTES: usize = 32;
 
 /// Everything that one scrape writes.
 pub(crate) struct Scrape {
@@ -31,9 +31,15 @@ pub(crate) struct Scrape {
     pub(crate) known_labels: OnceLock<HashMap<SeriesId, Labels>>,
     /// The writer's epoch at the last write of this target, if that write succeeded.
     pub(crate) written_at: Option<u64>,
+    /// Whether the scrape has failed, and other scrapers may have reached the target.
+    pub(crate) yields_to_peers: bool,
 }
 
 impl Scrape {
+    pub(crate) fn timestamp(&self) -> TimestampMs {
+        TimestampMs(self.report.1)
+    }
+
     /// Approximate size in a batch if all known series need no definition.
     pub(crate) fn bytes(&self) -> usize {
         let fresh: usize = self.rows.fresh.iter().map(|labels| labels.as_packed().len()).sum();
@@ -110,7 +116,12 @@ impl Scrape {
         if row.fresh != REMEMBERED {
             return self.rows.fresh.get(row.fresh as usize).cloned();
         }
-        self.known_labels.get_or_init(|| self.find_labels().unwrap_or_default()).get(&row.id).cloned()
+        self.prepare_labels().get(&row.id).cloned()
+    }
+
+    /// The labels of remembered lines. Only the first call is slow.
+    pub(crate) fn prepare_labels(&self) -> &HashMap<SeriesId, Labels> {
+        self.known_labels.get_or_init(|| self.find_labels().unwrap_or_default())
     }
 
     /// Parses the whole body again to find the labels of its series.

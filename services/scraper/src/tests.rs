@@ -1,6 +1,7 @@
 //! Scrapes small servers on the loopback interface, and writes to a fake replica.
 
 mod bodies;
+mod buffered;
 mod coalesced;
 mod connections;
 pub(crate) mod control_plane;

@@ -20,7 +20,7 @@ fn setup(folder: &Path, name: &str) -> Result<Setup> {
 }
 
 /// Runs `narthex tool` in `folder`, and checks its exit code and that it prints `words`. Returns what it prints.
-fn tool(folder: &Path, line: &str, code: i32, words: &str) -> Result<String> {
+pub(crate) fn tool(folder: &Path, line: &str, code: i32, words: &str) -> Result<String> {
     let output = process::command(&binary()?).current_dir(folder).arg("tool").args(line.split(' ')).output()?;
     let text = String::from_utf8([output.stdout, output.stderr].concat())?;
     ensure!(output.status.code() == Some(code) && text.contains(words), "{line}: {}: {text}", output.status);

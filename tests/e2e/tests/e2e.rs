@@ -48,6 +48,7 @@ mod federated_rules;
 mod foreign_buckets;
 mod garage;
 mod global_view;
+mod group_failover;
 mod guide_pages;
 mod haproxy;
 mod history;

@@ -9,7 +9,7 @@ use e2e::write::{self, Series};
 use e2e::{api, features, wait};
 use harness::{Client, now_ms};
 
-fn two_groups(folder: &Path) -> Result<Cluster> {
+pub(crate) fn two_groups(folder: &Path) -> Result<Cluster> {
     let mut cluster = Cluster::new(folder, 1)?;
     cluster.flag("ruler-1", "--cluster.bootstrap-ingesters=6".to_owned());
     for zone in ["z1", "z1", "z2", "z2", "z3", "z3"] {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 /// A cluster enables these only if `--tenants.file` or a flag asks for them.
-pub const ON_REQUEST: [&str; 8] = [
+const ON_REQUEST: [&str; 8] = [
     "tenants",
     "more-rules",
     "homes",
@@ -27,13 +27,18 @@ pub fn enabled(status: &Value) -> BTreeSet<String> {
 
 /// Whether exactly the features are enabled that a new cluster without `--tenants.file` uses.
 pub fn are_defaults(status: &Value) -> bool {
-    let defaults = names(status, |feature| !ON_REQUEST.iter().any(|name| feature["name"] == *name));
+    let defaults = names(status, |feature| is_default(status, feature));
     !defaults.is_empty() && enabled(status) == defaults
 }
 
 /// The features that a cluster enables by itself, and has not enabled yet.
 pub fn pending(status: &Value) -> BTreeSet<String> {
-    names(status, |feature| feature["enabled"] != true && !ON_REQUEST.iter().any(|name| feature["name"] == *name))
+    names(status, |feature| feature["enabled"] != true && is_default(status, feature))
+}
+
+fn is_default(status: &Value, feature: &Value) -> bool {
+    let has_one_group = status["groups"][1].is_null();
+    !(ON_REQUEST.iter().any(|name| feature["name"] == *name) || feature["name"] == "group-failover" && has_one_group)
 }
 
 fn names(status: &Value, is_wanted: impl Fn(&Value) -> bool) -> BTreeSet<String> {

@@ -1,4 +1,5 @@
-//! Changes homes and drains groups, with old maps everywhere, late samples, kills, and times without a Raft majority.
+//! Changes homes, drains groups and lets them fail over, with old maps everywhere, late samples, kills, and times without a
+//! Raft majority. A group that fails over is only cut off: it still accepts the writes of nodes with an old map.
 //!
 //! The state machine, the leader's decisions and the owners of samples are the real ones. A group is a model of what the
 //! other simulation checks: two members acknowledge a sample, and one member can answer with all of them.
@@ -7,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster::{
-    Address, ClosedRanges, ClusterId, ClusterMap, Command, Feature, Group, GroupId, HomePlanner, HomeStep, HomesReport,
-    Incarnation, NodeId, Outcome, Replica, Role, Roles, State, Zone,
+    Address, ClosedRanges, ClusterId, ClusterMap, Command, Failover, Feature, Group, GroupId, HomePlanner, HomeStep,
+    HomesReport, Incarnation, NodeId, Outcome, Replica, Role, Roles, State, Zone,
 };
 use harness::Random;
 use model::{DurationMs, PartitionId, SeriesId, TenantId, TimestampMs};
@@ -29,6 +30,8 @@ enum Rule {
     FormerGroupsAsked,
     VacatedByAll,
     ListedBlocksCount,
+    /// Of `docs/internals/group-failover.md`.
+    SubstitutesAtHome,
 }
 
 #[derive(Debug)]
@@ -101,7 +104,7 @@ impl Simulation {
             this.commit(&Command::CreateGroup { group, members });
         }
         this.commit(&Command::PlacePartitions { owners: (0..GROUPS).map(|n| (PartitionId(n), GroupId(n))).collect() });
-        for feature in [Feature::PartitionMoves, Feature::Homes] {
+        for feature in [Feature::PartitionMoves, Feature::Homes, Feature::GroupFailover] {
             this.commit(&Command::EnableFeature { feature, seen: this.control.map().version() });
         }
         let map = this.newest();
@@ -156,7 +159,7 @@ impl Simulation {
     fn step(&mut self) -> Result<(), String> {
         let tenant = TenantId::new(self.random.pick(&["a", "b"])).unwrap();
         let group = GroupId(self.random.below(GROUPS.into()) as u32);
-        match self.random.weighted(&[50, 60, 40, 30, 50, 150, 10, 1, 4, 8, 8]) {
+        match self.random.weighted(&[50, 60, 40, 30, 50, 150, 10, 1, 4, 8, 8, 3, 12]) {
             0 => self.write(tenant),
             1 => {
                 for number in 0..self.members.len() {
@@ -189,6 +192,8 @@ impl Simulation {
             8 => self.has_majority = !self.random.one_in(5),
             9 => self.cut_off = if self.random.one_in(3) { self.some_members() } else { Vec::new() },
             10 => self.full_disks = if self.random.one_in(3) { self.some_members() } else { Vec::new() },
+            11 if self.has_majority => self.fail_over(group),
+            12 if self.has_majority => self.end_failover(),
             _ => {}
         }
         let old = self.any_map();
@@ -196,20 +201,49 @@ impl Simulation {
         self.read(&self.newest())
     }
 
+    /// Some of the other groups may lack a quorum, too.
+    fn fail_over(&mut self, group: GroupId) {
+        let map = self.newest();
+        let mut substitutes = Vec::from_iter(BTreeSet::from_iter(map.owners()));
+        substitutes.retain(|other| *other != group && !self.random.one_in(4));
+        let survivor = map.group(group).unwrap().newest().members[0].replica.clone();
+        if self.commit(&Command::FailOver(Failover { group, survivor, substitutes, since: self.now, until: None })) {
+            self.happened.insert(if map.last_failover().is_some() { "failed over again" } else { "failed over" });
+        }
+    }
+
+    fn end_failover(&mut self) {
+        if let Some(failover) = self.newest().failover() {
+            assert!(self.commit(&Command::EndFailover { group: failover.group, at: self.now }));
+        }
+    }
+
+    fn owner(&self, tenant: &TenantId, id: SeriesId, at: TimestampMs, map: &ClusterMap) -> Option<GroupId> {
+        let owner = cluster::owner(tenant, id, at, map)?;
+        match map.failover().filter(|failover| failover.group == owner && !self.enforces(Rule::SubstitutesAtHome)) {
+            Some(failover) => failover.substitute(None, id.partition(map.partition_count())),
+            None => Some(owner),
+        }
+    }
+
     fn write(&mut self, tenant: TenantId) {
         let id = SeriesId(u128::from(self.random.bits()) << 64);
         let at = self.now + DurationMs(self.random.between(-WINDOW.0, WINDOW.0));
-        let group = cluster::owner(&tenant, id, at, &self.any_map()).unwrap();
+        let writer_map = self.any_map();
+        let group = self.owner(&tenant, id, at, &writer_map).unwrap();
         let missed = members_of(group).start + self.random.index(4);
         let accepts = |number: &usize| {
             let map = &self.members[*number].map;
             let is_unchecked = !self.enforces(Rule::OthersRefused) && map.homes().get(&tenant).is_some();
-            *number != missed && (is_unchecked || cluster::owner(&tenant, id, at, map) == Some(group))
+            *number != missed && (is_unchecked || self.owner(&tenant, id, at, map) == Some(group))
         };
         let accepting = Vec::from_iter(members_of(group).filter(accepts));
         if accepting.len() >= 2 {
             for number in accepting {
                 self.members[number].head.push(self.acknowledged.len());
+            }
+            if self.newest().has_failed_over(group) {
+                self.happened.insert("stored by a failed group");
             }
             self.acknowledged.push(Sample { tenant, at, group, is_in_block: false });
         }
@@ -273,7 +307,7 @@ impl Simulation {
         let command = match choice {
             0 => planner.next_change(self.now, LEAD).ok().flatten(),
             1 => planner.next_forgotten(),
-            2 => cluster::next_move(&map, self.now, LEAD, &|_| true).unwrap(),
+            2 => cluster::next_move(&map, self.now, LEAD, &|_| true).ok().flatten(),
             _ => cluster::next_forgotten(&map, self.now, &closed),
         };
         let Some(command) = command else { return };
@@ -319,6 +353,7 @@ impl Simulation {
 
     /// Without faults, all changes and drains end.
     fn settle(&mut self) -> Result<(), String> {
+        self.end_failover();
         for _ in 0..200 {
             self.now = self.now + LEAD;
             for number in 0..self.members.len() {
@@ -348,9 +383,11 @@ fn run(seed: u64, without: Option<Rule>) -> Result<BTreeSet<&'static str>, Strin
 }
 
 #[test]
-fn no_change_of_a_home_hides_a_sample() {
+fn no_change_of_a_home_and_no_failover_hides_a_sample() {
     let happened = BTreeSet::from_iter(harness::seeds(500).flat_map(|seed| run(seed, None).unwrap()));
-    assert_eq!(Vec::from_iter(happened), ["drained", "forgotten", "moved", "narrowed", "removed", "set", "widened"]);
+    let of_homes = ["drained", "forgotten", "moved", "narrowed", "removed", "set", "widened"];
+    let of_failovers = ["failed over", "failed over again", "stored by a failed group"];
+    assert_eq!(happened, BTreeSet::from_iter(of_homes.into_iter().chain(of_failovers)));
 }
 
 #[test]
@@ -363,6 +400,7 @@ fn each_rule_of_homes_that_is_left_out_hides_a_sample() {
         Rule::FormerGroupsAsked,
         Rule::VacatedByAll,
         Rule::ListedBlocksCount,
+        Rule::SubstitutesAtHome,
     ] {
         let found = (0..1000).find_map(|seed| run(seed, Some(rule)).err()).unwrap_or_default();
         println!("{rule:?} left out: {found}");

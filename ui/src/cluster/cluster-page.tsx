@@ -11,6 +11,7 @@ import { BucketNote } from './bucket-note';
 import { CauseCards } from './cause-cards';
 import type { ClusterStatus } from './cluster-status';
 import { CompactorNotes } from './compactor-notes';
+import { FailoverNotes } from './failover-notes';
 import { HealthSummary } from './health-summary';
 import { HomeRows } from './home-rows';
 import { LoadList } from './load-list';
@@ -80,6 +81,7 @@ export function ClusterPage() {
         </p>
       ))}
       <MoveNotes status={status} />
+      <FailoverNotes status={status} />
       {!!status.load?.roles.length && <LoadList roles={status.load.roles} />}
       {!!status.homes?.length && <HomeRows homes={status.homes} />}
       <BucketNote bucket={status.bucket} />

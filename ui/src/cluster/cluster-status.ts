@@ -21,6 +21,7 @@ export interface ClusterStatus {
   homes?: Home[];
   /** Why members are not replaced, partitions do not move, or no group is created. */
   replacementsWaiting?: string[];
+  failover?: Failover | null;
   /** Absent under an older leader. */
   load?: { roles: RoleLoad[]; groups: GroupLoad[] };
   /** Absent under an older leader. */
@@ -77,6 +78,17 @@ export interface GroupLoad {
   share: number | null;
   /** When the series of moved partitions are freed, in milliseconds. */
   freedAt: number | null;
+  /** Why the group cannot fail over. Empty if it can, and null under an older leader. */
+  failoverObstacle?: string | null;
+}
+
+/** A group without a quorum whose writes go to other groups. */
+export interface Failover {
+  group: number;
+  survivor: string;
+  substitutes: number[];
+  /** In milliseconds. */
+  since: number;
 }
 
 /** The groups of a tenant with the setting `groups`. */

@@ -51,6 +51,8 @@ impl HomePlanner<'_> {
         if let Some(since) = homes.changing().find_map(|home| home.since) {
             // A much later start is that of a leader whose clock was ahead.
             let is_due = since + lead <= now || now + lead + lead < since;
+            // The old groups may be the only substitutes of the new ones.
+            let is_due = is_due && self.map.failover().is_none();
             return Ok(is_due.then(|| self.command(HomeStep::Settle)));
         }
         let step = match (self.changes(), homes.changing().next()) {

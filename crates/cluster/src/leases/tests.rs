@@ -10,6 +10,7 @@ const TIMES: LeaseTimes = LeaseTimes {
     lease: Duration::from_secs(10),
     lost_after: Duration::from_secs(300),
     forget_after: Duration::from_secs(3600),
+    failover_after: None,
 };
 
 fn at(seconds: u64) -> Duration {

@@ -11,6 +11,7 @@ impl State {
         since: TimestampMs,
         moves: &[(PartitionId, GroupId)],
     ) -> Result<Option<Event>, Refusal> {
+        self.check_no_failover()?;
         let mut last = None;
         for (partition, group) in moves {
             if partition.0 >= self.map.partition_count() {
@@ -58,6 +59,7 @@ impl State {
     }
 
     pub(super) fn forget_owners(&mut self, group: GroupId, before: TimestampMs) -> Result<Option<Event>, Refusal> {
+        self.check_no_failover()?;
         if self.map.group(group).is_none() {
             return Err(Refusal::UnknownGroup(group));
         }

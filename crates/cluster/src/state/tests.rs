@@ -472,6 +472,10 @@ fn golden_bytes_do_not_change() {
     let step = crate::HomeStep::Announce(vec![(TenantId::new("t").unwrap(), vec![GroupId(2)])]);
     let announced = [&[1, 75, 7][..], &[0; 8], &[1, 0, 0, 0, 1, 0, b't', 1, 0, 0, 0, 2]].concat();
     assert_eq!(Command::ChangeHomes { seen: MapVersion(7), step }.encode(), announced);
+    let rerouted = [&[1, 80, 1, 0, 0, 0][..], &own, &[1, 0, 0, 0, 2, 0, 0, 0, 7], &[0; 8]].concat();
+    assert_eq!(fail_over(1, 2).encode(), rerouted);
+    let ended = Command::EndFailover { group: GroupId(1), at: TimestampMs(7) };
+    assert_eq!(ended.encode(), [1, 81, 1, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0]);
     let forget = Command::ForgetDeletions { ids: vec![7] };
     assert_eq!(forget.encode(), [&[1, 16, 1, 0, 0, 0, 7][..], &[0; 7]].concat());
     let moves = Command::MovePartitions { since: TimestampMs(7), owners: vec![(PartitionId(2), GroupId(1))] };
@@ -494,6 +498,16 @@ fn golden_bytes_do_not_change() {
     assert_eq!(Command::DrainNode { node: node("a"), drains: true }.encode(), [1, 46, 1, 0, b'a', 1]);
     let empty = State::default().encode();
     assert_eq!(empty, [&[1][..], &[0; 8], &[26, 0, 0, 0], &[1], &[0; 25]].concat());
+}
+
+fn fail_over(group: u32, substitute: u32) -> Command {
+    Command::FailOver(crate::Failover {
+        group: GroupId(group),
+        survivor: Replica { node: node("a"), incarnation: Incarnation(1) },
+        substitutes: vec![GroupId(substitute)],
+        since: TimestampMs(7),
+        until: None,
+    })
 }
 
 /// Commands over few nodes, zones, groups and generations, so that many of them interact.
@@ -535,6 +549,8 @@ fn any_command() -> impl Strategy<Value = Command> {
             Command::ChangePairs(vec![crate::PairChange { key, step }])
         }),
         1 => (0..9_i64).prop_map(|at| Command::RecordTakeover(TimestampMs(at))),
+        1 => (0..3_u32, 0..3_u32).prop_map(|(group, substitute)| fail_over(group, substitute)),
+        1 => (0..3_u32).prop_map(|group| Command::EndFailover { group: GroupId(group), at: TimestampMs(9) }),
         1 => (0..3_u32).prop_map(|group| {
             let step = crate::HomeStep::Announce(vec![(TenantId::new("t").unwrap(), vec![GroupId(group)])]);
             Command::ChangeHomes { seen: MapVersion(0), step }

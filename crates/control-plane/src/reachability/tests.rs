@@ -55,7 +55,7 @@ impl Cluster {
             for (name, lacking) in nodes {
                 let from = replica(name);
                 let stands_by = self.stands_by(name);
-                let reach = lacking.map(|lacking_groups| v1::Reach { lacking_groups, lacks_stores: false, stands_by });
+                let reach = lacking.map(|lacking_groups| v1::Reach { lacking_groups, stands_by, ..Default::default() });
                 self.leases.on_heartbeat(self.state.map(), &from.node, from.incarnation, &address(), self.now);
                 let reply = self.reachability.on_heartbeat(self.state.map(), &from, reach, 0, self.now);
                 self.replies.insert((*name).to_owned(), reply);

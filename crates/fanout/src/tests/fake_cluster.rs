@@ -639,6 +639,13 @@ impl Members for Fake {
         known.then(|| Arc::new(FakeMember { fake: self.clone(), group, id: replica.clone() }) as Arc<dyn Member>)
     }
 
+    fn is_dead(&self, replica: &ReplicaId) -> bool {
+        let fake_cluster = self.fake_cluster.lock();
+        let member = fake_cluster.groups.values().find_map(|group| group.members.get(replica));
+        member.is_some_and(|member| member.fault == Fault::NeverAnswers)
+            && !cluster::is_up(fake_cluster.control.map(), replica)
+    }
+
     fn own(&self) -> Option<ReplicaId> {
         self.fake_cluster.lock().own.clone()
     }

@@ -77,6 +77,7 @@ variants!(NotNow, "a reason", {
     2 => NotNow::Unavailable,
     // Only if the feature `partition-moves` is enabled.
     3 => NotNow::Moved,
+    4 => NotNow::SubstituteFull,
 });
 
 variants!(SealReply, "a reply to a seal", {

@@ -29,6 +29,7 @@ async fn pushes_and_replies_arrive_unchanged() {
         PushReply::NotNow(NotNow::Unfilled),
         PushReply::NotNow(NotNow::Unavailable),
         PushReply::NotNow(NotNow::Moved),
+        PushReply::NotNow(NotNow::SubstituteFull),
         PushReply::Sealed(TimestampMs(7_200_000)),
         PushReply::Need((0..50_000).map(SeriesId).collect()),
         PushReply::Full { limit_bytes: 1 << 26 },

@@ -13,11 +13,6 @@ pub fn promise_in_force(map: &ClusterMap) -> Option<Promise> {
     Promise::of(map).filter(|_| map.groups_in_use().all(|group| complete_copies(map, group) >= factor))
 }
 
-/// Whether writes to some group of ingesters fail.
-pub fn lacks_quorum(map: &ClusterMap) -> bool {
-    !groups_without_quorum(map).is_empty()
-}
-
 pub fn groups_without_quorum(map: &ClusterMap) -> Vec<GroupId> {
     let lacks = |group: &&Group| complete_copies(map, group) <= usize::from(map.replication_factor()) / 2;
     map.groups_in_use().filter(lacks).map(Group::id).collect()
@@ -112,9 +107,21 @@ fn of_group(map: &ClusterMap, group: &Group, short: &[Shortcoming]) -> Option<Pr
     let copies = complete_copies(map, group);
     let state = format!("{copies} of {factor} complete copies are up ({reasons})");
     if copies <= factor / 2 {
-        let description = format!("Writes to group {id} fail, and queries miss its samples: {state}.");
-        let advice = recovery_advice(map, group);
-        Some(Problem::critical(ProblemName::GroupWithoutQuorum, subject, description, advice).about_group(id.0))
+        let stranded = map.has_failed_over(id).then(|| map.tenants_without_substitute());
+        let effect = match stranded {
+            None => format!("Writes to group {id} fail, and queries miss its samples"),
+            Some(0) => {
+                format!("Group {id} has failed over: other groups take its writes, and queries can miss its samples")
+            }
+            Some(count) => {
+                format!("Group {id} has failed over, but writes fail for tenants without another group ({count})")
+            }
+        };
+        let description = format!("{effect}: {state}.");
+        let mut problem =
+            Problem::critical(ProblemName::GroupWithoutQuorum, subject, description, recovery_advice(map, group));
+        problem.facts.has_fallback = stranded == Some(0);
+        Some(problem.about_group(id.0))
     } else if copies < factor {
         let description = format!("Group {id} is degraded, and cannot survive another failure: {state}.");
         let advice = repair_advice(map, group);
@@ -130,15 +137,19 @@ fn of_group(map: &ClusterMap, group: &Group, short: &[Shortcoming]) -> Option<Pr
 fn recovery_advice(map: &ClusterMap, group: &Group) -> Advice {
     let mut members = group.generations().iter().flat_map(|generation| &generation.members);
     let survivor = members.find(|member| member.filled && cluster::is_up(map, &member.replica));
-    let advice = Advice::from(
-        "Start the missing nodes with their disks. Only if those are lost, start the nodes empty and run ",
-    );
+    let advice = |nodes: &str| {
+        let first = Advice::from("Start the missing nodes with their disks; ").then(watch_progress());
+        first.then(format!(" As a last resort, if those disks are lost, start {nodes} empty and run "))
+    };
     match survivor.map(|member| &member.replica.node) {
         // Each of two replicas has all acknowledged samples, and a recovery that has begun needs no command.
         Some(_) if map.replication_factor() == 2 || group.survivor().is_some() => repair_advice(map, group),
-        Some(node) if map.has_only_equal_nodes() => advice.command(format!("narthex admin recover {node}")).then("."),
-        Some(node) => advice.command(format!("narthex admin recover-group {node}")).then("."),
-        None => advice
+        Some(node) if map.has_only_equal_nodes() => {
+            advice("the nodes").command(format!("narthex admin recover {node}")).then(".")
+        }
+        // A second empty ingester would replace the last member whose disk can still return.
+        Some(node) => advice("only one of them").command(format!("narthex admin recover-group {node}")).then("."),
+        None => advice("the nodes")
             .command(format!("narthex admin recover-group {} --force", group.newest().members[0].replica.node))
             .then(", which discards all samples that are not in the bucket."),
     }

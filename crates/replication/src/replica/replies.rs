@@ -21,6 +21,8 @@ pub enum NotNow {
     Unavailable,
     /// By its cluster map, another group owns some of the samples. The writer may have an older map, or a newer one.
     Moved,
+    /// It is a substitute in a failover, and has no memory for further series of the failed group.
+    SubstituteFull,
 }
 
 /// The reply to a batch. Only after `Ok` is the batch stored.

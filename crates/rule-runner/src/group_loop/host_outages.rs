@@ -25,8 +25,13 @@ impl GroupLoop {
         let mut found = Vec::new();
         let outages = self.shared.gaps.host_outages();
         self.host_reads.retain(|(_, _, since), _| outages.iter().any(|(_, outage)| outage.since == *since));
+        if outages.is_empty() {
+            return found;
+        }
+        let definition = self.group.definition();
+        let offsets = self.shared.gaps.query_offsets(definition, &definition.rules[rule], self.shared.query_offset());
         for (host, outage) in outages {
-            let in_query_time = self.with_query_offset(outage, at);
+            let in_query_time = offsets.shift(outage);
             if in_query_time.is_settled(at) {
                 continue;
             }
@@ -36,7 +41,7 @@ impl GroupLoop {
             let hosts = Vec::from_iter(earlier.map(|alert| Some(split_port(alert.labels.get("instance")?).0)));
             if hosts.contains(&Some(&host)) || hosts.contains(&None) && self.reads_host(rule, &host, outage.since).await
             {
-                found.push(outage);
+                found.push(in_query_time);
             }
         }
         found

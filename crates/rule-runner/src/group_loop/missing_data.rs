@@ -41,7 +41,8 @@ impl GroupLoop {
     pub(super) fn failed(&mut self, rule: usize, at: TimeNs, error: &StorageError) {
         if error.is_missing_data() {
             self.blind.mark(rule, at, error.to_string());
-            self.lacks_data(rule, at, Gap::open(at + self.evaluation_lag()));
+            let gap = Gap::open(at + self.evaluation_lag()).in_query_time(DurationMs::ZERO, self.query_offset(at));
+            self.lacks_data(rule, at, gap);
         }
     }
 
@@ -50,10 +51,10 @@ impl GroupLoop {
         if !self.group.has_active_alerts(rule) {
             return;
         }
-        let of_input = self.shared.gaps.of_input(self.group.definition(), &self.group.definition().rules[rule]);
+        let definition = self.group.definition();
+        let of_input = self.shared.gaps.of_input(definition, &definition.rules[rule], self.shared.query_offset());
         let of_hosts = self.host_outages(rule, at).await;
         for gap in of_input.into_iter().chain(of_hosts).chain(self.overcome_gap(at)) {
-            let gap = self.with_query_offset(gap, at);
             if !gap.is_settled(at) {
                 self.lacks_data(rule, at, gap);
             }
@@ -64,7 +65,6 @@ impl GroupLoop {
     pub(super) async fn close_gaps(&mut self, at: TimeNs) {
         // Earlier rules were decided before the failure.
         if let Some(gap) = self.overcome_gap(at) {
-            let gap = self.with_query_offset(gap, at);
             (0..self.group.definition().rules.len()).for_each(|rule| self.lacks_data(rule, at, gap));
         }
         self.blind.remove_recovered(at);
@@ -104,7 +104,7 @@ impl GroupLoop {
 
     /// Nothing was scraped or received in this time.
     fn record_stop(&self, since: TimeNs, now: TimeNs) {
-        self.shared.gaps.add_outage(Gap::closed(since, now));
+        self.shared.gaps.add_outage(Gap::closed(since, now).with_lost_scrapes());
         self.shared.record_stop(self.group.definition(), now);
     }
 
@@ -120,12 +120,7 @@ impl GroupLoop {
             Overcome::Outage => self.shared.gaps.add_outage_of(&self.tenant, gap),
             Overcome::Unexplained => {}
         }
-        Some(gap)
-    }
-
-    /// Queries with an offset pass the end of a gap later.
-    pub(super) fn with_query_offset(&self, gap: Gap, at: TimeNs) -> Gap {
-        Gap { until: gap.until.map(|until| until + self.query_offset(at)), ..gap }
+        Some(gap.in_query_time(DurationMs::ZERO, self.query_offset(at)))
     }
 
     pub(super) fn query_offset(&self, at: TimeNs) -> DurationMs {

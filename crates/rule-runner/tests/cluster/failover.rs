@@ -29,6 +29,8 @@ struct Scenario {
     evaluation_lag: DurationMs,
     has_covering: bool,
     has_faults: bool,
+    /// Whether each fault lasts until the map shows it.
+    has_only_long_faults: bool,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -57,6 +59,7 @@ impl Scenario {
             evaluation_lag: EVALUATION_LAG,
             has_covering: true,
             has_faults: true,
+            has_only_long_faults: false,
         }
     }
 
@@ -164,11 +167,15 @@ impl Nodes {
         let chosen = failing[below(failing.len())].clone();
         let is_zone = below(2) == 0;
         failing.retain(|name| *name == chosen || is_zone && name[..1] == chosen[..1]);
-        let fault = [Fault::Kill, Fault::Restart, Fault::Freeze, Fault::CutOff][below(4)];
+        let (faults, millis_min) = match self.scenario.has_only_long_faults {
+            true => (&[Fault::Kill, Fault::Freeze, Fault::CutOff][..], 11_000),
+            false => (&[Fault::Kill, Fault::Restart, Fault::Freeze, Fault::CutOff][..], 2000),
+        };
+        let fault = faults[below(faults.len())];
         for name in &failing {
             self.fail(name, fault);
         }
-        let duration = if fault == Fault::Restart { millis(0, 1500) } else { millis(2000, 40_000) };
+        let duration = if fault == Fault::Restart { millis(0, 1500) } else { millis(millis_min, 40_000) };
         let back_at = Instant::now() + duration;
         if duration > LEASE {
             // The last heartbeats were up to three seconds before the failure.
@@ -354,6 +361,19 @@ fn without_covering_failures_lose_scrapes_and_change_alerts() {
     let found = alone(scenario.run());
     assert!(!found.scrapes.is_superset(&expected.scrapes));
     assert!(!found.notifications.is_superset(&expected.notifications));
+}
+
+#[test]
+fn lost_scrapes_resolve_no_alert_at_any_interval_and_query_offset() {
+    let first = harness::seed("nodes that fail without covering");
+    for seed in first..first + 9 {
+        let query_offset = DurationMs::mins([0, 1, 5][(seed / 3 % 3) as usize]);
+        let scenario =
+            Scenario { has_covering: false, has_only_long_faults: true, query_offset, ..Scenario::from_seed(seed) };
+        let mut steady = alone(scenario.run()).notifications;
+        steady.retain(|note| note.contains("\"Steady\""));
+        assert_eq!(steady.len() as u64, TARGETS, "{scenario:?}: {steady:#?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -22,11 +22,18 @@ struct Scenario {
 impl Scenario {
     /// Runs until the failure begins. Each alert has a group of its own. `m` has no samples for `lost` seconds.
     async fn start(expr: &str, interval: &str, lost: u64) -> Scenario {
+        Scenario::with_offsets(expr, interval, lost, 0, 0).await
+    }
+
+    /// Like `start`, with the `query_offset` of the alerts and of the recording rule `first`, in seconds.
+    async fn with_offsets(expr: &str, interval: &str, lost: u64, offset: u64, recording_offset: u64) -> Scenario {
         let is_lost = |second: &u64| (FAILS_AT..FAILS_AT + lost).contains(second);
         let values: String = (0..ENDS_AT).step_by(5).map(|second| if is_lost(&second) { " _" } else { " 1" }).collect();
-        let alert = |n| format!("{{name: g{n}, interval: {interval}, rules: [{{alert: A{n}, expr: '{expr}'}}]}}, ");
+        let timing = format!("interval: {interval}, query_offset: {offset}s");
+        let alert = |n| format!("{{name: g{n}, {timing}, rules: [{{alert: A{n}, expr: '{expr}'}}]}}, ");
         let text = format!(
-            "groups: [{}{{name: first, interval: 5s, rules: [{{record: first, expr: 'count_over_time(m[20s])'}}]}}, \
+            "groups: [{}{{name: first, interval: 5s, query_offset: {recording_offset}s, \
+             rules: [{{record: first, expr: 'count_over_time(m[20s])'}}]}}, \
              {{name: second, interval: 5s, rules: [{{record: second, expr: 'last_over_time(first[1m])'}}]}}]",
             (0..ALERTS).map(alert).collect::<String>()
         );
@@ -112,6 +119,91 @@ async fn the_loss_of_one_scraper_ends_no_alert() {
     let scenario = Scenario::of_short_windows("5s", 10).await;
     silence(&scenario.simulated, "scraper1", Duration::from_secs(11)).await;
     scenario.check("a scraper", AS_USUAL).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_query_offset_delays_the_end_of_a_hold_by_only_the_offset() {
+    let settled = FAILS_AT + LEASE.as_secs() + 120;
+    for offset in [0, 15, 60, 300] {
+        for (lost, ends) in [(ENDS_AT, settled..settled + 10), (10 + NEXT_SCRAPE, AS_USUAL)] {
+            let scenario = Scenario::with_offsets("count_over_time(m[20s])", "5s", lost, offset, 0).await;
+            silence(&scenario.simulated, "scraper1", Duration::from_secs(11)).await;
+            scenario.check(&format!("offset {offset}, {lost} s lost"), ends.start + offset..ends.end + offset).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_holds_no_alert_before_the_query_time_reaches_it() {
+    let scenario = Scenario::with_offsets("count_over_time(m[20s])", "5s", 0, 300, 0).await;
+    seconds(ENDS_AT + 200 - FAILS_AT).await;
+    silence(&scenario.simulated, "scraper1", Duration::from_secs(11)).await;
+    scenario.check("a later outage", AS_USUAL.start + 300..AS_USUAL.end + 300).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_later_outage_does_not_replace_one_that_the_query_time_has_not_reached() {
+    let scenario = Scenario::with_offsets("count_over_time(m[20s])", "5s", 10 + NEXT_SCRAPE, 600, 0).await;
+    silence(&scenario.simulated, "scraper1", Duration::from_secs(11)).await;
+    scenario.simulated.set_state("scraper1", NodeState::Up);
+    seconds(400).await;
+    silence(&scenario.simulated, "scraper2", Duration::from_secs(11)).await;
+    scenario.check("two outages", AS_USUAL.start + 600..AS_USUAL.end + 600).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hold_waits_for_a_recording_rule_with_a_larger_query_offset() {
+    for (offset, recording) in [(0, 60), (60, 120)] {
+        let scenario = Scenario::with_offsets("first", "5s", 10 + NEXT_SCRAPE, offset, recording).await;
+        silence(&scenario.simulated, "scraper1", Duration::from_secs(11)).await;
+        // The alert may be evaluated just before the recording rule.
+        let ends = AS_USUAL.start + recording..AS_USUAL.end + recording + 5;
+        scenario.check(&format!("offsets {offset} and {recording}"), ends).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_storage_outage_resolves_no_alert_with_a_query_offset() {
+    for (time, offset) in [(9, 60), (22, 15), (55, 60), (55, 300)] {
+        let scenario = Scenario::with_offsets("count_over_time(m[20s])", "5s", time + NEXT_SCRAPE, offset, 0).await;
+        scenario.refuse(time).await;
+        scenario.check(&format!("{time} s, offset {offset}"), AS_USUAL.start + offset..AS_USUAL.end + offset).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_write_outage_rules_wait_while_scrape_buffers_shrink() {
+    for (shrinks, is_recorded) in [(true, true), (false, false)] {
+        let text = "groups: [{name: g, interval: 5s, rules: [{record: r, expr: 'count_over_time(buffered[5s])'}]}]";
+        let simulated = SimulatedCluster::with(1, "", load("r.yml", text, &LoadOptions::default()).unwrap().groups);
+        simulated.join("scraper", Role::Scraper);
+        let clock = simulated.clone();
+        let clock = Arc::new(move || clock.now().to_ms());
+        let scraper = simulated.scrapers.add(&replica("scraper").node, 1, simulated.map.subscribe(), clock);
+        let _ruler = start(&simulated, "a");
+        seconds(FAILS_AT).await;
+        simulated.storage.send_replace(StorageState::Refuses);
+        let mut buffer = Vec::from_iter((0..20).map(|_| scraper.unwritten().add(&model::TenantId::anonymous())));
+        seconds(20).await;
+        simulated.storage.send_replace(StorageState::Works);
+        for _ in 1..20 {
+            seconds(1).await;
+            buffer.truncate(buffer.len() - usize::from(shrinks));
+        }
+        let labels = Labels::from_pairs([("__name__", "buffered")]).unwrap();
+        for second in (FAILS_AT..FAILS_AT + 20).step_by(5) {
+            let at = START + DurationMs::secs(second.cast_signed());
+            simulated.simulation.lock().unwrap().append(&labels, at, SampleValue::Float(1.0)).unwrap();
+        }
+        drop(buffer);
+        seconds(10).await;
+        let written = simulated.written.lock().unwrap();
+        assert_eq!(
+            written.iter().filter(|sample| sample.contains("1.0")).count(),
+            4 * usize::from(is_recorded),
+            "{written:?}"
+        );
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,7 +4,7 @@ use batch::Batch;
 use cluster::{GroupId, Replica as ReplicaId};
 use model::{SeriesId, TimestampMs};
 use parking_lot::Mutex;
-use replication::replica::PushReply;
+use replication::replica::{NotNow, PushReply};
 use replication::writer::Outcome;
 use role_api::Unanswered;
 use tokio::sync::Notify;
@@ -58,6 +58,9 @@ impl EventQueue {
         let Replies { acknowledged, unavailable, limit_bytes, rejected } = &mut self.events.lock().1;
         match reply {
             Err(error) => *unavailable = Some(format!("{from}: {error}")),
+            Ok(PushReply::NotNow(NotNow::SubstituteFull)) => {
+                *unavailable = Some(format!("{from} has no memory for more series of the group that has failed over"));
+            }
             Ok(PushReply::NotNow(_)) => {
                 let reason = Refusal::of(reply).map_or("", Refusal::as_str);
                 *unavailable = Some(format!("{from} accepts no samples now: {reason}"));

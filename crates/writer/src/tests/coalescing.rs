@@ -431,7 +431,7 @@ async fn pending_batches_count_as_in_flight() {
     for written in ended(begun).await {
         match written.unwrap() {
             Ok(outcome) => stored += outcome.stored_samples,
-            Err(AppendError::Overload { .. }) => refused += 1,
+            Err(AppendError::Overload { .. } | AppendError::Backpressure { .. }) => refused += 1,
             Err(e) => panic!("{e}"),
         }
     }
@@ -518,7 +518,9 @@ async fn run(seed: u64) -> (u64, u64) {
                     let held = samples.0.iter().filter(is_held).count() as u64;
                     assert!(held >= outcome.stored_samples, "seed {seed}, round {round}: {held} of {outcome:?}");
                 }
-                Ok(Err(AppendError::Unavailable(_) | AppendError::Overload { .. })) => {}
+                Ok(Err(
+                    AppendError::Unavailable(_) | AppendError::Overload { .. } | AppendError::Backpressure { .. },
+                )) => {}
                 Ok(Err(e @ AppendError::Malformed(_))) => panic!("seed {seed}: {e}"),
             }
         }

@@ -73,7 +73,9 @@ async fn run(seed: u64) -> (u32, u32) {
                     samples.0.iter().filter(|(n, at)| fixture.nodes.is_held_by_two(id(*n), *at, 3)).count() as u64;
                 assert!(held >= outcome.stored_samples, "seed {seed}, round {round}: {held} of {outcome:?}");
             }
-            Err(AppendError::Unavailable(_) | AppendError::Overload { .. }) => refused += 1,
+            Err(AppendError::Unavailable(_) | AppendError::Overload { .. } | AppendError::Backpressure { .. }) => {
+                refused += 1
+            }
             Err(e @ AppendError::Malformed(_)) => panic!("seed {seed}: {e}"),
         }
         fixture.nodes.check_equal_bytes();

@@ -104,3 +104,29 @@ async fn definitions_that_a_group_asks_for_go_to_that_group() {
         assert!(known.contains(&id) && new.contains(&(id, SINCE.0)));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_request_that_waits_for_a_hung_group_succeeds_when_that_fails_over() {
+    let mut fixture = Fixture::new(2, 3, Limits::default());
+    let samples_at = |at: i64| Samples((0..40).map(|n| (n, at)).collect());
+    fixture.write(&samples_at(NOW.0)).await.unwrap();
+    (1..3).for_each(|n| fixture.nodes.set(n, Mode::Stopped));
+    fixture.plane.fail_over(GroupId(0));
+    let began = tokio::time::Instant::now();
+    let old = samples_at(NOW.0 - 60_000);
+    let (written, ()) = tokio::join!(fixture.write(&old), async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        fixture.publish();
+    });
+    assert!(written.unwrap().stored_samples == 40 && began.elapsed() < Duration::from_secs(2));
+    let count_in_substitute =
+        |fixture: &Fixture, at: i64| held(fixture, 1).0.iter().filter(|held| held.1 == at).count();
+    assert_eq!(count_in_substitute(&fixture, NOW.0 - 60_000), 40);
+
+    (1..3).for_each(|n| fixture.nodes.set(n, Mode::Well));
+    fixture.plane.end_failover(GroupId(0));
+    fixture.publish();
+    follows_map().await;
+    fixture.write(&samples_at(NOW.0 + 1)).await.unwrap();
+    assert_eq!(count_in_substitute(&fixture, NOW.0 + 1), count_in_substitute(&fixture, NOW.0));
+}

@@ -124,6 +124,7 @@ pub(super) fn member_status(ingester: &Ingester, slot: &MemberSlot, map: &Cluste
     let repaired = notes == [REPAIRED];
     let open = ingester.open_time(ingester.now());
     let inherited = slot.inherited.lock().clone().transpose();
+    let is_wal_failing = status.log_failure.is_some();
     let problem = status.log_failure.or(inherited.clone().err()).or(status.fill_error);
     let problem = problem.or_else(|| notes.first().filter(|_| !repaired).cloned());
     let closed = ingester.closed_ranges();
@@ -143,7 +144,20 @@ pub(super) fn member_status(ingester: &Ingester, slot: &MemberSlot, map: &Cluste
         caught_up_with: caught_up.map(|(peer, _)| peer.node.to_string()).collect(),
         in_bucket_before_ms: inherited.ok().flatten().map(|before| before.0),
         destination_with_backlog: slot.statuses.destination_with_backlog().unwrap_or_default(),
+        is_wal_failing,
+        sync_age_ms: sync_age(ingester, map).map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
+        is_full_substitute: ingester.is_full_substitute(),
     }
+}
+
+/// It stops growing when the group loses its quorum, because a later leader does not know when that was.
+fn sync_age(ingester: &Ingester, map: &ClusterMap) -> Option<std::time::Duration> {
+    let now = tokio::time::Instant::now();
+    let has_quorum = map.group(ingester.entry().id()).is_none_or(|group| replication::has_quorum_up(map, group));
+    let synced_at = *ingester.pulls.complete_at.lock();
+    let mut lost_at = ingester.pulls.quorum_lost_at.lock();
+    *lost_at = (!has_quorum).then(|| lost_at.unwrap_or(now));
+    Some(lost_at.unwrap_or(now).saturating_duration_since(synced_at?))
 }
 
 #[cfg(test)]

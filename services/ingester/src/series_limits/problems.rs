@@ -22,6 +22,14 @@ impl Ingester {
         let refused = self.admission.culprits.lock().most_refused_for_lack_of_room(self.head(), now);
         let refused: Vec<_> = refused.iter().filter(|metric| now - metric.last_refused < REFUSAL_LASTS).collect();
         let mut problems = Vec::from_iter(of_refused(&refused));
+        if self.is_full_substitute() {
+            problems.push(Problem::critical(
+                ProblemName::SeriesRefused,
+                "failover",
+                "There is no memory for more series of the group that has failed over. Writes with new ones get 503.",
+                "Restore the quorum of that group, or drop the new series at their source.",
+            ));
+        }
         if self.is_out_of_memory() {
             problems.push(Problem::critical(
                 ProblemName::OutOfMemory,

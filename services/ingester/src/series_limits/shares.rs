@@ -22,10 +22,9 @@ pub(crate) struct OwnedPartitions {
 }
 
 impl OwnedPartitions {
-    fn new(group: GroupId, map: &ClusterMap, includes: impl Fn(&[Ownership]) -> bool) -> OwnedPartitions {
+    fn new(group: GroupId, map: &ClusterMap, is_own: impl Fn(Option<&Home>, PartitionId) -> bool) -> OwnedPartitions {
         let owned = |home: Option<&Home>| {
-            let is_own = |partition: &PartitionId| includes(&map.ownership_in(home, *partition));
-            Vec::from_iter((0..map.partition_count()).map(PartitionId).filter(is_own))
+            Vec::from_iter((0..map.partition_count()).map(PartitionId).filter(|partition| is_own(home, *partition)))
         };
         let usual = owned(None);
         let homes = map.homes().iter().filter(|(_, home)| !home.newest().is_empty() || owned(Some(home)) != usual);
@@ -112,9 +111,14 @@ impl Shares {
 
     pub(crate) fn follow(&self, group: GroupId, map: &ClusterMap, head: &Head) {
         let is_own = |owner: &Ownership| owner.group == group;
-        let owned = OwnedPartitions::new(group, map, |owners| owners.last().is_some_and(is_own));
+        let owned = OwnedPartitions::new(group, map, |home, partition| {
+            map.ownership_in(home, partition).last().is_some_and(is_own)
+        });
         // Every group accepts samples of a partition whose first owner it does not know yet.
-        let writable = OwnedPartitions::new(group, map, |owners| owners.is_empty() || owners.iter().any(is_own));
+        let writable = OwnedPartitions::new(group, map, |home, partition| {
+            let owners = map.write_owners(home, partition);
+            owners.is_empty() || owners.iter().any(is_own)
+        });
         let before = self.placement();
         let mut leftovers = BTreeMap::new();
         for tenant in head.tenants() {

@@ -31,6 +31,9 @@ pub(crate) struct VoterFlags {
     /// maintenance.
     #[arg(long = "cluster.replace-after", value_name = "DURATION", default_value = "5m", value_parser = duration)]
     pub(crate) replace_after: Duration,
+    /// Time without a write quorum after which other ingester groups take the writes of a group. 0s disables group failover.
+    #[arg(long = "cluster.failover-after", value_name = "DURATION", default_value = "20s", value_parser = duration)]
+    pub(crate) failover_after: Duration,
     /// Delay before partitions move to another group, so that all nodes learn of the move. Must exceed the clock skew
     /// between nodes.
     #[arg(long = "cluster.move-after", value_name = "DURATION", default_value = "2m", value_parser = duration)]
@@ -39,7 +42,8 @@ pub(crate) struct VoterFlags {
 
 impl VoterFlags {
     pub(crate) fn lease_times(&self) -> LeaseTimes {
-        LeaseTimes { lost_after: self.replace_after, ..LeaseTimes::default() }
+        let failover_after = Some(self.failover_after).filter(|after| !after.is_zero());
+        LeaseTimes { lost_after: self.replace_after, failover_after, ..LeaseTimes::default() }
     }
 
     pub(crate) fn check(&self) -> anyhow::Result<()> {
@@ -50,6 +54,12 @@ impl VoterFlags {
         if lease_times.lost_after < lease_times.lease {
             bail!(
                 "--cluster.replace-after must be at least {}: until then, a node may only be slow",
+                duration_text(lease_times.lease)
+            );
+        }
+        if lease_times.failover_after.is_some_and(|after| after < lease_times.lease) {
+            bail!(
+                "--cluster.failover-after must be 0s or at least {}: until then, a node may only be slow",
                 duration_text(lease_times.lease)
             );
         }

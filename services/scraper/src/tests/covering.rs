@@ -74,11 +74,6 @@ impl Pair {
         let cover = self.covering.cover();
         until("the cover is applied", || *cover.borrow() != Cover::default() && cover.borrow().is_applied()).await;
     }
-
-    fn metric(&self, name: &str) -> usize {
-        let text = self.fixture.process.metrics.encode();
-        text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')).unwrap().parse().unwrap()
-    }
 }
 
 #[tokio::test]
@@ -90,7 +85,7 @@ async fn the_ticks_since_the_last_confirmation_are_scraped_at_once() {
     pair.report(silence);
     pair.until_applied().await;
     assert_eq!(pair.covered_targets().len(), TARGETS - own_count);
-    assert_eq!(pair.metric("narthex_scraper_covered_targets"), TARGETS - own_count);
+    assert_eq!(pair.fixture.metric("narthex_scraper_covered_targets"), TARGETS - own_count);
 
     let share = crate::share::Share::of(&node("me"), pair.control_plane.map());
     let loops = pair
@@ -106,12 +101,12 @@ async fn the_ticks_since_the_last_confirmation_are_scraped_at_once() {
     assert!(due.len() > 10, "{due:?}");
     until("the due ticks are written", || written().is_superset(&due)).await;
     assert!(written().first() >= Some(&((reported_at - silence).0 - 500)), "the peer has written older ticks");
-    until("they are counted", || pair.metric("narthex_scraper_covered_scrapes_total") >= due.len()).await;
+    until("they are counted", || pair.fixture.metric("narthex_scraper_covered_scrapes_total") >= due.len()).await;
     until("the failure counts as covered", || pair.covering.covered_peers().contains_key(&node("peer"))).await;
 
     pair.control_plane.set("peer", cluster::NodeState::Down);
     pair.map.send_replace(Arc::new(pair.control_plane.map().clone()));
-    until("the targets are its own", || pair.metric("narthex_scraper_covered_targets") == 0).await;
+    until("the targets are its own", || pair.fixture.metric("narthex_scraper_covered_targets") == 0).await;
     assert_eq!((pair.fixture.pool().active.len(), pair.covered_targets().len()), (TARGETS, 0));
     assert!(pair.covering.covered_peers().contains_key(&node("peer")));
     pair.fixture.scraper.stop().await;
@@ -133,7 +128,7 @@ async fn a_covered_scrape_that_finds_no_memory_writes_nothing() {
     pair.until_applied().await;
     until("the failure counts as an outage", || pair.covering.covered_peers().is_empty()).await;
     pair.fixture.scraper.stop().await;
-    assert_eq!(pair.metric("narthex_scraper_covered_scrapes_total"), 0);
+    assert_eq!(pair.fixture.metric("narthex_scraper_covered_scrapes_total"), 0);
     assert!(!pair.fixture.replica.values(&[("__name__", "up")]).contains(&Some(0.0)));
 }
 

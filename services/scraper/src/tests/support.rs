@@ -350,6 +350,11 @@ impl ScraperFixture {
         self.scraper.apply_config(&parse(yaml)).await.unwrap();
     }
 
+    pub(super) fn metric(&self, name: &str) -> usize {
+        let text = self.process.metrics.encode();
+        text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')).unwrap().parse().unwrap()
+    }
+
     pub(super) fn pool(&self) -> PoolSnapshot {
         let mut pools = self.scraper.snapshot(&[TenantId::anonymous()]);
         assert_eq!(pools.len(), 1);
