@@ -7,12 +7,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use health::{Problem, ProblemName};
 use model::{DurationMs, TimestampMs};
 use parking_lot::Mutex;
-use replication::range::{RANGE, SLACK, due_at, end_of};
+use replication::range::{RANGE, SLACK, due_at, end_of, range_of};
 use tokio::sync::Notify;
 
 use crate::Ingester;
@@ -20,6 +21,8 @@ use crate::config::Window;
 
 /// Series may take 60 % of the memory limit, and queries are shed above 80 %.
 const MEMORY_PERCENT: u64 = 15;
+/// Above this share, old samples are delayed. A backlog can arrive faster than ranges are closed, and closing needs memory.
+const DELAY_PERCENT: u64 = 20;
 /// The window is never shortened below this.
 const SHORTENED_MIN: DurationMs = DurationMs::hours(3);
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -36,6 +39,7 @@ pub(crate) struct OldRanges {
     bytes_max: Option<u64>,
     /// No other lock is taken while this is held.
     last_overflow: Mutex<Option<Overflow>>,
+    delays_samples: AtomicBool,
     /// Notified when a further range has to be closed.
     pub(crate) became_due: Notify,
 }
@@ -50,7 +54,14 @@ struct Overflow {
 impl OldRanges {
     pub(crate) fn new(configured_window: Window, memory: &limits::Memory) -> OldRanges {
         let bytes_max = memory.plan().limit_bytes().map(|bytes| bytes as u64 / 100 * MEMORY_PERCENT);
-        OldRanges { configured_window, bytes_max, last_overflow: Mutex::default(), became_due: Notify::new() }
+        let delays_samples = AtomicBool::new(false);
+        OldRanges {
+            configured_window,
+            bytes_max,
+            last_overflow: Mutex::default(),
+            delays_samples,
+            became_due: Notify::new(),
+        }
     }
 }
 
@@ -68,14 +79,23 @@ impl Ingester {
     pub(crate) fn measure_old_ranges(&self) {
         let old = &self.old_ranges;
         let window = (old.configured_window)();
-        let Some(bytes_max) = old.bytes_max.filter(|_| window > SHORTENED_MIN) else { return };
+        let Some(bytes_max) = old.bytes_max.filter(|_| window > SHORTENED_MIN) else {
+            return old.delays_samples.store(false, Ordering::Relaxed);
+        };
         let now = self.now();
         let bytes = self.head().chunk_reference_bytes(RANGE);
+        let is_behind = newest_beyond(bytes_max / MEMORY_PERCENT * DELAY_PERCENT, &bytes, window, now).is_some();
+        old.delays_samples.store(is_behind, Ordering::Relaxed);
         let Some(before) = newest_beyond(bytes_max, &bytes, window, now).map(end_of) else { return };
         let earlier = old.last_overflow.lock().replace(Overflow { before, seen_at: now });
         if earlier.is_none_or(|earlier| earlier.before < before) {
             old.became_due.notify_one();
         }
+    }
+
+    /// Whether a batch with this oldest timestamp has to wait until more old ranges are closed.
+    pub(crate) fn delays_old_sample(&self, at: TimestampMs) -> bool {
+        self.old_ranges.delays_samples.load(Ordering::Relaxed) && due_at(range_of(at), SHORTENED_MIN, 0) <= self.now()
     }
 
     /// While the window is shortened: the time before which ranges are closed.

@@ -58,6 +58,8 @@ impl Closer {
         freed.await?;
         let removed = self.ingester.collect().await?;
         info!(ranges = unread.starts.len(), series_gone = removed, "closed ranges freed early");
+        let ingester = self.ingester.clone();
+        tokio::task::spawn_blocking(move || ingester.measure_old_ranges()).await?;
         Ok(())
     }
 }

@@ -49,6 +49,16 @@ async fn old_ranges_within_their_share_stay_open_although_the_process_is_out_of_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_backlog_that_outruns_closing_waits_and_current_samples_do_not() {
+    let mut closers = with_backlog(0..RANGES).await;
+    let old = closers.group.batch(true, &[(10, start_of(RANGES).0, 1.0)]);
+    assert_eq!(closers.group.push(&[0], &old).await, [PushReply::Full { limit_bytes: 0 }]);
+    assert!(closers.group.write(&[0, 1, 2], &[(10, NOW + 1, 1.0)]).await);
+    closers.close_all(&[0, 1, 2]).await;
+    assert!(matches!(closers.group.push(&[0], &old).await[0], PushReply::Ok(_)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn ranges_beyond_the_share_are_closed_freed_and_reported() {
     let mut closers = with_backlog(0..RANGES).await;
     closers.written.extend((0..3).map(|number| (start_of(number), 4 * u64::from(SERIES))));
