@@ -258,22 +258,16 @@ impl Evaluator {
         Evaluator { trace: Some(trace), ..self.clone() }
     }
 
-    /// Registers the metrics of queries. To be called once.
-    pub fn register(&self, process: &Process) {
-        self.metrics.register(&process.metrics, &self.limits);
+    /// Registers the metrics of queries. To be called once. `concurrency_max` returns how many queries the caller starts at
+    /// once. A small node starts too few to fill all slots.
+    pub fn register(&self, process: &Process, concurrency_max: Arc<dyn Fn() -> usize + Send + Sync>) {
+        self.metrics.register(&process.metrics, crate::metrics::ConcurrencyMax(concurrency_max.clone()));
         let running = self.running.clone();
-        let slots = self.limits.concurrency_max as f64;
-        process.load.add(process::Limit::Queries, move || Some(running.held() as f64 / slots));
+        process.load.add(process::Limit::Queries, move || Some(running.held() as f64 / concurrency_max() as f64));
         if let Some(log) = &self.log {
             log.report_to(process);
         }
         crate::metrics::register_memory(&process.metrics, self.memory().clone());
-    }
-
-    /// The slots of `--query.max-concurrency` that are in use.
-    pub fn held_slots(&self) -> impl Fn() -> usize + Send + use<> {
-        let running = self.running.clone();
-        move || running.held()
     }
 
     /// Lets all queries share a budget of memory.

@@ -1,5 +1,7 @@
 //! Metrics of queries, with Prometheus' names.
 
+use std::sync::Arc;
+
 use limits::Budget;
 use process::{Metrics, Summary, SummaryFamily};
 use prometheus_client::collector::Collector;
@@ -12,7 +14,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 
-use crate::{Limits, Timings};
+use crate::Timings;
 
 /// Upper bounds of the duration buckets, in seconds.
 const DURATION_BOUNDS: [f64; 4] = [0.01, 0.1, 1.0, 10.0];
@@ -74,15 +76,12 @@ impl Default for QueryMetrics {
 }
 
 impl QueryMetrics {
-    pub(crate) fn register(&self, metrics: &Metrics, limits: &Limits) {
+    pub(crate) fn register(&self, metrics: &Metrics, concurrency_max: ConcurrencyMax) {
         metrics.register_summary(&self.summaries);
         metrics.register(|r| {
             let help = "The current number of queries being executed or waiting";
             r.register("prometheus_engine_queries", help, self.queries.clone());
-            let concurrency_max: Gauge = Gauge::default();
-            concurrency_max.set(i64::try_from(limits.concurrency_max).unwrap_or(i64::MAX));
-            let help = "The max number of concurrent queries";
-            r.register("prometheus_engine_queries_concurrent_max", help, concurrency_max);
+            r.register_collector(Box::new(concurrency_max));
             let help = "The total number of samples loaded by all queries";
             r.register("prometheus_engine_query_samples", help, self.samples.clone());
             let help = "Selectors whose old samples came from summaries";
@@ -105,6 +104,24 @@ impl QueryMetrics {
             slice.summary.observe(duration.as_secs_f64());
             slice.histogram.observe(duration.as_secs_f64());
         }
+    }
+}
+
+/// Returns the limit in effect, which can follow the cores.
+pub(crate) struct ConcurrencyMax(pub(crate) Arc<dyn Fn() -> usize + Send + Sync>);
+
+impl std::fmt::Debug for ConcurrencyMax {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        (self.0)().fmt(f)
+    }
+}
+
+impl Collector for ConcurrencyMax {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
+        let gauge = ConstGauge::new(i64::try_from((self.0)()).unwrap_or(i64::MAX));
+        let name = "prometheus_engine_queries_concurrent_max";
+        let help = "The max number of concurrent queries.";
+        gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)
     }
 }
 

@@ -7,6 +7,7 @@ use cluster::GroupId;
 use futures::StreamExt;
 use limits::Busy;
 use replication::has_quorum_up;
+use tokio::time::Instant;
 
 use crate::cluster::Shared;
 use crate::stream::SeriesStream;
@@ -16,7 +17,39 @@ use crate::stream::SeriesStream;
 const HUNG_AFTER: Duration = Duration::from_secs(5);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// A read that waits for a quorum. If it is dropped before the group counts as hung, it proves nothing.
+pub(crate) struct QuorumWait<'a> {
+    shared: &'a Shared,
+    group: GroupId,
+    /// `None` once it has ended.
+    began: Option<Instant>,
+}
+
+impl QuorumWait<'_> {
+    pub(crate) fn end(mut self, has_quorum: bool) {
+        self.began = None;
+        if has_quorum {
+            self.shared.unanswered_since.lock().remove(&self.group);
+        }
+    }
+}
+
+impl Drop for QuorumWait<'_> {
+    fn drop(&mut self) {
+        let Some(began) = self.began.filter(|began| began.elapsed() < HUNG_AFTER) else { return };
+        let mut unanswered_since = self.shared.unanswered_since.lock();
+        if unanswered_since.get(&self.group) == Some(&began) {
+            unanswered_since.remove(&self.group);
+        }
+    }
+}
+
 impl Shared {
+    pub(crate) fn begin_wait(&self, group: GroupId, began: Instant) -> QuorumWait<'_> {
+        self.unanswered_since.lock().entry(group).or_insert(began);
+        QuorumWait { shared: self, group, began: Some(began) }
+    }
+
     /// Never resolves. A wait for a group without a quorum is no load, and must not keep other queries from starting.
     pub(crate) async fn mark_busy<T>(&self, group: GroupId) -> T {
         while self.has_quorum(group) {

@@ -125,7 +125,7 @@ pub(crate) async fn query_group<Q: Request>(
     let hedge_after = requests.asked.iter().map(|to| shared.hedge_after(&to.node)).max().unwrap_or_default();
     let mut hedge_timer: Pin<Box<tokio::time::Sleep>> = Box::pin(tokio::time::sleep_until(began + hedge_after));
     let mut end_timer = Box::pin(tokio::time::sleep_until(began + shared.timing.give_up_after));
-    shared.unanswered_since.lock().entry(entry.id()).or_insert(began);
+    let wait = shared.begin_wait(entry.id(), began);
     let mut busy = pin!(shared.mark_busy(entry.id()));
     let mut hedge_due = false;
     while !reader.replicas_done() {
@@ -191,9 +191,7 @@ pub(crate) async fn query_group<Q: Request>(
             () = &mut busy => {}
         }
     }
-    if reader.replicas_done() {
-        shared.unanswered_since.lock().remove(&entry.id());
-    }
+    wait.end(reader.replicas_done());
     GroupReplies { reader, parts }
 }
 

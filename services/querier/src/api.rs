@@ -265,9 +265,7 @@ impl Api {
         let admission =
             Admission::new(&tenants, evaluator.limits().concurrency_max, parser_count, &options, &sources.process);
         let metrics = HttpMetrics::register(&sources.process.metrics);
-        evaluator.register(&sources.process);
-        // Replaces the utilisation that the evaluator has registered.
-        admission.gate.report_load(&sources.process, evaluator.held_slots());
+        evaluator.register(&sources.process, admission.gate.limit());
         let cache = ResultCache::new(options.cache, &sources.process.memory);
         sources.process.metrics.register(|registry| cache.register(registry));
         let slow_log =

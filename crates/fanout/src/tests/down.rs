@@ -93,3 +93,17 @@ async fn a_hung_group_keeps_no_query_busy_although_the_map_shows_it_as_up() {
         assert_eq!(activity.is_busy(), is_busy, "{trouble:?} for {seconds} s");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_cancelled_query_does_not_mark_its_group_as_hung() {
+    let fake = plain(|fake_cluster| (0..3).for_each(|number| fault(fake_cluster, number, Fault::Slow(2_000))));
+    let map = fake.fake_cluster.lock().map();
+    let (cluster, _, _sender) = cluster(&fake, map);
+    for _ in 0..2 {
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        let activity = limits::Activity::default();
+        let mut query = Box::pin(activity.track(read(&cluster, request(RECENT))));
+        assert!(tokio::time::timeout(Duration::from_secs(1), &mut query).await.is_err());
+        assert!(activity.is_busy());
+    }
+}

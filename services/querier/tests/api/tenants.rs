@@ -138,15 +138,19 @@ fn evaluator(stores: &Arc<Stores>, concurrency_max: usize) -> Evaluator {
 }
 
 fn api(stores: &Arc<Stores>, evaluator: Evaluator, options: ApiOptions) -> Arc<Api> {
-    let process = Arc::new(FakeProcess { external_labels: Some(labels("")), ..FakeProcess::default() });
+    api_in(Process::default(), stores, evaluator, options)
+}
+
+fn api_in(process: Process, stores: &Arc<Stores>, evaluator: Evaluator, options: ApiOptions) -> Arc<Api> {
+    let fake = Arc::new(FakeProcess { external_labels: Some(labels("")), ..FakeProcess::default() });
     let sources = ApiSources {
-        status: process.clone(),
-        lifecycle: process,
+        status: fake.clone(),
+        lifecycle: fake,
         targets: None,
         metadata: Some(stores.clone()),
         exemplars: Some(stores.clone()),
         rules: None,
-        process: Process::default(),
+        process,
     };
     Arc::new(Api::new(evaluator, sources, options))
 }
@@ -540,4 +544,13 @@ async fn roles_without_the_query_api_show_tenants_nothing_of_their_process() {
     for route in ["status/config", "status/flags", "status/runtimeinfo"] {
         assert_eq!(get(&querier::process_routes(&source), "a", route).await["errorType"], "forbidden");
     }
+}
+
+#[tokio::test]
+async fn the_metric_shows_the_concurrency_limit_of_a_small_node() {
+    let process = Process::default();
+    let stores = Arc::new(Stores::default());
+    let options = ApiOptions { cores: Some(|| 0.5), ..ApiOptions::default() };
+    let _api = api_in(process.clone(), &stores, evaluator(&stores, 20), options);
+    assert!(process.metrics.encode().contains("\nprometheus_engine_queries_concurrent_max 10\n"));
 }

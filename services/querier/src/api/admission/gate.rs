@@ -88,10 +88,10 @@ impl Gate {
         Gate { limits: Arc::new(limits), state: Mutex::default(), metrics, health: process.health.clone() }
     }
 
-    /// Reports the evaluator's slots in use as a share of the scaled limit. A small node never fills all slots.
-    pub(crate) fn report_load(&self, process: &Process, held_slots: impl Fn() -> usize + Send + 'static) {
+    /// Returns a function for the limit in effect.
+    pub(crate) fn limit(&self) -> Arc<dyn Fn() -> usize + Send + Sync> {
         let limits = Arc::clone(&self.limits);
-        process.load.add(process::Limit::Queries, move || Some(held_slots() as f64 / limits.busy_max() as f64));
+        Arc::new(move || limits.busy_max())
     }
 
     /// Waits until the query may start. If over `waiting_max` queries of all tenants wait, the longest queue loses its

@@ -118,12 +118,9 @@ fn the_limit_is_scaled_below_one_core() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_small_node_is_fully_utilised_at_its_scaled_limit() {
-    let process = Process::default();
-    let gate = Gate::new(GateLimits { concurrency_max: 20, cores: Some(Cores::new(|| 0.5)) }, &process);
-    gate.report_load(&process, || 10);
-    let (_running, stop) = tokio::sync::watch::channel(false);
-    process.measure_load("querier", None, &stop);
-    sleep(5 * SECOND).await;
-    assert_eq!(process.load.shares()[&process::Limit::Queries], 1.0);
+async fn a_small_node_starts_only_its_scaled_number_of_queries() {
+    let gate = Gate::new(GateLimits { concurrency_max: 20, cores: Some(Cores::new(|| 0.5)) }, &Process::default());
+    let tenant = tenant("a");
+    let started = Vec::from_iter(std::iter::from_fn(|| gate.enter(&tenant, 1000).now_or_never()));
+    assert_eq!((started.len(), gate.limit()()), (10, 10));
 }
