@@ -11,21 +11,23 @@ cluster:
 steps:
 - start_cluster: {}
 - says: {page: "{querier-1}/api/v1/status/cluster", text: "\"enabled\":true,\"name\":\"group-failover\""}
-# Six hours of samples, from 52 hours ago. Blocks are merged 30 hours after the end of their 8 hours.
-- load: {to: ["{distributor-1}"], timeout_ms: 12000, series: 25, age_s: 187200, step_ms: 30000, requests: 720, pause_ms: 50}
-- requests: {least: 100, most: 300}
+# Samples from 52 hours ago. Blocks are merged 30 hours after the end of their 8 hours.
+- load: {to: ["{distributor-1}"], timeout_ms: 12000, series: 25, age_s: 187200, step_ms: 10000, pause_ms: 150}
+- requests: {least: 50, most: 100}
 - kill: ruler-3
 - kill: ingester-3
 - kill: ingester-6
 - kill: ingester-2
 - says: {page: "{querier-1}/-/ready", text: "has failed over"}
-# The ledger ends only if the other group acknowledges its requests.
-- end_load: bound
+- requests: {least: 200}
 - start: ruler-3
 - start: ingester-2
 - start: ingester-3
 - start: ingester-6
 - repaired: {}
+- says: {page: "{distributor-1}/api/v1/status/cluster", text: "\"failover\":null"}
+- requests: {least: 100}
+- end_load: now
 - reconcile: "{querier-1}"
 - configure: {process: ingester-1, config: "global: {}\n"}
 - configure: {process: ingester-2, config: "global: {}\n"}

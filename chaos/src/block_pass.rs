@@ -86,12 +86,13 @@ pub fn closed(bucket: &Path) -> Result<Closed> {
         let ranges = blocks.values().map(|meta| (meta.min_time, meta.max_time)).collect();
         return Ok(Closed { ranges, blocks: blocks.into_keys().collect(), ..Closed::default() });
     }
-    let groups: BTreeSet<u32> = manifests.iter().map(|manifest| manifest.group).collect();
-    let mut by_range = BTreeMap::<(i64, i64), BTreeSet<u32>>::new();
+    // A group closes its ranges oldest first, and has none for the time in which it had failed over.
+    let mut closed_until = BTreeMap::<u32, i64>::new();
     let mut closed = Closed::default();
     let mut named = BTreeSet::new();
     for manifest in &manifests {
-        by_range.entry((manifest.start, manifest.end)).or_default().insert(manifest.group);
+        let until = closed_until.entry(manifest.group).or_insert(manifest.end);
+        *until = manifest.end.max(*until);
         for block in &manifest.blocks {
             let holders = blocks.iter().filter(|(_, meta)| sources(meta).contains(&block.ulid));
             // As readers do, use the block that contains most of the others.
@@ -107,8 +108,9 @@ pub fn closed(bucket: &Path) -> Result<Closed> {
         let of = if sources(&meta).is_disjoint(&named) { &mut closed.unlisted } else { &mut closed.superseded };
         of.insert(path);
     }
-    closed.groups = groups.len();
-    closed.ranges = by_range.into_iter().filter(|(_, of)| *of == groups).map(|(range, _)| range).collect();
+    closed.groups = closed_until.len();
+    let ranges = manifests.iter().map(|manifest| (manifest.start, manifest.end));
+    closed.ranges = ranges.filter(|(_, end)| closed_until.values().all(|until| end <= until)).collect();
     Ok(closed)
 }
 

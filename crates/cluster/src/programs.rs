@@ -77,7 +77,7 @@ impl Programs {
             if is_taking_over && map.groups().is_empty() { Duration::ZERO } else { downgrade_window };
         let mut pending = Vec::new();
         for feature in Features::ALL.except(map.features()).iter() {
-            // No operator has asked for it, so it has a window.
+            // No operator asks for this feature, so the downgrade window applies.
             let is_implied = feature == Feature::GroupFailover && map.groups_in_use().nth(1).is_some();
             let is_on_demand = Features::ON_DEMAND.contains(feature) && !is_implied;
             if is_on_demand && !self.wanted.values().any(|wanted| wanted.contains(feature)) {

@@ -65,7 +65,7 @@ pub(crate) struct FailoverPlanner {
 struct QuorumState {
     has_quorum: bool,
     since: Duration,
-    /// At that time.
+    /// Whether a quorum of the members was up at `since`.
     had_quorum_up: bool,
 }
 

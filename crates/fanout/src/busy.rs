@@ -17,37 +17,52 @@ use crate::stream::SeriesStream;
 const HUNG_AFTER: Duration = Duration::from_secs(5);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A read that waits for a quorum. If it is dropped before the group counts as hung, it proves nothing.
+/// The reads that wait for a quorum of one group.
+#[derive(Default)]
+pub(crate) struct GroupWaits {
+    count: usize,
+    /// When the first read began that has got no quorum since the last one did.
+    unanswered_since: Option<Instant>,
+}
+
+/// Counts one read. If all reads are cancelled before the group counts as hung, they prove nothing.
 pub(crate) struct QuorumWait<'a> {
     shared: &'a Shared,
     group: GroupId,
-    /// `None` once it has ended.
-    began: Option<Instant>,
+    /// `None` until the read has ended.
+    has_quorum: Option<bool>,
+}
+
+impl GroupWaits {
+    fn is_hung(&self) -> bool {
+        self.unanswered_since.is_some_and(|since| since.elapsed() >= HUNG_AFTER)
+    }
 }
 
 impl QuorumWait<'_> {
     pub(crate) fn end(mut self, has_quorum: bool) {
-        self.began = None;
-        if has_quorum {
-            self.shared.unanswered_since.lock().remove(&self.group);
-        }
+        self.has_quorum = Some(has_quorum);
     }
 }
 
 impl Drop for QuorumWait<'_> {
     fn drop(&mut self) {
-        let Some(began) = self.began.filter(|began| began.elapsed() < HUNG_AFTER) else { return };
-        let mut unanswered_since = self.shared.unanswered_since.lock();
-        if unanswered_since.get(&self.group) == Some(&began) {
-            unanswered_since.remove(&self.group);
+        let mut by_group = self.shared.group_waits.lock();
+        let waits = by_group.get_mut(&self.group).expect("the wait has begun");
+        waits.count -= 1;
+        if self.has_quorum.unwrap_or_else(|| waits.count == 0 && !waits.is_hung()) {
+            waits.unanswered_since = None;
         }
     }
 }
 
 impl Shared {
     pub(crate) fn begin_wait(&self, group: GroupId, began: Instant) -> QuorumWait<'_> {
-        self.unanswered_since.lock().entry(group).or_insert(began);
-        QuorumWait { shared: self, group, began: Some(began) }
+        let mut by_group = self.group_waits.lock();
+        let waits = by_group.entry(group).or_default();
+        waits.count += 1;
+        waits.unanswered_since.get_or_insert(began);
+        QuorumWait { shared: self, group, has_quorum: None }
     }
 
     /// Never resolves. A wait for a group without a quorum is no load, and must not keep other queries from starting.
@@ -61,7 +76,7 @@ impl Shared {
 
     fn has_quorum(&self, group: GroupId) -> bool {
         let map = self.map();
-        let is_hung = self.unanswered_since.lock().get(&group).is_some_and(|since| since.elapsed() >= HUNG_AFTER);
+        let is_hung = self.group_waits.lock().get(&group).is_some_and(GroupWaits::is_hung);
         !is_hung && map.group(group).is_some_and(|group| has_quorum_up(&map, group))
     }
 

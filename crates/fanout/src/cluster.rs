@@ -104,8 +104,7 @@ pub(crate) struct Shared {
     first_turn: usize,
     /// When each unresponsive replica last failed to answer.
     unresponsive: Mutex<BTreeMap<ReplicaId, Instant>>,
-    /// When each group got the first read since it last responded with a quorum.
-    pub(crate) unanswered_since: Mutex<BTreeMap<GroupId, Instant>>,
+    pub(crate) group_waits: Mutex<BTreeMap<GroupId, crate::busy::GroupWaits>>,
     /// No other lock is taken while it is held.
     pub(crate) latencies: Arc<Mutex<Latencies>>,
     /// The ring of the stores that were live at the last query.
@@ -147,7 +146,7 @@ impl Cluster {
             missed_map,
             turn,
             unresponsive,
-            unanswered_since: Mutex::default(),
+            group_waits: Mutex::default(),
             latencies: Arc::default(),
             ring,
             outlines: KnownOutlines::default(),

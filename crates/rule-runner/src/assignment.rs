@@ -125,6 +125,7 @@ impl ClusterGroups {
         // What the runner was last given. Several things can change at once, so the cause of a wake-up says nothing.
         let mut assigned: Option<(Arc<Definitions>, (u64, bool))> = None;
         let mut connected_at = runner.now();
+        let mut lost_scrapes = false;
         runner.gaps().connect(Arc::clone(&self.ruler.control_plane));
         while !*stopped.borrow() {
             let defined = definitions.borrow_and_update().clone();
@@ -136,6 +137,12 @@ impl ClusterGroups {
                 connected_at = runner.now();
             }
             let loses_scrapes = self.ruler.control_plane.loses_scrapes();
+            if loses_scrapes {
+                runner.shared.scrape_buffers.request_poll();
+            } else if lost_scrapes {
+                runner.shared.scrape_buffers.record_outage(|_| true);
+            }
+            lost_scrapes = loses_scrapes;
             // The groups of a failed node start after this, so that their first evaluation finds the outage.
             outages.observe_failures(&observed, &*self.ruler.scrapers, runner).await;
             outages.observe(&observed, is_current, loses_scrapes, runner.now(), runner.gaps());
@@ -144,7 +151,7 @@ impl ClusterGroups {
                 for group in membership::groups_without_quorum(&map) {
                     let is_held_up = |tenant: &model::TenantId| map.writes_to(tenant, group);
                     if !map.has_failed_over(group) {
-                        runner.shared.scrape_buffers.record_lost_quorum(is_held_up);
+                        runner.shared.scrape_buffers.record_outage(is_held_up);
                     }
                     runner.shared.senders.backlogs.lock().record_lost_quorum(is_held_up, runner.now());
                 }

@@ -33,7 +33,7 @@ pub(crate) struct ScrapeBuffers {
 
 struct Buffered {
     scrape_count: u64,
-    /// When the buffers were first seen, or a group last had no quorum.
+    /// When the buffers were first seen, or writes last failed.
     outage_at: Instant,
     shrank_at: Instant,
 }
@@ -43,7 +43,7 @@ impl ScrapeBuffers {
         self.poll_requested.notify_one();
     }
 
-    pub(crate) fn record_lost_quorum(&self, is_affected: impl Fn(&TenantId) -> bool) {
+    pub(crate) fn record_outage(&self, is_affected: impl Fn(&TenantId) -> bool) {
         for (_, buffered) in self.by_tenant.lock().iter_mut().filter(|(tenant, _)| is_affected(tenant)) {
             buffered.outage_at = Instant::now();
         }

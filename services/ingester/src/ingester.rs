@@ -626,7 +626,7 @@ impl Ingester {
             let limit_bytes = usize::try_from(self.shared.log_bytes_max).unwrap_or(usize::MAX);
             return PushResponse::Ready(PushReply::Full { limit_bytes });
         }
-        if batch.time_bounds().is_some_and(|(mint, _)| self.delays_old_sample(mint)) {
+        if batch.time_bounds().is_some_and(|(_, maxt)| self.delays_old_sample(TimestampMs(maxt))) {
             return PushResponse::Ready(PushReply::Full { limit_bytes: 0 });
         }
         // Held until the core has accepted the batch.

@@ -93,7 +93,8 @@ impl Ingester {
         }
     }
 
-    /// Whether a batch with this oldest timestamp has to wait until more old ranges are closed.
+    /// Whether a batch with this newest timestamp has to wait until more old ranges are closed. Writers combine requests,
+    /// so a batch with any current sample does not wait.
     pub(crate) fn delays_old_sample(&self, at: TimestampMs) -> bool {
         self.old_ranges.delays_samples.load(Ordering::Relaxed) && due_at(range_of(at), SHORTENED_MIN, 0) <= self.now()
     }

@@ -231,7 +231,10 @@ impl Ingester {
 
     /// Whether rerouted series were lately rejected. That stalls their senders, like a lost quorum.
     pub(crate) fn is_full_substitute(&self) -> bool {
-        self.admission.rerouted_rejected_at.lock().is_some_and(|at| self.now() - at < FULL_SUBSTITUTE_LASTS)
+        self.admission
+            .rerouted_rejected_at
+            .lock()
+            .is_some_and(|at| (at..at + FULL_SUBSTITUTE_LASTS).contains(&self.now()))
     }
 
     /// The budgets for new series of a tenant, with that of memory last, and the size of all its series. `None` if the group

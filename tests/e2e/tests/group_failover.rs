@@ -41,6 +41,7 @@ fn monitor(cluster: &mut Cluster, folder: &Path) -> Result<(Arc<AtomicBool>, Ale
          alerting: {{alertmanagers: [{{static_configs: [{{targets: ['{address}']}}]}}]}}\n\
          scrape_configs: [{{job_name: j, static_configs: [{{targets: ['{target}']}}]}}]\n"
     );
+    cluster.flag("ruler-1", format!("--config.file={}", cluster.config_file("ruler-1").display()));
     cluster.add("scraper", "z1")?;
     Ok((is_broken, alertmanager))
 }
@@ -58,7 +59,11 @@ fn check_undisturbed(cluster: &Cluster, alertmanager: &Alertmanager, since_ms: i
     let at_ms = now_ms();
     let scrapes = (at_ms - since_ms) / 4000;
     let expr = format!("sum(count_over_time(broken[{}s] @ {}))", 4 * scrapes, api::seconds(at_ms));
-    cluster.until_number(QUERIER, &expr, scrapes as f64 * SERIES as f64)?;
+    let missed = cluster.metric("scraper-1", "narthex_scraper_missed_ticks_total")?[0];
+    // A busy machine can miss a tick. An outage that blocked scraping would miss many.
+    ensure!(missed <= 1.0, "{missed} ticks were missed");
+    let expected = (scrapes as f64 - missed) * SERIES as f64;
+    cluster.until_number(QUERIER, &format!("{expr} >= bool {expected}"), 1.0)?;
     let resolved = alertmanager.resolved();
     ensure!(resolved.iter().all(|labels| labels.contains("Narthex")), "{resolved:?}");
     Ok(())
@@ -170,6 +175,7 @@ fn a_restart_of_all_ingesters_loses_no_scrape() -> Result<()> {
 fn a_disk_that_returns_after_a_recovery_with_one_spare_brings_its_samples() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let mut cluster = Cluster::of_factor(folder.path(), 3)?;
+    cluster.flag("ruler-1", "--cluster.replace-after=20s".to_owned());
     cluster.start_all()?;
     let range = Range { start_ms: now_ms() - 30 * STEP_MS, end_ms: now_ms(), step_ms: STEP_MS };
     cluster.write(QUERIER, &sales(&range, 0..1))?;

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use batch::{Batch, BatchBuilder, BatchHeader};
 use cluster::GroupId;
 use disk::SimDisk;
-use limits::Purpose;
+use limits::{Memory, MemoryPlan, Purpose, Role};
 use model::{Labels, SeriesId, TenantId};
 use replication::replica::{NotNow, PushReply};
 use writer::testing::ControlPlaneModel;
 
-use super::test_group::{NOW, with_part};
+use super::test_group::NOW;
 use crate::{Config, Ingester};
 
 const PARTITIONS: u32 = 16;
@@ -25,8 +25,10 @@ struct Substitute {
 
 impl Substitute {
     fn new(series_max: Option<u64>) -> Substitute {
-        let config = Config { disk: Arc::new(SimDisk::new()), series_max, ..Config::new("/data".into()) };
-        let ingester = Ingester::open(with_part(Purpose::Series, BYTES_MAX, config)).unwrap();
+        let plan = MemoryPlan::new(Some(1 << 30), Role::Ingester).with_part(Purpose::Series, BYTES_MAX);
+        let memory = Memory::measured_by(plan, || 0);
+        let config = Config { disk: Arc::new(SimDisk::new()), series_max, memory, ..Config::new("/data".into()) };
+        let ingester = Ingester::open(config).unwrap();
         let mut plane = ControlPlaneModel::new(2, 1, PARTITIONS);
         plane.place();
         plane.fail_over(GroupId(1));
@@ -59,12 +61,13 @@ impl Substitute {
 
     /// Writes series of the failed group until one is not accepted. Returns that reply.
     async fn flood(&mut self, metrics: u64) -> PushReply {
-        loop {
-            match self.write(&format!("m{}", self.counter % metrics), 1).await {
+        for n in 0..10_000 {
+            match self.write(&format!("m{}", n % metrics), 1).await {
                 PushReply::Ok(_) => {}
                 reply => return reply,
             }
         }
+        panic!("all series were accepted");
     }
 }
 
@@ -93,5 +96,5 @@ async fn an_exploding_metric_leaves_room_for_the_series_of_the_substitute() {
 async fn a_substitute_gets_the_failed_groups_share_of_a_limit() {
     let mut substitute = Substitute::new(Some(100));
     assert!(matches!(substitute.flood(1).await, PushReply::Limited { .. }));
-    assert!((50..=100).contains(&substitute.ingester.head().size().series), "{:?}", substitute.ingester.head().size());
+    assert!((80..=100).contains(&substitute.ingester.head().size().series), "{:?}", substitute.ingester.head().size());
 }

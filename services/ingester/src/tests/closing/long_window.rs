@@ -53,7 +53,7 @@ async fn a_backlog_that_outruns_closing_waits_and_current_samples_do_not() {
     let mut closers = with_backlog(0..RANGES).await;
     let old = closers.group.batch(true, &[(10, start_of(RANGES).0, 1.0)]);
     assert_eq!(closers.group.push(&[0], &old).await, [PushReply::Full { limit_bytes: 0 }]);
-    assert!(closers.group.write(&[0, 1, 2], &[(10, NOW + 1, 1.0)]).await);
+    assert!(closers.group.write(&[0, 1, 2], &[(11, start_of(RANGES).0, 1.0), (10, NOW + 1, 1.0)]).await);
     closers.close_all(&[0, 1, 2]).await;
     assert!(matches!(closers.group.push(&[0], &old).await[0], PushReply::Ok(_)));
 }
