@@ -8,7 +8,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster::{ClusterMap, Command, Failover, Feature, Group, GroupId, Member, Replica, is_up};
+use cluster::{ClusterMap, Command, Failover, Feature, Group, GroupId, Member, NodeId, Replica, is_up};
 use model::TimestampMs;
 use replication::{acks_needed, has_quorum_up};
 use tracing::warn;
@@ -28,7 +28,7 @@ const SYNC_AGE_MAX: Duration = Duration::from_secs(15);
 pub(crate) enum FailoverObstacle {
     #[error("--cluster.failover-after is 0")]
     Disabled,
-    #[error("the feature group-failover is not enabled yet")]
+    #[error("the feature group-failover is not enabled yet; features in /api/v1/status/cluster say what it waits for")]
     NotEnabled,
     #[error("group {0} has failed over already")]
     OtherGroup(GroupId),
@@ -40,6 +40,8 @@ pub(crate) enum FailoverObstacle {
     NoSurvivor,
     #[error("other nodes still reach a quorum of its members")]
     QuorumReachable,
+    #[error("{0} of its members are Raft voters, so the Raft quorum can be lost with them; move votes to other groups")]
+    HasRaftQuorum(usize),
 }
 
 /// What the leader knows.
@@ -48,6 +50,7 @@ pub(crate) struct FailoverInputs<'a> {
     pub(crate) reports: &'a ReplicationReports,
     /// Ingesters that are down, but respond to some node.
     pub(crate) reached: &'a BTreeSet<String>,
+    pub(crate) voters: &'a BTreeSet<NodeId>,
     pub(crate) lease: Duration,
     /// Includes the lease. `None` disables failovers.
     pub(crate) failover_after: Option<Duration>,
@@ -143,7 +146,7 @@ impl FailoverPlanner {
         }
         let state = self.quorums[&group.id()];
         if state.has_quorum {
-            return if group.newest().members.len() > 1 { Ok(None) } else { Err(FailoverObstacle::NoSurvivor) };
+            return inputs.check_failure_of(group).map(|()| None);
         }
         // A member is down a lease after its failure, but reports a failing WAL at once.
         let noticed_after = if state.had_quorum_up { Duration::ZERO } else { inputs.lease };
@@ -180,6 +183,20 @@ pub(crate) fn has_full_substitute(map: &ClusterMap, reports: &ReplicationReports
 }
 
 impl FailoverInputs<'_> {
+    /// Whether a survivor and a Raft leader remain, whichever members the group loses with its quorum.
+    fn check_failure_of(&self, group: &Group) -> Result<(), FailoverObstacle> {
+        let members = &group.newest().members;
+        let failing = members.len() + 1 - acks_needed(group);
+        if failing == members.len() {
+            return Err(FailoverObstacle::NoSurvivor);
+        }
+        let voting = members.iter().filter(|member| self.voters.contains(&member.replica.node)).count();
+        if voting > 0 && self.voters.len() - voting.min(failing) <= self.voters.len() / 2 {
+            return Err(FailoverObstacle::HasRaftQuorum(voting));
+        }
+        Ok(())
+    }
+
     /// The members that can acknowledge writes. Slow ones can.
     fn working_members<'a>(&'a self, group: &'a Group) -> impl Iterator<Item = &'a Replica> {
         let is_working = |member: &&Member| is_up(self.map, &member.replica) && self.stores_samples(member);

@@ -318,12 +318,14 @@ impl Leader {
     fn next_failover_step(&self) -> Option<Command> {
         let map = self.map();
         let uptime = self.now();
+        let voters = self.node.metrics().voters.iter().filter_map(|peer| NodeId::new(&peer.name)).collect();
         let mut state = self.state.lock();
         let state = state.as_mut()?;
         let inputs = FailoverInputs {
             map: &map,
             reports: &state.replication,
             reached: &state.reachability.reached_ingesters(uptime),
+            voters: &voters,
             lease: self.times.lease,
             failover_after: self.times.failover_after,
         };

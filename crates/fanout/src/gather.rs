@@ -13,7 +13,7 @@ use role_api::{Index, MapSummary, groups_to_read, new_groups};
 use storage::ForeignBlocks;
 
 use crate::closed_time::skip_closed_time;
-use crate::cluster::Shared;
+use crate::cluster::{Shared, Timing};
 use crate::imports::{ImportListing, list_blocks};
 use crate::members::{GroupReplies, query_group, query_new_group};
 use crate::missing::{MissingData, Reason};
@@ -78,7 +78,16 @@ pub(crate) async fn gather<Q: Request>(shared: &Shared, request: &Q) -> AnswerSo
             round = query_groups(shared, request, &map).await;
         }
     }
-    let Round { mut groups, clients, index, open_since, foreign } = round;
+    let Round { mut groups, clients, mut index, open_since, foreign } = round;
+    // A long window can have shrunk, and no replica may be left to name the blocks of that time.
+    if matches!(index, BlockList::NotNeeded)
+        && request.range().mint < (shared.clock)() - Timing::default().recent
+        && groups.iter().any(|group| !group.reader.replicas_done())
+        && let BlockList::Read(listed) = read_index(shared, &clients, request).await
+        && shared.is_recent(&listed)
+    {
+        index = BlockList::Read(listed);
+    }
     if let BlockList::Read(index) = &index {
         let readers = groups.iter_mut().map(|group| &mut group.reader).filter(|reader| !reader.replicas_done());
         skip_closed_time(shared, &clients, request, index, readers.collect()).await;

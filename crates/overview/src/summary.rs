@@ -113,6 +113,9 @@ pub(crate) fn tolerance(observation: &Observation<'_>) -> Tolerance {
         return Tolerance::Unknown;
     }
     let map = observation.map;
+    if let Some(failover) = map.failover() {
+        return Tolerance::No(format!("Group {} has failed over", failover.group));
+    }
     if let Some(reason) = low_replication_factor(map) {
         return Tolerance::No(reason);
     }

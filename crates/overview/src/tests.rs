@@ -169,15 +169,16 @@ fn a_single_point_of_failure_is_named() {
 
 #[test]
 fn commands_name_their_node_and_have_the_flags_of_the_cluster() {
-    for (nodes, down, command) in [
-        (SIX, "d", "replace d NEW"),
-        (SIX, "d e", "recover f"),
-        (SIX, "d e f", "recover-group e --force"),
-        (ROLES, "ingester1 ingester2", "recover-group ingester3"),
-        (ROLES, "ruler2", "remove-voter ruler2"),
+    for (nodes, down, commands) in [
+        (SIX, "d", &["replace d NEW"][..]),
+        // The last resort is not the first command.
+        (SIX, "d e", &["status", "recover f"]),
+        (SIX, "d e f", &["status", "recover-group e --force"]),
+        (ROLES, "ingester1 ingester2", &["status", "recover-group ingester3"]),
+        (ROLES, "ruler2", &["remove-voter ruler2"]),
     ] {
-        let expected = format!("narthex admin {command} --cluster.control-plane=c:1");
-        assert_eq!(overview(Drill { nodes, down, ..HEALTHY }).causes[0].commands, [expected]);
+        let expected = commands.iter().map(|command| format!("narthex admin {command} --cluster.control-plane=c:1"));
+        assert_eq!(overview(Drill { nodes, down, ..HEALTHY }).causes[0].commands, Vec::from_iter(expected));
     }
     let flags = AdminFlags { cluster_name: "eu".to_owned(), grpc_config_file: Some("/a b".into()), ..flags() };
     let expected = "narthex admin status --cluster.control-plane=c:1 --cluster.name=eu '--grpc.config.file=/a b'";

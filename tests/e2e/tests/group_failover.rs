@@ -112,6 +112,7 @@ fn writes_and_alerts_continue_without_a_group_and_each_sample_counts_once() -> R
     let mut cluster = two_groups(folder.path())?;
     cluster.add("querier", "z1")?;
     cluster.add("store", "z1")?;
+    cluster.add("compactor", "z1")?;
     for flag in ["--query.cache-min-samples=0", "--web.enable-admin-api", "--web.enable-backup-api"] {
         cluster.flag(QUERIER, flag.to_owned());
     }
@@ -134,6 +135,7 @@ fn writes_and_alerts_continue_without_a_group_and_each_sample_counts_once() -> R
     until_status_says(&cluster, &format!("the writes of group 0 go to group 1; its survivor is {}", members[2]))?;
     let status = cluster.data_of(QUERIER, "/api/v1/status/cluster")?;
     ensure!(status["failover"]["group"] == 0 && status["overview"]["writes"]["state"] == "degraded", "{status}");
+    ensure!(status["overview"]["canLoseNode"]["reason"] == "Group 0 has failed over", "{status}");
     let partial = cluster.query(QUERIER, "count(broken)")?;
     ensure!(partial.annotations.iter().any(|text| text.contains("group 0")), "{partial:?}");
     ensure!(cluster.get(QUERIER, "/api/v1/query?query=broken&partial_response=false")?.status == 503);

@@ -1,4 +1,4 @@
-use cluster::{Incarnation, NodeId, NodeState};
+use cluster::{Incarnation, NodeState};
 use proto::v1::{IngesterStatus, MemberStatus, SeriesMemory};
 
 use super::*;
@@ -9,6 +9,7 @@ struct Fixture {
     cluster: TestCluster,
     planner: FailoverPlanner,
     reached: BTreeSet<String>,
+    voters: BTreeSet<NodeId>,
     failover_after: Option<Duration>,
     uptime: u64,
 }
@@ -19,7 +20,14 @@ impl Fixture {
         cluster.apply(&Command::EnableFeature { feature: Feature::GroupFailover, seen: cluster.map().version() });
         let failover_after = Some(Duration::from_secs(20));
         let planner = FailoverPlanner::default();
-        let mut fixture = Fixture { cluster, planner, reached: BTreeSet::new(), failover_after, uptime: 100 };
+        let mut fixture = Fixture {
+            cluster,
+            planner,
+            reached: BTreeSet::new(),
+            voters: BTreeSet::new(),
+            failover_after,
+            uptime: 100,
+        };
         (0..9).for_each(|number| fixture.report(number, in_sync()));
         fixture
     }
@@ -42,6 +50,7 @@ impl Fixture {
                 map: self.cluster.map(),
                 reports: &self.cluster.reports,
                 reached: &self.reached,
+                voters: &self.voters,
                 lease: Duration::from_secs(10),
                 failover_after: self.failover_after,
             };
@@ -163,4 +172,15 @@ fn the_flag_disables_failovers() {
     let mut fixture = Fixture { failover_after: None, ..Fixture::new() };
     fixture.set(&[0, 1], NodeState::Down);
     fixture.check_blocked("--cluster.failover-after is 0");
+}
+
+#[test]
+fn a_group_whose_failure_can_cost_the_raft_quorum_is_not_shown_as_ready() {
+    for (voters, is_ready) in
+        [(&[0, 1, 2][..], false), (&[0, 1, 5], false), (&[0, 4, 8], true), (&[0, 1, 2, 3, 4], true)]
+    {
+        let mut fixture = Fixture::new();
+        fixture.voters = voters.iter().map(|number| replica(*number).node).collect();
+        assert_eq!(fixture.run().unwrap_err().contains("Raft voters"), !is_ready, "{voters:?}");
+    }
 }

@@ -71,3 +71,16 @@ async fn rules_accept_a_missing_quorum_only_after_a_failover_and_from_the_surviv
         assert_eq!((missing.to_vec().len(), missing.awaited().len()), (1, usize::from(is_awaited)), "{dead} dead");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_blocks_of_a_dead_group_are_read_within_a_long_window_too() {
+    let fake_cluster = with_dead(3);
+    let series_count = fake_cluster.groups.values().map(|group| group.acked.len()).sum();
+    let (_sender, map) = watch::channel(fake_cluster.map());
+    let fake = Arc::new(fake(fake_cluster));
+    let timing = Timing { recent: model::DurationMs::hours(30 * 24), ..Timing::default() };
+    let cluster = Cluster::new(map, fake.clone(), fake, timing, Arc::new(|| TimestampMs(NOW)), Metrics::default());
+    let (found, warnings) =
+        read(&cluster, request(TimeRange::new(start_of(0), start_of(CLOSED_RANGES)))).await.unwrap();
+    assert_eq!((found.len(), warnings), (series_count, vec![]));
+}

@@ -201,7 +201,7 @@ async fn many_definitions_are_split_into_batches() {
         fixture.nodes.node(i).lock().unwrap().labels.clear();
     }
     assert!(
-        matches!(fixture.write(&all(1)).await, Err(AppendError::Backpressure { limit_bytes }) if limit_bytes == 1 << 20)
+        matches!(fixture.write(&all(1)).await, Err(AppendError::Overload { limit_bytes }) if limit_bytes == 1 << 20)
     );
     assert_eq!(
         fixture.write(&all(1)).await.unwrap().stored_samples,

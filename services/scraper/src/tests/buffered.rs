@@ -89,7 +89,10 @@ async fn a_full_buffer_drops_the_oldest_scrapes_and_reports_them() {
     let buffered = fixture.metric(BUFFERED);
     assert!(buffered >= 2 && buffer_bytes(&memory) <= BYTES_MAX, "{buffered} scrapes");
     let problem = fixture.process.health.own(process::clock::now()).remove(0).problem;
-    assert!(problem.name == health::ProblemName::ScrapesLost && problem.description.contains("from "), "{problem:?}");
+    assert!(
+        problem.name == health::ProblemName::ScrapesLost && problem.description.contains(" between "),
+        "{problem:?}"
+    );
     let counts = end_outage(&fixture).await;
     let gaps = Vec::from_iter(counts.windows(2).map(|pair| pair[1] - pair[0] - 1).filter(|lost| *lost > 0));
     assert_eq!(gaps, [fixture.metric(DROPPED) as u64], "{counts:?}");
