@@ -112,7 +112,8 @@ fn writes_and_alerts_continue_without_a_group_and_each_sample_counts_once() -> R
     let mut cluster = two_groups(folder.path())?;
     cluster.add("querier", "z1")?;
     cluster.add("store", "z1")?;
-    cluster.add("compactor", "z1")?;
+    let compactor = cluster.add("compactor", "z1")?;
+    cluster.flag(&compactor, "--web.enable-backup-api".to_owned());
     for flag in ["--query.cache-min-samples=0", "--web.enable-admin-api", "--web.enable-backup-api"] {
         cluster.flag(QUERIER, flag.to_owned());
     }
