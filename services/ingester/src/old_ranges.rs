@@ -22,12 +22,11 @@ use crate::config::Window;
 /// Series may take 60 % of the memory limit, and queries are shed above 80 %.
 const MEMORY_PERCENT: u64 = 15;
 /// Above this share, old samples are delayed. A backlog can arrive faster than ranges are closed, and closing needs memory.
-const DELAY_PERCENT: u64 = 25;
+const DELAY_PERCENT: u64 = 20;
 /// The window is never shortened below this.
 const SHORTENED_MIN: DurationMs = DurationMs::hours(3);
-const INTERVAL: Duration = Duration::from_secs(5);
-/// While the window is shortened, so that closing runs beside a backlog, and seldom delays it.
-const SHORTENED_INTERVAL: Duration = Duration::from_millis(500);
+/// Short, so that closing runs beside a backlog, and seldom delays it.
+const INTERVAL: Duration = Duration::from_secs(1);
 /// A shortening lasts this long after the last overflow. Under a steady load, one range overflows every [`RANGE`].
 const SHORTENED_FOR: DurationMs = DurationMs::hours(3);
 /// A range that is closed early is overdue by this much, so that it is the turn of every member.
@@ -73,7 +72,7 @@ impl Ingester {
         loop {
             let this = self.clone();
             drop(tokio::task::spawn_blocking(move || this.measure_old_ranges()).await);
-            tokio::time::sleep(if self.shortened_before().is_some() { SHORTENED_INTERVAL } else { INTERVAL }).await;
+            tokio::time::sleep(INTERVAL).await;
         }
     }
 

@@ -14,7 +14,7 @@ use crate::deleting::backfill;
 const DAY_MS: i64 = 86_400_000;
 const GROUPS: &str = "/config/v1/rules/my%20space";
 
-fn setup(folder: &Path, name: &str) -> Result<Setup> {
+pub(crate) fn setup(folder: &Path, name: &str) -> Result<Setup> {
     let flags = ["backup-api", "block-upload", "admin-api", "rules-api"].map(|api| format!("--web.enable-{api}"));
     Ok(flags.iter().fold(Setup::narthex(&folder.join(name))?, |setup, flag| setup.with_flag(flag)))
 }

@@ -10,12 +10,11 @@ use e2e::alertmanager::Alertmanager;
 use e2e::api::{self, Range};
 use e2e::cluster::{Cluster, PATIENCE};
 use e2e::fake_server::{self, Page};
-use e2e::narthex::Setup;
 use e2e::wait;
 use e2e::write::Series;
 use harness::{Client, now_ms};
 
-use crate::backups::tool;
+use crate::backups::{setup, tool};
 use crate::equal_nodes::admin;
 use crate::two_groups::two_groups;
 
@@ -151,7 +150,7 @@ fn writes_and_alerts_continue_without_a_group_and_each_sample_counts_once() -> R
     cluster.post(QUERIER, "/api/v1/admin/tsdb/delete_series?match[]=sales%7Bn=~%221.%22%7D")?;
     check_sums(cluster.http(QUERIER), &range, &[SERIES - 10; 4])?;
     tool(folder.path(), &format!("backup --url=http://{} backup", cluster.http(QUERIER)), 0, "recent samples")?;
-    let restored = Setup::narthex(&folder.path().join("restored"))?.with_flag("--web.enable-block-upload").start()?;
+    let restored = setup(folder.path(), "restored")?.start()?;
     tool(folder.path(), &format!("restore --url=http://{} backup", restored.setup.address()), 0, "restored")?;
     check_sums(&restored.setup.address(), &range, &[SERIES - 10; 4])
 }
