@@ -13,7 +13,7 @@ use role_api::{Index, MapSummary, groups_to_read, new_groups};
 use storage::ForeignBlocks;
 
 use crate::closed_time::skip_closed_time;
-use crate::cluster::{Shared, Timing};
+use crate::cluster::Shared;
 use crate::imports::{ImportListing, list_blocks};
 use crate::members::{GroupReplies, query_group, query_new_group};
 use crate::missing::{MissingData, Reason};
@@ -81,7 +81,7 @@ pub(crate) async fn gather<Q: Request>(shared: &Shared, request: &Q) -> AnswerSo
     let Round { mut groups, clients, mut index, open_since, foreign } = round;
     // A long window can have shrunk, and no replica may be left to name the blocks of that time.
     if matches!(index, BlockList::NotNeeded)
-        && request.range().mint < (shared.clock)() - Timing::default().recent
+        && request.range().mint < (shared.clock)() - replication::range::SHORTENED_WINDOW_MIN
         && groups.iter().any(|group| !group.reader.replicas_done())
         && let BlockList::Read(listed) = read_index(shared, &clients, request).await
         && shared.is_recent(&listed)

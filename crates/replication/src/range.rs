@@ -5,6 +5,8 @@ use model::{DurationMs, TimeRange, TimestampMs};
 pub const RANGE: DurationMs = DurationMs::hours(2);
 /// A range is due this long after the window has passed. Batches in flight can still arrive, and clocks may differ.
 pub const SLACK: DurationMs = DurationMs::mins(5);
+/// An out-of-order window that needs too much memory is shortened, but never below this.
+pub const SHORTENED_WINDOW_MIN: DurationMs = DurationMs::hours(3);
 /// A member agrees to a seal if its clock is at most this far behind that of the closer.
 pub const CONSENT_TOLERANCE: DurationMs = DurationMs::secs(60);
 /// Each further member of a group waits this much longer before it closes a range.

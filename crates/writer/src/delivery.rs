@@ -11,6 +11,7 @@ use futures::future::{BoxFuture, FutureExt};
 use futures::stream::FuturesUnordered;
 use model::{SeriesId, TimestampMs};
 use replication::Payload;
+use replication::range::SHORTENED_WINDOW_MIN;
 use replication::replica::{NotNow, PushReply};
 use replication::writer::{FailureReason, Outcome, RequestId, SubmitError};
 use role_api::ReadScope;
@@ -119,14 +120,20 @@ impl<'a> Delivery<'a> {
         outgoing: &'a Arc<Outgoing>,
         routing: &'a Routing,
         encoded: Vec<EncodedBatch>,
-        coalesce: Coalesce,
+        mut coalesce: Coalesce,
+        now: TimestampMs,
     ) -> Result<Delivery<'a>, AppendError> {
         let mut parts = Vec::with_capacity(encoded.len());
         let mut batches = Vec::with_capacity(encoded.len());
         for EncodedBatch { header, bytes, sample_count, histogram_count, defined } in encoded {
             let group = GroupId(header.group);
             parts.push(Part { key: (group, header.seq), sample_count, histogram_count, defined });
-            batches.push((group, parse(bytes)?));
+            let batch = parse(bytes)?;
+            // An ingester that is short of memory delays old batches, but none that has a current sample.
+            if batch.time_bounds().is_some_and(|(_, maxt)| TimestampMs(maxt) < now - SHORTENED_WINDOW_MIN) {
+                coalesce = Coalesce::No;
+            }
+            batches.push((group, batch));
         }
         let mut caller_calls = CallerCalls::default();
         let submitted = outgoing.submit(batches, coalesce, &mut caller_calls);

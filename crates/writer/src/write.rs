@@ -293,7 +293,8 @@ impl Writer {
                     Urgency::CanWait if routing.owner_count > 1 => Coalesce::Hold,
                     Urgency::CanWait | Urgency::Urgent => coalesce,
                 };
-                let delivery = Delivery::begin(&self.outgoing, &routing, step, of_step)?;
+                let now = admission.newest - self.limits.ahead;
+                let delivery = Delivery::begin(&self.outgoing, &routing, step, of_step, now)?;
                 drop(encoding.take());
                 match delivery.run(&define).await {
                     Ok(delivered) => {

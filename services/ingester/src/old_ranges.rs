@@ -13,7 +13,7 @@ use std::time::Duration;
 use health::{Problem, ProblemName};
 use model::{DurationMs, TimestampMs};
 use parking_lot::Mutex;
-use replication::range::{RANGE, SLACK, due_at, end_of, range_of};
+use replication::range::{RANGE, SHORTENED_WINDOW_MIN, SLACK, due_at, end_of, range_of};
 use tokio::sync::Notify;
 
 use crate::Ingester;
@@ -23,8 +23,6 @@ use crate::config::Window;
 const MEMORY_PERCENT: u64 = 15;
 /// Above this share, old samples are delayed. A backlog can arrive faster than ranges are closed, and closing needs memory.
 const DELAY_PERCENT: u64 = 20;
-/// The window is never shortened below this.
-const SHORTENED_MIN: DurationMs = DurationMs::hours(3);
 /// Short, so that closing runs beside a backlog, and seldom delays it.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A shortening lasts this long after the last overflow. Under a steady load, one range overflows every [`RANGE`].
@@ -80,7 +78,7 @@ impl Ingester {
     pub(crate) fn measure_old_ranges(&self) {
         let old = &self.old_ranges;
         let window = (old.configured_window)();
-        let Some(bytes_max) = old.bytes_max.filter(|_| window > SHORTENED_MIN) else {
+        let Some(bytes_max) = old.bytes_max.filter(|_| window > SHORTENED_WINDOW_MIN) else {
             return old.delays_samples.store(false, Ordering::Relaxed);
         };
         let now = self.now();
@@ -94,10 +92,11 @@ impl Ingester {
         }
     }
 
-    /// Whether a batch with this newest timestamp has to wait until more old ranges are closed. Writers combine requests,
-    /// so a batch with any current sample does not wait.
+    /// Whether a batch with this newest timestamp has to wait until more old ranges are closed. A batch with any
+    /// current sample does not wait, so writers do not coalesce old batches with others.
     pub(crate) fn delays_old_sample(&self, at: TimestampMs) -> bool {
-        self.old_ranges.delays_samples.load(Ordering::Relaxed) && due_at(range_of(at), SHORTENED_MIN, 0) <= self.now()
+        self.old_ranges.delays_samples.load(Ordering::Relaxed)
+            && due_at(range_of(at), SHORTENED_WINDOW_MIN, 0) <= self.now()
     }
 
     /// While the window is shortened: the time before which ranges are closed.
@@ -114,7 +113,7 @@ impl Ingester {
         // A member that was away has fewer samples than its group, and pulls none until it has dropped this range.
         let closed_by_others = self.outages.lock().closed_by_others().map(end_of);
         let Some(before) = self.shortened_before().max(closed_by_others) else { return window };
-        window.min(SHORTENED_MIN.max(self.now() - (before + SLACK + OVERDUE)))
+        window.min(SHORTENED_WINDOW_MIN.max(self.now() - (before + SLACK + OVERDUE)))
     }
 
     pub(crate) fn shortened_window_problem(&self) -> Option<Problem> {
@@ -130,14 +129,14 @@ impl Ingester {
 }
 
 /// The start of the newest range with which old ranges exceed `bytes_max`. A range is old while only a `window` above
-/// [`SHORTENED_MIN`] keeps it open.
+/// [`SHORTENED_WINDOW_MIN`] keeps it open.
 fn newest_beyond(
     bytes_max: u64,
     bytes_by_start: &BTreeMap<TimestampMs, u64>,
     window: DurationMs,
     now: TimestampMs,
 ) -> Option<TimestampMs> {
-    let is_old = |start: TimestampMs| (due_at(start, SHORTENED_MIN, 0)..due_at(start, window, 0)).contains(&now);
+    let is_old = |start: TimestampMs| (due_at(start, SHORTENED_WINDOW_MIN, 0)..due_at(start, window, 0)).contains(&now);
     let mut sum = 0;
     for (start, bytes) in bytes_by_start.iter().rev().filter(|(start, _)| is_old(**start)) {
         sum += bytes;

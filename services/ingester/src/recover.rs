@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 
 use batch::Batch;
 use head::{ApplyOutcome, Head};
@@ -40,6 +40,8 @@ pub struct Recovery {
     pub records: u64,
     /// Decoded size of the batches after the snapshot.
     pub replayed_bytes: usize,
+    /// Largest number of ranges that the head held during the replay.
+    pub ranges_max: usize,
     /// Position of the loaded snapshot.
     pub snapshot: u64,
     /// Position of the last record in the log.
@@ -129,14 +131,15 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
         alone && log_mark::exists(config) && wal::bytes_from(&*config.disk, &folder.join("log"), 1)? == 0;
     config.progress.begin(wal::bytes_from(&*config.disk, &folder.join("log"), read_from)?);
     let tables = TableFiles::new(config.disk.clone(), &folder.join("log"));
+    let snapshot_end = head.newest_held().max(from.position);
     let mut log = std::thread::scope(|scope| -> Result<Log, OpenError> {
         let mut workers = Vec::new();
-        let mut senders: Vec<SyncSender<ReplayedBatch>> = Vec::new();
+        let mut senders: Vec<SyncSender<ReplayTask>> = Vec::new();
         for worker in 0..worker_count {
-            let (sender, batches) = sync_channel(queue_max);
+            let (sender, tasks) = sync_channel(queue_max);
             senders.push(sender);
             let head = &head;
-            workers.push(scope.spawn(move || replay(head, |partition| partition % worker_count == worker, batches)));
+            workers.push(scope.spawn(move || replay(head, |partition| partition % worker_count == worker, tasks)));
         }
         let mut replayer = Replayer {
             head: &head,
@@ -146,6 +149,7 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
             limits,
             alone,
             snapshot: base.as_ref().map_or(0, |base| base.position),
+            snapshot_end,
             core: &mut core,
             recovery: &mut recovery,
             failure: &mut failure,
@@ -206,12 +210,15 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
     };
     assert_eq!(core.synced_position(), log.last(), "the replica and the log count the same records");
     log_mark::write(config);
-    // The replay may have restored samples of freed ranges.
-    let freed_before = collectable(core.durable(), &head).unwrap_or(TimestampMs::MIN);
-    if freed_before > TimestampMs::MIN {
-        head.drop_before(freed_before);
-    }
+    let freed_before = drop_freed(core.durable(), &head, &mut recovery).unwrap_or(TimestampMs::MIN);
     Ok(OpenedStorage { head, core, effects, log, freed_before, recovery })
+}
+
+/// Drops the samples of freed ranges that the replay has restored. Returns the end of those ranges.
+fn drop_freed(state: &State, head: &Head, recovery: &mut Recovery) -> Option<TimestampMs> {
+    let held = head.range_starts(TimestampMs::MIN, replication::range::RANGE).len();
+    recovery.ranges_max = recovery.ranges_max.max(held);
+    collectable(state, head).inspect(|before| head.drop_before(*before))
 }
 
 /// How many batches may wait for the threads, if the replay has this much memory.
@@ -233,17 +240,23 @@ pub(crate) fn collectable(state: &State, head: &Head) -> Option<TimestampMs> {
     held.into_iter().take_while(|start| is_freed(*start)).last().map(replication::range::end_of)
 }
 
-/// A batch with its position, and the state that decides which samples are discarded; `None` if all are kept.
-type ReplayedBatch = (u64, Arc<Batch>, Option<Arc<State>>);
+enum ReplayTask {
+    /// `state` decides which samples are discarded; `None` keeps all.
+    Apply { position: u64, batch: Arc<Batch>, state: Option<Arc<State>> },
+    /// The worker drops the sender when it has applied all earlier batches, or has failed.
+    Flush(Sender<()>),
+}
 
 struct Replayer<'a> {
     head: &'a Head,
-    senders: Vec<SyncSender<ReplayedBatch>>,
+    senders: Vec<SyncSender<ReplayTask>>,
     tables: TableReader<'a>,
     config: &'a Config,
     limits: Limits,
     alone: bool,
     snapshot: u64,
+    /// The last position that any partition of the snapshot contains.
+    snapshot_end: u64,
     core: &'a mut CoreRecovery<Arc<Batch>>,
     recovery: &'a mut Recovery,
     /// The first reason why the directory cannot be opened.
@@ -319,6 +332,10 @@ impl Replayer<'_> {
             *self.core = CoreRecovery::begin(self.config.replica.clone(), Some(&base), self.limits, Rules::ALL);
         }
         self.core.record(position, &record);
+        // Before its end, the snapshot may have samples of a range that was reopened later.
+        if matches!(record, Record::Freed { .. }) && position > self.snapshot_end {
+            self.free();
+        }
         let (Record::Batch(batch) | Record::Part(batch)) = record else { return };
         if position <= self.snapshot {
             return;
@@ -329,7 +346,20 @@ impl Replayer<'_> {
         let state = state.map(|state| Arc::new(state.clone()));
         for sender in &self.senders {
             // If a worker has failed, joining it returns the error.
-            drop(sender.send((position, batch.clone(), state.clone())));
+            drop(sender.send(ReplayTask::Apply { position, batch: batch.clone(), state: state.clone() }));
+        }
+    }
+
+    /// Frees ranges where the process did. The WAL of a backlog can have more of them than fit into memory together.
+    fn free(&mut self) {
+        let (pending, flushed) = channel();
+        for sender in &self.senders {
+            drop(sender.send(ReplayTask::Flush(pending.clone())));
+        }
+        drop(pending);
+        flushed.recv().expect_err("workers only drop their sender");
+        if let Some(state) = self.core.state() {
+            drop_freed(state, self.head, self.recovery);
         }
     }
 }
@@ -337,10 +367,17 @@ impl Replayer<'_> {
 fn replay(
     head: &Head,
     is_own: impl Fn(usize) -> bool,
-    batches: std::sync::mpsc::Receiver<ReplayedBatch>,
+    tasks: Receiver<ReplayTask>,
 ) -> Result<ApplyOutcome, head::Error> {
     let mut applied = ApplyOutcome::default();
-    for (position, batch, state) in batches {
+    for task in tasks {
+        let (position, batch, state) = match task {
+            ReplayTask::Apply { position, batch, state } => (position, batch, state),
+            ReplayTask::Flush(pending) => {
+                drop(pending);
+                continue;
+            }
+        };
         let keep = |at: TimestampMs| state.as_ref().is_none_or(|state| !state.discards(at));
         let keep: Option<head::Keep<'_>> = if state.is_some() { Some(&keep) } else { None };
         for section in batch.sections() {

@@ -90,7 +90,14 @@ pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError
     ingester.watch_outages(options.storage, stopped_at, options.process);
     let r = ingester.recovery();
     let elapsed_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
-    info!(records = r.records, snapshot = r.snapshot, last = r.last, elapsed_ms, "log replayed");
+    info!(
+        records = r.records,
+        snapshot = r.snapshot,
+        last = r.last,
+        ranges_max = r.ranges_max,
+        elapsed_ms,
+        "log replayed"
+    );
     if r.torn_bytes > 0 {
         warn!(
             bytes = r.torn_bytes,

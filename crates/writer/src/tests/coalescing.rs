@@ -291,6 +291,16 @@ async fn late_samples_are_rejected_only_in_the_request_that_has_them() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_old_backlog_does_not_share_a_batch_with_current_samples() {
+    let fixture = one_group(3, 2 * MS, Limits { window: DurationMs::hours(24), ..Limits::default() });
+    let mut begun = begin_all(&fixture, 0..3).await;
+    begun.push(begin(&fixture, Samples(vec![(3, (NOW - DurationMs::hours(4)).0)])));
+    all_stored(begun).await;
+    settle().await;
+    assert_eq!((held(&fixture, 0).len(), fixture.writer.stats().joined_requests), (3, 2));
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_invalid_request_fails_alone() {
     let mut plane = ControlPlaneModel::new(1, 3, 64);
     plane.place();

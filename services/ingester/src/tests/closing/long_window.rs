@@ -135,3 +135,22 @@ async fn a_member_that_pulls_an_older_range_after_an_early_free_frees_that_too()
     assert_eq!(oldest_held(&closers, 2), start_of(3));
     closers.check("the pulled range").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replay_holds_no_more_ranges_than_the_process_did() {
+    let mut closers = with_backlog(0..RANGES).await;
+    closers.close_all(&[0, 1, 2]).await;
+    let held = closers.group.node(0).head().range_starts(TimestampMs::MIN, RANGE).len();
+    let later = Vec::from_iter((RANGES..RANGES + 3).map(|number| (10, start_of(number).0, 1.0)));
+    assert!(closers.group.write(&[0, 1, 2], &later).await);
+    closers.group.settled().await;
+    let expected = closers.group.read(0).await;
+    closers.restart(0);
+    assert_eq!(
+        closers.group.node(0).recovery().ranges_max,
+        held + 3,
+        "the first three are freed before the last begin"
+    );
+    closers.group.settled().await;
+    assert_eq!(closers.group.read(0).await, expected);
+}
