@@ -1,5 +1,6 @@
-//! Changes homes, drains groups and lets them fail over, with old maps everywhere, late samples, kills, and times without a
-//! Raft majority. A group that fails over is only cut off: it still accepts the writes of nodes with an old map.
+//! Changes homes, drains groups, lets them fail over and deletes samples, with old maps everywhere, late samples, kills, and
+//! times without a Raft majority. A group that fails over is only cut off: it still accepts the writes of nodes with an
+//! old map.
 //!
 //! The state machine, the leader's decisions and the owners of samples are the real ones. A group is a model of what the
 //! other simulation checks: two members acknowledge a sample, and one member can answer with all of them.
@@ -8,11 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster::{
-    Address, ClosedRanges, ClusterId, ClusterMap, Command, Failover, Feature, Group, GroupId, HomePlanner, HomeStep,
-    HomesReport, Incarnation, NodeId, Outcome, Replica, Role, Roles, State, Zone,
+    Address, ClosedRanges, ClusterId, ClusterMap, Command, Deletion, Failover, Feature, Group, GroupId, HomePlanner,
+    HomeStep, HomesReport, Incarnation, NodeId, Outcome, Replica, Role, Roles, State, Zone,
 };
 use harness::Random;
-use model::{DurationMs, PartitionId, SeriesId, TenantId, TimestampMs};
+use model::{DurationMs, PartitionId, SeriesId, TenantId, TimeRange, TimestampMs};
 
 const GROUPS: u32 = 4;
 const STEPS: usize = 600;
@@ -32,6 +33,7 @@ enum Rule {
     ListedBlocksCount,
     /// Of `docs/internals/group-failover.md`.
     SubstitutesAtHome,
+    DeletionsAwaitFailedGroup,
 }
 
 #[derive(Debug)]
@@ -40,6 +42,8 @@ struct Sample {
     at: TimestampMs,
     group: GroupId,
     is_in_block: bool,
+    /// The first deletion that covers it.
+    deleted_by: Option<u64>,
 }
 
 #[derive(Clone)]
@@ -104,7 +108,7 @@ impl Simulation {
             this.commit(&Command::CreateGroup { group, members });
         }
         this.commit(&Command::PlacePartitions { owners: (0..GROUPS).map(|n| (PartitionId(n), GroupId(n))).collect() });
-        for feature in [Feature::PartitionMoves, Feature::Homes, Feature::GroupFailover] {
+        for feature in [Feature::Compaction, Feature::PartitionMoves, Feature::Homes, Feature::GroupFailover] {
             this.commit(&Command::EnableFeature { feature, seen: this.control.map().version() });
         }
         let map = this.newest();
@@ -159,7 +163,7 @@ impl Simulation {
     fn step(&mut self) -> Result<(), String> {
         let tenant = TenantId::new(self.random.pick(&["a", "b"])).unwrap();
         let group = GroupId(self.random.below(GROUPS.into()) as u32);
-        match self.random.weighted(&[50, 60, 40, 30, 50, 150, 10, 1, 4, 8, 8, 3, 12]) {
+        match self.random.weighted(&[50, 60, 40, 30, 50, 150, 10, 1, 4, 8, 8, 3, 12, 8, 30]) {
             0 => self.write(tenant),
             1 => {
                 for number in 0..self.members.len() {
@@ -194,6 +198,8 @@ impl Simulation {
             10 => self.full_disks = if self.random.one_in(3) { self.some_members() } else { Vec::new() },
             11 if self.has_majority => self.fail_over(group),
             12 if self.has_majority => self.end_failover(),
+            13 if self.has_majority => self.delete(tenant),
+            14 if self.has_majority => self.forget_deletions()?,
             _ => {}
         }
         let old = self.any_map();
@@ -216,6 +222,40 @@ impl Simulation {
         if let Some(failover) = self.newest().failover() {
             assert!(self.commit(&Command::EndFailover { group: failover.group, at: self.now }));
         }
+    }
+
+    /// Deletes the samples of one window.
+    fn delete(&mut self, tenant: TenantId) {
+        let id = self.control.applied();
+        let range = TimeRange::new(self.now - WINDOW, self.now);
+        for sample in &mut self.acknowledged {
+            if sample.tenant == tenant && (range.mint..range.maxt).contains(&sample.at) {
+                sample.deleted_by.get_or_insert(id);
+            }
+        }
+        let deletion = Deletion { id, tenant, selector: "m".to_owned(), range, requested: None };
+        assert!(self.commit(&Command::DeleteSeries(deletion)));
+    }
+
+    /// The compactor has rewritten all blocks. Checks that no head has a sample whose deletion the leader forgets.
+    fn forget_deletions(&mut self) -> Result<(), String> {
+        let map = self.newest();
+        let closed = |member: &Replica| {
+            let number = member.incarnation.0 as usize;
+            if map.has_failed_over(GroupId(number as u32 / 3)) && !self.enforces(Rule::DeletionsAwaitFailedGroup) {
+                return Some(ClosedRanges { before: TimestampMs::MAX, is_empty: true });
+            }
+            Some(self.members[number].report.as_ref()?.1)
+        };
+        let ids = map.deletions_not_held(&Vec::from_iter(map.deletions().map(|deletion| deletion.id)), &closed);
+        let mut held = self.members.iter().flat_map(|member| &member.head).map(|index| &self.acknowledged[*index]);
+        if let Some(sample) = held.find(|sample| sample.deleted_by.is_some_and(|id| ids.contains(&id))) {
+            return Err(format!("a reader with map {} misses the deletion of {sample:?}", map.version()));
+        }
+        if self.commit(&Command::ForgetDeletions { ids }) && map.failover().is_some() {
+            self.happened.insert("deletion ended during a failover");
+        }
+        Ok(())
     }
 
     fn owner(&self, tenant: &TenantId, id: SeriesId, at: TimestampMs, map: &ClusterMap) -> Option<GroupId> {
@@ -245,7 +285,7 @@ impl Simulation {
             if self.newest().has_failed_over(group) {
                 self.happened.insert("stored by a failed group");
             }
-            self.acknowledged.push(Sample { tenant, at, group, is_in_block: false });
+            self.acknowledged.push(Sample { tenant, at, group, is_in_block: false, deleted_by: None });
         }
     }
 
@@ -364,11 +404,12 @@ impl Simulation {
             }
             self.lead();
         }
+        self.forget_deletions()?;
         let map = self.newest();
         let is_settled = map.homes().iter().all(|(tenant, home)| {
             home.next.is_none() && home.former.is_empty() && home.groups.len() == self.sizes[tenant]
         });
-        if !is_settled || map.drains().any(|(group, _)| !map.is_drained(group)) {
+        if !is_settled || map.deletions().next().is_some() || map.drains().any(|(group, _)| !map.is_drained(group)) {
             return Err(format!("changes do not end: {map:?}"));
         }
         self.read(&map)
@@ -386,7 +427,8 @@ fn run(seed: u64, without: Option<Rule>) -> Result<BTreeSet<&'static str>, Strin
 fn no_change_of_a_home_and_no_failover_hides_a_sample() {
     let happened = BTreeSet::from_iter(harness::seeds(500).flat_map(|seed| run(seed, None).unwrap()));
     let of_homes = ["drained", "forgotten", "moved", "narrowed", "removed", "set", "widened"];
-    let of_failovers = ["failed over", "failed over again", "stored by a failed group"];
+    let of_failovers =
+        ["failed over", "failed over again", "stored by a failed group", "deletion ended during a failover"];
     assert_eq!(happened, BTreeSet::from_iter(of_homes.into_iter().chain(of_failovers)));
 }
 
@@ -401,6 +443,7 @@ fn each_rule_of_homes_that_is_left_out_hides_a_sample() {
         Rule::VacatedByAll,
         Rule::ListedBlocksCount,
         Rule::SubstitutesAtHome,
+        Rule::DeletionsAwaitFailedGroup,
     ] {
         let found = (0..1000).find_map(|seed| run(seed, Some(rule)).err()).unwrap_or_default();
         println!("{rule:?} left out: {found}");
