@@ -40,8 +40,11 @@ pub(crate) enum FailoverObstacle {
     NoSurvivor,
     #[error("other nodes still reach a quorum of its members")]
     QuorumReachable,
-    #[error("{0} of its members are Raft voters, so the Raft quorum can be lost with them; move votes to other groups")]
-    HasRaftQuorum(usize),
+    #[error(
+        "it has {0} of the Raft voters that are up, so its failure can cost the Raft quorum; run five voters, or three \
+         in different groups"
+    )]
+    RisksRaftQuorum(usize),
 }
 
 /// What the leader knows.
@@ -190,9 +193,10 @@ impl FailoverInputs<'_> {
         if failing == members.len() {
             return Err(FailoverObstacle::NoSurvivor);
         }
-        let voting = members.iter().filter(|member| self.voters.contains(&member.replica.node)).count();
-        if voting > 0 && self.voters.len() - voting.min(failing) <= self.voters.len() / 2 {
-            return Err(FailoverObstacle::HasRaftQuorum(voting));
+        let voters_up = BTreeSet::from_iter(self.voters.iter().filter(|voter| self.map.is_node_up(voter)));
+        let voting = members.iter().filter(|member| voters_up.contains(&member.replica.node)).count();
+        if voting > 0 && voters_up.len() - voting.min(failing) <= self.voters.len() / 2 {
+            return Err(FailoverObstacle::RisksRaftQuorum(voting));
         }
         Ok(())
     }

@@ -21,11 +21,11 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(crate) struct GroupWaits {
     count: usize,
-    /// When the first read began that has got no quorum since the last one did.
+    /// Start of the first read since the group last responded with a quorum.
     unanswered_since: Option<Instant>,
 }
 
-/// Counts one read. If all reads are cancelled before the group counts as hung, they prove nothing.
+/// One pending read. Cancelled reads do not mark the group as hung, unless it is hung already.
 pub(crate) struct QuorumWait<'a> {
     shared: &'a Shared,
     group: GroupId,

@@ -104,6 +104,7 @@ pub(crate) struct Shared {
     first_turn: usize,
     /// When each unresponsive replica last failed to answer.
     unresponsive: Mutex<BTreeMap<ReplicaId, Instant>>,
+    /// No other lock is taken while it is held.
     pub(crate) group_waits: Mutex<BTreeMap<GroupId, crate::busy::GroupWaits>>,
     /// No other lock is taken while it is held.
     pub(crate) latencies: Arc<Mutex<Latencies>>,

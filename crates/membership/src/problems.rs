@@ -123,11 +123,11 @@ fn no_leader(map: &ClusterMap) -> Problem {
         let description = "No Raft leader responds to this node. It keeps firing alerts alive, but may store no samples \
                            and raise no new alerts. The problems of other nodes are unknown.";
         let advice = Advice::from(
-            "Start the missing nodes, or check their gRPC ports and disks. If only one voter has kept its disk, \
-             start the others empty and run ",
+            "Start the missing nodes, or check their gRPC ports and disks. As a last resort, if only one voter has kept \
+             its disk, start the others empty and run ",
         )
         .command("narthex admin recover NODE")
-        .then(" with its name.");
+        .then(" with its name. The old disks cannot rejoin afterwards.");
         return Problem::critical(ProblemName::NoLeader, "", description, advice);
     }
     Problem::critical(

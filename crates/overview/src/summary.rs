@@ -83,6 +83,9 @@ fn quorum_finding(observation: &Observation<'_>, service: Service) -> Option<(He
     let quorum = if observation.is_confirmed() { "quorum" } else { "reachable quorum" };
     let reason = match groups.as_slice() {
         [] => return None,
+        [group] if observation.map.has_failed_over(*group) => {
+            format!("Group {group} has failed over, except for tenants that shuffle sharding restricts to it")
+        }
         [group] => format!("Group {group} has no {quorum}"),
         several => format!("{} groups have no {quorum}", several.len()),
     };

@@ -172,7 +172,7 @@ fn commands_name_their_node_and_have_the_flags_of_the_cluster() {
     for (nodes, down, commands) in [
         (SIX, "d", &["replace d NEW"][..]),
         // The last resort is not the first command.
-        (SIX, "d e", &["status", "recover f"]),
+        (SIX, "d e", &["status", "recover-group f"]),
         (SIX, "d e f", &["status", "recover-group e --force"]),
         (ROLES, "ingester1 ingester2", &["status", "recover-group ingester3"]),
         (ROLES, "ruler2", &["remove-voter ruler2"]),

@@ -125,7 +125,7 @@ impl ClusterGroups {
         // What the runner was last given. Several things can change at once, so the cause of a wake-up says nothing.
         let mut assigned: Option<(Arc<Definitions>, (u64, bool))> = None;
         let mut connected_at = runner.now();
-        let mut lost_scrapes = false;
+        let mut was_losing_scrapes = false;
         runner.gaps().connect(Arc::clone(&self.ruler.control_plane));
         while !*stopped.borrow() {
             let defined = definitions.borrow_and_update().clone();
@@ -139,10 +139,10 @@ impl ClusterGroups {
             let loses_scrapes = self.ruler.control_plane.loses_scrapes();
             if loses_scrapes {
                 runner.shared.scrape_buffers.request_poll();
-            } else if lost_scrapes {
+            } else if was_losing_scrapes {
                 runner.shared.scrape_buffers.record_outage(|_| true);
             }
-            lost_scrapes = loses_scrapes;
+            was_losing_scrapes = loses_scrapes;
             // The groups of a failed node start after this, so that their first evaluation finds the outage.
             outages.observe_failures(&observed, &*self.ruler.scrapers, runner).await;
             outages.observe(&observed, is_current, loses_scrapes, runner.now(), runner.gaps());

@@ -184,3 +184,11 @@ fn a_group_whose_failure_can_cost_the_raft_quorum_is_not_shown_as_ready() {
         assert_eq!(fixture.run().unwrap_err().contains("Raft voters"), !is_ready, "{voters:?}");
     }
 }
+
+#[test]
+fn a_voter_that_is_down_does_not_count_for_the_raft_quorum() {
+    let mut fixture = Fixture::new();
+    fixture.voters = [0, 4, 8].map(|number| replica(number).node).into();
+    fixture.set(&[4], NodeState::Down);
+    fixture.check_blocked("Raft voters");
+}

@@ -114,7 +114,10 @@ fn of_group(map: &ClusterMap, group: &Group, short: &[Shortcoming]) -> Option<Pr
                 format!("Group {id} has failed over: other groups take its writes, and queries can miss its samples")
             }
             Some(count) => {
-                format!("Group {id} has failed over, but writes fail for tenants without another group ({count})")
+                let tenants = if count == 1 { "tenant" } else { "tenants" };
+                format!(
+                    "Group {id} has failed over, but shuffle sharding leaves {count} {tenants} no other group to write to"
+                )
             }
         };
         let description = format!("{effect}: {state}.");
@@ -144,9 +147,6 @@ fn recovery_advice(map: &ClusterMap, group: &Group) -> Advice {
     match survivor.map(|member| &member.replica.node) {
         // Each of two replicas has all acknowledged samples, and a recovery that has begun needs no command.
         Some(_) if map.replication_factor() == 2 || group.survivor().is_some() => repair_advice(map, group),
-        Some(node) if map.has_only_equal_nodes() => {
-            advice("the nodes").command(format!("narthex admin recover {node}")).then(".")
-        }
         // A second empty ingester would replace the last member whose disk can still return.
         Some(node) => advice("only one of them").command(format!("narthex admin recover-group {node}")).then("."),
         None => advice("the nodes")
