@@ -41,10 +41,12 @@ pub(crate) enum FailoverObstacle {
     #[error("other nodes still reach a quorum of its members")]
     QuorumReachable,
     #[error(
-        "it has {0} of the Raft voters that are up, so its failure can cost the Raft quorum; run five voters, or three \
+        "it has {0} of the Raft voters, so its failure can cost the Raft quorum; run five voters, or three \
          in different groups"
     )]
     RisksRaftQuorum(usize),
+    #[error("Raft voters are down, so its failure can cost the Raft quorum")]
+    VotersDown,
 }
 
 /// What the leader knows.
@@ -196,7 +198,12 @@ impl FailoverInputs<'_> {
         let voters_up = BTreeSet::from_iter(self.voters.iter().filter(|voter| self.map.is_node_up(voter)));
         let voting = members.iter().filter(|member| voters_up.contains(&member.replica.node)).count();
         if voting > 0 && voters_up.len() - voting.min(failing) <= self.voters.len() / 2 {
-            return Err(FailoverObstacle::RisksRaftQuorum(voting));
+            let are_all_up = voters_up.len() == self.voters.len();
+            return Err(if are_all_up {
+                FailoverObstacle::RisksRaftQuorum(voting)
+            } else {
+                FailoverObstacle::VotersDown
+            });
         }
         Ok(())
     }

@@ -190,5 +190,5 @@ fn a_voter_that_is_down_does_not_count_for_the_raft_quorum() {
     let mut fixture = Fixture::new();
     fixture.voters = [0, 4, 8].map(|number| replica(number).node).into();
     fixture.set(&[4], NodeState::Down);
-    fixture.check_blocked("Raft voters");
+    fixture.check_blocked("Raft voters are down");
 }
