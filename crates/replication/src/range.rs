@@ -35,6 +35,11 @@ pub fn due_at(start: TimestampMs, window: DurationMs, rank: usize) -> TimestampM
     end_of(start) + window + SLACK + DurationMs(RANK_DELAY.0.saturating_mul(rank))
 }
 
+/// Whether only a window above [`SHORTENED_WINDOW_MIN`] can keep the range of this timestamp open.
+pub fn is_old(at: TimestampMs, now: TimestampMs) -> bool {
+    due_at(range_of(at), SHORTENED_WINDOW_MIN, 0) <= now
+}
+
 /// The starts of all ranges that touch `mint..=maxt`.
 pub fn ranges_between(mint: TimestampMs, maxt: TimestampMs) -> impl Iterator<Item = TimestampMs> {
     let first = range_of(mint);

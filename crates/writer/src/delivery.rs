@@ -11,7 +11,7 @@ use futures::future::{BoxFuture, FutureExt};
 use futures::stream::FuturesUnordered;
 use model::{SeriesId, TimestampMs};
 use replication::Payload;
-use replication::range::SHORTENED_WINDOW_MIN;
+use replication::range::is_old;
 use replication::replica::{NotNow, PushReply};
 use replication::writer::{FailureReason, Outcome, RequestId, SubmitError};
 use role_api::ReadScope;
@@ -129,8 +129,8 @@ impl<'a> Delivery<'a> {
             let group = GroupId(header.group);
             parts.push(Part { key: (group, header.seq), sample_count, histogram_count, defined });
             let batch = parse(bytes)?;
-            // An ingester that is short of memory delays old batches, but none that has a current sample.
-            if batch.time_bounds().is_some_and(|(_, maxt)| TimestampMs(maxt) < now - SHORTENED_WINDOW_MIN) {
+            // Coalesced with a current sample, an old batch would bypass the delay of an ingester that is short of memory.
+            if batch.time_bounds().is_some_and(|(_, maxt)| is_old(TimestampMs(maxt), now)) {
                 coalesce = Coalesce::No;
             }
             batches.push((group, batch));

@@ -300,7 +300,6 @@ impl Writer {
                     Ok(delivered) => {
                         outcome.stored_samples += delivered.sample_count;
                         outcome.stored_histograms += delivered.histogram_count;
-                        let now = admission.newest - self.limits.ahead;
                         outcome.rejections.extend(delivered.closed.map(|closed| closed.rejection(now)));
                         add_limited(&mut outcome, delivered.limited);
                     }

@@ -144,7 +144,7 @@ pub struct Ingester {
     /// Held while a snapshot is written, so that there is one at a time.
     snapshot: Mutex<SnapshotState>,
     /// All freed ranges end before this time.
-    freed_before: Mutex<TimestampMs>,
+    pub(crate) freed_before: Mutex<TimestampMs>,
     /// The owners of partitions by the newest cluster map. Locked for reading while a batch is accepted, so that none
     /// is accepted by an older map once [`Ingester::follow_owners`] has returned.
     pub(crate) owners: RwLock<Option<Owners>>,

@@ -13,7 +13,7 @@ use std::time::Duration;
 use health::{Problem, ProblemName};
 use model::{DurationMs, TimestampMs};
 use parking_lot::Mutex;
-use replication::range::{RANGE, SHORTENED_WINDOW_MIN, SLACK, due_at, end_of, range_of};
+use replication::range::{RANGE, SHORTENED_WINDOW_MIN, SLACK, due_at, end_of, is_old};
 use tokio::sync::Notify;
 
 use crate::Ingester;
@@ -95,8 +95,7 @@ impl Ingester {
     /// Whether a batch with this newest timestamp has to wait until more old ranges are closed. A batch with any
     /// current sample does not wait, so writers do not coalesce old batches with others.
     pub(crate) fn delays_old_sample(&self, at: TimestampMs) -> bool {
-        self.old_ranges.delays_samples.load(Ordering::Relaxed)
-            && due_at(range_of(at), SHORTENED_WINDOW_MIN, 0) <= self.now()
+        self.old_ranges.delays_samples.load(Ordering::Relaxed) && is_old(at, self.now())
     }
 
     /// While the window is shortened: the time before which ranges are closed.
@@ -136,9 +135,9 @@ fn newest_beyond(
     window: DurationMs,
     now: TimestampMs,
 ) -> Option<TimestampMs> {
-    let is_old = |start: TimestampMs| (due_at(start, SHORTENED_WINDOW_MIN, 0)..due_at(start, window, 0)).contains(&now);
+    let is_counted = |start: TimestampMs| is_old(start, now) && now < due_at(start, window, 0);
     let mut sum = 0;
-    for (start, bytes) in bytes_by_start.iter().rev().filter(|(start, _)| is_old(**start)) {
+    for (start, bytes) in bytes_by_start.iter().rev().filter(|(start, _)| is_counted(**start)) {
         sum += bytes;
         if sum > bytes_max {
             return Some(*start);

@@ -132,6 +132,7 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
     config.progress.begin(wal::bytes_from(&*config.disk, &folder.join("log"), read_from)?);
     let tables = TableFiles::new(config.disk.clone(), &folder.join("log"));
     let snapshot_end = head.newest_held().max(from.position);
+    let mut freed_before = TimestampMs::MIN;
     let mut log = std::thread::scope(|scope| -> Result<Log, OpenError> {
         let mut workers = Vec::new();
         let mut senders: Vec<SyncSender<ReplayTask>> = Vec::new();
@@ -150,6 +151,8 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
             alone,
             snapshot: base.as_ref().map_or(0, |base| base.position),
             snapshot_end,
+            has_ranges_to_free: false,
+            freed_before: &mut freed_before,
             core: &mut core,
             recovery: &mut recovery,
             failure: &mut failure,
@@ -210,15 +213,18 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
     };
     assert_eq!(core.synced_position(), log.last(), "the replica and the log count the same records");
     log_mark::write(config);
-    let freed_before = drop_freed(core.durable(), &head, &mut recovery).unwrap_or(TimestampMs::MIN);
+    drop_freed(core.durable(), &head, &mut freed_before, &mut recovery);
     Ok(OpenedStorage { head, core, effects, log, freed_before, recovery })
 }
 
-/// Drops the samples of freed ranges that the replay has restored. Returns the end of those ranges.
-fn drop_freed(state: &State, head: &Head, recovery: &mut Recovery) -> Option<TimestampMs> {
+/// Drops the samples of freed ranges that the replay has restored. Raises `freed_before` to the end of those ranges.
+fn drop_freed(state: &State, head: &Head, freed_before: &mut TimestampMs, recovery: &mut Recovery) {
     let held = head.range_starts(TimestampMs::MIN, replication::range::RANGE).len();
     recovery.ranges_max = recovery.ranges_max.max(held);
-    collectable(state, head).inspect(|before| head.drop_before(*before))
+    if let Some(before) = collectable(state, head) {
+        head.drop_before(before);
+        *freed_before = before.max(*freed_before);
+    }
 }
 
 /// How many batches may wait for the threads, if the replay has this much memory.
@@ -257,6 +263,9 @@ struct Replayer<'a> {
     snapshot: u64,
     /// The last position that any partition of the snapshot contains.
     snapshot_end: u64,
+    /// Consecutive [`Record::Freed`] share one walk over the head.
+    has_ranges_to_free: bool,
+    freed_before: &'a mut TimestampMs,
     core: &'a mut CoreRecovery<Arc<Batch>>,
     recovery: &'a mut Recovery,
     /// The first reason why the directory cannot be opened.
@@ -331,11 +340,16 @@ impl Replayer<'_> {
             let base = Base { position: position - 1, state };
             *self.core = CoreRecovery::begin(self.config.replica.clone(), Some(&base), self.limits, Rules::ALL);
         }
-        self.core.record(position, &record);
-        // Before its end, the snapshot may have samples of a range that was reopened later.
-        if matches!(record, Record::Freed { .. }) && position > self.snapshot_end {
+        if matches!(record, Record::Freed { .. }) {
+            // The snapshot can contain later samples, of a range that was reopened after this record.
+            self.has_ranges_to_free = position > self.snapshot_end;
+        } else if std::mem::take(&mut self.has_ranges_to_free) {
             self.free();
         }
+        if let Record::Reopened { from } = record {
+            *self.freed_before = from.min(*self.freed_before);
+        }
+        self.core.record(position, &record);
         let (Record::Batch(batch) | Record::Part(batch)) = record else { return };
         if position <= self.snapshot {
             return;
@@ -359,7 +373,7 @@ impl Replayer<'_> {
         drop(pending);
         flushed.recv().expect_err("workers only drop their sender");
         if let Some(state) = self.core.state() {
-            drop_freed(state, self.head, self.recovery);
+            drop_freed(state, self.head, self.freed_before, self.recovery);
         }
     }
 }

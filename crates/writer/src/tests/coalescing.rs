@@ -294,7 +294,7 @@ async fn late_samples_are_rejected_only_in_the_request_that_has_them() {
 async fn an_old_backlog_does_not_share_a_batch_with_current_samples() {
     let fixture = one_group(3, 2 * MS, Limits { window: DurationMs::hours(24), ..Limits::default() });
     let mut begun = begin_all(&fixture, 0..3).await;
-    begun.push(begin(&fixture, Samples(vec![(3, (NOW - DurationMs::hours(4)).0)])));
+    begun.push(begin(&fixture, Samples(vec![(3, (NOW - DurationMs::hours(6)).0)])));
     all_stored(begun).await;
     settle().await;
     assert_eq!((held(&fixture, 0).len(), fixture.writer.stats().joined_requests), (3, 2));

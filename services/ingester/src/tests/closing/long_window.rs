@@ -151,6 +151,7 @@ async fn a_replay_holds_no_more_ranges_than_the_process_did() {
         held + 3,
         "the first three are freed before the last begin"
     );
+    assert_eq!(*closers.group.node(0).freed_before.lock(), start_of(3), "so their chunk files are deleted");
     closers.group.settled().await;
     assert_eq!(closers.group.read(0).await, expected);
 }
