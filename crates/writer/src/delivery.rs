@@ -11,7 +11,6 @@ use futures::future::{BoxFuture, FutureExt};
 use futures::stream::FuturesUnordered;
 use model::{SeriesId, TimestampMs};
 use replication::Payload;
-use replication::range::is_old;
 use replication::replica::{NotNow, PushReply};
 use replication::writer::{FailureReason, Outcome, RequestId, SubmitError};
 use role_api::ReadScope;
@@ -120,7 +119,7 @@ impl<'a> Delivery<'a> {
         outgoing: &'a Arc<Outgoing>,
         routing: &'a Routing,
         encoded: Vec<EncodedBatch>,
-        mut coalesce: Coalesce,
+        coalesce: Coalesce,
         now: TimestampMs,
     ) -> Result<Delivery<'a>, AppendError> {
         let mut parts = Vec::with_capacity(encoded.len());
@@ -128,15 +127,10 @@ impl<'a> Delivery<'a> {
         for EncodedBatch { header, bytes, sample_count, histogram_count, defined } in encoded {
             let group = GroupId(header.group);
             parts.push(Part { key: (group, header.seq), sample_count, histogram_count, defined });
-            let batch = parse(bytes)?;
-            // Coalesced with a current sample, an old batch would bypass the delay of an ingester that is short of memory.
-            if batch.time_bounds().is_some_and(|(_, maxt)| is_old(TimestampMs(maxt), now)) {
-                coalesce = Coalesce::No;
-            }
-            batches.push((group, batch));
+            batches.push((group, parse(bytes)?));
         }
         let mut caller_calls = CallerCalls::default();
-        let submitted = outgoing.submit(batches, coalesce, &mut caller_calls);
+        let submitted = outgoing.submit(batches, coalesce, now, &mut caller_calls);
         let Submission { request, events, open_parts } = submitted.map_err(|e| match e {
             SubmitError::Full { max, .. } => AppendError::Backpressure { limit_bytes: max },
             SubmitError::UnknownGroup(_) => AppendError::Unavailable(e.to_string()),

@@ -249,11 +249,12 @@ impl Outgoing {
         self.inner.lock().next_header(group)
     }
 
-    /// Submits a request. Parts that are coalesced are sent later.
+    /// Submits a request. Parts that are coalesced are sent later. `received_at` is a time of the wall clock.
     pub(crate) fn submit(
         self: &Arc<Outgoing>,
         parts: Vec<(GroupId, Batch)>,
         coalesce: Coalesce,
+        received_at: TimestampMs,
         caller_calls: &mut CallerCalls,
     ) -> Result<Submission, SubmitError> {
         let now = self.now();
@@ -265,9 +266,9 @@ impl Outgoing {
         let mut not_coalesced = Vec::new();
         for (group, batch) in parts {
             let can_coalesce = coalesce != Coalesce::No && inner.can_coalesce(group, &batch);
-            let key = (group, batch.tenant().clone());
+            let key = coalescing::Key::new(group, &batch, received_at);
             if can_coalesce && (is_held || inner.coalescing.expects_others(&key)) {
-                pending.push((group, batch));
+                pending.push((key, batch));
             } else {
                 if can_coalesce {
                     not_coalesced.push(key);
@@ -297,12 +298,13 @@ impl Outgoing {
         not_coalesced.iter().for_each(|key| _ = inner.coalescing.request_started(key, now));
         inner.requests.insert(request, Request { events: events.clone(), open_parts, not_coalesced });
         self.carry_out(&mut inner, effects, Some(caller_calls));
-        for (group, batch) in pending {
+        for (key, batch) in pending {
+            let part = PendingPart::new(request, key, batch);
             if is_held {
-                let effects = self.hold(&mut inner, group, PendingPart::new(request, batch), hold_time);
+                let effects = self.hold(&mut inner, part, hold_time);
                 self.carry_out(&mut inner, effects, None);
             } else {
-                self.add_pending(&mut inner, request, group, batch);
+                self.add_pending(&mut inner, part);
             }
         }
         Ok(Submission { request, events, open_parts })

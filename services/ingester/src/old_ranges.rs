@@ -93,7 +93,7 @@ impl Ingester {
     }
 
     /// Whether a batch with this newest timestamp has to wait until more old ranges are closed. A batch with any
-    /// current sample does not wait, so writers do not coalesce old batches with others.
+    /// current sample does not wait, so writers do not coalesce old batches with current ones.
     pub(crate) fn delays_old_sample(&self, at: TimestampMs) -> bool {
         self.old_ranges.delays_samples.load(Ordering::Relaxed) && is_old(at, self.now())
     }

@@ -17,6 +17,7 @@ use batch::Batch;
 use cluster::GroupId;
 use model::{DurationMs, TenantId, TimestampMs};
 use process::task;
+use replication::range::is_old;
 use replication::writer::{Effect, FailureReason, Outcome, RequestId};
 use tokio::task::AbortHandle;
 
@@ -39,14 +40,15 @@ pub(crate) enum Coalesce {
 /// The batch of one request that waits to be sent with others.
 pub(super) struct PendingPart {
     pub(super) request: RequestId,
+    pub(super) key: Key,
     pub(super) batch: Batch,
     /// The span of its request, if that is traced.
     traced: Option<tracing::Span>,
 }
 
 impl PendingPart {
-    pub(super) fn new(request: RequestId, batch: Batch) -> PendingPart {
-        PendingPart { request, batch, traced: Some(tracing::Span::current()).filter(request_id::trace::is_traced) }
+    pub(super) fn new(request: RequestId, key: Key, batch: Batch) -> PendingPart {
+        PendingPart { request, key, batch, traced: Some(tracing::Span::current()).filter(request_id::trace::is_traced) }
     }
 }
 
@@ -95,7 +97,20 @@ struct Pending {
 }
 
 /// Batches with the same key can be combined.
-pub(super) type Key = (GroupId, TenantId);
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Key {
+    pub(super) group: GroupId,
+    tenant: TenantId,
+    /// An ingester that is short of memory delays old batches. Combined with a current sample, they would bypass that.
+    is_old: bool,
+}
+
+impl Key {
+    pub(super) fn new(group: GroupId, batch: &Batch, received_at: TimestampMs) -> Key {
+        let is_old = batch.time_bounds().is_some_and(|(_, maxt)| is_old(TimestampMs(maxt), received_at));
+        Key { group, tenant: batch.tenant().clone(), is_old }
+    }
+}
 
 /// A batch in flight that was made of the parts of these requests.
 struct CombinedRequest {
@@ -195,12 +210,11 @@ impl Coalescer {
     /// Adds a part to the pending batch of its key. Returns the batches that are complete.
     fn add(
         &mut self,
-        group: GroupId,
         part: PendingPart,
         now: TimestampMs,
         start_timer: impl FnOnce(u64) -> AbortHandle,
     ) -> Vec<PendingBatch> {
-        let key = (group, part.batch.tenant().clone());
+        let key = part.key.clone();
         let expected = self.request_started(&key, now).min(self.limits.requests_max);
         let bytes = part.batch.joined_bytes_max();
         let mut complete = Vec::new();
@@ -212,7 +226,7 @@ impl Coalescer {
             None => {
                 let number = self.next_number;
                 self.next_number += 1;
-                let batch = PendingBatch { group, parts: Vec::new(), bytes: 0, was_held: false };
+                let batch = PendingBatch { group: key.group, parts: Vec::new(), bytes: 0, was_held: false };
                 let pending = Pending { number, batch, is_late: false, _timer: FlushTimer(start_timer(number)) };
                 &mut self.pending.entry(key.clone()).or_insert(pending).batch
             }
@@ -228,7 +242,7 @@ impl Coalescer {
     /// timer's `last` time.
     fn on_timer(&mut self, number: u64, last: bool) -> Option<PendingBatch> {
         let (key, pending) = self.pending.iter_mut().find(|(_, pending)| pending.number == number)?;
-        if !last && self.encoding.contains_key(&key.1) {
+        if !last && self.encoding.contains_key(&key.tenant) {
             pending.is_late = true;
             return None;
         }
@@ -251,7 +265,7 @@ impl Coalescer {
             return Vec::new();
         }
         self.encoding.remove(tenant);
-        let late = |(key, pending): (&Key, &Pending)| (pending.is_late && key.1 == *tenant).then(|| key.clone());
+        let late = |(key, pending): (&Key, &Pending)| (pending.is_late && key.tenant == *tenant).then(|| key.clone());
         let late: Vec<Key> = self.pending.iter().filter_map(late).collect();
         late.iter().filter_map(|key| self.take_incomplete(key)).collect()
     }
@@ -371,14 +385,8 @@ impl Outgoing {
 
     /// Adds a part to a pending batch, and sends the batches that are complete. The caller has reserved the part's
     /// bytes.
-    pub(super) fn add_pending(
-        self: &Arc<Outgoing>,
-        inner: &mut Inner,
-        request: RequestId,
-        group: GroupId,
-        batch: Batch,
-    ) {
-        let complete = inner.coalescing.add(group, PendingPart::new(request, batch), self.now(), |number| {
+    pub(super) fn add_pending(self: &Arc<Outgoing>, inner: &mut Inner, part: PendingPart) {
+        let complete = inner.coalescing.add(part, self.now(), |number| {
             let this = Arc::downgrade(self);
             let CoalesceLimits { wait, wait_encoding, .. } = self.limits.coalesce;
             let timer = async move {
@@ -410,9 +418,9 @@ impl Outgoing {
         let id = inner.request_id();
         let is_combined = parts.len() > 1;
         let count = parts.len() as u64;
+        let key = parts.first().filter(|_| !was_held).map(|part| part.key.clone());
         let (requests, mut batches): (Vec<_>, Vec<_>) =
             parts.into_iter().map(|part| (part.request, part.batch)).unzip();
-        let key = batches.first().filter(|_| !was_held).map(|batch| (group, batch.tenant().clone()));
         inner.coalescing.combined.insert(id, CombinedRequest { key, requests, is_combined });
         if is_combined {
             let mut joined = Vec::with_capacity(bytes);

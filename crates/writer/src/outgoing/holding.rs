@@ -9,12 +9,11 @@ use std::time::Duration;
 
 use batch::Batch;
 use cluster::GroupId;
-use model::TenantId;
 use process::task;
 use replication::writer::{Effect, RequestId};
 use tracing::Instrument as _;
 
-use super::coalescing::{PendingBatch, PendingPart};
+use super::coalescing::{Key, PendingBatch, PendingPart};
 use super::{Inner, Outgoing};
 
 /// With this many samples, storing them costs a group more than the calls.
@@ -71,10 +70,10 @@ impl Outgoing {
     pub(super) fn hold(
         self: &Arc<Outgoing>,
         inner: &mut Inner,
-        group: GroupId,
         part: PendingPart,
         hold_time: Duration,
     ) -> Vec<Effect<Batch>> {
+        let group = part.key.group;
         let parts = inner.held.by_group.entry(group).or_default();
         parts.push(part);
         if parts.iter().map(|part| part.batch.sample_count()).sum::<usize>() >= SAMPLES_MAX {
@@ -96,16 +95,16 @@ impl Outgoing {
 
     /// Submits the held batches of a group.
     pub(super) fn release(&self, inner: &mut Inner, group: GroupId) -> Vec<Effect<Batch>> {
-        let mut by_tenant = BTreeMap::<TenantId, PendingBatch>::new();
+        let mut by_key = BTreeMap::<Key, PendingBatch>::new();
         let mut complete = Vec::new();
         for part in inner.held.by_group.remove(&group).unwrap_or_default() {
-            let batch = by_tenant.entry(part.batch.tenant().clone()).or_insert_with(|| PendingBatch::held(group));
+            let batch = by_key.entry(part.key.clone()).or_insert_with(|| PendingBatch::held(group));
             if batch.bytes + part.batch.joined_bytes_max() > self.limits.coalesce.bytes_max {
                 complete.push(std::mem::replace(batch, PendingBatch::held(group)));
             }
             batch.push(part);
         }
-        complete.into_iter().chain(by_tenant.into_values()).flat_map(|batch| self.combine(inner, batch)).collect()
+        complete.into_iter().chain(by_key.into_values()).flat_map(|batch| self.combine(inner, batch)).collect()
     }
 
     fn release_all(self: &Arc<Outgoing>, inner: &mut Inner) {

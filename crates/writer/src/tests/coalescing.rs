@@ -291,13 +291,16 @@ async fn late_samples_are_rejected_only_in_the_request_that_has_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_old_backlog_does_not_share_a_batch_with_current_samples() {
+async fn an_old_backlog_is_coalesced_but_not_with_current_samples() {
     let fixture = one_group(3, 2 * MS, Limits { window: DurationMs::hours(24), ..Limits::default() });
     let mut begun = begin_all(&fixture, 0..3).await;
-    begun.push(begin(&fixture, Samples(vec![(3, (NOW - DurationMs::hours(6)).0)])));
+    begun.extend((3..7).map(|n| begin(&fixture, Samples(vec![(n, (NOW - DurationMs::hours(6)).0)]))));
     all_stored(begun).await;
     settle().await;
-    assert_eq!((held(&fixture, 0).len(), fixture.writer.stats().joined_requests), (3, 2));
+    let mut sizes = held(&fixture, 0);
+    sizes.sort_unstable();
+    assert_eq!(sizes, [1, 1, 2, 3], "the first of each kind is sent alone");
+    check_nothing_left(&fixture);
 }
 
 #[tokio::test(start_paused = true)]
