@@ -103,7 +103,7 @@ pub enum AppendError {
 
 fn overload_message(limit_bytes: usize) -> String {
     match limit_bytes {
-        0 => "an ingester has nearly used up --memory.limit".to_owned(),
+        0 => "an ingester has nearly used up --memory.limit, or its share for old samples".to_owned(),
         _ => format!("too many bytes in flight (limit {limit_bytes})"),
     }
 }

@@ -147,7 +147,12 @@ async fn the_problem_about_rejected_samples_names_sender_job_and_series() {
 async fn the_status_says_whether_to_retry() {
     for (reply, status, retry, text) in [
         (ACCEPTED, 204, None, ""),
-        (PushReply::Full { limit_bytes: 0 }, 503, Some("1"), "an ingester has nearly used up --memory.limit\n"),
+        (
+            PushReply::Full { limit_bytes: 0 },
+            503,
+            Some("1"),
+            "an ingester has nearly used up --memory.limit, or its share for old samples\n",
+        ),
         (PushReply::Full { limit_bytes: 9 }, 503, Some("1"), "too many bytes in flight (limit 9)\n"),
         (
             PushReply::NotNow(NotNow::Unavailable),
