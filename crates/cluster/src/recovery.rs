@@ -38,7 +38,7 @@ pub enum NotRecovered {
     /// A member may come back.
     #[error(
         "{node} was up a short time ago, and may have samples that {survivor} does not have: start it with its disk. If that \
-         is impossible, wait until it counts as lost, or use --force"
+         is impossible, wait until it counts as lost (--cluster.replace-after, 5m by default), or use --force"
     )]
     MayComeBack { node: NodeId, survivor: NodeId },
     /// No ingester can become the second member.

@@ -41,6 +41,12 @@ pub enum Obstacle {
         /// The member to replace.
         leaving: Replica,
     },
+    /// As [`Obstacle::NoSpare`], for a missing member of a group that may have lost samples.
+    #[error(
+        "group {group} may lack samples that {leaving} has: start it with its disk. Only if that disk is lost, replace it with \
+         a spare"
+    )]
+    DiskAwaited { group: GroupId, leaving: Replica },
     /// The new member could not copy the samples, and the group would take no writes until it has.
     #[error("group {group}: {leaving} cannot be replaced while {missing} is missing")]
     MemberMissing {
@@ -234,7 +240,10 @@ fn replace(
         is_wiped && node.state == NodeState::Up && may_join(&itself.node) && !map.is_node_drained(&itself.node);
     let spare = || spares_for(map, group, &node.zone).into_iter().find(|spare| may_join(&spare.node));
     let joining = if follows { Some(itself) } else { spare() };
-    let no_spare = || Obstacle::NoSpare { group: id, zone: node.zone.clone(), leaving: leaving.clone() };
+    let no_spare = || match node.state != NodeState::Up && map.holes().iter().any(|hole| hole.group == id) {
+        true => Obstacle::DiskAwaited { group: id, leaving: leaving.clone() },
+        false => Obstacle::NoSpare { group: id, zone: node.zone.clone(), leaving: leaving.clone() },
+    };
     let joining = joining.ok_or_else(no_spare)?;
     let seen = group.newest().number;
     // A learner is of use if the member that leaves may still acknowledge writes.

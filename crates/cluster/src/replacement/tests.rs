@@ -79,6 +79,10 @@ fn without_a_spare_in_the_zone_nothing_can_be_done() {
     let mut two = TestCluster::new(16, 3, 6).grow("a@z1 b@z2 c@z3 d@z1 e@z2 f@z3");
     two.set("b", NodeState::Lost);
     check(&two, "group 0 has no spare in zone z2 for b/1: start an ingester there");
+    let range = model::TimeRange::new(model::TimestampMs(0), model::TimestampMs(1));
+    two.apply(&Command::RecordHole(crate::Hole { group: GroupId(0), range }));
+    let advice = "start it with its disk. Only if that disk is lost, replace it with a spare";
+    check(&two, &format!("group 0 may lack samples that b/1 has: {advice}"));
     cluster.set("b", NodeState::Lost);
     check(&cluster, "all ingesters of zone z2 are missing");
 }
