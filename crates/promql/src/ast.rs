@@ -38,6 +38,28 @@ impl Expr {
         self.nodes().filter_map(Expr::selector).collect()
     }
 
+    /// Like [`Expr::selectors`], in any order.
+    pub fn selectors_mut(&mut self) -> Vec<&mut VectorSelector> {
+        let mut rest = vec![self];
+        let mut selectors = Vec::new();
+        while let Some(expr) = rest.pop() {
+            match &mut expr.kind {
+                ExprKind::Vector(selector) => selectors.push(selector),
+                ExprKind::Matrix(matrix) => selectors.push(&mut matrix.selector),
+                ExprKind::Subquery(subquery) => rest.push(&mut subquery.expr),
+                ExprKind::Aggregate(aggregate) => {
+                    rest.push(&mut aggregate.expr);
+                    rest.extend(aggregate.param.as_deref_mut());
+                }
+                ExprKind::Binary(binary) => rest.extend([&mut *binary.lhs, &mut *binary.rhs]),
+                ExprKind::Call(call) => rest.extend(&mut call.args),
+                ExprKind::Paren(inner) | ExprKind::Unary(_, inner) => rest.push(inner),
+                ExprKind::Number(_) | ExprKind::String(_) => {}
+            }
+        }
+        selectors
+    }
+
     /// Estimated size in bytes of the nodes and their matchers. Other texts are left out.
     pub fn memory(&self) -> usize {
         let of_node = |node: &Expr| {
@@ -66,22 +88,25 @@ impl Expr {
         }
     }
 
+    /// The nodes directly below this one, in the order of the text.
+    pub fn children(&self) -> impl DoubleEndedIterator<Item = &Expr> {
+        let (first, rest): (Option<&Expr>, &[Expr]) = match &self.kind {
+            ExprKind::Subquery(subquery) => (Some(&subquery.expr), &[]),
+            ExprKind::Aggregate(aggregate) => (aggregate.param.as_deref(), std::slice::from_ref(&aggregate.expr)),
+            ExprKind::Binary(binary) => (Some(&binary.lhs), std::slice::from_ref(&binary.rhs)),
+            ExprKind::Call(call) => (None, &call.args),
+            ExprKind::Paren(inner) | ExprKind::Unary(_, inner) => (Some(inner), &[]),
+            ExprKind::Vector(_) | ExprKind::Matrix(_) | ExprKind::Number(_) | ExprKind::String(_) => (None, &[]),
+        };
+        first.into_iter().chain(rest)
+    }
+
     /// This node and all below it, in the order of the text.
     pub fn nodes(&self) -> impl Iterator<Item = &Expr> {
         let mut rest = vec![self];
         std::iter::from_fn(move || {
             let expr = rest.pop()?;
-            match &expr.kind {
-                ExprKind::Subquery(subquery) => rest.push(&subquery.expr),
-                ExprKind::Aggregate(aggregate) => {
-                    rest.push(&aggregate.expr);
-                    rest.extend(aggregate.param.as_deref());
-                }
-                ExprKind::Binary(binary) => rest.extend([&*binary.rhs, &*binary.lhs]),
-                ExprKind::Call(call) => rest.extend(call.args.iter().rev()),
-                ExprKind::Paren(inner) | ExprKind::Unary(_, inner) => rest.push(inner),
-                ExprKind::Vector(_) | ExprKind::Matrix(_) | ExprKind::Number(_) | ExprKind::String(_) => {}
-            }
+            rest.extend(expr.children().rev());
             Some(expr)
         })
     }
@@ -341,6 +366,17 @@ pub struct VectorSelector {
     pub offset: Option<DurationExpr>,
     pub at: Option<AtModifier>,
     pub edges: Edges,
+}
+
+impl VectorSelector {
+    /// Removes all matchers of a label.
+    pub fn remove_matchers(&mut self, name: &str) {
+        while let Some(index) = self.matchers.iter().position(|matcher| matcher.name() == name) {
+            self.matchers.remove(index);
+            self.inexact.retain(|(of, _)| *of != index);
+            self.inexact.iter_mut().for_each(|(of, _)| *of -= usize::from(*of > index));
+        }
+    }
 }
 
 /// A range vector selector.

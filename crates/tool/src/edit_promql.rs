@@ -3,7 +3,7 @@
 use std::io;
 
 use model::{METRIC_NAME, Matcher};
-use promql::ast::{Expr, ExprKind, VectorSelector};
+use promql::ast::VectorSelector;
 use promql::{ParseOptions, parse_expr, pretty};
 
 use crate::console::{Console, Outcome};
@@ -24,27 +24,10 @@ pub fn run(query: &str, edit: &Edit, options: &ParseOptions, console: &mut Conso
         Ok(expr) => expr,
         Err(errors) => return console.fail(errors),
     };
-    edit_all(&mut expr, edit);
-    writeln!(console.out, "{}", pretty(&expr)).map(|()| Outcome::Good)
-}
-
-fn edit_all(expr: &mut Expr, edit: &Edit) {
-    let mut rest = vec![expr];
-    while let Some(expr) = rest.pop() {
-        match &mut expr.kind {
-            ExprKind::Vector(selector) => edit_selector(selector, edit),
-            ExprKind::Matrix(matrix) => edit_selector(&mut matrix.selector, edit),
-            ExprKind::Subquery(subquery) => rest.push(&mut subquery.expr),
-            ExprKind::Aggregate(aggregate) => {
-                rest.push(&mut aggregate.expr);
-                rest.extend(aggregate.param.as_deref_mut());
-            }
-            ExprKind::Binary(binary) => rest.extend([&mut *binary.lhs, &mut *binary.rhs]),
-            ExprKind::Call(call) => rest.extend(&mut call.args),
-            ExprKind::Paren(inner) | ExprKind::Unary(_, inner) => rest.push(inner),
-            ExprKind::Number(_) | ExprKind::String(_) => {}
-        }
+    for selector in expr.selectors_mut() {
+        edit_selector(selector, edit);
     }
+    writeln!(console.out, "{}", pretty(&expr)).map(|()| Outcome::Good)
 }
 
 fn edit_selector(selector: &mut VectorSelector, edit: &Edit) {
@@ -53,11 +36,7 @@ fn edit_selector(selector: &mut VectorSelector, edit: &Edit) {
         Edit::Set(matcher) => matcher.name(),
         Edit::Delete(name) => name,
     };
-    while let Some(index) = selector.matchers.iter().position(|matcher| matcher.name() == name) {
-        selector.matchers.remove(index);
-        selector.inexact.retain(|(of, _)| *of != index);
-        selector.inexact.iter_mut().for_each(|(of, _)| *of -= usize::from(*of > index));
-    }
+    selector.remove_matchers(name);
     if let Edit::Set(matcher) = edit {
         selector.matchers.push(matcher.clone());
         // A name both before the braces and within them is invalid.
