@@ -3,7 +3,7 @@ SHELL := /bin/bash
 CACHE := $(if $(XDG_CACHE_HOME),$(XDG_CACHE_HOME),$(HOME)/.cache)
 TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
 
-.PHONY: help build build-benchmark build-profiling install deb archive run demo setup setup-tests check check-dependencies test test-all just-test test-changed test-seeds test-upgrades check-skipped test-e2e doc differential overload chaos fmt fuzz sim bench bench-check bench-check-process bench-check-promql bench-instructions bench-check-cluster bench-scale bench-overload test-compose test-k8s test-portable test-arm64 test-debian13 ui check-ui test-ui
+.PHONY: help build build-benchmark build-profiling install deb archive run demo setup setup-tests check check-dependencies test test-all just-test test-changed test-seeds test-upgrades check-skipped test-e2e doc differential overload chaos fmt fuzz sim bench bench-compare bench-check bench-check-process bench-check-promql bench-instructions bench-check-cluster bench-scale bench-overload test-compose test-k8s test-portable test-arm64 test-debian13 ui check-ui test-ui
 
 # Answers decided by Prometheus, where they lie beside the checkout.
 CONFORMANCE := $(or $(NARTHEX_CONFORMANCE),$(realpath ../shared/conformance))
@@ -209,6 +209,12 @@ test-debian13: ## make run and make test in a fresh Debian 13, as root
 		tools/tests/in-debian.sh trixie "$$root/debian" user tools/tests/test-readme.sh
 
 ##@ Benchmark
+
+# NARTHEX_PROMETHEUS and NARTHEX_VICTORIA_METRICS name the peers' programs, and NARTHEX_VICTORIA_CLUSTER a folder with vminsert,
+# vmselect and vmstorage.
+bench-compare: setup ## reproduce the README's comparison with Prometheus and VictoriaMetrics
+	cargo build --release --quiet -p narthex -p benches
+	$(TARGET)/release/bench --scale medium --summary
 
 # Beside Prometheus and VictoriaMetrics, in one run: Debian's, or those that NARTHEX_PROMETHEUS and NARTHEX_VICTORIA_METRICS name.
 # benches/README.md says what is measured.

@@ -15,6 +15,7 @@ pub mod queries;
 pub mod report;
 pub mod scale;
 pub mod shapes;
+pub mod summary;
 pub mod system;
 pub mod verify;
 pub mod wire;

@@ -69,6 +69,19 @@ impl Kind {
         }
     }
 
+    /// The environment variable that names the program of a peer.
+    pub fn variable(self) -> &'static str {
+        match self {
+            Kind::Prometheus => "NARTHEX_PROMETHEUS",
+            Kind::VictoriaMetrics => "NARTHEX_VICTORIA_METRICS",
+            Kind::VictoriaCluster => "NARTHEX_VICTORIA_CLUSTER",
+            Kind::Thanos | Kind::Gateway => "NARTHEX_THANOS",
+            Kind::Narthex | Kind::NarthexInterval | Kind::Cluster3 | Kind::Groups | Kind::Parquet | Kind::Baseline => {
+                unreachable!("Narthex is named by a flag")
+            }
+        }
+    }
+
     /// Whether it is Narthex as a single process.
     pub fn is_narthex(self) -> bool {
         matches!(self, Kind::Narthex | Kind::NarthexInterval)
@@ -130,21 +143,21 @@ impl System {
             Kind::Narthex | Kind::NarthexInterval | Kind::Cluster3 | Kind::Groups | Kind::Parquet | Kind::Baseline => {
                 (narthex.to_path_buf(), String::new())
             }
-            Kind::Prometheus => match harness::variable("NARTHEX_PROMETHEUS") {
+            Kind::Prometheus => match harness::variable(kind.variable()) {
                 Some(path) => (PathBuf::from(path), String::new()),
                 None => peer("prometheus", "NARTHEX_PEER_PROMETHEUS")?,
             },
-            Kind::VictoriaMetrics => match harness::variable("NARTHEX_VICTORIA_METRICS") {
+            Kind::VictoriaMetrics => match harness::variable(kind.variable()) {
                 Some(path) => (PathBuf::from(path), String::new()),
                 None => peer("victoria-metrics", "NARTHEX_PEER_VICTORIA_METRICS")?,
             },
             Kind::VictoriaCluster => {
-                let folder = harness::variable("NARTHEX_VICTORIA_CLUSTER");
+                let folder = harness::variable(kind.variable());
                 let folder = folder.context("NARTHEX_VICTORIA_CLUSTER names no folder with vmstorage")?;
                 (Path::new(&folder).join("vmstorage"), String::new())
             }
             Kind::Thanos | Kind::Gateway => {
-                (harness::variable("NARTHEX_THANOS").context("NARTHEX_THANOS names no program")?.into(), String::new())
+                (harness::variable(kind.variable()).context("NARTHEX_THANOS names no program")?.into(), String::new())
             }
         };
         ensure!(binary.is_file(), "{} is not at {}", kind.id(), binary.display());

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes the tables of README.md and docs/concepts/performance.md from one run of kube-load and app-load.
+"""Writes the tables of docs/concepts/performance.md from one run of kube-load and app-load.
 
     tools/release/figures.py KUBE_OUTPUT KUBE_WORK APP_WORK
 
@@ -21,7 +21,6 @@ class Row(NamedTuple):
     title: str
     unit: str
     figures: dict[str, float]
-    readme_title: str = ""
 
 
 def kube_rows(output: str, work: Path) -> list[Row]:
@@ -41,16 +40,16 @@ def kube_rows(output: str, work: Path) -> list[Row]:
     lookups = ("label values", "series", "explore")
     size = printed(r"([\d.]+) B a sample")
     return [
-        Row("all panels, without result caches", "ms", millis(lambda name: name not in ("rules", *lookups)), "CPU: Kubernetes dashboards"),
+        Row("all panels, without result caches", "ms", millis(lambda name: name not in ("rules", *lookups))),
         Row("all panels a step later, with result caches", "ms", printed(r"(\d+) CPU ms:")),
         Row("lists of labels and series", "ms", millis(lambda name: name in lookups)),
         Row("the rules as queries, without summaries", "ms", millis(lambda name: name == "rules")),
         Row("30 s of scraping", "ms", printed(r"scraping, in 30 s: (\d+)")),
-        Row("30 s of scraping and rules", "ms", printed(r"scraping and rules, in 30 s: (\d+)"), "CPU: scraping and 234 rules"),
-        Row("anonymous memory meanwhile", "MiB", printed(r"scraping and rules.*RssAnon (\d+)"), "memory for that"),
-        Row("remote write, per sample", "µs", printed(r".*later scrapes: ([\d.]+)"), "CPU: remote write"),
-        Row("size of a sample in a day of history", "B", size, "size of history"),
-        Row("the same as Parquet", "B", {**size, "narthex": size["parquet"]}, "size of history, as Parquet"),
+        Row("30 s of scraping and rules", "ms", printed(r"scraping and rules, in 30 s: (\d+)")),
+        Row("anonymous memory meanwhile", "MiB", printed(r"scraping and rules.*RssAnon (\d+)")),
+        Row("remote write, per sample", "µs", printed(r".*later scrapes: ([\d.]+)")),
+        Row("size of a sample in a day of history", "B", size),
+        Row("the same as Parquet", "B", {**size, "narthex": size["parquet"]}),
     ]
 
 
@@ -73,8 +72,8 @@ def app_rows(work: Path) -> list[Row]:
         Row("all requests, without result caches", "ms", millis("first", is_float)),
         Row("of which panels over an hour", "ms", millis("first", over(1))),
         Row("of which panels over a week", "ms", millis("first", over(168))),
-        Row("opening all dashboards, with result caches", "ms", millis("open", is_float), "CPU: opening application dashboards"),
-        Row("refreshing them", "ms", millis("refresh", is_float), "CPU: refreshing them"),
+        Row("opening all dashboards, with result caches", "ms", millis("open", is_float)),
+        Row("refreshing them", "ms", millis("refresh", is_float)),
         Row("of which Pyrra's page", "ms", millis("refresh", lambda one: one["set"] == "pyrra-page")),
         Row("native histograms: panels", "ms", native("first", "pyrra-page-native")),
         Row("native histograms: repeated rules", "ms", native("refresh", "pyrra-rules-native")),
@@ -111,8 +110,6 @@ def main() -> None:
     for name, rows in tables.items():
         cells = [[row.title, amount(row), *ratios(row)] for row in rows]
         replace_table("docs/concepts/performance.md", name, ["", "Narthex", "÷ Prometheus", "÷ VictoriaMetrics"], cells)
-    cells = [[row.readme_title, *ratios(row)] for rows in tables.values() for row in rows if row.readme_title]
-    replace_table("README.md", "summary", ["one process", "Prometheus 3.14", "VictoriaMetrics 1.150"], cells)
 
 
 main()

@@ -11,7 +11,7 @@ use benches::phases::{Bench, Phase, replicas};
 use benches::report::Report;
 use benches::scale::Scale;
 use benches::system::{Kind, System};
-use benches::{aims, machine};
+use benches::{aims, machine, summary};
 use clap::Parser;
 
 #[derive(Parser)]
@@ -31,6 +31,9 @@ struct Arguments {
     /// Fail if the median of the runs does not meet an aim.
     #[arg(long)]
     check: bool,
+    /// Measure only what the README shows, and print its tables last.
+    #[arg(long, conflicts_with_all = ["phases", "systems", "check"])]
+    summary: bool,
     /// Number of runs. Default: 3 with --check, otherwise 1.
     #[arg(long)]
     runs: Option<usize>,
@@ -85,7 +88,8 @@ fn main() -> Result<ExitCode> {
     scale.groups = arguments.groups.unwrap_or(scale.groups);
     scale.groups_sizes = arguments.groups_sizes.unwrap_or(scale.groups_sizes);
     ensure!(scale.targets > 0 && scale.minutes > 0 && scale.minutes % 5 == 0, "minutes are a positive multiple of 5");
-    let phases = if arguments.phases.is_empty() { Phase::ALL.to_vec() } else { arguments.phases };
+    let default_phases: &[Phase] = if arguments.summary { &summary::PHASES } else { &Phase::ALL };
+    let phases = if arguments.phases.is_empty() { default_phases.to_vec() } else { arguments.phases };
     let work = match arguments.work {
         Some(work) => work,
         None => machine::cache_folder()?.join("narthex-bench"),
@@ -98,7 +102,8 @@ fn main() -> Result<ExitCode> {
     };
     let loadgen = std::env::current_exe().context("find this program")?.with_file_name("loadgen");
     ensure!(loadgen.is_file(), "{} is missing: build the package's binaries, both", loadgen.display());
-    let systems = find_systems(&arguments.systems, &narthex)?;
+    let mut systems = find_systems(&arguments.systems, &narthex)?;
+    systems.retain(|system| !arguments.summary || system.kind != Kind::NarthexInterval);
 
     let runs = arguments.runs.unwrap_or(if arguments.check { 3 } else { 1 });
     println!("{}", machine::describe());
@@ -111,7 +116,9 @@ fn main() -> Result<ExitCode> {
     );
     let narthex = System::find(Kind::Narthex, &narthex)?;
     let baseline = arguments.baseline.map(|path| System::find(Kind::Baseline, &path)).transpose()?;
-    let clusters = if phases.contains(&Phase::Replicas) { find_clusters(&narthex) } else { Vec::new() };
+    let peers: &[Kind] =
+        if arguments.summary { &[Kind::VictoriaCluster] } else { &[Kind::VictoriaCluster, Kind::Thanos] };
+    let clusters = if phases.contains(&Phase::Replicas) { find_clusters(&narthex, peers) } else { Vec::new() };
     let bench = Bench {
         baseline,
         clusters,
@@ -148,7 +155,12 @@ fn main() -> Result<ExitCode> {
         println!("failed: {failure}");
     }
     let (text, met) = aims::judge(&report, &shown, &phases);
-    println!("\n{text}");
+    if arguments.summary {
+        println!("\nNarthex' cost divided by the other's:\n");
+        print!("{}", summary::tables(&report, &[bench.systems, bench.clusters].concat()));
+    } else {
+        println!("\n{text}");
+    }
     let ok = report.failures.is_empty() && (met || !arguments.check);
     Ok(if ok { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -168,9 +180,9 @@ fn find_systems(requested: &[Kind], narthex: &std::path::Path) -> Result<Vec<Sys
 }
 
 /// Narthex, and those of its peers that are installed.
-fn find_clusters(narthex: &System) -> Vec<System> {
+fn find_clusters(narthex: &System, peers: &[Kind]) -> Vec<System> {
     let mut clusters = vec![narthex.of_kind(Kind::Cluster3)];
-    for kind in [Kind::VictoriaCluster, Kind::Thanos] {
+    for &kind in peers {
         match System::find(kind, &narthex.binary) {
             Ok(system) => clusters.push(system),
             Err(error) => eprintln!("{} is left out: {error:#}", kind.id()),

@@ -21,6 +21,10 @@ use crate::writer::Sent;
 
 mod peers;
 
+pub(crate) const WRITE_CPU: &str = "writes: CPU per sample";
+pub(crate) const MEMORY: &str = "VmRSS of all processes per series";
+pub(crate) const RANGE_CPU: &str = "CPU of range queries, geometric mean";
+
 /// Thanos Query looks for new samples of its endpoints every five seconds.
 const VISIBLE_TIME_MAX: Duration = Duration::from_secs(30);
 const SMALL_QUERY_REPEATS: usize = 300;
@@ -107,10 +111,10 @@ impl Run<'_> {
         let count = 100 * self.fleet.targets() as u64 * self.history.steps;
         let query = format!("sum(count_over_time(http_requests_total[1d])) == {count}");
         wait::until_ok(&query, VISIBLE_TIME_MAX, || self.ask(&mut processes.client(), &query, None))?;
-        self.note(report, "writes: CPU per sample", cost, Unit::CpuMicrosPerSample)?;
+        self.note(report, WRITE_CPU, cost, Unit::CpuMicrosPerSample)?;
         self.note(report, "writes: repeated requests", sent.repeats as f64, Unit::Number)?;
         let series = (self.fleet.targets() * SERIES_PER_TARGET) as f64;
-        self.note(report, "VmRSS of all processes per series", memory / series, Unit::Bytes)
+        self.note(report, MEMORY, memory / series, Unit::Bytes)
     }
 
     fn write(&self, history: History) -> Result<Sent> {
@@ -144,7 +148,7 @@ impl Run<'_> {
         }
         // A mean of fewer queries could not be compared.
         let Some(sum) = logarithms.iter().copied().sum::<Option<f64>>() else { return Ok(()) };
-        self.note(report, "CPU of range queries, geometric mean", (sum / logarithms.len() as f64).exp(), Unit::Millis)
+        self.note(report, RANGE_CPU, (sum / logarithms.len() as f64).exp(), Unit::Millis)
     }
 
     fn latency(&self, report: &mut Report, shape: &Shape) -> Result<()> {
