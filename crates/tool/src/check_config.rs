@@ -91,7 +91,7 @@ pub fn run(
                         "  To replace %{{NAME}} with an environment variable, add --config.expand-env"
                     )?;
                 }
-                findings = Findings { any: true, errors: true };
+                findings = Findings { any: true, errors: true, ..findings };
                 ConfigReferences::default()
             }
         };

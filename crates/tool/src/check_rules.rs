@@ -1,4 +1,6 @@
-//! `check rules`: checks that rule files can be loaded, and reports duplicate rules.
+//! `check rules`: checks that rule files can be loaded, and reports duplicate rules and dropped labels.
+
+mod required_label;
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -17,6 +19,8 @@ pub struct RuleLint {
     pub duplicates: bool,
     /// Whether lint errors have their own exit code.
     pub is_fatal: bool,
+    /// Labels that each aggregation and join must keep.
+    pub required_labels: Vec<String>,
     /// Options for loading rule files.
     pub load: LoadOptions,
 }
@@ -31,7 +35,7 @@ impl RuleLint {
         console: &mut Console<'_>,
     ) -> io::Result<RuleLint> {
         load.unknown_keys = unknown_keys;
-        let mut lint = RuleLint { duplicates: false, is_fatal, load };
+        let mut lint = RuleLint { duplicates: false, is_fatal, required_labels: Vec::new(), load };
         for option in options.split(',').filter(|_| !options.is_empty()) {
             match option {
                 "all" | "duplicate-rules" => lint.duplicates = true,
@@ -52,12 +56,15 @@ pub(crate) struct Findings {
     pub(crate) any: bool,
     /// Whether there were problems that a server would reject.
     pub(crate) errors: bool,
+    /// Whether a rule drops a required label.
+    pub(crate) drops_label: bool,
 }
 
 impl Findings {
     pub(crate) fn outcome(self, lint_is_fatal: bool) -> Outcome {
         match self {
             Findings { errors: true, .. } => Outcome::Failed,
+            Findings { drops_label: true, .. } => Outcome::Lint,
             Findings { any: true, .. } if lint_is_fatal => Outcome::Lint,
             Findings { .. } => Outcome::Good,
         }
@@ -115,7 +122,7 @@ fn report(
         Err(errors) => {
             writeln!(console.err, "  FAILED:")?;
             errors.iter().try_for_each(|error| writeln!(console.err, "{error}"))?;
-            *findings = Findings { any: true, errors: true };
+            *findings = Findings { any: true, errors: true, ..*findings };
             return Ok(());
         }
     };
@@ -126,10 +133,13 @@ fn report(
         writeln!(console.err, "  WARNING: {ignored}")?;
     }
     let duplicates = if lint.duplicates { duplicates(&groups) } else { Vec::new() };
-    if duplicates.is_empty() {
+    let drops_label = required_label::report(&groups, &lint.required_labels, console.err)?;
+    findings.drops_label |= drops_label;
+    if duplicates.is_empty() && !drops_label {
         let count: usize = groups.iter().map(|group| group.rules.len()).sum();
         writeln!(console.out, "  SUCCESS: {count} rules found")?;
-    } else {
+    }
+    if !duplicates.is_empty() {
         writeln!(console.err, "  FAILED:\nlint error {} duplicate rule(s) found.", duplicates.len())?;
         for (name, labels) in duplicates {
             writeln!(console.err, "Metric: {name}\nLabel(s):")?;

@@ -6,6 +6,7 @@ mod backup;
 mod canary;
 mod certificate;
 mod changes;
+mod compare;
 mod connection;
 mod edit_promql;
 mod export;
@@ -81,6 +82,8 @@ enum Task {
     /// Checks files, servers and service discovery.
     #[command(subcommand)]
     Check(Check),
+    /// Runs your dashboards and rules on Narthex and on Prometheus, and compares the results.
+    Compare(Box<compare::CompareFlags>),
     /// Exports the samples of a server as Parquet, CSV, OpenMetrics or blocks.
     Export(export::ExportFlags),
     #[command(flatten)]
@@ -171,6 +174,9 @@ struct CheckRules {
     /// The rule files. Default: standard input.
     #[arg(value_name = "FILE")]
     files: Vec<String>,
+    /// Exit with code 3 if an aggregation or join drops this label, and print the corrected expression. May be repeated.
+    #[arg(long = "require-label", value_name = "NAME", value_delimiter = ',', value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    required_labels: Vec<String>,
     #[command(flatten)]
     lint: Lint,
 }
@@ -261,6 +267,7 @@ pub(crate) fn run(tool: &Tool, program: fn() -> clap::Command) -> anyhow::Result
         Task::Backup(backup) => Some(backup.run()),
         Task::Canary(canary) => return canary.run(),
         Task::Certificate(certificate) => Some(certificate.run()),
+        Task::Compare(compare) => return compare.run(),
         Task::Export(export) => Some(export.run()),
         Task::Import(import) => Some(import.run()),
         Task::Removals(removals) => Some(removals.run()),
@@ -314,7 +321,8 @@ impl Tool {
             Task::Changes(changes) => changes.run(console),
             Task::Check(Check::Config(check)) => check.run(promql, console),
             Task::Check(Check::Rules(check)) => {
-                let lint = check.lint.rules(&check.lint.lint, promql, console)?;
+                let mut lint = check.lint.rules(&check.lint.lint, promql, console)?;
+                lint.required_labels.clone_from(&check.required_labels);
                 check_rules::run(&check.files, stdin, &lint, console)
             }
             Task::Check(Check::WebConfig(check)) => check_web_config::run(&check.files, &load_web, console),
@@ -331,6 +339,7 @@ impl Tool {
             | Task::Backup(_)
             | Task::Canary(_)
             | Task::Certificate(_)
+            | Task::Compare(_)
             | Task::Export(_)
             | Task::Import(_)
             | Task::Removals(_)

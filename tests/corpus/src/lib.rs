@@ -29,6 +29,7 @@ pub const TARGETS: &[(&str, Run)] = &[
     ("cluster_command", cluster::fuzzing::fuzz_command),
     ("cluster_group", cluster::fuzzing::fuzz_group),
     ("cluster_state", cluster::fuzzing::fuzz_snapshot),
+    ("compare_input", compare::fuzzing::fuzz_input),
     ("config_endpoints", config::fuzzing::fuzz_endpoints),
     ("config_object_store", config::fuzzing::fuzz_object_store),
     ("config_prometheus", config::fuzzing::fuzz_prometheus_yml),

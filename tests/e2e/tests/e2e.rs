@@ -32,6 +32,7 @@ mod cluster_outages;
 mod cluster_scrapers;
 mod cluster_tls;
 mod cluster_voters;
+mod comparing;
 mod converting;
 mod damaged_files;
 mod deleting;

@@ -1,5 +1,6 @@
 //! Runs the examples of the pages on a central cluster, cardinality, Grafana, tenants, monitoring and chaos testing.
 
+mod beside_production;
 mod tenants;
 
 use std::fs;

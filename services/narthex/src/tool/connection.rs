@@ -27,13 +27,13 @@ pub(super) type Header = (HeaderName, HeaderValue);
 pub(super) struct ConnectionFlags {
     /// HTTP client configuration file, in the format of `http_config`.
     #[arg(long = "http.config.file", value_name = "FILE", global = true)]
-    http_config_file: Option<PathBuf>,
+    pub(super) http_config_file: Option<PathBuf>,
     /// The tenant, sent as X-Scope-OrgID. Queries may name several: a|b, or @all.
     #[arg(long = "tenant", value_name = "NAME", global = true)]
     pub(super) tenant: Option<String>,
     /// A file with a token of the tenant.
     #[arg(long = "token-file", value_name = "FILE", global = true)]
-    token_file: Option<PathBuf>,
+    pub(super) token_file: Option<PathBuf>,
 }
 
 /// The same for the server that an import reads. It never gets the credentials of the destination.

@@ -8,7 +8,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("Move data", &["export", "import", "backfill", "push", "tsdb"]),
     ("Back up and recover", &["backup", "restore", "adopt", "accept-bucket", "removals"]),
     ("Query", &["query", "changes", "promql", "sql-view", "usage"]),
-    ("Check and test", &["check", "test", "preview", "canary"]),
+    ("Check and test", &["check", "test", "preview", "compare", "canary"]),
     ("Set up", &["certificate", "token", "completions", "man-pages"]),
 ];
 

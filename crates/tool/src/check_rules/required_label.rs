@@ -1,0 +1,216 @@
+//! `check rules --require-label`: finds the aggregations and joins that mix the series of several sites.
+//!
+//! In one Prometheus, no rule needs the site's label. On a central cluster, each must keep it.
+
+use std::io::{self, Write};
+
+use model::MatchOp;
+use promql::ast::{Aggregate, Binary, BinaryOp, Call, Cardinality, Expr, ExprKind, ValueType};
+use rules::GroupDefinition;
+
+use crate::usage::printable;
+
+#[derive(Default)]
+struct Findings {
+    corrected: Vec<String>,
+    /// These need a different expression.
+    uncorrected: Vec<String>,
+    warnings: Vec<String>,
+}
+
+struct Corrector<'a> {
+    label: &'a str,
+    findings: &'a mut Findings,
+}
+
+/// Prints the findings of each rule. Returns whether any rule drops a label.
+pub(super) fn report(groups: &[GroupDefinition], labels: &[String], out: &mut dyn Write) -> io::Result<bool> {
+    let mut drops_label = false;
+    for (group, rule) in groups.iter().flat_map(|group| group.rules.iter().map(move |rule| (group, rule))) {
+        let (Findings { corrected, uncorrected, warnings }, expr) = correct(&rule.expr, labels);
+        let name = format!("group {}, rule {}", printable(&group.name), printable(&rule.name));
+        for warning in warnings {
+            writeln!(out, "  WARNING: {name}: {warning}")?;
+        }
+        if corrected.is_empty() && uncorrected.is_empty() {
+            continue;
+        }
+        drops_label = true;
+        writeln!(out, "  FAILED: {name}:")?;
+        for finding in corrected.iter().chain(&uncorrected) {
+            writeln!(out, "    {finding}")?;
+        }
+        if uncorrected.is_empty() {
+            writeln!(out, "    corrected: {expr}")?;
+        }
+    }
+    Ok(drops_label)
+}
+
+fn correct(expr: &Expr, labels: &[String]) -> (Findings, Expr) {
+    let mut findings = Findings::default();
+    let mut expr = expr.clone();
+    for label in labels {
+        Corrector { label, findings: &mut findings }.correct(&mut expr);
+    }
+    (findings, expr)
+}
+
+impl Corrector<'_> {
+    /// Returns whether the series of the corrected expression have the label.
+    fn correct(&mut self, expr: &mut Expr) -> bool {
+        match &mut expr.kind {
+            ExprKind::Vector(_) | ExprKind::Matrix(_) => true,
+            ExprKind::Number(_) | ExprKind::String(_) => false,
+            ExprKind::Paren(inner) | ExprKind::Unary(_, inner) => self.correct(inner),
+            ExprKind::Subquery(subquery) => self.correct(&mut subquery.expr),
+            ExprKind::Aggregate(aggregate) => self.correct_aggregation(aggregate),
+            ExprKind::Binary(binary) => self.correct_join(binary),
+            ExprKind::Call(call) => self.correct_call(call),
+        }
+    }
+
+    fn correct_aggregation(&mut self, aggregate: &mut Aggregate) -> bool {
+        if let Some(parameter) = &mut aggregate.param {
+            self.correct(parameter);
+        }
+        if !self.correct(&mut aggregate.expr) {
+            return false;
+        }
+        let grouping = &mut aggregate.grouping;
+        let keyword = if grouping.without { "without" } else { "by" };
+        let written = format!("{} {keyword} ({})", aggregate.op.as_str(), printable(&grouping.labels.join(", ")));
+        if self.set_listed(&mut grouping.labels, !grouping.without) {
+            self.findings.corrected.push(format!("`{written}` aggregates across {}", self.label));
+        }
+        true
+    }
+
+    fn correct_join(&mut self, binary: &mut Binary) -> bool {
+        let has_left = self.correct(&mut binary.lhs);
+        let has_right = self.correct(&mut binary.rhs);
+        let Some(matching) = &mut binary.matching else { return has_left || has_right };
+        let keyword = if matching.on { "on" } else { "ignoring" };
+        let mut written = binary.op.as_str().to_owned();
+        if matching.on || !matching.labels.is_empty() {
+            written += &format!(" {keyword} ({})", printable(&matching.labels.join(", ")));
+        }
+        if has_left && has_right {
+            if self.set_listed(&mut matching.labels, matching.on) {
+                matching.include.retain(|name| name != self.label);
+                self.findings.corrected.push(format!("`{written}` joins across {}", self.label));
+            }
+            return true;
+        }
+        // One side applies to all sites, as in `x and on () hour() > 8`.
+        let is_unmatched = matching.labels.iter().any(|name| name == self.label) != matching.on;
+        let is_filter = matches!(binary.op, BinaryOp::And | BinaryOp::Unless);
+        let keeps_left = is_unmatched && (is_filter || matching.cardinality == Cardinality::ManyToOne);
+        let keeps_right = is_unmatched && matching.cardinality == Cardinality::OneToMany;
+        let without_label = if has_left { &binary.rhs } else { &binary.lhs };
+        let is_absence = binary.op == BinaryOp::Or && without_label.nodes().any(is_absent_call);
+        if has_left && !keeps_left && !is_absence || has_right && !keeps_right && !is_absence {
+            let label = self.label;
+            self.findings.uncorrected.push(format!(
+                "`{written}` has {label} on only one side. Replace `{without_label}` with an expression that has a series \
+                 for each {label}, such as `0 * group by ({label}) (up)`"
+            ));
+        }
+        has_left || has_right
+    }
+
+    fn correct_call(&mut self, call: &mut Call) -> bool {
+        let mut has_label = false;
+        for argument in &mut call.args {
+            has_label |= self.correct(argument) && argument.value_type() != ValueType::Scalar;
+        }
+        let label = self.label;
+        match (call.function, &call.args[..]) {
+            ("scalar", [argument]) if has_label => {
+                let advice = format!("Join `{argument}` with `on ({label}) group_left ()` instead");
+                self.findings.uncorrected.push(format!("`scalar` is NaN with more than one {label}. {advice}"));
+                false
+            }
+            ("absent" | "absent_over_time", [argument]) => {
+                let names_site = |matcher: &model::Matcher| matcher.name() == label && matcher.op() == MatchOp::Equal;
+                let is_selector = matches!(argument.kind, ExprKind::Vector(_) | ExprKind::Matrix(_));
+                let is_of_one_site = is_selector && argument.selectors()[0].matchers.iter().any(names_site);
+                if has_label && !is_of_one_site {
+                    let function = call.function;
+                    self.findings.warnings.push(format!("`{function}` has no result while any {label} has the series"));
+                }
+                is_of_one_site
+            }
+            ("label_replace" | "label_join", [_, target, ..]) => {
+                has_label || matches!(&target.kind, ExprKind::String(name) if name.text == label)
+            }
+            _ => has_label,
+        }
+    }
+
+    /// Adds the label to a list, or removes it. Returns whether that has changed the list.
+    fn set_listed(&self, names: &mut Vec<String>, is_listed: bool) -> bool {
+        if names.iter().any(|name| name == self.label) == is_listed {
+            return false;
+        }
+        names.retain(|name| name != self.label);
+        if is_listed {
+            names.insert(0, self.label.to_owned());
+        }
+        true
+    }
+}
+
+fn is_absent_call(expr: &Expr) -> bool {
+    matches!(&expr.kind, ExprKind::Call(call) if call.function.starts_with("absent"))
+}
+
+#[cfg(test)]
+mod tests {
+    use promql::{ParseOptions, parse_expr};
+
+    use super::*;
+
+    fn findings(query: &str) -> (Findings, Expr) {
+        correct(&parse_expr(query, &ParseOptions::ALL).unwrap(), &["site".to_owned()])
+    }
+
+    #[test]
+    fn aggregations_and_joins_are_corrected() {
+        for (query, count, expected) in [
+            ("sum(a)", 1, "sum by (site) (a)"),
+            ("sum by (job) (rate(a[5m])) / 2", 1, "sum by (site, job) (rate(a[5m])) / 2"),
+            ("max without (site, pod) (a)", 1, "max without (pod) (a)"),
+            ("topk(3, a)", 1, "topk by (site) (3, a)"),
+            ("a * on (pod) group_left (node, site) b", 1, "a * on (site, pod) group_left (node) b"),
+            ("a unless ignoring (site, x) b", 1, "a unless ignoring (x) b"),
+            ("sum(a) / on () count(b)", 3, "sum by (site) (a) / on (site) count by (site) (b)"),
+            ("max_over_time(sum(a)[1h:])", 1, "max_over_time(sum by (site) (a)[1h:])"),
+            ("histogram_quantile(0.9, sum by (le) (a))", 1, "histogram_quantile(0.9, sum by (site, le) (a))"),
+        ] {
+            let (found, expr) = findings(query);
+            assert_eq!((found.corrected.len(), found.uncorrected.len()), (count, 0), "{query}");
+            assert_eq!(expr.to_string(), expected);
+            assert!(findings(expected).0.corrected.is_empty(), "{expected}");
+        }
+    }
+
+    #[test]
+    fn expressions_without_the_label_on_one_side_get_no_wrong_correction() {
+        for (query, expected) in [
+            ("sum without (pod) (a) / ignoring (x) b > 1", [0, 0, 0]),
+            ("sum(vector(1)) and hour() > 8", [0, 0, 0]),
+            ("a and on () hour() > 8", [0, 0, 0]),
+            ("a * on () group_left () vector(2)", [0, 0, 0]),
+            ("absent(up{site=`a`})", [0, 0, 0]),
+            ("up == 0 or absent(up)", [0, 0, 1]),
+            ("(sum(a) or vector(0)) < 1", [1, 1, 0]),
+            ("sum(a) and hour() > 8", [1, 1, 0]),
+            ("vector(1) unless on () a", [0, 1, 0]),
+            ("a / scalar(b)", [0, 1, 0]),
+        ] {
+            let Findings { corrected, uncorrected, warnings } = findings(query).0;
+            assert_eq!([corrected.len(), uncorrected.len(), warnings.len()], expected, "{query}");
+        }
+    }
+}
