@@ -22,10 +22,10 @@ const RULES: &str = "groups:\n- name: rooms\n  rules:\n  - alert: TooHot\n    ex
                      \x20   labels: {severity: page}\n\
                      \x20   annotations: {summary: '{{ $labels.room }} has {{ $value }} °C'}\n";
 
-fn start_alertmanager(program: &Path, folder: &Path, receiver: &str) -> Result<(Process, String)> {
+pub(crate) fn start_alertmanager(program: &Path, folder: &Path, routes: &str) -> Result<(Process, String)> {
     let address = harness::free_address()?;
     let config = folder.join("alertmanager.yml");
-    std::fs::write(&config, ALERTMANAGER.replace("RECEIVER", receiver)).context("write the configuration")?;
+    std::fs::write(&config, routes).context("write the configuration")?;
     let (program, root) = e2e::alertmanager::relocate(program, folder)?;
     let mut command = process::command(&program);
     command.current_dir(root);
@@ -59,7 +59,8 @@ fn an_alert_is_pending_then_fires_and_is_resolved() -> Result<()> {
     let Some(program) = peer::find("ALERTMANAGER")? else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let (receiver, bodies) = fake_server::start_receiver()?;
-    let (_alertmanager, address) = start_alertmanager(&program, folder.path(), &receiver)?;
+    let (_alertmanager, address) =
+        start_alertmanager(&program, folder.path(), &ALERTMANAGER.replace("RECEIVER", &receiver))?;
     let rules = folder.path().join("rules.yml");
     // As PowerShell writes it.
     let utf_16 = format!("\u{feff}{RULES}").encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();

@@ -7,12 +7,12 @@ use anyhow::{Context, Result, ensure};
 use e2e::cluster::PATIENCE;
 use e2e::fake_server::{self, Bodies, Page};
 use e2e::narthex::Setup;
-use e2e::process::{self, Process};
 use e2e::{peer, wait};
-use harness::{Client, free_address};
+use harness::Client;
 use serde_json::{Value, json};
 
 use super::{CENTRAL, Examples, command};
+use crate::alerts::start_alertmanager;
 use crate::documents::code_after;
 
 const GUIDE: &str = include_str!("../../../../docs/start/beside-production.md");
@@ -43,13 +43,7 @@ fn a_trial_compares_results_and_pages_nobody_until_the_switch() -> Result<()> {
     let routes = code_after(GUIDE, "It must be the first route", "yaml")?
         .replace("  routes:", "  group_by: ['...']\n  group_wait: 0s\n  routes:")
         .replace("# your receivers", &format!("- {{name: on-call, webhook_configs: [{{url: 'http://{receiver}/'}}]}}"));
-    fs::write(path("alertmanager.yml"), routes)?;
-    let address = free_address()?;
-    let mut launch = process::command(&alertmanager);
-    launch.args(["--config.file=alertmanager.yml", "--storage.path=am", "--cluster.listen-address="]);
-    launch.arg(format!("--web.listen-address={address}")).current_dir(path(""));
-    let mut alertmanager = Process::start(launch, &path("alertmanager.log"))?;
-    alertmanager.until_ready(&address, "/-/ready", PATIENCE)?;
+    let (_alertmanager, address) = start_alertmanager(&alertmanager, &path(""), &routes)?;
 
     let narthex = examples.start("", "{}")?;
     let exporter =
