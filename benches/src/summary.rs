@@ -21,7 +21,7 @@ const OF_PROCESS: [Row; 7] = [
     ("CPU: dashboard panels", Phase::Dashboards, ALL_PANELS),
     ("latency: 13 kinds of query", Phase::Query, "geometric mean"),
     ("latency: one series", Phase::Query, "single series"),
-    ("size of history", Phase::Blocks, "bytes per sample"),
+    ("size of long-term storage", Phase::Blocks, "bytes per sample"),
 ];
 
 const OF_CLUSTER: [Row; 4] = [
@@ -103,7 +103,7 @@ mod tests {
             "| one process | Prometheus 1.2 |",
             "| CPU: remote write | 0.25 |",
             "| CPU: scraping | not measured |",
-            "| size of history | **4.00** |",
+            "| size of long-term storage | **4.00** |",
             "missing: victoriametrics-cluster; set NARTHEX_VICTORIA_CLUSTER",
         ] {
             assert!(text.lines().any(|printed| printed == line), "{line} in {text}");

@@ -52,9 +52,10 @@ impl Checker<'_> {
     pub(crate) fn check(&self, text: &str, action: &Action) -> (Verdict, Option<Latencies>) {
         let verdict = match action {
             Action::Skip(reason) => Verdict::Skipped(reason.clone()),
+            Action::Fail(reason) => Verdict::Failed(reason.clone()),
             Action::Invalid(reason) => {
                 let of_reference = server::query(&self.servers.reference, text, Times::Instant(self.scope.end));
-                failure(Some(QueryError::Invalid(reason.clone())), of_reference.err())
+                failure(Some(QueryError::Rejected { status: 400, reason: reason.clone() }), of_reference.err())
             }
             Action::Compare { expr, times } => match self.query_both(expr, *times) {
                 Ok((results, latencies)) => return (self.compare(expr, *times, results), Some(latencies)),
@@ -65,12 +66,15 @@ impl Checker<'_> {
     }
 
     fn compare(&self, expr: &Expr, times: Times, [narthex, reference]: [QueryResult; 2]) -> Verdict {
+        let has_ties = || {
+            has_ranking(expr)
+                && self.comparison().have_same_values(&narthex, &reference)
+                && self.count_ties(expr, times).is_some_and(|count| count > 0)
+        };
         match self.comparison().first_difference(&narthex, &reference) {
             None if narthex.series.is_empty() => Verdict::Empty,
             None => Verdict::Equal,
-            Some(_) if has_ranking(expr) && self.count_ties(expr, times).is_some_and(|count| count > 0) => {
-                Verdict::EqualButForTies
-            }
+            Some(_) if has_ties() => Verdict::EqualButForTies,
             Some(difference) => {
                 let of_narthex = narthex.warnings.iter().map(|warning| format!("Narthex warns: {warning}"));
                 let of_reference = reference.warnings.iter().map(|warning| format!("the reference warns: {warning}"));
@@ -104,7 +108,7 @@ impl Checker<'_> {
     }
 
     fn compare_raw_samples(&self, expr: &Expr, at: TimestampMs) -> RawSamples {
-        let exact = Comparison { tolerance: 0.0, ..self.comparison() };
+        let exact = Comparison { tolerance: None, ..self.comparison() };
         for window in windows(expr, self.options.lookback).unwrap_or_default() {
             let mut results = match self.query_both(&raw_selector(&window), Times::Instant(at - window.newest)) {
                 Ok((results, _)) => results,
@@ -136,18 +140,20 @@ impl Checker<'_> {
     }
 
     fn comparison(&self) -> Comparison<'_> {
-        Comparison { ignored_labels: &self.scope.ignored_labels, tolerance: self.options.tolerance }
+        Comparison { ignored_labels: &self.scope.ignored_labels, tolerance: Some(self.options.tolerance) }
     }
 }
 
 /// A query that both servers reject is broken today, and says nothing about either.
 fn failure(of_narthex: Option<QueryError>, of_reference: Option<QueryError>) -> Verdict {
-    match (of_narthex, of_reference) {
-        (Some(QueryError::Invalid(_)), Some(QueryError::Invalid(reason))) => {
-            Verdict::Skipped(format!("both servers reject it: {reason}"))
-        }
-        (of_narthex, of_reference) => Verdict::Failed(describe(of_narthex, of_reference)),
+    let status = |error: &Option<QueryError>| match error {
+        Some(QueryError::Rejected { status, .. }) => Some(*status),
+        Some(QueryError::Other(_)) | None => None,
+    };
+    if status(&of_narthex).is_some() && status(&of_narthex) == status(&of_reference) {
+        return Verdict::Skipped(format!("both servers reject it. {}", describe(of_narthex, of_reference)));
     }
+    Verdict::Failed(describe(of_narthex, of_reference))
 }
 
 fn describe(of_narthex: Option<QueryError>, of_reference: Option<QueryError>) -> String {

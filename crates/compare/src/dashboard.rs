@@ -56,7 +56,7 @@ pub(crate) fn parse(file: &str, json: &Value) -> Option<QueryGroup> {
             variables.insert(text(&spec["name"]).to_owned(), variable(text(&spec["type"]), spec, &spec["query"]));
         }
     }
-    Some(QueryGroup { variables: Some(variables), entries: reader.entries })
+    Some(QueryGroup { name: reader.source, variables: Some(variables), entries: reader.entries })
 }
 
 struct Reader<'a> {

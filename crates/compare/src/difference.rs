@@ -15,8 +15,8 @@ const ABSOLUTE_ERROR_MAX: f64 = 1e-12;
 #[derive(Clone, Copy)]
 pub(crate) struct Comparison<'a> {
     pub(crate) ignored_labels: &'a BTreeSet<String>,
-    /// The share of the larger value by which two values may differ.
-    pub(crate) tolerance: f64,
+    /// The share of the larger value by which two values may differ. `None` allows no rounding errors either.
+    pub(crate) tolerance: Option<f64>,
 }
 
 /// A point that is missing on one side, or has different values.
@@ -42,10 +42,11 @@ impl Comparison<'_> {
             for series in &result.series {
                 let mut labels = series.labels.clone();
                 labels.retain(|name, _| !self.ignored_labels.contains(name));
-                let points = &mut by_labels.entry(labels).or_default()[side];
-                points.extend(&series.points);
-                points.sort_by_key(|(at, _)| *at);
+                by_labels.entry(labels).or_default()[side].extend(&series.points);
             }
+        }
+        for points in by_labels.values_mut().flatten() {
+            points.sort_by_key(|(at, _)| *at);
         }
         let differing = by_labels.iter().filter_map(|(labels, sides)| Some((self.first_time(sides)?, labels)));
         let differing = Vec::from_iter(differing);
@@ -74,9 +75,9 @@ impl Comparison<'_> {
     }
 
     fn is_close(self, a: &PointValue, b: &PointValue) -> bool {
-        let share = self.tolerance.max(RELATIVE_ERROR_MAX);
         let is_close = |(a, b): (&f64, &f64)| {
-            let error_max = (share * a.abs().max(b.abs())).max(ABSOLUTE_ERROR_MAX);
+            let error_max = |share: f64| (share.max(RELATIVE_ERROR_MAX) * a.abs().max(b.abs())).max(ABSOLUTE_ERROR_MAX);
+            let error_max = self.tolerance.map_or(0.0, error_max);
             a == b || a.is_nan() && b.is_nan() || error_max.is_finite() && (a - b).abs() <= error_max
         };
         numbers(a).len() == numbers(b).len() && numbers(a).iter().zip(numbers(b)).all(is_close)
@@ -122,7 +123,8 @@ mod tests {
             ("a/eu:1 a/us:1", "a:1", 0.0, "a 0 [1, 1] [1] 1"),
             ("a/eu:1,_ a/us:_,2", "a:1,2", 0.0, ""),
         ] {
-            let found = Comparison { ignored_labels, tolerance }.first_difference(&result(narthex), &result(reference));
+            let found = Comparison { ignored_labels, tolerance: Some(tolerance) }
+                .first_difference(&result(narthex), &result(reference));
             let found = found.map(|found| {
                 let [a, b] = [&found.narthex, &found.reference]
                     .map(|values| Vec::from_iter(values.iter().map(ToString::to_string)).join(", "));
@@ -133,8 +135,14 @@ mod tests {
     }
 
     #[test]
+    fn raw_samples_may_not_differ_in_their_last_digits() {
+        let exact = Comparison { ignored_labels: &BTreeSet::new(), tolerance: None };
+        assert!(exact.first_difference(&result("a:NaN,1000000000001"), &result("a:NaN,1000000000000")).is_some());
+    }
+
+    #[test]
     fn ties_have_the_same_values_in_other_series() {
-        let comparison = Comparison { ignored_labels: &BTreeSet::new(), tolerance: 0.0 };
+        let comparison = Comparison { ignored_labels: &BTreeSet::new(), tolerance: Some(0.0) };
         assert!(comparison.have_same_values(&result("a:2,2 b:1,1"), &result("c:1,_ b:_,1 a:2,2")));
         assert!(!comparison.have_same_values(&result("a:2,2 b:1,1"), &result("c:1,3 a:2,2")));
     }
@@ -147,7 +155,7 @@ mod tests {
                 format!(r#"{{"data":{{"resultType":"vector","result":[{{"metric":{{}},"histogram":{point}}}]}}}}"#);
             crate::result::parse(body.as_bytes()).unwrap()
         };
-        let comparison = Comparison { ignored_labels: &BTreeSet::new(), tolerance: 0.0 };
+        let comparison = Comparison { ignored_labels: &BTreeSet::new(), tolerance: Some(0.0) };
         assert!(comparison.first_difference(&histogram("2"), &histogram("2")).is_none());
         assert!(comparison.first_difference(&histogram("2"), &histogram("1")).is_some());
     }

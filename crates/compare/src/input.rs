@@ -19,6 +19,8 @@ const FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// The queries of one dashboard, or of a file without dashboards.
 pub(crate) struct QueryGroup {
+    /// The file, and the title of the dashboard.
+    pub(crate) name: String,
     /// `None` if `$` has no meaning in the queries.
     pub(crate) variables: Option<BTreeMap<String, Variable>>,
     pub(crate) entries: Vec<Entry>,
@@ -79,12 +81,15 @@ pub(crate) fn parse(file: &str, text: &str) -> Result<Vec<QueryGroup>, String> {
         parse_documents(file, text, &mut groups)?;
     } else {
         let entries = lines(text).map(|(number, line)| Entry::new(format!("{file}:{number}"), line)).collect();
-        groups.push(QueryGroup { variables: Some(BTreeMap::new()), entries });
+        groups.push(QueryGroup { name: file.to_owned(), variables: Some(BTreeMap::new()), entries });
     }
     if groups.iter().all(|group| group.entries.is_empty()) {
         let skipped = Some("the file has no Prometheus queries".to_owned());
-        groups
-            .push(QueryGroup { variables: None, entries: vec![Entry { skipped, ..Entry::new(file.to_owned(), "") }] });
+        groups.push(QueryGroup {
+            name: file.to_owned(),
+            variables: None,
+            entries: vec![Entry { skipped, ..Entry::new(file.to_owned(), "") }],
+        });
     }
     Ok(groups)
 }
@@ -114,7 +119,7 @@ fn parse_query_log(file: &str, text: &str) -> QueryGroup {
             entries.push(entry);
         }
     }
-    QueryGroup { variables: None, entries }
+    QueryGroup { name: file.to_owned(), variables: None, entries }
 }
 
 /// Source: <https://prometheus.io/docs/guides/query-log/>
@@ -149,7 +154,7 @@ fn parse_documents(file: &str, text: &str, groups: &mut Vec<QueryGroup>) -> Resu
             let source = |name: &str| format!("{file}: {} / {name}", group.name);
             group.rules.iter().map(move |rule| Entry::new(source(rule.name()), rule.expr.trim()))
         });
-        groups.push(QueryGroup { variables: None, entries: entries.collect() });
+        groups.push(QueryGroup { name: file.to_owned(), variables: None, entries: entries.collect() });
     }
     Ok(())
 }
@@ -168,11 +173,17 @@ fn find_dashboards(file: &str, json: &Value, groups: &mut Vec<QueryGroup>) -> Re
     for (key, value) in json.as_object().into_iter().flatten().filter(|(key, _)| *key != "metadata") {
         let is_file = matches!(key.rsplit('.').next(), Some("json" | "yaml" | "yml" | "rules"));
         match value.as_str() {
-            Some(embedded) if is_file => parse_documents(&format!("{file}: {key}"), embedded, groups)?,
+            Some(embedded) if is_file || is_json_object(embedded) => {
+                parse_documents(&format!("{file}: {key}"), embedded, groups)?
+            }
             _ => has_rules |= find_dashboards(file, value, groups)?,
         }
     }
     Ok(has_rules)
+}
+
+fn is_json_object(text: &str) -> bool {
+    serde_json::from_str::<BTreeMap<String, serde::de::IgnoredAny>>(text).is_ok()
 }
 
 #[cfg(test)]
@@ -207,6 +218,7 @@ mod tests {
         }
         let config_map = format!("# c\nkind: Secret\n---\nkind: List\nitems:\n- data:\n    d.json: |\n      {text}\n");
         check(&config_map, &["f: d.json: D / P (A): up 6h"]);
+        check(&config_map.replace("d.json", "d"), &["f: d: D / P (A): up 6h"]);
         check(&format!("kind: GrafanaDashboard\nspec:\n  json: '{text}'"), &["f: json: D / P (A): up 6h"]);
         let query = json!({"spec": {"refId": "A", "query": {"group": "prometheus", "spec": {"expr": "up"}}}});
         let element = json!({"kind": "Panel", "spec": {"title": "P", "data": {"spec": {"queries": [query]}}}});

@@ -86,11 +86,10 @@ impl Selection {
             _ => format!("{opening}{text}{closing}"),
         };
         let in_string = |value: &str| escape(value, "\\\"");
-        let pattern = |value: &str| escape(value, PATTERN_CHARACTERS);
         Ok(match format {
-            None if self.is_multi => enclose("(", join("|", &|value| in_string(&pattern(value))), ")"),
+            None if self.is_multi => enclose("(", join("|", &|value| in_string(&escape_pattern(value))), ")"),
             None => join("", &in_string),
-            Some("regex") => enclose("(", join("|", &pattern), ")"),
+            Some("regex") => enclose("(", join("|", &escape_pattern), ")"),
             Some("pipe") => self.values.join("|"),
             Some("raw" | "csv") => self.values.join(","),
             Some("text") => self.values.join(" + "),
@@ -100,6 +99,10 @@ impl Selection {
             Some(other) => return Err(format!("the variable format {other} is not supported")),
         })
     }
+}
+
+pub(crate) fn escape_pattern(text: &str) -> String {
+    escape(text, PATTERN_CHARACTERS)
 }
 
 /// Puts a backslash before each of the `special` characters.

@@ -1,9 +1,10 @@
-//! Turns the entries of files into queries that both servers can answer: resolves variables, and chooses the times.
+//! Turns the entries of files into queries that both servers have the samples for: resolves variables, and chooses the times.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use model::{DurationMs, TimestampMs};
-use promql::ast::{Expr, ValueType};
+use promql::ast::{AggregateOp, Expr, ExprKind, ValueType};
 use promql::{ParseOptions, parse_expr};
 use transfer::Connection;
 
@@ -12,7 +13,7 @@ use crate::interpolate::{Selection, interpolate};
 use crate::result::series_name;
 use crate::run::Options;
 use crate::scope::Scope;
-use crate::server::{self, Times};
+use crate::server::{self, QueryError, Times};
 use crate::variables::{OptionSource, Resolver};
 use crate::window::windows;
 
@@ -34,6 +35,8 @@ pub(crate) enum Action {
     /// Narthex cannot parse the query, for this reason. The reference may accept it.
     Invalid(String),
     Skip(String),
+    /// The reference has failed to return the options of a variable.
+    Fail(String),
 }
 
 pub(crate) struct Planner<'a> {
@@ -46,7 +49,7 @@ impl Planner<'_> {
     pub(crate) fn plan(&self, group: &QueryGroup) -> Vec<PlannedQuery> {
         let range = group.entries.iter().map(|entry| entry.range).max().unwrap_or(DEFAULT_RANGE);
         let range = shortened(self.scope, range);
-        let source = ReferenceOptions { planner: self, range };
+        let source = ReferenceOptions { planner: self, range, failures: RefCell::default() };
         let mut resolver = group.variables.as_ref().map(|definitions| Resolver {
             definitions,
             overrides: &self.options.variables,
@@ -62,7 +65,12 @@ impl Planner<'_> {
             };
             PlannedQuery { source: entry.source.clone(), text, action }
         };
-        group.entries.iter().map(plan).collect()
+        let mut planned = Vec::from_iter(group.entries.iter().map(plan));
+        for reason in source.failures.take() {
+            let source = format!("{}: a variable", group.name);
+            planned.push(PlannedQuery { source, text: String::new(), action: Action::Fail(reason) });
+        }
+        planned
     }
 
     /// Returns the query with the values of its variables, and its step.
@@ -120,10 +128,18 @@ fn action(scope: &Scope, entry: &Entry, text: &str, step: DurationMs, lookback: 
         Ok(expr) => expr,
         Err(errors) => return Action::Invalid(errors.to_string()),
     };
+    if expr.nodes().any(is_sampling) {
+        return Action::Skip("limitk and limit_ratio may choose other series on each server".to_owned());
+    }
     match scope.check(&expr).and_then(|()| times(scope, entry, &expr, step, lookback)) {
         Ok(times) => Action::Compare { expr, times },
         Err(reason) => Action::Skip(reason),
     }
+}
+
+fn is_sampling(expr: &Expr) -> bool {
+    let ExprKind::Aggregate(aggregate) = &expr.kind else { return false };
+    matches!(aggregate.op, AggregateOp::Limitk | AggregateOp::LimitRatio)
 }
 
 /// The newest times at which all windows of the query lie within the scope.
@@ -151,9 +167,18 @@ fn times(scope: &Scope, entry: &Entry, expr: &Expr, step: DurationMs, lookback: 
 struct ReferenceOptions<'a> {
     planner: &'a Planner<'a>,
     range: DurationMs,
+    failures: RefCell<Vec<String>>,
 }
 
 impl ReferenceOptions<'_> {
+    /// An invalid query only skips the panels that use its variable. Other errors also fail the comparison.
+    fn record_error(&self, error: &QueryError) -> String {
+        if let QueryError::Other(reason) = error {
+            self.failures.borrow_mut().push(format!("the reference: {reason}"));
+        }
+        error.to_string()
+    }
+
     fn without_site_labels(&self, query: &str) -> String {
         let expr = parse_expr(query, &ParseOptions::ALL);
         expr.map_or_else(|_| query.to_owned(), |expr| self.planner.scope.for_reference(&expr))
@@ -163,16 +188,20 @@ impl ReferenceOptions<'_> {
 impl OptionSource for ReferenceOptions<'_> {
     fn label_values(&self, label: Option<&str>, selector: Option<&str>) -> Result<Vec<String>, String> {
         let Planner { scope, reference, .. } = self.planner;
+        // The reference lacks this label, but Grafana will find it in Narthex.
+        if let Some(value) = label.and_then(|label| scope.site_labels.get(label)) {
+            return Ok(vec![value.clone()]);
+        }
         let selector = selector.map(|selector| self.without_site_labels(selector));
         let values = server::label_values(reference, label, selector.as_deref(), (scope.end - self.range, scope.end));
-        values.map_err(|e| e.to_string())
+        values.map_err(|error| self.record_error(&error))
     }
 
     fn query_result(&self, query: &str) -> Result<Vec<String>, String> {
         let Planner { scope, reference, .. } = self.planner;
         let result = server::query(reference, &self.without_site_labels(query), Times::Instant(scope.end));
         let mut lines = Vec::new();
-        for series in result.map_err(|e| e.to_string())?.series {
+        for series in result.map_err(|error| self.record_error(&error))?.series {
             let name = series_name(&series.labels);
             lines.extend(series.points.first().map(|(at, value)| format!("{name} {value} {}", at.0)));
         }
@@ -195,6 +224,7 @@ mod tests {
             ("a offset -10m", "10m", "2460 3000"),
             ("a[5m]", "1d", "3601"),
             ("a offset 1h", "1d", "it reads 1h5m of samples, more than both servers have"),
+            ("limitk(1, a)", "1d", "limitk and limit_ratio may choose other series on each server"),
             ("`a`", "1d", "its result is a string"),
         ] {
             let entry = Entry { range: DurationMs::parse(range).unwrap(), ..Entry::new(String::new(), query) };
@@ -203,7 +233,7 @@ mod tests {
                     format!("{} {}", start.0 / 1000, end.0 / 1000)
                 }
                 Action::Compare { times: Times::Instant(at), .. } => (at.0 / 1000).to_string(),
-                Action::Invalid(reason) | Action::Skip(reason) => reason,
+                Action::Invalid(reason) | Action::Skip(reason) | Action::Fail(reason) => reason,
             };
             assert_eq!(found, expected, "{query}");
         }

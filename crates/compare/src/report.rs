@@ -117,6 +117,7 @@ impl Report {
 
     fn write_scope(&self, out: &mut dyn Write) -> io::Result<()> {
         let Scope { site_labels, ignored_labels, start, end, .. } = &self.scope;
+        writeln!(out, "Narthex: {}; the reference: {}", self.urls[0], self.urls[1])?;
         match site_labels.is_empty() {
             true => writeln!(out, "Narthex is not restricted to any external label")?,
             false => writeln!(out, "Narthex is restricted to {}", printable(&series_name(site_labels)))?,
@@ -133,7 +134,7 @@ impl Report {
         Ok(())
     }
 
-    /// The median, the 99th percentile and the sum, of the queries that both servers have answered.
+    /// The median, the 99th percentile and the sum, of the queries with a result from both servers.
     fn latency_statistics(&self, of_server: fn(Latencies) -> Duration) -> [Duration; 3] {
         let mut all = Vec::from_iter(self.queries.iter().filter_map(|query| query.latencies.map(of_server)));
         all.sort_unstable();

@@ -78,7 +78,7 @@ fn check_all(workers: &[Servers], scope: &Scope, options: &Options, planned: &[P
     std::thread::scope(|threads| {
         let (sender, results) = sync_channel(workers.len());
         for (servers, sender) in workers.iter().zip(std::iter::repeat(sender)) {
-            threads.spawn(move || {
+            let work = move || {
                 let checker = Checker { servers, scope, options };
                 loop {
                     let index = next.fetch_add(1, Ordering::Relaxed);
@@ -87,7 +87,10 @@ fn check_all(workers: &[Servers], scope: &Scope, options: &Options, planned: &[P
                     let query = CheckedQuery { source: source.clone(), text: text.clone(), verdict, latencies };
                     sender.send((index, query)).expect("the receiver outlives the workers");
                 }
-            });
+            };
+            // Expressions are walked recursively.
+            let worker = std::thread::Builder::new().stack_size(process::STACK_BYTES);
+            worker.spawn_scoped(threads, work).expect("the system starts a thread");
         }
         for (index, query) in results {
             checked.insert(index, query);

@@ -11,6 +11,7 @@ use promql::{ParseOptions, parse_expr, quoted};
 use serde_json::Value;
 use transfer::Connection;
 
+use crate::interpolate::escape_pattern;
 use crate::run::{Error, Options};
 use crate::server::{self, QueryError, Servers, Times};
 
@@ -77,10 +78,11 @@ impl Scope {
                 return Err(format!("{metric} has its own value for the label {label}"));
             }
             for (name, value) in &self.site_labels {
-                let matchers = Vec::from_iter(selector.matchers.iter().filter(|matcher| matcher.name() == name));
-                // The reference has no such label, so its variables are empty.
-                if ![value, ""].iter().any(|value| matchers.iter().all(|matcher| matcher.matches(value))) {
-                    return Err(format!("it selects another {name}"));
+                if selector.matchers.iter().any(|matcher| matcher.name() == name && !matcher.matches(value)) {
+                    return Err(format!(
+                        "it excludes {name}={}, which all series have in Narthex",
+                        quoted(value.as_bytes())
+                    ));
                 }
             }
         }
@@ -92,7 +94,10 @@ impl Scope {
     }
 
     pub(crate) fn for_narthex(&self, expr: &Expr) -> String {
-        let matchers = self.site_labels.iter().map(|(name, value)| Matcher::equal(name, value));
+        // `absent` would copy the label of an equality matcher into its result.
+        let matchers = self.site_labels.iter().map(|(name, value)| {
+            Matcher::new(name, MatchOp::Regex, &escape_pattern(value)).expect("an escaped text is a pattern")
+        });
         self.with_site_matchers(expr, &Vec::from_iter(matchers))
     }
 
@@ -185,10 +190,10 @@ pub(crate) mod tests {
     #[test]
     fn only_narthex_gets_the_site_labels() {
         for (query, expected) in [
-            ("rate(a[1m]) / b", r#"rate(a[1m]) / b; rate(a{cluster="eu"}[1m]) / b{cluster="eu"}"#),
-            (r#"a{cluster="",job="j"}"#, r#"a{job="j"}; a{cluster="eu",job="j"}"#),
-            (r#"a{cluster=~"eu|us"}"#, r#"a; a{cluster="eu"}"#),
-            (r#"a{cluster="us"}"#, "it selects another cluster"),
+            ("rate(a[1m]) / b", r#"rate(a[1m]) / b; rate(a{cluster=~"eu"}[1m]) / b{cluster=~"eu"}"#),
+            (r#"a{cluster="eu",job="j"}"#, r#"a{job="j"}; a{cluster=~"eu",job="j"}"#),
+            (r#"a{cluster=~"eu|us"}"#, r#"a; a{cluster=~"eu"}"#),
+            (r#"a{cluster=""}"#, r#"it excludes cluster="eu", which all series have in Narthex"#),
             ("a + es_health", "es_health has its own value for the label cluster"),
             (r#"{__name__=~"es_.*"}"#, "es_health has its own value for the label cluster"),
         ] {

@@ -27,9 +27,9 @@ pub(crate) enum Times {
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum QueryError {
-    /// The server cannot parse or evaluate the query.
-    #[error("{0}")]
-    Invalid(String),
+    /// The server cannot parse the query (status 400), or evaluate it (422).
+    #[error("{reason}")]
+    Rejected { status: u16, reason: String },
     #[error("{0}")]
     Other(String),
 }
@@ -37,9 +37,9 @@ pub(crate) enum QueryError {
 impl From<transfer::Error> for QueryError {
     fn from(error: transfer::Error) -> QueryError {
         match &error {
-            transfer::Error::Refused { status: 400 | 422, text, .. } => {
+            transfer::Error::Refused { status: status @ (400 | 422), text, .. } => {
                 let body = serde_json::from_str::<serde_json::Value>(text).unwrap_or_default();
-                QueryError::Invalid(body["error"].as_str().unwrap_or(text).to_owned())
+                QueryError::Rejected { status: *status, reason: body["error"].as_str().unwrap_or(text).to_owned() }
             }
             _ => QueryError::Other(storage::chain(&error)),
         }

@@ -121,6 +121,7 @@ fn a_dashboard_is_equal_within_the_labels_and_the_time_that_both_servers_have() 
         (r#"sum by (pod) (rate(work_total{cluster="$cluster", pod=~"$pod"}[$__rate_interval]))"#, "equal"),
         ("sum(increase(work_total[$__range]))", "equal"),
         ("up * on (job) group_left () topk by (job) (1, up)", "equal"),
+        ("absent(unknown) or vector(0)", "equal"),
         ("unknown", "empty"),
         ("rate(work_total[35m])", "skipped"),
         ("health", "skipped"),
@@ -139,13 +140,13 @@ fn a_dashboard_is_equal_within_the_labels_and_the_time_that_both_servers_have() 
         ensure!(found["queries"][index]["status"] == *status, "{query}: {found}");
     }
     ensure!(found["queries"][0]["query"].as_str().is_some_and(|query| query.contains(r"(a\\.1|b|c)")), "{found}");
-    let summary = "3 equal, 0 different, 1 empty on both, 0 failed, 3 skipped";
+    let summary = "4 equal, 0 different, 1 empty on both, 0 failed, 3 skipped";
     site.check(&dashboard, "", 0, &[r#"restricted to {cluster="eu"}"#, "latency of the reference", summary])?;
     site.check(&dashboard, "--var=cluster=eu --var=pod=b --verbose", 0, &[r#"pod=~"b""#, summary])?;
     site.check("up", "--match={}", 3, &["not restricted"])?;
     site.check("up", "--match={} --ignore-label=cluster", 3, &["2 series that differ only in ignored labels"])?;
     site.check("no_series", r#"--match={cluster="us"}"#, 0, &["1 equal"])?;
-    site.check("up", r#"--match={cluster="asia"}"#, 1, &[r#"has no result for count(up{cluster="asia"})"#])?;
+    site.check("up", r#"--match={cluster="asia"}"#, 1, &[r#"has no result for count(up{cluster=~"asia"})"#])?;
     site.check("up", "--start=-1h", 3, &["Narthex has nothing"])?;
     site.check("unknown\nhealth", "", 1, &["nothing was compared"])
 }
@@ -156,7 +157,11 @@ fn fake_api(pod: &'static str) -> Result<(String, mpsc::Receiver<String>)> {
     let address = fake_server::listen(move |head, body| {
         drop(sender.send(head.to_owned()));
         let body = String::from_utf8_lossy(body);
-        let pods = if body.contains("topk") { vec![pod] } else { vec!["a", "b"] };
+        let mut pods = if body.contains("topk") { vec![pod] } else { vec!["a", "b"] };
+        // The operands of this join are equal, and its result is not.
+        if pod == "a" && body.contains("unless") {
+            pods.clear();
+        }
         let result = Vec::from_iter(pods.iter().map(|pod| json!({"metric": {"pod": pod}, "values": [[1, "1"]]})));
         let answer = json!({"status": "success", "data": {"resultType": "matrix", "result": result}});
         let is_known = head.contains("/query") && !(pod == "a" && body.contains("broken"));
@@ -172,16 +177,27 @@ fn ties_are_equal_failures_are_not_and_each_server_gets_only_its_credentials() -
     let (narthex, of_narthex) = fake_api("a")?;
     let (reference, of_reference) = fake_api("b")?;
     fs::write(tool.path("token"), "secret\n")?;
-    let credentials = "--tenant=one --token-file=token --reference.tenant=two";
+    fs::write(tool.path("other"), "other\n")?;
+    let credentials = "--tenant=one --token-file=token --reference.tenant=two --reference.token-file=other";
     let command =
         format!("compare --url={narthex} --reference={reference} {credentials} --start=-1h --verbose queries");
-    fs::write(tool.path("queries"), "topk(1, up)\n2 * topk(1, up)\n")?;
+    fs::write(tool.path("queries"), format!("topk(1, up)\ntopk(1, up){}\n", " * 1".repeat(980)))?;
     tool.check(&command, 0, &["breaks a tie", "2 equal"])?;
+    fs::write(tool.path("queries"), "topk(1, up) unless up")?;
+    tool.check(&command, 3, &["1 different"])?;
+    let variables = json!({"list": [{"name": "job", "type": "query", "query": "label_values(job)"}]});
+    let panels = json!([{"targets": [{"expr": "up"}, {"expr": "up{job='$job'}"}]}]);
+    fs::write(tool.path("queries"), json!({"templating": variables, "panels": panels}).to_string())?;
+    tool.check(&command, 1, &["set it with --var", "1 equal, 0 different, 0 empty on both, 1 failed, 1 skipped"])?;
+    tool.check(&format!("compare --url={narthex} --reference=http://{narthex}/ queries"), 1, &["the same server"])?;
     fs::write(tool.path("queries"), "up\nbroken\n")?;
     tool.check(&command, 1, &["failed: queries:2", "status 404", "1 equal, 0 different, 0 empty on both, 1 failed"])?;
-    for (requests, tenant, has_token) in [(of_narthex, "orgid: one", true), (of_reference, "orgid: two", false)] {
+    for (requests, tenant, token) in
+        [(of_narthex, "orgid: one", "bearer secret"), (of_reference, "orgid: two", "bearer other")]
+    {
         let heads = Vec::from_iter(requests.try_iter());
-        let is_right = |head: &String| head.contains(tenant) && head.contains("bearer secret") == has_token;
+        let is_right =
+            |head: &String| head.contains(tenant) && head.contains(token) && head.matches("bearer").count() == 1;
         ensure!(!heads.is_empty() && heads.iter().all(is_right), "{heads:?}");
     }
     Ok(())

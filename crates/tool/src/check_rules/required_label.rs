@@ -2,6 +2,7 @@
 //!
 //! In one Prometheus, no rule needs the site's label. On a central cluster, each must keep it.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 
 use model::MatchOp;
@@ -18,13 +19,22 @@ struct Findings {
     warnings: Vec<String>,
 }
 
+/// A label that rules must keep.
+struct RequiredLabel<'a> {
+    name: &'a str,
+    /// The recorded metrics that cannot have it, such as constants.
+    metrics_without: BTreeSet<&'a str>,
+}
+
 struct Corrector<'a> {
     label: &'a str,
+    metrics_without: &'a BTreeSet<&'a str>,
     findings: &'a mut Findings,
 }
 
 /// Prints the findings of each rule. Returns whether any rule drops a label.
 pub(super) fn report(groups: &[GroupDefinition], labels: &[String], out: &mut dyn Write) -> io::Result<bool> {
+    let labels = &Vec::from_iter(labels.iter().map(|name| RequiredLabel::new(name, groups)));
     let mut drops_label = false;
     for (group, rule) in groups.iter().flat_map(|group| group.rules.iter().map(move |rule| (group, rule))) {
         let (Findings { corrected, uncorrected, warnings }, expr) = correct(&rule.expr, labels);
@@ -40,27 +50,59 @@ pub(super) fn report(groups: &[GroupDefinition], labels: &[String], out: &mut dy
         for finding in corrected.iter().chain(&uncorrected) {
             writeln!(out, "    {finding}")?;
         }
-        if uncorrected.is_empty() {
-            writeln!(out, "    corrected: {expr}")?;
+        if !uncorrected.is_empty() {
+            continue;
+        }
+        match labels.iter().find(|label| rule.expr.nodes().any(|node| names_label(node, label.name))) {
+            Some(RequiredLabel { name, .. }) => {
+                writeln!(out, "    the rule names {name}, so that may be intended. Only if it is not: {expr}")?;
+            }
+            None => writeln!(out, "    corrected: {expr}")?,
         }
     }
     Ok(drops_label)
 }
 
-fn correct(expr: &Expr, labels: &[String]) -> (Findings, Expr) {
+fn correct(expr: &Expr, labels: &[RequiredLabel<'_>]) -> (Findings, Expr) {
     let mut findings = Findings::default();
     let mut expr = expr.clone();
     for label in labels {
-        Corrector { label, findings: &mut findings }.correct(&mut expr);
+        label.corrector(&mut findings).correct(&mut expr);
     }
     (findings, expr)
+}
+
+impl<'a> RequiredLabel<'a> {
+    fn new(name: &'a str, groups: &'a [GroupDefinition]) -> RequiredLabel<'a> {
+        let mut label = RequiredLabel { name, metrics_without: BTreeSet::new() };
+        let rules = groups.iter().flat_map(|group| &group.rules);
+        let recording =
+            Vec::from_iter(rules.filter(|rule| rule.alerting().is_none() && !rule.labels.contains_key(name)));
+        // A rule can read one that comes later in the file.
+        loop {
+            let count = label.metrics_without.len();
+            for rule in &recording {
+                if !label.corrector(&mut Findings::default()).correct(&mut rule.expr.clone()) {
+                    label.metrics_without.insert(&rule.name);
+                }
+            }
+            if label.metrics_without.len() == count {
+                return label;
+            }
+        }
+    }
+
+    fn corrector<'b>(&'b self, findings: &'b mut Findings) -> Corrector<'b> {
+        Corrector { label: self.name, metrics_without: &self.metrics_without, findings }
+    }
 }
 
 impl Corrector<'_> {
     /// Returns whether the series of the corrected expression have the label.
     fn correct(&mut self, expr: &mut Expr) -> bool {
         match &mut expr.kind {
-            ExprKind::Vector(_) | ExprKind::Matrix(_) => true,
+            ExprKind::Vector(selector) => !self.metrics_without.contains(selector.name.as_str()),
+            ExprKind::Matrix(matrix) => !self.metrics_without.contains(matrix.selector.name.as_str()),
             ExprKind::Number(_) | ExprKind::String(_) => false,
             ExprKind::Paren(inner) | ExprKind::Unary(_, inner) => self.correct(inner),
             ExprKind::Subquery(subquery) => self.correct(&mut subquery.expr),
@@ -111,10 +153,14 @@ impl Corrector<'_> {
         let is_absence = binary.op == BinaryOp::Or && without_label.nodes().any(is_absent_call);
         if has_left && !keeps_left && !is_absence || has_right && !keeps_right && !is_absence {
             let label = self.label;
-            self.findings.uncorrected.push(format!(
-                "`{written}` has {label} on only one side. Replace `{without_label}` with an expression that has a series \
-                 for each {label}, such as `0 * group by ({label}) (up)`"
-            ));
+            let advice = match (binary.op, has_left) {
+                (BinaryOp::And | BinaryOp::Unless, true) => format!("Add `ignoring ({label})`"),
+                _ => format!(
+                    "Replace `{without_label}` with `(({without_label}) + on () group_right () 0 * group by ({label}) (up))`, \
+                     which repeats one series for each {label}"
+                ),
+            };
+            self.findings.uncorrected.push(format!("`{written}` has {label} on only one side. {advice}"));
         }
         has_left || has_right
     }
@@ -161,6 +207,17 @@ impl Corrector<'_> {
     }
 }
 
+fn names_label(expr: &Expr, label: &str) -> bool {
+    let has = |names: &[String]| names.iter().any(|name| name == label);
+    match &expr.kind {
+        ExprKind::Vector(_) | ExprKind::Matrix(_) => expr.selectors()[0].matchers.iter().any(|m| m.name() == label),
+        ExprKind::Aggregate(aggregate) => has(&aggregate.grouping.labels),
+        ExprKind::Binary(binary) => binary.matching.as_ref().is_some_and(|m| has(&m.labels) || has(&m.include)),
+        ExprKind::String(string) => string.text == label,
+        _ => false,
+    }
+}
+
 fn is_absent_call(expr: &Expr) -> bool {
     matches!(&expr.kind, ExprKind::Call(call) if call.function.starts_with("absent"))
 }
@@ -172,7 +229,7 @@ mod tests {
     use super::*;
 
     fn findings(query: &str) -> (Findings, Expr) {
-        correct(&parse_expr(query, &ParseOptions::ALL).unwrap(), &["site".to_owned()])
+        correct(&parse_expr(query, &ParseOptions::ALL).unwrap(), &[RequiredLabel::new("site", &[])])
     }
 
     #[test]
@@ -192,6 +249,28 @@ mod tests {
             assert_eq!((found.corrected.len(), found.uncorrected.len()), (count, 0), "{query}");
             assert_eq!(expr.to_string(), expected);
             assert!(findings(expected).0.corrected.is_empty(), "{expected}");
+        }
+    }
+
+    #[test]
+    fn recorded_constants_and_deliberate_combinations_are_not_called_corrected() {
+        for (expr, expected) in [
+            ("errors / on (slo) group_left () budget > 14", ""),
+            ("count(count by (site) (up)) < 3", "the rule names site, so that may be intended"),
+            ("a{site=`eu`} > ignoring (site) a{site=`us`}", "the rule names site, so that may be intended"),
+            ("sum(a) > 1 unless hour() < 6", "Add `ignoring (site)`"),
+            ("sum(a) or vector(1)", "`((vector(1)) + on () group_right () 0 * group by (site) (up))`"),
+        ] {
+            let recorded = "{record: budget, expr: 1 - goal}, {record: goal, expr: vector(0.99)}";
+            let text = format!("groups: [{{name: g, rules: [{{alert: A, expr: '{expr}'}}, {recorded}]}}]");
+            let groups = rules::load("f", &text, &rules::LoadOptions::default()).unwrap().groups;
+            let mut out = Vec::new();
+            let drops_label = report(&groups, &["site".to_owned()], &mut out).unwrap();
+            let out = String::from_utf8(out).unwrap();
+            assert!(
+                drops_label != expected.is_empty() && out.contains(expected) && !out.contains("corrected"),
+                "{out}"
+            );
         }
     }
 

@@ -20,7 +20,7 @@ pub(super) struct CompareFlags {
     #[arg(value_name = "FILE", required = true)]
     files: Vec<String>,
     /// Narthex: one process, or a querier.
-    #[arg(long = "url", value_name = "URL", default_value = "http://localhost:9090")]
+    #[arg(long = "url", value_name = "URL")]
     url: String,
     #[command(flatten)]
     connection: ConnectionFlags,
@@ -73,6 +73,10 @@ pub(super) struct CompareFlags {
 impl CompareFlags {
     pub(super) fn run(&self) -> anyhow::Result<ExitCode> {
         let workers: Vec<Servers> = (0..self.concurrency).map(|_| self.connect()).collect::<Result<_, _>>()?;
+        let is_same_tenant =
+            self.connection.tenant == self.reference_tenant && self.connection.token_file == self.reference_token_file;
+        let is_same_server = workers[0].narthex.name() == workers[0].reference.name();
+        ensure!(!(is_same_server && is_same_tenant), "--url and --reference name the same server");
         let report = compare::run(&workers, &self.options())?;
         let mut out = io::stdout().lock();
         match self.format {

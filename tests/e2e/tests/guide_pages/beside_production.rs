@@ -1,7 +1,8 @@
 //! The trial beside production, with a real Prometheus and Alertmanager.
 
 use std::fs;
-use std::sync::PoisonError;
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Arc, PoisonError};
 
 use anyhow::{Context, Result, ensure};
 use e2e::cluster::PATIENCE;
@@ -19,11 +20,7 @@ const GUIDE: &str = include_str!("../../../../docs/start/beside-production.md");
 /// Lets `compare` work on seconds of samples.
 const SHORT_LOOKBACK: &str = "--query.lookback-delta=5s";
 
-/// Each server's alert has a label of its own, so that Alertmanager notifies of each.
-fn rules(sender: &str) -> String {
-    let alert = format!("{{alert: Busy, expr: 'sum by (cluster) (queue) > 0', labels: {{sender: {sender}}}}}");
-    format!("groups: [{{name: g, rules: [{alert}]}}]")
-}
+const RULES: &str = "groups: [{name: g, rules: [{alert: Busy, expr: 'sum by (cluster, incident) (queue) > 0'}]}]";
 
 fn has_paged(pages: &Bodies, text: &str) -> bool {
     let pages = pages.lock().unwrap_or_else(PoisonError::into_inner);
@@ -45,21 +42,30 @@ fn a_trial_compares_results_and_pages_nobody_until_the_switch() -> Result<()> {
         .replace("# your receivers", &format!("- {{name: on-call, webhook_configs: [{{url: 'http://{receiver}/'}}]}}"));
     let (_alertmanager, address) = start_alertmanager(&alertmanager, &path(""), &routes)?;
 
-    let narthex = examples.start("", "{}")?;
-    let exporter =
-        fake_server::start(|_| Page { status: "200 OK", content_type: "text/plain", body: "queue 3\n".into() })?;
-    fs::write(path("eu/rules.yml"), rules("prometheus"))?;
-    let production = format!(
+    let narthex = examples.start(code_after(GUIDE, "as `narthex.yml`", "yaml")?, "{}")?;
+    let incident = Arc::new(AtomicU8::new(1));
+    let exposed = Arc::clone(&incident);
+    let exporter = fake_server::start(move |_| {
+        let body = format!("queue{{incident=\"{}\"}} 3\n", exposed.load(Ordering::Relaxed));
+        Page { status: "200 OK", content_type: "text/plain", body: body.into() }
+    })?;
+    let until_paged = |number: u8| {
+        incident.store(number, Ordering::Relaxed);
+        wait::until("a page", PATIENCE, || Ok(has_paged(&pages, &format!(r#""incident":"{number}""#)).then_some(())))
+    };
+    fs::write(path("eu/rules.yml"), RULES)?;
+    let alerting = format!("alerting: {{alertmanagers: [{{static_configs: [{{targets: ['{address}']}}]}}]}}\n");
+    let scraping = format!(
         "global: {{scrape_interval: 1s, evaluation_interval: 1s, external_labels: {{cluster: eu}}}}\n\
-         rule_files: [rules.yml]\nalerting: {{alertmanagers: [{{static_configs: [{{targets: ['{address}']}}]}}]}}\n\
-         scrape_configs: [{{job_name: j, static_configs: [{{targets: ['{exporter}']}}]}}]\n"
+         rule_files: [rules.yml]\nscrape_configs: [{{job_name: j, static_configs: [{{targets: ['{exporter}']}}]}}]\n"
     );
-    let config = production + &examples.localise(code_after(GUIDE, "Add this to `prometheus.yml`", "yaml")?);
-    let prometheus = prometheus.with_config(&config).with_flag(SHORT_LOOKBACK).start()?;
+    let sending = scraping + &examples.localise(code_after(GUIDE, "Add this to `prometheus.yml`", "yaml")?);
+    let production = prometheus.with_config(&format!("{sending}{alerting}")).with_flag(SHORT_LOOKBACK);
+    let prometheus = production.start()?;
 
     fs::create_dir(path("dashboards"))?;
     fs::write(path("dashboards/a.json"), json!({"panels": [{"targets": [{"expr": "queue"}]}]}).to_string())?;
-    fs::write(path("rules.yml"), rules("narthex"))?;
+    fs::write(path("rules.yml"), RULES)?;
     let compare = command(GUIDE, "tool compare")?.replace("prometheus:9090", &prometheus.setup.address());
     let compare = format!("{compare} {SHORT_LOOKBACK} --end=-10s");
     wait::until_ok("equal results", PATIENCE, || examples.check(&compare, "2 equal, 0 different"))?;
@@ -71,26 +77,35 @@ fn a_trial_compares_results_and_pages_nobody_until_the_switch() -> Result<()> {
         .replace("alertmanager:9093", &address);
     narthex.kill()?;
     let narthex = examples.start(&trial, "{}")?;
-    wait::until_ok("the trial's alert", PATIENCE, || {
-        let listed =
-            Client::new(&address, PATIENCE).get("/api/v2/alerts?filter=sender%3Dnarthex")?.success("alerts")?;
-        let alerts: Value = serde_json::from_slice(&listed.body)?;
+    let alerts = |filter: &str| -> Result<Value> {
+        let listed = Client::new(&address, PATIENCE).get(&format!("/api/v2/alerts?filter={filter}"))?;
+        Ok(serde_json::from_slice(&listed.success("alerts")?.body)?)
+    };
+    let mut labels = wait::until_ok("the trial's alert", PATIENCE, || {
+        let alerts = alerts("trial%3Dnarthex&filter=alertname%3DBusy")?;
         ensure!(alerts[0]["receivers"] == json!([{"name": "narthex-trial"}]), "{alerts}");
-        Ok(())
+        Ok(alerts[0]["labels"].clone())
     })?;
+    labels.as_object_mut().context("no labels")?.remove("trial");
+    ensure!(labels == alerts("trial!%3Dnarthex")?[0]["labels"], "{labels}");
     examples.check(&command(GUIDE, "tool canary")?.replace("=2m", "=3s"), "0 lost")?;
     wait::until_ok("no gap after the kill", PATIENCE, || examples.check(&compare, "2 equal, 0 different"))?;
-    ensure!(has_paged(&pages, r#""sender":"prometheus""#) && !has_paged(&pages, "narthex"));
+    until_paged(1)?;
 
-    let relabelling = "  alert_relabel_configs:\n    - {target_label: trial, replacement: narthex}\n";
+    // The switch.
     narthex.stop()?;
-    let narthex = examples.start(&trial.replace(relabelling, ""), "{}")?;
-    wait::until("a page from Narthex", PATIENCE, || Ok(has_paged(&pages, r#""sender":"narthex""#).then_some(())))?;
+    let narthex = examples.start(&trial.replace("    - {target_label: trial, replacement: narthex}\n", ""), "{}")?;
+    prometheus.stop()?;
+    let prometheus = production.clone().with_config(&sending).start()?;
+    until_paged(2)?;
 
-    // The way back needs nothing from Narthex.
+    // The rollback.
+    prometheus.stop()?;
+    let _prometheus = production.start()?;
     narthex.stop()?;
-    let mut prometheus = prometheus;
-    ensure!(prometheus.number("count(ALERTS{alertstate='firing'})", harness::now_ms() - 2000)? == 1.0);
+    let _narthex = examples.start(&trial, "{}")?;
+    until_paged(3)?;
+    ensure!(!has_paged(&pages, r#""trial""#));
     Ok(())
 }
 
