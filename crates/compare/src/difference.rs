@@ -29,6 +29,8 @@ pub(crate) struct Difference {
     pub(crate) reference: Vec<PointValue>,
     /// Number of series that differ at any time.
     pub(crate) series_count: usize,
+    /// Whether both sides have this series, but never at the same time.
+    pub(crate) has_other_timestamps: bool,
 }
 
 /// Sorted by time.
@@ -55,7 +57,12 @@ impl Comparison<'_> {
             Vec::from_iter(points.iter().filter(|(time, _)| *time == at).map(|(_, value)| value.clone()))
         };
         let [narthex, reference] = by_labels[labels].each_ref().map(values_at);
-        Some(Difference { labels: labels.clone(), at, narthex, reference, series_count: differing.len() })
+        let [first, second] = &by_labels[labels];
+        let is_shared =
+            |(time, _): &&(TimestampMs, PointValue)| second.binary_search_by_key(time, |point| point.0).is_ok();
+        let has_other_timestamps = !first.is_empty() && !second.is_empty() && !first.iter().any(is_shared);
+        let series_count = differing.len();
+        Some(Difference { labels: labels.clone(), at, narthex, reference, series_count, has_other_timestamps })
     }
 
     /// Whether both have the same floats at each time, in whichever series.

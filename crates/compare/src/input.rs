@@ -42,6 +42,14 @@ pub(crate) struct Entry {
     pub(crate) skipped: Option<String>,
 }
 
+impl QueryGroup {
+    /// A list defines no variables, but its queries may use some.
+    pub(crate) fn mentions(&self, variable: &str) -> bool {
+        let is_used = || self.entries.iter().any(|entry| entry.expr.contains(variable));
+        self.variables.as_ref().is_some_and(|variables| variables.contains_key(variable) || is_used())
+    }
+}
+
 impl Entry {
     pub(crate) fn new(source: String, expr: &str) -> Entry {
         Entry {

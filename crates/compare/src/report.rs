@@ -17,6 +17,9 @@ const STATUSES: [&str; 5] = ["equal", "different", "empty", "failed", "skipped"]
 /// *All* can expand to thousands of values. The JSON has the whole query.
 const LINE_CHARS_MAX: usize = 500;
 
+const EQUAL_SAMPLES: &str = "the raw samples of that point are equal. Either an operand drops an external label (see \
+                             `check rules --require-label`), or the servers evaluate the query differently";
+
 pub struct Report {
     /// Of Narthex, and of the reference.
     pub(crate) urls: [String; 2],
@@ -52,9 +55,11 @@ impl Report {
         }
     }
 
-    /// Lists different and failed queries, and counts the others.
+    /// Lists different queries, and the reasons of skipped and failed ones.
     pub fn write_summary(&self, out: &mut dyn Write) -> io::Result<()> {
-        self.write_text(&["failed", "different"], out)
+        self.write_reasons("skipped", out)?;
+        self.write_reasons("failed", out)?;
+        self.write_text(&["different"], out)
     }
 
     pub fn write_all_queries(&self, out: &mut dyn Write) -> io::Result<()> {
@@ -87,9 +92,6 @@ impl Report {
             }
             writeln!(out)?;
         }
-        if !listed.contains(&"skipped") {
-            self.write_skipped(out)?;
-        }
         self.write_scope(out)?;
         if self.queries.iter().any(|query| query.latencies.is_some()) {
             let describe = |of_server| {
@@ -103,24 +105,31 @@ impl Report {
         writeln!(out, "{equal} equal, {different} different, {empty} empty on both, {failed} failed, {skipped} skipped")
     }
 
-    fn write_skipped(&self, out: &mut dyn Write) -> io::Result<()> {
+    fn write_reasons(&self, status: &str, out: &mut dyn Write) -> io::Result<()> {
         let mut by_reason = BTreeMap::<String, Vec<&str>>::new();
-        for query in self.with_status("skipped") {
+        for query in self.with_status(status) {
             by_reason.entry(query.reasons().concat()).or_default().push(&query.source);
         }
         for (reason, sources) in &by_reason {
             let others = if sources.len() > 1 { format!(" and {} more", sources.len() - 1) } else { String::new() };
-            writeln!(out, "skipped: {}{others}\n    {}\n", printable(sources[0]), printable(reason))?;
+            writeln!(out, "{status}: {}{others}\n    {}\n", printable(sources[0]), printable(reason))?;
         }
         Ok(())
     }
 
     fn write_scope(&self, out: &mut dyn Write) -> io::Result<()> {
-        let Scope { site_labels, ignored_labels, start, end, .. } = &self.scope;
+        let Scope { site_labels, unstored_labels, ignored_labels, start, end, .. } = &self.scope;
         writeln!(out, "Narthex: {}; the reference: {}", self.urls[0], self.urls[1])?;
         match site_labels.is_empty() {
             true => writeln!(out, "Narthex is not restricted to any external label")?,
             false => writeln!(out, "Narthex is restricted to {}", printable(&series_name(site_labels)))?,
+        }
+        if !unstored_labels.is_empty() {
+            let labels = printable(&series_name(unstored_labels));
+            writeln!(
+                out,
+                "Narthex does not store {labels}; unless that names a replica, check the tenant and remote write"
+            )?;
         }
         if !ignored_labels.is_empty() {
             let names = Vec::from_iter(ignored_labels.iter().map(String::as_str)).join(", ");
@@ -170,7 +179,11 @@ impl CheckedQuery {
             Verdict::Failed(reason) | Verdict::Skipped(reason) => vec![reason.clone()],
             Verdict::Different { difference, raw, warnings } => {
                 let raw = match raw {
-                    RawSamples::Equal => "the raw samples of that point are equal".to_owned(),
+                    RawSamples::Equal => EQUAL_SAMPLES.to_owned(),
+                    RawSamples::Different(difference) if difference.has_other_timestamps => format!(
+                        "the raw samples have other timestamps, as those of another scraper or ruler do: {}",
+                        series_name(&difference.labels)
+                    ),
                     RawSamples::Different(difference) => {
                         format!("the raw samples differ too: {}", describe(difference))
                     }

@@ -47,6 +47,8 @@ pub enum Error {
     NoSamples { server: String, probe: String, end: TimestampMs },
     #[error("--start is after --end")]
     StartAfterEnd,
+    #[error("--var sets {0}, which no file uses")]
+    UnusedVariable(String),
 }
 
 /// Runs one query at a time on each of the `workers`, of which there must be at least one.
@@ -54,6 +56,9 @@ pub fn run(workers: &[Servers], options: &Options) -> Result<Report, Error> {
     let mut groups = Vec::new();
     for file in &options.files {
         groups.extend(input::read(file)?);
+    }
+    if let Some(name) = options.variables.keys().find(|name| !groups.iter().any(|group| group.mentions(name))) {
+        return Err(Error::UnusedVariable(name.clone()));
     }
     let servers = &workers[0];
     let scope = Scope::discover(servers, options)?;

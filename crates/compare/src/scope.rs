@@ -12,18 +12,21 @@ use serde_json::Value;
 use transfer::Connection;
 
 use crate::interpolate::escape_pattern;
+use crate::result::LabelSet;
 use crate::run::{Error, Options};
 use crate::server::{self, QueryError, Servers, Times};
 
 /// How far back the oldest sample is searched. Monthly SLOs fit.
 const SEARCH_MAX: DurationMs = DurationMs::hours(32 * 24);
-/// Steps in each round of that search.
-const SEARCH_STEPS: i64 = 150;
+/// Steps in each round of that search. VictoriaMetrics moves the steps of a query that has 50 or more.
+const SEARCH_STEPS: i64 = 40;
 /// Grafana's default, for a reference that does not show its configuration.
 const DEFAULT_SCRAPE_INTERVAL: DurationMs = DurationMs::secs(15);
 
 pub(crate) struct Scope {
-    pub(crate) site_labels: BTreeMap<String, String>,
+    pub(crate) site_labels: LabelSet,
+    /// The other external labels of the reference.
+    pub(crate) unstored_labels: LabelSet,
     /// Includes the site labels.
     pub(crate) ignored_labels: BTreeSet<String>,
     /// The metrics that have another value for a site label, each with that label. Remote write keeps such a value.
@@ -38,14 +41,15 @@ impl Scope {
         let end = options.end;
         let searched = (options.start.unwrap_or(end - SEARCH_MAX), end);
         let global = read_global_config(&servers.reference)?;
-        let site_labels = match &options.site_labels {
-            Some(labels) => labels.clone(),
-            None => stored_labels(&servers.narthex, &global["external_labels"], searched)?,
+        let (site_labels, unstored_labels) = match &options.site_labels {
+            Some(labels) => (labels.clone(), LabelSet::new()),
+            None => split_by_storage(&servers.narthex, &global["external_labels"], searched)?,
         };
         let scrape_interval = global["scrape_interval"].as_str().and_then(|text| DurationMs::parse(text).ok());
         let mut scope = Scope {
             ignored_labels: site_labels.keys().chain(&options.ignored_labels).cloned().collect(),
             site_labels,
+            unstored_labels,
             conflicting_metrics: BTreeMap::new(),
             start: searched.0,
             end,
@@ -129,20 +133,23 @@ fn read_global_config(server: &Connection) -> Result<Value, Error> {
     }
 }
 
-/// Leaves out the external labels that Narthex does not store, such as the replica label of an HA pair.
-fn stored_labels(
+/// Returns the external labels that Narthex stores, and the others, such as the replica label of an HA pair.
+fn split_by_storage(
     narthex: &Connection,
     external_labels: &Value,
     range: (TimestampMs, TimestampMs),
-) -> Result<BTreeMap<String, String>, Error> {
-    let mut stored = BTreeMap::new();
+) -> Result<(LabelSet, LabelSet), Error> {
+    let mut stored = LabelSet::new();
+    let mut others = LabelSet::new();
     for (name, value) in external_labels.as_object().into_iter().flatten() {
         let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         if server::label_values(narthex, Some(name), None, range).map_err(unusable(narthex))?.contains(&value) {
             stored.insert(name.clone(), value);
+        } else {
+            others.insert(name.clone(), value);
         }
     }
-    Ok(stored)
+    Ok((stored, others))
 }
 
 /// The first time at which `probe` has a result, to the second. Each round searches the step before the first result.
@@ -179,6 +186,7 @@ pub(crate) mod tests {
     pub(crate) fn scope() -> Scope {
         Scope {
             site_labels: [("cluster".to_owned(), "eu".to_owned())].into(),
+            unstored_labels: LabelSet::new(),
             ignored_labels: ["cluster".to_owned()].into(),
             conflicting_metrics: [("es_health".to_owned(), "cluster".to_owned())].into(),
             start: TimestampMs(1_000),

@@ -66,7 +66,8 @@ pub(crate) fn timed_query(
     let response = server.post_form(path, format!("query={}&{parameters}", escape_query(query)))?;
     let body = response.read(RESPONSE_BYTES_MAX)?;
     let latency = started.elapsed();
-    let result = result::parse(&body).map_err(|e| QueryError::Other(format!("unexpected response: {e}")))?;
+    let result = result::parse(&body)
+        .map_err(|e| QueryError::Other(format!("{path} returns no query result; check the URL ({e})")))?;
     Ok((result, latency))
 }
 

@@ -65,6 +65,8 @@ impl Site {
         let own_label = with_label(series("health", "a", end_ms, |_| 1.0), "cluster", "search");
         original.push(own_label.clone());
         central.push(own_label);
+        original.push(series("of_standby", "a", end_ms, |n| n as f64));
+        central.push(with_label(series("of_standby", "a", end_ms - 1000, |n| n as f64 + 0.5), "cluster", "eu"));
         write::push(&mut prometheus.client, &original)?;
         write::push(&mut narthex.client, &central)?;
         Ok(Some(Site { tool, narthex, prometheus }))
@@ -105,6 +107,8 @@ fn a_missing_series_a_missing_sample_and_a_wrong_value_are_differences() -> Resu
         )?;
     }
     site.check("wrong_value", "--tolerance=2%", 0, &["1 equal, 0 different"])?;
+    site.check("of_standby", "", 3, &["the raw samples have other timestamps"])?;
+    site.check("of_standby", "--tolerance=5%", 0, &["1 equal"])?;
     site.check("no_series", "--tolerance=50%", 3, &[])?;
     site.check("sum by (cluster) (up) / sum(up)", "", 3, &["the raw samples of that point are equal"])?;
     let found = site.json("sum(wrong_value)", "")?;
@@ -143,6 +147,8 @@ fn a_dashboard_is_equal_within_the_labels_and_the_time_that_both_servers_have() 
     let summary = "4 equal, 0 different, 1 empty on both, 0 failed, 3 skipped";
     site.check(&dashboard, "", 0, &[r#"restricted to {cluster="eu"}"#, "latency of the reference", summary])?;
     site.check(&dashboard, "--var=cluster=eu --var=pod=b --verbose", 0, &[r#"pod=~"b""#, summary])?;
+    site.check("up", "", 0, &[r#"Narthex does not store {replica="a"}"#])?;
+    site.check(&dashboard, "--var=typo=1", 1, &["--var sets typo, which no file uses"])?;
     site.check("up", "--match={}", 3, &["not restricted"])?;
     site.check("up", "--match={} --ignore-label=cluster", 3, &["2 series that differ only in ignored labels"])?;
     site.check("no_series", r#"--match={cluster="us"}"#, 0, &["1 equal"])?;

@@ -39,7 +39,7 @@ pub(super) fn report(groups: &[GroupDefinition], labels: &[String], out: &mut dy
     for (group, rule) in groups.iter().flat_map(|group| group.rules.iter().map(move |rule| (group, rule))) {
         let (Findings { corrected, uncorrected, warnings }, expr) = correct(&rule.expr, labels);
         let name = format!("group {}, rule {}", printable(&group.name), printable(&rule.name));
-        for warning in warnings {
+        for warning in BTreeSet::from_iter(warnings) {
             writeln!(out, "  WARNING: {name}: {warning}")?;
         }
         if corrected.is_empty() && uncorrected.is_empty() {
@@ -47,7 +47,7 @@ pub(super) fn report(groups: &[GroupDefinition], labels: &[String], out: &mut dy
         }
         drops_label = true;
         writeln!(out, "  FAILED: {name}:")?;
-        for finding in corrected.iter().chain(&uncorrected) {
+        for finding in BTreeSet::from_iter(&corrected).into_iter().chain(BTreeSet::from_iter(&uncorrected)) {
             writeln!(out, "    {finding}")?;
         }
         if !uncorrected.is_empty() {
@@ -121,7 +121,10 @@ impl Corrector<'_> {
         }
         let grouping = &mut aggregate.grouping;
         let keyword = if grouping.without { "without" } else { "by" };
-        let written = format!("{} {keyword} ({})", aggregate.op.as_str(), printable(&grouping.labels.join(", ")));
+        let mut written = aggregate.op.as_str().to_owned();
+        if !grouping.labels.is_empty() {
+            written += &format!(" {keyword} ({})", printable(&grouping.labels.join(", ")));
+        }
         if self.set_listed(&mut grouping.labels, !grouping.without) {
             self.findings.corrected.push(format!("`{written}` aggregates across {}", self.label));
         }
@@ -183,7 +186,7 @@ impl Corrector<'_> {
                 let is_of_one_site = is_selector && argument.selectors()[0].matchers.iter().any(names_site);
                 if has_label && !is_of_one_site {
                     let function = call.function;
-                    self.findings.warnings.push(format!("`{function}` has no result while any {label} has the series"));
+                    self.findings.warnings.push(format!("`{function}` has no result while any {label} has the series. Select one {label}, or use `unless`"));
                 }
                 is_of_one_site
             }
