@@ -10,6 +10,7 @@ use rules::LoadOptions;
 use serde_json::Value;
 
 use crate::dashboard::{self, Variable};
+use crate::interpolate::refers_to;
 use crate::run::Error;
 
 /// For rules, lists, and dashboards with an absolute time range.
@@ -45,8 +46,10 @@ pub(crate) struct Entry {
 impl QueryGroup {
     /// A list defines no variables, but its queries may use some.
     pub(crate) fn mentions(&self, variable: &str) -> bool {
-        let is_used = || self.entries.iter().any(|entry| entry.expr.contains(variable));
-        self.variables.as_ref().is_some_and(|variables| variables.contains_key(variable) || is_used())
+        let Some(variables) = &self.variables else { return false };
+        let of_entries = self.entries.iter().flat_map(|entry| [&entry.expr, &entry.step_min]);
+        let mut texts = of_entries.chain(variables.values().map(|other| &other.query));
+        variables.contains_key(variable) || texts.any(|text| refers_to(text, variable))
     }
 }
 

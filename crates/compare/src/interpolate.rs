@@ -41,6 +41,11 @@ pub(crate) fn interpolate(text: &str, default_format: Option<&str>, lookup: Look
     Ok(out)
 }
 
+pub(crate) fn refers_to(text: &str, variable: &str) -> bool {
+    let mut references = text.char_indices().filter_map(|(index, _)| Reference::parse(&text[index..]));
+    references.any(|reference| reference.name == variable)
+}
+
 /// `$name`, `${name:format}` or `[[name:format]]`.
 struct Reference<'a> {
     name: &'a str,

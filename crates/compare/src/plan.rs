@@ -1,4 +1,4 @@
-//! Turns the entries of files into queries that both servers have the samples for: resolves variables, and chooses the times.
+//! Turns the entries of files into queries: resolves variables, and chooses times at which both servers have samples.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -75,6 +75,7 @@ impl Report {
             "narthex": {"url": self.urls[0], "latency": latency(|both| both.narthex)},
             "reference": {"url": self.urls[1], "latency": latency(|both| both.reference)},
             "match": self.scope.site_labels,
+            "unstoredLabels": self.scope.unstored_labels,
             "ignoredLabels": self.scope.ignored_labels,
             "start": date::format(self.scope.start),
             "end": date::format(self.scope.end),

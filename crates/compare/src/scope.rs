@@ -84,7 +84,7 @@ impl Scope {
             for (name, value) in &self.site_labels {
                 if selector.matchers.iter().any(|matcher| matcher.name() == name && !matcher.matches(value)) {
                     return Err(format!(
-                        "it excludes {name}={}, which all series have in Narthex",
+                        "it excludes {name}={}, which all series have in Narthex; if a variable does that, set it with --var",
                         quoted(value.as_bytes())
                     ));
                 }
@@ -201,7 +201,10 @@ pub(crate) mod tests {
             ("rate(a[1m]) / b", r#"rate(a[1m]) / b; rate(a{cluster=~"eu"}[1m]) / b{cluster=~"eu"}"#),
             (r#"a{cluster="eu",job="j"}"#, r#"a{job="j"}; a{cluster=~"eu",job="j"}"#),
             (r#"a{cluster=~"eu|us"}"#, r#"a; a{cluster=~"eu"}"#),
-            (r#"a{cluster=""}"#, r#"it excludes cluster="eu", which all series have in Narthex"#),
+            (
+                r#"a{cluster=""}"#,
+                r#"it excludes cluster="eu", which all series have in Narthex; if a variable does that, set it with --var"#,
+            ),
             ("a + es_health", "es_health has its own value for the label cluster"),
             (r#"{__name__=~"es_.*"}"#, "es_health has its own value for the label cluster"),
         ] {

@@ -45,7 +45,7 @@ pub(crate) enum FailoverObstacle {
          in different groups"
     )]
     RisksRaftQuorum(usize),
-    #[error("Raft voters are down, so its failure can cost the Raft quorum")]
+    #[error("its failure can cost the Raft quorum while Raft voters are down; `narthex admin voters` lists them")]
     VotersDown,
 }
 

@@ -32,6 +32,8 @@ struct Site {
     tool: Tool,
     narthex: Server,
     prometheus: Server,
+    /// Two minutes before the start of the test. The default moves with the clock.
+    end_s: i64,
 }
 
 impl Site {
@@ -69,13 +71,13 @@ impl Site {
         central.push(with_label(series("of_standby", "a", end_ms - 1000, |n| n as f64 + 0.5), "cluster", "eu"));
         write::push(&mut prometheus.client, &original)?;
         write::push(&mut narthex.client, &central)?;
-        Ok(Some(Site { tool, narthex, prometheus }))
+        Ok(Some(Site { tool, narthex, prometheus, end_s: end_ms / 1000 - 120 }))
     }
 
     fn command(&self, file: &str, flags: &str) -> Result<String> {
         fs::write(self.tool.path("queries"), file)?;
         let urls = format!("--url={} --reference={}", self.narthex.setup.address(), self.prometheus.setup.address());
-        Ok(format!("compare {urls} queries {flags}").trim().to_owned())
+        Ok(format!("compare {urls} --end={} queries {flags}", self.end_s).trim().to_owned())
     }
 
     fn check(&self, file: &str, flags: &str, code: i32, words: &[&str]) -> Result<()> {
@@ -148,7 +150,7 @@ fn a_dashboard_is_equal_within_the_labels_and_the_time_that_both_servers_have() 
     site.check(&dashboard, "", 0, &[r#"restricted to {cluster="eu"}"#, "latency of the reference", summary])?;
     site.check(&dashboard, "--var=cluster=eu --var=pod=b --verbose", 0, &[r#"pod=~"b""#, summary])?;
     site.check("up", "", 0, &[r#"Narthex does not store {replica="a"}"#])?;
-    site.check(&dashboard, "--var=typo=1", 1, &["--var sets typo, which no file uses"])?;
+    site.check(&dashboard, "--var=work=1", 1, &["--var sets work, which no file uses"])?;
     site.check("up", "--match={}", 3, &["not restricted"])?;
     site.check("up", "--match={} --ignore-label=cluster", 3, &["2 series that differ only in ignored labels"])?;
     site.check("no_series", r#"--match={cluster="us"}"#, 0, &["1 equal"])?;

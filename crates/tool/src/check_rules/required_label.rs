@@ -7,7 +7,7 @@ use std::io::{self, Write};
 
 use model::MatchOp;
 use promql::ast::{Aggregate, Binary, BinaryOp, Call, Cardinality, Expr, ExprKind, ValueType};
-use rules::GroupDefinition;
+use rules::{GroupDefinition, RuleDefinition};
 
 use crate::usage::printable;
 
@@ -53,9 +53,16 @@ pub(super) fn report(groups: &[GroupDefinition], labels: &[String], out: &mut dy
         if !uncorrected.is_empty() {
             continue;
         }
-        match labels.iter().find(|label| rule.expr.nodes().any(|node| names_label(node, label.name))) {
+        let may_be_intended = |label: &&RequiredLabel<'_>| {
+            let is_dropped = || !correct(&rule.expr, std::slice::from_ref(label)).0.corrected.is_empty();
+            rule.expr.nodes().any(|node| names_label(node, label.name)) && is_dropped()
+        };
+        match labels.iter().find(may_be_intended) {
             Some(RequiredLabel { name, .. }) => {
-                writeln!(out, "    the rule names {name}, so that may be intended. Only if it is not: {expr}")?;
+                writeln!(
+                    out,
+                    "    the rule names {name}, so that may be intended. If it should not combine sites, use: {expr}"
+                )?;
             }
             None => writeln!(out, "    corrected: {expr}")?,
         }
@@ -76,16 +83,18 @@ impl<'a> RequiredLabel<'a> {
     fn new(name: &'a str, groups: &'a [GroupDefinition]) -> RequiredLabel<'a> {
         let mut label = RequiredLabel { name, metrics_without: BTreeSet::new() };
         let rules = groups.iter().flat_map(|group| &group.rules);
-        let recording =
-            Vec::from_iter(rules.filter(|rule| rule.alerting().is_none() && !rule.labels.contains_key(name)));
+        let recording = Vec::from_iter(rules.filter(|rule| rule.alerting().is_none()));
         // A rule can read one that comes later in the file.
         loop {
+            let keeps_label = |rule: &&&RuleDefinition| {
+                rule.labels.contains_key(name)
+                    || label.corrector(&mut Findings::default()).correct(&mut rule.expr.clone())
+            };
+            let with = BTreeSet::from_iter(recording.iter().filter(keeps_label).map(|rule| rule.name.as_str()));
             let count = label.metrics_without.len();
-            for rule in &recording {
-                if !label.corrector(&mut Findings::default()).correct(&mut rule.expr.clone()) {
-                    label.metrics_without.insert(&rule.name);
-                }
-            }
+            label
+                .metrics_without
+                .extend(recording.iter().map(|rule| rule.name.as_str()).filter(|name| !with.contains(name)));
             if label.metrics_without.len() == count {
                 return label;
             }
@@ -156,8 +165,16 @@ impl Corrector<'_> {
         let is_absence = binary.op == BinaryOp::Or && without_label.nodes().any(is_absent_call);
         if has_left && !keeps_left && !is_absence || has_right && !keeps_right && !is_absence {
             let label = self.label;
-            let advice = match (binary.op, has_left) {
-                (BinaryOp::And | BinaryOp::Unless, true) => format!("Add `ignoring ({label})`"),
+            let is_series = !without_label.selectors().is_empty();
+            let advice = match binary.op {
+                BinaryOp::And | BinaryOp::Unless if has_left => format!("Leave {label} out with `on` or `ignoring`"),
+                _ if is_series && !is_filter && binary.op != BinaryOp::Or => {
+                    format!(
+                        "Leave {label} out with `on` or `ignoring`, and add `group_{} ()`",
+                        if has_left { "left" } else { "right" }
+                    )
+                }
+                _ if is_series => format!("`{without_label}` needs a series for each {label}"),
                 _ => format!(
                     "Replace `{without_label}` with `(({without_label}) + on () group_right () 0 * group by ({label}) (up))`, \
                      which repeats one series for each {label}"
@@ -261,10 +278,13 @@ mod tests {
             ("errors / on (slo) group_left () budget > 14", ""),
             ("count(count by (site) (up)) < 3", "the rule names site, so that may be intended"),
             ("a{site=`eu`} > ignoring (site) a{site=`us`}", "the rule names site, so that may be intended"),
-            ("sum(a) > 1 unless hour() < 6", "Add `ignoring (site)`"),
+            ("sum(a) > 1 unless hour() < 6", "Leave site out with `on` or `ignoring`"),
+            ("errors / on (slo) budget", "and add `group_left ()`"),
+            ("count(sum(mixed) and on (site) up)", "`sum` aggregates across site"),
             ("sum(a) or vector(1)", "`((vector(1)) + on () group_right () 0 * group by (site) (up))`"),
         ] {
-            let recorded = "{record: budget, expr: 1 - goal}, {record: goal, expr: vector(0.99)}";
+            let recorded = "{record: budget, expr: 1 - goal}, {record: goal, expr: vector(0.99)}, \
+                            {record: mixed, expr: vector(0)}, {record: mixed, expr: up}";
             let text = format!("groups: [{{name: g, rules: [{{alert: A, expr: '{expr}'}}, {recorded}]}}]");
             let groups = rules::load("f", &text, &rules::LoadOptions::default()).unwrap().groups;
             let mut out = Vec::new();

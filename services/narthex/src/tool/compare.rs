@@ -73,8 +73,7 @@ pub(super) struct CompareFlags {
 impl CompareFlags {
     pub(super) fn run(&self) -> anyhow::Result<ExitCode> {
         let workers: Vec<Servers> = (0..self.concurrency).map(|_| self.connect()).collect::<Result<_, _>>()?;
-        let is_same_tenant =
-            self.connection.tenant == self.reference_tenant && self.connection.token_file == self.reference_token_file;
+        let is_same_tenant = self.connection == self.reference_connection();
         let is_same_server = workers[0].narthex.name() == workers[0].reference.name();
         ensure!(!(is_same_server && is_same_tenant), "--url and --reference name the same server");
         let report = compare::run(&workers, &self.options())?;
@@ -92,13 +91,16 @@ impl CompareFlags {
         }
     }
 
-    fn connect(&self) -> anyhow::Result<Servers> {
-        let of_reference = ConnectionFlags {
+    fn reference_connection(&self) -> ConnectionFlags {
+        ConnectionFlags {
             http_config_file: self.reference_http_config_file.clone(),
             tenant: self.reference_tenant.clone(),
             token_file: self.reference_token_file.clone(),
-        };
-        let reference = of_reference.connect(&self.reference).context("connect to the reference")?;
+        }
+    }
+
+    fn connect(&self) -> anyhow::Result<Servers> {
+        let reference = self.reference_connection().connect(&self.reference).context("connect to the reference")?;
         Ok(Servers { narthex: self.connection.connect(&self.url)?, reference })
     }
 

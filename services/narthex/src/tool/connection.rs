@@ -23,7 +23,7 @@ pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) type Header = (HeaderName, HeaderValue);
 
-#[derive(Args, Debug, Clone)]
+#[derive(Args, Debug, Clone, PartialEq, Eq)]
 pub(super) struct ConnectionFlags {
     /// HTTP client configuration file, in the format of `http_config`.
     #[arg(long = "http.config.file", value_name = "FILE", global = true)]

@@ -67,8 +67,9 @@ fn a_trial_compares_results_and_pages_nobody_until_the_switch() -> Result<()> {
     fs::write(path("dashboards/a.json"), json!({"panels": [{"targets": [{"expr": "queue"}]}]}).to_string())?;
     fs::write(path("rules.yml"), RULES)?;
     let compare = command(GUIDE, "tool compare")?.replace("prometheus:9090", &prometheus.setup.address());
-    let compare = format!("{compare} {SHORT_LOOKBACK} --end=-10s");
-    wait::until_ok("equal results", PATIENCE, || examples.check(&compare, "2 equal, 0 different"))?;
+    let check_equal =
+        |end: &str| examples.check(&format!("{compare} {SHORT_LOOKBACK} --end={end}"), "2 equal, 0 different");
+    wait::until_ok("equal results", PATIENCE, || check_equal("-10s"))?;
 
     examples.check(&command(GUIDE, "check rules")?, "SUCCESS")?;
     let trial = code_after(GUIDE, "Put this into `narthex.yml`", "yaml")?
@@ -77,6 +78,7 @@ fn a_trial_compares_results_and_pages_nobody_until_the_switch() -> Result<()> {
         .replace("alertmanager:9093", &address);
     narthex.kill()?;
     let narthex = examples.start(&trial, "{}")?;
+    let restarted_s = harness::now_ms() / 1000;
     let alerts = |filter: &str| -> Result<Value> {
         let listed = Client::new(&address, PATIENCE).get(&format!("/api/v2/alerts?filter={filter}"))?;
         Ok(serde_json::from_slice(&listed.success("alerts")?.body)?)
@@ -89,7 +91,7 @@ fn a_trial_compares_results_and_pages_nobody_until_the_switch() -> Result<()> {
     labels.as_object_mut().context("no labels")?.remove("trial");
     ensure!(labels == alerts("trial!%3Dnarthex")?[0]["labels"], "{labels}");
     examples.check(&command(GUIDE, "tool canary")?.replace("=2m", "=3s"), "0 lost")?;
-    wait::until_ok("no gap after the kill", PATIENCE, || examples.check(&compare, "2 equal, 0 different"))?;
+    wait::until_ok("no gap after the kill", PATIENCE, || check_equal(&(restarted_s + 3).to_string()))?;
     until_paged(1)?;
 
     // The switch.
