@@ -45,7 +45,7 @@ fn wipe(cluster: &mut Cluster, nodes: &[&str]) -> Result<()> {
 }
 
 #[test]
-fn recover_works_in_the_second_group() -> Result<()> {
+fn recover_group_works_in_the_second_group() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
     cluster.flags.push("--cluster.bootstrap-ingesters=6".to_owned());
@@ -54,7 +54,7 @@ fn recover_works_in_the_second_group() -> Result<()> {
     }
     cluster.start_all()?;
     wipe(&mut cluster, &["all-5", "all-6"])?;
-    run(&cluster, &recommended(&cluster, "all-4", "recover all-4")?)?;
+    run(&cluster, &recommended(&cluster, "all-4", "recover-group all-4")?)?;
     cluster.until_repaired("all-4")
 }
 

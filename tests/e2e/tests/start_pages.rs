@@ -11,8 +11,8 @@ use e2e::wait;
 
 use crate::documents::{KillOnDrop, script};
 
-/// Needs Thanos. `migration.rs` runs its commands.
-const THANOS_PAGE: &str = "from-thanos-and-mimir.md";
+/// These need Thanos, or Prometheus and Alertmanager. `migration.rs` and `guide_pages/beside_production.rs` run them.
+const PAGES_WITH_PEERS: [&str; 2] = ["from-thanos-and-mimir.md", "beside-production.md"];
 
 const DOCKER: &str = "docker ";
 
@@ -97,7 +97,7 @@ fn the_commands_of_the_pages_for_starting_work() -> Result<()> {
     let mut count = 0;
     for entry in fs::read_dir(harness::checkout().join("docs/start"))? {
         let path = entry?.path();
-        if !path.ends_with(THANOS_PAGE) {
+        if !PAGES_WITH_PEERS.iter().any(|page| path.ends_with(page)) {
             count += run_page(&fs::read_to_string(&path)?).with_context(|| path.display().to_string())?;
         }
     }
