@@ -3,7 +3,7 @@
 //! A [`MemoryPlan`] divides `--memory.limit` by [`Purpose`]. [`Memory`] counts what is reserved, in nested budgets:
 //! process, purpose, tenant, request. Whatever grows with a user's input holds a [`Reservation`] first.
 //!
-//! It allocates nothing for others and frees nothing: all sizes are its callers' estimates. Only the [`Mark`]s look at
+//! It allocates nothing for others: all sizes are its callers' estimates. Only the [`Mark`]s look at
 //! what the kernel counts.
 
 mod activity;

@@ -24,6 +24,7 @@ pub struct Usage {
 pub(crate) struct Inner {
     pub(crate) plan: MemoryPlan,
     measure: fn() -> usize,
+    purge: OnceLock<fn()>,
     sharing: OnceLock<Sharing>,
     /// Held for one decision. No other lock is taken under it.
     pub(crate) ledger: Mutex<Ledger>,
@@ -57,7 +58,23 @@ impl Memory {
 
     /// `measure` stands in for the kernel's count.
     pub fn measured_by(plan: MemoryPlan, measure: fn() -> usize) -> Memory {
-        Memory(Arc::new(Inner { plan, measure, sharing: OnceLock::new(), ledger: Mutex::default() }))
+        let ledger = Mutex::default();
+        Memory(Arc::new(Inner { plan, measure, purge: OnceLock::new(), sharing: OnceLock::new(), ledger }))
+    }
+
+    /// Sets the allocator's function for [`Memory::purge`]. Only the first call counts.
+    #[must_use]
+    pub fn with_purge(self, purge: fn()) -> Memory {
+        self.0.purge.get_or_init(|| purge);
+        self
+    }
+
+    /// Returns freed memory to the kernel. The allocator keeps it for some seconds, and the kernel counts it as used.
+    /// Blocks the thread.
+    pub fn purge(&self) {
+        if let Some(purge) = self.0.purge.get() {
+            purge();
+        }
     }
 
     /// Holds tenants to their shares while they are on. Only the first call counts.

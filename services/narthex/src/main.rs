@@ -1,14 +1,14 @@
 //! The binary: reads the command line and runs a role or a tool.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
-use std::ffi::{CStr, OsString, c_char};
+use std::ffi::OsString;
 use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
-use std::sync::atomic::AtomicPtr;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 mod admin;
+mod allocator;
 mod command_line;
 mod demo;
 mod environment;
@@ -23,25 +23,6 @@ mod status;
 mod tool;
 
 use command_line::{Command, CommandLine, IgnoredFlag};
-
-#[cfg(not(test))]
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
-
-/// Background threads of jemalloc release memory that has been free for some seconds. Without them, idle threads keep
-/// their free memory: a quarter of an ingester's memory after many writes. There are as many arenas as cores instead of
-/// four times as many, because free memory of one arena cannot serve a query on another.
-/// jemalloc has no background threads on macOS.
-const ALLOCATOR_OPTIONS: &CStr = if cfg!(all(target_os = "linux", not(feature = "portable"))) {
-    c"background_thread:true,dirty_decay_ms:5000,narenas_ratio:1"
-} else {
-    c"dirty_decay_ms:5000,narenas_ratio:1"
-};
-
-#[expect(unsafe_code, reason = "jemalloc reads its options from this symbol")]
-// SAFETY: jemalloc looks for a pointer to a text that ends with a zero under this name, and nobody else does.
-#[unsafe(export_name = "_rjem_malloc_conf")]
-static MALLOC_CONF: AtomicPtr<c_char> = AtomicPtr::new(ALLOCATOR_OPTIONS.as_ptr().cast_mut());
 
 fn main() -> std::process::ExitCode {
     environment::set_clock();

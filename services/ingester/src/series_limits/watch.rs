@@ -25,6 +25,14 @@ fn exhausted(memory: &Memory) -> Option<usize> {
     (!memory.has_room(Mark::Full, 0)).then(|| memory.measured_bytes())
 }
 
+/// Returns whether the process is below [`Mark::High`] without its freed memory. Closing and compacting a backlog frees
+/// memory so fast that it would otherwise stop writes.
+async fn purge_makes_room(memory: &Memory) -> bool {
+    let purged = memory.clone();
+    drop(tokio::task::spawn_blocking(move || purged.purge()).await);
+    memory.has_room(Mark::High, 0)
+}
+
 /// Logs once that the memory is too small for the log. Never ends.
 pub(crate) async fn warn_while_replaying<T>(memory: &Memory) -> T {
     loop {
@@ -93,7 +101,7 @@ impl Ingester {
         loop {
             let position = self.shared.lock().core.appended_position();
             series.force(self.head().size().bytes as usize);
-            let has_room = memory.has_room(Mark::High, 0);
+            let has_room = memory.has_room(Mark::High, 0) || purge_makes_room(memory).await;
             if has_room {
                 had_room = Instant::now();
                 self.admission.measured_bytes_max.store(u64::MAX, Ordering::Relaxed);

@@ -126,6 +126,29 @@ async fn series_stop_before_their_budget_while_the_memory_stays_high() {
     }
 }
 
+#[tokio::test]
+async fn only_memory_that_a_purge_does_not_free_stops_writes() {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    static USED: AtomicUsize = AtomicUsize::new(0);
+    static FREED: AtomicUsize = AtomicUsize::new(0);
+    let measure = || USED.load(Ordering::Relaxed) + FREED.load(Ordering::Relaxed);
+    let memory = Memory::measured_by(MemoryPlan::new(Some(1_000_000), Role::Ingester), measure);
+    let ingester = open(&Tenants::default(), memory.with_purge(|| FREED.store(0, Ordering::Relaxed)));
+    let (_stop, stopped) = tokio::sync::watch::channel(false);
+    let deletions = deletions::Deletions::new(tokio::sync::watch::channel(Arc::default()).1);
+    tokio::spawn(ingester.clone().limits_loop(deletions, stopped));
+    tokio::time::pause();
+    for (used, freed, expected) in
+        [(500_000, 200_000, (200_000, false)), (500_000, 450_000, (0, false)), (950_000, 10_000, (0, true))]
+    {
+        USED.store(used, Ordering::Relaxed);
+        FREED.store(freed, Ordering::Relaxed);
+        tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+        assert_eq!((FREED.load(Ordering::Relaxed), ingester.is_out_of_memory()), expected, "{used} {freed}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_status_counts_only_partitions_that_do_not_move_away() {
     let ingester = open(&Tenants::new(file(Some(1000))), Memory::default());

@@ -24,7 +24,7 @@ fn memory_size(text: &str) -> Result<ByteSize, String> {
 impl MemoryFlags {
     /// The budgets of a process of this role.
     pub(crate) fn open(&self, role: Role) -> Memory {
-        Memory::new(self.plan(role))
+        Memory::new(self.plan(role)).with_purge(crate::allocator::purge)
     }
 
     pub(crate) fn plan(&self, role: Role) -> MemoryPlan {

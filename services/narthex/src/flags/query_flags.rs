@@ -64,10 +64,11 @@ impl ApiFlags {
     /// The budgets of a process that serves the API. `--query.cache-size` replaces the plan's part for the cache.
     pub(crate) fn memory(&self, flags: &MemoryFlags, role: Role) -> Memory {
         let plan = flags.plan(role);
-        Memory::new(match self.cache_size {
+        let plan = match self.cache_size {
             Some(size) => plan.with_part(Purpose::CachedResults, size.as_limit().unwrap_or(0) as usize),
             None => plan,
-        })
+        };
+        Memory::new(plan).with_purge(crate::allocator::purge)
     }
 
     pub(crate) fn cache(&self, memory: &Memory) -> evaluator::result_cache::Options {
