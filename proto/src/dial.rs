@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use corked::Corked;
 use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioIo;
+use tokio::io::AsyncWrite;
 use tokio::runtime::Handle;
 use tonic::transport::Endpoint;
 use tower::ServiceExt as _;
 
 use crate::channel::{SharedContact, lock};
-use crate::corked::corked;
 use crate::{CallCounts, Channel, ClientTls, Contact, UnknownMethods};
 
 /// For TCP and TLS together.
@@ -111,4 +113,9 @@ impl Dialer {
         contacts.retain(|_, contact| Arc::strong_count(contact) > 1);
         contacts.entry(address.to_owned()).or_default().clone()
     }
+}
+
+fn corked<S: AsyncWrite>(stream: TokioIo<S>) -> TokioIo<Corked<S>> {
+    // Larger requests are batches of samples, which are not worth a copy.
+    TokioIo::new(Corked::new(stream.into_inner(), 8 << 10))
 }

@@ -6,7 +6,6 @@
 //! ([`Dialer`]); `server` listens for them.
 
 mod channel;
-mod corked;
 mod dial;
 mod frame;
 #[doc(hidden)]

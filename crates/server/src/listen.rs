@@ -14,6 +14,7 @@ use axum::body::{Body, Bytes};
 use axum::extract::ConnectInfo;
 use axum::http::{HeaderValue, Method, StatusCode, Version, header};
 use axum::response::{IntoResponse, Response};
+use corked::Corked;
 use futures::future::BoxFuture;
 use hyper::body::{Body as _, Incoming};
 use hyper::service::service_fn;
@@ -39,6 +40,9 @@ use crate::{Client, Login, Tokens, Web, bind};
 /// Largest accepted HTTP/2 frame. A batch of samples takes one or two of them, instead of a dozen of the default 16
 /// KiB.
 const FRAME_BYTES_MAX: u32 = 256 << 10;
+
+/// Most responses to the reads of a dashboard fit into this.
+const CORKED_BYTES: usize = 32 << 10;
 
 /// How often an idle HTTP/2 connection is pinged.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
@@ -121,6 +125,8 @@ struct Settings {
     tokens: Option<Arc<dyn Tokens>>,
     limits: Limits,
     connection_age_max: Option<Duration>,
+    /// 0 sends each frame at once.
+    corked_bytes: usize,
     probes: Probes,
     metrics: ListenerMetrics,
     refused_certificates: Throttle,
@@ -150,6 +156,7 @@ impl Server {
                     tokens: None,
                     limits,
                     connection_age_max: None,
+                    corked_bytes: 0,
                     probes,
                     metrics,
                     refused_certificates: Throttle::default(),
@@ -176,6 +183,12 @@ impl Server {
     /// [`ConnectionPin`].
     pub fn with_connection_age_max(mut self, age: Duration) -> Server {
         self.settings.connection_age_max = Some(age);
+        self
+    }
+
+    /// Sends a small response with its trailers in one packet. For gRPC.
+    pub fn corked(mut self) -> Server {
+        self.settings.corked_bytes = CORKED_BYTES;
         self
     }
 
@@ -332,6 +345,7 @@ impl Connection {
             .max_pending_accept_reset_streams(cancelled_requests_max)
             .keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_TIMEOUT);
+        let stream = Corked::new(stream, this.settings.corked_bytes);
         let stream = TokioIo::new(EscapedStream::new(stream, read_timeout));
         let mut connection = pin!(builder.serve_connection_with_upgrades(stream, service).into_owned());
         let ended = tokio::select! {

@@ -300,7 +300,7 @@ fn grpc_threads(roles: Roles, ruler: Option<&Ruler>) -> anyhow::Result<Handle> {
 }
 
 async fn listen_grpc(address: String, tls: Option<Arc<rustls::ServerConfig>>) -> anyhow::Result<Server> {
-    let listener = Server::bind(&address, tls, server::Limits::between_nodes()).await?;
+    let listener = Server::bind(&address, tls, server::Limits::between_nodes()).await?.corked();
     info!(address = %listener.address()?, "listening for gRPC");
     Ok(listener)
 }

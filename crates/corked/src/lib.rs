@@ -1,24 +1,26 @@
-//! Sends the frames of a call in one packet.
+//! Sends the HTTP/2 frames of a request or response in one packet.
 //!
-//! hyper flushes the headers of a request before another task adds its body, and then flushes the end of the body. Each packet
-//! wakes the other node, which costs more than most calls do.
+//! hyper flushes the headers of a request before another task adds its body, and the body of a response before its trailers.
+//! Each packet wakes the other node, which costs more than most calls do.
 
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 
-use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
 
 /// A connection whose flush first lets other tasks run, until they add nothing. A full buffer is sent at once.
-pub(crate) struct Corked<S> {
+pub struct Corked<S> {
     stream: BufWriter<S>,
     /// The length of the buffer when a flush last yielded.
     seen_bytes: usize,
 }
 
-pub(crate) fn corked<S: AsyncWrite>(stream: TokioIo<S>) -> TokioIo<Corked<S>> {
-    TokioIo::new(Corked { stream: BufWriter::new(stream.into_inner()), seen_bytes: 0 })
+impl<S: AsyncWrite> Corked<S> {
+    /// Frames beyond `buffer_bytes` take further packets.
+    pub fn new(stream: S, buffer_bytes: usize) -> Corked<S> {
+        Corked { stream: BufWriter::with_capacity(buffer_bytes, stream), seen_bytes: 0 }
+    }
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Corked<S> {
@@ -71,7 +73,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_flush_sends_when_nothing_more_was_written() {
-        let mut connection = corked(TokioIo::new(Vec::<u8>::new())).into_inner();
+        let mut connection = Corked::new(Vec::<u8>::new(), 100);
         for _ in 0..2 {
             for frame in ["headers", "body"] {
                 connection.write_all(frame.as_bytes()).await.unwrap();
