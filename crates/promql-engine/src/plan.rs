@@ -213,7 +213,7 @@ pub(crate) fn plan(
             }
             leaf.samples = WantedSamples::Windows(windows);
         }
-        leaf.labels = labels::wanted(plan.pipelines.iter().map(|at| &pipelines[*at]));
+        leaf.labels = labels::wanted(plan.pipelines.iter().map(|at| &pipelines[*at]), params.cached);
     }
     let mut planned = PlanTree {
         root,
