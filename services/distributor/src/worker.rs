@@ -18,7 +18,8 @@ use crate::Limits;
 
 /// Decompressed bytes that may be in progress for each core.
 const BYTES_PER_CORE: f64 = 12e6;
-const CPU_PERMITS: usize = 64;
+/// Far more than requests, because the share of each request is rounded up.
+const CPU_PERMITS: usize = 1 << 16;
 
 pub(crate) struct Workers {
     writer: Arc<Writer>,
@@ -109,6 +110,11 @@ mod tests {
         assert_eq!(counts(None), [64, 64, 64]);
         assert_eq!(counts(Some(|| 0.5)), [64, 8, 1]);
         assert_eq!(counts(Some(|| 8.0)), [64, 64, 2]);
+    }
+
+    #[tokio::test]
+    async fn rounding_leaves_no_bytes_of_the_limit_unused() {
+        assert_eq!(admit_all(&workers(Some(|| 2.0)), 390_000).len(), 61);
     }
 
     #[tokio::test]
