@@ -150,6 +150,7 @@ fn add_block(plan: &Plan, path: &Path, classifier: &mut Classifier<'_>) -> Resul
         series_max: usize::MAX,
         deadline: None,
         sources: None,
+        narrowed_by: Vec::new(),
     };
     let mut result = Ok(());
     block.select(&request, &mut |batch| {

@@ -69,6 +69,7 @@ fn select(selector: &str, expected: u64, times: u64) {
         series_max: usize::MAX,
         deadline: None,
         sources: None,
+        narrowed_by: Vec::new(),
     };
     for _ in 0..times {
         let mut selection = head.select(&request, Order::Id).expect("there is no limit");

@@ -89,6 +89,7 @@ fn query_everything(block: &Block) {
             series_max: 10_000,
             deadline: None,
             sources: None,
+            narrowed_by: Vec::new(),
         };
         errors.extend(block.select(&request, &mut |_| ControlFlow::Continue(())).err());
         let sets = [matchers];

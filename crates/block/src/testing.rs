@@ -126,6 +126,7 @@ pub(crate) fn request(matchers: Vec<Matcher>) -> SelectRequest {
         series_max: usize::MAX,
         deadline: None,
         sources: None,
+        narrowed_by: Vec::new(),
     }
 }
 

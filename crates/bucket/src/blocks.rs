@@ -497,10 +497,8 @@ impl Queryable for Blocks {
         futures::future::ready(is_complete.then_some(revision)).boxed()
     }
 
-    fn has_only_plain_floats(&self, request: &SelectRequest) -> bool {
-        let wanted = self.0.known.read().wanted(&request.tenant, request.range);
-        let is_plain = |block: Arc<Block>| block.has_only_plain_floats() || block.lacks(&request.matchers);
-        wanted.iter().all(|meta| self.opened(meta.ulid).is_some_and(is_plain))
+    fn can_narrow(&self, _: &SelectRequest) -> bool {
+        true
     }
 
     fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {

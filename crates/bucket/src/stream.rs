@@ -145,6 +145,7 @@ pub fn stream_block(
     readers: Arc<Readers>,
     failed: OnFailure,
 ) -> BoxStream<'static, Result<SeriesBatch, SelectError>> {
+    let request = request.narrowed(|_| block.has_only_plain_floats());
     let now = Instant::now();
     let known = known_small(&block, &request, &readers, now);
     if known.is_none() && block.lacks(&request.matchers) {

@@ -191,6 +191,7 @@ fn everything(series_max: usize) -> SelectRequest {
         series_max,
         deadline: None,
         sources: None,
+        narrowed_by: Vec::new(),
     }
 }
 
@@ -661,6 +662,7 @@ async fn blocks_in_a_folder_of_mimir_cause_a_warning_that_fails_no_rule() {
         series_max: 1,
         deadline: None,
         sources: None,
+        narrowed_by: Vec::new(),
     };
     blocks.select(request).copy_missing(&missing);
     assert!(missing.to_vec()[0].starts_with(&format!("blocks such as team-a/{ulid} are not read")), "{missing:?}");

@@ -134,8 +134,8 @@ impl Queryable for WithoutDeleted {
         Selection::merged([left].into_iter().chain(self.imports.iter().map(spared)))
     }
 
-    fn has_only_plain_floats(&self, request: &SelectRequest) -> bool {
-        self.store.has_only_plain_floats(request)
+    fn can_narrow(&self, request: &SelectRequest) -> bool {
+        self.store.can_narrow(request)
     }
 
     fn has_tasks(&self) -> bool {
@@ -254,6 +254,7 @@ mod tests {
             series_max: 10,
             deadline: None,
             sources: None,
+            narrowed_by: Vec::new(),
         });
         let batches: Vec<SeriesBatch> = (&mut selection).try_collect().await.unwrap();
         assert!(batches.iter().all(|batch| !batch.is_empty()));

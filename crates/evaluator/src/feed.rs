@@ -57,6 +57,7 @@ pub(crate) fn request_of(
         series_max,
         deadline,
         sources: None,
+        narrowed_by: Vec::new(),
     }
 }
 

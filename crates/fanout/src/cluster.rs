@@ -18,6 +18,7 @@ use storage::{Revision, RevisionRequest, SeenBlocks};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::block_lists::LastBlockLists;
 use crate::gather::gather;
 use crate::imports::RecentBlocks;
 use crate::placement::KnownOutlines;
@@ -114,6 +115,7 @@ pub(crate) struct Shared {
     /// Counts divided selections, to spread their tasks evenly over the replicas of a group.
     pub(crate) task_turn: AtomicUsize,
     pub(crate) recent_blocks: RecentBlocks,
+    pub(crate) block_lists: LastBlockLists,
     pub(crate) small: SmallSelections,
     /// Blocks that groups have written. Reads without a listing get them from manifests.
     pub(crate) seen_written: SeenBlocks,
@@ -153,6 +155,7 @@ impl Cluster {
             outlines: KnownOutlines::default(),
             task_turn: AtomicUsize::new(0),
             recent_blocks,
+            block_lists: LastBlockLists::default(),
             small: SmallSelections::new(),
             seen_written: SeenBlocks::default(),
             seen_imported: SeenBlocks::default(),
@@ -190,6 +193,10 @@ impl Cluster {
 impl Queryable for Cluster {
     fn select(&self, request: SelectRequest) -> Selection {
         stream::select(self.shared.clone(), request)
+    }
+
+    fn can_narrow(&self, _: &SelectRequest) -> bool {
+        true
     }
 
     fn has_tasks(&self) -> bool {

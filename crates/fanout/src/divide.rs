@@ -152,7 +152,8 @@ fn tasks_of(shared: &Arc<Shared>, request: &SelectRequest, gathered: AnswerSourc
             blocks.keys().filter_map(|block| Some((*block, gathered.contents.get(block)?.clone()))).collect();
         Arc::new(ClusterTask {
             shared: shared.clone(),
-            request: request.clone(),
+            // Tasks evaluate all series, also if the querier runs them.
+            request: SelectRequest { narrowed_by: Vec::new(), ..request.clone() },
             partitions,
             largest: blocks.keys().copied().max_by_key(samples),
             dropped: groups.first().map(|group| heads[group].1.clone()).unwrap_or_default(),

@@ -52,9 +52,10 @@ impl SmallSelections {
 
     /// The size of a selection depends on the length of its range, and hardly on where that lies.
     fn slot(&self, request: &SelectRequest) -> (&AtomicU64, u64) {
-        let SelectRequest { tenant, range, matchers, shard, samples, .. } = request;
+        let SelectRequest { tenant, range, matchers, shard, samples, narrowed_by, .. } = request;
         let length_log2 = range.maxt.0.abs_diff(range.mint.0).checked_ilog2();
-        let hash = self.hasher.hash_one((tenant, matchers, shard, std::mem::discriminant(samples), length_log2));
+        let samples = std::mem::discriminant(samples);
+        let hash = self.hasher.hash_one((tenant, matchers, narrowed_by, shard, samples, length_log2));
         (&self.slots[(hash % SLOTS as u64) as usize], hash)
     }
 }

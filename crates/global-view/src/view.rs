@@ -303,8 +303,8 @@ impl Queryable for GlobalView {
         tenant.is_anonymous() && has_sources() || !self.replica_labels(tenant).is_empty()
     }
 
-    fn has_only_plain_floats(&self, request: &SelectRequest) -> bool {
-        self.plan_select(request).is_none() && self.own.has_only_plain_floats(request)
+    fn can_narrow(&self, request: &SelectRequest) -> bool {
+        self.plan_select(request).is_none() && self.own.can_narrow(request)
     }
 
     fn has_tasks(&self) -> bool {

@@ -20,6 +20,7 @@ mod held_alerts;
 mod map_header;
 mod message_stream;
 mod metrics;
+mod narrowed_by;
 mod record;
 mod service;
 mod short_ids;

@@ -99,12 +99,7 @@ impl Gate {
         request: Request<PeerRequest>,
     ) -> Result<(AdmittedCall, R), Status> {
         let (call, payload) = self.open(request)?;
-        if let Some(request) = decode_if_quick(&payload) {
-            return Ok((call, request));
-        }
-        // The call keeps its permit until decoding ends, even if the caller has given up.
-        let decoded = tokio::task::spawn_blocking(move || Ok((call, decode(&payload).map_err(unreadable)?))).await;
-        decoded.map_err(|panicked| Status::internal(panicked.to_string()))?
+        call.decode_matchers(payload).await
     }
 
     fn open(&self, request: Request<PeerRequest>) -> Result<(AdmittedCall, Bytes), Status> {
@@ -128,6 +123,19 @@ impl Gate {
 }
 
 impl AdmittedCall {
+    /// Decodes slow regular expressions on another thread.
+    pub(crate) async fn decode_matchers<R: Record + Send + 'static>(
+        self,
+        payload: Bytes,
+    ) -> Result<(AdmittedCall, R), Status> {
+        if let Some(request) = decode_if_quick(&payload) {
+            return Ok((self, request));
+        }
+        // The call keeps its permit until decoding ends, even if the caller has given up.
+        let decoded = tokio::task::spawn_blocking(move || Ok((self, decode(&payload).map_err(unreadable)?))).await;
+        decoded.map_err(|panicked| Status::internal(panicked.to_string()))?
+    }
+
     /// Waits for the response, until the caller's timeout.
     pub(crate) async fn wait<T>(&self, answer: Answer<T>) -> Result<T, Status> {
         within(self.deadline, answer).await

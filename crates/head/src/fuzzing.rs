@@ -108,6 +108,7 @@ fn everything(head: &Arc<Head>) -> Vec<Result<Vec<SeriesContent>, String>> {
             series_max: 10_000,
             deadline: None,
             sources: None,
+            narrowed_by: Vec::new(),
         };
         results.push(select(head, &request));
         let query = LabelQuery { tenant: tenant.clone(), range: ALL, matcher_sets: Vec::new(), limit: None };

@@ -150,7 +150,7 @@ impl Head {
         (known.added_until(bounds)? <= ADDED_SERIES_MAX).then_some(known)
     }
 
-    /// See [`storage::Queryable::has_only_plain_floats`].
+    /// Whether the head may apply [`SelectRequest::narrowed_by`].
     pub fn has_only_plain_floats(&self, request: &SelectRequest) -> bool {
         let name = request.matchers.iter().find(|m| m.name() == METRIC_NAME && m.op() == MatchOp::Equal);
         let is_plain = |index: Index<'_>| index.has_only_plain_floats(name.map(Matcher::value));

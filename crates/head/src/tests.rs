@@ -102,6 +102,7 @@ fn read_wanted(
         series_max: usize::MAX,
         deadline: None,
         sources: None,
+        narrowed_by: Vec::new(),
     };
     let mut selection = head.select(&request, Order::Id).unwrap();
     let mut out = BTreeMap::new();
@@ -161,6 +162,7 @@ fn chunks_are_cut_at_120_samples_and_at_half_hours() {
         series_max: 9,
         deadline: None,
         sources: None,
+        narrowed_by: Vec::new(),
     };
     let series = head.select(&request, Order::Id).unwrap().next_batch().unwrap().unwrap();
     let spans: Vec<_> = series[0].chunks.iter().map(|c| (c.mint.0 / 15_000, c.maxt.0 / 15_000)).collect();
@@ -397,6 +399,7 @@ fn only_long_lists_are_refused_when_the_process_has_no_room() {
             series_max,
             deadline,
             sources: None,
+            narrowed_by: Vec::new(),
         };
         head.select(&request, Order::Id).is_ok()
     };
@@ -443,7 +446,10 @@ proptest! {
             samples: WantedSamples::None,
             labels: WantedLabels::All,
             series_max: usize::MAX,
-            deadline: None, sources: None };
+            deadline: None,
+            sources: None,
+            narrowed_by: Vec::new(),
+        };
         let mut selection = head.select(&request, Order::Labels).unwrap();
         let selected = std::iter::from_fn(|| selection.next_batch().unwrap()).flatten().map(|s| s.labels);
         series.sort();

@@ -105,6 +105,7 @@ impl Folders {
                 series_max: usize::MAX,
                 deadline: None,
                 sources: None,
+                narrowed_by: Vec::new(),
             };
             let mut add = |batch: storage::SeriesBatch| {
                 for series in batch {

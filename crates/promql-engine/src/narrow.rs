@@ -4,7 +4,7 @@
 //! Prometheus evaluates those series, and reports what it finds in them. So a side is narrowed only if its floats cannot
 //! cause an error or annotation. Two assumptions are checked while the query runs ([`QueryError::Narrowed`]):
 //!
-//! - The dropped series have no histograms. That is why storage still returns them, unless it knows that.
+//! - The dropped series have no histograms. That is why a head or block still returns them, unless it knows that.
 //! - The rows of the other side satisfy the matchers. A store may remove the label of a matcher, such as that of replicas.
 
 use model::{METRIC_NAME, MatchOp, Matcher};

@@ -360,6 +360,7 @@ impl Sites {
             series_max: SERIES_MAX,
             deadline: Some((Instant::now() + READ_TIMEOUT).into_std()),
             sources: None,
+            narrowed_by: Vec::new(),
         });
         while let Some(batch) = selection.next().await {
             batch?.into_iter().try_for_each(|series| jobs.add(series, now))?;

@@ -76,6 +76,7 @@ mod tests {
             series_max: 10,
             deadline: None,
             sources: None,
+            narrowed_by: Vec::new(),
         }
     }
 

@@ -273,9 +273,21 @@ pub struct SelectRequest {
     pub deadline: Option<Instant>,
     /// Counts what each node returns. A store in this process has no nodes. It is not sent to other nodes.
     pub sources: Option<Sources>,
+    /// Only series that also satisfy these can find a match in their join. A store may leave out the others, if it knows
+    /// that they have no histograms and neither `__type__` nor `__unit__`. Empty unless [`Queryable::can_narrow`].
+    pub narrowed_by: Vec<Matcher>,
 }
 
 impl SelectRequest {
+    /// Moves `narrowed_by` into the matchers if all series of the request are plain floats.
+    #[must_use]
+    pub fn narrowed(mut self, has_only_plain_floats: impl FnOnce(&SelectRequest) -> bool) -> SelectRequest {
+        if !self.narrowed_by.is_empty() && has_only_plain_floats(&self) {
+            self.matchers.append(&mut self.narrowed_by);
+        }
+        self
+    }
+
     /// Equal for requests that select the same series, whatever their range is. It has the texts of the matchers, because
     /// compiled regular expressions may take megabytes.
     pub fn series_key(&self) -> Vec<u8> {
@@ -532,9 +544,9 @@ pub trait Queryable: Send + Sync + 'static {
         false
     }
 
-    /// Whether the store knows, without reading them, that no series of the request has histograms or one of the labels
-    /// `__type__` and `__unit__`. A join may then leave out the series that can find no match.
-    fn has_only_plain_floats(&self, _request: &SelectRequest) -> bool {
+    /// Whether the request may have [`SelectRequest::narrowed_by`]. False for a store that changes the labels of the stores
+    /// below it.
+    fn can_narrow(&self, _request: &SelectRequest) -> bool {
         false
     }
 

@@ -82,8 +82,8 @@ impl Queryable for Union {
         .boxed()
     }
 
-    fn has_only_plain_floats(&self, request: &SelectRequest) -> bool {
-        self.stores.iter().all(|store| store.has_only_plain_floats(request))
+    fn can_narrow(&self, request: &SelectRequest) -> bool {
+        self.stores.iter().all(|store| store.can_narrow(request))
     }
 
     fn has_tasks(&self) -> bool {
@@ -157,6 +157,7 @@ mod tests {
             series_max: 10,
             deadline: None,
             sources: None,
+            narrowed_by: Vec::new(),
         };
         let mut selection = union.select(request);
         let batches: Vec<_> = (&mut selection).collect::<Vec<_>>().now_or_never().unwrap();

@@ -234,6 +234,7 @@ async fn read(blocks: &dyn Queryable) -> (Samples, usize) {
         series_max: 1000,
         deadline: None,
         sources: None,
+        narrowed_by: Vec::new(),
     };
     let selection = blocks.select(request);
     let batches: Vec<SeriesBatch> = selection.try_collect().await.unwrap();

@@ -150,6 +150,7 @@ impl Ingester {
             series_max: usize::MAX,
             deadline: None,
             sources: None,
+            narrowed_by: Vec::new(),
         };
         let selected = within(STATE_TIMEOUT, member.select(entry.clone(), request.clone())).await?;
         if let ReadReply::Stale(newer) = selected.reply {

@@ -171,6 +171,7 @@ impl Cut<'_> {
             series_max: usize::MAX,
             deadline: None,
             sources: None,
+            narrowed_by: Vec::new(),
         };
         let selection = self.head.select(&request, order)?;
         Ok(if self.skip_damaged { selection.without_damaged() } else { selection })

@@ -39,6 +39,7 @@ fn select_around_damage(
     request: SelectRequest,
     holes: Option<Missing>,
 ) -> BoxStream<'static, Result<SeriesBatch, SelectError>> {
+    let request = request.narrowed(|request| head.has_only_plain_floats(request));
     let is_few = head.knows_few(&request, INLINE_SELECT_MAX)
         || head.selects_few(&request.tenant, &request.matchers, INLINE_SELECT_MAX);
     let found = (is_few && are_quick_to_match(&request.matchers)).then(|| head.select(&request, Order::Id));
@@ -105,8 +106,8 @@ impl Queryable for Ingester {
         futures::future::ready(self.lost(request.range).is_empty().then_some(revision)).boxed()
     }
 
-    fn has_only_plain_floats(&self, request: &SelectRequest) -> bool {
-        self.head().has_only_plain_floats(request)
+    fn can_narrow(&self, _: &SelectRequest) -> bool {
+        true
     }
 
     fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {

@@ -65,8 +65,8 @@ impl Queryable for Recent {
         self.ingester.revision(request)
     }
 
-    fn has_only_plain_floats(&self, request: &SelectRequest) -> bool {
-        self.ingester.has_only_plain_floats(request)
+    fn can_narrow(&self, request: &SelectRequest) -> bool {
+        self.ingester.can_narrow(request)
     }
 
     fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {

@@ -86,6 +86,7 @@ fn request() -> SelectRequest {
         series_max: 1_000_000,
         deadline: None,
         sources: None,
+        narrowed_by: Vec::new(),
     }
 }
 
@@ -477,6 +478,7 @@ async fn few_series_need_no_other_thread_unless_their_sealed_chunks_may_be_on_di
         series_max: 500,
         deadline: None,
         sources: None,
+        narrowed_by: Vec::new(),
     };
     // Without a runtime, asking for a thread panics.
     let without_runtime =

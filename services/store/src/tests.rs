@@ -121,6 +121,7 @@ fn request(matchers: Vec<Matcher>) -> SelectRequest {
         series_max: 1_000_000,
         deadline: None,
         sources: None,
+        narrowed_by: Vec::new(),
     }
 }
 

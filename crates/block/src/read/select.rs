@@ -105,7 +105,7 @@ impl Block {
         matchers.iter().filter(wants).any(|matcher| self.symbols.find(matcher.value()).is_none())
     }
 
-    /// See [`storage::Queryable::has_only_plain_floats`]. Needs no reads.
+    /// Whether the block may apply [`SelectRequest::narrowed_by`]. Needs no reads.
     pub fn has_only_plain_floats(&self) -> bool {
         self.has_only_floats() && ["__type__", "__unit__"].iter().all(|name| self.table.extent(name).0 == 0)
     }
@@ -144,6 +144,7 @@ impl Block {
                 matchers: Vec::new(),
                 labels: labels.clone(),
                 sources: sources.clone(),
+                narrowed_by: Vec::new(),
                 ..*request
             },
             found,

@@ -122,6 +122,7 @@ fn read_block(dir: &Path) -> Samples {
         series_max: usize::MAX,
         deadline: None,
         sources: None,
+        narrowed_by: Vec::new(),
     };
     let mut all = Samples::new();
     block

@@ -209,3 +209,14 @@ async fn a_small_read_of_a_local_block_is_repeated_without_a_thread() {
         drop(release);
     }
 }
+
+#[tokio::test]
+async fn a_block_of_floats_leaves_out_the_series_that_a_join_cannot_match() {
+    let written = LongBlock::write(3, &chunks(1, 10), Format::Prometheus);
+    let source = Arc::new(LocalBlock::new(written.folder.path().join(Ulid(1).to_string())));
+    let block = Arc::new(Block::open(source).unwrap());
+    let request = SelectRequest { narrowed_by: vec![Matcher::equal("n", "00001")], ..everything(3) };
+    let failed = Arc::new(|e: block::ReadError| e.into_select_error("b"));
+    let series = stream_block(block, request, Arc::new(Readers::new(1)), failed).map(Result::unwrap).concat().await;
+    assert_eq!(Vec::from_iter(series.iter().map(|series| series.labels.get("n"))), [Some("00001")]);
+}

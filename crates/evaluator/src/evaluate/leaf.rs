@@ -60,8 +60,8 @@ impl Evaluator {
         }
         let mut request = request_for(wanted);
         // A trace says whether the selector as it is written has series.
-        if !plan.narrowed_by(leaf).is_empty() && self.trace.is_none() && self.store.has_only_plain_floats(&request) {
-            request.matchers.extend_from_slice(plan.narrowed_by(leaf));
+        if !plan.narrowed_by(leaf).is_empty() && self.trace.is_none() && self.store.can_narrow(&request) {
+            request.narrowed_by = plan.narrowed_by(leaf).to_vec();
         }
         let is_large = self.pushdown == Pushdown::Always || run.large == Some(&wanted.matchers[..]);
         let size = if is_large { Size::Large } else { Size::Unknown };

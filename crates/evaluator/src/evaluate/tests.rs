@@ -257,20 +257,20 @@ async fn a_usual_panel_needs_no_thread_of_the_pool() {
     drop(release);
 }
 
-/// Records the number of matchers of each selection.
-struct PlainStore {
-    is_plain: bool,
+/// Records the number of matchers that narrow each selection.
+struct NarrowingStore {
+    can_narrow: bool,
     selected: Mutex<Vec<usize>>,
 }
 
-impl Queryable for PlainStore {
+impl Queryable for NarrowingStore {
     fn select(&self, request: SelectRequest) -> Selection {
-        self.selected.lock().unwrap().push(request.matchers.len());
+        self.selected.lock().unwrap().push(request.narrowed_by.len());
         stream::empty().boxed().into()
     }
 
-    fn has_only_plain_floats(&self, _: &SelectRequest) -> bool {
-        self.is_plain
+    fn can_narrow(&self, _: &SelectRequest) -> bool {
+        self.can_narrow
     }
 
     fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
@@ -283,10 +283,11 @@ impl Queryable for PlainStore {
 }
 
 #[tokio::test]
-async fn a_store_of_plain_floats_gets_the_matchers_that_cross_a_join() {
+async fn a_store_that_can_narrow_gets_the_matchers_that_cross_a_join() {
     let expr = parse_expr("x{n='0'} and y", &ParseOptions::ALL).unwrap();
-    for (is_plain, is_traced, matcher_counts) in [(true, false, [2, 2]), (false, false, [2, 1]), (true, true, [2, 1])] {
-        let store = Arc::new(PlainStore { is_plain, selected: Mutex::default() });
+    for (can_narrow, is_traced, matcher_counts) in [(true, false, [0, 1]), (false, false, [0, 0]), (true, true, [0, 0])]
+    {
+        let store = Arc::new(NarrowingStore { can_narrow, selected: Mutex::default() });
         let evaluator = Evaluator::new(store.clone(), ComputePool::start(1, 64).unwrap(), Limits::default());
         let evaluator = if is_traced { evaluator.tracing(Trace::default()) } else { evaluator };
         let params = QueryParams::instant(TimestampMs(0));

@@ -192,6 +192,7 @@ impl Inquiry {
             series_max: self.evaluator.limits().series_max.min(LISTED_SERIES_MAX),
             deadline: Some(self.deadline.into_std()),
             sources: None,
+            narrowed_by: Vec::new(),
         });
         let mut metrics: BTreeMap<String, Listed> = BTreeMap::new();
         let mut has_more = false;

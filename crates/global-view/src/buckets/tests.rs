@@ -138,6 +138,7 @@ fn request(selector: &str) -> SelectRequest {
         series_max: usize::MAX,
         deadline: None,
         sources: None,
+        narrowed_by: Vec::new(),
     }
 }
 

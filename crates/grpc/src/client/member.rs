@@ -24,6 +24,7 @@ use tokio::sync::watch;
 use super::shared_reads::{SharedReads, round_limits};
 use super::{Link, Messages, ReadError};
 use crate::entries::{NamedEntry, SentEntry};
+use crate::narrowed_by;
 use crate::record::{PushResponse, ReadReplies, merge_neighbours};
 use crate::record::{shards_of, with_shards};
 use crate::short_ids::{self, PushedIdBytes};
@@ -256,7 +257,8 @@ impl Member for RemoteMember {
         let link = self.link();
         Box::pin(async move {
             let timeout = link.time_for(&request);
-            let request = link.framed(&(entry, request), timeout);
+            let fields = narrowed_by::fields(std::slice::from_ref(&request));
+            let request = link.framed_with(&(entry, request), fields, timeout);
             let mut client = client(&link);
             let (reply, reading) = link.stream::<ReadReply>(timeout, client.select(request)).await?;
             Ok(SelectReply { reply, vouched: Vec::new(), series: reading.series() })
@@ -280,7 +282,8 @@ impl Member for RemoteMember {
         let link = self.link();
         Box::pin(async move {
             let timeout = link.time_for(&request);
-            let request = link.framed(&(entry, request), timeout);
+            let fields = narrowed_by::fields(std::slice::from_ref(&request));
+            let request = link.framed_with(&(entry, request), fields, timeout);
             let mut client = client(&link);
             let (replies, reading) = link.stream::<ReadReplies>(timeout, client.select_alone(request)).await?;
             Ok(SelectReply { reply: replies.0, vouched: replies.1, series: reading.series() })

@@ -13,7 +13,7 @@ use storage::SelectRequest;
 
 use super::Link;
 use super::member::client;
-use crate::{MESSAGE_BYTES_MAX, SELECTIONS_MAX};
+use crate::{MESSAGE_BYTES_MAX, SELECTIONS_MAX, narrowed_by};
 
 /// How long a round waits for the answer to the round before it, if the cluster has several groups.
 const WAIT_MAX: Duration = Duration::from_millis(50);
@@ -52,7 +52,7 @@ impl SharedReads {
         entry: Entry,
         request: SelectRequest,
     ) -> Result<Vec<Bytes>, Unanswered> {
-        if request.matchers.iter().map(Matcher::memory).sum::<usize>() > MATCHER_BYTES_MAX {
+        if request.matchers.iter().chain(&request.narrowed_by).map(Matcher::memory).sum::<usize>() > MATCHER_BYTES_MAX {
             return Ok(Vec::new());
         }
         let send = |entry, requests| select_many(link, entry, requests).boxed();
@@ -83,7 +83,8 @@ impl SharedReads {
 
 async fn select_many(link: Arc<Link>, entry: Entry, requests: Vec<SelectRequest>) -> Responses<Vec<Bytes>> {
     let timeout = requests.iter().map(|request| link.time_for(request)).max().unwrap_or_default();
-    let request = link.framed(&(entry, requests), timeout);
+    let fields = narrowed_by::fields(&requests);
+    let request = link.framed_with(&(entry, requests), fields, timeout);
     link.many("SelectMany", timeout, client(&link).select_many(request)).await.map(Arc::new)
 }
 

@@ -14,6 +14,7 @@ use storage::SelectRequest;
 use tonic::Code;
 
 use super::Link;
+use crate::narrowed_by;
 use crate::{MESSAGE_BYTES_MAX, windows_header};
 
 /// Calls the service `Store` of one node.
@@ -30,7 +31,8 @@ impl Store for RemoteStore {
         Box::pin(async move {
             let timeout = link.time_for(&request);
             let samples = request.samples;
-            let mut request = link.framed(&(blocks, request), timeout);
+            let fields = narrowed_by::fields(std::slice::from_ref(&request));
+            let mut request = link.framed_with(&(blocks, request), fields, timeout);
             windows_header::write(samples, request.metadata_mut());
             let mut client = client(&link);
             let (served, reading) = link.stream::<Vec<BlockName>>(timeout, client.select(request)).await?;

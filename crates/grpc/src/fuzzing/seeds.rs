@@ -80,6 +80,7 @@ fn select() -> SelectRequest {
         series_max: 1_000_000,
         deadline: None,
         sources: None,
+        narrowed_by: Vec::new(),
     }
 }
 

@@ -168,6 +168,7 @@ impl Record for SelectRequest {
             // The call itself has a timeout.
             deadline: None,
             sources: None,
+            narrowed_by: Vec::new(),
         })
     }
 }

@@ -1,5 +1,6 @@
 //! The service `Ingester`: makes a member of a group available to other nodes.
 
+use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -24,7 +25,7 @@ use crate::entries::{EntryName, ReceivedEntries};
 use crate::message_stream::{messages, series_messages};
 use crate::record::{PushResponse, ReadReplies, encode, split_large};
 use crate::record::{shards_of, with_shards};
-use crate::{MESSAGE_BYTES_MAX, SELECTIONS_MAX, map_header, short_ids};
+use crate::{MESSAGE_BYTES_MAX, SELECTIONS_MAX, map_header, narrowed_by, short_ids};
 
 /// Maximum length of all batches that the member is processing. Further pushes are rejected as overload.
 const PUSH_BYTES_MAX: usize = 128 << 20;
@@ -230,15 +231,17 @@ impl Ingester for IngesterService {
     }
 
     async fn select(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
-        let (call, (entry, request)) = self.gate.admit_matchers::<(Entry, SelectRequest)>(request).await?;
+        let (call, (entry, mut request)) = self.gate.admit_matchers::<(Entry, SelectRequest)>(request).await?;
+        let call = narrowed_by::read(call, slice::from_mut(&mut request)).await?;
         let labels = request.labels.clone();
         let SelectReply { reply, series, .. } = call.wait(self.member.select(entry, request)).await?;
         Ok(self.with_map(call).stream(series_messages(&reply, series, labels)))
     }
 
     async fn select_many(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
-        let (call, (entry, requests)) = self.gate.admit_matchers::<(Entry, Vec<SelectRequest>)>(request).await?;
+        let (call, (entry, mut requests)) = self.gate.admit_matchers::<(Entry, Vec<SelectRequest>)>(request).await?;
         check_round(&requests)?;
+        let call = narrowed_by::read(call, &mut requests).await?;
         let member = self.member.clone();
         let responses: Answer<Vec<Vec<Bytes>>> = Box::pin(async move {
             let mut responses = Vec::new();
@@ -252,7 +255,8 @@ impl Ingester for IngesterService {
     }
 
     async fn select_alone(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
-        let (call, (entry, request)) = self.gate.admit_matchers::<(Entry, SelectRequest)>(request).await?;
+        let (call, (entry, mut request)) = self.gate.admit_matchers::<(Entry, SelectRequest)>(request).await?;
+        let call = narrowed_by::read(call, slice::from_mut(&mut request)).await?;
         let labels = request.labels.clone();
         let SelectReply { reply, vouched, series } = call.wait(self.member.select_alone(entry, request)).await?;
         let replies: ReadReplies = (reply, vouched);

@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status};
 
 use super::{Gate, Own, ReplyStream};
 use crate::message_stream::{messages, series_messages};
-use crate::{MESSAGE_BYTES_MAX, windows_header};
+use crate::{MESSAGE_BYTES_MAX, narrowed_by, windows_header};
 
 /// Keeps a reply within one message. A group has twelve manifests for a day.
 const MANIFESTS_MAX: usize = 4096;
@@ -46,7 +46,8 @@ impl StoreRpc for StoreService {
     async fn select(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
         let windows = windows_header::read(request.metadata());
         let (call, (blocks, request)) = self.gate.admit_matchers::<(Vec<BlockName>, SelectRequest)>(request).await?;
-        let request = SelectRequest { samples: windows.unwrap_or(request.samples), ..request };
+        let mut request = SelectRequest { samples: windows.unwrap_or(request.samples), ..request };
+        let call = narrowed_by::read(call, std::slice::from_mut(&mut request)).await?;
         let labels = request.labels.clone();
         let StoreSeries { served, series } = call.wait(self.store.select(blocks, request)).await?;
         Ok(call.stream(series_messages(&served, series, labels)))

@@ -125,6 +125,30 @@ async fn requests_of_readers_arrive_unchanged() {
 }
 
 #[tokio::test]
+async fn the_matchers_of_a_join_reach_ingesters_and_stores_unless_they_are_long() {
+    let fake = Arc::new(Fake::default());
+    let ingester = TestNode::plain(&fake);
+    let (member, entry) = member_at(&ingester.address, Limits::default());
+    let store_node = TestNode::start(&replica("s", 1), &fake, None, None, None);
+    let mut cluster = TestCluster::new();
+    cluster.join("s", Role::Store, &store_node.address);
+    let (found, _map) = connections(cluster.map(), Limits::default());
+    let (_, store) = found.stores().remove(0);
+    for (pattern, arrives) in [("a".to_owned(), true), ("(a|b)".to_owned(), true), ("a".repeat(70_000), false)] {
+        let narrowed_by = vec![model::Matcher::new("namespace", model::MatchOp::Regex, &pattern).unwrap()];
+        let narrowed = storage::SelectRequest { narrowed_by, ..select_request() };
+        member.select(entry.clone(), narrowed.clone()).await.unwrap();
+        member.select_alone(entry.clone(), narrowed.clone()).await.unwrap();
+        store.select(vec![1], narrowed.clone()).await.unwrap();
+        let round = [select_request(), narrowed].map(|request| member.select_small(entry.clone(), request));
+        futures::future::try_join_all(round).await.unwrap();
+        let requests = std::mem::take(&mut *fake.requests.lock());
+        let are_narrowed = Vec::from_iter(requests.iter().map(|request| request.contains("namespace")));
+        assert_eq!(are_narrowed, [arrives, arrives, arrives, false, arrives], "{pattern:.9}");
+    }
+}
+
+#[tokio::test]
 async fn errors_within_a_stream_reach_the_reader() {
     for error in [
         SelectError::TooManySeries { limit: 7 },

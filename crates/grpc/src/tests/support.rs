@@ -158,6 +158,7 @@ pub(super) fn select_request() -> SelectRequest {
         series_max: 1_000_000,
         deadline: None,
         sources: None,
+        narrowed_by: Vec::new(),
     }
 }
 
@@ -507,7 +508,7 @@ impl TestNode {
             let server = loop {
                 // A killed node may occupy its address for a moment.
                 match Server::bind(&address, tls.clone(), ServerLimits::default()).await {
-                    Ok(server) => break server,
+                    Ok(server) => break server.corked(),
                     Err(_) => tokio::time::sleep(Duration::from_millis(10)).await,
                 }
             };

@@ -32,6 +32,7 @@ fn request() -> SelectRequest {
         series_max: usize::MAX,
         deadline: None,
         sources: None,
+        narrowed_by: Vec::new(),
     }
 }
 

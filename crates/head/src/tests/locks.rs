@@ -33,6 +33,7 @@ fn request(matchers: Vec<Matcher>, range: TimeRange) -> SelectRequest {
         series_max: usize::MAX,
         deadline: None,
         sources: None,
+        narrowed_by: Vec::new(),
     }
 }
 

@@ -150,6 +150,7 @@ fn new_chunks_never_replace_those_of_a_lost_file() {
             series_max: 9,
             deadline: None,
             sources: None,
+            narrowed_by: Vec::new(),
         };
         head.select(&request, Order::Id).unwrap().next_batch().unwrap_err().to_string()
     };

@@ -53,6 +53,7 @@ fn select(head: &Arc<Head>, tenant: &TenantId, shard: Shard, series_max: usize) 
         series_max,
         deadline: None,
         sources: None,
+        narrowed_by: Vec::new(),
     };
     head.select(&request, Order::Id).unwrap()
 }

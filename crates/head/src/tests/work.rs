@@ -199,6 +199,7 @@ fn only_the_first_series_have_labels_that_nobody_wants() {
             series_max: usize::MAX,
             deadline: None,
             sources: None,
+            narrowed_by: Vec::new(),
         };
         let mut selection = HEADS[0].select(&request, Order::Id).unwrap();
         let series = std::iter::from_fn(|| selection.next_batch().unwrap()).flatten();

@@ -16,6 +16,7 @@ async fn encodings(place: &Place) -> Vec<ChunkEncoding> {
         series_max: 1000,
         deadline: None,
         sources: None,
+        narrowed_by: Vec::new(),
     };
     let batches: Vec<SeriesBatch> = place.blocks().await.select(request).try_collect().await.unwrap();
     batches.iter().flatten().flat_map(|series| &series.chunks).map(|chunk| chunk.encoding).collect()

@@ -739,6 +739,7 @@ async fn head_begins(recent: &Recent) -> Option<TimestampMs> {
         series_max: usize::MAX,
         deadline: None,
         sources: None,
+        narrowed_by: Vec::new(),
     };
     let batches: Vec<SeriesBatch> = recent.select(request).try_collect().await.unwrap();
     batches.iter().flatten().flat_map(|series| &series.chunks).map(|chunk| chunk.mint).min()

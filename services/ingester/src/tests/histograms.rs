@@ -28,11 +28,14 @@ fn float(number: u8, v: f64) -> Vec<u8> {
     [&[number << 3 | 1][..], &v.to_le_bytes()].concat()
 }
 
-fn series(n: u32, histograms: &[Vec<u8>]) -> Vec<u8> {
+fn labels(n: u32) -> Vec<u8> {
     let label = |name: &str, value: &str| field(1, &[field(1, name.as_bytes()), field(2, value.as_bytes())].concat());
-    let labels = [label("__name__", "m"), label("n", &n.to_string())].concat();
+    [label("__name__", "m"), label("n", &n.to_string())].concat()
+}
+
+fn series(n: u32, histograms: &[Vec<u8>]) -> Vec<u8> {
     let histograms: Vec<u8> = histograms.iter().flat_map(|h| field(4, h)).collect();
-    field(1, &[labels, histograms].concat())
+    field(1, &[labels(n), histograms].concat())
 }
 
 /// An integer histogram with two buckets, and a float one with custom buckets.
@@ -60,6 +63,7 @@ fn request() -> SelectRequest {
         series_max: 10,
         deadline: None,
         sources: None,
+        narrowed_by: Vec::new(),
     }
 }
 
@@ -112,4 +116,22 @@ async fn histograms_survive_a_restart_and_are_the_same_in_the_block() {
     };
     block.select(&request(), &mut add).unwrap();
     assert_eq!(held, before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_join_narrows_a_metric_only_until_it_has_histograms() {
+    let (ingester, writer) = open(&SimDisk::new());
+    let write = async |body: Vec<u8>| {
+        let outcome = writer.write(&TenantId::anonymous(), &WriteRequest::new(&body), NOW).await.unwrap();
+        assert_eq!(outcome.stored_samples, 1);
+    };
+    let narrowed = || SelectRequest { narrowed_by: vec![Matcher::equal("n", "1")], ..request() };
+    let count = async || ingester.select(narrowed()).map(Result::unwrap).concat().await.len();
+    let sample = field(2, &[float(1, 1.0), number(2, NOW.0.cast_unsigned())].concat());
+    for n in [1, 2] {
+        write(field(1, &[labels(n), sample.clone()].concat())).await;
+    }
+    assert_eq!(count().await, 1);
+    write(series(3, &[integer(NOW.0, 3)])).await;
+    assert_eq!(count().await, 3);
 }

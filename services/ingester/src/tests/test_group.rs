@@ -365,6 +365,7 @@ pub(super) fn everything() -> SelectRequest {
         series_max: 1_000_000,
         deadline: None,
         sources: None,
+        narrowed_by: Vec::new(),
     }
 }
 

@@ -88,6 +88,7 @@ pub(crate) async fn episodes(api: &Api, form: &Form) -> ApiResult {
         series_max: api.evaluator.limits().series_max,
         deadline: None,
         sources: None,
+        narrowed_by: Vec::new(),
     });
     let mut found = Episodes { list: Vec::new(), bytes: 0, memory: api.reservation(&form.caller) };
     let mut has_series = false;

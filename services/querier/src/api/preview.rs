@@ -371,6 +371,7 @@ impl Run<'_> {
             series_max: self.evaluator.limits().series_max,
             deadline: Some(self.deadline.into_std()),
             sources: None,
+            narrowed_by: Vec::new(),
         });
         while let Some(batch) = batches.next().await {
             if !batch.is_ok_and(|series| series.is_empty()) {

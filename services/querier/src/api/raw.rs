@@ -87,6 +87,7 @@ impl<'a> RawReader<'a> {
             series_max: self.api.evaluator.limits().series_max,
             deadline: None,
             sources: None,
+            narrowed_by: Vec::new(),
         };
         let mut attempts = 1;
         'attempts: loop {

@@ -109,6 +109,7 @@ async fn select(
         series_max: api.evaluator.limits().series_max,
         deadline: None,
         sources: None,
+        narrowed_by: Vec::new(),
     });
     while let Some(batch) = batches.next().await {
         for series in batch? {

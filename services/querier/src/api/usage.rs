@@ -229,6 +229,7 @@ impl MetricReader<'_> {
             series_max: self.api.evaluator.limits().series_max,
             deadline: None,
             sources: None,
+            narrowed_by: Vec::new(),
         });
         while let Some(batch) = batches.next().await {
             batch?.into_iter().filter(|series| shard.contains(series.id)).try_for_each(&mut found)?;

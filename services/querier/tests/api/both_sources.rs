@@ -81,6 +81,7 @@ fn request(tenant: &str, name: &str) -> SelectRequest {
         series_max: usize::MAX,
         deadline: None,
         sources: None,
+        narrowed_by: Vec::new(),
     }
 }
 

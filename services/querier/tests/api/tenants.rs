@@ -360,6 +360,7 @@ async fn many_tenants_are_read_in_rounds_with_sorted_ids_and_one_limit_for_serie
             series_max,
             deadline: None,
             sources: None,
+            narrowed_by: Vec::new(),
         })
     };
     select(200).next().await.unwrap().unwrap();

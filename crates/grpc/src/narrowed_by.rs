@@ -1,0 +1,32 @@
+//! Carries [`SelectRequest::narrowed_by`] in the fields of a request. Older nodes ignore it, and return all series.
+
+use model::Matcher;
+use proto::v1::RequestFields;
+use storage::SelectRequest;
+use tonic::Status;
+
+use crate::record::encode;
+use crate::service::AdmittedCall;
+
+/// Longer matchers are left out, so that they never make a request too large.
+const BYTES_MAX: usize = 64 << 10;
+
+pub(crate) fn fields(requests: &[SelectRequest]) -> RequestFields {
+    if requests.iter().all(|request| request.narrowed_by.is_empty()) {
+        return RequestFields::default();
+    }
+    let encoded = encode(&Vec::from_iter(requests.iter().map(|request| request.narrowed_by.clone())));
+    RequestFields { narrowed_by: (encoded.len() <= BYTES_MAX).then(|| proto::seal(encoded)), ..Default::default() }
+}
+
+/// Adds the matchers in the fields of `call` to its `requests`.
+pub(crate) async fn read(mut call: AdmittedCall, requests: &mut [SelectRequest]) -> Result<AdmittedCall, Status> {
+    let Some(frame) = call.request_fields.as_mut().and_then(|fields| fields.narrowed_by.take()) else {
+        return Ok(call);
+    };
+    let (call, lists) = call.decode_matchers::<Vec<Vec<Matcher>>>(proto::open(Some(frame), BYTES_MAX)?).await?;
+    for (request, matchers) in requests.iter_mut().zip(lists) {
+        request.narrowed_by = matchers;
+    }
+    Ok(call)
+}
