@@ -153,19 +153,26 @@ pub fn some_targets(fleet: &Fleet, written: &Written) -> Result<Verdict> {
 
 /// Checks the number of samples of each metric.
 pub fn totals(fleet: &Fleet, written: &Written) -> Result<Verdict> {
-    let mut client = Client::new(&written.address, ANSWER_TIME_MAX);
+    let scrapes = written.steps * fleet.targets() as u64;
+    scrape_counts(fleet, &written.address, scrapes, &written.span(), written.end_ms())
+}
+
+/// Checks that each metric has the samples of `scrapes` scrapes, summed over all targets, in the `span` before `end_ms`.
+pub fn scrape_counts(fleet: &Fleet, address: &str, scrapes: u64, span: &str, end_ms: i64) -> Result<Verdict> {
+    let mut client = Client::new(address, ANSWER_TIME_MAX);
     let mut verdict = Verdict::default();
     let mut series_by_name = BTreeMap::<&str, u64>::new();
-    fleet.templates().iter().for_each(|t| *series_by_name.entry(&t.name).or_default() += fleet.targets() as u64);
-    for (name, series) in series_by_name {
-        let query = format!("sum(count_over_time({name}[{}]))", written.span());
-        let body = ask_instant(&mut client, &query, written.end_ms())?;
+    fleet.templates().iter().for_each(|t| *series_by_name.entry(&t.name).or_default() += 1);
+    for (name, series_per_target) in series_by_name {
+        let samples = series_per_target * scrapes;
+        let query = format!("sum(count_over_time({name}[{span}]))");
+        let body = ask_instant(&mut client, &query, end_ms)?;
         let got = parse(&body)?.first().map(|sum| sum.samples()).transpose()?.and_then(|sum| Some(sum.first()?.1));
-        if got != Some((series * written.steps) as f64) {
-            verdict.mismatch(|| format!("{query}: {got:?}, expected {}", series * written.steps));
+        if got != Some(samples as f64) {
+            verdict.mismatch(|| format!("{query}: {got:?}, expected {samples}"));
         }
-        verdict.series += series;
-        verdict.samples += series * written.steps;
+        verdict.series += series_per_target * fleet.targets() as u64;
+        verdict.samples += samples;
     }
     Ok(verdict)
 }

@@ -16,6 +16,7 @@ use crate::report::{Report, Unit};
 use crate::system::{Kind, System};
 use crate::writer::Sent;
 
+mod alerts;
 mod away;
 mod fill;
 pub mod groups;

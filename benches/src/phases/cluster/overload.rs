@@ -4,12 +4,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
+use super::alerts;
 use crate::phases::{Bench, Phase};
 use crate::plot::{self, Line, Spacing};
 use crate::report::{Report, Unit, median};
 use crate::system::{Kind, System};
 
-mod alerts;
 mod clients;
 mod deployment;
 mod series;

@@ -69,6 +69,13 @@ impl Processes {
         Ok(processes)
     }
 
+    /// Makes the rulers evaluate the rules of the cluster's configuration. To be called before other nodes are added.
+    pub(super) fn configure_rulers(&mut self) {
+        for ruler in self.cluster.names() {
+            self.cluster.flag(&ruler, format!("--config.file={}", self.cluster.config_file(&ruler).display()));
+        }
+    }
+
     /// Starts all roles, and waits until they are ready.
     pub(super) fn start_cluster(&mut self, ingesters: usize) -> Result<()> {
         let cluster = &mut self.cluster;

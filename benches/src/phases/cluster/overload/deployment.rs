@@ -4,12 +4,15 @@ use anyhow::{Context, Result};
 use rig::cluster::PATIENCE;
 use rig::wait;
 
-use super::alerts::Alerts;
 use super::clients::{Clients, Workload};
 use super::series;
 use crate::phases::Bench;
+use crate::phases::cluster::alerts::Alerts;
 use crate::phases::cluster::processes::Processes;
 use crate::system::{Kind, Purpose, System};
+
+/// Several, so that more than one ruler has a group.
+const RULE_GROUPS: usize = 3;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Layout {
@@ -42,7 +45,8 @@ impl Deployment {
     pub(super) fn start(bench: &Bench, system: &System, layout: Layout) -> Result<Deployment> {
         let mut processes = Processes::new(bench, system, if layout == Layout::SeparateRoles { 3 } else { 0 })?;
         std::fs::create_dir_all(&processes.folder).context("create the folder of the system")?;
-        let alerts = (system.kind != Kind::VictoriaMetrics).then(|| Alerts::start(&processes.folder)).transpose()?;
+        let start_alerts = || Alerts::start(&processes.folder, RULE_GROUPS, series::RULE_INPUT);
+        let alerts = (system.kind != Kind::VictoriaMetrics).then(start_alerts).transpose()?;
         launch(bench, system, layout, &mut processes, alerts.as_ref().map(|alerts| alerts.config.clone()))?;
 
         let history_end_ms = harness::now_ms();
@@ -60,7 +64,7 @@ impl Deployment {
         }
         processes.finish_writing()?;
         wait::until("the first alerts", PATIENCE, || {
-            Ok(alerts.as_ref().is_none_or(Alerts::have_arrived).then_some(()))
+            Ok(alerts.as_ref().is_none_or(|alerts| alerts.have_arrived_since(0)).then_some(()))
         })?;
         Ok(Deployment { processes, alerts, queries, writes })
     }
@@ -108,9 +112,7 @@ fn launch(
             cluster.start_all()
         }
         Layout::SeparateRoles => {
-            for ruler in cluster.names() {
-                cluster.flag(&ruler, format!("--config.file={}", cluster.config_file(&ruler).display()));
-            }
+            processes.configure_rulers();
             processes.start_cluster(3)?;
             processes.cluster.start_all()
         }

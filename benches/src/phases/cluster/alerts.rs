@@ -9,11 +9,7 @@ use anyhow::{Context, Result};
 use rig::fake_server::{self, Page};
 use serde_json::{Value, json};
 
-use super::series::RULE_INPUT;
-
 pub(super) const INTERVAL: Duration = Duration::from_secs(5);
-/// Several, so that more than one ruler has a group.
-const GROUPS: usize = 3;
 
 /// The first arrival of a group's alerts by evaluation time, both in milliseconds.
 type Arrivals = BTreeMap<i64, i64>;
@@ -21,12 +17,13 @@ type Arrivals = BTreeMap<i64, i64>;
 pub(super) struct Alerts {
     /// The configuration file with the rules and the Alertmanager.
     pub(super) config: String,
+    groups: usize,
     by_group: Arc<Mutex<BTreeMap<String, Arrivals>>>,
 }
 
 impl Alerts {
-    /// Writes the rule file to `folder`.
-    pub(super) fn start(folder: &Path) -> Result<Alerts> {
+    /// Writes the rule file to `folder`. Each rule group evaluates the query `input`, and alerts only if it has a result.
+    pub(super) fn start(folder: &Path, groups: usize, input: &str) -> Result<Alerts> {
         let by_group = Arc::<Mutex<BTreeMap<String, Arrivals>>>::default();
         let recorded = Arc::clone(&by_group);
         let address = fake_server::listen(move |_, body| {
@@ -40,21 +37,23 @@ impl Alerts {
             }
             Page { status: "200 OK", content_type: "text/plain", body: Vec::new() }
         })?;
-        let expr = format!("count_values('at', vector(time())) and on () {RULE_INPUT}");
+        let expr = format!("count_values('at', vector(time())) and on () {input}");
         let group = |n| json!({"name": format!("g{n}"), "rules": [{"alert": format!("Tick{n}"), "expr": expr}]});
         let rules = folder.join("rules.yml");
-        let groups = json!({"groups": Vec::from_iter((0..GROUPS).map(group))});
-        std::fs::write(&rules, groups.to_string()).context("write the rules")?;
+        let content = json!({"groups": Vec::from_iter((0..groups).map(group))});
+        std::fs::write(&rules, content.to_string()).context("write the rules")?;
         let config = json!({
             "global": {"evaluation_interval": format!("{}s", INTERVAL.as_secs())},
             "rule_files": [rules],
             "alerting": {"alertmanagers": [{"static_configs": [{"targets": [address]}]}]},
         });
-        Ok(Alerts { config: config.to_string(), by_group })
+        Ok(Alerts { config: config.to_string(), groups, by_group })
     }
 
-    pub(super) fn have_arrived(&self) -> bool {
-        self.by_group.lock().expect("no holder panics").len() == GROUPS
+    /// Whether each rule group has sent the alert of an evaluation at or after `since_ms`.
+    pub(super) fn have_arrived_since(&self, since_ms: i64) -> bool {
+        let by_group = self.by_group.lock().expect("no holder panics");
+        by_group.values().filter(|arrivals| arrivals.range(since_ms..).next().is_some()).count() == self.groups
     }
 
     pub(super) fn longest_delay(&self, since_ms: i64) -> Duration {
