@@ -3,7 +3,7 @@ SHELL := /bin/bash
 CACHE := $(if $(XDG_CACHE_HOME),$(XDG_CACHE_HOME),$(HOME)/.cache)
 TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
 
-.PHONY: help build build-benchmark build-profiling install deb archive run demo setup setup-tests check check-dependencies test test-all just-test test-changed test-seeds test-upgrades check-skipped test-e2e doc differential overload chaos fmt fuzz sim bench bench-compare bench-check bench-check-process bench-check-promql bench-instructions bench-check-cluster bench-scale bench-overload test-compose test-k8s test-portable test-arm64 test-debian13 ui check-ui test-ui
+.PHONY: help build build-benchmark build-profiling install deb archive run demo setup setup-tests check check-dependencies test test-all just-test test-changed test-seeds test-upgrades check-skipped test-e2e doc differential overload chaos fmt fuzz sim bench bench-compare bench-check bench-check-process bench-check-promql bench-instructions bench-check-cluster bench-scale bench-overload bench-recovery test-compose test-k8s test-portable test-arm64 test-debian13 ui check-ui test-ui
 
 # Answers decided by Prometheus, where they lie beside the checkout.
 CONFORMANCE := $(or $(NARTHEX_CONFORMANCE),$(realpath ../shared/conformance))
@@ -231,6 +231,10 @@ bench-overload: setup ## what is served at up to ten times the capacity, and whe
 	tools/peers.sh prometheus victoria-metrics >/dev/null
 	cargo build --release --quiet -p narthex -p benches
 	ulimit -n hard; $(TARGET)/release/bench --phases overload --runs 1 --check
+
+bench-recovery: setup ## recovery times after five failures, with three million series under load
+	cargo build --release --quiet -p narthex -p benches
+	$(TARGET)/release/bench --scale full --phases recovery --systems narthex
 
 # Everything that is aimed at, and the instructions of the inner loops; fails where something is below its aim. Two to three hours, of
 # which each part can be had by itself.

@@ -40,7 +40,7 @@ mod writing;
 
 pub(crate) use churn::MEMORY_GROWTH;
 pub(crate) use cluster::{FAILED_WRITES, FILL_RATE, FILLED, WRITER, WRITER_OF_TWO, homes, overload};
-pub use cluster::{groups, replicas};
+pub use cluster::{groups, recovery, replicas};
 pub(crate) use dashboards::{ALL_PANELS, DIFFERENT as DIFFERENT_PANELS};
 pub(crate) use history::names as history_names;
 pub(crate) use history::object_store::{COLD_HOUR_IN_A_ROW, MERGE_IN_A_ROW, MONTH_MEMORY};
@@ -120,10 +120,12 @@ pub enum Phase {
     Replicas,
     /// Half to ten times the capacity, in one process and in clusters.
     Overload,
+    /// Five failures in a cluster of two groups, under writes, queries and rules.
+    Recovery,
 }
 
 impl Phase {
-    pub const ALL: [Phase; 31] = [
+    pub const ALL: [Phase; 32] = [
         Phase::Write1,
         Phase::Query,
         Phase::Dashboards,
@@ -155,6 +157,7 @@ impl Phase {
         Phase::Groups,
         Phase::Replicas,
         Phase::Overload,
+        Phase::Recovery,
     ];
 
     pub fn is_cluster(self) -> bool {
@@ -169,6 +172,7 @@ impl Phase {
                 | Phase::Groups
                 | Phase::Replicas
                 | Phase::Overload
+                | Phase::Recovery
         )
     }
 
@@ -206,6 +210,7 @@ impl Phase {
             Phase::Recent => "recent",
             Phase::Replicas => "replicas",
             Phase::Overload => "overload",
+            Phase::Recovery => "recovery",
         }
     }
 }

@@ -5,8 +5,9 @@ use std::time::Duration;
 use anyhow::Result;
 
 use crate::phases::groups::GroupsSize;
+use crate::phases::recovery::RecoverySize;
 
-/// Samples are 15 s apart in all phases except scraping.
+/// Samples are 15 s apart in all phases except scraping and the live writes of `recovery`.
 #[derive(Clone, Debug)]
 pub struct Scale {
     /// The name in the output.
@@ -70,6 +71,7 @@ pub struct Scale {
     pub replicas_size: (usize, u64),
     /// When clients of the phase `overload` give up. Its steps last multiples of this.
     pub client_timeout: Duration,
+    pub recovery_size: RecoverySize,
 }
 
 impl std::str::FromStr for Scale {
@@ -108,6 +110,7 @@ impl std::str::FromStr for Scale {
                 day_hours: 3,
                 replicas_size: (5, 10),
                 client_timeout: Duration::from_secs(2),
+                recovery_size: RecoverySize { targets: 60, minutes: 5, scrape_interval: Duration::from_secs(10) },
             }),
             "medium" => Ok(Scale {
                 name: "medium",
@@ -140,6 +143,7 @@ impl std::str::FromStr for Scale {
                 day_hours: 24,
                 replicas_size: (50, 30),
                 client_timeout: Duration::from_secs(10),
+                recovery_size: RecoverySize { targets: 600, minutes: 10, scrape_interval: Duration::from_secs(15) },
             }),
             "full" => Ok(Scale {
                 name: "full",
@@ -172,6 +176,7 @@ impl std::str::FromStr for Scale {
                 day_hours: 24,
                 replicas_size: (50, 30),
                 client_timeout: Duration::from_secs(30),
+                recovery_size: RecoverySize { targets: 3_000, minutes: 10, scrape_interval: Duration::from_secs(30) },
             }),
             _ => anyhow::bail!("not one of small, medium, full"),
         }

@@ -22,7 +22,7 @@ struct Arguments {
     scale: Scale,
     /// Only these phases: write1, query, dashboards, restart, write10, scrape, blocks, rules, forward, otlp, window, sizes,
     /// churn, kubernetes, tenants, cross-tenant, moving, promql, promql-blocks, history, object-store, recent, cluster,
-    /// cluster500, fill, away, scale, homes, groups, replicas, overload.
+    /// cluster500, fill, away, scale, homes, groups, replicas, overload, recovery.
     #[arg(long, value_delimiter = ',')]
     phases: Vec<Phase>,
     /// Only these systems: narthex, narthex-interval, prometheus, victoriametrics. Default: all that are installed.

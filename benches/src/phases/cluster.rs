@@ -23,6 +23,7 @@ pub mod groups;
 pub(crate) mod homes;
 pub(crate) mod overload;
 mod processes;
+pub mod recovery;
 pub mod replicas;
 mod scale;
 mod traffic;
@@ -64,6 +65,9 @@ pub(super) fn measure(bench: &Bench, run: usize, phase: Phase, report: &mut Repo
     }
     if phase == Phase::Overload {
         return overload::measure(bench, run, report);
+    }
+    if phase == Phase::Recovery {
+        return recovery::measure(bench, run, report);
     }
     if phase == Phase::Groups {
         return groups::measure(bench, run, report);
