@@ -9,17 +9,22 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
 
+/// Enough for headers, a body and its end. On a busy connection, other calls would add frames until the buffer is full.
+const YIELDS_MAX: usize = 3;
+
 /// A connection whose flush first lets other tasks run, until they add nothing. A full buffer is sent at once.
 pub struct Corked<S> {
     stream: BufWriter<S>,
     /// The length of the buffer when a flush last yielded.
     seen_bytes: usize,
+    /// Since the last completed flush.
+    yields: usize,
 }
 
 impl<S: AsyncWrite> Corked<S> {
-    /// Frames beyond `buffer_bytes` take further packets.
+    /// Frames beyond `buffer_bytes` take further packets. With 0, each is sent at once.
     pub fn new(stream: S, buffer_bytes: usize) -> Corked<S> {
-        Corked { stream: BufWriter::with_capacity(buffer_bytes, stream), seen_bytes: 0 }
+        Corked { stream: BufWriter::with_capacity(buffer_bytes, stream), seen_bytes: 0, yields: 0 }
     }
 }
 
@@ -48,13 +53,15 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Corked<S> {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let bytes = self.stream.buffer().len();
-        if bytes > self.seen_bytes {
+        if bytes > self.seen_bytes && self.yields < YIELDS_MAX {
             self.seen_bytes = bytes;
+            self.yields += 1;
             // Unlike `wake_by_ref`, this wakes no other thread.
             ready!(pin!(tokio::task::yield_now()).poll(cx));
         }
         let flushed = ready!(Pin::new(&mut self.stream).poll_flush(cx));
         self.seen_bytes = 0;
+        self.yields = 0;
         Poll::Ready(flushed)
     }
 
@@ -84,5 +91,16 @@ mod tests {
             connection.flush().await.unwrap();
             assert_eq!(std::mem::take(connection.stream.get_mut()), b"headersbodyend");
         }
+    }
+
+    #[tokio::test]
+    async fn frames_that_keep_coming_delay_a_flush_only_three_times() {
+        let mut connection = Corked::new(Vec::<u8>::new(), 100);
+        let mut are_flushed = Vec::new();
+        for _ in 0..8 {
+            connection.write_all(b"frame").await.unwrap();
+            are_flushed.push(Pin::new(&mut connection).poll_flush(&mut Context::from_waker(Waker::noop())).is_ready());
+        }
+        assert_eq!(are_flushed, [false, false, false, true, false, false, false, true]);
     }
 }

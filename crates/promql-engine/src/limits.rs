@@ -12,6 +12,10 @@ use super::{QueryParams, Reservation};
 /// Most values that an aggregation keeps to add them in order, see [`Budget::kept_values_max`].
 pub(crate) const KEPT_VALUES_MAX: usize = 4096;
 
+pub(crate) fn whole_steps(duration_ms: i64, step_ms: i64) -> usize {
+    usize::try_from(duration_ms / step_ms).unwrap_or(0)
+}
+
 #[cfg(test)]
 thread_local! {
     /// Lets aggregations of few rows behave like those of many.
@@ -277,7 +281,7 @@ impl Budget {
 
     /// The number of steps of `step_ms` in [`QueryParams::cached`].
     pub(crate) fn cached_steps(&self, step_ms: i64) -> usize {
-        usize::try_from(self.cached_ms / step_ms).unwrap_or(0)
+        whole_steps(self.cached_ms, step_ms)
     }
 
     pub(crate) fn peak(&self) -> u64 {

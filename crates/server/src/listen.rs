@@ -125,7 +125,7 @@ struct Settings {
     tokens: Option<Arc<dyn Tokens>>,
     limits: Limits,
     connection_age_max: Option<Duration>,
-    /// 0 sends each frame at once.
+    /// The buffer of [`Corked`].
     corked_bytes: usize,
     probes: Probes,
     metrics: ListenerMetrics,

@@ -18,7 +18,7 @@ use crate::Limits;
 
 /// Decompressed bytes that may be in progress for each core.
 const BYTES_PER_CORE: f64 = 12e6;
-/// Far more than requests, because the share of each request is rounded up.
+/// A request rounds its share of the permits up, so there are far more permits than requests.
 const CPU_PERMITS: usize = 1 << 16;
 
 pub(crate) struct Workers {

@@ -4,7 +4,7 @@ use model::DurationMs;
 use promql::ast::AggregateOp;
 use storage::WantedLabels;
 
-use crate::limits::KEPT_VALUES_MAX;
+use crate::limits::{KEPT_VALUES_MAX, whole_steps};
 use crate::node::{MapOp, Pipeline, SinkSpec, Source};
 use crate::row::METADATA_LABELS;
 
@@ -18,7 +18,7 @@ pub(super) fn wanted<'a>(pipelines: impl Iterator<Item = &'a Pipeline>, cached: 
         all.extend_from_slice(names);
         // A small number of rows is added in the order of all their labels, so the first series need all of them.
         let grid = pipeline.out_grid();
-        let steps = grid.count.saturating_add(usize::try_from(cached.0 / grid.step).unwrap_or(0));
+        let steps = grid.count.saturating_add(whole_steps(cached.0, grid.step));
         most = most.max(KEPT_VALUES_MAX / steps.max(1) + 1);
     }
     all.sort_unstable();

@@ -8,6 +8,7 @@ use batch::Batch;
 use deletions::Deletions;
 use limits::{Mark, Memory, Purpose};
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
@@ -25,12 +26,15 @@ fn exhausted(memory: &Memory) -> Option<usize> {
     (!memory.has_room(Mark::Full, 0)).then(|| memory.measured_bytes())
 }
 
-/// Returns whether the process is below [`Mark::High`] without its freed memory. Closing and compacting a backlog frees
-/// memory so fast that it would otherwise stop writes.
-async fn purge_makes_room(memory: &Memory) -> bool {
-    let purged = memory.clone();
-    drop(tokio::task::spawn_blocking(move || purged.purge()).await);
-    memory.has_room(Mark::High, 0)
+/// Returns freed memory to the kernel. Closing and compacting a backlog frees memory so fast that it would otherwise stop
+/// writes. Reads can take all blocking threads, so a purge that is late stays `running` for the next call.
+async fn purge(memory: &Memory, running: &mut Option<JoinHandle<()>>) {
+    let memory = memory.clone();
+    let task = running.get_or_insert_with(|| tokio::task::spawn_blocking(move || memory.purge()));
+    // Cancel-safe because `running` keeps the task.
+    if tokio::time::timeout(INTERVAL, task).await.is_ok() {
+        *running = None;
+    }
 }
 
 /// Logs once that the memory is too small for the log. Never ends.
@@ -98,10 +102,15 @@ impl Ingester {
         let mut series = memory.budget(Purpose::Series).reservation();
         let mut has_dropped_metadata = false;
         let mut had_room = Instant::now();
+        let mut running_purge = None;
         loop {
             let position = self.shared.lock().core.appended_position();
             series.force(self.head().size().bytes as usize);
-            let has_room = memory.has_room(Mark::High, 0) || purge_makes_room(memory).await;
+            let mut has_room = memory.has_room(Mark::High, 0);
+            if !has_room {
+                purge(memory, &mut running_purge).await;
+                has_room = memory.has_room(Mark::High, 0);
+            }
             if has_room {
                 had_room = Instant::now();
                 self.admission.measured_bytes_max.store(u64::MAX, Ordering::Relaxed);
