@@ -18,7 +18,6 @@ use storage::{Revision, RevisionRequest, SeenBlocks};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::block_lists::LastBlockLists;
 use crate::gather::gather;
 use crate::imports::RecentBlocks;
 use crate::placement::KnownOutlines;
@@ -115,7 +114,6 @@ pub(crate) struct Shared {
     /// Counts divided selections, to spread their tasks evenly over the replicas of a group.
     pub(crate) task_turn: AtomicUsize,
     pub(crate) recent_blocks: RecentBlocks,
-    pub(crate) block_lists: LastBlockLists,
     pub(crate) small: SmallSelections,
     /// Blocks that groups have written. Reads without a listing get them from manifests.
     pub(crate) seen_written: SeenBlocks,
@@ -155,7 +153,6 @@ impl Cluster {
             outlines: KnownOutlines::default(),
             task_turn: AtomicUsize::new(0),
             recent_blocks,
-            block_lists: LastBlockLists::default(),
             small: SmallSelections::new(),
             seen_written: SeenBlocks::default(),
             seen_imported: SeenBlocks::default(),

@@ -16,7 +16,6 @@
 //! This crate holds no data and starts no task. Dropping an answer cancels all its requests.
 
 mod barrier;
-mod block_lists;
 mod busy;
 mod cardinality;
 mod closed_time;

@@ -156,24 +156,14 @@ impl StoreClients {
 
     /// Lists the blocks in a range. Prefers a recent listing.
     pub(crate) async fn index(&self, shared: &Shared, tenant: &TenantId, range: TimeRange) -> Option<Index> {
-        let index = match shared.block_lists.get(tenant, range).filter(|index| shared.is_recent(index)) {
-            Some(index) => index,
-            None => self.request_index(shared, tenant, range).await?,
-        };
-        for (seen, is_written) in [(&shared.seen_written, true), (&shared.seen_imported, false)] {
-            let entries = index.entries.iter().filter(|entry| entry.origin.is_some() == is_written);
-            seen.note(tenant, range, entries.map(|entry| (entry.block, entry.range)));
-        }
-        Some(index)
-    }
-
-    async fn request_index(&self, shared: &Shared, tenant: &TenantId, range: TimeRange) -> Option<Index> {
-        let requested_at = Instant::now();
         let call = |node: &NodeId, store: &dyn Store| shared.measured(node, store.index(tenant.clone(), range));
         let is_recent = |index: &Index| shared.is_recent(index);
         let index =
             self.first(shared, tenant.as_str().as_bytes(), call, is_recent).await.map_or_else(|old| old, Some)?;
-        shared.block_lists.insert(tenant, range, requested_at, &index);
+        for (seen, is_written) in [(&shared.seen_written, true), (&shared.seen_imported, false)] {
+            let entries = index.entries.iter().filter(|entry| entry.origin.is_some() == is_written);
+            seen.note(tenant, range, entries.map(|entry| (entry.block, entry.range)));
+        }
         Some(index)
     }
 }

@@ -147,9 +147,7 @@ fn in_a_cluster(folder: &Path, block: &Path, history: &History, answers: &[Value
     // With so few series, the querier fetches the skeletons unless it must send tasks.
     let check = |cluster: &Cluster, reason| {
         let get: Get<'_> = &mut |path| cluster.data_of("querier-1", path);
-        // Results are read before their explanation, so only those of a second pass are sure to have the new blocks.
-        wait::until_ok("the querier evaluates", PATIENCE, || history.check(get, "true", reason))?;
-        let fetched = history.check(get, "true", reason)?;
+        let fetched = wait::until_ok("the querier evaluates", PATIENCE, || history.check(get, "true", reason))?;
         ensure!(wait::until_ok("tasks evaluate", PATIENCE, || history.check(get, "always", reason))? == fetched);
         Ok(fetched)
     };

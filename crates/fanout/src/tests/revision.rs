@@ -16,9 +16,8 @@ async fn revision(cluster: &Cluster, since: Option<&Revision>) -> Option<Revisio
     cluster.revision(&request).await
 }
 
-/// Compares a revision with `earlier`, which it replaces. The last block list has expired by then.
+/// Compares a new revision with `earlier`, which it replaces.
 async fn unchanged_before(cluster: &Cluster, earlier: &mut Revision) -> i64 {
-    tokio::time::sleep(Duration::from_secs(1)).await;
     let later = revision(cluster, Some(earlier)).await.unwrap();
     let before = later.unchanged_before(earlier, everything());
     *earlier = later;

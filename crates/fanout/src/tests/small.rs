@@ -87,20 +87,6 @@ async fn with_several_groups_the_reads_of_one_second_ask_the_same_replicas() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_reads_of_one_second_share_a_block_list() {
-    let fake = plain(|_| {});
-    let map = fake.fake_cluster.lock().map();
-    let (cluster, _, _sender) = cluster(&fake, map);
-    for expected in [1, 2] {
-        for later_ms in [0, 1000, 2000] {
-            assert_eq!(read(&cluster, request(span(BASE + later_ms, NOW))).await.unwrap().1, Vec::<String>::new());
-        }
-        assert_eq!(calls(&fake, "index"), expected);
-        tokio::time::sleep(Duration::from_secs(1)).await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_narrowed_selection_is_small_by_itself() {
     let fake = plain(|_| {});
     let map = fake.fake_cluster.lock().map();
