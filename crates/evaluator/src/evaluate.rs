@@ -259,13 +259,11 @@ impl Evaluator {
     }
 
     /// Registers the metrics of queries. To be called once. `concurrency_max` returns how many queries the caller starts at
-    /// once. A small node starts too few to fill all slots, and a large one starts more than there are slots.
+    /// once. A small node starts too few to fill all slots.
     pub fn register(&self, process: &Process, concurrency_max: Arc<dyn Fn() -> usize + Send + Sync>) {
         self.metrics.register(&process.metrics, crate::metrics::ConcurrencyMax(concurrency_max.clone()));
         let running = self.running.clone();
-        let slots = self.limits.concurrency_max;
-        let utilisation = move || Some(running.held() as f64 / concurrency_max().min(slots) as f64);
-        process.load.add(process::Limit::Queries, utilisation);
+        process.load.add(process::Limit::Queries, move || Some(running.held() as f64 / concurrency_max() as f64));
         if let Some(log) = &self.log {
             log.report_to(process);
         }

@@ -25,13 +25,11 @@ const NEWEST_FIRST_AFTER: Duration = Duration::from_secs(5);
 const REPORT_AFTER: Duration = Duration::from_secs(30);
 /// The limit on the smallest nodes. Fewer queries would leave the node idle during round trips.
 const SCALED_CONCURRENCY_MIN: usize = 4;
-/// Further cores do not raise the limit, because it also protects the ingesters, which may be smaller.
-const SCALED_CORES_MAX: f64 = 3.0;
 
 pub(crate) struct GateLimits {
     /// Busy queries of one tenant.
     pub(crate) concurrency_max: usize,
-    /// If set, `concurrency_max` applies to each core.
+    /// If set, `concurrency_max` is scaled down below one core.
     pub(crate) cores: Option<Cores>,
 }
 
@@ -78,9 +76,9 @@ struct Waiter {
 
 impl GateLimits {
     fn busy_max(&self) -> usize {
-        let cores = self.cores.as_ref().map_or(1.0, Cores::get).min(SCALED_CORES_MAX);
-        let scaled = (self.concurrency_max as f64 * cores).round() as usize;
-        scaled.max(SCALED_CONCURRENCY_MIN.min(self.concurrency_max)).max(1)
+        let share = self.cores.as_ref().map_or(1.0, Cores::get);
+        let scaled = (self.concurrency_max as f64 * share).round() as usize;
+        scaled.max(SCALED_CONCURRENCY_MIN).min(self.concurrency_max).max(1)
     }
 }
 

@@ -111,10 +111,10 @@ async fn a_client_that_leaves_as_its_query_starts_frees_its_place() {
 }
 
 #[test]
-fn the_limit_follows_the_cores_from_4_to_60() {
-    let cores: [fn() -> f64; 5] = [|| 0.05, || 0.5, || 1.0, || 2.0, || 16.0];
+fn the_limit_is_scaled_below_one_core() {
+    let cores: [fn() -> f64; 4] = [|| 0.05, || 0.5, || 1.0, || 16.0];
     let limits = cores.map(|read| GateLimits { concurrency_max: 20, cores: Some(Cores::new(read)) }.busy_max());
-    assert_eq!(limits, [4, 10, 20, 40, 60]);
+    assert_eq!(limits, [4, 10, 20, 20]);
 }
 
 #[tokio::test(start_paused = true)]
