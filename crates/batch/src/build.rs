@@ -6,7 +6,7 @@ use model::{Labels, Metadata, MetricType, PartitionId, SampleValue, SeriesId, Te
 use crate::floats::put_timestamp_repeats;
 use crate::{BatchHeader, HEADER_BYTES_MAX, histogram, kind, put_header};
 
-/// Collects a batch of one tenant. It can be reused, and then usually allocates nothing.
+/// Builds a batch for one tenant. A reused builder usually allocates nothing.
 #[derive(Debug, Default)]
 pub struct BatchBuilder {
     /// Only the first `used` sections belong to the current batch.

@@ -30,20 +30,20 @@ use streams::{StreamReader, StreamWriter};
 
 const VERSION: u8 = 3;
 const ID_BYTES: usize = 16;
-/// The `key_bytes` of numbers.
+/// The value of `key_bytes` which means that keys are numbers, not shortened ids.
 const NUMBERS: usize = 0;
 
-/// How many bytes of each id a message has.
+/// The number of bytes of each series id that a message contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShortIdBytes(usize);
 
 impl ShortIdBytes {
-    /// A [`SeriesIndex`] finds series by this many.
+    /// The shortest length by which a [`SeriesIndex`] finds series.
     pub const MIN: ShortIdBytes = ShortIdBytes(3);
-    /// Needs no index.
+    /// Full ids, which the receiver reads without an index.
     pub const FULL: ShortIdBytes = ShortIdBytes(ID_BYTES);
 
-    /// The nearest possible length.
+    /// Clamps `bytes` to the valid lengths.
     pub const fn new(bytes: usize) -> ShortIdBytes {
         let bytes = if bytes > ID_BYTES { ID_BYTES } else { bytes };
         if bytes < ShortIdBytes::MIN.0 { ShortIdBytes::MIN } else { ShortIdBytes(bytes) }
@@ -98,7 +98,7 @@ impl Batch {
                 full.push(id);
             } else {
                 full.gap += 1;
-                // A copy of a constant length needs no call.
+                // A copy of constant length compiles without a call to `memcpy`.
                 keys.extend_from_slice(&id.0.to_le_bytes());
                 keys.truncate(keys.len() - (ID_BYTES - bytes.0));
             }
@@ -168,12 +168,12 @@ impl Batch {
     }
 }
 
-/// The ids that have no key.
+/// The ids that are written in full, because they have no key.
 #[derive(Default)]
 struct FullIds {
     gaps: Vec<u8>,
     ids: Vec<u8>,
-    /// Number of keys since the last of them.
+    /// Number of keys since the last full id.
     gap: u64,
 }
 
@@ -230,7 +230,7 @@ impl<'a> CompactBatch<'a> {
         }
         self.offsets.clear();
         let batch = Batch::parse(std::mem::take(&mut self.plain).into())?;
-        // The log and the peers get the same body, without another compression.
+        // Keep the compressed body, so that it is not compressed again for the WAL and the peers.
         if self.front.len() < batch.bytes().len() {
             batch.compact_front.get_or_init(|| Some(self.front.into()));
         }
@@ -241,7 +241,7 @@ impl<'a> CompactBatch<'a> {
         let mut c = Cursor(bytes.get(1..)?);
         let plain_len = take_len(&mut c).filter(|len| *len <= BATCH_BYTES_MAX)?;
         let checksum = u128::from_le_bytes(c.array()?);
-        // A time can take a few bytes more than in the plain form.
+        // A timestamp can take a few bytes more than in the plain form.
         let mut streams = StreamReader::new(2 * plain_len);
         let body::Expanded { tenant, mut plain, id_columns } = body::take(&mut c, &mut streams, plain_len)?;
         let front = &bytes[..bytes.len() - c.0.len()];

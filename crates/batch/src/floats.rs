@@ -89,7 +89,7 @@ impl<'a> FloatColumn<'a> {
         Some(FloatColumn { ids, run_counts, timestamps, values, base })
     }
 
-    /// Checks timestamps as well.
+    /// Validates a column, including its timestamps.
     pub(crate) fn check(bytes: &[u8], base: i64) -> Option<ColumnSummary> {
         let column = FloatColumn::read(bytes, base)?;
         let sample_count = column.sample_count();

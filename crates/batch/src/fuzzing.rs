@@ -1,4 +1,4 @@
-//! Entry points for fuzzing: batches from other nodes and from the log.
+//! Entry points for fuzzing: batches from other nodes and from the WAL.
 
 use model::{Metadata, PartitionId, SeriesId, TenantId};
 

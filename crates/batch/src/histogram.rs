@@ -184,7 +184,7 @@ fn float(c: &mut Cursor<'_>) -> Option<f64> {
     c.u64().map(f64::from_bits)
 }
 
-/// Reads `count` items of at least `bytes_each` bytes. A damaged count must not cause a large allocation.
+/// Reads `count` items of at least `bytes_each` bytes. A corrupt count must not cause a large allocation.
 fn list<T>(
     c: &mut Cursor<'_>,
     count: usize,

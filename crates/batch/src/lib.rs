@@ -1,5 +1,6 @@
-//! The batch format, with which writers send samples, replicas log them, and nodes copy them from each other.
-//! This is the plain form, which all code reads. Messages and the log may have the compact form (`compact.rs`).
+//! The batch format, with which writers send samples, replicas append them to the write-ahead log (WAL), and nodes copy
+//! them from each other. This is the plain form, which all code reads. Messages and the WAL may have the compact form
+//! (`compact.rs`).
 //!
 //! Fixed integers are little-endian; `uvarint` is LEB128, `varint` the same of a zigzag number.
 //!
@@ -24,9 +25,9 @@
 //! ```
 //!
 //! A batch is accepted as a whole or not at all. [`Batch::parse`] checks everything that applying it relies on, and
-//! rejects unknown versions and kinds. A batch belongs to one tenant and contains each partition once. Usually a
-//! sample takes 24 bytes, and a section 8 if its samples share one timestamp. Version 1 was never released, so it is
-//! rejected like any other unknown version. This crate does no I/O and no admission.
+//! rejects unknown versions and kinds. A batch belongs to one tenant and contains each partition once. Usually a sample
+//! takes 24 bytes, and a section 8 if its samples share one timestamp. Version 1 was never released, so it is rejected
+//! like any other unknown version. This crate does no I/O and no admission.
 
 mod build;
 mod compact;
@@ -47,7 +48,7 @@ pub use section::{Column, Definition, ExemplarEntry, MetadataEntry, Section, Sec
 
 use model::TenantId;
 
-/// Maximum length of a batch. Limits the memory for a message and for a record of the log.
+/// Maximum length of a batch. Limits the memory for a message and for a WAL record.
 pub const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// Maximum length before the first section.

@@ -22,7 +22,7 @@ pub enum ParseError {
     Kind(u8),
     #[error("malformed batch: {0}")]
     Malformed(&'static str),
-    /// The ids that were found for a compact batch do not give its checksum.
+    /// The ids that were resolved for a compact batch do not match its checksum.
     #[error("the series of a compact batch are not found")]
     UnknownIds,
 }
@@ -35,12 +35,13 @@ pub struct Batch {
     /// The base timestamp: each section starts with a difference from it.
     base: i64,
     bytes: Bytes,
-    /// Shared, because a batch is cloned for each replica that receives it.
+    /// The positions of the sections. Shared, because a batch is cloned for each replica that receives it.
     places: Arc<[Place]>,
     mint: i64,
     maxt: i64,
     sample_count: usize,
-    /// The compact form up to its ids, which is the same for all replicas and their logs. `None` if there is none.
+    /// The compact form up to its ids, which is the same for all replicas and their WALs. `None` if the batch has no
+    /// compact form.
     pub(crate) compact_front: Arc<OnceLock<Option<Box<[u8]>>>>,
 }
 

@@ -12,13 +12,15 @@ use tokio::sync::watch;
 use tracing::debug;
 
 const FILE: &str = "ballast";
-/// A start needs less than 1 MiB. It takes back half of the rest, so several starts in a row succeed.
+/// Size of the ballast. A start needs less than 1 MiB and allocates half of the remaining space as ballast again, so
+/// several starts in a row succeed.
 const BYTES: u64 = 16 << 20;
-/// With less free space the ballast does not grow, because the log needs what a retention or the operator has freed.
+/// With less free space the ballast does not grow, because the WAL needs the space that retention or the operator has
+/// freed.
 const AMPLE_BYTES: u64 = 4 * BYTES;
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Allocates the ballast. Ends when it is whole, or `stop` is true.
+/// Allocates the ballast, with retries. Returns when the ballast has its full size, or `stop` is true.
 pub async fn allocate_ballast(storage: PathBuf, mut stop: watch::Receiver<bool>) {
     for attempt in 0.. {
         let path = storage.join(FILE);
@@ -35,7 +37,7 @@ pub async fn allocate_ballast(storage: PathBuf, mut stop: watch::Receiver<bool>)
     }
 }
 
-/// A failure shows at the first write that needs the space.
+/// Deletes the ballast. Errors are ignored: they show at the first write that needs the space.
 pub(crate) fn release(storage: &Path) {
     if fs::remove_file(storage.join(FILE)).is_ok() {
         // Some file systems reuse the space only after a commit.
@@ -43,7 +45,7 @@ pub(crate) fn release(storage: &Path) {
     }
 }
 
-/// Writes no data, so it costs neither time nor wear. Returns the bytes that it has allocated.
+/// Allocates without writing data, which costs neither time nor disk wear. Returns the number of bytes allocated.
 fn allocate(path: &Path, attempt: u64) -> io::Result<u64> {
     let file = File::options().write(true).create(true).truncate(false).open(path)?;
     let space = fstatvfs(&file)?;

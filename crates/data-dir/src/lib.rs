@@ -1,5 +1,5 @@
-//! The data directory of a node: its lock, its incarnation, its settled clock, and the marks that say whether its log
-//! can be trusted. It knows the names of an ingester's folders, and none of their formats.
+//! The data directory of a node: its lock, its incarnation, its settled clock, and the marker files that show whether
+//! its WAL can be trusted. This crate knows the names of an ingester's folders, but none of their formats.
 
 mod ballast;
 mod lock;
@@ -25,7 +25,7 @@ const INCARNATION_ADVICE: &str = "put back a copy of the file; `log-begun` besid
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Prometheus locks the same file.
+    /// Another process holds the lock. Prometheus locks the same file.
     #[error("data directory {} is in use by another Narthex or Prometheus; stop it first", .0.display())]
     InUse(PathBuf),
     #[error("{} is damaged ({INCARNATION_ADVICE})", .0.display())]

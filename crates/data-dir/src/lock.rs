@@ -41,7 +41,8 @@ fn incarnation(path: &Path) -> Result<Incarnation, Error> {
             if has_entries(&path.join("log"))? {
                 return Err(Error::NoIncarnation(file));
             }
-            // The directory may be new. Its parent may be unreadable, but then this user has not created it.
+            // Sync the parent, because the directory may be new. If the parent is unreadable, this user has not created
+            // the directory.
             drop(File::open(path.join("..")).and_then(|parent| parent.sync_all()));
             let new = Incarnation(rand::random());
             RealDisk.replace(&file, format!("{:016x}\n", new.0).as_bytes()).map_err(Error::io("write", &file))?;

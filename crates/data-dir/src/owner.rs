@@ -1,5 +1,5 @@
-//! The role and the cluster that a data directory belongs to. Another role would ignore a part of what it holds, such as
-//! deletions, and another cluster would hide its history.
+//! The role and the cluster that a data directory belongs to. Another role would ignore some of the directory's data,
+//! such as deletions, and another cluster would hide its long-term storage.
 
 use std::path::{Path, PathBuf};
 
@@ -8,14 +8,15 @@ use disk::{Disk, RealDisk};
 
 use crate::Error;
 
-/// Has the subcommand, and after a space the cluster of the samples.
+/// The file that contains the subcommand, a space, and the cluster that the samples belong to.
 const FILE: &str = "owner";
 const ADVICE: &str = "It may be deleted. The next start then cannot check that the directory is of this cluster";
 
-/// A node with all roles keeps everything in this folder. The names beside it are those of a single process.
+/// An all-in-one node keeps everything in this folder. The entries beside the folder belong to a single process.
 pub const NODE_FOLDER: &str = "node";
 
-/// The folder of a node with all roles in the locked directory. Fails if the node would ignore samples beside it.
+/// Returns the folder of an all-in-one node in the locked directory. Fails if the node would ignore samples beside that
+/// folder.
 pub fn claim_for_node(storage: &Path) -> Result<PathBuf, Error> {
     let has = |name: &str| storage.join(name).exists();
     if has("raft") || has("log") || has("map") {
@@ -29,7 +30,7 @@ pub fn claim_for_node(storage: &Path) -> Result<PathBuf, Error> {
     Ok(storage.join(NODE_FOLDER))
 }
 
-/// Records that the subcommand `role` uses the locked directory. Fails if it has the data of another one.
+/// Records that the subcommand `role` uses the locked directory. Fails if the directory has the data of another role.
 pub fn claim_for_role(storage: &Path, role: &str) -> Result<(), Error> {
     // A node that was replaced has no incarnation until its next start.
     if ["lock", "incarnation"].iter().any(|name| storage.join(NODE_FOLDER).join(name).exists()) {
@@ -47,7 +48,7 @@ pub fn claim_for_role(storage: &Path, role: &str) -> Result<(), Error> {
         (false, true, false) => &["ingester", "all"],
         (false, true, true) => &["ingester"],
         (false, false, true) => &["store", "compactor", "ingester"],
-        // Several roles have used it.
+        // Several roles have used the directory.
         (true, _, true) => &[role],
     };
     if !owners.contains(&role) {
@@ -56,7 +57,7 @@ pub fn claim_for_role(storage: &Path, role: &str) -> Result<(), Error> {
     write(storage, role)
 }
 
-/// Records the cluster of the directory's samples. Fails if it has the log of another one.
+/// Records the cluster of the directory's samples. Fails if the directory has the WAL of another cluster.
 pub fn claim_for_cluster(storage: &Path, cluster: ClusterId) -> Result<(), Error> {
     let (role, owner) = read(storage)?;
     if owner == cluster.to_string() {

@@ -7,10 +7,11 @@ use tracing::{error, info};
 
 use crate::Error;
 
-/// The start of the names of folders with the files of members that were replaced.
+/// Name prefix of the folders that hold the files of replaced members.
 const REPLACED: &str = "replaced-";
 
-/// Moves the files of a damaged member to the folder `damaged-…`, so that the next start has a new incarnation.
+/// Moves the files of a member with corrupt data to the folder `damaged-…`, so that the next start has a new
+/// incarnation.
 pub fn quarantine(storage: &Path) -> Result<(), Error> {
     let folder = move_files(storage, "damaged")?;
     error!(folder = %folder.display(), "the data directory is damaged and was put aside");
@@ -35,8 +36,8 @@ pub fn retire(storage: &Path) -> Result<(), Error> {
 fn move_files(storage: &Path, why: &str) -> Result<PathBuf, Error> {
     let folder = storage.join(format!("{why}-{}", clock::now().0));
     std::fs::create_dir(&folder).map_err(Error::io("create", &folder))?;
-    // The incarnation goes first. If a crash left it beside an empty log, the node would come back as a member that has
-    // forgotten what it acknowledged.
+    // The incarnation is moved first. If a crash left it beside an empty WAL, the node would return as a member that
+    // has lost what it acknowledged.
     for name in ["incarnation", "log", "chunks", "cut", "unsynced", "remote_write.json"] {
         move_file(&storage.join(name), &folder.join(name))?;
     }

@@ -4,10 +4,11 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// With this much room, files of the default size do not matter.
+/// With this much disk capacity, files of the default size do not matter.
 const AMPLE_BYTES: u64 = 2 << 30;
 
-/// The free space and what the directory has. `None` if that is ample or unknown. Blocks the thread.
+/// Returns the directory's capacity: the free disk space plus the size of its files. `None` if the capacity is ample or
+/// unknown. Blocks the thread.
 pub fn scarce_room_bytes(storage: &Path) -> Option<u64> {
     let disk = rustix::fs::statvfs(storage).ok().filter(|disk| disk.f_blocks > 0)?;
     add_files(storage, disk.f_bavail.saturating_mul(disk.f_frsize))

@@ -67,7 +67,8 @@ impl SettledTime {
         })
     }
 
-    /// Lists the wait until the new time is accepted. After a start, a stop cannot be told from a jump of the clock.
+    /// Reports a problem until the new time is accepted. After a start, downtime is indistinguishable from a clock
+    /// jump.
     pub fn report_to(&self, health: &health::Registry) {
         let time = self.clone();
         health.add_source(move || {
@@ -93,7 +94,7 @@ impl SettledTime {
             let now = self.now();
             let is_last = *stop.borrow();
             if is_last || in_file.is_none_or(|written| (now - written).0.abs() >= FILE_LAG_MAX.0) {
-                // A disk that hangs must not take a thread that sends the alert about it.
+                // A hanging disk must not block a runtime thread, which is needed to send the alert about the disk.
                 let time = self.clone();
                 let written = tokio::task::spawn_blocking(move || time.write()).await.unwrap_or_else(|e| Err(e.into()));
                 if let Err(error) = written.as_ref()
@@ -117,7 +118,8 @@ impl SettledTime {
         }
     }
 
-    /// Unlike [`disk::Disk::replace`], it does not sync: the times of the log stand in for a lost file.
+    /// Writes the settled time to the file. Unlike [`disk::Disk::replace`], this does not sync: if the file is lost,
+    /// the modification times of the WAL files replace it.
     fn write(&self) -> std::io::Result<()> {
         let unfinished = self.file.with_extension("tmp");
         std::fs::write(&unfinished, format!("{}\n", self.now()))?;
@@ -125,7 +127,8 @@ impl SettledTime {
     }
 }
 
-/// The latest modification time of the log's files: data directories of earlier versions have no file with the time.
+/// The latest modification time of the WAL files. Data directories of earlier versions have no file with the settled
+/// time.
 fn log_modified_at(log: &Path) -> Result<Option<TimestampMs>, Error> {
     let entries = match std::fs::read_dir(log) {
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(None),

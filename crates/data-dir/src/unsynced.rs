@@ -1,9 +1,9 @@
-//! Detects that a power loss may have cut off the end of a member's log. With `--wal.sync=interval`, the newest
-//! acknowledged samples are only in the kernel's memory. They survive if the process is killed, but not if the machine
+//! Detects that a power loss may have cut off the end of a member's WAL. With `--wal.sync=interval`, the newest
+//! acknowledged samples are only in the kernel's memory. They survive if the process is killed, but not if the host
 //! loses power.
 //!
 //! While such a member runs, the file `unsynced` in its data directory has the kernel's boot id. Stopping removes the
-//! file. If a start finds it with a different boot id, the machine has rebooted while the member was running.
+//! file. If a start finds the file with a different boot id, the host has rebooted while the member was running.
 
 use std::io;
 use std::path::Path;
@@ -17,7 +17,7 @@ const FILE: &str = "unsynced";
 
 const SYSCTL: &str = "/usr/sbin/sysctl";
 
-/// The id that the kernel draws at each boot.
+/// The random id that the kernel generates at each boot.
 pub fn boot_id() -> Result<String, Error> {
     let id = if cfg!(all(target_os = "linux", not(feature = "portable"))) {
         let path = Path::new("/proc/sys/kernel/random/boot_id");
@@ -37,7 +37,7 @@ fn boot_id_from_sysctl() -> io::Result<String> {
     String::from_utf8(output.stdout).map_err(io::Error::other)
 }
 
-/// Whether the machine has rebooted while a member with an unsynced log was running.
+/// Whether the host has rebooted while a member with an unsynced WAL was running.
 pub fn may_be_lost(storage: &Path, boot_id: &str) -> Result<bool, Error> {
     let path = storage.join(FILE);
     match std::fs::read_to_string(&path) {
@@ -48,13 +48,13 @@ pub fn may_be_lost(storage: &Path, boot_id: &str) -> Result<bool, Error> {
     }
 }
 
-/// To be called before the log is opened.
+/// Writes the marker file. Call this before opening the WAL.
 pub fn mark(storage: &Path, boot_id: &str) -> Result<(), Error> {
     let path = storage.join(FILE);
     RealDisk.replace(&path, format!("{boot_id}\n").as_bytes()).map_err(Error::io("write", &path))
 }
 
-/// To be called when the log is synced or the directory is in quarantine.
+/// Removes the marker file. Call this when the WAL is synced or the directory is in quarantine.
 pub fn unmark(storage: &Path) -> Result<(), Error> {
     let path = storage.join(FILE);
     match std::fs::remove_file(&path) {

@@ -106,7 +106,7 @@ pub trait File: Send + Sync {
     }
 }
 
-/// If `error` says that the content of a file is damaged, adds `advice`: whether it may be deleted, and what that costs.
+/// If `error` reports a corrupt file, adds `advice`: whether the file may be deleted, and what that costs.
 pub fn with_advice(error: io::Error, advice: &str) -> io::Error {
     match error.kind() {
         kind @ (io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof) => {

@@ -136,7 +136,7 @@ impl Disk for SimDisk {
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         let mut s = self.0.lock();
-        // Folders at the top stand for mount points.
+        // Top-level folders represent mount points.
         let is_mounted = path.parent().is_none_or(|parent| parent.parent().is_none());
         if !is_mounted && !s.entries.keys().any(|file| file.starts_with(path)) {
             s.new_folders.insert(path.to_owned());

@@ -64,7 +64,7 @@ pub(super) fn put(batch: &Batch, streams: &mut StreamWriter, out: &mut Vec<u8>) 
 pub(super) struct Expanded {
     pub(super) tenant: TenantId,
     pub(super) plain: Vec<u8>,
-    /// Where these ids belong.
+    /// The byte range in `plain` of each section's float ids.
     pub(super) id_columns: Vec<(PartitionId, Range<usize>)>,
 }
 
@@ -135,7 +135,7 @@ struct Encoder {
     times: Vec<u8>,
     tags: Vec<u8>,
     value_bytes: Vec<u8>,
-    /// Each section has the times of the same few scrapes.
+    /// Numbers the distinct timestamps of the batch. All sections repeat the timestamps of the same few scrapes.
     time_numbers: foldhash::HashMap<i64, u64>,
     newest_time: i64,
     recent: RecentValues,
@@ -188,12 +188,12 @@ struct Decoder<'a> {
     base: i64,
     new_times: Vec<i64>,
     recent: RecentValues,
-    /// Of the current column, in the plain form.
+    /// The timestamps of the current column, in the plain form.
     timestamps: Vec<u8>,
 }
 
 impl Decoder<'_> {
-    /// Appends a column with its length. Returns the place of its ids.
+    /// Appends a column with its length. Returns the byte range of its ids in `plain`.
     fn floats(&mut self, plain: &mut Vec<u8>, plain_len: usize) -> Option<Range<usize>> {
         let run_count = take_len(&mut self.layout)?;
         let beyond = take_len(&mut self.layout)?;

@@ -8,19 +8,19 @@ use zstd::bulk::{Compressor, Decompressor};
 use super::take_len;
 use crate::parse::Cursor;
 
-/// Higher levels save little here.
+/// The zstd compression level. Higher levels save little here.
 const LEVEL: i32 = 1;
-/// A shorter stream is not worth the time of a call.
+/// Shorter streams are not worth the time of a call to zstd.
 const COMPRESSED_BYTES_MIN: usize = 96;
 
-/// Writes a stream that would not shrink.
+/// Writes a stream without compression, for content that would not shrink.
 pub(super) fn copy(stream: &[u8], out: &mut Vec<u8>) {
     put_uvarint(out, stream.len() as u64);
     out.push(0);
     out.extend_from_slice(stream);
 }
 
-/// Small batches never create its compressor.
+/// Compresses streams. The compressor is created on first use, so small batches never create one.
 #[derive(Default)]
 pub(super) struct StreamWriter(Option<Compressor<'static>>);
 
@@ -45,7 +45,7 @@ impl StreamWriter {
 
 pub(super) struct StreamReader {
     decompressor: Option<Decompressor<'static>>,
-    /// Of each stream.
+    /// Maximum length of each stream.
     bytes_max: usize,
 }
 

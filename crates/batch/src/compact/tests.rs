@@ -34,7 +34,7 @@ fn scrapes(series: Range<u32>) -> impl Iterator<Item = (u32, i64, f64)> {
     series.map(move |n| (n, 1_700_000_000_000 + i64::from(n / 1000) * 7, value(n)))
 }
 
-/// Answers with the first series that fits.
+/// An index that returns the first matching series.
 struct Known(Vec<SeriesId>);
 
 impl SeriesIndex for Known {

@@ -12,7 +12,7 @@ use crate::parse::Cursor;
 const DECIMAL: u8 = 64;
 const FLOAT: u8 = 127;
 const RECENT: u8 = 128;
-/// Units, and seconds that were counted in smaller units.
+/// Divisors for integers: 1, and those for seconds that were measured in ms, µs or ns.
 const SCALES: [f64; 4] = [1.0, 1e3, 1e6, 1e9];
 /// A longer integer would save nothing.
 const INTEGER_BYTES_MAX: usize = 7;
