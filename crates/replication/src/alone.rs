@@ -1,14 +1,14 @@
-//! One replica answers a read for a quorum (*Read*).
+//! One replica serves a read on behalf of a quorum (*Read*).
 //!
-//! The replica asks other members to vouch for it. Each member says how it would reply to the reader, and what its log
-//! holds beyond this replica's cover. Both are later than the reader's question. Once this replica holds and has
-//! applied all of that, its samples include those that the members would have sent. It then passes on their replies
-//! with its own. The reader counts them like direct replies. If they are not a quorum, it asks the other replicas
-//! itself.
+//! The replica requests vouchers from other members. A voucher contains the member's reply to the reader, and lists
+//! what the member's WAL holds beyond this replica's cover. Both are produced after the reader sent its request. Once
+//! this replica holds and has applied everything listed, its samples include those that the members would have sent. It
+//! then forwards their replies with its own. The reader counts them like direct replies. If they are not a quorum, the
+//! reader queries the other replicas itself.
 //!
 //! The replica compares lists of batches and not covers. Covers only grow with pulls, about once a second, while most
 //! of the listed batches came from the writer and are here already. The replica remembers how far it has compared each
-//! log, so that the next voucher lists only what is new. A long list comes in pages.
+//! peer's WAL, so that the next voucher lists only what is new. A long list comes in pages.
 
 use std::collections::BTreeMap;
 
@@ -19,28 +19,28 @@ use crate::replica::{ReadReply, Replica};
 use crate::state::PositionContent;
 use crate::{Entry, Payload, Position, Rule, Rules};
 
-/// The answer of a member that vouches for another replica.
+/// The response of a member that vouches for another replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Voucher {
     /// How the member would reply to the reader.
     pub reply: ReadReply,
-    /// What its log holds after the position asked for. `None` if that part is truncated.
+    /// The content of the member's WAL after the requested position. `None` if that part is truncated.
     pub holds: Option<Vec<PositionContent>>,
     /// `None` from a member up to version 0.6, which lists all or nothing.
     pub page: Option<Page>,
 }
 
-/// The part of a log that a voucher lists.
+/// The part of a WAL that a voucher lists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Page {
     /// The list is complete up to this position.
     pub to: Position,
-    /// The last durable data position of the log.
+    /// The last durable data position of the WAL.
     pub end: Position,
 }
 
-/// How far a replica has found the logs of its peers in its own, at one generation. Unlike a cover, this is not
-/// durable, so no peer may truncate its log for it.
+/// How far a replica has verified that its own WAL contains each peer's WAL, at one generation. Unlike a cover, this is
+/// not durable, so no peer may truncate its WAL based on it.
 #[derive(Debug, Default)]
 pub(crate) struct ComparedLogs {
     generation: Option<GenerationNumber>,
@@ -50,7 +50,7 @@ pub(crate) struct ComparedLogs {
 #[derive(Clone, Copy, Debug, Default)]
 struct Compared {
     peer_position: Position,
-    /// The replica has the peer's samples once it has applied its own log up to here.
+    /// The replica has the peer's samples once it has applied its own WAL up to this position.
     own_position: Position,
 }
 
@@ -63,7 +63,7 @@ impl ComparedLogs {
     }
 }
 
-/// A read that one replica answers for a quorum.
+/// A read that one replica serves on behalf of a quorum.
 #[derive(Debug)]
 pub struct QuorumRead {
     entry: Entry,
@@ -71,13 +71,15 @@ pub struct QuorumRead {
     replies: Replies,
     vouched: Vec<(ReplicaId, ReadReply)>,
     to_ask: std::vec::IntoIter<ReplicaId>,
-    /// The member that has more pages, and the end of its log at the first one. Later batches came after the question.
+    /// The member that has more pages, and the end of its WAL at the first page. Later batches arrived after the
+    /// reader's request.
     unfinished: Option<(ReplicaId, Position)>,
     until: Position,
 }
 
 impl QuorumRead {
-    /// A read at the generation of `entry`. The replica asks `peers` in this order, as many as it needs.
+    /// Starts a read at the generation of `entry`. The replica requests vouchers from `peers` in this order, until it
+    /// has a quorum.
     pub fn new<P: Payload>(replica: &Replica<P>, entry: &Entry, peers: Vec<ReplicaId>, rules: Rules) -> QuorumRead {
         let own = Flags { generation: entry.newest().number, filled: replica.durable().filled };
         let replies = Replies::from([(replica.id().clone(), own)]);
@@ -92,27 +94,29 @@ impl QuorumRead {
         }
     }
 
-    /// The next member to ask. `None` if those that have vouched are a quorum, or no member is left.
+    /// The next member to request a voucher from. `None` if the members that have vouched are a quorum, or no member is
+    /// left.
     pub fn next_peer(&mut self) -> Option<ReplicaId> {
         if has_quorum(&self.entry, Purpose::Read, &self.replies, self.rules) { None } else { self.to_ask.next() }
     }
 
-    /// The member to ask for its next page. The caller may give up on it, and go on with [`QuorumRead::next_peer`].
+    /// The member whose voucher has another page to request. The caller may give up on this member and continue with
+    /// [`QuorumRead::next_peer`].
     pub fn unfinished_peer(&self) -> Option<&ReplicaId> {
         self.unfinished.as_ref().map(|(peer, _)| peer)
     }
 
-    /// Returns the position after which `peer` has to list its log.
+    /// Returns the position after which `peer` has to list its WAL.
     pub fn begin_request<P: Payload>(&mut self, replica: &mut Replica<P>, peer: &ReplicaId) -> Position {
         let compared = *replica.compared.entry(self.entry.newest().number, peer);
         self.until = self.until.max(compared.own_position);
         compared.peer_position.max(replica.cover_of(peer))
     }
 
-    /// Takes in a voucher. Returns false if the replica does not hold everything that the voucher names. Then the
-    /// caller shows it again later, or gives up.
+    /// Processes a voucher. Returns false if the replica does not hold everything that the voucher lists. The caller
+    /// then retries with the same voucher later, or gives up.
     pub fn on_voucher<P: Payload>(&mut self, replica: &mut Replica<P>, from: &ReplicaId, voucher: &Voucher) -> bool {
-        // A member at a newer generation, or without a list, cannot vouch. The reader will ask it directly.
+        // A member at a newer generation, or without a list, cannot vouch. The reader will query it directly.
         let (ReadReply::Held { flags, .. }, Some(holds)) = (&voucher.reply, &voucher.holds) else {
             self.unfinished = None;
             return true;
@@ -136,8 +140,8 @@ impl QuorumRead {
         true
     }
 
-    /// The position up to which this replica must have applied its log when it replies ([`Replica::read`]), and the
-    /// replies of the members that vouched.
+    /// Returns the position up to which this replica must have applied its WAL when it replies ([`Replica::read`]), and
+    /// the replies of the members that vouched.
     pub fn finish(self) -> (Position, Vec<(ReplicaId, ReadReply)>) {
         (self.until, self.vouched)
     }

@@ -3,23 +3,23 @@
 //! It closes one range at a time: the oldest that has samples and is not dropped. It goes through these phases:
 //!
 //! - `Looking`: it reads the manifest of the range. If there is none and it is this member's turn, it continues.
-//! - `Sealing`: it asks the members to seal the range, at one generation.
-//! - `Pulling`: the replica pulls up to the positions that the sealing members named.
+//! - `Sealing`: it sends seal requests for the range to the members, at one generation.
+//! - `Pulling`: the replica pulls up to the positions that the sealing members reported.
 //! - `Cutting`: the caller writes the blocks and uploads them.
 //! - `Creating`: the caller creates the manifest.
-//! - `Checking`: the caller looks for each `meta.json` that the manifest names. Then the replica drops the range.
+//! - `Checking`: the caller looks for each `meta.json` that the manifest lists. Then the replica drops the range.
 //!
 //! Any member may repeat any step, or start again.
 //!
 //! Rules that are easy to break:
 //!
-//! - The closer asks the other members for their seals first and seals itself last. If only its own clock is ahead, it
-//!   would otherwise reject samples forever that the other members still accept.
-//! - It repeats `Create` with the same blocks until the outcome is known, and never deletes them. A store without
-//!   conditional writes lets any manifest that was sent replace another one, at any time. Each of them covers all
-//!   acknowledged samples, and the compactor merges the doubles.
-//! - It cuts a range only if this replica has no older open range. A seal covers all time before its end, so everything
-//!   acknowledged before it was pulled, and lies in a manifest that was created earlier.
+//! - The closer requests the seals of the other members first and seals its own replica last. If only its own clock is
+//!   ahead, the replica would otherwise reject samples forever that the other members still accept.
+//! - The closer repeats `Create` with the same blocks until the outcome is known, and never deletes them. An object
+//!   store without conditional writes lets any manifest that was sent replace another one, at any time. Each manifest
+//!   covers all acknowledged samples, and the compactor merges the duplicates.
+//! - The closer cuts a range only if this replica has no older open range. A seal covers all time before its end, so
+//!   everything acknowledged before it was pulled, and lies in a manifest that was created earlier.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,7 +32,7 @@ use crate::range::{HELD_AFTER_DROP, NAMED_AFTER_DROP, RANK_DELAY, due_at, end_of
 use crate::replica::{Effects, Replica, SealReply};
 use crate::{Entry, Payload, Position, Rule, Rules, live_members};
 
-/// A phase that takes longer ends, and the range starts again. `Creating` never ends this way.
+/// Timeout of each phase, after which closing the range starts again. `Creating` never times out.
 pub const STEP_TIMEOUT: DurationMs = DurationMs::mins(5);
 
 /// A request that the caller has to carry out. The outcome is returned with the number `attempt` of the [`Step`].
@@ -41,7 +41,7 @@ pub enum Ask {
     ReadManifest {
         start: TimestampMs,
     },
-    /// Ask a replica to seal a range, at the generation of `entry`.
+    /// Send a seal request for a range to a replica, at the generation of `entry`.
     Seal {
         to: ReplicaId,
         entry: Entry,
@@ -89,6 +89,12 @@ enum Phase {
 }
 
 /// Closes the ranges of one replica.
+///
+/// The replica's owner creates an idle closer and calls [`Closer::tick`] periodically. When the oldest open range is
+/// due, the closer passes through the phases in the module documentation. Each call returns requests in a [`Step`], and
+/// the outcomes that the caller reports advance the phase. A failure or [`STEP_TIMEOUT`] makes the closer idle again,
+/// except in `Creating`. A [`Foreign`] manifest stops it permanently. The closer keeps nothing durable: after a restart
+/// it begins by reading the manifest of the oldest open range.
 #[derive(Debug)]
 pub struct Closer {
     rules: Rules,
@@ -99,7 +105,7 @@ pub struct Closer {
     /// Blocks uploaded for a range whose manifest was not read yet. These are the blocks of one attempt at most,
     /// because `Creating` is repeated until it succeeds.
     uploaded: BTreeSet<BlockName>,
-    /// Ranges with samples that this replica cannot read, and when that was found.
+    /// Ranges with corrupt samples on this replica, and when the corruption was detected.
     damaged: BTreeMap<TimestampMs, TimestampMs>,
     foreign: Option<Foreign>,
 }
@@ -140,7 +146,7 @@ impl Closer {
         }
     }
 
-    /// The manifest whose blocks the caller is asked to find.
+    /// The manifest whose blocks the caller has to look for, in the phase `Checking`.
     pub fn checked_manifest(&self) -> Option<&Manifest> {
         if let Phase::Checking { manifest } = &self.phase { Some(manifest) } else { None }
     }
@@ -154,17 +160,17 @@ impl Closer {
         }
     }
 
-    /// A request has failed for certain. The range starts again at once, not after the timeout. `Creating` continues,
-    /// because its failure is never certain.
+    /// Records that a request has definitely failed. Closing the range starts again at once, not after the timeout.
+    /// `Creating` continues, because its failure is never certain.
     pub fn failed(&mut self) {
         if !matches!(self.phase, Phase::Creating { .. }) {
             self.phase = Phase::Idle;
         }
     }
 
-    /// This replica cannot read some samples of a range that it was to cut. The other members have these samples too,
-    /// and get time to close the range. If the replica is asked to cut it once more after that, no member can read all
-    /// of it.
+    /// Records that this replica cannot read some samples of a range that it had to cut. The other members have these
+    /// samples too, and get time to close the range. If the closer requests another cut after that time, no member can
+    /// read the whole range.
     pub fn damaged(&mut self, start: TimestampMs, now: TimestampMs) {
         self.damaged.entry(start).or_insert(now);
         self.failed();
@@ -180,8 +186,8 @@ impl Closer {
         self.foreign.as_ref()
     }
 
-    /// Continues. `now` is the time by this replica's clock, `oldest` the start of the oldest range that has samples
-    /// and is not dropped.
+    /// Advances the state machine. `now` is the time by this replica's clock. `oldest` is the start of the oldest range
+    /// that has samples and is not dropped.
     pub fn tick<P: Payload>(
         &mut self,
         replica: &mut Replica<P>,
@@ -216,7 +222,8 @@ impl Closer {
         self.step(vec![Ask::ReadManifest { start }])
     }
 
-    /// The manifest of the range was read, or there is none. Errors are not reported here: the phase times out.
+    /// Handles the result of reading the range's manifest: `None` if there is none. Errors are not reported here: the
+    /// phase times out.
     pub fn manifest_read<P: Payload>(
         &mut self,
         replica: &mut Replica<P>,
@@ -257,7 +264,7 @@ impl Closer {
         self.step(asks)
     }
 
-    /// A replica, this one included, has replied to the seal.
+    /// Handles the reply to a seal request, from a peer or from this replica.
     pub fn sealed<P: Payload>(
         &mut self,
         replica: &mut Replica<P>,
@@ -285,7 +292,7 @@ impl Closer {
                 let one = !rules.enforces(Rule::SealedByAQuorum);
                 if !one && !has_quorum(entry, Purpose::Seal, replies, rules) {
                     let mut asks = seals_to_ask_for(replica, *start, entry, replies, rules);
-                    // The other members were asked before.
+                    // The other members have received their requests already.
                     asks.retain(|ask| matches!(ask, Ask::Seal { to, .. } if to == replica.id()));
                     return self.step(asks);
                 }
@@ -330,7 +337,7 @@ impl Closer {
         self.step(vec![Ask::Cut { start }])
     }
 
-    /// The blocks are in the bucket, each with its `meta.json`.
+    /// Handles a finished cut: the blocks are in the bucket, each with its `meta.json`.
     pub fn cut<P: Payload>(
         &mut self,
         replica: &mut Replica<P>,
@@ -362,7 +369,7 @@ impl Closer {
         step
     }
 
-    /// The manifest `there` is in the bucket: the one created, or one that was there before.
+    /// Handles the result of `Create`. `there` is the manifest in the bucket: the new one, or one that existed before.
     pub fn created<P: Payload>(
         &mut self,
         replica: &mut Replica<P>,
@@ -376,7 +383,7 @@ impl Closer {
         }
     }
 
-    /// The bucket has a manifest for the range.
+    /// Starts to check the manifest that the bucket has for the range. A foreign manifest stops the closer.
     fn found<P: Payload>(
         &mut self,
         start: TimestampMs,
@@ -400,7 +407,7 @@ impl Closer {
         self.step(asks)
     }
 
-    /// `all` says whether each `meta.json` exists.
+    /// Finishes the range, and drops it if each `meta.json` exists (`all`).
     pub fn metas_found<P: Payload>(
         &mut self,
         replica: &mut Replica<P>,
@@ -456,7 +463,7 @@ impl Closer {
     }
 
     fn enter(&mut self, phase: Phase, now: TimestampMs) {
-        // A new number, so that late outcomes of an earlier phase are ignored.
+        // Start a new attempt, so that late outcomes of an earlier phase are ignored.
         self.attempt += 1;
         self.since = now;
         self.phase = phase;

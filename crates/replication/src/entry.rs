@@ -44,7 +44,7 @@ pub fn is_live(group: &Group, replica: &ReplicaId) -> bool {
     group.generations().iter().any(|g| g.position(replica).is_some())
 }
 
-/// Whether the replica is a live member or the learner. Only then it holds samples of the group.
+/// Whether the replica is a live member or the learner. Only those hold samples of the group.
 pub fn takes_part(group: &Group, replica: &ReplicaId) -> bool {
     is_live(group, replica) || group.is_learner(replica)
 }

@@ -1,7 +1,7 @@
-//! Fills a new member (*Replace*). The member asks those of the earlier generations to adopt the new generation and to
-//! send a snapshot. Once it has merged a quorum of snapshots, it may acknowledge writes.
+//! Fills a new member (*Replace*). The member requests a snapshot from the members of the earlier generations, which
+//! also adopt the new generation. Once it has merged a quorum of snapshots, it may acknowledge writes.
 //!
-//! Only the first snapshot has to be copied. Its covers say where to pull from in the logs of all members, and a pull
+//! Only the first snapshot has to be copied. Its covers give the position to pull from in each member's WAL, and a pull
 //! brings the samples of further snapshots. A learner copies that first snapshot before it is a member.
 
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ pub struct Filler {
     rules: Rules,
     generation: Option<GenerationNumber>,
     replies: Replies,
-    /// For each merged snapshot, its position in the replica's own log.
+    /// For each merged snapshot, its position in the replica's own WAL.
     merged_at: BTreeMap<ReplicaId, Position>,
 }
 
@@ -53,8 +53,8 @@ impl Filler {
         Filler::follows(replica, &head.of) && self.rules.allows(Rule::CopiedUnlessCovered, is_covered)
     }
 
-    /// The members to ask for a snapshot: those that have not sent one at this generation. The member that leaves is the
-    /// last one.
+    /// The members to request a snapshot from: those that have not sent one at this generation. The leaving member
+    /// comes last.
     pub fn peers_to_ask<P: Payload>(&mut self, replica: &Replica<P>) -> Vec<ReplicaId> {
         if let Some(learner) = replica.durable().entry.learner().filter(|_| Filler::is_empty_learner(replica)) {
             let mut peers = Puller::peers(replica);
@@ -76,8 +76,8 @@ impl Filler {
         !Filler::is_empty_learner(replica) && (!Filler::is_due(replica) || Filler::follows(replica, peer))
     }
 
-    /// Merges the snapshot of a member if it was sent at exactly this generation, or is the first one of a learner. `at`
-    /// is the time by this replica's clock. Returns the position of the merge in the replica's log.
+    /// Merges the snapshot of a member if it was sent at exactly this generation, or is the first one of a learner.
+    /// `at` is the time by this replica's clock. Returns the position of the merge in the replica's WAL.
     pub fn on_snapshot<P: Payload>(
         &mut self,
         replica: &mut Replica<P>,
@@ -118,7 +118,7 @@ impl Filler {
     }
 
     /// The generation at which to report to the control plane that the replica is filled. `None` if the cluster map
-    /// says so already, or it is not filled.
+    /// shows that already, or the replica is not filled.
     pub fn report<P: Payload>(replica: &Replica<P>) -> Option<GenerationNumber> {
         let state = replica.durable();
         let newest = state.entry.newest();

@@ -1,12 +1,12 @@
 //! The replication protocol as values and pure functions: a state machine each for the writer, replica, puller, closer
 //! and reader.
 //!
-//! `docs/internals/replication.md` describes the protocol. Comments cite its sections in italics (*Write*, step 2) and its rules
-//! by [`Rule`].
+//! `docs/internals/replication.md` describes the protocol. Comments cite its sections in italics (*Write*, step 2) and
+//! its rules by [`Rule`].
 //!
 //! Nothing here does I/O, reads a clock or starts a task. Times, random ids and results of I/O are arguments. Each
-//! function returns what its caller has to send, log, sync or upload. The crate `simulation` runs this code under
-//! faults, and shows for each rule that leaving it out loses data.
+//! function returns what its caller has to send, append to the write-ahead log (WAL), sync or upload. The crate
+//! `simulation` runs this code with injected failures, and shows for each rule that leaving it out loses data.
 
 pub mod alone;
 pub mod closer;
@@ -31,5 +31,5 @@ pub use payload::{BatchKey, Payload};
 pub use rule::{Rule, Rules};
 pub use state::{Drop, ManifestName, MergedSnapshot, PositionContent, Record, State};
 
-/// Number of a record in a replica's log. The first is 1; 0 means "before all records".
+/// Number of a record in a replica's WAL. The first is 1; 0 means "before all records".
 pub type Position = u64;

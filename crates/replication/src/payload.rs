@@ -4,10 +4,10 @@ use std::fmt::Debug;
 
 use model::TimestampMs;
 
-/// The name of a batch.
+/// The name that identifies a batch on all replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct BatchKey {
-    /// Random id of the writer process, drawn when it starts.
+    /// Random id of the writer process, generated when it starts.
     pub writer: u64,
     /// Number of the batch, counted by the writer for each group.
     pub seq: u64,
@@ -22,7 +22,7 @@ pub trait Payload: Clone + Debug {
     fn bytes(&self) -> usize;
 }
 
-/// Batches are shared, so that logging, applying and remembering one does not copy it.
+/// Batches are shared, so that appending one to the WAL, applying it and remembering it does not copy it.
 impl<P: Payload> Payload for std::sync::Arc<P> {
     fn key(&self) -> BatchKey {
         P::key(self)

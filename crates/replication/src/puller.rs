@@ -1,18 +1,18 @@
 //! The puller: makes a replica hold what its peers hold (*Pull*).
 //!
-//! It sends one request at a time to each peer. The replica asks for the part of the peer's log after its cover. The
+//! It sends one request at a time to each peer. The replica requests the part of the peer's WAL after its cover. The
 //! peer lists the names of its batches. The replica fetches the batches that it does not have, with the definitions of
-//! unknown series. It logs them, and then the new cover. If the peer has truncated that part of its log, it sends a
-//! snapshot.
+//! unknown series. It appends them to its WAL, and then the new cover. If the peer has truncated that part of its WAL,
+//! it sends a snapshot.
 //!
 //! A snapshot that the peer has merged is listed at its position. The replica already holds the content if it covers
-//! the log of the merged snapshot's owner up to there. Otherwise, if the owner is a live member, the pull stops at this
-//! position until the replica has pulled from the owner. After [`DEFERRALS_MAX`] attempts the replica asks the peer for
-//! a snapshot.
+//! the WAL of the merged snapshot's owner up to there. Otherwise, if the owner is a live member, the pull stops at this
+//! position until the replica has pulled from the owner. After [`DEFERRALS_MAX`] attempts the replica requests a
+//! snapshot from the peer.
 //!
 //! A peer cannot define a series any more if it has freed the range. Then the pull stops until this replica has read
-//! the manifest of that range. The caller sees to this: it reports to the closer that the replica has samples of the
-//! range.
+//! the manifest of that range. To make that happen, the caller reports to the closer that the replica has samples of
+//! the range.
 
 use std::collections::BTreeMap;
 
@@ -24,13 +24,13 @@ use crate::replica::{Effects, ListReply, Replica, SnapshotHead};
 use crate::state::PositionContent;
 use crate::{Payload, Position};
 
-/// How often a pull stops at a merged snapshot that the replica does not hold, before it asks for a snapshot.
+/// How often a pull stops at a merged snapshot that the replica does not hold, before it requests a snapshot.
 pub const DEFERRALS_MAX: u32 = 3;
 
 /// A request to a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PullRequest {
-    /// List the log after `from`, up to which the replica durably covers it.
+    /// List the WAL after `from`, up to which the replica durably covers it.
     List { from: Position },
     /// Send the batches at these positions, with definitions of the series in `define`.
     Fetch { positions: Vec<Position>, define: Vec<SeriesId> },
@@ -38,12 +38,12 @@ pub enum PullRequest {
     Snapshot,
 }
 
-/// The peer's answer to [`PullRequest::Fetch`].
+/// The peer's response to [`PullRequest::Fetch`].
 #[derive(Clone, Debug)]
 pub struct Bodies<P> {
-    /// The batches at the first of the positions: as many as fit, at least one.
+    /// The batches at the first requested positions: as many as fit, at least one.
     pub batches: Vec<P>,
-    /// Batches that have definitions only, each with its own name. They are logged first.
+    /// Batches that have definitions only, each with its own name. They are appended to the WAL first.
     pub definitions: Vec<P>,
 }
 
@@ -54,7 +54,7 @@ pub struct Step<P> {
     pub request: Option<(u64, PullRequest)>,
     /// Changes of the replica.
     pub effects: Effects<P>,
-    /// Position of the merged snapshot in the replica's log. The caller stores the samples with that record.
+    /// Position of the merged snapshot in the replica's WAL. The caller stores the samples with that record.
     pub merged_at: Option<Position>,
 }
 
@@ -97,7 +97,7 @@ impl Puller {
         peers
     }
 
-    /// Starts a pull from a peer. If one is in progress, it is abandoned, and its answers are ignored.
+    /// Starts a pull from a peer. A pull in progress is abandoned, and its responses are ignored.
     pub fn start<P: Payload>(&mut self, replica: &Replica<P>, peer: &ReplicaId) -> (u64, PullRequest) {
         let live = Puller::peers(replica);
         self.pulls.retain(|peer, _| live.contains(peer));
@@ -113,14 +113,14 @@ impl Puller {
         self.pulls.get(peer).is_some_and(|pull| pull.phase != Phase::Idle)
     }
 
-    /// How many positions of the peer's log are not durably held here, as far as the peer has listed it. `None` before
-    /// its first answer. If this is zero for each pair of members, the group is *repaired*.
+    /// How many positions of the peer's WAL this replica does not durably hold, as far as the peer has listed them.
+    /// `None` before the peer's first response. If this is zero for each pair of members, the group is *repaired*.
     pub fn behind<P: Payload>(&self, replica: &Replica<P>, peer: &ReplicaId) -> Option<u64> {
         let listed_to = self.pulls.get(peer).map(|pull| pull.listed_to).filter(|listed_to| *listed_to > 0)?;
         Some(listed_to.saturating_sub(replica.cover_of(peer)))
     }
 
-    /// The peer has sent its list.
+    /// Handles the peer's response to a list request.
     pub fn listed<P: Payload>(
         &mut self,
         replica: &mut Replica<P>,
@@ -167,12 +167,12 @@ impl Puller {
         Step { request: Some((next, PullRequest::Fetch { positions, define: Vec::new() })), ..Step::nothing() }
     }
 
-    /// The peer has sent batches, or `None` if the first one is gone. `unknown` are the series in them that are defined
-    /// neither here nor in `bodies`; samples that this replica discards do not count.
+    /// Handles the peer's response to a fetch: batches, or `None` if the first one is gone. `unknown` are the series in
+    /// them that are defined neither here nor in `bodies`; samples that this replica discards do not count.
     ///
-    /// The peer may send only the first of the batches. Then the cover ends before the first missing one, and the next
+    /// The peer may send only the first few batches. Then the cover ends before the first missing one, and the next
     /// list starts there. If definitions are still missing at the second attempt, the definitions received so far are
-    /// logged, so that they need not be sent again.
+    /// appended to the WAL, so that they need not be sent again.
     pub fn fetched<P: Payload>(
         &mut self,
         replica: &mut Replica<P>,
@@ -186,7 +186,7 @@ impl Puller {
         let Phase::Fetching { positions, to, defining } = &mut pull.phase else { return Step::nothing() };
         let there = |bodies: &Bodies<P>| (1..=positions.len()).contains(&bodies.batches.len());
         let Some(Bodies { batches, mut definitions }) = bodies.filter(there) else {
-            // The peer has truncated its log in the meantime, and its next list will say so.
+            // The peer has truncated its WAL in the meantime, and its next list will report that.
             pull.phase = Phase::Idle;
             return Step::nothing();
         };
@@ -208,7 +208,7 @@ impl Puller {
         Step { request: Some((next, PullRequest::Fetch { positions, define: unknown })), ..Step::nothing() }
     }
 
-    /// The peer has sent a snapshot. `at` is the time by this replica's clock.
+    /// Handles a snapshot from the peer. `at` is the time by this replica's clock.
     pub fn snapshot<P: Payload>(
         &mut self,
         replica: &mut Replica<P>,
@@ -228,7 +228,7 @@ impl Puller {
         Step { request: None, effects, merged_at: Some(position) }
     }
 
-    /// The peer did not answer.
+    /// Records that the peer did not respond.
     pub fn failed(&mut self, peer: &ReplicaId, id: u64) {
         if let Some(pull) = self.pulls.get_mut(peer).filter(|pull| pull.id == id) {
             pull.phase = Phase::Idle;

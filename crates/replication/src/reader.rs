@@ -1,8 +1,8 @@
-//! The reader: decides when the answer of a group is complete (*Read*).
+//! The reader: decides when the result of a query to a group is complete (*Read*).
 //!
-//! A reader handles one query to one group. It first needs a quorum of replicas, and asks further ones if they are
-//! slow. Then it needs the blocks that stand for the ranges which the replicas have dropped. The caller fetches and
-//! merges the samples; the answer is the union of everything received, complete or not.
+//! A reader handles one query to one group. It first needs a quorum of replicas, and hedges to further replicas if they
+//! are slow. Then it needs the blocks that replace the ranges which the replicas have dropped. The caller fetches and
+//! merges the samples; the result is the union of everything received, complete or not.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,32 +19,32 @@ use crate::{Entry, Rule, Rules};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
-    /// The reader asks the remaining replicas after this time.
+    /// The reader queries the remaining replicas after this time.
     pub hedge_after: DurationMs,
-    /// The caller returns the answer after this time, complete or not.
+    /// The caller returns the result after this time, complete or not.
     pub give_up_after: DurationMs,
 }
 
 /// A request that the caller has to send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ask {
-    /// What a replica holds.
+    /// Read the samples that a replica holds.
     Replica {
         to: ReplicaId,
-        /// The group at the generation at which the reader asks.
+        /// The group at the generation of this request.
         entry: Entry,
-        /// Whether the replica should answer for a quorum if it can ([`crate::alone`]).
+        /// Whether the replica should respond on behalf of a quorum if it can ([`crate::alone`]).
         alone: bool,
     },
-    /// The blocks that a manifest lists.
+    /// Read which blocks a manifest lists.
     Manifest { start: TimestampMs, name: ManifestName },
-    /// The samples of a block.
+    /// Read the samples of a block.
     Block(BlockName),
-    /// The list of older blocks.
+    /// Read the list of older blocks.
     Index,
 }
 
-/// A reason why the answer is not complete.
+/// A reason why the result is not complete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MissingRange {
     pub group: GroupId,
@@ -77,18 +77,24 @@ pub struct Index {
     pub is_young: bool,
 }
 
-/// A query to one group.
+/// Tracks one query to one group.
+///
+/// The caller creates a reader for each query and sends the requests from [`Reader::begin`] or [`Reader::begin_alone`].
+/// The reader first collects replies until they form a quorum. In this phase [`Reader::tick`] hedges to the remaining
+/// replicas, and a newer generation restarts the query. Then [`Reader::blocks_wanted`] returns the manifests and blocks
+/// to read for dropped ranges. The query ends when [`Reader::is_done`] is true or `give_up_after` has passed;
+/// [`Reader::missing`] then lists what the result may lack.
 #[derive(Debug)]
 pub struct Reader {
     rules: Rules,
     timing: Timing,
     entry: Entry,
     range: TimeRange,
-    /// Start of the query. A complete answer contains everything that was acknowledged before.
+    /// Start of the query. A complete result contains everything that was acknowledged before.
     began: TimestampMs,
     asked: BTreeSet<ReplicaId>,
     hedged: bool,
-    /// Whether one replica was asked to answer for a quorum.
+    /// Whether the query began with one replica that responds on behalf of a quorum.
     alone: bool,
     replies: Replies,
     named: BTreeMap<TimestampMs, ManifestName>,
@@ -147,7 +153,8 @@ impl Reader {
         asks
     }
 
-    /// The first request if one replica should answer for a quorum. It goes to the first live member in `preferred`.
+    /// Returns the first request if one replica should respond on behalf of a quorum. It goes to the first live member
+    /// in `preferred`.
     pub fn begin_alone(&mut self, preferred: &[ReplicaId]) -> Vec<Ask> {
         self.alone = true;
         let live = live_members(&self.entry);
@@ -155,7 +162,7 @@ impl Reader {
         first.into_iter().map(|to| self.ask(to, true)).collect()
     }
 
-    /// Requests to all replicas that were not asked yet.
+    /// Returns requests to all replicas that were not queried yet.
     pub fn hedge(&mut self) -> Vec<Ask> {
         self.hedged = true;
         let others = live_members(&self.entry).into_iter().filter(|to| !self.asked.contains(to));
@@ -174,8 +181,8 @@ impl Reader {
         has_quorum(&self.entry, Purpose::Read, replies, self.rules)
     }
 
-    /// Takes in an entry from another source. If only more members are filled, the query continues. At a new generation
-    /// it starts again: the caller discards the samples received so far and sends the requests returned.
+    /// Adopts an entry from another source. If only more members are filled, the query continues. At a new generation
+    /// the query starts again: the caller discards the samples received so far and sends the requests returned.
     pub fn learn(&mut self, entry: &Entry) -> Option<Vec<Ask>> {
         if !is_newer(entry, &self.entry) || self.replicas_done {
             return None;
@@ -195,8 +202,8 @@ impl Reader {
         })
     }
 
-    /// Takes in the reply of a replica, and the replies for which it vouches. Returns whether its samples belong to the
-    /// answer.
+    /// Handles the reply of a replica, and the vouched replies that it forwards. Returns whether the replica's samples
+    /// belong to the result.
     pub fn on_reply(&mut self, from: &ReplicaId, reply: &ReadReply, vouched: &[(ReplicaId, ReadReply)]) -> bool {
         if self.replicas_done || !self.asked.contains(from) || !self.count(from, reply) {
             return false;
@@ -239,8 +246,8 @@ impl Reader {
         self.watermark = self.watermark.max(before);
     }
 
-    /// Requests for manifests, blocks and the list of older blocks that were not answered yet. The caller repeats them
-    /// until they are.
+    /// Returns the outstanding requests for manifests, blocks and the list of older blocks. The caller repeats each
+    /// request until it has a response.
     pub fn blocks_wanted(&self) -> Vec<Ask> {
         let manifests = self.named.iter().filter(|(start, _)| self.manifests.get(*start).is_none_or(Option::is_none));
         let mut asks: Vec<Ask> =
@@ -256,13 +263,13 @@ impl Reader {
         self.range.mint < self.watermark && !self.index.as_ref().is_some_and(|index| index.is_young)
     }
 
-    /// The manifest of a range was read.
+    /// Records that the manifest of a range was read.
     pub fn manifest_read(&mut self, manifest: &crate::manifest::Manifest) {
         self.on_manifest(manifest.start, &manifest.blocks, !manifest.holes.is_empty());
     }
 
-    /// The same, without the manifest itself: `blocks` are those that this query needs, `is_hole` says whether data
-    /// that it asks for could not be written.
+    /// Like [`Reader::manifest_read`], without the manifest itself. `blocks` are the blocks that this query needs.
+    /// `is_hole` is whether some data that the query selects could not be written.
     pub fn on_manifest(&mut self, start: TimestampMs, blocks: &[BlockName], is_hole: bool) {
         if !self.named.contains_key(&start) {
             return;
@@ -281,7 +288,7 @@ impl Reader {
         self.blocks.get(&block).map(|(start, _)| within(span_of(*start), self.range))
     }
 
-    /// A store served this block, or a block that lists it in `sources`.
+    /// Records that a store served this block, or a block that lists it in `sources`.
     pub fn block_read(&mut self, block: BlockName) {
         if let Some((_, answered)) = self.blocks.get_mut(&block) {
             *answered = true;
@@ -298,7 +305,7 @@ impl Reader {
         self.index = Some(index);
     }
 
-    /// Whether the answer is complete. Waiting longer adds nothing.
+    /// Whether the result is complete, so that waiting longer adds nothing.
     pub fn is_done(&self) -> bool {
         self.replicas_done && self.missing(&[]).is_empty()
     }
@@ -310,8 +317,8 @@ impl Reader {
         (if hedge { self.hedge() } else { Vec::new() }, give_up)
     }
 
-    /// What may be missing. Empty if the answer is complete. `holes` are the recorded holes of this group, quarantined
-    /// blocks included.
+    /// Lists what the result may lack. Empty if the result is complete. `holes` are the recorded holes of this group,
+    /// quarantined blocks included.
     pub fn missing(&self, holes: &[TimeRange]) -> Vec<MissingRange> {
         let group = self.entry.id();
         let part = |range: TimeRange, cause: Cause| MissingRange { group, range: within(range, self.range), cause };

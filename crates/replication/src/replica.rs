@@ -1,11 +1,11 @@
-//! The replica: decides how to reply to batches, seals, reads and pulls, and what to log.
+//! The replica: decides how to reply to batches, seals, reads and pulls, and what to append to the WAL.
 //!
-//! Everything durable is a record of one log. The replica decides on the state after all *appended* records. It builds
-//! a reply when the records that the reply relies on are synced, from the state after all *synced* records. So a crash
-//! cannot make it forget what it has replied. Samples are applied after the sync too, in the order of the log.
+//! All durable state is a record of one WAL. The replica decides on the state after all *appended* records. It builds a
+//! reply when the records that the reply relies on are synced, from the state after all *synced* records. So a crash
+//! cannot make it forget what it has replied. Samples are applied after the sync too, in WAL order.
 //!
-//! The caller handles samples, series definitions and bytes. It says which definitions are missing, writes the records
-//! returned in `append`, and applies those returned in `applied`, without the samples that [`State::discards`].
+//! The caller handles samples, series definitions and bytes. It reports which definitions are missing, writes the
+//! records returned in `append`, and applies those returned in `applied`, without the samples that [`State::discards`].
 
 mod peers;
 mod recover;
@@ -32,14 +32,14 @@ pub struct Token(pub u64);
 
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Bytes of batches that are appended and not yet synced. Above this limit, writers are asked to retry.
+    /// Maximum bytes of batches that are appended and not yet synced. Above this limit, writers have to retry.
     pub pending_bytes_max: usize,
-    /// Names of batches remembered in addition to those in the log. Names in the log are always remembered. Otherwise
-    /// two replicas would log each other's batches again and again.
+    /// Maximum number of batch names that are remembered in addition to those in the WAL. Names in the WAL are always
+    /// remembered. Otherwise two replicas would append each other's batches again and again.
     pub recent_max: usize,
-    /// Positions in one list for a peer.
+    /// Maximum number of positions in one list for a peer.
     pub list_max: usize,
-    /// Requests that wait for a sync.
+    /// Maximum number of requests that wait for a sync.
     pub waiting_max: usize,
 }
 
@@ -52,7 +52,7 @@ impl Default for Limits {
 /// What the caller has to do, in this order.
 #[derive(Clone, Debug)]
 pub struct Effects<P> {
-    /// Write these records to the log, in order. After the sync call [`Replica::synced`].
+    /// Write these records to the WAL, in order. After the sync call [`Replica::synced`].
     pub append: Vec<(Position, Record<P>)>,
     /// Apply these records to the samples, in order. They are synced.
     pub applied: Vec<(Position, Record<P>)>,
@@ -74,7 +74,7 @@ pub struct Base {
     pub state: State,
 }
 
-/// A reply that waits until the log is synced up to `until`.
+/// A reply that waits until the WAL is synced up to `until`.
 #[derive(Debug)]
 struct PendingReply {
     until: Position,
@@ -94,7 +94,14 @@ enum Request {
     Snapshot { generation: GenerationNumber },
 }
 
-/// A replica of a group. It refuses batches for another group, and does not reply to other requests for one.
+/// The protocol state of one replica of a group. It rejects batches for another group, and does not reply to other
+/// requests for another group.
+///
+/// [`Replica::new`] creates the replica of a new data directory. After a restart, [`Recovery`] rebuilds it from a
+/// snapshot and the WAL. Each change is a record that is first *appended* and, when the caller calls
+/// [`Replica::synced`], becomes durable, is applied and releases the replies that wait for it. A member that joins an
+/// existing group acknowledges no writes until [`Replica::fill`]. Each range is sealed, dropped and freed in turn,
+/// driven by the closer. Pending replies and the covers that peers have reported do not survive a restart.
 #[derive(Debug)]
 pub struct Replica<P> {
     me: ReplicaId,
@@ -114,7 +121,7 @@ pub struct Replica<P> {
     floor_data: Position,
     /// The data positions after the floor.
     index: VecDeque<(Position, PositionContent)>,
-    /// Positions of the batches that this replica holds: all batches in the log, and some older ones.
+    /// Positions of the batches that this replica holds: all batches in the WAL, and some older ones.
     recent: HashMap<BatchKey, Position>,
     /// Names of truncated batches that may be forgotten, oldest first.
     forgettable: VecDeque<(Position, BatchKey)>,
@@ -122,7 +129,7 @@ pub struct Replica<P> {
     pending: VecDeque<(Position, Record<P>)>,
     pending_bytes: usize,
     waiting: VecDeque<PendingReply>,
-    /// The position up to which each peer has durably covered this log, as the peer reported.
+    /// The position up to which each peer has durably covered this WAL, as the peer reported.
     covered_by: BTreeMap<ReplicaId, Position>,
     pub(crate) compared: ComparedLogs,
 }
@@ -188,7 +195,7 @@ impl<P: Payload> Replica<P> {
         (self.recent.len(), self.waiting.len())
     }
 
-    /// *Write*, step 2: accepts or refuses a batch. `unknown` are its series that are defined neither here nor in the
+    /// *Write*, step 2: accepts or rejects a batch. `unknown` are its series that are defined neither here nor in the
     /// batch.
     pub fn push(&mut self, token: Token, entry: &Entry, batch: P, unknown: Vec<SeriesId>) -> Effects<P> {
         let Some(mut effects) = self.begin_request(entry) else {
@@ -250,7 +257,7 @@ impl<P: Payload> Replica<P> {
         if self.rules.enforces(Rule::AckedAfterSync) { position.max(self.last_control) } else { 0 }
     }
 
-    /// *Close*, step 1: a closer asks for the seal of the range that starts at `start`. `now` is the time by this
+    /// *Close*, step 1: handles a closer's request to seal the range that starts at `start`. `now` is the time by this
     /// replica's clock.
     pub fn seal(
         &mut self,
@@ -271,8 +278,9 @@ impl<P: Payload> Replica<P> {
         effects
     }
 
-    /// *Read*: a reader or peer asks for `mint..maxt`. When the reply is returned, the log is applied up to `until`,
-    /// which must have been appended. The caller then adds the samples of all ranges that are not dropped.
+    /// *Read*: handles the request of a reader or peer for `mint..maxt`. When the reply is returned, the WAL is applied
+    /// up to `until`, which must have been appended. The caller then adds the samples of all ranges that are not
+    /// dropped.
     pub fn read(
         &mut self,
         token: Token,
@@ -296,7 +304,7 @@ impl<P: Payload> Replica<P> {
         effects
     }
 
-    /// *Replace*: the merged snapshots fill this replica. The caller calls this after they are synced.
+    /// *Replace*: marks this replica as filled. The caller calls this after the merged snapshots are synced.
     pub fn fill(&mut self, generation: GenerationNumber) -> Effects<P> {
         let mut effects = Effects::default();
         if self.state.entry.newest().number == generation && !self.state.filled {
@@ -340,7 +348,7 @@ impl<P: Payload> Replica<P> {
         effects
     }
 
-    /// The log is synced up to `position`. Repeated calls and older positions are ignored.
+    /// Records that the WAL is synced up to `position`. Repeated calls and older positions are ignored.
     pub fn synced(&mut self, position: Position) -> Effects<P> {
         let mut effects = Effects::default();
         assert!(position <= self.appended, "position {position} was never appended");
@@ -416,7 +424,7 @@ impl<P: Payload> Replica<P> {
         if self.rules.enforces(Rule::AdoptedBeforeSpoken) { self.last_control } else { 0 }
     }
 
-    /// Replies when the log is synced up to `until`. If too many requests wait, there is no reply, and the sender
+    /// Replies when the WAL is synced up to `until`. If too many requests wait, there is no reply, and the sender
     /// retries.
     fn reply_after(&mut self, until: Position, token: Token, request: Request, effects: &mut Effects<P>) {
         if until <= self.synced {

@@ -1,15 +1,15 @@
 //! The rules of the protocol by name. The simulation leaves out one rule at a time, to show that it then finds a loss.
 //!
-//! The program only uses [`Rules::ALL`]. Leaving out a rule is a shortcut that looks safe and is not.
+//! The binary only uses [`Rules::ALL`]. Leaving out a rule is a shortcut that looks safe and is not.
 
 /// A rule that the simulation can leave out. `docs/internals/replication.md` lists the rules with their sections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Rule {
-    /// Only a quorum can answer a read, never one replica alone.
+    /// Only a quorum can serve a read, never one replica alone.
     ReadsAskAQuorum,
-    /// A replica answers for another one only if it holds everything in the other's log.
+    /// A replica serves a read on behalf of another one only if it holds everything in the other's WAL.
     VouchedWhenHeld,
-    /// A voucher in pages counts only when they reach the end that the log had at the first one.
+    /// A paged voucher counts only when its pages reach the end that the WAL had at the first page.
     VouchedToTheEnd,
     /// A writer counts acknowledgements only together with those of the same generation.
     AcksOfOneGeneration,
@@ -24,9 +24,10 @@ pub enum Rule {
     FilledByAMajority,
     /// Only members that have adopted the new generation fill a new member.
     FilledByThoseMovedOn,
-    /// A new member merges a snapshot without its samples only if it covers the log that the snapshot stands for.
+    /// A new member merges a snapshot without its samples only if it covers the part of the WAL that the snapshot
+    /// contains.
     CopiedUnlessCovered,
-    /// A reply is judged by the flag that it carried, not by what is known later.
+    /// A reply counts with the `filled` flag that it carried, not with what is known later.
     FlagOfTheReply,
     /// A quorum reaches back to the first generation that is all filled.
     GenerationsBefore,
@@ -43,28 +44,28 @@ pub enum Rule {
     /// A replica drops a range after it has read the manifest and found each `meta.json`, not when the manifest was
     /// created.
     DroppedWhenRead,
-    /// Of two values the greater one stays. Only the simulation can break this rule, because the caller stores the
-    /// values.
+    /// Of two values for the same sample, the greater one is kept. Only the simulation can break this rule, because the
+    /// caller stores the values.
     GreaterValueStays,
     /// A replica acknowledges a batch after the sync.
     AckedAfterSync,
     /// A replica syncs a new generation before it replies at it.
     AdoptedBeforeSpoken,
-    /// A replica logs a cover after the batches that the cover stands for.
+    /// A replica appends a cover to its WAL after the batches that the cover stands for.
     CoverAfterBatches,
-    /// A replica does not log a pulled batch that it already holds.
+    /// A replica does not append a pulled batch that it already holds.
     RecentNotPulledAgain,
     /// A replica does not keep pulled samples of dropped ranges.
     DroppedNotKept,
     /// If a pulled batch touches a dropped range, the replica keeps the samples in other ranges.
     RestOfBatchKept,
-    /// A replica keeps its log until the other members have it, or the retention has passed.
+    /// A replica keeps WAL records until the other members have them, or the retention has passed.
     TruncationWaitsForCovers,
-    /// A replica says so when a puller asks for a truncated part of its log.
+    /// If a puller requests a truncated part of the WAL, the replica replies that it is truncated.
     TruncatedIsTold,
-    /// A merged snapshot takes a position in the log.
+    /// A merged snapshot takes a position in the WAL.
     MergesAreLogged,
-    /// A replica logs that it has merged a snapshot after the samples of the snapshot.
+    /// A replica appends the record of a merged snapshot after the samples of the snapshot.
     MergedAfterParts,
     /// A snapshot is merged and replaces nothing. Only the simulation can break this rule, because the caller stores
     /// the samples.
@@ -119,7 +120,7 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// The protocol. The program uses nothing else.
+    /// The complete protocol. The binary uses nothing else.
     pub const ALL: Rules = Rules { without: None };
 
     /// All rules but one, for the simulation.

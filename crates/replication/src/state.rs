@@ -1,5 +1,5 @@
-//! The state of a replica apart from its samples. Only records of the log change it, so a replay leads to the same
-//! state. Snapshots contain it.
+//! The state of a replica apart from its samples. Only WAL records change it, so a replay leads to the same state.
+//! Snapshots contain it.
 //!
 //! `sealed_before` is an instant: sealing a range seals all time before its end. Ranges are closed oldest first
 //! ([`crate::closer`]). So the watermark, which stands for dropped ranges after 24 hours, never covers a range that was
@@ -14,7 +14,7 @@ use crate::entry::{is_live, is_newer, joined_at};
 use crate::range::{RANGE, end_of, range_of, ranges_between};
 use crate::{BatchKey, Entry, Payload, Position, Rule, Rules};
 
-/// A record of a replica's log. All kinds are numbered in one sequence. *Data positions* are those of batches and
+/// A record of a replica's WAL. All kinds are numbered in one sequence. *Data positions* are those of batches and
 /// merged snapshots.
 #[derive(Clone, Debug)]
 pub enum Record<P> {
@@ -23,13 +23,13 @@ pub enum Record<P> {
     /// Some samples of another replica's snapshot that is being copied. Peers do not list it: they learn about the
     /// samples from the `MergedSnapshot` that follows the last part.
     Part(P),
-    /// A merged snapshot of another replica. All parts with its samples are logged before.
+    /// A merged snapshot of another replica. All parts with its samples precede this record.
     Merged(MergedSnapshot),
     /// The replica adopted this entry.
     Adopted(Entry),
     /// The replica holds every batch that was acknowledged before this generation.
     Filled(GenerationNumber),
-    /// The replica has applied the log of `of` up to `position`.
+    /// The replica has applied the WAL of `of` up to `position`.
     Covered { of: ReplicaId, position: Position },
     /// The replica accepts no batches from writers for the time before `before`, the end of a range.
     Sealed { before: TimestampMs },
@@ -39,8 +39,8 @@ pub enum Record<P> {
     Freed { start: TimestampMs },
     /// All ranges before `before` are dropped, and are no longer listed by name.
     Watermark { before: TimestampMs },
-    /// The time from `from` on, the start of a range, is neither sealed nor dropped any more. Only a single process logs
-    /// this, after its clock was set back.
+    /// The time from `from` on, the start of a range, is neither sealed nor dropped any more. Only a single process
+    /// appends this record, after its clock was set back.
     Reopened { from: TimestampMs },
 }
 
@@ -52,7 +52,7 @@ pub type ManifestName = std::sync::Arc<str>;
 pub struct MergedSnapshot {
     /// The replica that sent the snapshot.
     pub of: ReplicaId,
-    /// The last data position in the snapshot, in the log of the sender.
+    /// The last data position in the snapshot, in the sender's WAL.
     pub position: Position,
     /// The covers of the sender.
     pub covers: BTreeMap<ReplicaId, Position>,
@@ -74,7 +74,7 @@ pub struct Drop {
     pub freed: bool,
 }
 
-/// The state that the records of a log lead to.
+/// The state that results from applying the WAL records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct State {
     /// The newest entry that the replica has seen.
@@ -84,9 +84,9 @@ pub struct State {
     /// Whether this replica holds every batch acknowledged at earlier generations, except in dropped ranges. Only then
     /// may a member acknowledge writes.
     pub filled: bool,
-    /// Last data position of the log.
+    /// Last data position of the WAL.
     pub data_position: Position,
-    /// For each other live member: the position up to which its log is applied here.
+    /// For each other live member: the position up to which its WAL is applied here.
     pub covers: BTreeMap<ReplicaId, Position>,
     /// The replica accepts no batches from writers for the time before this.
     pub sealed_before: TimestampMs,
@@ -229,12 +229,12 @@ impl State {
     }
 }
 
-/// What a data position of a log holds, as peers list it.
+/// The content of a data position in a WAL, as peers list it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PositionContent {
     /// A batch, with its least and greatest timestamp.
     Batch { key: BatchKey, bounds: Option<(TimestampMs, TimestampMs)> },
-    /// A merged snapshot of `of`, up to `position` of that replica's log. A peer can only get its samples with a
+    /// A merged snapshot of `of`, up to `position` of that replica's WAL. A peer can only get its samples with a
     /// snapshot.
     Merged { of: ReplicaId, position: Position },
 }

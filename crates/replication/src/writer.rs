@@ -5,8 +5,8 @@
 //! again and counts from zero. A request ends when each part is acknowledged, permanently rejected, or has to be
 //! retried.
 //!
-//! An acknowledged flight continues in the background for the replicas that have not replied yet. If the writer needs
-//! room, it drops these flights first.
+//! An acknowledged flight continues in the background for the replicas that have not replied yet. At its limit of bytes
+//! in flight, the writer drops these flights first.
 //!
 //! The header of a batch names the generation at which the batch was first encoded. Only the entry that is sent with
 //! the batch counts.
@@ -28,9 +28,10 @@ use flight::{Answer, Flight, Verdict};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Bytes of all batches in flight, those in the background included.
+    /// Maximum bytes of all batches in flight, those in the background included.
     pub in_flight_bytes_max: usize,
-    /// Bytes in flight to one replica. Above this limit the writer sends it nothing more, and the replica has to pull.
+    /// Maximum bytes in flight to one replica. Above this limit the writer sends it nothing more, and the replica has
+    /// to pull.
     pub replica_bytes_max: usize,
     /// A request that has not ended after this time fails, and the caller has to retry.
     pub deadline: DurationMs,
@@ -68,7 +69,14 @@ struct Request {
     deadline: TimestampMs,
 }
 
-/// One writer process.
+/// The quorum write state of one writer process.
+///
+/// The process creates it with a random id and passes in the entries of groups with [`Writer::learn`].
+/// [`Writer::submit`] starts a request with a flight for each batch. Replies ([`Writer::on_reply`]) and
+/// [`Writer::tick`] drive each flight until it is acknowledged, fails or passes the deadline; in between, it may need
+/// definitions or a split. After its last part the request ends with [`Effect::Done`], unless the caller has abandoned
+/// it. Acknowledged flights continue in the background for a limited time. Nothing is durable: a restarted process has
+/// a new id.
 #[derive(Debug)]
 pub struct Writer<P> {
     id: u64,
@@ -84,7 +92,7 @@ pub struct Writer<P> {
 }
 
 impl<P: Payload> Writer<P> {
-    /// `id` is a random number that the process has drawn at its start.
+    /// `id` is a random number that the process has generated at its start.
     pub fn new(id: u64, limits: Limits, rules: Rules) -> Writer<P> {
         let groups = BTreeMap::new();
         let requests = BTreeMap::new();
@@ -116,7 +124,7 @@ impl<P: Payload> Writer<P> {
         Ok(effects)
     }
 
-    /// Releases reserved bytes. As many can be submitted after this.
+    /// Releases reserved bytes, so that the caller can submit batches of that size.
     pub fn release(&mut self, bytes: usize) {
         debug_assert!(bytes <= self.reserved, "{bytes} of {} reserved bytes", self.reserved);
         self.reserved = self.reserved.saturating_sub(bytes);
@@ -137,7 +145,7 @@ impl<P: Payload> Writer<P> {
         self.requests.len()
     }
 
-    /// Takes in an entry from the cluster map or from a `stale` reply. At a new generation, all batches in flight are
+    /// Adopts an entry from the cluster map or from a `stale` reply. At a new generation, all batches in flight are
     /// sent again.
     pub fn learn(&mut self, entry: &Entry, now: TimestampMs) -> Vec<Effect<P>> {
         let group = entry.id();
@@ -242,7 +250,7 @@ impl<P: Payload> Writer<P> {
         }
     }
 
-    /// Takes in the reply of a replica to a batch.
+    /// Handles the reply of a replica to a batch.
     pub fn on_reply(
         &mut self,
         group: GroupId,
@@ -274,8 +282,8 @@ impl<P: Payload> Writer<P> {
                     }
                 }
             },
-            // The caller passes `Limited` on only when so many replicas agree that no series is old. It splits the batch
-            // as after a seal.
+            // The caller passes `Limited` on only when enough replicas agree to prove that the series are new. The
+            // caller then splits the batch, as after a seal.
             PushReply::Sealed(_) | PushReply::Limited { .. } => {
                 let before = if let PushReply::Sealed(before) = reply { before } else { TimestampMs::MIN };
                 if let Some(request) = flight.request {
@@ -299,7 +307,7 @@ impl<P: Payload> Writer<P> {
         effects
     }
 
-    /// A replica has the definitions that it asked for, or they are in `batch`. It is sent the batch again.
+    /// Sends the batch again to a replica that has received the definitions it requested, or gets them in `batch`.
     pub fn on_defined(&mut self, group: GroupId, to: &ReplicaId, batch: P, now: TimestampMs) -> Vec<Effect<P>> {
         let mut effects = Vec::new();
         let Some(out) = self.groups.get_mut(&group) else { return effects };
@@ -322,7 +330,7 @@ impl<P: Payload> Writer<P> {
         effects
     }
 
-    /// The caller no longer waits for a request. Its batches are dropped, and there is no outcome.
+    /// Abandons a request that the caller no longer waits for. Its batches are dropped, and there is no outcome.
     pub fn abandon(&mut self, request: RequestId) -> Vec<Effect<P>> {
         let mut effects = Vec::new();
         self.requests.remove(&request);
@@ -333,7 +341,7 @@ impl<P: Payload> Writer<P> {
         effects
     }
 
-    /// The caller has split a batch: `rest` is what remains, as a batch with a new name, or nothing.
+    /// Continues after the caller has split a batch. `rest` is what remains, as a batch with a new name, or nothing.
     pub fn on_split(
         &mut self,
         request: RequestId,
@@ -355,7 +363,7 @@ impl<P: Payload> Writer<P> {
         effects
     }
 
-    /// Sends batches again that were not answered in time, and ends requests that have passed their deadline.
+    /// Resends batches whose replies are overdue, and ends requests that have passed their deadline.
     pub fn tick(&mut self, now: TimestampMs) -> Vec<Effect<P>> {
         let mut effects = Vec::new();
         let flights: Vec<(GroupId, u64)> =
@@ -366,7 +374,7 @@ impl<P: Payload> Writer<P> {
         }
         let late: Vec<RequestId> = self.requests.iter().filter(|(_, r)| r.deadline <= now).map(|(id, _)| *id).collect();
         for request in late {
-            // Only requests are left whose split never came back.
+            // The only late requests left here are those whose split the caller never returned.
             self.requests.remove(&request);
             effects.push(Effect::Done(request, Outcome::Retry(FailureReason::Deadline)));
         }

@@ -1,5 +1,5 @@
 //! After an outage of the cluster, the window counts from the last time that writes were accepted. Only ingesters know
-//! that time, so the writer asks them before it rejects a sample as too old.
+//! that time, so the writer queries them before it rejects a sample as too old.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,18 +13,18 @@ use role_api::{Members, Unanswered};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-/// The ingesters are asked at most this often, however many samples are too old.
+/// The writer queries the ingesters at most this often, however many samples are too old.
 const ASK_INTERVAL: Duration = Duration::from_secs(2);
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
-/// The first request after this time asks whether a known outage still counts. The outage does not expire by itself:
-/// a sender with a longer backoff would be told to repeat its request for ever.
+/// The first request after this time checks whether a known outage still counts. The outage does not expire by itself:
+/// otherwise a sender with a longer backoff would get a retryable error forever.
 const CONFIRM_INTERVAL: DurationMs = DurationMs::secs(30);
 
 type OutageStart = Result<Option<TimestampMs>, Unanswered>;
 type Answers = Vec<(GroupId, OutageStart)>;
 
-/// The start of the outage that most members of a group report. A member that was away alone reports one, too, but
-/// is outvoted. Members that do not answer contradict no outage.
+/// The start of the outage that most members of a group report. A member that was the only one down reports an outage
+/// too, but is outvoted. Members that do not respond do not count against an outage.
 pub async fn outage_of(group: &Group, members: &dyn Members) -> Result<Option<TimestampMs>, Unanswered> {
     let all = &group.newest().members;
     let majority = all.len() / 2 + 1;
@@ -50,7 +50,8 @@ pub async fn outage_of(group: &Group, members: &dyn Members) -> Result<Option<Ti
 pub(crate) struct Backlog {
     map: watch::Receiver<Arc<ClusterMap>>,
     members: Arc<dyn Members>,
-    /// The last answer and its time. Held while the ingesters are asked, and taken before `known`.
+    /// The last responses and their time. The lock is held while the ingesters are queried, and is taken before
+    /// `known`.
     answer: tokio::sync::Mutex<Option<(Instant, Answers)>>,
     known: Mutex<Option<KnownOutage>>,
 }
@@ -58,8 +59,8 @@ pub(crate) struct Backlog {
 #[derive(Clone, Copy)]
 struct KnownOutage {
     start: TimestampMs,
-    /// It counts for requests that arrive from this time on. A request that is under way keeps its window: the filter
-    /// of HA pairs has passed on its old samples of both replicas, to have them rejected.
+    /// The outage counts for requests that arrive from this time on. A request in progress keeps its window: HA
+    /// deduplication has passed on its old samples from both replicas, and relies on the writer to reject them.
     counts_from: TimestampMs,
     confirm_at: TimestampMs,
 }
@@ -74,7 +75,8 @@ impl Backlog {
         self.known.lock().filter(|known| known.counts_from <= now).map(|known| known.start)
     }
 
-    /// Asks whether a known outage still counts, if that is due. One request waits for that.
+    /// Checks with the ingesters whether a known outage still counts, if a check is due. Only one request waits for the
+    /// check.
     pub(crate) async fn confirm(&self, now: TimestampMs) {
         let is_due = self.known.lock().is_some_and(|known| known.confirm_at <= now);
         if is_due && self.answer.try_lock().is_ok() {
@@ -83,7 +85,8 @@ impl Backlog {
         }
     }
 
-    /// The start of the earliest outage of the tenant's groups: a sender cannot go on while one refuses its request.
+    /// Returns the start of the earliest outage among the tenant's groups: a sender cannot proceed while any group
+    /// rejects its request.
     pub(crate) async fn ask(&self, tenant: &TenantId, now: TimestampMs) -> OutageStart {
         let map = self.map.borrow().clone();
         if let Some(failover) = map.failover().filter(|failover| map.writes_to(tenant, failover.group))
@@ -126,7 +129,7 @@ impl Backlog {
     }
 }
 
-/// A group that has failed over is not asked until it has a quorum again.
+/// A group that has failed over is not queried until it has a quorum again.
 fn is_skipped(map: &ClusterMap, group: &Group) -> bool {
     map.has_failed_over(group.id()) && !replication::has_quorum_up(map, group)
 }

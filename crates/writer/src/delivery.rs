@@ -1,5 +1,5 @@
-//! One request in flight, until all its batches are acknowledged. Meanwhile it encodes the definitions that replicas
-//! ask for, and removes samples of time ranges that are sealed.
+//! One request in flight, until all its batches are acknowledged. Meanwhile the delivery encodes the definitions that
+//! replicas request, and removes samples of time ranges that are sealed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,8 +21,8 @@ use crate::outgoing::{CallResult, CallerCalls, Coalesce, Event, EventQueue, Limi
 use crate::routing::Routing;
 use crate::split::split;
 
-/// How often a replica may ask for definitions for one batch. It asks again only if it has lost them, by a restart for
-/// instance.
+/// How often a replica may request definitions for one batch. It requests them again only if it has lost them, for
+/// instance in a restart.
 const DEFINITION_REQUESTS_MAX: u32 = 3;
 
 /// Encodes the definitions of these series as batches; `None` if the source no longer has all of them.
@@ -35,11 +35,11 @@ impl<F: Fn(GroupId, &[SeriesId]) -> Option<Vec<Batch>> + Sync> Define for F {}
 pub(crate) struct DeliveryOutcome {
     /// Samples that are durable.
     pub(crate) sample_count: u64,
-    /// Those of them that are histograms.
+    /// How many of the durable samples are histograms.
     pub(crate) histogram_count: u64,
     /// Samples that were rejected because their time range is sealed.
     pub(crate) closed: Option<ClosedRangeSamples>,
-    /// Series that the replicas have no room for, and the number of their samples.
+    /// Series that the replicas have no capacity for, and the number of their samples.
     pub(crate) limited: (LimitedSeries, u64),
 }
 
@@ -71,7 +71,7 @@ impl ClosedRangeSamples {
 /// Why a request is not durable.
 #[derive(Debug)]
 pub(crate) enum NotDelivered {
-    /// A replica asked for series that the source no longer has: encode the request again, without them.
+    /// A replica requested series that the source no longer has: encode the request again, without them.
     Undefined,
     /// The combined batch failed: encode the request again and send it alone.
     SendAlone,
@@ -101,7 +101,7 @@ pub(crate) struct Delivery<'a> {
     parts: Vec<Part>,
     closed: Option<ClosedRangeSamples>,
     limited: (LimitedSeries, u64),
-    /// The latest definitions that were encoded: several replicas may ask for the same.
+    /// The latest definitions that were encoded. Cached, because several replicas may request the same ones.
     encoded: Option<(GroupId, Vec<SeriesId>, Vec<Batch>)>,
     definition_requests: BTreeMap<(GroupId, u64, ReplicaId), u32>,
     defined_ids: Vec<SeriesId>,

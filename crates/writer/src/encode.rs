@@ -40,7 +40,7 @@ struct Open {
 /// Buffers of a sink, reused from request to request to save allocations.
 #[derive(Default)]
 pub(crate) struct Buffers {
-    /// By slot of the routing.
+    /// The unfinished batch of each group, indexed by its slot in the routing.
     open: Vec<Open>,
     /// The input of the series hash: the tenant, then packed labels.
     scratch: Vec<u8>,

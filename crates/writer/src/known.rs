@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 pub(crate) const KNOWN_SERIES_BYTES: usize = 21;
 
 /// A bounded set of series ids, by 63 of their bits. After a collision the writer omits a definition, and the replica
-/// asks for it.
+/// requests it.
 ///
 /// Each partition has a part with its own lock. A request looks up all its series of a partition under one lock.
 /// Locking for each series would move the lock between cores each time, and cost more than everything else in the
@@ -22,7 +22,7 @@ pub(crate) struct KnownSeries {
     per_part_max: usize,
     /// Incremented whenever ids are forgotten.
     epoch: AtomicU64,
-    /// Of all parts, to be read without their locks.
+    /// Number of series in all parts, readable without their locks.
     len: AtomicUsize,
 }
 
@@ -40,7 +40,8 @@ fn key(id: SeriesId) -> u64 {
 /// How a full part treats a series that it does not have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WhenFull {
-    /// Most such series are old ones that found no room. Replicas ask for the definitions of the others.
+    /// The series is sent without a definition. Most such series are old ones that did not fit into the part. Replicas
+    /// request the definitions of the others.
     AssumeKnown,
     /// The series is checked and defined.
     AssumeUnknown,
@@ -90,7 +91,7 @@ impl KnownSeries {
         }
     }
 
-    /// As long as this stays the same, every series that was known still is.
+    /// As long as the epoch stays the same, every series that was known still is.
     pub(crate) fn epoch(&self) -> u64 {
         self.epoch.load(Ordering::Acquire)
     }

@@ -2,10 +2,10 @@
 //!
 //! `samples -> admission -> SeriesId -> a batch per group -> its replicas -> acknowledgement`
 //!
-//! The writer checks labels and timestamps. It sends the labels of a series only if the series is new or a replica asks
-//! for them. `replication::writer` decides to which replicas a batch is sent, when it is acknowledged and when it is
-//! sent again; this crate encodes the batches, makes the calls and notifies the callers. Small requests that arrive at
-//! the same time are sent as one batch (`outgoing/coalescing.rs` and `holding.rs`).
+//! The writer checks labels and timestamps. It sends the labels of a series only if the series is new or a replica
+//! requests them. `replication::writer` decides to which replicas a batch is sent, when it is acknowledged and when it
+//! is sent again; this crate encodes the batches, makes the calls and notifies the callers. Small requests that arrive
+//! at the same time are sent as one batch (`outgoing/coalescing.rs` and `holding.rs`).
 //!
 //! The writer stores nothing durably. If a write is not acknowledged, the caller sends it again, which does no harm.
 //! The crate knows neither a network protocol nor the time of day: callers pass `now`.

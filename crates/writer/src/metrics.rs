@@ -12,7 +12,7 @@ use prometheus_client::registry::Registry;
 
 use crate::Writer;
 
-/// A weak reference: the writer stops when its last user drops it.
+/// Collects a writer's metrics. The reference is weak, because the writer stops when its last user drops it.
 struct WriterMetrics(Weak<Writer>);
 
 impl fmt::Debug for WriterMetrics {

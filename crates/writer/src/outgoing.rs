@@ -78,7 +78,7 @@ struct Request {
     events: Arc<EventQueue>,
     /// How many of its parts have not ended.
     open_parts: usize,
-    /// Keys under which it counts as concurrent although it was not coalesced.
+    /// Keys under which the request counts as concurrent although it was not coalesced.
     not_coalesced: Vec<coalescing::Key>,
 }
 
@@ -86,7 +86,7 @@ struct Request {
 pub(crate) struct Submission {
     pub(crate) request: RequestId,
     pub(crate) events: Arc<EventQueue>,
-    /// How many events will each end a part of it.
+    /// Number of parts of the request. One event ends each part.
     pub(crate) open_parts: usize,
 }
 
@@ -98,7 +98,7 @@ struct Inner {
     held: HeldBatches,
     next_call: u64,
     calls: HashMap<Key, Vec<Call>>,
-    /// For batches that are not acknowledged yet, and have replies.
+    /// The replies so far to each unacknowledged batch, from which the writer decides about series limits.
     limit_replies: HashMap<Key, LimitReplies>,
     /// A traced request among those that were just combined. The next calls belong to its trace.
     traced: Option<tracing::Span>,
@@ -118,7 +118,7 @@ pub struct Stats {
     pub in_flight_bytes: usize,
     /// Requests that have not ended.
     pub open_requests: usize,
-    /// Calls to replicas.
+    /// Open calls to replicas.
     pub open_calls: usize,
     /// Batches that were combined from several requests.
     pub joined_batches: u64,
@@ -135,19 +135,19 @@ pub struct Stats {
 /// Everything a writer has in flight.
 pub(crate) struct Outgoing {
     pub(crate) members: Arc<dyn Members>,
-    /// Calls run here: callers may use short-lived runtimes of their own.
+    /// The runtime for calls to replicas. Callers may use short-lived runtimes of their own.
     runtime: Handle,
     /// Zero of the protocol's time, which is monotonic: a clock that jumps moves no deadline.
     begun: Instant,
     pub(crate) limits: Limits,
-    /// Read by every request, written when the cluster map changes.
+    /// The current routing. Every request reads it, and a change of the cluster map replaces it.
     routing: RwLock<Result<Arc<Routing>, NoRouting>>,
     /// Notified when partitions have other owners.
     new_owners: Notify,
     /// A lock and not a task, since a task would add two context switches per request. Held for a few map operations.
     /// Only the lock of an event queue is taken under it.
     inner: Mutex<Inner>,
-    /// For definitions in flight.
+    /// Memory budget for definitions in flight.
     pub(crate) definitions: Budget,
     resends: AtomicU64,
     refusals: Refusals,
@@ -234,8 +234,8 @@ impl Outgoing {
         }
     }
 
-    /// Returns when partitions have other owners than in `seen`. Not much later if they have not: the replicas may have
-    /// an older cluster map than this writer, and get the newer one meanwhile.
+    /// Returns when partitions have other owners than in `seen`, or after [`NEW_OWNERS_WAIT`] if they do not: the
+    /// replicas may have an older cluster map than this writer, and get the newer one meanwhile.
     pub(crate) async fn routing_changed(&self, seen: &Arc<Routing>) {
         let mut changed = std::pin::pin!(self.new_owners.notified());
         changed.as_mut().enable();
@@ -310,7 +310,7 @@ impl Outgoing {
         Ok(Submission { request, events, open_parts })
     }
 
-    /// Sends a replica the definitions that it asked for, and the batch again.
+    /// Sends a replica the definitions that it requested, and the batch again.
     pub(crate) fn defined(
         self: &Arc<Outgoing>,
         group: GroupId,
@@ -339,7 +339,7 @@ impl Outgoing {
         self.carry_out(&mut inner, effects, Some(caller_calls));
     }
 
-    /// The caller has dropped the request.
+    /// Abandons a request that the caller has dropped.
     pub(crate) fn abandon(self: &Arc<Outgoing>, request: RequestId) {
         let mut inner = self.inner.lock();
         inner.forget(request);
@@ -348,7 +348,7 @@ impl Outgoing {
         self.carry_out(&mut inner, effects, None);
     }
 
-    /// A call has ended.
+    /// Handles the result of a call.
     pub(crate) fn on_result(self: &Arc<Outgoing>, result: CallResult) {
         let CallResult { key, from, number, reply } = result;
         if let Some(refusal) = Refusal::of(&reply) {
@@ -361,7 +361,7 @@ impl Outgoing {
         let mut inner = self.inner.lock();
         inner.call_ended(key, number);
         inner.note_reply(key, &from, &reply);
-        // Without an answer the batch counts as in flight: the next resend finds out.
+        // Without a reply the batch still counts as in flight, until the next resend settles it.
         let Ok(reply) = reply else { return };
         if inner.holds_back(key, &from, &reply) {
             return;
@@ -370,7 +370,7 @@ impl Outgoing {
         self.carry_out(&mut inner, effects, None);
     }
 
-    /// Handles a reply that the writer gives on behalf of a replica, without asking it.
+    /// Handles a reply that the writer generates on behalf of a replica, without calling the replica.
     pub(crate) fn answer_for(self: &Arc<Outgoing>, key: Key, replica: &ReplicaId, reply: PushReply) {
         let now = self.now();
         let mut inner = self.inner.lock();
@@ -410,7 +410,7 @@ impl Outgoing {
         }
     }
 
-    /// Carries out the effects that the protocol's writer asks for. Returns how many calls that started.
+    /// Carries out the effects of the protocol's writer. Returns how many calls that started.
     fn carry_out(
         self: &Arc<Outgoing>,
         inner: &mut Inner,
@@ -443,7 +443,7 @@ impl Outgoing {
                 }
                 Effect::Forget { group, seq } => {
                     inner.calls.remove(&(group, seq));
-                    // The split of a batch follows its end.
+                    // Keep the limited series for the `Split` effect, which follows the batch's `Forget`.
                     limited = inner.limit_replies.remove(&(group, seq)).and_then(|replies| replies.decided);
                 }
                 Effect::Define { request, to, group, batch, ids } => {
@@ -490,7 +490,7 @@ impl Outgoing {
                 let result = call.run(this.members.clone()).await;
                 this.on_result(result);
             };
-            // The span carries the request id into the log.
+            // The span carries the request id into the logs.
             open.task = Some(task::spawn_short_on(&self.runtime, run.in_current_span()).abort_handle());
         }
     }
@@ -531,8 +531,8 @@ impl Inner {
         keys.iter().for_each(|key| self.coalescing.requests_ended(key, 1));
     }
 
-    /// Whether the protocol does not get this reply: a replica's limit for series counts only if others agree. Until
-    /// then the batch is in flight to that replica, and is sent again.
+    /// Whether to withhold this reply from the protocol: a replica's series limit counts only if other replicas agree.
+    /// Until then the batch is in flight to that replica, and is sent again.
     fn holds_back(&mut self, key: Key, from: &ReplicaId, reply: &PushReply) -> bool {
         let Some(entry) = self.core.entry(key.0).filter(|_| self.core.request_of(key.0, key.1).is_some()) else {
             return false;

@@ -12,24 +12,24 @@ pub enum Refusal {
     Unanswered,
     /// The replica knows a later generation of its group.
     Stale,
-    /// It is not a member of the group.
+    /// The replica is not a member of the group.
     NoMember,
-    /// It does not yet hold all samples that were acknowledged before it joined.
+    /// The replica does not yet hold all samples that were acknowledged before it joined.
     Unfilled,
-    /// Its log failed, or it is starting or stopping.
+    /// The replica's WAL has failed, or the replica is starting or stopping.
     Unavailable,
     /// Another group owns some of the samples.
     Moved,
     Sealed,
-    /// It asks for definitions.
+    /// The replica requests definitions.
     Need,
-    /// It has reached a memory limit.
+    /// The replica has reached a memory limit.
     Full,
     /// The batch is invalid; a definition contradicts an existing one, for instance.
     Refused,
-    /// It has no room for new series.
+    /// The replica has no capacity for new series.
     Limited,
-    /// It has no memory for further series of a group that has failed over.
+    /// The replica has no memory for further series of a group that has failed over.
     SubstituteFull,
 }
 

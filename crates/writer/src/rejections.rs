@@ -1,4 +1,4 @@
-//! Reports samples that are rejected for their time. Their senders do not repeat them, and often tell nobody.
+//! Reports samples that are rejected for their timestamp. Their senders do not retry them, and often report nothing.
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
@@ -8,18 +8,20 @@ use model::{DurationMs, Labels, Metadata, PackedLabels, SampleValue, SeriesId, T
 use parking_lot::Mutex;
 use storage::{Appender, RejectReason, Rejection, SampleSource};
 
-/// Longer than usual scrape intervals, so that the problem lasts while a sender goes on.
+/// How long a problem stays listed. Longer than usual scrape intervals, so that the problem lasts while a sender
+/// continues.
 const LISTED_FOR: DurationMs = DurationMs::mins(2);
 /// A report reads the request again, so each reason gets at most one in this time.
 const REPORT_INTERVAL: DurationMs = DurationMs::secs(10);
-/// Other requests of a backlog, also at other nodes, may have begun earlier. An import stores nothing twice.
+/// The suggested import starts this much before the oldest rejected sample. Other requests of a backlog, also at other
+/// nodes, may have begun earlier. An import stores nothing twice.
 const IMPORT_MARGIN: DurationMs = DurationMs::hours(1);
 
 #[derive(Default)]
 pub(crate) struct RejectionReports {
     pub(crate) health: Registry,
     reported: Mutex<BTreeMap<RejectReason, TimestampMs>>,
-    /// Bounded by the number of reports within [`LISTED_FOR`].
+    /// Each tenant's gap of rejected samples. Bounded by the number of reports within [`LISTED_FOR`].
     gaps: Mutex<BTreeMap<TenantId, RefusedGap>>,
 }
 
@@ -64,7 +66,8 @@ impl RejectionReports {
         }
     }
 
-    /// A backlog advances while it is refused, so the command starts at the oldest sample of all recent reports.
+    /// Suggests an import command. A backlog advances while it is rejected, so the command starts at the oldest sample
+    /// of all recent reports.
     fn advise_import(&self, tenant: &TenantId, oldest: TimestampMs, now: TimestampMs) -> Advice {
         let mut gaps = self.gaps.lock();
         gaps.retain(|_, gap| now < gap.reported_at + LISTED_FOR);
@@ -76,7 +79,7 @@ impl RejectionReports {
         let command =
             format!("narthex tool import --url=NARTHEX_URL --from=SENDER_URL --start={start} --fill-gaps{tenant_flag}");
         if known.is_none() {
-            // The problem ends two minutes after the backlog.
+            // Log the command too, because the problem resolves two minutes after the backlog ends.
             tracing::warn!(command, "a sender's samples are too old; an import can fill their gap");
         }
         Advice::from("If the sender was disconnected, backfill the gap from its storage with ").command(command).then(

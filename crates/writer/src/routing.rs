@@ -43,7 +43,7 @@ pub(crate) enum NoRouting {
 }
 
 impl Routing {
-    /// Known series are taken over from `before`, the previous routing.
+    /// Computes the routing of a cluster map. Known series are taken over from `before`, the previous routing.
     pub(crate) fn of(map: &ClusterMap, before: Option<&Routing>, known_max: usize) -> Result<Routing, NoRouting> {
         let partition_count = map.partition_count();
         if partition_count == 0 {
@@ -95,7 +95,7 @@ impl Routing {
         self.homes.get(tenant).unwrap_or(self).clone()
     }
 
-    /// Whether both send each sample to the same group.
+    /// Whether both routings send each sample to the same group.
     pub(crate) fn has_owners_of(&self, other: &Routing) -> bool {
         self.owners == other.owners && self.homes_version == other.homes_version && self.failover == other.failover
     }

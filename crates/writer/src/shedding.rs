@@ -1,5 +1,5 @@
-//! Limits the requests that wait for a group without a quorum. They keep a distributor's threads and memory, which
-//! tenants with a home in other groups need.
+//! Limits the requests that wait for a group without a quorum. Such requests occupy a distributor's threads and memory,
+//! which tenants with a home in other groups need.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use replication::has_quorum_up;
 use storage::AppendError;
 use tokio::sync::{Semaphore, watch};
 
-/// Not zero, because the group may answer although the map shows it as down.
+/// Maximum number of waiting requests. Not zero, because the group may respond although the map shows it as down.
 const WAITING_MAX: usize = 8;
 
 pub(crate) struct Shedding {
@@ -31,7 +31,7 @@ impl Shedding {
         std::future::pending().await
     }
 
-    /// Never resolves in a cluster without homes.
+    /// Waits until a group of the tenant has no quorum. Never resolves in a cluster without homes.
     async fn wait_for_failed_group(&self, tenant: &TenantId) -> GroupId {
         self.wait_for(|map| map.homes().iter().next().and_then(|_| failed_group(map, tenant))).await
     }

@@ -1,4 +1,4 @@
-//! Removes samples of sealed time ranges from a batch, or of series that the replicas have no room for.
+//! Removes samples from a batch: those of sealed time ranges, or of series that the replicas have no capacity for.
 
 use std::collections::HashSet;
 
@@ -12,7 +12,7 @@ pub(crate) struct Rest {
     pub(crate) batch: Option<(Vec<u8>, Vec<SeriesId>)>,
     /// Samples that were removed.
     pub(crate) sample_count: u64,
-    /// How many of them were histograms.
+    /// How many of the removed samples were histograms.
     pub(crate) histogram_count: u64,
 }
 

@@ -29,7 +29,7 @@ use crate::rejections::{Origin, RejectionReports};
 use crate::routing::Routing;
 use crate::shedding::Shedding;
 
-/// How often a request is encoded: again after a replica asked for series that the source no longer has, after
+/// How often a request is encoded at most: again after a replica requested series that the source no longer has, after
 /// partitions have moved, and once after a combined batch failed.
 const ATTEMPTS_MAX: usize = 4;
 
@@ -48,11 +48,12 @@ pub struct Limits {
     pub window: DurationMs,
     /// How far ahead of the clock samples may be.
     pub ahead: DurationMs,
-    /// Series whose definitions are remembered as sent. Beyond these, a new series costs another call.
+    /// Maximum number of series whose definitions are remembered as sent. Beyond these, a new series costs another
+    /// call.
     pub known_series_max: usize,
     /// Limits and timeouts of batches in flight.
     pub in_flight: replication::writer::Limits,
-    /// Counts remembered series, and limits the definitions in flight that replicas have asked for.
+    /// Counts remembered series, and limits the definitions in flight that replicas have requested.
     pub memory: Memory,
     pub coalesce: CoalesceLimits,
 }
@@ -64,9 +65,10 @@ pub struct CoalesceLimits {
     pub wait: DurationMs,
     /// How much longer it waits for requests that are being encoded.
     pub wait_encoding: DurationMs,
-    /// Requests in one batch. If a replica rejects the batch, that many requests are sent again one by one.
+    /// Maximum number of requests in one batch. If a replica rejects the batch, that many requests are sent again one
+    /// by one.
     pub requests_max: usize,
-    /// Bytes of one batch. A request of more than a quarter of this is sent alone.
+    /// Maximum bytes of one batch. A request of more than a quarter of this is sent alone.
     pub bytes_max: usize,
 }
 
@@ -124,10 +126,16 @@ pub enum Urgency {
 }
 
 /// Writes samples to replicated groups of ingesters.
+///
+/// [`Writer::new`] starts a task that applies new cluster maps and checks deadlines and resends. Each [`Writer::write`]
+/// admits its samples, encodes them into batches per group, which may be coalesced with those of other requests, and
+/// waits for their acknowledgements. A request is encoded again if, for instance, partitions have moved. Dropping the
+/// future of a write abandons the request. Dropping the writer stops the task and cancels all calls. Nothing survives a
+/// restart: a new writer knows no series and sends their definitions again.
 pub struct Writer {
     pub(crate) outgoing: Arc<Outgoing>,
     limits: Limits,
-    /// A reload of the configuration can change it.
+    /// The out-of-order window. A reload of the configuration can change it.
     window_ms: AtomicI64,
     settled: Option<Clock>,
     backlog: Backlog,
@@ -145,8 +153,8 @@ impl Drop for Writer {
 }
 
 impl Writer {
-    /// `id` is a random number that the process draws at start. Must be called within a runtime, which then runs the
-    /// calls to replicas.
+    /// `id` is a random number that the process generates at start. Must be called within a runtime, which then runs
+    /// the calls to replicas.
     pub fn new(id: u64, map: watch::Receiver<Arc<ClusterMap>>, members: Arc<dyn Members>, limits: Limits) -> Writer {
         limits.validate();
         let backlog = Backlog::new(map.clone(), members.clone());
@@ -209,7 +217,8 @@ impl Writer {
         self.outgoing.group_count()
     }
 
-    /// Sends all held requests, because the caller waits for memory or threads that they take.
+    /// Sends all held requests, because the caller waits for memory or threads that they occupy. No request is held
+    /// until the returned guard is dropped.
     pub fn shortage(&self) -> Shortage<'_> {
         self.outgoing.shortage()
     }

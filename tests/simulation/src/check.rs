@@ -22,7 +22,7 @@ pub(crate) struct Ack {
     pub(crate) number: u64,
 }
 
-/// The samples at a data position of a log.
+/// The samples at a data position of a WAL.
 #[derive(Clone, Debug)]
 pub(crate) enum LogItem {
     Batch(Arc<Vec<Sample>>),
@@ -38,7 +38,7 @@ struct LastState {
     covers: BTreeMap<ReplicaId, Position>,
 }
 
-/// Everything that was written and acknowledged, and all logs.
+/// Everything that was written and acknowledged, and all WALs.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     pub(crate) acked: BTreeMap<GroupId, BTreeMap<Key, Vec<Ack>>>,
@@ -46,7 +46,7 @@ pub(crate) struct Ledger {
     /// The time ranges in which a group has lost samples. Nothing is promised for them.
     holes: BTreeMap<GroupId, Vec<TimeRange>>,
     pub(crate) acks: u64,
-    /// All samples that were ever synced in each log.
+    /// All samples that were ever synced in each WAL.
     logs: BTreeMap<ReplicaId, Vec<(Position, LogItem)>>,
     seen: BTreeMap<ReplicaId, LastState>,
     /// Samples that a replica has copied from a peer's snapshot, with the bits of their values.
@@ -295,7 +295,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// Assertion 10: a log has a batch only once.
+    /// Assertion 10: a WAL has a batch only once.
     pub(crate) fn check_logged_once(&self, index: usize, record: &Record<crate::data::SimBatch>) -> Checked {
         let Record::Batch(batch) = record else { return Ok(()) };
         let node = &self.nodes[index];
@@ -303,7 +303,7 @@ impl Simulation {
         expect(!again, || format!("assertion 10: {} logs {:?} twice", node.id, batch.key))
     }
 
-    /// The log is truncated only as far as other members cover it, unless the retention has passed.
+    /// The WAL is truncated only as far as other members cover it, unless the retention has passed.
     pub(crate) fn check_truncation(&self, index: usize, to: Position, expired: Position) -> Checked {
         let node = &self.nodes[index];
         let Some(process) = &node.process else { return Ok(()) };
@@ -322,7 +322,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// Assertion 9: a complete answer of a query that began after `acks` acknowledgements.
+    /// Assertion 9: checks a complete result of a query that began after `acks` acknowledgements.
     pub(crate) fn check_answer(&mut self, group: GroupId, answer: &BTreeMap<Key, f64>, acks: u64) -> Checked {
         self.ledger.complete_answers += 1;
         if let Some(acked) = self.ledger.acked.get(&group) {

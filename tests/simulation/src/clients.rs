@@ -394,7 +394,7 @@ impl Simulation {
         self.continue_query(r)
     }
 
-    /// After the repair, a query must get a complete answer.
+    /// After the repair, a query must get a complete result.
     pub(crate) fn ask_everything(&mut self, group: GroupId) -> Checked {
         let before = self.ledger.complete_answers;
         self.reader_adopts(0, &self.entries[&group].clone());

@@ -132,7 +132,7 @@ pub(crate) fn wins(held: f64, value: f64) -> bool {
     join_values(held, value).to_bits() == held.to_bits()
 }
 
-/// Adds a sample to an answer.
+/// Adds a sample to a query result.
 pub(crate) fn join_into(answer: &mut BTreeMap<Key, f64>, key: Key, value: f64) {
     let held = answer.entry(key).or_insert(value);
     *held = join_values(*held, value);

@@ -1,9 +1,9 @@
-//! Changes homes, drains groups, lets them fail over and deletes samples, with old maps everywhere, late samples, kills, and
-//! times without a Raft majority. A group that fails over is only cut off: it still accepts the writes of nodes with an
-//! old map.
+//! Changes homes, drains groups, lets them fail over and deletes samples, with old maps everywhere, late samples,
+//! kills, and times without a Raft majority. A group that fails over is only cut off: it still accepts the writes of
+//! nodes with an old map.
 //!
-//! The state machine, the leader's decisions and the owners of samples are the real ones. A group is a model of what the
-//! other simulation checks: two members acknowledge a sample, and one member can answer with all of them.
+//! The state machine, the leader's decisions and the owners of samples are the real ones. A group is a model of what
+//! the other simulation checks: two members acknowledge a sample, and one member can respond with all samples.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -378,7 +378,7 @@ impl Simulation {
                 map.is_drained(sample.group)
                     || self.enforces(Rule::ListedBlocksCount) && Some(sample.at) < homes.listed_before(&sample.tenant)
             };
-            // The member with the oldest map answers.
+            // The member with the oldest map responds.
             let warns = |group: GroupId| {
                 self.enforces(Rule::RepliesNameChanges)
                     && self.members[members_of(group)].iter().all(|member| member.map.homes().widened() > map.version())

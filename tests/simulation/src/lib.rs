@@ -1,11 +1,11 @@
 //! Runs the replication protocol under a seeded scheduler.
 //!
-//! A run draws a cluster, its faults and its load from one seed. The cluster has one or two groups of one to three
-//! replicas, a spare node, two writers, two readers, a bucket, and the real state machine of the control plane. Then
-//! one random event follows the other:
+//! A run generates a cluster, its injected failures and its load from one seed. The cluster has one or two groups of
+//! one to three replicas, a spare node, two writers, two readers, a bucket, and the real state machine of the control
+//! plane. Then one random event follows the other:
 //!
 //! - A message arrives: late, twice, out of order, or never.
-//! - A log is synced.
+//! - A WAL is synced.
 //! - A process crashes and keeps a part of what it had not synced.
 //! - A disk is lost, or a member is replaced.
 //! - A spare becomes a learner, takes the place of its member at any moment, or is removed again.
@@ -14,10 +14,10 @@
 //! - Time passes, differently on each clock.
 //!
 //! After each event the simulation checks the assertions of the protocol, with a view of all nodes. At the end the
-//! faults stop and the cluster must recover: members are equal, and a complete answer has each acknowledged sample
-//! once.
+//! failures stop and the cluster must recover: members are equal, and a complete query result has each acknowledged
+//! sample once.
 //!
-//! The program never links this crate. It uses no real time, files or threads.
+//! The `narthex` binary never links this crate. The simulation uses no real time, files or threads.
 
 mod check;
 mod clients;
@@ -62,15 +62,15 @@ pub struct Report {
     pub removed_learners: u64,
     /// Snapshots for new members whose samples had been pulled already.
     pub skipped_copies: u64,
-    /// Batches that were pulled and logged.
+    /// Batches that were pulled and appended to the WAL.
     pub pulled: u64,
     pub freed: u64,
     pub watermarks: u64,
-    /// Batches refused because of a seal.
+    /// Batches rejected because of a seal.
     pub sealed: u64,
     /// Batches sent again with definitions.
     pub defined: u64,
-    /// Queries that one replica answered for a quorum.
+    /// Queries that one replica served on behalf of a quorum.
     pub answered_alone: u64,
 }
 

@@ -13,7 +13,7 @@ use replication::{Entry, Position, Record, Rule, Rules, takes_part};
 use crate::data::{Head, SimBatch, Winner};
 use crate::quorum_read::OpenQuorumRead;
 
-/// A record in the log. If it is a merged snapshot, `content` has its samples, for the checks.
+/// A record in the WAL. If it is a merged snapshot, `content` has its samples, for the checks.
 #[derive(Clone, Debug)]
 pub(crate) struct Logged {
     pub(crate) position: Position,

@@ -1,4 +1,4 @@
-//! Reads that one replica answers for a quorum.
+//! Reads that one replica serves on behalf of a quorum.
 
 use replication::Entry;
 use replication::alone::{QuorumRead, Voucher};
@@ -10,7 +10,8 @@ use crate::message::{Endpoint, Message, PendingCall};
 use crate::scheduler::Simulation;
 use crate::serve::ALL_TIME;
 
-/// Reads of a node that wait for vouchers at once. If there are more, the oldest is answered with the vouchers so far.
+/// Maximum number of a node's reads that wait for vouchers at once. If there are more, the oldest gets its response
+/// with the vouchers so far.
 const QUORUM_READS_MAX: usize = 3;
 
 /// A read that waits for vouchers, or for the batches that a voucher lists.
@@ -50,7 +51,7 @@ impl Simulation {
         self.continue_quorum_read(index, read)
     }
 
-    /// The log has grown, so listed batches may have arrived.
+    /// The WAL has grown, so listed batches may have arrived.
     pub(crate) fn continue_quorum_reads(&mut self, index: usize) -> Checked {
         let Some(process) = &self.nodes[index].process else { return Ok(()) };
         let waiting = process.quorum_reads.iter().filter(|open| open.voucher.is_some()).map(|open| open.id);

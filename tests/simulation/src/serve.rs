@@ -18,7 +18,7 @@ use crate::store::{Block, Samples, StoreAsk, StoreReply};
 /// The time range of all queries.
 pub(crate) const ALL_TIME: (TimestampMs, TimestampMs) = (TimestampMs(0), TimestampMs::MAX);
 
-/// Most batches in one answer to a pull.
+/// Maximum number of batches in one response to a pull.
 const FETCHED_MAX: usize = 7;
 
 impl Simulation {
@@ -89,7 +89,7 @@ impl Simulation {
         let Some(process) = &node.process else { return };
         let synced = process.replica.synced_position();
         let mut batches = Some(Vec::new());
-        // As many as fit into one answer.
+        // As many batches as fit into one response.
         for position in positions.iter().take(FETCHED_MAX) {
             let logged = node.disk.log.iter().find(|l| l.position == *position && l.position <= synced);
             match (logged.map(|l| &l.record), &mut batches) {
@@ -105,7 +105,7 @@ impl Simulation {
         self.send(here, from, message);
     }
 
-    /// Writes records to the log, applies synced ones, and sends replies.
+    /// Writes records to the WAL, applies synced ones, and sends replies.
     pub(crate) fn carry_out(
         &mut self,
         index: usize,
@@ -399,7 +399,7 @@ impl Simulation {
             self.carry_out(index, effects, None)?;
         }
         if let Some(process) = &mut self.nodes[index].process {
-            // Batches that are logged and not applied yet rely on known series.
+            // Batches that are in the WAL and not applied yet rely on known series.
             if process.replica.appended_position() == process.replica.synced_position() {
                 process.head.collect();
             }
@@ -407,7 +407,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// Syncs the log up to a position.
+    /// Syncs the WAL up to a position.
     pub(crate) fn sync(&mut self, index: usize, to: Position) -> Checked {
         let node = &mut self.nodes[index];
         let Some(process) = &mut node.process else { return Ok(()) };
@@ -416,7 +416,7 @@ impl Simulation {
         self.carry_out(index, effects, None)
     }
 
-    /// Writes a snapshot and truncates the log as far as allowed.
+    /// Writes a snapshot and truncates the WAL as far as allowed.
     pub(crate) fn snapshot(&mut self, index: usize) -> Checked {
         let retention = replication::range::RANK_DELAY;
         let node = &mut self.nodes[index];

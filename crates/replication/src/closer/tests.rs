@@ -76,7 +76,7 @@ fn a_member_does_not_seal_if_only_its_own_clock_is_ahead() {
 #[test]
 fn a_range_is_dropped_when_its_manifest_and_each_block_were_found() {
     let (mut replica, mut closer, attempt) = creating();
-    // The answer is lost. The closer repeats the request until it gets one.
+    // The response is lost. The closer repeats the request until it gets one.
     let later = at(600);
     assert_eq!(closer.tick(&mut replica, Some(START), later).asks, [Ask::Create(manifest(&[7, 8]))]);
     let step = closer.created(&mut replica, attempt, manifest(&[7, 8]), later);
@@ -121,7 +121,7 @@ fn members_wait_for_their_turn_and_read_the_manifest_first() {
 
 #[test]
 fn a_member_that_cannot_read_a_range_comes_after_all_others() {
-    // The time when the damage is found does not matter.
+    // The time when the corruption is detected does not matter.
     for (number, found) in [(1, 185), (1, 999), (2, 200)] {
         let (mut replica, mut closer) = member(number);
         closer.damaged(START, at(found));
@@ -156,7 +156,7 @@ fn a_new_generation_restarts_the_closer() {
     replica.synced(replica.appended_position());
     let step = closer.tick(&mut replica, Some(START), at(185));
     let step = closer.manifest_read(&mut replica, step.attempt, None, at(185));
-    // The member that left is asked too.
+    // The member that left gets a seal request too.
     assert_eq!(step.asks.len(), 3);
 }
 

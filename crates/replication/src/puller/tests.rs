@@ -1,4 +1,4 @@
-//! Batches on their way from a peer's log into that of a replica.
+//! Batches on their way from a peer's WAL into that of a replica.
 
 use std::collections::BTreeMap;
 
@@ -99,7 +99,7 @@ fn a_partial_answer_is_logged_with_definitions_first() {
     assert_eq!(seqs(&step), [77, 1, 1004], "covered up to before the first that is missing");
     replica.synced(replica.appended_position());
     assert_eq!(puller.behind(&replica, &id(2)), Some(5));
-    // No batch at all, and more than were asked for.
+    // No batch at all, and more batches than were requested.
     for wrong in [vec![], two.iter().cycle().take(9).cloned().collect()] {
         let (first, request) = puller.start(&replica, &id(2));
         assert_eq!(request, PullRequest::List { from: 4 });

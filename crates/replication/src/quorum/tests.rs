@@ -54,8 +54,8 @@ fn a_quorum_includes_a_member_of_every_possible_acknowledgement() {
                 "{factor} {exchanged} {replies:?}"
             );
             let seals = group.generations().iter().all(|g| match factor {
-                // Both must seal. With one seal the other member could not acknowledge writes either, but a read might
-                // ask only that one.
+                // Both members must seal. With one seal the other member could not acknowledge writes either, but a
+                // read might query only that member.
                 2 => g.members.iter().all(|m| counted_members(false).contains(&m.replica)),
                 _ => blocks_acknowledgements(g, &counted_members(false)),
             });

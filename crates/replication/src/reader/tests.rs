@@ -1,4 +1,4 @@
-//! When an answer is complete, and what the reader reports as missing.
+//! When a result is complete, and what the reader reports as missing.
 
 use super::*;
 use crate::manifest::Manifest;

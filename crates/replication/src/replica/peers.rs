@@ -1,4 +1,5 @@
-//! What a replica exchanges with its peers: lists of its log, snapshots and covers. Also decides how much log is kept.
+//! What a replica exchanges with its peers: lists of its WAL records, snapshots and covers. Also decides how much of
+//! the WAL is kept.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use crate::quorum::Flags;
 use crate::state::{ManifestName, MergedSnapshot, PositionContent, Record};
 use crate::{BatchKey, Entry, Payload, Position, Rule};
 
-/// The part of a replica's log after a position.
+/// The part of a replica's WAL after a position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ListReply {
     /// Items at data positions, in order.
@@ -20,7 +21,7 @@ pub enum ListReply {
         to: Position,
         items: Vec<(Position, PositionContent)>,
     },
-    /// That part of the log was truncated. A snapshot holds it.
+    /// That part of the WAL was truncated. A snapshot holds it.
     Truncated,
 }
 
@@ -39,7 +40,7 @@ pub struct SnapshotHead {
 }
 
 impl<P: Payload> Replica<P> {
-    /// *Pull*: a peer asks for the log after `from`. The peer has durably covered this log up to there. A replica
+    /// *Pull*: lists the WAL after `from` for a peer. The peer has durably covered this WAL up to there. A replica
     /// serves pulls at any generation, and in sealed ranges too.
     pub fn list(&mut self, token: Token, puller: &ReplicaId, entry: &Entry, from: Position) -> Effects<P> {
         let Some(mut effects) = self.begin_request(entry) else { return Effects::default() };
@@ -52,8 +53,8 @@ impl<P: Payload> Replica<P> {
         effects
     }
 
-    /// Whether a peer holds more of this log than exists here. Then the end of this log was lost, and with it promises
-    /// of this replica. It must not continue under its identity.
+    /// Whether a peer holds more of this WAL than exists here. Then the end of this WAL was lost, and with it state
+    /// that this replica has acknowledged. The replica must not continue under its identity.
     pub fn has_forgotten(&self, held_by_a_peer: Position) -> bool {
         held_by_a_peer > self.durable.data_position
     }
@@ -77,7 +78,8 @@ impl<P: Payload> Replica<P> {
         from < self.floor_data && self.rules.enforces(Rule::TruncatedIsTold)
     }
 
-    /// *Read*: a peer that holds this log up to `after` wants to answer a read of `mint..maxt` for this replica too.
+    /// *Read*: replies with a voucher to a peer that serves a read of `mint..maxt` on behalf of this replica too. The
+    /// peer holds this WAL up to `after`.
     pub fn vouch(
         &mut self,
         token: Token,
@@ -92,8 +94,8 @@ impl<P: Payload> Replica<P> {
         effects
     }
 
-    /// The position up to which this replica must apply its log to hold all of `listed`. `None` if something is not
-    /// even logged.
+    /// The position up to which this replica must apply its WAL to hold all of `listed`. `None` if an item is not even
+    /// appended.
     pub fn holds(&self, listed: &[PositionContent]) -> Option<Position> {
         if !self.rules.enforces(Rule::VouchedWhenHeld) {
             return Some(0);
@@ -113,13 +115,13 @@ impl<P: Payload> Replica<P> {
         recent || self.state.discards_all(bounds)
     }
 
-    /// Whether this replica holds everything that `of` held at this position of its log.
+    /// Whether this replica holds everything that `of` held at this position of its WAL.
     pub fn has_merged(&self, of: &ReplicaId, position: Position) -> bool {
         *of == self.me || self.state.covers.get(of).is_some_and(|cover| *cover >= position)
     }
 
-    /// *Pull*: logs the batches fetched from `of`, and after them the cover. The caller makes sure that all series are
-    /// defined.
+    /// *Pull*: appends the batches fetched from `of`, and after them the cover. The caller makes sure that all series
+    /// are defined.
     pub fn pulled(&mut self, of: &ReplicaId, batches: Vec<P>, to: Position) -> Effects<P> {
         let mut effects = Effects::default();
         if !self.rules.enforces(Rule::CoverAfterBatches) {
@@ -143,12 +145,12 @@ impl<P: Payload> Replica<P> {
         }
     }
 
-    /// The position up to which this replica durably holds a peer's log.
+    /// The position up to which this replica durably holds a peer's WAL.
     pub fn cover_of(&self, of: &ReplicaId) -> Position {
         self.durable.covers.get(of).copied().unwrap_or(0)
     }
 
-    /// *Pull* and *Replace*: a peer asks for a snapshot of all ranges that are not dropped.
+    /// *Pull* and *Replace*: handles a peer's request for a snapshot of all ranges that are not dropped.
     pub fn snapshot_for(&mut self, token: Token, entry: &Entry) -> Effects<P> {
         let mut effects = Effects::default();
         if !self.is_own_group(entry) {
@@ -175,7 +177,7 @@ impl<P: Payload> Replica<P> {
         }
     }
 
-    /// *Pull* and *Replace*: logs some samples of a peer's snapshot. They are merged, but the snapshot counts only
+    /// *Pull* and *Replace*: appends some samples of a peer's snapshot. They are merged, but the snapshot counts only
     /// after [`Replica::merge`], because a crash may interrupt the copy.
     pub fn copy(&mut self, parts: impl IntoIterator<Item = P>) -> Effects<P> {
         let mut effects = Effects::default();
@@ -186,8 +188,8 @@ impl<P: Payload> Replica<P> {
     }
 
     /// *Pull* and *Replace*: merges a peer's snapshot, after all of its samples were copied. It replaces nothing.
-    /// Returns the position that the merge takes in this log: peers must learn that this replica holds more than its
-    /// batches show.
+    /// Returns the position of the merge in this WAL: peers must learn that this replica holds more than its batches
+    /// show.
     pub fn merge(&mut self, head: SnapshotHead, at: TimestampMs) -> (Position, Effects<P>) {
         let mut effects = Effects::default();
         let SnapshotHead { of, position, covers, sealed_before, dropped, watermark, flags: _ } = head;
@@ -201,7 +203,7 @@ impl<P: Payload> Replica<P> {
         Base { position: self.synced, state: self.durable.clone() }
     }
 
-    /// *Truncate*: the position up to which the log may be truncated. `snapshot` is the position of the older of the
+    /// *Truncate*: the position up to which the WAL may be truncated. `snapshot` is the position of the older of the
     /// two kept snapshots. `expired` is the last position past the retention, in time or bytes.
     pub fn truncatable(&self, snapshot: Position, expired: Position) -> Position {
         let wanted =
@@ -209,7 +211,7 @@ impl<P: Payload> Replica<P> {
         snapshot.min(wanted).min(self.synced).max(self.floor)
     }
 
-    /// The position up to which every other live member and the learner have covered this log, as they reported.
+    /// The position up to which every other live member and the learner have covered this WAL, as they reported.
     pub fn covered(&self) -> Position {
         let mut others = live_members(&self.durable.entry);
         others.extend(self.durable.entry.learner().map(|learner| learner.replica.clone()));
@@ -221,7 +223,7 @@ impl<P: Payload> Replica<P> {
         }
     }
 
-    /// The caller has truncated the log up to `to`.
+    /// Records that the caller has truncated the WAL up to `to`.
     pub fn truncated(&mut self, to: Position) {
         assert!(to <= self.synced, "only what is synced is truncated");
         self.floor = self.floor.max(to);

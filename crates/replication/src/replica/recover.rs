@@ -1,4 +1,4 @@
-//! Recovers a replica from its data directory, record by record, so that a long log need not fit in memory.
+//! Recovers a replica from its data directory, record by record, so that a long WAL need not fit in memory.
 
 use cluster::Replica as ReplicaId;
 
@@ -6,21 +6,21 @@ use super::{Base, Limits, Replica};
 use crate::state::{Record, State};
 use crate::{Payload, Position, Rules};
 
-/// A recovery in progress. It starts with the state of a snapshot and takes the records of the log in order.
+/// A recovery in progress. It starts with the state of a snapshot and replays the WAL records in order.
 #[derive(Debug)]
 pub struct Recovery<P> {
     me: ReplicaId,
     limits: Limits,
     rules: Rules,
-    /// Last position in the snapshot. Earlier records of the log are only kept for peers.
+    /// Last position in the snapshot. Earlier WAL records are only kept for peers.
     from: Position,
     floor: Option<Position>,
     /// Last data position in the snapshot.
     base_data: Position,
     replica: Option<Replica<P>>,
-    /// Last position in the log, readable or not.
+    /// Last position in the WAL, readable or not.
     last: Position,
-    /// There is no snapshot, and the log does not begin with the first record of the directory.
+    /// Whether there is no snapshot, and the WAL does not begin with the first record of the directory.
     lacks_start: bool,
 }
 
@@ -33,7 +33,7 @@ impl<P: Payload> Recovery<P> {
         Recovery { me, limits, rules, from, floor: None, base_data, replica, last: from, lacks_start: false }
     }
 
-    /// The next record of the log.
+    /// Replays the next WAL record.
     pub fn record(&mut self, position: Position, record: &Record<P>) {
         self.count_position(position);
         if self.replica.is_none() && !self.lacks_start {
@@ -72,12 +72,12 @@ impl<P: Payload> Recovery<P> {
         self.replica.as_ref().map(|replica| &replica.state)
     }
 
-    /// The recovered replica, with all records synced. `None` if there is neither a snapshot nor a log from its
+    /// Returns the recovered replica, with all records synced. `None` if there is neither a snapshot nor a WAL from its
     /// beginning. `floor` is the last truncated position; it is only used if no record was read.
     pub fn finish(self, floor: Position) -> Option<Replica<P>> {
         let mut replica = self.replica?;
         replica.floor = self.floor.unwrap_or(floor);
-        // It is not stored which truncated position was the last one with data.
+        // The last truncated data position is not stored, so use an upper bound.
         replica.floor_data = replica.floor.min(self.base_data);
         replica.appended = self.last;
         replica.synced = self.last;
@@ -92,8 +92,8 @@ impl<P: Payload> Recovery<P> {
 }
 
 impl<P: Payload> Replica<P> {
-    /// Recovers a replica from a snapshot and the records of its log, all synced. `None` if there is neither a snapshot
-    /// nor a log from its beginning.
+    /// Recovers a replica from a snapshot and its WAL records, all synced. `None` if there is neither a snapshot nor a
+    /// WAL from its beginning.
     pub fn recover<'a>(
         me: ReplicaId,
         base: Option<&Base>,

@@ -13,22 +13,23 @@ use crate::{Entry, Payload, Position, Rule};
 /// Why a replica accepts no writes at the moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NotNow {
-    /// It is not a member of the generation.
+    /// The replica is not a member of the generation.
     NoMember,
-    /// It does not hold everything that was acknowledged earlier.
+    /// The replica does not hold everything that was acknowledged earlier.
     Unfilled,
-    /// Its log does not work, or its process is not ready.
+    /// The replica's WAL has failed, or its process is not ready.
     Unavailable,
-    /// By its cluster map, another group owns some of the samples. The writer may have an older map, or a newer one.
+    /// By the replica's cluster map, another group owns some of the samples. The writer may have an older map, or a
+    /// newer one.
     Moved,
-    /// It is a substitute in a failover, and has no memory for further series of the failed group.
+    /// The replica is a substitute in a failover, and has no memory for further series of the failed group.
     SubstituteFull,
 }
 
 /// The reply to a batch. Only after `Ok` is the batch stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PushReply {
-    /// The batch is logged, synced and applied. The replica was a member of this generation.
+    /// The batch is appended to the WAL, synced and applied. The replica was a member of this generation.
     Ok(GenerationNumber),
     /// The replica knows a newer generation.
     Stale(Entry),
@@ -40,10 +41,10 @@ pub enum PushReply {
     Need(Vec<SeriesId>),
     /// Too many bytes wait for a sync.
     Full { limit_bytes: usize },
-    /// The replica can never accept the batch, and why. An example is a definition whose labels differ from those
-    /// stored under the same id.
+    /// The replica rejects the batch permanently, for the given reason. An example is a definition whose labels differ
+    /// from those stored under the same id.
     Refused(String),
-    /// The replica has no room for these new series, and why.
+    /// The replica has no capacity for these new series, for the reason in `why`.
     Limited { ids: Vec<SeriesId>, why: String },
 }
 
@@ -55,7 +56,7 @@ pub enum SealReply {
         /// Generation of the replica, and whether it is filled.
         flags: Flags,
         /// Last data position. Every batch that touches the range and that this replica has acknowledged, or ever will,
-        /// lies up to here in its log.
+        /// is at or before this position in its WAL.
         position: Position,
     },
     /// The replica knows a newer generation.
@@ -80,7 +81,7 @@ pub enum ReadReply {
 }
 
 impl ReadReply {
-    /// Turns the reply for a longer time into that for `range`.
+    /// Narrows a reply for a wider time range to `range`.
     pub fn narrow_to(&mut self, range: TimeRange) {
         if let ReadReply::Held { dropped, .. } = self {
             dropped.retain(|(start, _)| span_of(*start).overlaps(&range));
@@ -93,13 +94,13 @@ impl ReadReply {
 pub enum Reply {
     Push(PushReply),
     Seal(SealReply),
-    /// The caller adds the samples.
+    /// For a reader. The caller adds the samples.
     Read(ReadReply),
-    /// For a peer that answers a read for this replica too.
+    /// For a peer that serves a read on behalf of this replica too.
     Vouch(Voucher),
     /// For a peer that pulls.
     List(ListReply),
-    /// For a peer that asks for a snapshot. The caller adds the samples of all ranges that are not dropped, and their
+    /// For a peer that requests a snapshot. The caller adds the samples of all ranges that are not dropped, and their
     /// definitions.
     Snapshot(Result<SnapshotHead, Entry>),
 }
@@ -129,8 +130,8 @@ impl<P: Payload> Replica<P> {
         }
     }
 
-    /// The flags for a reply at this generation. `Err` with the newer entry if this replica has moved on. Replies rely
-    /// on durable state only ([`Rule::AdoptedBeforeSpoken`]).
+    /// The flags for a reply at this generation. `Err` with the newer entry if this replica has adopted a newer
+    /// generation. Replies rely on durable state only ([`Rule::AdoptedBeforeSpoken`]).
     fn flags_at(&self, generation: GenerationNumber) -> Result<Flags, Entry> {
         let state = if self.rules.enforces(Rule::AdoptedBeforeSpoken) { &self.durable } else { &self.state };
         let own = state.entry.newest().number;

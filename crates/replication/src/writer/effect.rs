@@ -1,4 +1,4 @@
-//! What the writer asks its caller to do, and how a request ends.
+//! The effects that the writer's caller has to carry out, and the outcomes of a request.
 
 use cluster::{GroupId, Replica as ReplicaId};
 use model::{SeriesId, TimestampMs};

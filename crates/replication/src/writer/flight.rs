@@ -9,14 +9,14 @@ use super::{FailureReason, RequestId};
 use crate::entry::acks_needed;
 use crate::{Entry, Rule, Rules};
 
-/// The latest answer of a replica to a batch.
+/// The latest response of a replica to a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
     /// The batch was sent, and there is no reply yet.
     Outstanding,
     /// The batch was not sent, because too many bytes are in flight to this replica.
     Skipped,
-    /// The replica asked for definitions, which the caller is sending.
+    /// The replica requested definitions, which the caller is sending.
     Need,
     /// The replica holds the batch.
     Ok,
@@ -86,7 +86,7 @@ impl<P> Flight<P> {
         }
     }
 
-    /// The replica asks for definitions. Returns false if it has asked before.
+    /// Records that the replica requests definitions. Returns false if it has requested them already.
     pub(super) fn on_need(&mut self, from: &ReplicaId) -> bool {
         let first = self.is_outstanding(from);
         if first {
@@ -95,7 +95,7 @@ impl<P> Flight<P> {
         first
     }
 
-    /// The replica has its definitions. Returns false if it did not wait for any.
+    /// Records that the replica has its definitions. Returns false if it did not wait for any.
     pub(super) fn on_defined(&mut self, to: &ReplicaId) -> bool {
         let waiting = self.answers.get_mut(to).filter(|answer| **answer == Answer::Need);
         waiting.map(|answer| *answer = Answer::Outstanding).is_some()

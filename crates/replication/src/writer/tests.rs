@@ -236,7 +236,7 @@ fn reserved_bytes_count_as_bytes_in_flight() {
     writer.release(100);
     assert_eq!((writer.in_flight_bytes(), submit(&mut writer, 3, &[5]).len()), (150, 3));
     assert_eq!(writer.in_flight_bytes(), 250);
-    // The first batch is in the background. The writer does not drop it, because there would still not be enough room.
+    // The first batch is in the background. The writer does not drop it, because that would not free enough bytes.
     assert_eq!(writer.reserve(101).unwrap_err(), SubmitError::Full { in_flight: 250, max: 250 });
     assert_eq!(writer.in_flight_bytes(), 250);
     assert!(matches!(writer.reserve(100).unwrap()[..], [Effect::Forget { seq: 1, .. }]));

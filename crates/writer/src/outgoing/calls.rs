@@ -19,7 +19,7 @@ const SHARED_BATCHES_MAX: usize = 256;
 
 type SharedReplies = Shared<Answer<Arc<Vec<Option<PushReply>>>>>;
 
-/// A call that sends a batch to a replica, after the definitions that the replica asked for.
+/// A call that sends a batch to a replica, after the definitions that the replica requested.
 pub(crate) struct PushCall {
     pub(super) key: Key,
     pub(super) to: ReplicaId,
@@ -68,8 +68,8 @@ impl PushCall {
     }
 }
 
-/// Combines calls to the same replica into one `PushMany`. Cancelling the first call cancels that and frees its
-/// batches. The other calls then send their batches separately.
+/// Combines calls to the same replica into one `PushMany`. Cancelling the first call cancels the `PushMany` and frees
+/// its batches. The other calls then send their batches separately.
 pub(super) fn share(calls: &mut [PushCall], members: &Arc<dyn Members>) {
     calls.sort_by(|a, b| a.to.cmp(&b.to));
     let mut rest = calls;
@@ -96,7 +96,7 @@ pub(super) fn share(calls: &mut [PushCall], members: &Arc<dyn Members>) {
     }
 }
 
-/// How many of the first calls can share one.
+/// How many of the first calls can share one `PushMany`.
 fn sharing_count(calls: &[PushCall]) -> usize {
     let mut bytes = 0;
     let fits = |call: &&PushCall| {

@@ -1,13 +1,13 @@
 //! Coalescing: small batches of one tenant to one group are sent as one batch.
 //!
-//! Each batch costs its group a call, a log record and a share of a sync on every member, whatever its size. So small
+//! Each batch costs its group a call, a WAL record and a share of a sync on every member, whatever its size. So small
 //! batches wait for each other, a few milliseconds at most. The wait ends as soon as as many batches are pending as
 //! were recently in flight at the same time, so a single sender never waits. Requests that are still being encoded are
 //! waited for somewhat longer. Batches to a group of one member are never coalesced: there, the request makes the call
 //! itself.
 //!
 //! To the protocol's writer, the combined batch is a request of its own. Its outcome is reported to all requests in it.
-//! A combined batch cannot be split or get definitions. If a replica asks for either, or rejects the batch, its
+//! A combined batch cannot be split or get definitions. If a replica requires either, or rejects the batch, its
 //! requests are encoded and sent again one by one. That does no harm if a replica already stored the combined batch.
 
 use std::collections::{BTreeMap, HashMap};
@@ -33,7 +33,7 @@ const CONCURRENCY_MEMORY: DurationMs = DurationMs::secs(1);
 pub(crate) enum Coalesce {
     No,
     Yes,
-    /// With several groups, they are also held for other requests.
+    /// Like `Yes`. With several groups, the batches are also held until other requests arrive.
     Hold,
 }
 
@@ -114,7 +114,7 @@ impl Key {
 
 /// A batch in flight that was made of the parts of these requests.
 struct CombinedRequest {
-    /// Under which its requests count as concurrent.
+    /// The key under which the requests count as concurrent.
     key: Option<Key>,
     requests: Vec<RequestId>,
     /// Whether it holds more than one part.
@@ -125,7 +125,7 @@ struct CombinedRequest {
 struct Concurrency {
     /// Requests that are pending or in flight.
     current: usize,
-    /// The highest number seen, until a timer ran out before that many were pending.
+    /// The highest value of `current` so far. It is lowered when a timer expires before that many requests are pending.
     expected: usize,
     last_request: TimestampMs,
 }
@@ -258,7 +258,7 @@ impl Coalescer {
         self.pending.remove(key).map(|pending| pending.batch)
     }
 
-    /// A request of the tenant is encoded. Returns the batches that waited for nothing else.
+    /// Records that a request of the tenant has finished encoding. Returns the batches that waited for nothing else.
     fn encoding_done(&mut self, tenant: &TenantId) -> Vec<PendingBatch> {
         if let Some(count) = self.encoding.get_mut(tenant).filter(|count| **count > 1) {
             *count -= 1;
@@ -332,7 +332,7 @@ impl Inner {
         is_small && has_several_members() && !self.coalescing.is_sealed(group, batch)
     }
 
-    /// The protocol's writer is done with a request: notifies the request, or all requests in a combined one.
+    /// Handles an outcome from the protocol's writer: notifies the request, or all requests in a combined one.
     pub(super) fn on_outcome(&mut self, id: RequestId, outcome: Outcome) {
         let Some(combined) = self.coalescing.take_combined(id) else {
             return self.end(id, Event::Done(outcome));
@@ -344,7 +344,7 @@ impl Inner {
         }
     }
 
-    /// Gives a combined request up: its requests are to be sent one by one.
+    /// Abandons a combined request, so that its requests are sent one by one.
     pub(super) fn separate(&mut self, id: RequestId) -> Vec<Effect<Batch>> {
         let Some(requests) = self.coalescing.take_combined(id).map(|combined| combined.requests) else {
             return Vec::new();
@@ -362,7 +362,7 @@ impl Inner {
     }
 }
 
-/// A request that is being encoded, until this is dropped.
+/// A guard that counts a request as being encoded until it is dropped.
 pub(crate) struct Encoding<'a> {
     outgoing: &'a Arc<Outgoing>,
     tenant: TenantId,

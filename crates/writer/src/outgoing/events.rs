@@ -14,7 +14,7 @@ use crate::refusals::Refusal;
 
 /// What the task of a request has to act on.
 pub(crate) enum Event {
-    /// A replica asks for these definitions.
+    /// A replica requests these definitions.
     Define { to: ReplicaId, group: GroupId, batch: Batch, ids: Vec<SeriesId> },
     /// The group takes no samples before this time, or not these new series: the batch has to be split.
     Split { group: GroupId, batch: Batch, sealed_before: TimestampMs, limited: LimitedSeries },

@@ -1,7 +1,8 @@
-//! Holds the batches of senders that are in no hurry, so that they leave together.
+//! Holds the batches of senders that can wait, so that they are sent together.
 //!
-//! Each request has samples for all groups, so it would call every ingester. Held batches leave when their group has enough
-//! samples, with any other batch for that group, or when the wait is over. Those of one tenant are combined.
+//! Each request has samples for all groups, so it would call every ingester. Held batches are sent when their group has
+//! enough samples, with any other batch for that group, or when the hold time is over. Held batches of one tenant are
+//! combined.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,23 +17,24 @@ use tracing::Instrument as _;
 use super::coalescing::{Key, PendingBatch, PendingPart};
 use super::{Inner, Outgoing};
 
-/// With this many samples, storing them costs a group more than the calls.
+/// A group's held batches are sent once they have this many samples. Storing them then costs the group more than the
+/// calls.
 const SAMPLES_MAX: usize = 1000;
-/// The wait for each group but the first.
+/// The hold time grows by this much for each group after the first.
 const WAIT_PER_GROUP: Duration = Duration::from_millis(20);
 /// The longest time that a request waits for others.
 pub const HOLD_TIME_MAX: Duration = Duration::from_millis(200);
 
-/// Their bytes count as in flight.
+/// The held batches of all groups. Their bytes count as in flight.
 #[derive(Default)]
 pub(super) struct HeldBatches {
     by_group: BTreeMap<GroupId, Vec<PendingPart>>,
     has_timer: bool,
-    /// Number of values of [`Shortage`].
+    /// Number of live [`Shortage`] guards.
     shortages: usize,
 }
 
-/// No request is held until this is dropped.
+/// A guard that disables holding until it is dropped.
 pub struct Shortage<'a>(&'a Outgoing);
 
 impl Drop for Shortage<'_> {
@@ -54,7 +56,7 @@ impl HeldBatches {
 }
 
 impl Outgoing {
-    /// Zero with one group.
+    /// How long a request may be held. Zero with one group.
     pub(super) fn hold_time(&self) -> Duration {
         (WAIT_PER_GROUP * (self.group_count() as u32 - 1)).min(HOLD_TIME_MAX)
     }
@@ -66,7 +68,8 @@ impl Outgoing {
         Shortage(self)
     }
 
-    /// The caller has reserved the part's bytes.
+    /// Holds a part, and submits the group's held batches if they have enough samples. The caller has reserved the
+    /// part's bytes.
     pub(super) fn hold(
         self: &Arc<Outgoing>,
         inner: &mut Inner,

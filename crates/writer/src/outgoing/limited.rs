@@ -1,6 +1,6 @@
-//! Decides which new series of a batch are refused, from the replies of replicas that have no room for them.
+//! Decides which new series of a batch are rejected, from the replies of replicas that have no capacity for them.
 //!
-//! One replica may only lack a series that others have acknowledged, so its reply alone refuses nothing. And if one
+//! One replica may only lack a series that others have acknowledged, so its reply alone rejects nothing. And if one
 //! replica has stored the batch, the others pull it anyway: they acknowledge it when it is sent again.
 
 use std::collections::{BTreeMap, HashSet};
@@ -47,7 +47,7 @@ mod tests {
 
     use super::*;
 
-    /// `replies` are the refused series of one replica after the other; `None` is a replica that has stored the batch.
+    /// `replies` has the rejected series of each replica in turn; `None` is a replica that has stored the batch.
     fn check(replies: &[Option<&[u128]>], expected: &[u128]) {
         let mut all = LimitReplies::default();
         for (number, reply) in replies.iter().enumerate() {

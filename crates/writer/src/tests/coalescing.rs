@@ -28,7 +28,7 @@ async fn settle() {
     }
 }
 
-/// One group whose members answer after `time`.
+/// One group whose members respond after `time`.
 fn one_group(factor: u8, time: Duration, limits: Limits) -> Fixture {
     let fixture = Fixture::new(1, factor, limits);
     (0..usize::from(factor)).for_each(|node| fixture.nodes.set(node, Mode::Slow(time)));

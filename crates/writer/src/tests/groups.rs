@@ -145,14 +145,15 @@ async fn definitions_are_sent_to_members_that_ask_and_the_batch_stays_the_same()
     let all = |at| Samples((0..20).map(|n| (n, NOW.0 + at)).collect());
     fixture.write(&all(0)).await.unwrap();
     settle().await;
-    // If one member asks, the request does not wait for it, and the next batch has the definitions.
+    // If one member requests definitions, the request does not wait for it, and the next batch has the definitions.
     fixture.nodes.node(1).lock().unwrap().labels.clear();
     fixture.write(&all(1)).await.unwrap();
     settle().await;
     fixture.write(&all(2)).await.unwrap();
     settle().await;
     assert_eq!(fixture.nodes.node(1).lock().unwrap().labels.len(), 20);
-    // If all three ask, each gets the same batch of definitions, and then the same batch of samples.
+    // If all three members request definitions, each gets the same batch of definitions, and then the same batch of
+    // samples.
     for i in 0..3 {
         fixture.nodes.node(i).lock().unwrap().labels.clear();
     }

@@ -91,9 +91,10 @@ async fn definitions_that_a_group_asks_for_go_to_that_group() {
     fixture.plane.move_all(GroupId(1), SINCE);
     fixture.publish();
     follows_map().await;
-    // The writer takes the series for known, and the new owner asks.
+    // The writer assumes that the series are known, and the new owner requests their definitions.
     fixture.write(&samples(SINCE.0)).await.unwrap();
-    // The old owner has forgotten them, for instance after a restart, and asks for late samples.
+    // The old owner has forgotten the series, for instance after a restart, and requests their definitions for late
+    // samples.
     (0..3).for_each(|n| fixture.nodes.node(n).lock().unwrap().labels.clear());
     fixture.write(&samples(NOW.0 + 1)).await.unwrap();
     let moved: Vec<SeriesId> = (0..40).map(id).filter(|id| id.partition(64).0 % 2 == 0).collect();
