@@ -1,4 +1,4 @@
-//! Entry points for fuzzing: segments damaged by a crash, a failing disk or another program.
+//! Entry points for fuzzing: WAL segments corrupted by a crash, a failing disk or another process.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -61,7 +61,7 @@ fn recover(segments: &[Vec<u8>]) {
     assert!(again.starts_with(&records), "a recovery must keep all records");
 }
 
-/// The name is the position of the first record, as in the log.
+/// The file name is the position of the first record, as in a real WAL.
 fn path(folder: &Path, i: usize, segment: &[u8]) -> PathBuf {
     let first = segment.get(MAGIC.len() + 8..MAGIC.len() + 16).filter(|_| segment.starts_with(MAGIC));
     let first = first.map_or(i as u64, |b| u64::from_le_bytes(b.try_into().expect("8 bytes")));

@@ -1,14 +1,13 @@
-//! The log of a node: numbered records in segment files.
+//! The write-ahead log (WAL) of a node: numbered records in segment files.
 //!
 //! ```text
 //! segment  = "NTXLOG01" · record*            named by its first position, 20 digits
 //! record   = len u32 · crc32c u32 · position u64 · payload      (little-endian)
 //! ```
 //!
-//! Positions increase by one, starting with 1. The checksum covers position and payload. An interrupted write leaves
-//! a torn tail at the end, which was never acknowledged. Any other invalid bytes are damage, and the log reports the
-//! lost positions.
-//! The log does not interpret payloads, does not group commits and starts no thread.
+//! Positions increase by one, starting with 1. The checksum covers position and payload. An interrupted write leaves a
+//! torn tail at the end, which was never acknowledged. Any other invalid bytes are corruption, and the reader reports
+//! the lost positions. This crate does not interpret payloads, does not group commits and starts no thread.
 
 #[doc(hidden)]
 pub mod fuzzing;
@@ -35,7 +34,7 @@ pub const PAYLOAD_BYTES_MAX: usize = (1 << 20) + 1024;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Length at which a segment is closed. The log is truncated by whole segments.
+    /// Length at which a segment is closed. The WAL is truncated by whole segments.
     pub segment_bytes: u64,
 }
 
@@ -50,7 +49,7 @@ const _: () = assert!(RECORD_HEADER_BYTES + PAYLOAD_BYTES_MAX < 4 << 20);
 /// Number of a record, counted from 1.
 pub type Position = u64;
 
-/// Positions above this are invalid. No log gets this long, and the limit ensures that counting cannot overflow.
+/// Positions above this are invalid. No WAL gets this long, and the limit ensures that counting cannot overflow.
 pub(crate) const POSITION_MAX: Position = u64::MAX >> 1;
 
 #[derive(Debug, thiserror::Error)]
@@ -62,10 +61,10 @@ pub enum Error {
         #[source]
         source: std::io::Error,
     },
-    /// A segment was written by another version. Damaged segments are truncated, but this one must stay unchanged.
+    /// A segment was written by another version. Corrupt segments are truncated, but this one must stay unchanged.
     #[error("{path} was written by another version of Narthex; start that version again (no files were changed)")]
     Version { path: PathBuf },
-    /// An earlier sync failed. It is unknown what the kernel has written, so the log accepts no records until it is
+    /// An earlier sync failed. It is unknown what the kernel has written, so the WAL accepts no records until it is
     /// opened again.
     #[error("a sync of the log failed; the log accepts no records until a restart")]
     Poisoned,

@@ -1,4 +1,4 @@
-//! Reads single records by position while the log is being written.
+//! Reads single records by position while the WAL is being written.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -16,8 +16,8 @@ const WINDOW_BYTES: usize = 64 << 10;
 /// Distance between remembered positions in a segment.
 const MARK_BYTES: u64 = 64 << 10;
 
-/// Finds records by position. It remembers up to a thousand positions per segment, and reads headers from the nearest
-/// one.
+/// Finds records of the write-ahead log (WAL) by position. It remembers up to a thousand positions per segment, and
+/// reads headers from the nearest one.
 pub struct Lookup {
     disk: Arc<dyn Disk>,
     folder: PathBuf,
@@ -46,7 +46,7 @@ struct Segment {
 }
 
 impl Lookup {
-    /// Creates a lookup for the log in `folder`.
+    /// Creates a lookup for the WAL in `folder`.
     pub fn new(disk: Arc<dyn Disk>, folder: &Path) -> Lookup {
         Lookup { disk, folder: folder.to_owned(), marks: BTreeMap::new() }
     }
@@ -92,7 +92,7 @@ impl Lookup {
             while let Some((position, crc, len)) = segment.header(offset)? {
                 let start = offset + RECORD_HEADER_BYTES as u64;
                 offset = start + len as u64;
-                // The order of positions is broken by damage. The next segment continues behind it.
+                // Corruption has broken the order of positions. Continue with the next segment.
                 if !(at_least..=last).contains(&position) || offset > segment.len {
                     break;
                 }
@@ -114,7 +114,7 @@ impl Lookup {
         Ok(Records { records: found, next: first.max(last + 1), oldest })
     }
 
-    /// Size of the log from `position` on. Near positions that were read before, it is exact to 64 KiB, elsewhere it
+    /// Size of the WAL from `position` on. Near positions that were read before, it is exact to 64 KiB. Elsewhere it
     /// includes the whole segment.
     pub fn bytes_from(&mut self, position: Position) -> Result<u64, Error> {
         let segments = self.segments()?;

@@ -1,4 +1,4 @@
-//! Reads a log from a given position on, and skips damage.
+//! Reads the WAL from a given position on, and skips corrupt parts.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -34,7 +34,8 @@ pub enum Event {
     },
 }
 
-/// Reads records in order. Holds a few MiB of one segment in memory. Payloads are copies.
+/// Reads the records of the write-ahead log (WAL) in order. Holds a few MiB of one segment in memory. Payloads are
+/// copies.
 pub struct Reader {
     disk: Arc<dyn Disk>,
     segments: VecDeque<PathBuf>,
@@ -43,21 +44,21 @@ pub struct Reader {
     at: usize,
     /// The next position to return.
     next: Position,
-    /// Invalid bytes at the ends of older segments that no damage event has reported yet.
+    /// Invalid bytes at the ends of older segments that no [`Event::Damage`] has reported yet.
     unclaimed: u64,
     pending: Option<Event>,
     /// The end of the valid bytes in the last segment.
     tail: Option<(PathBuf, u64)>,
-    /// Whether there are invalid bytes before that end.
+    /// Whether there are invalid bytes before the end in `tail`.
     tail_is_damaged: bool,
-    /// Whether a record after that end was lost.
+    /// Whether a record after the end in `tail` was lost.
     end_is_lost: bool,
 }
 
 /// The unit that a disk writes atomically.
 const SECTOR_BYTES: usize = 512;
 
-/// The segments that hold `first` and what is behind it.
+/// The segments that hold `first` and all later positions.
 fn segments_from(disk: &dyn Disk, folder: &Path, first: Position) -> Result<VecDeque<PathBuf>, Error> {
     let mut segments: VecDeque<PathBuf> = disk
         .list(folder)
@@ -83,7 +84,7 @@ pub fn bytes_from(disk: &dyn Disk, folder: &Path, first: Position) -> Result<u64
 }
 
 impl Reader {
-    /// Reads the log in `folder` from `first` on. Positions before the oldest segment are skipped, because they were
+    /// Reads the WAL in `folder` from `first` on. Positions before the oldest segment are skipped, because they were
     /// truncated.
     pub fn open(disk: Arc<dyn Disk>, folder: &Path, first: Position) -> Result<Reader, Error> {
         let segments = segments_from(&*disk, folder, first)?;
@@ -120,7 +121,7 @@ impl Reader {
         self.tail_is_damaged
     }
 
-    /// Whether the last record of the log is damaged.
+    /// Whether the last record of the WAL is corrupt.
     pub(crate) fn end_is_lost(&self) -> bool {
         self.end_is_lost
     }
@@ -139,8 +140,8 @@ impl Reader {
             }
             let Some(path) = self.segments.pop_front() else { return Ok(None) };
             self.load(&path)?;
-            // A segment is created when all records before its first position are durable. If it comes too early,
-            // records were lost, even if the segment is empty. Their positions are not used again.
+            // A segment is created when all records before its first position are durable. If that position is above
+            // the expected one, records were lost, even if the segment is empty. Their positions are not used again.
             let first = segment_first(&path).unwrap_or(0);
             if first > self.next {
                 return Ok(Some(self.lost_before(first, 0)));
@@ -201,7 +202,7 @@ impl Reader {
         Ok(header[8..] == next.to_le_bytes() && sectors.all(|bytes| bytes.iter().any(|b| *b != 0)))
     }
 
-    /// Advances by one record or damaged range. Returns `None` for a record before the first requested position.
+    /// Advances by one record or corrupt range. Returns `None` for a record before the first requested position.
     fn step(&mut self) -> Result<Option<Event>, Error> {
         let from = self.at;
         for at in from..self.segment_len() {

@@ -55,7 +55,7 @@ fn a_record_does_not_keep_its_segment_in_memory() {
     assert_eq!(own, [true, true]);
 }
 
-/// The damage is written while the log is read. A reader that had loaded the whole segment would miss it.
+/// The segment is corrupted while the WAL is read. A reader that had loaded the whole segment would miss that.
 #[test]
 fn a_large_segment_is_read_in_parts() {
     let disk = SimDisk::new();
@@ -173,7 +173,7 @@ fn record(position: u64, payload: &[u8]) -> Vec<u8> {
     [&len[..], &crate::checksum(position, payload).to_le_bytes(), &position.to_le_bytes(), payload].concat()
 }
 
-/// A log with these segments, given by first position.
+/// A WAL with these segments, given by first position.
 fn found(segments: &[(u64, Vec<u8>)]) -> SimDisk {
     let disk = SimDisk::new();
     for (first, bytes) in segments {
@@ -259,8 +259,8 @@ fn no_record_is_accepted_after_a_failed_sync() {
 }
 
 proptest! {
-    /// Compares the log with a list of texts: everything synced before a power loss is read in order, and nothing
-    /// else appears.
+    /// Compares the WAL with a list of texts: everything synced before a power loss is read in order, and nothing else
+    /// appears.
     #[test]
     fn power_loss_only_affects_unsynced_records(
         steps in proptest::collection::vec((0u8..4, 0usize..60), 1..60),

@@ -1,4 +1,4 @@
-//! Appends to a log, syncs and truncates it.
+//! Appends to the WAL, syncs and truncates it.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,13 @@ use crate::{
     segment_path,
 };
 
-/// The writer of a log. There can be only one.
+/// Appends records to the write-ahead log (WAL). A WAL can have only one writer.
+///
+/// [`Log::open`] replays the existing records and removes a torn tail. A new record is first buffered by
+/// [`Log::append`], then written to the open segment by [`Log::write`], and survives a power loss after [`Log::sync`].
+/// A full segment is synced and closed at the next write, and stays until [`Log::truncate_before`] deletes it. A failed
+/// write discards only the buffered records. A failed sync poisons the writer, which then accepts nothing until the WAL
+/// is opened again.
 pub struct Log {
     disk: Arc<dyn Disk>,
     folder: PathBuf,
@@ -34,7 +40,7 @@ pub struct Log {
 }
 
 impl Log {
-    /// Opens the log in `folder` to append after its last valid record. Calls `replay` with everything from position
+    /// Opens the WAL in `folder` to append after its last valid record. Calls `replay` with everything from position
     /// `from` on, in order. Removes a torn tail.
     pub fn open(
         disk: Arc<dyn Disk>,
@@ -51,8 +57,8 @@ impl Log {
         let last = reader.next_position() - 1;
         let segments: Vec<Position> =
             disk.list(folder).map_err(Error::io("list", folder))?.iter().filter_map(|p| segment_first(p)).collect();
-        // If all records of a damaged segment have positions before its name, they do not belong to this log, and the
-        // segment is started anew.
+        // If all records of a corrupt segment have positions before its name, they do not belong to this WAL, and the
+        // segment is recreated.
         let is_foreign = reader.tail_is_damaged() && segments.last().is_some_and(|first| *first > last);
         let mut log = match reader.tail() {
             // If the last record was lost, a new segment starts. Its name shows the loss at the next start, too.
@@ -126,7 +132,7 @@ impl Log {
         self.closed_bytes.values().sum::<u64>() + self.written
     }
 
-    /// Whether a sync has failed. Then the log accepts nothing until it is opened again.
+    /// Whether a sync has failed. Then the WAL accepts nothing until it is opened again.
     pub fn is_poisoned(&self) -> bool {
         self.poisoned
     }

@@ -1,4 +1,4 @@
-//! Answers a read for the whole group: other members vouch that this replica has all of their samples
+//! Serves a read on behalf of the whole group: other members vouch that this replica has all of their samples
 //! (`replication::alone`).
 
 use std::sync::Arc;
@@ -18,15 +18,16 @@ use tokio::time::timeout;
 use crate::pipeline::Shared;
 use crate::pull::Pulls;
 
-/// Timeout for a peer to vouch, and for the batches that it names to arrive here. After it, the next peer is asked. If
-/// too few peers vouch, the reader queries other replicas itself and receives their samples, too. A distant peer
-/// gets more time.
+/// Timeout for a peer to vouch, and for the batches that it lists to arrive here. After the timeout, the replica tries
+/// the next peer. If too few peers vouch, the reader queries other replicas itself and receives their samples, too. A
+/// distant peer gets more time.
 const VOUCH_TIMEOUT_MIN: Duration = Duration::from_millis(100);
 
-/// The wait is short, so that a distant or hanging peer delays no read twice. The number of reads costs the peer nothing.
+/// Limits for reads that share a round of calls. The wait is short, so that a distant or hanging peer delays no read
+/// twice. The number of reads costs the peer nothing.
 const ROUND_LIMITS: RoundLimits = RoundLimits { wait_max: Duration::from_millis(2), requests_max: usize::MAX };
 
-/// The position up to which the log must be applied before the replica answers, and the replies of the members.
+/// The position up to which the WAL must be applied before the replica responds, and the replies of the members.
 pub(crate) type Vouchers = (Position, Vec<(ReplicaId, ReadReply)>);
 
 /// Lets members vouch for this replica. Reads that arrive together share the calls.
@@ -43,13 +44,13 @@ pub(crate) async fn vouched(shared: Arc<Shared>, pulls: Arc<Pulls>, entry: Entry
     (until, replies)
 }
 
-/// Asks members until they form a quorum with this replica.
+/// Requests vouchers from members until they form a quorum with this replica.
 async fn ask(shared: Arc<Shared>, pulls: Arc<Pulls>, entry: Entry, range: TimeRange) -> Vouchers {
     let mut alone = {
         let group = shared.lock();
         QuorumRead::new(&group.core, &entry, pulls.peers_to_vouch(&group.core), Rules::ALL)
     };
-    // Batches behind a cover are logged, but may not be applied yet. No voucher names them.
+    // Batches up to a cover are in the WAL, but may not be applied yet. No voucher lists them.
     let mut covered = 0;
     while let Some(peer) = alone.next_peer() {
         let wait = patience(pulls.latencies.lock().estimate(&peer.node), VOUCH_TIMEOUT_MIN);
@@ -73,8 +74,8 @@ async fn ask(shared: Arc<Shared>, pulls: Arc<Pulls>, entry: Entry, range: TimeRa
         pulls.vouched(&peer, in_time);
     }
     let (until, replies) = alone.finish();
-    // Batches that this replica has acknowledged are applied. Those that only others have acknowledged may just be
-    // logged.
+    // Batches that this replica has acknowledged are applied. Those that only others have acknowledged may be in the
+    // WAL but not yet applied.
     if shared.applied.load(Ordering::Acquire) < until.max(covered) {
         let settled = shared.lock().settled();
         shared.wake.notify_one();
@@ -85,8 +86,8 @@ async fn ask(shared: Arc<Shared>, pulls: Arc<Pulls>, entry: Entry, range: TimeRa
     (until, replies)
 }
 
-/// Waits until all batches that the voucher names are logged here. Missing ones are usually on their way from the
-/// writer.
+/// Waits until all batches that the voucher lists are appended to this replica's WAL. Missing ones are usually on their
+/// way from the writer.
 async fn held(shared: &Shared, alone: &mut QuorumRead, peer: &ReplicaId, voucher: &Voucher) {
     let appended = shared.lock().appended.clone();
     loop {

@@ -30,7 +30,7 @@ impl Ingester {
         let weak = Arc::downgrade(self);
         let Process { clock, memory, .. } = process.clone();
         drop(task::spawn("outages", async move {
-            // Not awaited: a disk that hangs is an outage, which this loop has to see.
+            // The loop does not await the save: a hanging disk is an outage, which this loop has to detect.
             let mut saving: Option<JoinHandle<()>> = None;
             while let Some(ingester) = weak.upgrade().filter(|ingester| !ingester.shared.lock().stopping) {
                 ingester.observe_outage(clock(), &memory).await;
@@ -60,13 +60,13 @@ impl Ingester {
         if self.outage_start().is_none() {
             return;
         }
-        // Ended series are only freed with their ranges, and must not take the room of new ones.
+        // Ended series are only freed with their ranges, and must not use up the capacity for new series.
         let used = self.limit_status();
         let is_near = |used: u64, max: u64| max > 0 && used >= max - max / 10;
         self.outages.lock().lacks_memory = !memory.has_room(Mark::High, 0)
             || is_near(used.bytes, used.bytes_max)
             || is_near(used.series, used.series_max);
-        // A member that was away alone has had no outage: senders have no backlog.
+        // If only this member was down, the group has had no outage, and senders have no backlog.
         if let Some(members) = self.pulls.members()
             && self.outages.lock().is_noticed_by_all(now)
             && writer::outage_of(&self.entry(), &**members).await == Ok(None)
@@ -102,9 +102,8 @@ impl Ingester {
     }
 }
 
-/// Whether some node receives samples, and all groups store them. One group that does not holds up all senders,
-/// until it has failed over.
-/// A cluster that never had a node to receive samples has no senders.
+/// Whether some node receives samples, and all groups store them. One group that does not store them blocks all senders
+/// until it has failed over. A cluster that never had a node to receive samples has no senders.
 fn takes_writes(map: &ClusterMap) -> bool {
     let nodes = map.nodes().map(|(_, node)| node);
     let receivers = nodes.filter(|node| node.roles.contains(Role::Distributor) || node.roles.contains(Role::Querier));

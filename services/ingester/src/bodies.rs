@@ -1,4 +1,4 @@
-//! Responses to peers that pull: batches from memory or from the log, and definitions from the head.
+//! Responses to peers that pull: batches from memory or from the WAL, and definitions from the head.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -26,12 +26,12 @@ const DEFINITIONS_BYTES_MAX: usize = 4 << 20;
 /// Upper bound for the size of a definition without its labels, including its share of the batch around it.
 const DEFINITION_BYTES: usize = 256;
 
-/// Finds batches by their position in the log.
+/// Finds batches by their position in the WAL.
 pub(crate) struct Bodies {
     /// The newest batches, oldest first.
     newest: Mutex<Newest>,
     newest_bytes_max: usize,
-    /// One reader at a time is enough, because the disk limits the speed.
+    /// Reads batches from the WAL. One reader at a time is enough, because the disk limits the speed.
     log: Mutex<Lookup>,
     tables: TableFiles,
     /// The writer id in the headers of definition batches.
@@ -53,7 +53,8 @@ impl Bodies {
         Bodies { newest, newest_bytes_max, log: Mutex::new(log), tables, writer, seq: AtomicU64::new(0) }
     }
 
-    /// Caches newly logged batches, because peers will soon fetch them. Evicts the oldest if the cache is full.
+    /// Caches batches that were just written to the WAL, because peers will soon fetch them. Evicts the oldest if the
+    /// cache is full.
     pub(crate) fn insert<'a>(&self, batches: impl Iterator<Item = (Position, &'a Arc<Batch>)>) {
         let mut newest = self.newest.lock();
         let mut bytes = newest.memory.bytes();
@@ -80,7 +81,7 @@ impl Bodies {
     }
 
     /// Returns the requested batches up to position `synced`, and definitions. Returns `None` if the first batch is no
-    /// longer in the log. Blocks the thread.
+    /// longer in the WAL. Blocks the thread.
     pub(crate) fn fetch(
         &self,
         head: &Head,
@@ -151,7 +152,7 @@ impl Bodies {
         let mut tables = TableReader::new(&self.tables);
         let mut found = Vec::new();
         for payload in &payloads[..count] {
-            // The record was a batch when it was listed, and was damaged since.
+            // The record was a batch when it was listed, and has been corrupted since.
             let Ok(Record::Batch(batch)) = records::read(payload, &mut tables)? else { break };
             found.push(Arc::unwrap_or_clone(batch));
         }
@@ -198,8 +199,8 @@ fn count_within<'a>(payloads: impl Iterator<Item = &'a [u8]>, bytes_max: usize) 
     fitting.count()
 }
 
-/// Maximum number of definitions in a request. The caller logs those that fit into the response, and requests the
-/// others next time.
+/// Maximum number of definitions in a request. The caller appends those that fit into the response to its WAL, and
+/// requests the others next time.
 pub(crate) const DEFINE_MAX: usize = 16_384;
 
 /// Selects the series to request definitions for.

@@ -11,7 +11,7 @@ use storage::{HeadChanges, LogMark};
 
 use crate::pipeline::Shared;
 
-/// Entries per tenant. Beyond this, old ones are joined, which only makes changes look older.
+/// Maximum number of entries per tenant. Beyond this, old ones are merged, which only makes changes look older.
 const ENTRIES_MAX: usize = 1024;
 /// Timestamps are rounded down to this, so that many batches share an entry.
 const RESOLUTION_MS: i64 = 1000;
@@ -19,7 +19,7 @@ const RESOLUTION_MS: i64 = 1000;
 /// The batches that were applied since the start of the process.
 pub(crate) struct Changes {
     run: u64,
-    /// Held for one batch or one question, with no other lock.
+    /// The lock is held for one batch or one query, with no other lock.
     by_tenant: Mutex<BTreeMap<TenantId, Oldest>>,
 }
 
@@ -33,7 +33,7 @@ impl Changes {
         Changes { run: rand::random(), by_tenant: Mutex::default() }
     }
 
-    /// Must be called after the batch is visible, and before it is acknowledged.
+    /// Records an applied batch. Must be called after the batch is visible, and before it is acknowledged.
     pub(crate) fn note(&self, position: Position, batch: &Batch) {
         let Some((mint, _)) = batch.time_bounds() else { return };
         let mut by_tenant = self.by_tenant.lock();
@@ -48,7 +48,7 @@ impl Oldest {
     fn note(&mut self, position: Position, mint: i64) {
         let mint = mint.saturating_sub(mint.rem_euclid(RESOLUTION_MS));
         self.0.truncate(self.0.partition_point(|(_, earlier)| *earlier < mint));
-        // Before the push, so that the list of each tenant does not double its capacity once more.
+        // Merge entries before the push, so that the list of each tenant does not double its capacity once more.
         if self.0.len() == ENTRIES_MAX {
             let joined: Vec<_> = self.0[..ENTRIES_MAX / 2].chunks_exact(2).map(|two| (two[1].0, two[0].1)).collect();
             self.0.splice(..ENTRIES_MAX / 2, joined);
@@ -56,13 +56,14 @@ impl Oldest {
         self.0.push((position, mint));
     }
 
-    /// No batch after `position` has an older sample. `None` if there is no such batch.
+    /// A lower bound for the timestamps in all batches after `position`. `None` if there is no such batch.
     fn after(&self, position: Position) -> Option<TimestampMs> {
         self.0.get(self.0.partition_point(|(at, _)| *at <= position)).map(|(_, mint)| TimestampMs(*mint))
     }
 }
 
-/// What the head of `replica` has got for a tenant after the mark in `since` that is its own.
+/// Reports how a tenant's data in the head of `replica` has changed since a mark. Of the marks in `since`, only the one
+/// from this process run counts.
 pub(crate) fn head_changes(shared: &Shared, replica: Incarnation, tenant: &TenantId, since: &[LogMark]) -> HeadChanges {
     let Changes { run, by_tenant } = &shared.changes;
     let since = since.iter().find(|mark| mark.run == *run);

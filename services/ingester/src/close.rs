@@ -43,11 +43,13 @@ use crate::{ClosedInHead, Ingester};
 /// Timeout for a seal on another member.
 const SEAL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a member waits for each running member before it, while those close no range. After a pause or with a smaller
-/// window it is the turn of all members at once, and each would cut and upload every range.
+/// How long a member waits for each running member that precedes it in the group, while those close no range. After a
+/// pause or with a smaller window it is the turn of all members at once, and each would otherwise cut and upload every
+/// range.
 const OVERDUE_DELAY: DurationMs = DurationMs::mins(2);
 
-/// Blocks that are uploaded, looked for or deleted at the same time. An upload holds up to one part of a file in memory.
+/// Maximum number of blocks that are uploaded, looked for or deleted at the same time. An upload holds up to one part
+/// of a file in memory.
 const BLOCKS_AT_ONCE: usize = 8;
 
 type Step = closer::Step<Arc<batch::Batch>>;
@@ -68,7 +70,7 @@ pub enum CloseError {
     /// Another cluster uses the same name in the bucket, or the data directory was restored from an old copy.
     #[error("the manifest of the range at {start} belongs to another cluster, group or range")]
     ForeignManifest { start: TimestampMs },
-    /// No version of this program writes such a manifest.
+    /// No version of Narthex writes such a manifest.
     #[error("the manifest of the range at {start} is malformed: {what}")]
     MalformedManifest { start: TimestampMs, what: &'static str },
     /// Samples of the range were lost, and the control plane has not recorded it yet.
@@ -90,7 +92,7 @@ pub enum CloseError {
          memory. If the block was deleted, delete the manifest in `closed/` too, and the range is cut again"
     )]
     MissingBlock { start: TimestampMs, block: Ulid },
-    /// Chunk files are damaged, and a restart can restore the samples from the log.
+    /// Chunk files are corrupt, and a restart can restore the samples from the WAL.
     #[error("samples of the range at {start} cannot be read, but the log has them; restart to restore them")]
     NeedsRestart { start: TimestampMs },
     #[error("a task failed: {0}")]
@@ -125,11 +127,11 @@ struct CloseState {
     cut: BTreeMap<BlockName, ManifestBlock>,
     /// Number of ranges closed in this run.
     closed: usize,
-    /// Since when a range is due, and no other member has closed one.
+    /// Since when a range has been due without another member closing one.
     unclosed_since: Option<TimestampMs>,
     /// The last manifest that this closer has created.
     created: Option<Manifest>,
-    /// Since when the present is closed, and waits to be reopened.
+    /// Since when the current time has been in a closed range that waits to be reopened.
     closed_ahead_since: Option<tokio::time::Instant>,
     /// Whether the bucket was searched for closed ranges that it lacks.
     is_copy_checked: bool,
@@ -198,9 +200,8 @@ impl Closer {
         (self.ingester.clock)()
     }
 
-    /// Closes the ranges that are due, oldest first, as far as the other members answer. Frees ranges that
-    /// were closed long enough ago. Returns the number of closed ranges. Must be called repeatedly, also after an
-    /// error.
+    /// Closes the ranges that are due, oldest first, as far as the other members respond. Frees ranges that were closed
+    /// long enough ago. Returns the number of closed ranges. Must be called repeatedly, also after an error.
     pub async fn run(&self) -> Result<usize, CloseError> {
         let mut closing = self.state.lock().await;
         self.check_copy(&mut closing).await;
@@ -261,7 +262,7 @@ impl Closer {
                     }
                 }
             }
-            // Without progress, the core waits for pulls, for members that did not answer, or for its turn.
+            // Without progress, the core waits for pulls, for members that did not respond, or for its turn.
             if attempt == before && closing.closed == closed && !self.pull_sealed(&closing.core).await {
                 return Ok(());
             }
@@ -348,7 +349,8 @@ impl Closer {
                 self.blocks.bucket().remember_manifest(ManifestId { start: start.0, group: manifest.group.0 }).await?;
                 let now = self.now();
                 let next = self.step(|replica| closing.core.metas_found(replica, attempt, true, now)).await?;
-                // Until the range is dropped, these show whether the manifest covers it. Afterwards they do no harm.
+                // Until the range is dropped, the markers and the note show whether the manifest covers it. Afterwards
+                // they do no harm if they remain.
                 drop(std::fs::remove_dir_all(self.scratch_of(start)));
                 drop(std::fs::remove_file(self.uncovered_note(start)));
                 closing.closed += 1;
@@ -365,11 +367,11 @@ impl Closer {
         start: TimestampMs,
         purpose: Purpose,
     ) -> Result<UploadedRange, CloseError> {
-        // A cover is durable before the batches behind it are applied, and the cut reads the head. So wait
-        // until everything is applied.
+        // A cover is durable before the batches that it covers are applied, and the cut reads the head. So wait until
+        // everything is applied.
         self.ingester.change(|_| Effects::default()).await?;
-        // If no other member could cut the range either, damaged chunks are skipped, unless a restart can
-        // restore them from the log.
+        // If no other member could cut the range either, corrupt chunks are skipped, unless a restart can restore them
+        // from the WAL.
         let skip_damaged = closing.core.is_damaged(start);
         if skip_damaged && self.ingester.head().needs_log() {
             return Err(CloseError::NeedsRestart { start });
@@ -426,7 +428,7 @@ impl Closer {
         let look = |block| async move { bucket.has(Ulid(block)).await.map(|has| (!has).then_some(Ulid(block))) };
         let looking = futures::stream::iter(blocks.to_vec()).map(look).buffered(BLOCKS_AT_ONCE);
         let absent: Vec<Option<Ulid>> = looking.try_collect().await?;
-        // Afterwards, so that it has the merged blocks of those that are gone.
+        // Refresh after the check, so that the block list has the merged blocks that replaced the absent ones.
         self.blocks.refresh().await?;
         if absent.iter().all(Option::is_none) {
             return Ok(());
@@ -456,7 +458,7 @@ impl Closer {
         recorded.map_err(|source| CloseError::LossUnrecorded { start, source })
     }
 
-    /// Asks a member to seal the range. Returns `None` if it does not answer; a later run asks again.
+    /// Sends a seal request to a member. Returns `None` if the member does not respond; a later run retries.
     async fn seal(&self, to: &ReplicaId, entry: Entry, start: TimestampMs) -> Result<Option<SealReply>, CloseError> {
         if to == self.ingester.replica() {
             let window = self.ingester.closing_window();
@@ -488,7 +490,7 @@ impl Closer {
         Ok(())
     }
 
-    /// The complete blocks which say that this replica has cut them from the range.
+    /// The complete blocks whose metadata shows that this replica has cut them from the range.
     fn blocks_under_own_name(&self, start: TimestampMs) -> BTreeSet<Ulid> {
         let ours = self.extensions(start);
         let is_ours = |meta: &Arc<block::BlockMeta>| {
@@ -501,7 +503,7 @@ impl Closer {
     }
 
     /// The folder for blocks of a range. It keeps a *marker* for each block whose upload was started: an empty folder
-    /// with the block's name, which says that the bucket may have left-overs of the block. Markers are deleted when
+    /// with the block's name, which means that the bucket may have left-overs of the block. Markers are deleted when
     /// the range is dropped.
     fn scratch_of(&self, start: TimestampMs) -> PathBuf {
         self.scratch.join(start.0.to_string())

@@ -13,17 +13,18 @@ use tenants::Tenants;
 
 use crate::ReplayProgress;
 
-/// The oldest segment and the oldest chunk file may hold only closed ranges. Together they take a 16th of a retention by size.
+/// A file is at most this fraction of a retention by size. The oldest WAL segment and the oldest chunk file may hold
+/// only closed ranges, and together take a 16th of the retention.
 const FILES_PER_RETENTION: u64 = 32;
-/// Each new file costs several syncs.
+/// Lower bound for the size of a file, because each new file costs several syncs.
 const FILE_BYTES_MIN: u64 = 64 << 10;
 
-/// When the log is synced, so that it survives power loss.
+/// When the WAL is synced, so that it survives power loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sync {
     /// Before a batch is acknowledged.
     EveryCommit,
-    /// At this interval. Acknowledged samples may be lost if the machine fails, but not if only the process does.
+    /// At this interval. Acknowledged samples may be lost if the host fails, but not if only the process does.
     Interval(Duration),
 }
 
@@ -39,7 +40,7 @@ pub struct Config {
     pub disk: Arc<dyn Disk>,
     /// The node, and the incarnation of its data directory.
     pub replica: ReplicaId,
-    /// The newest known entry of its group. If the group has several members, a damaged data directory is an error
+    /// The newest known entry of its group. If the group has several members, a corrupt data directory is an error
     /// ([`crate::OpenError::Damaged`]). A group of one has no other copy and continues with the readable part.
     pub entry: Entry,
     /// The clock by which this replica decides whether a range may be sealed.
@@ -51,10 +52,10 @@ pub struct Config {
     pub partition_count: u32,
     /// Maximum number of exemplars per tenant.
     pub exemplars_max: usize,
-    /// A snapshot is due after this many bytes of decoded log, which a restart has to replay. A plain snapshot of
-    /// 200,000 series is half as large as the default. Compact snapshots wait for four times as many.
+    /// A snapshot is due after this many bytes of decoded WAL records, which a restart has to replay. A plain snapshot
+    /// of 200,000 series is half as large as the default. Compact snapshots wait for four times as many bytes.
     pub snapshot_after_bytes: usize,
-    /// Maximum size of the log, which is kept for snapshots and for peers that have not pulled all of it. Further
+    /// Maximum size of the WAL, which is kept for snapshots and for peers that have not pulled all of it. Further
     /// batches are rejected, and writers retry them.
     pub log_bytes_max: u64,
     pub log: wal::Limits,
@@ -62,10 +63,11 @@ pub struct Config {
     pub chunk_file_bytes: u64,
     /// The budgets of the process: for series, metadata, batches and the replay.
     pub memory: Memory,
-    /// The series of all groups together. Nothing is refused below it, and everything at a quarter more.
+    /// Series limit of the whole cluster. Each ingester group enforces its share. No series is rejected below the
+    /// limit, and all new series are rejected at 25 % above it.
     pub series_max: Option<u64>,
     pub tenants: Tenants,
-    /// Updated while the log is replayed.
+    /// Updated while the WAL is replayed.
     pub progress: ReplayProgress,
 }
 

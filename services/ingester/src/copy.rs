@@ -1,9 +1,9 @@
 //! Copies all samples of a peer (*Pull* and *Replace*). A new member is filled this way, and so is a replica whose peer
-//! has truncated the part of its log that the replica lacks.
+//! has truncated the part of its WAL that the replica lacks.
 //!
 //! The copy consists of ordinary selects, one for each tenant and shard. Only samples that this replica lacks are
-//! logged, as parts. When all are logged, the caller merges the state of the peer, which makes the copy count. A copy
-//! that is interrupted starts again and finds most samples here.
+//! appended to the WAL, as parts. When all are appended, the caller merges the state of the peer, which makes the copy
+//! count. A copy that is interrupted starts again and finds most samples here.
 
 use std::iter::Peekable;
 use std::time::Duration;
@@ -29,10 +29,10 @@ use crate::queryable;
 /// Parts into which the series of a tenant are divided. Each is one call, and has its own timeout.
 const SHARDS: u32 = 16;
 
-/// Shards that are copied at the same time. Each waits in turn for the peer, a thread and the sync of the log.
+/// Shards that are copied at the same time. Each waits in turn for the peer, a thread and the sync of the WAL.
 const SHARDS_AT_ONCE: usize = 4;
 
-/// Timeout for the state of a peer, which it returns when its log is synced and applied.
+/// Timeout for the state of a peer, which it returns when its WAL is synced and applied.
 const STATE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A stream that sends nothing for this long has broken.
@@ -46,9 +46,9 @@ const SAMPLE_BYTES: usize = 64;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyStatus {
     pub from: ReplicaId,
-    /// Parts that are copied.
+    /// Number of parts that are copied.
     pub done: u32,
-    /// All parts.
+    /// Total number of parts.
     pub all: u32,
 }
 
@@ -65,7 +65,7 @@ impl Ingester {
         copied
     }
 
-    /// Like [`Ingester::copy_from`], but pulls the samples if this replica follows the log of the peer already.
+    /// Like [`Ingester::copy_from`], but pulls the samples if this replica follows the WAL of the peer already.
     pub(crate) async fn pull_or_copy_from(
         &self,
         member: &dyn Member,
@@ -107,8 +107,8 @@ impl Ingester {
             *self.pulls.copying.lock() = Some(status.clone());
         }
         drop(running);
-        // While samples were copied, the peer may have dropped a range and freed its samples. The newer state says so.
-        // But only what the log held at the first state is certainly copied.
+        // While samples were copied, the peer may have dropped a range and freed its samples, which its newer state
+        // shows. But only what its WAL held at the first state is certainly copied.
         let last = within(STATE_TIMEOUT, member.snapshot(entry)).await?;
         let last = self.checked(peer, last.reply)?;
         Ok(last.map(|last| SnapshotHead { flags: head.flags, position: head.position, covers: head.covers, ..last }))
@@ -164,7 +164,7 @@ impl Ingester {
         };
         let mut parts = Vec::new();
         loop {
-            // The next series are compared while those before are logged and applied.
+            // The next series are compared while the previous ones are written to the WAL and applied.
             let (next, logged) =
                 futures::join!(self.next_parts(&mut theirs, &mut own, tenant, head), self.log_parts(parts));
             logged?;
@@ -224,7 +224,7 @@ struct SortedSeries {
 }
 
 impl SortedSeries {
-    /// The series with this id. To be called with ascending ids.
+    /// The series with this id. Call this with ascending ids.
     async fn find(&mut self, id: SeriesId) -> Result<Option<Series>, SelectError> {
         loop {
             while self.next.next_if(|series| series.id < id).is_some() {}
@@ -279,8 +279,8 @@ fn missing_parts(
     Ok(parts.finish())
 }
 
-/// Replaces the columns by the samples of these chunks. Returns false unless there are some, and all are floats in order
-/// that are kept. Nearly all series of a fill are.
+/// Replaces the columns by the samples of these chunks. Returns false unless there are samples, and all are floats, in
+/// order, and accepted by `keep`. That holds for nearly all series of a fill.
 fn decode_whole_floats(
     chunks: &[Chunk],
     keep: &dyn Fn(TimestampMs) -> bool,
@@ -348,7 +348,7 @@ fn metadata_parts(
     parts.finish()
 }
 
-/// Divides what it gets into batches that respect the size limit.
+/// Builds batches that respect the size limit.
 struct PartBuilder<'a> {
     group: GroupId,
     tenant: &'a TenantId,
@@ -369,7 +369,7 @@ impl<'a> PartBuilder<'a> {
     }
 
     fn flush(&mut self) {
-        // Parts are never asked for by name.
+        // Peers never request parts by name.
         let header = BatchHeader { group: self.group.0, generation: 0, writer: 0, seq: 0 };
         let mut bytes = Vec::with_capacity(self.builder.byte_len_max());
         self.builder.finish(header, self.tenant, &mut bytes);

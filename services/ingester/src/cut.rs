@@ -13,9 +13,10 @@ use ulid::Ulid;
 
 use crate::Ingester;
 
-/// Bounds the memory for writing an index by the number of series, which the memory limit bounds.
+/// Postings per series that one pass of the index writer may hold. This bounds its memory by the number of series,
+/// which the memory limit bounds.
 const POSTINGS_PER_SERIES: usize = 4;
-/// Saves passes over few series with many labels.
+/// Lower bound for the postings of one pass. It saves passes if there are few series with many labels.
 const POSTINGS_PER_PASS_MIN: usize = 1 << 18;
 
 /// Why no block was cut.
@@ -32,7 +33,7 @@ pub enum CutError {
 }
 
 impl CutError {
-    /// Whether stored data is damaged, so that a retry fails as well.
+    /// Whether stored data is corrupt, so that a retry fails as well.
     pub(crate) fn is_damage(&self) -> bool {
         match self {
             CutError::Select(e) => matches!(e, SelectError::Unreadable { .. }),
@@ -90,14 +91,14 @@ impl Cut<'_> {
         self.write_without(&DeletedSeries::default(), folder, ulid)
     }
 
-    /// As [`Cut::write`], without deleted samples.
+    /// Like [`Cut::write`], but leaves out deleted samples.
     pub(crate) fn write_without(
         &self,
         deleted: &DeletedSeries,
         folder: &Path,
         ulid: Ulid,
     ) -> Result<CutOutcome, CutError> {
-        // Sorting copies the text of the labels, so it ends before the symbols copy it.
+        // Sorting copies the text of the labels, so it must finish before the symbol table makes its own copy.
         let sorted = self.select(WantedSamples::All, Order::Labels)?;
         let mut symbols = SymbolsBuilder::with_text_capacity(sorted.symbol_bytes());
         let mut known = Vec::with_capacity(sorted.series_count());
@@ -178,7 +179,7 @@ impl Cut<'_> {
     }
 }
 
-/// Returns the number of damaged chunks that were skipped.
+/// Returns the number of corrupt chunks that were skipped.
 fn for_each_series(
     mut selection: Selection,
     mut f: impl FnMut(Series) -> Result<(), CutError>,

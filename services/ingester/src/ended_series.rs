@@ -1,7 +1,7 @@
-//! Keeps the labels of series that leave the head while `remote_write` holds the log. Batches name series only by id.
+//! Keeps the labels of series that leave the head while `remote_write` holds the WAL. Batches name series only by id.
 //!
 //! ```text
-//! log/ended-LAST = series *, xxh3 u64        LAST is where the log ended when the series left
+//! log/ended-LAST = series *, xxh3 u64        LAST is where the WAL ended when the series left
 //! series         = id u128, length u32, packed labels
 //! ```
 
@@ -21,7 +21,8 @@ const PREFIX: &str = "ended-";
 pub(crate) struct EndedSeries {
     disk: Arc<dyn Disk>,
     folder: PathBuf,
-    /// Built when a series is first missed, which needs a restart or a takeover in a backlog of hours.
+    /// The location of each series in the files. Built when a series is first missed, which only happens after a
+    /// restart or a takeover during a backlog of hours.
     index: Option<HashMap<SeriesId, Place>>,
 }
 
@@ -49,7 +50,8 @@ impl EndedSeries {
         EndedSeries { disk, folder, index: None }
     }
 
-    /// Adds series whose samples are logged up to `last`, and deletes the files that no batch from `held_from` on needs.
+    /// Adds series whose samples are in the WAL up to `last`, and deletes the files that no batch from `held_from` on
+    /// needs.
     pub(crate) fn update(&mut self, ended: EndedLabels, last: Position, held_from: Position) -> io::Result<()> {
         self.index = None;
         let files = self.files()?;

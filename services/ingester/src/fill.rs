@@ -16,7 +16,8 @@ use crate::pull::PullError;
 
 /// How often the replica checks whether it has to be filled.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The same for a learner. Once it is a member, writes need all others until it is filled.
+/// How often a learner checks whether it has to be filled. Once it is a member, writes need all other members until it
+/// is filled.
 const LEARNER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Reports to the control plane that this replica holds everything that was acknowledged before this generation.

@@ -1,4 +1,4 @@
-//! Entry points for fuzzing: records of an ingester's log, and its state in snapshots.
+//! Entry points for fuzzing: records of an ingester's WAL, and its state in snapshots.
 
 mod seeds;
 
@@ -37,7 +37,7 @@ pub fn fuzz_ended_series(bytes: &[u8]) {
     assert!(ended.find(first.iter()).iter().all(|(id, _)| Some(*id) == first));
 }
 
-/// Fuzzes recovery from a log. The input is a list of records, each after its length in two bytes (little-endian). A
+/// Fuzzes recovery from a WAL. The input is a list of records, each after its length in two bytes (little-endian). A
 /// snapshot of the recovered state must also be recovered.
 pub fn fuzz_replay(bytes: &[u8]) {
     let disk: Arc<dyn Disk> = Arc::new(SimDisk::new());
@@ -57,7 +57,7 @@ pub fn fuzz_replay(bytes: &[u8]) {
     let shares = crate::series_limits::Shares::new(config.tenants.clone(), config.partition_count);
     let open = || match recover::open(&config, replication::replica::Limits::default(), &shares) {
         Ok(opened) => Some(opened),
-        // Records of other versions and groups, and damaged logs in groups of several members.
+        // Records of other versions and groups, and corrupt WALs in groups of several members.
         Err(OpenError::Version(_) | OpenError::OtherGroup { .. } | OpenError::Damaged(_)) => None,
         Err(e) => panic!("the disk works: {e}"),
     };

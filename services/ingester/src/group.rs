@@ -1,4 +1,4 @@
-//! The replication core of an ingester, records on their way to the log, and callers that wait for replies.
+//! The replication core of an ingester, records on their way to the WAL, and callers that wait for replies.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::series_limits::PendingSeries;
 
 pub(crate) type Core = Replica<Arc<Batch>>;
 
-/// A record on its way to the log and the head.
+/// A record on its way to the WAL and the head.
 pub(crate) struct LogEntry {
     pub(crate) position: Position,
     pub(crate) record: Record<Arc<Batch>>,
@@ -77,7 +77,8 @@ impl Waiter {
         }
     }
 
-    /// The log or the head does not work. Writers get a reply that says so; for all others the channel closes.
+    /// Fails the caller because the WAL or the head does not work. Writers get the reply `Unavailable`; for all other
+    /// callers the channel closes.
     pub(crate) fn fail(self) {
         if let Waiter::Push { .. } = self {
             self.reply(Reply::Push(PushReply::NotNow(NotNow::Unavailable)));
@@ -113,11 +114,11 @@ impl Completions {
 /// the head. It is not a task, because a push must know at once whether it is accepted.
 pub(crate) struct Group {
     pub(crate) core: Core,
-    /// Records that the core has appended and the log thread has not taken yet.
+    /// Records that the core has appended and the WAL thread has not taken yet.
     pub(crate) to_log: VecDeque<LogEntry>,
-    /// Shares the lock, because its decisions depend on the core's state.
+    /// The puller shares the lock, because its decisions depend on the core's state.
     pub(crate) puller: Puller,
-    /// Shares the lock for the same reason.
+    /// The filler shares the lock, because its decisions depend on the core's state too.
     pub(crate) filler: Filler,
     waiters: HashMap<Token, Waiter>,
     /// Callers of [`Group::settled`], with the position that each waits for.
@@ -125,9 +126,9 @@ pub(crate) struct Group {
     next_token: u64,
     waiting_max: usize,
     pub(crate) stopping: bool,
-    /// The log thread has work other than `to_log`: a retry, or a truncation.
+    /// The WAL thread has work other than `to_log`: a retry, or a truncation.
     pub(crate) wake_requested: bool,
-    /// The last write to the log failed. The next request makes the log thread retry at once.
+    /// The last write to the WAL failed. The next request makes the WAL thread retry at once.
     pub(crate) is_failing: bool,
     /// Notified after every append.
     pub(crate) appended: Arc<Notify>,
@@ -174,7 +175,7 @@ impl Group {
         debug_assert!(effects.replies.len() <= 1, "the replies to earlier requests come from `synced`");
         match effects.replies.into_iter().next() {
             Some((_, reply)) => Some((waiter, reply)),
-            // The request is for another group, and no reply says so. Dropping the waiter closes the caller's channel.
+            // The request is for another group, and gets no reply. Dropping the waiter closes the caller's channel.
             None if self.core.sizes().1 == waiting => None,
             None => {
                 self.waiters.insert(token, waiter);
@@ -183,13 +184,13 @@ impl Group {
         }
     }
 
-    /// Queues records for the log.
+    /// Queues records for the WAL.
     pub(crate) fn log(&mut self, effects: Effects<Arc<Batch>>) {
         debug_assert!(effects.replies.is_empty() && effects.applied.is_empty());
         self.queue(effects.append, Refs::default());
     }
 
-    /// Resolves when everything appended so far is synced and applied. Fails if the log fails.
+    /// Resolves when everything appended so far is synced and applied. Fails if the WAL fails.
     pub(crate) fn settled(&mut self) -> oneshot::Receiver<Position> {
         let (sender, receiver) = oneshot::channel();
         let last = self.core.appended_position();
@@ -212,7 +213,8 @@ impl Group {
         }
     }
 
-    /// The log thread has synced everything up to `position`. Returns the replies that waited for it.
+    /// Records that the WAL thread has synced everything up to `position`. Returns the replies that waited for the
+    /// sync.
     pub(crate) fn synced(&mut self, position: Position) -> Completions {
         self.is_failing = false;
         let effects = self.core.synced(position);

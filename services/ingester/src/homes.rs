@@ -6,17 +6,17 @@ use replication::range::end_of;
 
 use crate::Ingester;
 
-/// Limit of the names in a report, which is part of each heartbeat. The next report has the others.
+/// Maximum bytes of tenant names in a report, which is part of each heartbeat. The next report has the remaining names.
 const NAMES_BYTES_MAX: usize = 4 << 10;
 
 impl Ingester {
-    /// `None` unless this is a filled member whose log works.
+    /// Reports the tenants that have left this group. `None` unless this is a filled member whose WAL works.
     pub(crate) async fn homes_report(&self) -> Option<HomesReport> {
         let homes = self.owners.read().as_ref()?.map.homes().clone();
         if self.is_filling() || self.entry().is_learner(self.replica()) {
             return None;
         }
-        // Batches that an earlier map has let in must be in the head.
+        // Batches that were accepted under an earlier map must be in the head.
         self.settled().await.ok()?;
         self.check_complete().ok()?;
         let version = homes.version().0;
@@ -33,7 +33,7 @@ impl Ingester {
             }))
         };
         let vacated = tokio::task::spawn_blocking(find).await.ok()?;
-        // Afterwards, so that it has every range that the head has freed.
+        // Read the state after the search, so that it has every range that the head has freed.
         let state = self.state();
         let closed_before = state.dropped.keys().copied().map(end_of).fold(state.watermark, TimestampMs::max);
         Some(HomesReport { version, vacated, closed_before_ms: closed_before.0 })

@@ -1,7 +1,7 @@
-//! The tables that give series the short numbers by which compact records of the log name them.
+//! The tables that give series the short numbers by which compact WAL records name them.
 //!
 //! ```text
-//! log/ids-FIRST-a, log/ids-FIRST-b = id u128 *        two equal copies; the number of a series is its place
+//! log/ids-FIRST-a, log/ids-FIRST-b = id u128 *        two equal copies; the number of a series is its index
 //! ```
 //!
 //! A table serves the records from position FIRST up to that of the next table. Only the process that began it appends
@@ -25,18 +25,18 @@ const COPIES: [&str; 2] = ["a", "b"];
 const ID_BYTES: usize = 16;
 /// The memory of a numbered series, if its index has just grown.
 const SERIES_BYTES: usize = ID_BYTES + 4 + 12;
-/// The index has parts, so that its growth holds up the log only briefly.
+/// The index is divided into parts, so that its growth stalls the WAL only briefly.
 const INDEX_PARTS: usize = 64;
-/// Ids are written once this many wait, so that no write takes long.
+/// Ids are written once this many are pending, so that no write takes long.
 const UNSYNCED_MAX: usize = 1 << 16;
-/// A table may have this many series more than the head, besides an eighth. The head lags behind the log.
+/// A table may have an eighth more series than the head, plus this many. The head lags behind the WAL.
 const SPARE_SERIES: usize = 1 << 16;
-/// After a table could not be written, so many records keep their full ids.
+/// After a table could not be written, this many records keep their full ids.
 const PAUSED_RECORDS: u64 = 4096;
-/// The writer looks for its files once in so many records.
+/// The writer checks that its files exist once in this many records.
 const CHECK_INTERVAL_RECORDS: u64 = 16;
 
-/// The files of all tables of a log.
+/// The files of all tables of a WAL.
 #[derive(Clone)]
 pub(crate) struct TableFiles {
     disk: Arc<dyn Disk>,
@@ -48,8 +48,8 @@ impl TableFiles {
         TableFiles { disk, folder: folder.to_owned() }
     }
 
-    /// Deletes the tables that no record from `first` to `last` needs. A table behind the log is left from records that
-    /// a crash has taken, and must not end the table that the next records get.
+    /// Deletes the tables that no record from `first` to `last` needs. A table that starts after the end of the WAL is
+    /// left from records lost in a crash, and must not end the table that the next records get.
     pub(crate) fn keep_for(&self, first: Position, last: Position) -> Result<(), wal::Error> {
         let paths = self.disk.list(&self.folder).map_err(io_error("list", &self.folder))?;
         let tables: Vec<(Position, &PathBuf)> = paths.iter().filter_map(|p| Some((table_first(p)?, p))).collect();
@@ -85,7 +85,7 @@ pub(crate) struct TableWriter {
     table: Option<Table>,
     /// No table begins before this position.
     paused_until: Position,
-    /// Further series keep their full ids.
+    /// Maximum number of series in a table. Further series keep their full ids.
     series_max: usize,
     memory: Reservation,
 }
@@ -95,13 +95,13 @@ struct Table {
     ids: Vec<[u8; ID_BYTES]>,
     /// For each series, the one that came after it last time. Senders repeat their order, which saves most look-ups.
     next: Vec<u32>,
-    /// Places in `ids`.
+    /// Finds the index of a series in `ids`.
     index: [HashTable<u32>; INDEX_PARTS],
     /// Number of ids that are durable in both copies.
     synced: usize,
     /// The position at which both copies were last seen.
     checked: Position,
-    /// Empty until the first sync.
+    /// The two files of the table. Empty until the first sync.
     copies: Vec<Arc<dyn File>>,
 }
 
@@ -129,13 +129,14 @@ impl TableWriter {
         if position < self.paused_until {
             return with_full_ids();
         }
-        // A new table leaves the series behind that have ended.
+        // Start a new table if this one is too large. The new table omits the series that have ended.
         let kept = self.table.take().filter(|table| table.ids.len() <= head_series + head_series / 8 + SPARE_SERIES);
         let mut table = kept.unwrap_or_else(|| Table::new(position));
         let unsynced = table.synced..table.ids.len();
         let numbers = table.number(&ids, self.series_max);
         self.memory.force(table.ids.len() * SERIES_BYTES);
-        // A new series waits for its second batch. So one sync covers all that were new in a scrape interval.
+        // The sync of a new series waits for its second batch. So one sync covers all series that were new in a scrape
+        // interval.
         let is_needed = numbers.iter().flatten().any(|number| unsynced.contains(&(*number as usize)));
         let mut written = table.restore_copies(&self.files, position);
         if is_needed || unsynced.len() >= UNSYNCED_MAX {
@@ -162,7 +163,7 @@ impl Table {
         Table { first, ids: Vec::new(), next: Vec::new(), index, synced: 0, checked: first, copies: Vec::new() }
     }
 
-    /// Returns the number of each series. Adds new ones as long as there is room.
+    /// Returns the number of each series. Adds new series until the table has `series_max`.
     fn number(&mut self, ids: &[SeriesId], series_max: usize) -> Vec<Option<u32>> {
         let mut numbers = Vec::with_capacity(ids.len());
         let mut previous: Option<u32> = None;
@@ -232,7 +233,7 @@ impl Table {
         Ok(())
     }
 
-    /// Deletes the files unless a record uses them. In that case, the truncation of the log deletes them.
+    /// Deletes the files unless a record uses them. In that case, the truncation of the WAL deletes them.
     fn abandon(self, files: &TableFiles) {
         if self.synced == 0 {
             for copy in COPIES {
@@ -258,8 +259,8 @@ impl<'a> TableReader<'a> {
         self.files
     }
 
-    /// Completes a batch from the first copy of its table that gives the right ids. The inner error is damage. A file
-    /// that exists and cannot be opened is no damage, because the next attempt may succeed.
+    /// Completes a batch from the first copy of its table that gives the right ids. The inner error means corruption. A
+    /// file that exists and cannot be opened does not count as corrupt, because the next attempt may succeed.
     pub(crate) fn complete(
         &mut self,
         table: Position,

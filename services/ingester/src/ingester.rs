@@ -46,17 +46,18 @@ pub(crate) const TIME_MAX: i64 = 1 << 46;
 /// How often the ingester checks whether a snapshot is due.
 const SNAPSHOT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A snapshot that is written because of the time is at most this many times the log since the last one.
+/// A periodic snapshot is only written if it is at most this many times as large as the WAL since the last snapshot.
 const TIMED_SNAPSHOT_PER_LOG: u64 = 4;
 
-/// Compact snapshots wait this many times as long. With a compact log they would otherwise be a third of all writes to
-/// the disk.
+/// Intervals between compact snapshots are this many times as long. With a compact WAL, snapshots would otherwise be a
+/// third of all writes to the disk.
 const COMPACT_INTERVAL_FACTOR: u32 = 4;
 
-/// Longer than a batch takes from its acceptance to its acknowledgement.
+/// Upper bound for the time that a batch takes from its acceptance to its acknowledgement.
 const ARRIVAL_TIME: DurationMs = DurationMs::mins(1);
 
-/// The longest time between two snapshots of a head that changes.
+/// Interval of periodic snapshots, which are skipped unless they are worth their cost. Compact snapshots multiply it by
+/// [`COMPACT_INTERVAL_FACTOR`].
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(15 * 60);
 /// Pause after a failed snapshot.
 const SNAPSHOT_RETRY_INTERVAL: Duration = Duration::from_secs(30);
@@ -98,9 +99,9 @@ pub struct Status {
     pub log_failure: Option<String>,
     /// Bytes of batches that are not acknowledged yet.
     pub in_flight_bytes: usize,
-    /// Bytes logged since the last snapshot.
+    /// Bytes written to the WAL since the last snapshot.
     pub logged_bytes: usize,
-    /// Size of the log's files.
+    /// Size of the WAL's files.
     pub log_bytes: u64,
     /// Number of rejected batches that define a known series id with other labels.
     pub conflicts: u64,
@@ -114,7 +115,13 @@ pub struct Status {
     pub fill_error: Option<String>,
 }
 
-/// A replica of a group.
+/// A replica of a group, with its write-ahead log (WAL) and its head.
+///
+/// [`Ingester::open`] loads the newest snapshot, replays the WAL and starts the WAL thread and the apply thread. Each
+/// accepted batch is then written, synced, applied and acknowledged, in this order. The owner runs the loops that write
+/// snapshots, pull from peers, fill a new member and close ranges. While the WAL or the head fails, nothing is
+/// acknowledged. [`Ingester::stop`] syncs and applies the accepted batches and ends the threads. The samples and the
+/// replica's state survive a restart in the snapshots, chunk files and WAL.
 pub struct Ingester {
     pub(crate) shared: Arc<Shared>,
     /// Locked for writing only to stop the threads.
@@ -131,7 +138,8 @@ pub struct Ingester {
     pub(crate) reads: RunningReads,
     pub(crate) pulls: Arc<Pulls>,
     pub(crate) origins: Mutex<Origins>,
-    /// Locked while series leave the head, so that a reader of the log finds them in one of the two.
+    /// The labels of ended series. Locked while series leave the head, so that a reader of the WAL finds each series in
+    /// the head or here.
     pub(crate) ended: Mutex<EndedSeries>,
     /// Runs while a range is cut and uploaded.
     pub(crate) uploading: WaitTimer,
@@ -184,7 +192,7 @@ impl PushResponse {
 }
 
 impl Ingester {
-    /// Opens the data directory and replays its log. Blocks the thread.
+    /// Opens the data directory and replays its WAL. Blocks the thread.
     pub fn open(config: Config) -> Result<Arc<Ingester>, OpenError> {
         let limits = replication::replica::Limits {
             pending_bytes_max: config.memory.plan().bytes_max(Purpose::Batches),
@@ -297,15 +305,15 @@ impl Ingester {
         }
     }
 
-    /// From now on, refuses samples that belong to another group by this cluster map.
+    /// From now on, rejects samples that belong to another group by this cluster map.
     pub fn follow_owners(&self, map: Arc<ClusterMap>) {
         self.admission.shares.follow(self.group, &map, self.head());
         let mut owners = self.owners.write();
         *owners = Some(Owners::new(self.group, map, owners.as_ref(), self.now()));
     }
 
-    /// From now on, keeps at most three quarters of the log's limit for peers, so that one that stays away stops no
-    /// writes. To be called once all peers can copy a snapshot.
+    /// From now on, keeps at most three quarters of the WAL's limit for peers, so that a peer that stays down does not
+    /// stop writes. Call this once all peers can copy a snapshot.
     pub fn limit_log_for_peers(&self) {
         self.shared.kept_for_peers_bytes.store(self.shared.log_bytes_max / 4 * 3, Ordering::Relaxed);
         self.shared.request_truncation();
@@ -325,7 +333,7 @@ impl Ingester {
         let lately_dropped = dropped.find(|(_, drop)| (drop.since..drop.since + HELD_AFTER_DROP).contains(&now));
         let oldest = held.first().copied().into_iter().chain(lately_dropped.map(|(start, _)| start)).min();
         let before = oldest.map_or(due, |oldest| due.min(oldest));
-        // Batches that were accepted just before have arrived meanwhile.
+        // After `ARRIVAL_TIME`, batches that were accepted just before the ownership ended have arrived.
         let takes_nothing = self
             .owners
             .read()
@@ -334,8 +342,8 @@ impl Ingester {
         *self.closed.lock() = Some(ClosedRanges { before, is_empty: oldest.is_none() && takes_nothing });
     }
 
-    /// The window for partitions that have moved away. Queries stop asking a group that has reported itself empty, so
-    /// a window that grows afterwards, as in an outage, must let no samples in.
+    /// The window for partitions that have moved away. Queries skip a group that has reported itself empty, so a window
+    /// that grows afterwards, as in an outage, must let no samples in.
     fn window_after_move(&self) -> DurationMs {
         if self.closed_ranges().is_some_and(|closed| closed.is_empty) { DurationMs::ZERO } else { (self.window)() }
     }
@@ -345,9 +353,9 @@ impl Ingester {
         &self.recovery
     }
 
-    /// Returns a channel that contains the damage as soon as a peer shows that the log has lost its end. The caller
+    /// Returns a channel that reports the corruption as soon as a peer shows that the WAL has lost its end. The caller
     /// must then give up the data directory, as after [`OpenError::Damaged`]. Until it does, the ingester rejects all
-    /// batches and answers no reads.
+    /// batches and serves no reads.
     pub fn lost_end(&self) -> watch::Receiver<Option<Damage>> {
         self.shared.lost_end.subscribe()
     }
@@ -371,15 +379,14 @@ impl Ingester {
         self.shared.holes.lock().clone()
     }
 
-    /// The time range that is not in blocks yet. If the log is damaged, samples of this range may be lost.
+    /// The time range that is not in blocks yet. If the WAL is corrupt, samples of this range may be lost.
     pub fn unclosed_range(&self, now: TimestampMs) -> TimeRange {
         // Samples may be newer than `now`: the clock may be behind at a start, and samples may be ahead of any clock.
         let newest = self.shared.head.time_bounds().map_or(now, |(_, maxt)| maxt.max(now));
         let end = newest + writer::Limits::default().ahead + DurationMs(1);
         if self.recovery().lost_beginning {
             // A range is closed when the window has passed. So everything older than the window and two ranges is in
-            // blocks.
-            // After a long stop, the own clock still has the time before it.
+            // blocks. After long downtime, the ingester's clock still has the time from before the downtime.
             let held = self.shared.head.time_bounds().map_or(now, |(mint, _)| mint.min(now)).min(self.now());
             let oldest = held - (self.window)() - DurationMs(2 * RANGE.0);
             return TimeRange::new(range_of(oldest), end);
@@ -391,7 +398,7 @@ impl Ingester {
         TimeRange::new(oldest.min(now), end)
     }
 
-    /// The time of which other members may have samples that are neither here nor in blocks.
+    /// The time range in which other members may have samples that are neither here nor in blocks.
     pub fn open_time(&self, now: TimestampMs) -> TimeRange {
         let range = self.unclosed_range(now);
         let state = self.state();
@@ -417,7 +424,7 @@ impl Ingester {
         }
     }
 
-    /// Whether the log fails for a full disk or quota, and continues once there is space.
+    /// Whether the WAL fails because of a full disk or quota, and will continue once there is space.
     pub fn is_log_out_of_space(&self) -> bool {
         let failures = self.shared.failures.lock();
         failures.log.is_some() && failures.is_log_out_of_space
@@ -428,12 +435,12 @@ impl Ingester {
         self.pipeline.write().stop();
     }
 
-    /// Whether the decoded log has grown by the size of the last snapshot. So a restart of a large head spends about as
-    /// long on the log as on the snapshot. Any growth is enough while a full log waits for snapshots.
+    /// Whether the decoded WAL has grown by the size of the last snapshot. So a restart of a large head spends about as
+    /// long on the WAL as on the snapshot. Any growth is enough while a full WAL waits for snapshots.
     pub fn snapshot_is_due(&self) -> bool {
         let logged = self.shared.logged_bytes.load(Ordering::Relaxed);
         let least = (self.snapshot_after_bytes as u64).saturating_mul(self.interval_factor().into());
-        // The log has to hold two intervals, and what arrives while a snapshot is written.
+        // The WAL has to hold two snapshot intervals, and what arrives while a snapshot is written.
         let proportional = self.shared.head.snapshot_bytes().max(least).min(self.shared.log_bytes_max / 4);
         let has_grown = logged >= self.snapshot_after_bytes && logged as u64 >= proportional;
         has_grown || (logged > 0 && self.log_waits_for_snapshots())
@@ -447,20 +454,20 @@ impl Ingester {
         self.shared.log_bytes.load(Ordering::Relaxed) > self.shared.log_bytes_max
     }
 
-    /// Whether the log is full, and the older snapshot needs more of it than its limit allows. That happens after
+    /// Whether the WAL is full, and the older snapshot needs more of it than its limit allows. That happens after
     /// snapshots were slow or have failed, and after the limit was lowered.
     fn log_waits_for_snapshots(&self) -> bool {
         let first_within_limit = self.shared.first_within_limit.load(Ordering::Relaxed);
         self.is_log_full() && *self.shared.snapshot_position.lock() + 1 < first_within_limit
     }
 
-    /// A snapshot only displaces the older one if it has a new position. So a full log that waits for snapshots takes
-    /// one more commit for each of them.
+    /// Whether the WAL accepts batches. A snapshot only displaces the older one if it has a new position. So a full WAL
+    /// that waits for snapshots accepts one more commit for each snapshot.
     fn log_takes_batches(&self) -> bool {
         !self.is_log_full() || (self.shared.logged_bytes.load(Ordering::Relaxed) == 0 && self.log_waits_for_snapshots())
     }
 
-    /// Whether a snapshot that is not due is worth its cost: it is not far larger than the log that it replaces, or it
+    /// Whether a snapshot that is not due is worth its cost: it is not far larger than the WAL that it replaces, or it
     /// lets chunk files of freed ranges be deleted.
     fn snapshot_is_useful(&self) -> bool {
         let logged = self.shared.logged_bytes.load(Ordering::Relaxed) as u64;
@@ -470,7 +477,7 @@ impl Ingester {
             && (frees_chunks || logged.saturating_mul(TIMED_SNAPSHOT_PER_LOG) >= self.shared.head.snapshot_bytes())
     }
 
-    /// Writes a snapshot, after which the log can be truncated to what the older of the two kept snapshots needs.
+    /// Writes a snapshot, after which the WAL can be truncated to what the older of the two kept snapshots needs.
     /// Blocks the thread.
     pub fn write_snapshot(&self) -> Result<(), head::Error> {
         let mut state = self.snapshot.lock();
@@ -480,7 +487,7 @@ impl Ingester {
             let group = self.shared.lock();
             group.core.covered().min(group.core.durable().data_position)
         };
-        // The state may be newer than the samples. A restart replays the log from the samples' position, and an older
+        // The state may be newer than the samples. A restart replays the WAL from the samples' position, and an older
         // record never sets the state back.
         let durable = || records::encode_state(self.shared.lock().core.durable());
         let format = if (self.is_compact)() { SnapshotFormat::Compact } else { SnapshotFormat::Plain };
@@ -498,7 +505,7 @@ impl Ingester {
     }
 
     /// Changes the core's state, and returns when the records of the change are durable and applied. After an error
-    /// they may still be logged later.
+    /// they may still be written to the WAL later.
     pub(crate) async fn change(
         &self,
         change: impl FnOnce(&mut Core) -> Effects<Arc<Batch>>,
@@ -539,7 +546,7 @@ impl Ingester {
         async move { reply.await.map_err(|_| log_failed(&shared)) }
     }
 
-    /// Releases the memory of ranges that the log records as freed. Returns the number of removed series.
+    /// Releases the memory of ranges that the WAL records as freed. Returns the number of removed series.
     pub(crate) async fn collect(self: &Arc<Ingester>) -> Result<usize, tokio::task::JoinError> {
         let this = self.clone();
         let collect = move || {
@@ -556,7 +563,7 @@ impl Ingester {
     /// Accepts samples from `from` on again. See [`replication::Record::Reopened`].
     pub(crate) async fn reopen(self: &Arc<Ingester>, from: TimestampMs) -> Result<(), crate::CloseError> {
         let this = self.clone();
-        // First, so that no snapshot deletes the chunk files of new samples.
+        // Lower `freed_before` first, so that no snapshot deletes the chunk files of new samples.
         let lower = move || {
             let mut snapshot = this.snapshot.lock();
             *snapshot = SnapshotState::default();
@@ -565,7 +572,7 @@ impl Ingester {
         };
         tokio::task::spawn_blocking(lower).await?;
         self.change(|replica| replica.reopen(from)).await?;
-        // Earlier versions ignore the record, and would discard the batches after it.
+        // Write a snapshot, because earlier versions ignore the record and would discard the batches after it.
         let this = self.clone();
         if let Err(e) = tokio::task::spawn_blocking(move || this.write_snapshot()).await? {
             tracing::warn!(error = %chain(&e), "write head snapshot failed");
@@ -576,7 +583,7 @@ impl Ingester {
     /// The manifest of the newest range that this replica has dropped as a part of `cluster`.
     pub fn newest_manifest(&self, cluster: cluster::ClusterId) -> Option<bucket::ManifestId> {
         let state = self.state();
-        // A process that has lost its control plane continues its log in a new cluster.
+        // A process that has lost its control plane continues its WAL in a new cluster.
         if let Some((start, dropped)) = state.dropped.last_key_value()
             && *dropped.manifest != *replication::closer::manifest_key(cluster, self.group, *start)
         {
@@ -608,7 +615,7 @@ impl Ingester {
         response
     }
 
-    /// Like [`Ingester::submit_batch`], but the caller wakes the log thread.
+    /// Like [`Ingester::submit_batch`], but the caller wakes the WAL thread.
     pub(crate) fn queue_batch(&self, entry: &Entry, batch: Batch) -> PushResponse {
         if batch.time_bounds().is_some_and(|(mint, maxt)| mint < -TIME_MAX || maxt > TIME_MAX) {
             return PushResponse::Ready(PushReply::Refused("a timestamp is beyond the year 4000".to_owned()));
@@ -676,7 +683,7 @@ impl Ingester {
         ]
     }
 
-    /// Writes a snapshot when the log has grown enough, and after each `interval` if it is worth its cost. Runs until
+    /// Writes a snapshot when the WAL has grown enough, and after each `interval` if it is worth its cost. Runs until
     /// stopped.
     pub async fn snapshot_loop(self: Arc<Ingester>, interval: Duration, mut stop: watch::Receiver<bool>) {
         let mut last = tokio::time::Instant::now();
@@ -709,7 +716,7 @@ impl Ingester {
     }
 }
 
-/// Why the log accepts nothing at the moment.
+/// Why the WAL accepts nothing at the moment.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct LogFailed(pub String);

@@ -1,5 +1,5 @@
-//! Empties the log of a single process that has ended: sends what `remote_write` owes, and cuts the samples that no block
-//! has, although their ranges are not due.
+//! Empties the WAL of a single process that has ended: sends the backlog of `remote_write`, and cuts the samples that
+//! no block has, although their ranges are not due.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::cut::Cut;
 use crate::{CutError, Ingester, OpenError, ReplayProgress, StartOptions, Sync, open_sender, start};
 
-/// The log and the head of a single process. They are changed, so they should be copies.
+/// The WAL and the head of a single process. They are changed, so they should be copies.
 pub struct EndedLog<'a> {
     pub storage: PathBuf,
     /// The map of that process.
@@ -34,7 +34,7 @@ pub struct EndedLog<'a> {
 
 pub struct LastBlocks {
     pub newest_manifest: Option<ManifestId>,
-    /// The time in which a damaged log has lost samples.
+    /// The time in which a corrupt WAL has lost samples.
     pub lost: Option<TimeRange>,
 }
 
@@ -58,7 +58,7 @@ pub enum LastBlocksError {
 }
 
 impl EndedLog<'_> {
-    /// Writes the blocks into the folder `into`. The same log gives blocks of the same names.
+    /// Writes the blocks into the folder `into`. The same WAL gives blocks of the same names.
     pub async fn write_last_blocks(self, into: PathBuf) -> Result<LastBlocks, LastBlocksError> {
         let (Some(cluster), [group]) = (self.map.cluster(), self.map.groups()) else {
             return Err(LastBlocksError::NotSingle);
@@ -79,7 +79,7 @@ impl EndedLog<'_> {
         };
         let ingester = start(options).await?;
         let sender = open_sender(&ingester, &self.storage, self.sending, self.transport, self.process).await?;
-        // An entry that is refused has sent nothing before either.
+        // Ignore errors: a `remote_write` entry that is rejected has sent nothing before either.
         drop(sender.apply(&self.config));
         let sent = sender.send_backlog().await;
         drop(sender);

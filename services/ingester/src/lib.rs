@@ -1,8 +1,9 @@
-//! The ingester: a replica of a group. It logs and syncs batches, applies them to the head and acknowledges them. It
-//! also writes snapshots, pulls batches that it missed from its peers, and closes time ranges into blocks.
+//! The ingester: a replica of a group. It writes batches to its write-ahead log (WAL), syncs them, applies them to the
+//! head and acknowledges them. It also writes snapshots, pulls batches that it missed from its peers, and closes time
+//! ranges into blocks.
 //!
 //! All decisions are made by the core of `replication`, under one lock. Two threads process the records of the core:
-//! the log thread writes all queued records with one sync (group commit), and the apply thread makes them visible and
+//! the WAL thread writes all queued records with one sync (group commit), and the apply thread makes them visible and
 //! replies. The writer has already checked the samples, so a batch is accepted as a whole or not at all.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 

@@ -1,5 +1,5 @@
-//! Reads the log from a position on, for a part of the same process that processes every logged sample, such as remote
-//! write. It keeps the records that it still needs from being truncated.
+//! Reads the WAL from a position on, for a component of the same process that handles every sample in it, such as
+//! remote write. A reader keeps the records that it still needs from being truncated.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,46 +15,46 @@ use crate::Ingester;
 /// Maximum number of pulled batches whose origin is remembered: about 30 MiB.
 const ORIGINS_MAX: usize = 400_000;
 
-/// Where the batches that readers have not passed were pulled from.
+/// The peer and position that each pulled batch came from, until WAL readers have passed the batch.
 #[derive(Default)]
 pub(crate) struct Origins {
     batches: HashMap<BatchName, PeerPosition>,
-    /// About where the last of them is logged.
+    /// The approximate WAL position of the last of these batches.
     until: Position,
 }
 
-/// Batches from [`Ingester::read_log`], in the order of the log.
+/// Batches from [`Ingester::read_log`], in the order of the WAL.
 #[derive(Debug, Default)]
 pub struct LoggedBatches {
     pub batches: Vec<(Position, Arc<Batch>)>,
     pub covers: Vec<(Position, PeerPosition)>,
     /// Where the next read continues.
     pub next: Position,
-    /// Number of records before `next` that are damaged or were truncated.
+    /// Number of records before `next` that are corrupt or were truncated.
     pub lost_records: u64,
 }
 
 impl Ingester {
-    /// The position up to which the log is applied and can be read.
+    /// The position up to which the WAL is applied and can be read.
     pub fn applied_position(&self) -> watch::Receiver<Position> {
         self.shared.readable.subscribe()
     }
 
-    /// Returns logged batches from `first` on, as many as fit into `bytes_max`, and at least one if there are any.
-    /// Samples that were copied from a peer are among them. Damaged and truncated records are skipped. Blocks the
+    /// Returns batches from the WAL from `first` on, as many as fit into `bytes_max`, and at least one if there are
+    /// any. Samples that were copied from a peer are among them. Corrupt and truncated records are skipped. Blocks the
     /// thread.
     pub fn read_log(&self, first: Position, bytes_max: usize) -> Result<LoggedBatches, wal::Error> {
         let last = *self.shared.readable.borrow();
         self.shared.bodies.read_from(first, last, bytes_max)
     }
 
-    /// Size of the part of the log that holds `first` and everything after it. Blocks the thread.
+    /// Size of the part of the WAL that holds `first` and everything after it. Blocks the thread.
     pub fn log_bytes_from(&self, first: Position) -> Result<u64, wal::Error> {
         self.shared.bodies.log_bytes_from(first)
     }
 
-    /// Keeps the log from `first` on from being truncated, until `holder` calls this again. `None` releases it. The
-    /// holder must limit how much it keeps: a log that reaches its maximum size accepts no more samples.
+    /// Keeps the WAL from `first` on from being truncated, until `holder` calls this again. `None` releases it. The
+    /// holder must limit how much it keeps: a WAL that reaches its maximum size accepts no more samples.
     pub fn hold_log(&self, holder: &str, first: Option<Position>) {
         let mut held = self.shared.held.lock();
         match first {
@@ -74,7 +74,7 @@ impl Ingester {
         self.shared.held.lock().values().min().copied()
     }
 
-    /// Remembers for readers that `batches` have these positions in the log of `peer`.
+    /// Remembers for readers that `batches` have these positions in the WAL of `peer`.
     pub(crate) fn record_origins(&self, peer: &Replica, positions: &[Position], batches: &[Batch]) {
         if self.held_from().is_none() {
             return;

@@ -25,8 +25,8 @@ use crate::ingester::log_failed;
 use crate::queryable;
 
 impl Ingester {
-    /// Asks the core what this replica may return for a time range. The reply comes when everything that it depends on
-    /// is durable, which is usually at once.
+    /// Submits a read to the core, which decides what this replica may return for a time range. The reply comes when
+    /// everything that it depends on is durable, which is usually at once.
     fn read(&self, entry: &Entry, range: TimeRange) -> Answer<ReadReply> {
         if let Err(failed) = self.check_complete() {
             return futures::future::ready(Err(failed)).boxed();
@@ -35,7 +35,7 @@ impl Ingester {
         self.response(reply)
     }
 
-    /// Fails if the head could not apply all logged records, or the log has lost its end.
+    /// Fails if the head could not apply all WAL records, or the WAL has lost its end.
     pub(crate) fn check_complete(&self) -> Result<(), Unanswered> {
         self.check_end(0)?;
         self.shared.failures.lock().apply.clone().map_or(Ok(()), |why| Err(Unanswered(why)))
@@ -86,7 +86,7 @@ impl Member for Ingester {
             core.list(token, &puller, &entry, after)
         });
         self.pulls.on_listed(&puller, after, last, self.now());
-        // The request shows how much of the log the peer has.
+        // The request shows how much of the WAL the peer has.
         self.shared.request_truncation();
         self.response(reply)
     }

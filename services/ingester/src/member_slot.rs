@@ -1,5 +1,4 @@
-//! Answers calls to this node's ingester. The slot is empty until the cluster map names the node as a member of a
-//! group.
+//! Serves calls to this node's ingester. The slot is empty until the cluster map names the node as a member of a group.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -26,14 +25,14 @@ use crate::Ingester;
 pub(crate) struct MemberSlot {
     ingester: Arc<OnceLock<Arc<Ingester>>>,
     /// Acknowledged samples of this time were lost, and the cluster map does not have the loss yet. Queries for this
-    /// time are refused, because their answers would seem complete.
+    /// time are rejected, because their results would seem complete.
     unrecorded_loss: Arc<Mutex<Option<TimeRange>>>,
     /// Set while this is a new member of a group that has lost all its disks: the end of the closed ranges that it has
     /// taken over from the bucket, or why it could not.
     pub(crate) inherited: Arc<Mutex<Option<Result<TimestampMs, String>>>>,
     /// The last report about homes. Its map may not be on disk yet.
     pub(crate) homes: Arc<Mutex<Option<proto::v1::HomesReport>>>,
-    /// How far the members have come with `remote_write`.
+    /// The members' progress with `remote_write`.
     pub(crate) statuses: Arc<Statuses>,
 }
 
@@ -53,7 +52,7 @@ impl MemberSlot {
         drop(self.ingester.set(ingester));
     }
 
-    /// To be called when the cluster map has the loss.
+    /// Call this when the cluster map has recorded the loss.
     pub(crate) fn on_loss_recorded(&self) {
         *self.unrecorded_loss.lock() = None;
     }
@@ -62,13 +61,13 @@ impl MemberSlot {
         self.ingester.get()
     }
 
-    /// Why the ingester cannot answer queries for `range`; `None` if it can.
+    /// Why the ingester cannot serve queries for `range`; `None` if it can.
     pub(crate) fn unrecorded_loss(&self, range: TimeRange) -> Option<String> {
         let lost = self.unrecorded_loss.lock().filter(|lost| lost.overlaps(&range))?;
         Some(format!("samples {lost} were lost, and the control plane does not know it yet"))
     }
 
-    /// The ingester, if it can answer queries for `range`.
+    /// The ingester, if it can serve queries for `range`.
     fn reader<T: Send + 'static>(&self, range: TimeRange) -> Result<&Arc<Ingester>, Answer<T>> {
         let ingester = self.ingester().ok_or_else(not_a_member)?;
         match self.unrecorded_loss(range) {

@@ -135,7 +135,7 @@ impl Collector for IngesterMetrics {
     }
 }
 
-/// Nothing while tenants are off.
+/// Encodes the metrics of each tenant. Encodes nothing while multi-tenancy is off.
 fn encode_tenants(ingester: &Ingester, encoder: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
     let shares = &ingester.admission.shares;
     let file = ingester.admission.shares.tenants.current();

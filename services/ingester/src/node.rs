@@ -29,7 +29,7 @@ use crate::{BucketStatus, OpenError, ReplayProgress, Sync as WalSync};
 /// How often a loss is reported until the control plane accepts it.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What happens after a damaged directory was moved to quarantine.
+/// What happens after a corrupt directory was moved to quarantine.
 const RESTART_HINT: &str = "the node comes back as a new incarnation when it is started again";
 
 /// The settings of the node, and what it needs from its process.
@@ -39,10 +39,10 @@ pub struct NodeConfig {
     pub wal_sync: WalSync,
     pub series_max: Option<u64>,
     pub tenants: tenants::Tenants,
-    /// Bytes of log that are kept for members that do not answer.
+    /// Bytes of WAL that are kept for members that do not respond.
     pub log_bytes_max: u64,
     pub config: watch::Receiver<Arc<config::Config>>,
-    /// Called again while the bucket is unreachable.
+    /// Opens the bucket. Called again while the bucket is unreachable.
     pub open_bucket: Box<dyn Fn() -> Result<Bucket, bucket::OpenError> + Send + Sync>,
     pub map: watch::Receiver<Arc<ClusterMap>>,
     /// The time since the control plane is known to have held `map`.
@@ -54,10 +54,10 @@ pub struct NodeConfig {
     pub members: Arc<dyn Members>,
     /// Called with [`Node::member`] before the node makes its first call.
     pub on_start: Box<dyn Fn(Arc<dyn Member>) + Send + Sync>,
-    /// For `remote_write`.
+    /// The transport for `remote_write`.
     pub transport: Arc<dyn Transport>,
     pub process: Process,
-    /// Updated while the log is replayed.
+    /// Updated while the WAL is replayed.
     pub replay: ReplayProgress,
     /// True once the process stops. The node sets it if it cannot go on.
     pub stop: watch::Sender<bool>,
@@ -83,6 +83,12 @@ pub enum NodeError {
 }
 
 /// A running ingester of a cluster.
+///
+/// After [`Node::start`] the node is a *spare* until the cluster map names it as a member or learner of a group. It
+/// then opens its [`crate::Ingester`] and runs the background tasks of a member; a restarted member does so at once.
+/// The node stops its process when its group no longer needs it, or when a peer shows that its WAL has lost its end. In
+/// both cases [`Node::stop`] moves the files away, so that the next start is a new incarnation. After any other stop,
+/// the node returns as the same member.
 pub struct Node {
     context: Arc<Context>,
     /// Taken by [`Node::stop`].
@@ -92,7 +98,7 @@ pub struct Node {
 /// What the tasks of a node share.
 struct Context {
     config: NodeConfig,
-    /// `None` if it was unreachable at the start.
+    /// `None` if the bucket was unreachable at the start.
     bucket: Option<Bucket>,
     bucket_status: BucketStatus,
     time: SettledTime,
@@ -102,7 +108,8 @@ struct Context {
 }
 
 impl Node {
-    /// A member that restarts has replayed its log when this returns. A spare waits for a group in the background.
+    /// Starts the node. A member that restarts has replayed its WAL when this returns. A spare waits for a group in the
+    /// background.
     pub async fn start(config: NodeConfig) -> Result<Node, NodeError> {
         let bucket_status = BucketStatus::default();
         let bucket = match (config.open_bucket)() {
@@ -144,7 +151,7 @@ impl Node {
         Ok(Node { context, task: Some(task).into() })
     }
 
-    /// Answers the calls of other nodes.
+    /// The handler for calls from other nodes.
     pub fn member(&self) -> Arc<dyn Member> {
         Arc::new(self.context.slot.clone())
     }
@@ -173,20 +180,21 @@ impl Node {
             .collect()
     }
 
-    /// For heartbeats; `None` for a spare.
+    /// The member's status for heartbeats; `None` for a spare.
     pub fn status(&self) -> Option<MemberStatus> {
         let slot = &self.context.slot;
         let map = self.context.config.map.borrow().clone();
         slot.ingester().map(|ingester| readiness::member_status(ingester, slot, &map))
     }
 
-    /// For heartbeats; `None` for a spare.
+    /// The memory of series, for heartbeats; `None` for a spare.
     pub fn series_memory(&self) -> Option<SeriesMemory> {
         let map = self.context.config.map.borrow().clone();
         Some(self.context.slot.ingester()?.series_memory(&map))
     }
 
-    /// For heartbeats. `saved` is the version of the cluster map on disk.
+    /// The report about homes for heartbeats, once its cluster map is on disk. `saved` is the version of the map on
+    /// disk.
     pub fn homes_report(&self, saved: MapVersion) -> Option<HomesReport> {
         self.context.slot.homes.lock().clone().filter(|report| report.version <= saved.0)
     }
@@ -204,7 +212,7 @@ impl Node {
         self.context.is_replaced.load(Ordering::Acquire)
     }
 
-    /// Waits for the tasks, stops the ingester, and moves its files away if they are damaged or not needed any more.
+    /// Waits for the tasks, stops the ingester, and moves its files away if they are corrupt or not needed any more.
     pub async fn stop(&self) -> Result<(), NodeError> {
         let task = self.task.lock().take();
         let storage = &self.context.config.storage;

@@ -19,11 +19,12 @@ use tokio::sync::Notify;
 use crate::Ingester;
 use crate::config::Window;
 
-/// Series may take 60 % of the memory limit, and queries are shed above 80 %.
+/// The share of the memory limit for the chunk references of old ranges. Series may take 60 % of the limit, and queries
+/// are shed above 80 %.
 const MEMORY_PERCENT: u64 = 15;
 /// Above this share, old samples are delayed. A backlog can arrive faster than ranges are closed, and closing needs memory.
 const DELAY_PERCENT: u64 = 20;
-/// Short, so that closing runs beside a backlog, and seldom delays it.
+/// How often old ranges are measured. Short, so that closing keeps up with a backlog and seldom delays it.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A shortening lasts this long after the last overflow. Under a steady load, one range overflows every [`RANGE`].
 const SHORTENED_FOR: DurationMs = DurationMs::hours(3);
@@ -33,7 +34,7 @@ const OVERDUE: DurationMs = DurationMs::hours(1);
 const _: () = assert!(OVERDUE.0 + SLACK.0 < RANGE.0 && RANGE.0 < SHORTENED_FOR.0);
 
 pub(crate) struct OldRanges {
-    /// Not widened by outages, whose backlog has its own limit.
+    /// The out-of-order window. Not widened by outages, whose backlog has its own limit.
     configured_window: Window,
     bytes_max: Option<u64>,
     /// No other lock is taken while this is held.
@@ -65,7 +66,7 @@ impl OldRanges {
 }
 
 impl Ingester {
-    /// Never ends.
+    /// Measures old ranges periodically. Never returns.
     pub(crate) async fn watch_old_ranges(self: &Arc<Ingester>) {
         loop {
             let this = self.clone();
@@ -74,7 +75,8 @@ impl Ingester {
         }
     }
 
-    /// Blocks the thread.
+    /// Measures the memory of old ranges, and shortens the window or delays old samples if it is too high. Blocks the
+    /// thread.
     pub(crate) fn measure_old_ranges(&self) {
         let old = &self.old_ranges;
         let window = (old.configured_window)();
@@ -109,7 +111,7 @@ impl Ingester {
     /// The window by which this member closes ranges, and agrees to seals. Writers keep the configured one.
     pub(crate) fn closing_window(&self) -> DurationMs {
         let window = (self.window)();
-        // A member that was away has fewer samples than its group, and pulls none until it has dropped this range.
+        // A member that was down has fewer samples than its group, and pulls none until it has dropped this range.
         let closed_by_others = self.outages.lock().closed_by_others().map(end_of);
         let Some(before) = self.shortened_before().max(closed_by_others) else { return window };
         window.min(SHORTENED_WINDOW_MIN.max(self.now() - (before + SLACK + OVERDUE)))

@@ -1,10 +1,10 @@
-//! The times in which writes were not accepted, as long as their backlog is. Samples have no effect on them, so senders
-//! can neither start nor prolong one.
+//! Tracks outages, the times in which writes were not accepted, for as long as their backlog is accepted. Samples have
+//! no effect on outages, so senders can neither start nor prolong one.
 
 use model::{DurationMs, TimestampMs};
 use replication::range::{SLACK, end_of};
 
-/// The backlog of a shorter outage fits into the smallest window.
+/// Minimum length of an outage. The backlog of a shorter one fits into the smallest window.
 const OUTAGE_MIN: DurationMs = DurationMs::mins(15);
 /// Members notice the start of one outage within this time.
 const NOTICE_SPREAD: DurationMs = DurationMs::mins(2);
@@ -12,7 +12,7 @@ const NOTICE_SPREAD: DurationMs = DurationMs::mins(2);
 const OUTAGE_MAX: DurationMs = DurationMs::hours(7 * 24);
 /// The backlog of an outage is accepted until writes have worked for this long.
 const BACKLOG_TIME: DurationMs = DurationMs::hours(2);
-/// Limit of outages. A further one becomes a part of the last.
+/// Maximum number of tracked outages. A further one becomes a part of the last.
 const OUTAGES_MAX: usize = 16;
 
 #[derive(Debug, Default)]
@@ -24,7 +24,7 @@ pub(crate) struct Outages {
     is_down: bool,
     /// The newest range that other members are known to have closed.
     closed_by_others: Option<TimestampMs>,
-    /// Ranges are closed as usual meanwhile.
+    /// Whether the ingester is short of memory. Outages then do not widen the window, and ranges are closed as usual.
     pub(crate) lacks_memory: bool,
 }
 
@@ -55,7 +55,7 @@ impl Outages {
         self.all.iter().map(|outage| format!("{} {}\n", outage.start.0, outage.left.0)).collect()
     }
 
-    /// Writes do not work at `now`.
+    /// Records that writes do not work at `now`.
     pub(crate) fn record_down(&mut self, now: TimestampMs) {
         self.is_down = true;
         let start = *self.worked_at.get_or_insert(now);
@@ -69,7 +69,7 @@ impl Outages {
         }
     }
 
-    /// Writes work at `now`.
+    /// Records that writes work at `now`.
     pub(crate) fn record_up(&mut self, now: TimestampMs) {
         if self.is_down {
             self.record_down(now);
@@ -88,13 +88,14 @@ impl Outages {
         self.all.last().is_some_and(|last| now >= last.start + OUTAGE_MIN + NOTICE_SPREAD)
     }
 
-    /// The group has accepted writes without this member.
+    /// Forgets all outages, because the group has accepted writes without this member.
     pub(crate) fn clear(&mut self) {
         self.all.clear();
         self.worked_at = None;
     }
 
-    /// This member was away for longer than its group. It pulls nothing until it has dropped this range, too.
+    /// Records that other members have closed this range: this member was down for longer than its group. It pulls
+    /// nothing until it has dropped the range, too.
     pub(crate) fn record_closed_by_others(&mut self, range: TimestampMs) {
         self.closed_by_others = self.closed_by_others.max(Some(range));
     }

@@ -15,7 +15,7 @@ use replication::replica::{NotNow, PushReply};
 pub(crate) struct Owners {
     group: GroupId,
     pub(crate) map: Arc<ClusterMap>,
-    /// When this process saw the last home leave the group. The largest timestamp while there is one.
+    /// When this process saw the last home leave the group. The largest timestamp while the group is in any home.
     homes_until: TimestampMs,
 }
 
@@ -25,8 +25,8 @@ enum Verdict {
     Own,
     /// Another group owns it.
     Foreign,
-    /// The group owned the partition until this time, and its last range is due to be closed. So it takes no more
-    /// samples of before, also if it has none that would have to be closed.
+    /// The group owned the partition until this time, and its last range is due to be closed. So the group accepts no
+    /// more samples from before that time, even if it has none that would have to be closed.
     Over(TimestampMs),
 }
 
@@ -39,7 +39,7 @@ impl Owners {
         Owners { group, map, homes_until }
     }
 
-    /// Whether all writers read the reply that refuses new series.
+    /// Whether all writers understand the reply that rejects new series.
     pub(crate) fn allow_series_limits(&self) -> bool {
         self.map.features().contains(Feature::SeriesLimits)
     }
@@ -96,7 +96,7 @@ impl Owners {
         }
     }
 
-    /// Whether the group owns nothing any more, and accepts no late samples of before either.
+    /// Whether the group owns nothing any more, and accepts no late samples for partitions that it used to own either.
     pub(crate) fn are_over(&self, now: TimestampMs, window: DurationMs) -> bool {
         let partitions = (0..self.map.partition_count()).map(model::PartitionId);
         self.homes_until <= now

@@ -1,4 +1,4 @@
-//! The two threads of an ingester: the log thread writes and syncs records, the apply thread adds them to the head.
+//! The two threads of an ingester: the WAL thread writes and syncs records, the apply thread adds them to the head.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::ErrorKind;
@@ -32,7 +32,7 @@ use crate::waiting::WaitTimer;
 const COMMIT_BYTES_MAX: usize = 16 << 20;
 /// Maximum number of commits that wait for the apply thread.
 const APPLY_QUEUE_MAX: usize = 64;
-/// The log thread applies a commit itself if it is one batch of at most this many samples and the apply thread is idle.
+/// The WAL thread applies a commit itself if it is one batch of at most this many samples and the apply thread is idle.
 /// For the batches of scrapes, waking the other thread would cost as much as applying.
 const INLINE_SAMPLES_MAX: usize = 2000;
 /// Pause before a failed write is retried. A request ends it early.
@@ -40,14 +40,14 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Pause that no request ends early.
 const RETRY_INTERVAL_MIN: Duration = Duration::from_millis(5);
 
-/// A log whose work takes this long counts as failing. Writers have given up on their batches by then.
+/// A WAL whose work takes this long counts as failing. Writers have given up on their batches by then.
 const LOG_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Why the ingester acknowledges nothing; empty while all is well.
 #[derive(Default)]
 pub(crate) struct Failures {
     pub(crate) log: Option<String>,
-    /// Whether free space would end the failure of the log.
+    /// Whether free space would end the failure of the WAL.
     pub(crate) is_log_out_of_space: bool,
     pub(crate) apply: Option<String>,
 }
@@ -59,41 +59,41 @@ pub(crate) struct Shared {
     /// Batches that peers fetch.
     pub(crate) bodies: Bodies,
     pub(crate) changes: Changes,
-    /// Wakes the log thread.
+    /// Wakes the WAL thread.
     pub(crate) wake: Condvar,
     pub(crate) in_flight: limits::Budget,
-    /// Bytes logged since the last snapshot was started, in the plain form.
+    /// Bytes written to the WAL since the last snapshot was started, in the plain form.
     pub(crate) logged_bytes: AtomicUsize,
     /// All kept snapshots contain everything up to this position. Set after each snapshot.
     pub(crate) snapshot_position: Mutex<Position>,
     /// Number of commits in the queue of the apply thread, including the one in progress.
     pub(crate) unapplied: AtomicUsize,
-    /// The log is applied at least up to this position. Starts at 0, although a replay has applied more.
+    /// The WAL is applied at least up to this position. Starts at 0, although a replay has applied more.
     pub(crate) applied: AtomicU64,
-    /// The log is applied up to this position, including what a replay has applied.
+    /// The WAL is applied up to this position, including what a replay has applied.
     pub(crate) readable: watch::Sender<Position>,
-    /// The first positions that readers of the log still need, by the name of the reader.
+    /// The first positions that readers of the WAL still need, by the name of the reader.
     pub(crate) held: Mutex<BTreeMap<String, Position>>,
     /// Time ranges in which acknowledged samples were lost for good.
     pub(crate) holes: Mutex<Vec<TimeRange>>,
     pub(crate) failures: Mutex<Failures>,
     pub(crate) logging: WaitTimer,
     pub(crate) applying: WaitTimer,
-    /// Set when a peer turns out to hold more of this replica's log than there is.
+    /// Set when a peer turns out to hold more of this replica's WAL than exists here.
     pub(crate) lost_end: watch::Sender<Option<Damage>>,
-    /// The ingester rejects all batches: the log accepts no records until a restart, or the head cannot apply logged
-    /// ones.
+    /// Whether the ingester rejects all batches: the WAL accepts no records until a restart, or the head cannot apply
+    /// records from the WAL.
     pub(crate) refuses: AtomicBool,
-    /// A snapshot was written, or a peer has covered more. So the log thread may be able to truncate the log.
+    /// A snapshot was written, or a peer has covered more. So the WAL thread may be able to truncate the WAL.
     pub(crate) may_truncate: AtomicBool,
     /// Number of times that records were written and synced.
     pub(crate) syncs: AtomicU64,
-    /// Size of the log's files.
+    /// Size of the WAL's files.
     pub(crate) log_bytes: AtomicU64,
     pub(crate) log_bytes_max: u64,
-    /// The log is within its limit once it starts at this position.
+    /// The WAL is within its limit once it starts at this position.
     pub(crate) first_within_limit: AtomicU64,
-    /// Bytes of log, in the plain form, that are kept for peers. A peer that lacks older records copies a snapshot.
+    /// Bytes of WAL, in the plain form, that are kept for peers. A peer that lacks older records copies a snapshot.
     pub(crate) kept_for_peers_bytes: AtomicU64,
 }
 
@@ -102,7 +102,7 @@ impl Shared {
         self.group.lock()
     }
 
-    /// Submits a request to the core. The receiver fails if there is no reply: the log does not work, too many callers
+    /// Submits a request to the core. The receiver fails if there is no reply: the WAL does not work, too many callers
     /// wait, or the request is for another group.
     pub(crate) fn submit<T>(
         &self,
@@ -120,7 +120,7 @@ impl Shared {
         receiver
     }
 
-    /// Makes the log thread check whether the log can be truncated.
+    /// Makes the WAL thread check whether the WAL can be truncated.
     pub(crate) fn request_truncation(&self) {
         self.may_truncate.store(true, Ordering::Release);
         self.wake_log_thread();
@@ -131,7 +131,7 @@ impl Shared {
         self.wake.notify_one();
     }
 
-    /// Waits until the log has a record after `position`, or for `timeout`.
+    /// Waits until the WAL has a record after `position`, or for `timeout`.
     pub(crate) async fn until_appended(&self, position: Position, timeout: Duration) {
         let appended = self.lock().appended.clone();
         let wait = async {
@@ -148,7 +148,7 @@ impl Shared {
         tokio::time::timeout(timeout, wait).await.ok();
     }
 
-    /// The age of the oldest work of the two threads.
+    /// The age of the oldest work in progress on the WAL thread and the apply thread.
     pub(crate) fn log_wait(&self) -> Duration {
         self.logging.age().max(self.applying.age())
     }
@@ -162,8 +162,8 @@ impl Shared {
         lost_end.or_else(|| failures.log.clone()).or_else(|| failures.apply.clone()).or_else(hangs)
     }
 
-    /// Fails if the log has lost its end, which shows when a peer holds it up to a later position. From then on the
-    /// ingester rejects all batches and answers no reads.
+    /// Fails if the WAL has lost its end, which shows when a peer holds it up to a later position. From then on the
+    /// ingester rejects all batches and serves no reads.
     pub(crate) fn check_end(&self, held_by_a_peer: Position) -> Result<(), Damage> {
         let lost = {
             let group = self.lock();
@@ -218,7 +218,7 @@ impl Drop for Pipeline {
     }
 }
 
-/// Records that were logged together. They are applied in order, and then the callers get their replies.
+/// Records that were written to the WAL together. They are applied in order, and then the callers get their replies.
 struct Commit {
     entries: VecDeque<LogEntry>,
     completions: Completions,
@@ -256,7 +256,7 @@ impl Commit {
         Ok(())
     }
 
-    /// Whether the log thread should apply it itself.
+    /// Whether the WAL thread should apply this commit itself.
     fn is_small(&self) -> bool {
         let small = |e: &LogEntry| matches!(&e.record, Record::Batch(b) if b.sample_count() <= INLINE_SAMPLES_MAX);
         self.entries.len() == 1 && self.entries.iter().all(small)
@@ -274,13 +274,14 @@ struct LogThread {
     /// Records taken from the group that are not written and synced yet. They are retried until that succeeds.
     commit: VecDeque<LogEntry>,
     commit_bytes: usize,
-    /// Of the first records of `commit`. A retry writes the same bytes over what a failed write has left in the file.
+    /// The encoded payloads of the first records of `commit`. A retry writes the same bytes over what a failed write
+    /// has left in the file.
     payloads: Vec<Payload>,
-    /// Whether the log was truncated beyond the cover of a peer, which has not caught up since.
+    /// Whether the WAL was truncated beyond the cover of a peer, which has not caught up since.
     has_cut_off_peer: bool,
 }
 
-/// What the log thread does next.
+/// What the WAL thread does next.
 enum Work {
     Commit,
     Sync,
@@ -326,7 +327,7 @@ impl LogThread {
             if self.shared.may_truncate.swap(false, Ordering::AcqRel) {
                 self.truncate();
             }
-            // Measured after the truncation, because no batch wakes this thread while the log counts as full.
+            // Measured after the truncation, because no batch wakes this thread while the WAL counts as full.
             let first_within_limit = self.log.first_within(self.shared.log_bytes_max);
             self.shared.first_within_limit.store(first_within_limit, Ordering::Relaxed);
             self.shared.log_bytes.store(self.log.bytes(), Ordering::Relaxed);
@@ -392,7 +393,7 @@ impl LogThread {
         }
     }
 
-    /// Writes the commit, and syncs if a sync is due. After an error the log contains none of it, or accepts no more
+    /// Writes the commit, and syncs if a sync is due. After an error the WAL contains none of it, or accepts no more
     /// records.
     fn write(&mut self) -> Result<usize, wal::Error> {
         if let Some(at) = self.last_failure {
@@ -421,7 +422,7 @@ impl LogThread {
         Ok(self.payloads.drain(..).map(|payload| payload.plain_bytes).sum())
     }
 
-    /// Applies the commit here, or queues it for the apply thread. Commits are always applied in the order of the log.
+    /// Applies the commit here, or queues it for the apply thread. Commits are always applied in the order of the WAL.
     fn apply_commit(&mut self) {
         let entries = std::mem::take(&mut self.commit);
         self.commit_bytes = 0;
@@ -459,7 +460,7 @@ impl LogThread {
         }
     }
 
-    /// Writing or syncing failed. Fails all waiting callers, who send their requests again. The commit is retried,
+    /// Handles a failed write or sync. Fails all waiting callers, who send their requests again. The commit is retried,
     /// unless a sync has failed.
     fn fail(&mut self, e: &wal::Error) {
         self.last_failure = Some(Instant::now());
@@ -485,12 +486,12 @@ impl LogThread {
         waiting.into_iter().for_each(Waiter::fail);
     }
 
-    /// Deletes the part of the log that all kept snapshots contain, and that all peers have covered or that is too much
+    /// Deletes the part of the WAL that all kept snapshots contain, and that all peers have covered or that is too much
     /// to keep for them.
     fn truncate(&mut self) {
         let snapshot = *self.shared.snapshot_position.lock();
-        // The log has no time limit: a peer that lacks a deleted part has to copy all samples.
-        // What is kept is also read at each start and indexed in memory, so a compact log keeps no more samples.
+        // The WAL has no time limit, because a peer that lacks a deleted part has to copy all samples. What is kept is
+        // also read at each start and indexed in memory, so a compact WAL keeps no more samples than a plain one.
         let kept_bytes = self.shared.kept_for_peers_bytes.load(Ordering::Relaxed) / self.encoder.shrink_factor();
         let expired = self.log.first_within(kept_bytes) - 1;
         let (to, covered) = {
@@ -516,7 +517,7 @@ impl LogThread {
         }
         let mut group = self.shared.lock();
         if floor > group.core.floor() {
-            // An empty log starts at the position that is written next.
+            // An empty WAL starts at the position that is written next.
             let synced = group.core.synced_position();
             group.core.truncated(floor.min(synced));
         }
@@ -534,7 +535,8 @@ fn is_out_of_space(e: &wal::Error) -> bool {
     matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
-/// The head cannot apply a logged commit. Fails its callers, and rejects all batches until it is applied.
+/// Handles a commit that is in the WAL but that the head cannot apply. Fails its callers, and rejects all batches until
+/// it is applied.
 fn fail_commit(shared: &Shared, commit: &mut Commit, e: &head::Error) {
     let why = chain(e);
     shared.refuses.store(true, Ordering::Release);
@@ -555,7 +557,7 @@ fn apply(shared: &Shared, commits: &Receiver<Commit>) {
         let _waiting = shared.applying.start();
         while let Err(e) = commit.apply(shared) {
             fail_commit(shared, &mut commit, &e);
-            // The callers of later commits would wait as long.
+            // Fail the callers of later commits too, because they would wait just as long.
             queue.extend(commits.try_iter());
             queue.iter_mut().for_each(|later| later.completions.fail());
             if shared.lock().stopping {

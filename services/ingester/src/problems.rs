@@ -1,4 +1,4 @@
-//! What does not work of an ingester's log, peers and bucket.
+//! Reports problems with an ingester's WAL, peers and bucket.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,11 +8,12 @@ use health::{Problem, ProblemName, Registry};
 
 use crate::{BucketStatus, Ingester};
 
-/// A range that takes longer is a problem. Five minutes later it is the turn of the next member.
+/// A range that takes longer to cut and upload is a problem. Five minutes later it is the turn of the next member.
 const UPLOAD_WAIT_MAX: Duration = Duration::from_secs(10 * 60);
 
 impl Ingester {
-    /// Lists a log that takes no samples, damaged chunks and slow uploads. `log_bytes_max` is the limit of the log, if it has one.
+    /// Reports problems for a WAL that accepts no samples, corrupt chunks and slow uploads. `log_bytes_max` is the
+    /// limit of the WAL, if it has one.
     pub(crate) fn report_to(self: &Arc<Ingester>, health: &Registry, log_bytes_max: Option<u64>) {
         self.health.get_or_init(|| health.clone());
         let ingester = Arc::downgrade(self);
@@ -85,7 +86,7 @@ impl Ingester {
 }
 
 impl BucketStatus {
-    /// Lists a bucket that cannot be used.
+    /// Reports a problem while the bucket cannot be used.
     pub fn report_to(&self, health: &Registry) {
         let status = self.clone();
         health.add_source(move || {

@@ -1,9 +1,9 @@
-//! Progress of the log's replay when an ingester starts.
+//! Progress of the WAL replay when an ingester starts.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Counts replayed bytes of the log. Clones share the counts.
+/// Counts replayed bytes of the WAL. Clones share the counts.
 #[derive(Clone, Debug, Default)]
 pub struct ReplayProgress(Arc<Counts>);
 
@@ -23,7 +23,7 @@ impl ReplayProgress {
         self.0.total.load(Ordering::Relaxed)
     }
 
-    /// Sets both counts, for a log that another program wrote.
+    /// Sets both counts, for a WAL that other software wrote.
     pub fn set(&self, replayed_bytes: u64, total_bytes: u64) {
         self.0.replayed.store(replayed_bytes, Ordering::Relaxed);
         self.0.total.store(total_bytes, Ordering::Relaxed);

@@ -29,13 +29,14 @@ use crate::bodies::to_define;
 use crate::copy::CopyStatus;
 use crate::ingester::log_failed;
 
-/// A replica that has not pulled a peer's log for this long is behind.
+/// A replica that has not pulled a peer's WAL for this long is behind.
 const PULL_AGE_MAX: DurationMs = DurationMs::secs(10);
 
-/// While little is logged and no pull fails, the pause between pulls is this many times as long.
+/// While little is written and no pull fails, the pause between pulls is this many times as long.
 const QUIET_FACTOR: u32 = 3;
 
-/// More records since the last pulls end the longer pause. For fewer, the pulls would cost as much as the writes.
+/// The longer pause ends when more than this many records were appended since the last pulls. For fewer, the pulls
+/// would cost as much as the writes.
 const QUIET_RECORDS_MAX: Position = 16;
 
 /// How often a pull is started while a task waits for it.
@@ -48,7 +49,7 @@ const AWAITED_STALL_MAX: Duration = Duration::from_secs(5);
 pub struct PullLimits {
     /// Pause between pulls from a peer.
     pub interval: Duration,
-    /// Pause between a peer's list and the comparison with this replica's log. Meanwhile the writer's own pushes
+    /// Pause between a peer's list and the comparison with this replica's WAL. Meanwhile the writer's own pushes
     /// arrive.
     pub delay: Duration,
     /// Timeout of a call to a peer.
@@ -85,7 +86,7 @@ pub struct PeerStatus {
     pub pulled: Option<TimestampMs>,
     /// Why the last pull failed; `None` if it succeeded.
     pub failure: Option<PullFailure>,
-    /// The peer has durably stored what this replica's log held at this time.
+    /// The peer has durably stored what this replica's WAL held at this time.
     pub stored_until: Option<TimestampMs>,
 }
 
@@ -95,18 +96,19 @@ impl PeerStatus {
         self.failure.is_none() && self.pulled.is_some_and(|at| now - at <= PULL_AGE_MAX)
     }
 
-    /// Whether this replica holds the peer's log, but for the last seconds.
+    /// Whether this replica holds the peer's WAL, except for the last seconds.
     pub fn is_held(&self, now: TimestampMs) -> bool {
         self.was_pulled_lately(now) && self.behind.is_none_or(|behind| behind == 0)
     }
 
-    /// Whether the peer holds this replica's log, but for the last seconds. One that cannot write to its disk does not.
+    /// Whether the peer holds this replica's WAL, except for the last seconds. A peer that cannot write to its disk
+    /// does not.
     pub fn keeps_up(&self, now: TimestampMs) -> bool {
         self.stored_until.is_some_and(|at| now - at <= PULL_AGE_MAX)
     }
 }
 
-/// How a peer follows this replica's log.
+/// A peer's progress in pulling this replica's WAL.
 #[derive(Clone, Copy, Default)]
 struct Follower {
     /// A data position that the peer did not cover yet, and when it was the last one.
@@ -118,17 +120,18 @@ struct Follower {
 #[derive(Default)]
 pub(crate) struct Pulls {
     peers: Mutex<BTreeMap<ReplicaId, (Option<TimestampMs>, Option<PullFailure>)>>,
-    /// When the newest pull began that reached the end of a peer's log.
+    /// When the newest pull began that reached the end of a peer's WAL.
     pub(crate) complete_at: Mutex<Option<Instant>>,
     /// Since when the cluster map shows the group without a quorum.
     pub(crate) quorum_lost_at: Mutex<Option<Instant>>,
-    /// The peers, as they pull from this replica.
+    /// Each peer's progress in pulling from this replica.
     followers: Mutex<BTreeMap<ReplicaId, Follower>>,
     /// Set when the first pull starts.
     members: OnceLock<Arc<dyn Members>>,
     /// Peers that did not vouch in time at the last request, and from which no pull has succeeded since.
     slow: Mutex<BTreeSet<ReplicaId>>,
-    /// Of lists and vouchers. Lists keep it current without queries. No other lock is taken while it is held.
+    /// The peers' latencies for list and voucher requests. Lists keep them current without queries. No other lock is
+    /// taken while this one is held.
     pub(crate) latencies: Mutex<Latencies>,
     pub(crate) vouching: Rounds<Entry, TimeRange, Vouchers>,
     /// Whether a pull has found missing records since the last pause.
@@ -156,7 +159,7 @@ impl Pulls {
         self.members.get()
     }
 
-    /// A peer has asked for the log after `covered`, while `last` was the last data position.
+    /// Records that a peer has requested the WAL after `covered`, while `last` was the last data position.
     pub(crate) fn on_listed(&self, peer: &ReplicaId, covered: Position, last: Position, now: TimestampMs) {
         let mut followers = self.followers.lock();
         let Some(follower) = followers.get_mut(peer) else { return };
@@ -187,7 +190,7 @@ impl Pulls {
         self.fill_error.lock().clone()
     }
 
-    /// The order in which peers are asked to vouch: slow ones last.
+    /// The order in which vouchers are requested from peers: slow peers last.
     pub(crate) fn peers_to_vouch(&self, core: &crate::group::Core) -> Vec<ReplicaId> {
         let slow = self.slow.lock();
         let mut peers = Puller::peers(core);
@@ -203,7 +206,7 @@ impl Pulls {
         undefined.clone()
     }
 
-    /// Records how long a peer takes to answer.
+    /// Records how long a peer takes to respond.
     pub(crate) async fn measured<T, E>(
         &self,
         peer: &ReplicaId,
@@ -267,7 +270,7 @@ impl PullError {
     }
 }
 
-/// FetchReply batches, checked before they are logged.
+/// Fetched batches, checked before they are appended to the WAL.
 struct CheckedBodies {
     bodies: Bodies<Arc<Batch>>,
     /// Series without a definition. Samples that will be discarded do not count.
@@ -310,7 +313,7 @@ impl Ingester {
         }
     }
 
-    /// Waits for the next pulls. `position` is the end of the log before the last ones.
+    /// Waits for the next pulls. `position` is the end of the WAL before the last pulls.
     pub(crate) async fn pause_pulls(&self, interval: Duration, position: Position) {
         tokio::time::sleep(interval).await;
         let has_missed = self.pulls.has_missed.swap(false, Ordering::Relaxed);
@@ -334,8 +337,8 @@ impl Ingester {
         self.pulls.soon.notify_one();
     }
 
-    /// Pulls without pauses until this replica covers the log of `peer` up to `position`. Returns false if the pulls get
-    /// no further.
+    /// Pulls without pauses until this replica covers the WAL of `peer` up to `position`. Returns false if the pulls
+    /// get no further.
     pub(crate) async fn pull_until(&self, peer: &ReplicaId, position: Position) -> bool {
         let cover = || self.shared.lock().core.cover_of(peer);
         let mut reached = cover();
@@ -412,7 +415,7 @@ impl Ingester {
         limits: PullLimits,
     ) -> Result<bool, PullError> {
         let member = members.member(peer).ok_or(PullError::UnknownAddress)?;
-        // If the log fails, pulled batches would accumulate in memory.
+        // If the WAL fails, pulled batches would accumulate in memory.
         let is_failing = self.shared.refuses.load(Ordering::Acquire) || self.shared.lock().is_failing;
         if is_failing {
             self.settled().await?;
@@ -456,8 +459,8 @@ impl Ingester {
         let (positions, define) = match request {
             PullRequest::Fetch { positions, define } => (positions, define),
             PullRequest::Snapshot => {
-                // The peer has truncated its log, or has merged samples of a replica that has left. After a copy
-                // from another peer, a pull is usually enough.
+                // The peer has truncated its WAL, or has merged samples of a replica that has left. After a copy from
+                // another peer, a pull is usually enough.
                 let _turn = self.pulls.copy_turn.try_lock().map_err(|_| PullError::OtherCopy)?;
                 let Some(head) = self.copy_from(&**member, peer).await? else { return Err(PullError::Incomplete) };
                 let at = (self.clock)();
@@ -510,7 +513,7 @@ impl Ingester {
         tokio::task::spawn_blocking(check).await.map_err(|e| PullError::Log(e.to_string()))
     }
 
-    /// Runs a step of the puller and queues its records for the log. Returns the next request to the peer.
+    /// Runs a step of the puller and queues its records for the WAL. Returns the next request to the peer.
     fn step(
         &self,
         step: impl FnOnce(&mut Puller, &mut crate::group::Core) -> Step<Arc<Batch>>,

@@ -24,16 +24,17 @@ const INLINE_SELECT_MAX: usize = 8192;
 /// disk.
 const INLINE_READ_MAX: usize = 2048;
 const INLINE_CHUNKS_MAX: usize = 6144;
-/// A larger automaton can take 0.1 ms for each label value.
+/// Maximum memory of a regexp that is matched on the calling thread. A larger automaton can take 0.1 ms for each label
+/// value.
 const INLINE_PATTERN_BYTES_MAX: usize = 64 << 10;
 
-/// Selects series of the head. The response contains at least everything that was visible at the call.
-/// A damaged chunk is an error, so that the reader asks another member.
+/// Selects series of the head. The response contains at least everything that was visible at the call. A corrupt chunk
+/// is an error, so that the reader queries another member.
 pub(crate) fn select(head: Arc<Head>, request: SelectRequest) -> BoxStream<'static, Result<SeriesBatch, SelectError>> {
     select_around_damage(head, request, None)
 }
 
-/// With `holes`, damaged chunks are skipped and named there.
+/// Like [`select`]. If `holes` is given, corrupt chunks are skipped and reported there.
 fn select_around_damage(
     head: Arc<Head>,
     request: SelectRequest,
@@ -127,7 +128,7 @@ impl Ingester {
         self.lost(request.range).into_iter().for_each(|hole| missing.add_permanent(hole));
         request.range.mint = request.range.mint.max(since);
         let is_empty = request.range.mint >= request.range.maxt;
-        // What only the log has is not lost: a restart restores it.
+        // Samples that only the WAL has are not lost: a restart restores them.
         let holes = (!self.head().needs_log()).then(|| missing.clone());
         let series = if is_empty {
             futures::stream::empty().boxed()

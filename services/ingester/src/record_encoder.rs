@@ -1,4 +1,4 @@
-//! Chooses the form of each new record of the log: compact once the feature is enabled, otherwise plain.
+//! Chooses the form of each new WAL record: compact once the feature is enabled, otherwise plain.
 
 use bytes::Bytes;
 use head::Head;
@@ -9,7 +9,8 @@ use crate::group::LogEntry;
 use crate::id_tables::{TableFiles, TableWriter};
 use crate::records;
 
-/// With constant values, records shrink much more. The log is truncated by segments, and must keep more than one.
+/// Upper bound for the shrink factor. With constant values, records shrink much more, but the WAL is truncated by
+/// segments and must keep more than one.
 const SHRINK_FACTOR_MAX: u64 = 8;
 
 /// The payload of a record, in two parts so that a batch is not copied.
@@ -23,7 +24,7 @@ pub(crate) struct Payload {
 pub(crate) struct RecordEncoder {
     is_compact: IsCompact,
     tables: TableWriter,
-    /// Of all records since the start.
+    /// Total length of all records since the start, in the plain form.
     plain_bytes: u64,
     stored_bytes: u64,
 }
@@ -37,7 +38,7 @@ impl RecordEncoder {
         self.tables.files()
     }
 
-    /// How many times as long the log would be in the plain form.
+    /// How many times as long the WAL would be in the plain form.
     pub(crate) fn shrink_factor(&self) -> u64 {
         (self.plain_bytes / self.stored_bytes.max(1)).clamp(1, SHRINK_FACTOR_MAX)
     }

@@ -1,7 +1,7 @@
-//! Encodes the records of the log, and the replica's state in snapshots.
+//! Encodes the WAL records, and the replica's state in snapshots.
 //!
 //! ```text
-//! payload of a log record = 0 · batch, unchanged | kind u8 · fields                             (little-endian)
+//! payload of a WAL record = 0 · batch, unchanged | kind u8 · fields                             (little-endian)
 //!   16 adopted    = group
 //!   17 filled     = generation u64
 //!   18 covered    = replica · position u64
@@ -75,7 +75,7 @@ impl RecordError {
         matches!(self, RecordError::Batch(ParseError::UnknownIds))
     }
 
-    /// Whether another version wrote the record. Its checksum is correct, so it is not damaged, and no file may be
+    /// Whether another version wrote the record. Its checksum is correct, so it is not corrupt, and no file may be
     /// changed.
     pub fn is_of_another_version(&self) -> bool {
         match self {
@@ -160,7 +160,8 @@ pub(crate) fn plain_len(payload: &[u8]) -> usize {
     split_compact(payload).map_or(payload.len(), |(_, compact)| 1 + Batch::plain_len(compact))
 }
 
-/// Decodes a record in either form. The outer error says nothing about the record: its table cannot be opened now.
+/// Decodes a record in either form. The outer error does not mean that the record is invalid: its table cannot be
+/// opened now.
 pub(crate) fn read(payload: &[u8], tables: &mut TableReader<'_>) -> Result<Result<Record, RecordError>, wal::Error> {
     let Some((table, compact)) = split_compact(payload) else { return Ok(decode(payload)) };
     let batch = match CompactBatch::read(compact) {
@@ -433,7 +434,7 @@ mod tests {
             crate::fuzzing::fuzz_change(&bytes);
             crate::fuzzing::fuzz_control(&bytes);
             if round % 20 == 0 {
-                // A log with some valid records and the damaged one.
+                // A WAL with some valid records and the corrupt one.
                 let mut log = Vec::new();
                 for _ in 0..random.below(6) {
                     let one = if random.one_in(4) { &bytes } else { &seeds[random.index(8)] };

@@ -1,9 +1,9 @@
-//! Opens the data directory of an ingester: loads the newest snapshot of the head, and replays the log on several
+//! Opens the data directory of an ingester: loads the newest snapshot of the head, and replays the WAL on several
 //! threads.
 //!
-//! A group of one replays only the log after the snapshot, and continues with the readable part if something is
-//! damaged. A member of a larger group also reads the batches that a peer lacked when the snapshot was written, because
-//! peers request them by name. If something is damaged, opening fails.
+//! A group of one replays only the WAL after the snapshot, and continues with the readable part if something is
+//! corrupt. A member of a larger group also reads the batches that a peer lacked when the snapshot was written, because
+//! peers request them by name. If something is corrupt, opening fails.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -30,13 +30,13 @@ use crate::series_limits::Shares;
 const WORKERS_MAX: usize = 8;
 /// Maximum number of queued batches per thread, if the memory allows it. The threads share the batches.
 const QUEUE_MAX: usize = 32;
-/// The most that a queued batch takes.
+/// Maximum memory of a queued batch.
 const QUEUED_BYTES_MAX: usize = 2 * batch::BATCH_BYTES_MAX;
 
 /// What was found when the data directory was opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovery {
-    /// Number of records read from the log.
+    /// Number of records read from the WAL.
     pub records: u64,
     /// Decoded size of the batches after the snapshot.
     pub replayed_bytes: usize,
@@ -44,31 +44,31 @@ pub struct Recovery {
     pub ranges_max: usize,
     /// Position of the loaded snapshot.
     pub snapshot: u64,
-    /// Position of the last record in the log.
+    /// Position of the last record in the WAL.
     pub last: u64,
     pub damaged_snapshots: Vec<String>,
-    /// Lost positions of the log, as (first, last).
+    /// Lost positions of the WAL, as (first, last).
     pub lost: Vec<(u64, u64)>,
-    /// Bytes at the end of the log that form no record.
+    /// Bytes at the end of the WAL that form no record.
     pub torn_bytes: u64,
-    /// Whether the beginning of the log is lost, and with it the state of closed ranges.
+    /// Whether the beginning of the WAL is lost, and with it the state of closed ranges.
     pub lost_beginning: bool,
-    /// Whether the files of the log were deleted.
+    /// Whether the files of the WAL were deleted.
     pub log_was_emptied: bool,
-    /// Number of records with a correct checksum that were damaged before they were logged, or whose table of ids is
-    /// damaged in both copies. They also count as lost.
+    /// Number of records with a correct checksum that were corrupted before they were written, or whose table of ids is
+    /// corrupt in both copies. They also count as lost.
     pub refused_records: u64,
-    /// The first position of each table of ids that is damaged in both copies.
+    /// The first position of each table of ids that is corrupt in both copies.
     pub damaged_tables: BTreeSet<u64>,
     /// Problems found while batches were applied.
     pub applied: ApplyOutcome,
 }
 
-/// Damage to the data directory of a member of a larger group. The member may have lost data that it acknowledged, so
-/// it must not continue as the same incarnation.
+/// Corruption in the data directory of a member of a larger group. The member may have lost data that it acknowledged,
+/// so it must not continue as the same incarnation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
-    /// Damaged records, given by position.
+    /// Corrupt records, given by position.
     #[error("log records {first} to {last} are damaged")]
     Lost { first: u64, last: u64 },
     #[error("log record {position} cannot be read")]
@@ -79,13 +79,13 @@ pub enum Damage {
     },
     #[error("log record {position} needs the files log/ids-{table:020}-*, which are missing or damaged")]
     Table { position: u64, table: u64 },
-    /// The log ends before the position of a snapshot.
+    /// The WAL ends before the position of a snapshot.
     #[error("the log ends at record {last}, but a snapshot contains record {seen}")]
     Short { last: u64, seen: u64 },
-    /// The log starts after the position of the newest readable snapshot.
+    /// The WAL starts after the position of the newest readable snapshot.
     #[error("the log starts at record {first}, and no readable snapshot contains the records before it")]
     MissingStart { first: u64 },
-    /// Found while the ingester runs: a peer has copied batches from the log that are no longer there.
+    /// Found while the ingester runs: a peer has copied batches from the WAL that are no longer there.
     #[error("the log ends at batch {last}, but a peer holds it up to {held}")]
     LostEnd { last: u64, held: u64 },
 }
@@ -93,7 +93,7 @@ pub enum Damage {
 pub(crate) struct OpenedStorage {
     pub(crate) head: Head,
     pub(crate) core: Core,
-    /// The first records to log.
+    /// The first records to append to the WAL.
     pub(crate) effects: Effects<Arc<Batch>>,
     pub(crate) log: Log,
     /// All freed ranges end before this time.
@@ -119,14 +119,14 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
     let is_alone = |entry: &replication::Entry| entry.generations().iter().all(|g| g.members.len() == 1);
     let alone = is_alone(&config.entry) && base.as_ref().is_none_or(|base| is_alone(&base.state.entry));
     let mut core = CoreRecovery::begin(config.replica.clone(), base.as_ref(), limits, Rules::ALL);
-    // Includes the record at the snapshot's position, which shows whether the log still reaches that far.
+    // Includes the record at the snapshot's position, which shows whether the WAL still reaches that far.
     let read_from = if alone { from.position } else { from.position.min(from.covered) }.max(1);
     let worker_count = std::thread::available_parallelism().map_or(1, usize::from).min(WORKERS_MAX);
     let queue_max = queue_max(config.memory.plan().bytes_max(Purpose::Replay));
     let mut reservation = config.memory.budget(Purpose::Replay).reservation();
     reservation.force(wal::READER_BYTES + queue_max * QUEUED_BYTES_MAX);
     let mut failure = None;
-    // A member of a larger group learns from its peers that its log is gone.
+    // A member of a larger group learns from its peers that its WAL is gone.
     recovery.log_was_emptied =
         alone && log_mark::exists(config) && wal::bytes_from(&*config.disk, &folder.join("log"), 1)? == 0;
     config.progress.begin(wal::bytes_from(&*config.disk, &folder.join("log"), read_from)?);
@@ -169,14 +169,14 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
     }
     config.progress.finish();
     let seen = base.as_ref().map_or(0, |base| base.position.max(base.state.data_position)).max(head.newest_held());
-    // An emptied log had at least the entry of its group.
+    // An emptied WAL had at least the entry of its group.
     let seen = seen.max(recovery.log_was_emptied.into());
     recovery.lost_beginning = recovery.log_was_emptied && head.time_bounds().is_none();
     if !alone && log.last() < seen {
         return Err(Damage::Short { last: log.last(), seen }.into());
     }
     if log.last() < seen {
-        // The machine failed before the log was synced, or the log was deleted. New records must not reuse these
+        // The host failed before the WAL was synced, or the WAL was deleted. New records must not reuse these
         // positions, because partitions skip positions that they already contain.
         recovery.lost.push((log.last() + 1, seen));
         core.lost(seen);
@@ -188,7 +188,7 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
         return Err(Damage::MissingStart { first: log.first() }.into());
     }
     if log.first() > recovery.snapshot + 1 {
-        // No readable snapshot contains the records before the log.
+        // No readable snapshot contains the records before the start of the WAL.
         recovery.lost.push((recovery.snapshot + 1, log.first() - 1));
         recovery.lost_beginning = true;
     }
@@ -196,7 +196,7 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
     let (core, effects) = match core.finish(log.first() - 1) {
         None if log.last() == 0 => Replica::new(config.replica.clone(), &config.entry, limits, Rules::ALL),
         None if !alone => return Err(Damage::MissingStart { first: log.first() }.into()),
-        // No record of the log is readable. New ones are numbered after its end.
+        // No record of the WAL is readable. New ones are numbered after its end.
         None => {
             let state = State::new(&config.replica, &config.entry);
             let base = Base { position: log.last(), state };
@@ -280,7 +280,7 @@ impl Replayer<'_> {
             let damage = table.map_or(Damage::Record { position, source }, |table| Damage::Table { position, table });
             return Err(damage.into());
         }
-        // A crash never removes both files. An operator has moved the log without them, and can put them back.
+        // A crash never removes both files. An operator has moved the WAL without them, and can put them back.
         if let Some(path) = table.and_then(|table| self.tables.files().path_if_missing(table)) {
             return Err(OpenError::MissingTable { path });
         }
@@ -364,7 +364,8 @@ impl Replayer<'_> {
         }
     }
 
-    /// Frees ranges where the process did. The WAL of a backlog can have more of them than fit into memory together.
+    /// Frees ranges at the same positions as the process that wrote the WAL. The WAL of a backlog can have more ranges
+    /// than fit into memory together.
     fn free(&mut self) {
         let (pending, flushed) = channel();
         for sender in &self.senders {

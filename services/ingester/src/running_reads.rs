@@ -9,7 +9,8 @@ use parking_lot::Mutex;
 #[derive(Default)]
 pub(crate) struct RunningReads(Mutex<Arc<()>>);
 
-/// A read takes it before it learns which ranges are dropped, and holds it until it has read the head.
+/// Marks a running read. A read takes the guard before it learns which ranges are dropped, and holds it until it has
+/// read the head.
 pub(crate) struct ReadGuard {
     _epoch: Arc<()>,
 }

@@ -1,4 +1,4 @@
-//! Gives the sender of `remote_write` the log and the head of the ingester in the same process.
+//! Gives the sender of `remote_write` the WAL and the head of the ingester in the same process.
 
 use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
@@ -17,7 +17,7 @@ use tokio::task::JoinError;
 
 use crate::Ingester;
 
-/// Opens the sender with its positions in the data directory. To be called before the log can be truncated.
+/// Opens the sender with its positions in the data directory. Call this before the WAL can be truncated.
 pub async fn open_sender(
     ingester: &Arc<Ingester>,
     storage: &Path,
@@ -41,7 +41,7 @@ pub async fn open_sender(
     Ok(sender)
 }
 
-/// The log of an ingester, as the sender reads it.
+/// The WAL of an ingester, as the sender reads it.
 pub struct LocalLog(pub Arc<Ingester>);
 
 impl SampleLog for LocalLog {

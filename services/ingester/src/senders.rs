@@ -1,5 +1,5 @@
-//! Lists series that two senders write, or one whose clock has stepped back.
-//! Samples are accepted in any order, so no sender gets an error for them.
+//! Reports series that two senders write, or one sender whose clock has stepped back. Samples are accepted in any
+//! order, so no sender gets an error for them.
 
 use std::time::Duration;
 
@@ -9,11 +9,11 @@ use model::{DurationMs, Labels, TenantId};
 use crate::Ingester;
 
 const INTERVAL: Duration = Duration::from_mins(1);
-/// Several rounds, because each examines only some series.
+/// How long a problem stays listed. It spans several rounds, because each round examines only some series.
 const LISTED_FOR: DurationMs = DurationMs::mins(10);
 
 impl Ingester {
-    /// Never ends.
+    /// Periodically reports series with mixed senders. Never returns.
     pub(crate) async fn watch_senders(&self) {
         loop {
             tokio::time::sleep(INTERVAL).await;
@@ -28,7 +28,7 @@ impl Ingester {
     }
 }
 
-/// One for each job, because two senders usually mix all its metrics.
+/// Builds one problem for each job, because two senders usually mix all its metrics.
 fn problem(tenant: &TenantId, labels: &Labels) -> Problem {
     let of_job = labels.get("job").map(|job| format!(" of job {job}")).unwrap_or_default();
     let of_tenant = if tenant.is_anonymous() { String::new() } else { format!(" of tenant {tenant}") };

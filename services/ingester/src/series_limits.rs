@@ -1,9 +1,11 @@
-//! Admits the new series of pushed batches. Pulls, replay and filling refuse no series: a limit decides what is
-//! acknowledged, never what is applied. A member that has no memory for the series of its peers stays behind as a whole.
+//! Admits the new series of pushed batches. Pulls, replay and filling reject no series: a limit decides what is
+//! acknowledged, never what is applied. A member that has no memory for the series of its peers stays behind as a
+//! whole.
 //!
-//! The largest is refused first. A new series is admitted if its metric holds less than four times what is free, and its
-//! job less than 32 times. So a metric that explodes stops at four fifths of the room that it found. Of a budget that
-//! tenants share, its tenant must also hold less than eight times what is free.
+//! The largest metric is rejected first. A new series is admitted if its metric holds less than four times the free
+//! capacity, and its job less than 32 times. So a metric whose cardinality explodes stops at four fifths of the
+//! capacity that was free. If tenants share the budget, the series' tenant must also hold less than eight times the
+//! free capacity.
 
 mod culprits;
 mod problems;
@@ -31,9 +33,11 @@ pub(crate) use watch::warn_while_replaying;
 
 const METRIC_FACTOR: usize = 4;
 const JOB_FACTOR: usize = 32;
-/// Above that of a metric, so that a tenant has room left when one of its metrics has exploded.
+/// Higher than [`METRIC_FACTOR`], so that a tenant has capacity left when the cardinality of one of its metrics has
+/// exploded.
 const TENANT_FACTOR: usize = 8;
-/// A substitute keeps the rest of its memory for series for its own partitions.
+/// The share of a substitute's series memory up to which it accepts rerouted series. The rest is for its own
+/// partitions.
 const REROUTED_PERCENT: u64 = 80;
 /// A substitute counts as full for this long after it has rejected rerouted series. Senders retry sooner.
 const FULL_SUBSTITUTE_LASTS: model::DurationMs = model::DurationMs::secs(30);
@@ -41,23 +45,23 @@ const FULL_SUBSTITUTE_LASTS: model::DurationMs = model::DurationMs::secs(30);
 /// The state of an ingester's limits.
 pub(crate) struct SeriesLimiter {
     memory: Memory,
-    /// Of all groups together.
+    /// Series limit of the whole cluster. Each ingester group enforces its share.
     series_max: Option<u64>,
     pub(crate) shares: Shares,
     /// Series that are admitted and not applied yet. Locked while a batch with new series is decided.
     pending: Arc<Mutex<Pending>>,
     culprits: Mutex<Culprits>,
-    /// Whether this replica has pulled from a peer since its start, or has none that answers.
+    /// Whether this replica has pulled from a peer since its start, or has no peer that responds.
     has_caught_up: AtomicBool,
-    /// The process is about to run out of memory, whatever the estimate says.
+    /// Whether the process is about to run out of memory, regardless of the estimate.
     is_exhausted: AtomicBool,
-    /// A lower limit for series while they take more memory than the estimate says. Otherwise `u64::MAX`.
+    /// A lower limit for series while they take more memory than estimated. Otherwise `u64::MAX`.
     measured_bytes_max: AtomicU64,
     /// How often the closer has marked ended series. It changes under the lock of [`Ingester::ended`].
     markings: AtomicU64,
     /// Pulls and copies that were stopped for lack of memory.
     stopped_pulls: AtomicU64,
-    /// A deletion cannot free its series before the peers have the log.
+    /// Whether a deletion waits to free its series until the peers have covered the WAL.
     is_deletion_waiting: AtomicBool,
     pub(crate) refused_series: AtomicU64,
     rerouted_rejected_at: Mutex<Option<model::TimestampMs>>,
@@ -87,7 +91,7 @@ impl SeriesLimiter {
         plan.limit_bytes().map(|_| plan.bytes_max(Purpose::Series) as u64)
     }
 
-    /// How often a series was refused since the start, by tenant and limit.
+    /// How often a series was rejected since the start, by tenant and limit.
     pub(crate) fn refusals(&self) -> Vec<(TenantId, &'static str, u64)> {
         self.culprits.lock().counts()
     }
@@ -99,7 +103,7 @@ struct Pending {
     by_tenant: HashMap<TenantId, Size>,
 }
 
-/// Counts new series until their batch is applied or refused.
+/// Counts new series until their batch is applied or rejected.
 pub(crate) struct PendingSeries {
     pending: Arc<Mutex<Pending>>,
     tenant: TenantId,
@@ -122,9 +126,9 @@ impl Drop for PendingSeries {
 struct Budget {
     limit: Limit,
     max: u64,
-    /// With pending series.
+    /// The used amount, including pending series.
     used: u64,
-    /// How much of that is of the batch's tenant, if other tenants share the budget.
+    /// The part of `used` that belongs to the batch's tenant, if other tenants share the budget.
     used_by_tenant: Option<u64>,
     unit: fn(Size) -> u64,
 }
@@ -134,12 +138,13 @@ struct Budget {
 struct SeriesCounts {
     metric: Size,
     job: Size,
-    /// A job or tenant that has filled its part must still show whether its targets are up, and which alerts fire.
+    /// Whether the series is exempt from its job's share, and has a higher share of its tenant. A job or tenant that
+    /// has filled its part must still show whether its targets are up, and which alerts fire.
     is_vital: bool,
 }
 
 impl Budget {
-    /// A budget that refuses nothing below `max`.
+    /// A budget that rejects nothing below `max`.
     fn of_series(limit: Limit, max: u64, used: u64, used_by_tenant: Option<u64>) -> Budget {
         let max = max.saturating_add(max.div_ceil(METRIC_FACTOR as u64));
         Budget { limit, max, used, used_by_tenant, unit: |size| size.series }
@@ -150,7 +155,7 @@ impl Budget {
             && self.used + added.bytes > self.max / 100 * REROUTED_PERCENT
     }
 
-    /// `added` are the series of the same batch that were admitted before.
+    /// Whether the budget admits another series. `added` are the series of the same batch that were admitted before.
     fn admits(&self, added: Size, held: SeriesCounts) -> bool {
         let unit = self.unit;
         let added = (self.unit)(added);
@@ -166,7 +171,7 @@ impl Budget {
 }
 
 impl Ingester {
-    /// Reserves room for the new series of a batch, or returns the reply that refuses it.
+    /// Reserves capacity for the new series of a batch, or returns the reply that rejects the batch.
     pub(crate) fn admit(&self, batch: &Batch, owners: Option<&Owners>) -> Result<Option<PendingSeries>, PushReply> {
         let admission = &self.admission;
         let head = &self.shared.head;
@@ -189,7 +194,7 @@ impl Ingester {
         if new.is_empty() || is_unlimited() {
             return Ok(None);
         }
-        // The most permissive replica sets the limit, and one that is behind seems to have room.
+        // The most permissive replica sets the limit, and a replica that is behind seems to have capacity.
         if !self.has_caught_up() {
             return Err(PushReply::NotNow(NotNow::Unavailable));
         }
@@ -318,8 +323,8 @@ impl Ingester {
     }
 }
 
-/// The series that do not fit, and the limit that refuses the last of them. The `pending` series of the tenant may
-/// be of any metric.
+/// The series that do not fit, and the limit that rejects the last of them. The `pending` series of the tenant may be
+/// of any metric.
 fn refused(
     head: &Head,
     tenant: &TenantId,

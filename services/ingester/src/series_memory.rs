@@ -35,7 +35,7 @@ impl Ingester {
     /// The bytes of the series in partitions that have moved away, and about when they are freed.
     pub(crate) fn moved_series(&self, map: &ClusterMap) -> Option<(u64, TimestampMs)> {
         let group = self.entry().id();
-        // In this order, so that series which are added meanwhile do not count as moved.
+        // Read the total first, so that series which are added meanwhile do not count as moved.
         let series = self.head().size().series.saturating_sub(self.admission.shares.owned().series(self.head()));
         let moves = cluster::moves(map).filter(|moved| moved.from == group).map(|moved| moved.last);
         let homes = map.homes().iter().filter(|(tenant, _)| series > 0 && map.homes().may_hold(tenant, group));

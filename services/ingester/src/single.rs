@@ -20,7 +20,7 @@ impl Members for SingleMember {
 }
 
 impl SingleMember {
-    /// Records what a damaged log has lost, and returns how to record later losses. `propose` applies a command to
+    /// Records what a corrupt WAL has lost, and returns how to record later losses. `propose` applies a command to
     /// `map`. The ingester gets all recorded losses, so that query results warn about them.
     pub async fn record_losses(
         &self,

@@ -23,9 +23,9 @@ pub struct StartOptions<'a> {
     pub wal_sync: Sync,
     pub series_max: Option<u64>,
     pub tenants: tenants::Tenants,
-    /// Largest size of the log; `None` is the ingester's default.
+    /// Largest size of the WAL; `None` is the ingester's default.
     pub log_bytes_max: Option<u64>,
-    /// Updated while the log is replayed.
+    /// Updated while the WAL is replayed.
     pub progress: ReplayProgress,
     /// The clock for closing ranges.
     pub time: SettledTime,
@@ -33,12 +33,12 @@ pub struct StartOptions<'a> {
     pub process: &'a Process,
 }
 
-/// Opens an ingester, and logs damage of its files.
+/// Opens an ingester, and logs any corruption of its files.
 pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError> {
     let exemplars_max = options.config.borrow().storage.max_exemplars.map_or(0, |n| usize::try_from(n).unwrap_or(0));
     let window = options.config;
     let mut defaults = Config::new(options.storage.to_path_buf());
-    // The log of a member is kept for its peers, and does not count against the retention.
+    // The WAL of a member is kept for its peers, and does not count against the retention.
     let is_alone = options.entry.newest().members.len() == 1;
     let retention_bytes = window.borrow().storage.retention_bytes(None);
     let room_bytes = data_dir::scarce_room_bytes(options.storage);
@@ -46,8 +46,8 @@ pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError
         defaults.fit_into(bytes);
     }
     if let Some(log_bytes_max) = options.log_bytes_max {
-        // The log keeps whole segments, and all records since the last but one snapshot. Both must be far smaller than
-        // the limit, or a full log would stay full.
+        // The WAL keeps whole segments, and all records since the last but one snapshot. Both must be far smaller than
+        // the limit, or a full WAL would stay full.
         let part = |of: u64| log_bytes_max / of;
         defaults.log_bytes_max = log_bytes_max;
         defaults.log.segment_bytes = defaults.log.segment_bytes.min(part(16));
@@ -60,7 +60,7 @@ pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError
     let map = options.map;
     let partition_count = map.borrow().partition_count();
     let time = options.time;
-    // After a long stop, the settled clock continues from its time before.
+    // After long downtime, the settled clock continues from its time before the downtime.
     let stopped_at = time.now();
     let config = Config {
         exemplars_max,
@@ -122,8 +122,8 @@ pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError
     Ok(ingester)
 }
 
-/// Writes a snapshot, so that the next start reads the log from behind the lost records. Otherwise it would find the
-/// same gap and record a loss up to its own time. To be called when the loss is recorded.
+/// Writes a snapshot, so that the next start reads the WAL from after the lost records. Otherwise it would find the
+/// same gap and record a loss up to its own time. Call this when the loss is recorded.
 pub async fn snapshot_after_loss(ingester: &Arc<Ingester>) {
     let ingester = ingester.clone();
     let written = tokio::task::spawn_blocking(move || ingester.write_snapshot()).await;

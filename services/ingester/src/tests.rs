@@ -194,7 +194,7 @@ async fn without_a_readable_snapshot_the_records_before_the_log_are_lost() {
     assert_eq!(recovery.lost[0].0, 1, "{recovery:?}");
     let range = after.unclosed_range(NOW + DurationMs::mins(90));
     assert!(range.contains(NOW), "{range:?}");
-    // Damaged snapshots do not count as kept ones.
+    // Corrupt snapshots do not count as kept ones.
     after.write_snapshot().unwrap();
     let left = disk.list(Path::new("/data/chunks/snapshots")).unwrap();
     assert_eq!(left.len(), 1, "{left:?}");
@@ -324,7 +324,7 @@ async fn a_lost_range_includes_the_newest_accepted_samples_for_any_clock() {
     }
 }
 
-/// Both records have a correct checksum: one is from a later version, the other was damaged before it was logged.
+/// Both records have a correct checksum: one is from a later version, the other was corrupted before it was written.
 #[tokio::test(flavor = "multi_thread")]
 async fn records_of_another_version_stop_the_start_and_malformed_ones_are_lost() {
     for (payload, is_of_another) in [(&[99, 0][..], true), (&[17, 0][..], false)] {
@@ -405,7 +405,7 @@ async fn a_log_whose_sync_has_failed_is_not_out_of_space() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopped_ingester_has_synced_its_log_and_rejects_batches() {
     let disk = SimDisk::new();
-    // The interval is so long that only stopping syncs the log.
+    // The interval is so long that only stopping syncs the WAL.
     let sync = Sync::Interval(std::time::Duration::from_secs(3600));
     let ingester = Ingester::open(Config { sync, ..config(&disk) }).unwrap();
     let writer = writer::testing::alone(ingester.clone(), Limits::default());
@@ -419,9 +419,9 @@ async fn a_stopped_ingester_has_synced_its_log_and_rejects_batches() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
-    /// The disk fails at a random sync, and the machine loses everything that was not synced. Every acknowledged sample
-    /// must still exist once, also if a snapshot was being written. The formats are compact from the start, from a later
-    /// round on, or never.
+    /// The disk fails at a random sync, and the host loses everything that was not synced. Every acknowledged sample
+    /// must still exist once, also if a snapshot was being written. The formats are compact from the start, from a
+    /// later round on, or never.
     #[test]
     fn no_acknowledged_sample_is_lost_when_the_disk_dies_at_any_sync(
         syncs in 0u64..60,
@@ -480,7 +480,7 @@ async fn few_series_need_no_other_thread_unless_their_sealed_chunks_may_be_on_di
         sources: None,
         narrowed_by: Vec::new(),
     };
-    // Without a runtime, asking for a thread panics.
+    // Without a runtime, requesting a thread panics.
     let without_runtime =
         |work: &(dyn Fn() -> usize + std::marker::Sync)| std::thread::scope(|s| s.spawn(work).join().ok());
     let count = |from| {

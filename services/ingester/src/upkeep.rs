@@ -58,7 +58,7 @@ pub struct Upkeep {
     pub compact: Option<Arc<Notify>>,
     pub bucket_status: BucketStatus,
     pub metrics: UpkeepMetrics,
-    /// Between two rounds.
+    /// Pause between two rounds.
     pub interval: Duration,
 }
 
@@ -103,7 +103,7 @@ impl Upkeep {
                         compact.notify_one();
                     }
                 }
-                // A problem reports it.
+                // The bucket's own problem reports this error.
                 Err(CloseError::Bucket(_)) if !is_reachable => {}
                 Err(e) => error!(error = chain(&e), "close range failed"),
             }

@@ -1,4 +1,5 @@
-//! How long work has been under way. A disk or bucket that hangs returns no error, so only this age shows it.
+//! Measures how long work has been in progress. A disk or bucket that hangs returns no error, so only this age shows
+//! it.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +9,7 @@ use parking_lot::Mutex;
 #[derive(Default)]
 pub(crate) struct WaitTimer(Mutex<Option<Instant>>);
 
-/// Dropping it ends the work.
+/// A guard for work in progress. Dropping it stops the timer.
 pub(crate) struct Waiting<'a>(&'a WaitTimer);
 
 impl WaitTimer {
@@ -17,7 +18,7 @@ impl WaitTimer {
         Waiting(self)
     }
 
-    /// Zero without work.
+    /// How long the current work has been in progress. Zero without work.
     pub(crate) fn age(&self) -> Duration {
         self.0.lock().map_or(Duration::ZERO, |since| since.elapsed())
     }

@@ -1,8 +1,8 @@
-//! Continues from a copy of a data directory that was taken while its process ran. Its `bucket/` may be older than its log,
-//! and so lack the ranges that were closed during the copy.
+//! Continues from a copy of a data directory that was taken while its process ran. Its `bucket/` may be older than its
+//! WAL, and so lack the ranges that were closed during the copy.
 //!
-//! The ranges stay closed, and blocks are only added: the head of a copy may lack samples that a block has. The manifest is
-//! written last, so that the next attempt finds an unfinished range again.
+//! The ranges stay closed, and blocks are only added: the head of a copy may lack samples that a block has. The
+//! manifest is written last, so that the next attempt finds an unfinished range again.
 
 use std::collections::BTreeMap;
 
@@ -19,8 +19,8 @@ use super::further::PROBLEM_LASTS;
 use super::uploads::Purpose;
 use super::{CloseError, CloseState, Closer, cluster_text, from_stored};
 
-/// A bucket whose newest manifest is followed by ranges that were closed over a longer time is an old bucket, and stays
-/// refused.
+/// The longest time that a copy is assumed to take. If the ranges after the bucket's newest manifest were closed over a
+/// longer time, the bucket is an old one and stays rejected.
 const COPY_TIME_MAX: DurationMs = DurationMs::hours(24);
 
 impl Closer {
@@ -29,7 +29,8 @@ impl Closer {
         self.check_copy(&mut *self.state.lock().await).await;
     }
 
-    /// A failure is only logged, because it must not keep later ranges open.
+    /// Completes the closed ranges of a copied directory, unless that is done. A failure is only logged, because it
+    /// must not keep later ranges open.
     pub(super) async fn check_copy(&self, closing: &mut CloseState) {
         if closing.is_copy_checked || self.wall_clock.is_none() {
             return;
@@ -49,7 +50,7 @@ impl Closer {
         self.blocks.refresh().await?;
         let mut outcome = Ok(());
         for (start, dropped) in self.ingester.state().dropped {
-            // An earlier cluster of this directory has closed the others.
+            // Skip ranges that an earlier cluster of this directory has closed.
             if *dropped.manifest != *manifest_key(self.cluster, self.ingester.group, start) {
                 continue;
             }
@@ -134,7 +135,7 @@ impl Closer {
     async fn lacks_listed_blocks(&self, stored: &Stored) -> Result<bool, CloseError> {
         let mut manifest = from_stored(stored)?;
         let metas = self.blocks.metas();
-        // Spares a listing for each range.
+        // Skipping the known blocks saves a listing for each range.
         manifest.blocks.retain(|block| !metas.iter().any(|meta| meta.ulid == Ulid(*block)));
         if manifest.blocks.is_empty() {
             return Ok(false);

@@ -1,4 +1,4 @@
-//! What differs for ranges that are closed before the end of the window (`old_ranges.rs`).
+//! Special handling of ranges that are closed before the end of the window (`old_ranges.rs`).
 
 use model::TimestampMs;
 use replication::replica::Effects;
@@ -18,7 +18,8 @@ impl Closer {
         self.ingester.old_ranges.became_due.notified().await;
     }
 
-    /// Writers send samples of any time in their window. So an older range can begin until the seal.
+    /// Whether a range older than `start` is open. Writers send samples of any time in their window, so an older range
+    /// can get its first sample until the seal.
     pub(super) async fn has_open_range_before(&self, start: TimestampMs) -> Result<bool, CloseError> {
         // Waits until the pulled batches are applied.
         self.ingester.change(|_| Effects::default()).await?;
@@ -28,7 +29,7 @@ impl Closer {
     /// While the window is shortened, frees dropped ranges as soon as their reads have ended. A backlog can fill the
     /// memory long before the usual half hour is over.
     pub(super) async fn free_early(&self, closing: &mut CloseState) -> Result<(), CloseError> {
-        // An epoch ends only after the one before, so that it stands for all earlier reads.
+        // Finish the previous epoch first. A new epoch then stands for all earlier reads.
         self.free_unread(closing).await?;
         if closing.to_free.is_some() || self.ingester.shortened_before().is_none() {
             return Ok(());

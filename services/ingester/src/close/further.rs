@@ -32,7 +32,7 @@ impl Closer {
         // After the seal, only this note shows that the manifest came first.
         std::fs::create_dir_all(&self.scratch).map_err(failed)?;
         RealDisk.replace(&self.uncovered_note(start), b"").map_err(failed)?;
-        // The range is closed already, so the clock has no say.
+        // The range is closed already, so the seal ignores the clock.
         self.ingester.seal_at(None, start, DurationMs::ZERO, end_of(end_of(start))).await?;
         let uploaded = self.cut(closing, start, Purpose::Further).await?;
         self.record_holes(&Manifest { holes: uploaded.holes, ..manifest.clone() }).await?;
@@ -42,7 +42,8 @@ impl Closer {
         Ok(())
     }
 
-    /// Without a reopening it is a warning, because nothing else reveals a clone.
+    /// The problem for a range that was closed twice. Unless the range was reopened, it is a warning, because nothing
+    /// else reveals a clone.
     fn closed_twice(&self, start: TimestampMs) -> Problem {
         const NAME: ProblemName = ProblemName::RangeClosedTwice;
         let span = span_of(start);
@@ -67,7 +68,8 @@ impl Closer {
         Problem::warning(NAME, "", description, advice)
     }
 
-    /// A member that the manifest does not name relies on those that it names: one of them has each acknowledged sample.
+    /// Whether the manifest covers this replica's samples of the range. A member that the manifest does not name relies
+    /// on those that it names: one of them has each acknowledged sample.
     fn is_covered(&self, manifest: &Manifest) -> std::io::Result<bool> {
         let start = manifest.start;
         let state = self.ingester.state();

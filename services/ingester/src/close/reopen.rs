@@ -1,7 +1,8 @@
-//! Lets a single process accept samples again after a clock that was ahead has closed the present.
+//! Lets a single process accept samples again after a clock that was ahead has closed the current range.
 //!
 //! The manifests and blocks of that time stay, and new samples become further blocks. A cluster cannot do this: its
-//! queriers read only the blocks of dropped ranges, and a member would discard what it pulls from one that has reopened.
+//! queriers read only the blocks of dropped ranges, and a member would discard what it pulls from a member that has
+//! reopened a range.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,19 +19,21 @@ use tracing::warn;
 use super::{CloseError, CloseState, Closer};
 use crate::Ingester;
 
-/// How much of the past is opened too, for the backlog of senders. A longer window would open years of history.
+/// How much of the past is reopened too, for the backlog of senders. Without this limit, a long window would reopen
+/// years of long-term storage.
 const REOPENED_PAST_MAX: DurationMs = DurationMs::hours(3);
-/// In the scratch folder.
+/// The file in the scratch folder that lists the reopened ranges.
 const REOPENED_FILE: &str = "reopened.json";
 
 impl Closer {
-    /// For a single process. It goes by the wall clock, because the settled one stays behind after a jump.
+    /// Enables reopening, for a single process. Reopening uses the wall clock, because the settled clock stays behind
+    /// after a jump.
     #[must_use]
     pub fn reopening(self, wall_clock: Clock) -> Closer {
         Closer { wall_clock: Some(wall_clock), ..self }
     }
 
-    /// Reopens the present if it is closed. Each run does that too. It needs no bucket.
+    /// Reopens the current range if it is closed. Each run of the closer does that too. Reopening needs no bucket.
     pub async fn reopen(&self) -> Result<(), CloseError> {
         self.reopen_present(&mut *self.state.lock().await).await
     }
@@ -42,7 +45,7 @@ impl Closer {
         read.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
     }
 
-    /// Drops the ranges that are freed by `state`, and adds `starts`.
+    /// Updates the file of reopened ranges: removes those that are freed in `state`, and adds `starts`.
     fn note_reopened(&self, state: &State, starts: impl IntoIterator<Item = TimestampMs>) {
         let before = self.reopened();
         let is_freed = |start| state.dropped.get(&start).map_or(start < state.watermark, |drop| drop.freed);
@@ -71,18 +74,18 @@ impl Closer {
             closing.closed_ahead_since = None;
             return Ok(());
         };
-        // If the present was closed over a day ago, the clock is more likely behind now, as after a boot.
+        // If the current range was closed over a day ago, the clock is more likely behind now, as after a boot.
         if now < state.watermark
             && closing.closed_ahead_since.get_or_insert_with(Instant::now).elapsed() < SETTLING.to_std()
         {
             return Ok(());
         }
         let from = range_of(now - (self.ingester.window)().min(REOPENED_PAST_MAX));
-        // The log does not name the ranges before its watermark.
+        // The replica's state does not list the ranges before its watermark.
         let unnamed = std::iter::successors(Some(from), |start| Some(end_of(*start))).take_while(|start| *start <= now);
         let named = state.dropped.range(from..).map(|(start, _)| *start);
         self.note_reopened(&state, unnamed.filter(|start| state.is_dropped(*start)).chain(named));
-        // An attempt under way has cut its range without the samples to come.
+        // Discard an attempt in progress, because it has cut its range without the samples that are still to come.
         *closing = CloseState::new(self.cluster, &self.ingester);
         self.closed.set(BTreeMap::new());
         self.ingester.reopen(from).await?;
@@ -96,7 +99,7 @@ impl Closer {
 }
 
 impl Ingester {
-    /// Lists a present that is closed.
+    /// Reports a problem while the current range is closed.
     pub(crate) fn report_closed_present(self: &Arc<Ingester>, health: &health::Registry) {
         let ingester = Arc::downgrade(self);
         health.add_source(move || {

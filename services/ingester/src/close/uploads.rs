@@ -17,23 +17,24 @@ use ulid::Ulid;
 use super::{BLOCKS_AT_ONCE, CloseError, Closer, clean_folder, cluster_text, empty_folder, marked_blocks};
 use crate::cut::Cut;
 
-/// Blocks that are written at the same time. Each takes a core from ingestion, and memory for the labels of its tenant.
+/// Maximum number of blocks that are written at the same time. Each takes a core from ingestion, and memory for the
+/// labels of its tenant.
 const CUTS_AT_ONCE: usize = 2;
 
 /// The result of cutting a range.
 #[derive(Default)]
 pub(super) struct UploadedRange {
     pub(super) blocks: BTreeMap<BlockName, ManifestBlock>,
-    /// Tenants with damaged chunks that were skipped.
+    /// Tenants with corrupt chunks that were skipped.
     pub(super) holes: Vec<TenantId>,
 }
 
 /// Why a range is cut.
 #[derive(Clone, Copy)]
 pub(super) enum Purpose {
-    /// For its manifest.
+    /// The blocks are for the range's manifest.
     Manifest,
-    /// For blocks beside those of its manifest.
+    /// The blocks are in addition to those of an existing manifest.
     Further,
 }
 
@@ -68,8 +69,8 @@ impl Closer {
         let _waiting = self.ingester.uploading.start();
         let cut = attempt.run().await;
         if cut.is_err() {
-            // The files could keep a disk full that had no room for them, and the next attempt uses other names. No
-            // manifest lists these blocks yet. Their markers stay, because an upload may still be in progress.
+            // Delete the files: they could keep a full disk full, and the next attempt uses other names. No manifest
+            // lists these blocks yet. Their markers stay, because an upload may still be in progress.
             if let Err(e) = clean_folder(&folder) {
                 warn!(folder = %folder.display(), error = %e, "clean scratch folder failed");
             }
@@ -92,7 +93,8 @@ impl Closer {
 }
 
 impl Attempt<'_> {
-    /// After an error it starts no further tenant, but waits for those under way: their threads write into the folder.
+    /// Cuts and uploads the blocks of all tenants. After an error the attempt starts no further tenant, but waits for
+    /// those in progress, because their threads write into the folder.
     async fn run(&self) -> Result<UploadedRange, CloseError> {
         let has_failed = AtomicBool::new(false);
         let tenants = self.closer.ingester.head().tenants().into_iter();

@@ -13,7 +13,7 @@ fn replica(name: &str, incarnation: u64) -> ReplicaId {
     ReplicaId { node: NodeId::new(name).expect("a short name"), incarnation: Incarnation(incarnation) }
 }
 
-/// One record of each kind except batches, in an order that is valid in a log.
+/// One record of each kind except batches, in an order that is valid in a WAL.
 pub fn changes() -> Vec<(&'static str, Vec<u8>)> {
     let range = |n: i64| TimestampMs(n * 7_200_000);
     let dropped = |start, manifest: &str| Record::Dropped { start, manifest: manifest.into(), at: TimestampMs(9) };

@@ -12,15 +12,15 @@ use super::{Context, NodeError, REPORT_INTERVAL};
 use crate::member_slot::entry_of;
 use crate::{OpenError, StartOptions, Sync as WalSync, open_sender};
 
-/// A cluster map must have been confirmed this long after the start, before it shows that this node was replaced. The
+/// A cluster map proves that this node was replaced only if it was confirmed at least this long after the start. The
 /// membership is older than the start.
 const MAP_MARGIN: Duration = Duration::from_secs(5);
 
-/// Maximum size of the log that waits for a store of `remote_write`, or half of `--wal.retention-bytes`. The rest is
-/// for members that are away.
+/// Maximum size of the WAL that waits for a `remote_write` destination, or half of `--wal.retention-bytes` if that is
+/// less. The rest is for members that are down.
 const BACKLOG_BYTES_MAX: u64 = 4 << 30;
 
-/// How long a stop may take to send what waits. The next ingester sends the rest.
+/// How long a stop may take to send pending samples. The next ingester sends the rest.
 const FLUSH_DEADLINE: Duration = Duration::from_secs(5);
 
 impl Context {
@@ -41,8 +41,8 @@ impl Context {
         self.join_group().await?.run().await
     }
 
-    /// Resolves if the directory belongs to a former member: it has a log, and the current map does not name it.
-    /// Without an earlier map, this may be another cluster than the one that the log belongs to.
+    /// Resolves if the directory belongs to a former member: it has a WAL, and the current map does not name it. Never
+    /// resolves without an earlier map, because the WAL may then belong to another cluster.
     async fn until_replaced(&self) {
         let log = self.config.storage.join("log");
         let has_log = std::fs::read_dir(log).is_ok_and(|mut files| files.next().is_some());
@@ -107,8 +107,8 @@ impl Context {
             opened => opened?,
         };
         if self.config.wal_sync == WalSync::EveryCommit {
-            // Opening has synced the log, even if an earlier process with `interval` was killed. Its mark would be
-            // wrong after the next reboot.
+            // Opening has synced the WAL, even if an earlier process with `interval` was killed. That process's marker
+            // file would be wrong after the next reboot.
             unsynced::unmark(storage)?;
         }
         ingester.follow_owners(map);
@@ -117,7 +117,7 @@ impl Context {
             remote_write_sender::Options { flush_deadline: FLUSH_DEADLINE, backlog_bytes_max, ..Default::default() };
         let sender =
             open_sender(&ingester, storage, options, self.config.transport.clone(), &self.config.process).await?;
-        // Only a group with one member opens a log with lost records; other members go to quarantine above.
+        // Only a group with one member opens a WAL with lost records; other members go to quarantine above.
         let lost = (!ingester.recovery().lost.is_empty()).then(|| ingester.unclosed_range(clock::now()));
         self.slot.fill(ingester.clone(), lost);
         info!(%group, "this ingester is a member");

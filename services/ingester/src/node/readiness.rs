@@ -1,4 +1,4 @@
-//! What an ingester of a cluster says about itself: in `/-/ready`, and with its heartbeats.
+//! The status that an ingester of a cluster reports in `/-/ready` and with its heartbeats.
 
 use cluster::{ClusterMap, Member, NodeState, Replica};
 use model::{TimeRange, TimestampMs};
@@ -29,7 +29,7 @@ pub(super) fn drained(map: &ClusterMap, replica: &Replica) -> Option<String> {
     (map.is_node_drained(node) || map.is_left_over(replica)).then(line)
 }
 
-/// After a restart, a member is not ready until it has pulled from each peer that answers.
+/// After a restart, a member is not ready until it has pulled from each peer that responds.
 pub(super) fn not_ready_reasons(ingester: &Ingester, log_bytes_max: u64) -> Vec<String> {
     let mut reasons = Vec::new();
     let status = ingester.status();
@@ -52,7 +52,7 @@ pub(super) fn not_ready_reasons(ingester: &Ingester, log_bytes_max: u64) -> Vec<
 }
 
 /// The line `repaired` if the group survives the next loss: all members are filled and store samples, this one has the
-/// log of each peer, and each peer has this one's. Otherwise what is missing.
+/// WAL of each peer, and each peer has this one's. Otherwise what is missing.
 pub(crate) fn notes(slot: &MemberSlot, map: &ClusterMap, replica: &Replica) -> Vec<String> {
     let Some(ingester) = slot.ingester() else {
         // Readiness probes pass a spare without `repaired`, so a new member must not look like one.
@@ -102,7 +102,7 @@ pub(crate) fn notes(slot: &MemberSlot, map: &ClusterMap, replica: &Replica) -> V
     notes
 }
 
-/// The URL of a store of `remote_write` for which this learner waits, because the member that leaves is needed to send
+/// The URL of a `remote_write` destination for which this learner waits, because the leaving member is needed to send
 /// its backlog. A member that is lost is replaced in any case.
 fn awaited_store(slot: &MemberSlot, map: &ClusterMap) -> Option<String> {
     let ingester = slot.ingester()?;
@@ -150,7 +150,8 @@ pub(super) fn member_status(ingester: &Ingester, slot: &MemberSlot, map: &Cluste
     }
 }
 
-/// It stops growing when the group loses its quorum, because a later leader does not know when that was.
+/// The time since this member last pulled a peer's WAL to its end. The age stops growing when the group loses its
+/// quorum, because a later leader does not know when that was.
 fn sync_age(ingester: &Ingester, map: &ClusterMap) -> Option<std::time::Duration> {
     let now = tokio::time::Instant::now();
     let has_quorum = map.group(ingester.entry().id()).is_none_or(|group| replication::has_quorum_up(map, group));

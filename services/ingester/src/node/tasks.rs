@@ -123,7 +123,7 @@ impl MemberTasks {
         }
     }
 
-    /// Reports a loss until the cluster map has it. Then the ingester answers queries for that time again.
+    /// Reports a loss until the cluster map has it. Then the ingester serves queries for that time again.
     fn report_loss(&self, lost: TimeRange) -> impl Future<Output = ()> + use<> {
         let record = self.record_loss();
         let slot = self.context.slot.clone();
@@ -177,7 +177,7 @@ async fn inherit_after_loss(closer: Closer, ingester: &Ingester, context: &Conte
     }
 }
 
-/// Stops the node if a peer shows that this log has lost its end. The directory goes to quarantine when the node has
+/// Stops the node if a peer shows that this WAL has lost its end. The directory goes to quarantine when the node has
 /// stopped.
 async fn watch_for_damage(ingester: Arc<Ingester>, context: Arc<Context>) {
     let mut lost_end = ingester.lost_end();
@@ -214,7 +214,8 @@ async fn report_homes(ingester: &Ingester, context: &Context, mut homes: watch::
     }
 }
 
-/// `followed` gets the homes by which the ingester refuses samples, once their feature is enabled.
+/// Applies each new cluster map to the ingester. `followed` gets the homes by which the ingester rejects samples, once
+/// their feature is enabled.
 async fn follow_entries(ingester: &Ingester, context: &Context, followed: &watch::Sender<Option<Arc<Homes>>>) {
     let mut map = context.config.map.clone();
     let mut stop = context.stopped();

@@ -1,4 +1,4 @@
-//! Remembers which metrics are refused, and finds the label that is to blame.
+//! Remembers which metrics have rejected series, and finds the label that causes their cardinality.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -7,28 +7,28 @@ use model::{DurationMs, Labels, METRIC_NAME, Matcher, SeriesId, TenantId, Timest
 use role_api::RefusedMetric;
 use tracing::warn;
 
-/// A metric that was not refused for this long is not listed any more.
+/// A metric that was not rejected for this long is not listed any more.
 const LISTED_FOR: DurationMs = DurationMs::mins(10);
 /// How often a metric is examined and logged again.
 const EXAMINE_INTERVAL: DurationMs = DurationMs::mins(1);
-/// Metrics that are remembered for a tenant. Names can explode, too.
+/// Maximum number of metrics that are remembered for a tenant. The number of metric names can explode, too.
 const REMEMBERED_MAX: usize = 100;
 const LISTED_MAX: usize = 10;
-/// Series from which the label with the most values is found.
+/// Maximum number of series that are examined to find the label with the most values.
 const EXAMINED_MAX: usize = 1000;
-/// A label with fewer values is not to blame.
+/// A label with fewer values is not reported as the cause.
 const BLAMED_VALUES_MIN: usize = 10;
 /// Names from senders are cut to this many characters.
 const NAME_CHARS_MAX: usize = 200;
 
-/// The limit that refuses.
+/// The limit that rejects a series.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Limit {
     /// `max_series` of the tenant.
     TenantSeries(u64),
     Series(u64),
     Bytes(u64),
-    /// Less than the budget, because the process is short of memory.
+    /// A memory limit below the budget, because the process is short of memory.
     MeasuredBytes(u64),
 }
 
@@ -43,10 +43,10 @@ impl Limit {
     }
 }
 
-/// The refused series of a batch.
+/// The rejected series of a batch.
 pub(super) struct Refusal<'a> {
     pub(super) tenant: &'a TenantId,
-    /// What messages call the tenant. `None` while tenants are off.
+    /// The tenant's name in messages. `None` while multi-tenancy is off.
     pub(super) name: Option<&'a str>,
     pub(super) limit: Limit,
     pub(super) series: &'a [(SeriesId, Labels)],
@@ -58,26 +58,27 @@ struct Culprit {
     examined: TimestampMs,
 }
 
-/// Each tenant has its own list, so that it sees only its own metrics, and no other tenant displaces them.
+/// The metrics with rejected series. Each tenant has its own list, so that it sees only its own metrics, and no other
+/// tenant displaces them.
 #[derive(Default)]
 pub(super) struct Culprits(BTreeMap<TenantId, OfTenant>);
 
 #[derive(Default)]
 struct OfTenant {
     by_metric: HashMap<UsageKey, Culprit>,
-    /// When a metric was last logged that had only a few refusals.
+    /// When a metric with only a few rejections was last logged.
     logged: Option<TimestampMs>,
-    /// Refused series since the start, by limit.
+    /// Rejected series since the start, by limit.
     counts: BTreeMap<&'static str, u64>,
 }
 
 impl Culprits {
-    /// Counts the refused series of a batch for the metric that has most of them. Returns the message for the sender.
+    /// Counts the rejected series of a batch for the metric that has most of them. Returns the message for the sender.
     pub(super) fn record(&mut self, head: &Head, refusal: &Refusal<'_>, now: TimestampMs) -> String {
         self.0.entry(refusal.tenant.clone()).or_default().record(head, refusal, now)
     }
 
-    /// After a deletion has made room. What is still refused is listed again at once.
+    /// Clears the lists after a deletion has freed capacity. Metrics that are still rejected are listed again at once.
     pub(super) fn clear(&mut self) {
         self.0.values_mut().for_each(|tenant| tenant.by_metric.clear());
     }
@@ -94,7 +95,7 @@ impl Culprits {
         listed(head, self.0.get_key_value(tenant).into_iter(), now, |_| true)
     }
 
-    /// Without the metrics that only the limit of their own tenant refuses.
+    /// The most rejected metrics, except those that only the limit of their own tenant rejects.
     pub(super) fn most_refused_for_lack_of_room(&self, head: &Head, now: TimestampMs) -> Vec<RefusedMetric> {
         listed(head, self.0.iter(), now, |limit| !matches!(limit, Limit::TenantSeries(_)))
     }
@@ -151,7 +152,7 @@ impl OfTenant {
     }
 }
 
-/// Describes the metric of `first`, from refused series like it and from those that the head has of it.
+/// Describes the metric of `first`, from similar rejected series and from the metric's series in the head.
 fn examine(head: &Head, tenant: &TenantId, first: &Labels, like: &[&Labels]) -> RefusedMetric {
     let job = first.get("job").unwrap_or_default();
     let metric = first.metric_name().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! What the limits report to the list of problems.
+//! The problems that the series limits report.
 
 use std::sync::atomic::Ordering;
 
@@ -8,11 +8,12 @@ use role_api::{LimitStatus, RefusedMetric};
 
 use crate::Ingester;
 
-/// A metric is a problem for this long after its last refusal.
+/// A metric is a problem for this long after its last rejection.
 const REFUSAL_LASTS: DurationMs = DurationMs::mins(5);
-/// A metric that explodes is stopped at 80 % of a budget, so the warning must come earlier.
+/// Utilisation of a budget at which the warning starts. A metric whose cardinality explodes is stopped at 80 %, so the
+/// warning must come earlier.
 const NEAR_PERCENT: u64 = 70;
-/// Nothing is refused below the limit of a tenant.
+/// Utilisation of a tenant's limit at which the warning starts. No series is rejected below that limit.
 const TENANT_NEAR_PERCENT: u64 = 80;
 
 impl Ingester {
@@ -114,7 +115,7 @@ impl Ingester {
     }
 }
 
-/// One problem for all metrics, so that small ones that are refused beside the largest do not displace its alert.
+/// One problem for all metrics, so that small ones that are rejected beside the largest do not displace its alert.
 fn of_refused(refused: &[&RefusedMetric]) -> Option<Problem> {
     let RefusedMetric { job, metric, label, series, .. } = refused.iter().max_by_key(|metric| metric.series)?;
     let others = if refused.len() > 1 { ", and of smaller metrics," } else { "" };

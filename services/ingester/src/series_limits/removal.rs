@@ -1,4 +1,4 @@
-//! Gives the memory of ended and deleted series back. The head marks them first. They are removed once every batch is
+//! Frees the memory of ended and deleted series. The head marks them first. They are removed once every batch is
 //! applied that was checked before the marks.
 
 use std::collections::HashSet;
@@ -15,9 +15,10 @@ use super::watch::{IDLE_INTERVAL, INTERVAL};
 use crate::Ingester;
 use crate::ended_series::{EndedLabels, EndedSeries};
 
-/// Longer than a pulled batch takes from the check of its series to the queue of the log.
+/// Upper bound for the time that a pulled batch takes from the check of its series to the WAL's queue.
 const CHECK_TO_LOG_TIME: Duration = Duration::from_secs(2);
-/// The labels of removed series are written at this size. Their text can be far larger than the head, which shares it.
+/// The labels of removed series are flushed at this size. Their text can be far larger than the head, where series
+/// share it.
 const ENDED_BYTES_MAX: usize = 8 << 20;
 
 impl Ingester {
@@ -31,7 +32,8 @@ impl Ingester {
         removed
     }
 
-    /// One loop for both kinds, so that no removal of ended series takes deleted ones that a peer still needs.
+    /// Removes ended and deleted series. One loop handles both kinds, so that no removal of ended series takes deleted
+    /// ones that a peer still needs.
     pub(super) async fn remove_series(self: &Arc<Ingester>, deletions: Deletions) {
         let mut done = HashSet::new();
         let mut seen = None;
@@ -58,7 +60,8 @@ impl Ingester {
         }
     }
 
-    /// Waits for no peer: the samples of these series are in blocks. `None` if it has to be repeated.
+    /// Removes ended series. Waits for no peer, because their samples are in blocks. `None` if the removal has to be
+    /// repeated.
     async fn remove_ended(self: &Arc<Ingester>, markings: u64) -> Option<()> {
         self.until_checked_batches_are_applied().await?;
         let series = self.remove_unless_marked_since(markings).await?;
@@ -79,7 +82,7 @@ impl Ingester {
         if tokio::task::spawn_blocking(empty).await.ok()? == 0 {
             return Some(());
         }
-        // Their samples are gone already, so a repetition would not find them.
+        // Retry here: the samples are gone already, so another call of `free` would not find these series.
         while self.remove_deleted().await.is_none() {}
         Some(())
     }
@@ -95,7 +98,7 @@ impl Ingester {
         Some(())
     }
 
-    /// `None` if the log fails.
+    /// Waits until all batches whose series were checked before this call are applied. `None` if the WAL fails.
     async fn until_checked_batches_are_applied(self: &Arc<Ingester>) -> Option<()> {
         tokio::time::sleep(CHECK_TO_LOG_TIME).await;
         // A pushed batch holds this lock from its check until the core has it.
@@ -114,7 +117,8 @@ impl Ingester {
         tokio::task::spawn_blocking(remove).await.ok()?
     }
 
-    /// Without a snapshot, the next start would load the removed series beside those that have taken their room.
+    /// Writes a snapshot. Without it, the next start would load the removed series in addition to those that now use
+    /// their memory.
     async fn persist_removal(self: &Arc<Ingester>) {
         let this = self.clone();
         if let Ok(Err(e)) = tokio::task::spawn_blocking(move || this.write_snapshot()).await {
@@ -122,7 +126,7 @@ impl Ingester {
         }
     }
 
-    /// Readers of the log keep the labels of the removed series.
+    /// Removes the marked series from the head, and saves their labels for readers of the WAL.
     fn remove_marked(&self, files: &mut EndedSeries) -> usize {
         let held_from = self.held_from();
         let mut write = |ended: EndedLabels| {
@@ -144,8 +148,8 @@ impl Ingester {
         removed
     }
 
-    /// Waits until everything that is logged now is applied, and at all peers: a peer that pulls a batch may ask for the
-    /// definitions of its series. `None` if the log fails.
+    /// Waits until all current WAL records are applied here and covered by all peers: a peer that pulls a batch may
+    /// request the definitions of its series. `None` if the WAL fails.
     async fn until_peers_have_the_log(&self) -> Option<()> {
         let position: Position = self.change(|_| Default::default()).await.ok()?;
         while self.shared.lock().core.covered() < position {

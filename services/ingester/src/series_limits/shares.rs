@@ -1,7 +1,7 @@
-//! The part of each limit that is this group's.
+//! This group's share of each limit.
 //!
-//! Series are spread evenly over partitions. So a group has the share of the partitions for which it accepts samples, and
-//! counts only their series. While a partition moves, both groups have its share: the old owner accepts the samples
+//! Series are spread evenly over partitions. So a group has the share of the partitions for which it accepts samples,
+//! and counts only their series. While a partition moves, both groups have its share: the old owner accepts the samples
 //! before the move, and the new one those after it.
 
 use std::collections::{BTreeMap, HashMap};
@@ -15,9 +15,9 @@ use tenants::Tenants;
 
 /// The partitions of this group.
 pub(crate) struct OwnedPartitions {
-    /// For tenants without a home.
+    /// The partitions for tenants without a home.
     usual: Vec<PartitionId>,
-    /// For the others. `None` if the group has no samples of the tenant.
+    /// The partitions for each tenant with a home. `None` if the group has no samples of the tenant.
     by_home: BTreeMap<TenantId, Option<Vec<PartitionId>>>,
 }
 
@@ -68,16 +68,17 @@ fn scaled(series: u64, partitions: &[PartitionId], width: usize) -> f64 {
     if partitions.is_empty() { 0.0 } else { series as f64 * width as f64 / partitions.len() as f64 }
 }
 
-/// What follows from one cluster map.
+/// This group's partitions according to one cluster map.
 struct Placement {
-    /// Those whose newest owner is this group. The status counts their series, so that groups add up.
+    /// The partitions whose newest owner is this group. The status counts their series, so that groups add up.
     owned: Arc<OwnedPartitions>,
-    /// Those for which the group accepts samples, at least late ones. Limits count their series.
+    /// The partitions for which the group accepts samples, at least late ones. Limits count their series.
     writable: OwnedPartitions,
     leftovers: BTreeMap<TenantId, Leftovers>,
 }
 
-/// What the head has of a tenant's partitions that have moved away. It counts neither exemplars nor metadata by partition.
+/// What the head still has of a tenant's partitions that have moved away. The head counts neither exemplars nor
+/// metadata by partition.
 #[derive(Clone, Copy, Default)]
 struct Leftovers {
     has_series: bool,
@@ -92,7 +93,7 @@ pub(crate) struct SeriesShare {
     pub(crate) used_by_tenant: u64,
 }
 
-/// Clones share the placement.
+/// Computes this group's shares of the limits. Clones share the placement.
 #[derive(Clone)]
 pub(crate) struct Shares {
     pub(crate) tenants: Tenants,
@@ -167,7 +168,8 @@ impl Shares {
         (!partitions.is_empty()).then(|| SeriesShare { max: self.share(max, partitions), used, used_by_tenant: used })
     }
 
-    /// The same for `--storage.max-series`. The series of other tenants are scaled to this tenant's partitions.
+    /// The share of `--storage.max-series`, like [`Shares::of_tenant`]. The series of other tenants are scaled to this
+    /// tenant's partitions.
     pub(crate) fn of_cluster(
         &self,
         head: &Head,
@@ -197,7 +199,7 @@ impl Shares {
         self.share(max, self.owned().of(tenant))
     }
 
-    /// False if tenants are on, and the file in force lacks this one.
+    /// False if multi-tenancy is on, and the current tenants file lacks this tenant.
     pub(crate) fn knows_limits_of(&self, tenant: &TenantId) -> bool {
         let file = self.tenants.current();
         file.runs(tenant) || !file.enabled && file.pause.is_none()

@@ -16,12 +16,12 @@ use crate::Ingester;
 use crate::pull::PullError;
 
 pub(super) const INTERVAL: Duration = Duration::from_millis(250);
-/// How often deletions are looked for. While nothing is written, the memory is watched as seldom.
+/// How often the ingester checks for deletions. While nothing is written, it also checks the memory at this interval.
 pub(super) const IDLE_INTERVAL: Duration = Duration::from_secs(1);
-/// Memory that stays above [`Mark::High`] for this long is not that of queries or of closing a range.
+/// Memory use that stays above [`Mark::High`] for this long does not come from queries or from closing a range.
 const HIGH_MEMORY_TIME: Duration = Duration::from_mins(5);
 
-/// The memory that the process takes, if it is nearly all that it may.
+/// The memory that the process uses, if that is close to its limit.
 fn exhausted(memory: &Memory) -> Option<usize> {
     (!memory.has_room(Mark::Full, 0)).then(|| memory.measured_bytes())
 }
@@ -37,7 +37,7 @@ async fn purge(memory: &Memory, running: &mut Option<JoinHandle<()>>) {
     }
 }
 
-/// Logs once that the memory is too small for the log. Never ends.
+/// Logs once that the memory is too small for the WAL replay. Never returns.
 pub(crate) async fn warn_while_replaying<T>(memory: &Memory) -> T {
     loop {
         if let Some((used, max)) = exhausted(memory).zip(memory.plan().limit_bytes()) {
@@ -54,7 +54,7 @@ pub(crate) async fn warn_while_replaying<T>(memory: &Memory) -> T {
 }
 
 impl Ingester {
-    /// Runs until `stop` is true.
+    /// Runs the background work for the limits until `stop` is true.
     pub async fn limits_loop(self: Arc<Ingester>, deletions: Deletions, mut stop: watch::Receiver<bool>) {
         let work = async {
             tokio::join!(
@@ -71,14 +71,14 @@ impl Ingester {
         }
     }
 
-    /// Whether writes are refused because the process is about to run out of memory.
+    /// Whether writes are rejected because the process is about to run out of memory.
     pub fn is_out_of_memory(&self) -> bool {
         self.admission.is_exhausted.load(Ordering::Relaxed)
     }
 
-    /// Fails if the new series of these batches from a peer could end the process. The member then stays behind, as if
-    /// it were cut off. Near its own limit for series it always goes on: a group whose members all stop pulling closes no
-    /// range.
+    /// Fails if the new series of these batches from a peer could make the process run out of memory. The member then
+    /// stays behind, as if it were cut off. Near its own limit for series it always continues: a group whose members
+    /// all stop pulling closes no range.
     pub(crate) fn check_room_for<'a>(&self, batches: impl Iterator<Item = &'a Batch>) -> Result<(), PullError> {
         let Some(bytes_max) = self.admission.bytes_max() else { return Ok(()) };
         let new = batches.flat_map(|batch| self.head().new_series(batch));
@@ -98,7 +98,8 @@ impl Ingester {
             let memory = memory.clone();
             self.head().limit_selections(move |bytes| memory.has_room(Mark::High, bytes));
         }
-        // Series are admitted by the rules of this module. Their budget tells other purposes how much they hold.
+        // Series are admitted by the rules of this module. Their budget only shows other purposes how much memory they
+        // hold.
         let mut series = memory.budget(Purpose::Series).reservation();
         let mut has_dropped_metadata = false;
         let mut had_room = Instant::now();
@@ -133,8 +134,9 @@ impl Ingester {
         }
     }
 
-    /// Stops series near their present size. Large samples and the caches of scrapes are in no estimate, and must not take
-    /// the process to where it refuses all writes. Series that fit into their budget with such caches are not the cause.
+    /// Caps series near their present size. Large samples and scrape caches are in no estimate, and must not bring the
+    /// process to the point where it rejects all writes. If the series fit into their budget together with such caches,
+    /// they are not the cause and get no cap.
     fn lower_series_limit(&self) {
         let limit = &self.admission.measured_bytes_max;
         if self.admission.bytes_max().is_some_and(|max| self.head().bytes_with_copies() >= max) {

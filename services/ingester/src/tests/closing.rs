@@ -432,7 +432,7 @@ async fn overdue_ranges_are_closed_by_one_member_in_one_run_although_it_has_to_p
     closers.group.settled().await;
     closers.skip_to_turn_of(&[1, 2]).await;
     assert_eq!(closers.objects.list(None).count().await, 0, "the first member runs, so the others wait");
-    // The first member pulls only when its closer asks for it, and lacks the newest batch.
+    // The first member pulls only when its closer requests it, and lacks the newest batch.
     let hour = std::time::Duration::from_secs(3600);
     closers.group.crash(0);
     closers.group.start(0);
@@ -675,7 +675,7 @@ async fn a_failed_attempt_leaves_only_markers() {
     closers.check("after failed attempts").await;
 }
 
-/// Writes all chunks of a node to files, and damages bytes of the first file.
+/// Writes all chunks of a node to files, and corrupts bytes of the first file.
 fn damage(closers: &Closers, n: usize, bytes: Range<u64>) {
     closers.group.node(n).write_snapshot().unwrap();
     let disk = &closers.group.disks[n];

@@ -1,4 +1,4 @@
-//! The compact form of the log, and its tables of ids.
+//! The compact form of the WAL, and its tables of ids.
 
 use batch::{Batch, BatchBuilder, BatchHeader, CompactBatch};
 use limits::{Memory, MemoryPlan, Purpose};
@@ -16,7 +16,7 @@ fn scrape(round: i64) -> Vec<(u32, i64, f64)> {
     (0..200).map(|n| (n, NOW.0 + round, f64::from(n % 7))).collect()
 }
 
-/// Starts an ingester, writes these scrapes, and stops it. Returns the bytes of its log and of a replay.
+/// Starts an ingester, writes these scrapes, and stops it. Returns the bytes of its WAL and of a replay.
 async fn run(config: Config, rounds: std::ops::Range<i64>) -> (u64, usize) {
     let ingester = Ingester::open(config).unwrap();
     let writer = writer::testing::alone(ingester.clone(), Limits::default());

@@ -1,4 +1,4 @@
-//! A new member copies the samples of its peers, although their logs no longer have all of them.
+//! A new member copies the samples of its peers, although their WALs no longer have all of them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ async fn until_filled(group: &TestGroup, n: usize) {
     }
 }
 
-/// A group whose logs are truncated and whose third member is lost for good. The fourth node replaces it.
+/// A group whose WALs are truncated and whose third member is lost for good. The fourth node replaces it.
 async fn with_a_new_member(
     random: &mut Random,
     acknowledged: &mut Samples,
@@ -99,7 +99,7 @@ async fn a_new_member_is_filled_although_the_logs_are_truncated() {
     };
     group.fill(3, &control);
     tokio::time::timeout(Duration::from_secs(60), reported).await.expect("the control plane knows it");
-    // The second copy finds all samples here. So the log has each of them about once, and not for each peer.
+    // The second copy finds all samples here. So the WAL has each of them about once, and not for each peer.
     let parts = group.node(3).head().stats().appended_samples;
     assert!(parts < 2 * acknowledged.len() as u64, "{parts} of {}", acknowledged.len());
 }

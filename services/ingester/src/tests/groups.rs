@@ -51,7 +51,7 @@ async fn the_third_member_pulls_what_the_other_two_accepted() {
             let status = group.node(n).peers();
             assert!(status.values().all(|peer| peer.behind == Some(0)), "{status:?}");
         }
-        // Idle replicas log nothing.
+        // Idle replicas append nothing to their WALs.
         let positions = |group: &TestGroup| -> Vec<u64> {
             (0..3).map(|n| group.node(n).shared.lock().core.appended_position()).collect()
         };
@@ -115,7 +115,7 @@ async fn crashes_lose_no_sample_that_two_members_acknowledged() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_whose_log_lost_its_end_stops_serving() {
-    // Only opening syncs the log, so a power loss removes everything written later.
+    // Only opening syncs the WAL, so a power loss removes everything written later.
     let mut group =
         TestGroup::configured(|config| Config { sync: Sync::Interval(Duration::from_secs(3600)), ..config });
     (0..3).for_each(|n| group.pull(n));
@@ -191,7 +191,7 @@ async fn the_log_is_kept_until_peers_have_it_and_rejects_batches_when_full() {
             PushReply::Ok(_) => pushed += 1,
             other => break other,
         }
-        // Both kept snapshots contain nearly the whole log.
+        // Both kept snapshots contain nearly the whole WAL.
         group.node(0).write_snapshot().unwrap();
         assert!(pushed < 1000, "the log never gets full");
     };
@@ -202,7 +202,7 @@ async fn the_log_is_kept_until_peers_have_it_and_rejects_batches_when_full() {
     };
     assert_eq!((to, items.len() as i64), (1 + pushed as u64, pushed));
     group.pull(1);
-    // The third member has not covered the log yet.
+    // The third member has not covered the WAL yet.
     let batch = group.batch(false, &[(1, NOW + 1_000, 1.0)]);
     assert_eq!(group.push(&[0], &batch).await, [full]);
     group.pull(2);
@@ -297,7 +297,7 @@ async fn a_member_restarts_from_its_snapshot_and_keeps_what_a_peer_lacks() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn damaged_directories_of_larger_groups_are_rejected() {
-    // Damage in the middle of the log, and in its last record.
+    // Corruption in the middle of the WAL, and in its last record.
     for place in [|len: u64| len / 2, |len: u64| len - 10] {
         let mut group = TestGroup::new();
         for i in 0..10 {
@@ -412,7 +412,7 @@ async fn seals_wait_for_the_window_and_labels_are_returned() {
     assert_eq!(values.values, ["1", "2"]);
 }
 
-/// The clock moves only when the logs of all members have caught up, so that a busy machine does not count.
+/// The clock moves only when the WALs of all members have caught up, so that a busy host does not count.
 #[tokio::test(start_paused = true)]
 async fn a_replica_gets_each_missed_write_about_a_second_later() {
     const STEP: Duration = Duration::from_millis(100);
@@ -512,6 +512,6 @@ async fn batches_of_one_call_share_a_sync_and_each_has_its_own_reply() {
     assert_eq!(replies[7], Some(PushReply::Need(vec![series(7)])));
     assert_eq!(replies.iter().filter(|reply| matches!(reply, Some(PushReply::Ok(_)))).count(), 49);
     assert_eq!(group.read(0).await.len(), 50);
-    // A log thread that is still awake takes the first batches early.
+    // A WAL thread that is still awake takes the first batches early.
     assert!((1..10).contains(&(syncs() - before)));
 }

@@ -161,7 +161,7 @@ impl Growing {
         self.nodes.insert(replica, Node { ingester, closer, disk, _stop: stop });
     }
 
-    /// Writes a sample, mostly a recent one, through any writer. If replicas refuse its map as old, the writer may get
+    /// Writes a sample, mostly a recent one, through any writer. If replicas reject its map as old, the writer may get
     /// a new one meanwhile.
     async fn write(&mut self) {
         let writer = self.random.index(self.writers.len());
@@ -243,7 +243,7 @@ impl Growing {
             self.write().await;
         }
         for node in self.nodes.values() {
-            // It fails while members do not answer.
+            // The run fails while members do not respond.
             drop(node.closer.run().await);
         }
     }

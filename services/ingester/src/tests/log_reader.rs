@@ -1,10 +1,10 @@
-//! Readers of the log.
+//! Readers of the WAL.
 
 use replication::replica::Effects;
 
 use super::*;
 
-/// Opens an ingester whose log has many small segments.
+/// Opens an ingester whose WAL has many small segments.
 fn open_small(disk: &SimDisk) -> (Arc<Ingester>, Writer) {
     let config = Config { log: wal::Limits { segment_bytes: 1000 }, ..config(disk) };
     let ingester = Ingester::open(config).unwrap();
@@ -25,12 +25,12 @@ fn read_all(ingester: &Ingester, first: u64) -> (u64, usize) {
     (batches[0].0, batches.iter().map(|(_, batch)| batch.sample_count()).sum())
 }
 
-/// Writes snapshots until the log can be truncated, and waits until it is.
+/// Writes snapshots until the WAL can be truncated, and waits until it is.
 async fn truncate(ingester: &Ingester) {
     for _ in 0..3 {
         ingester.write_snapshot().unwrap();
     }
-    // The log thread truncates after a commit, and before the next one.
+    // The WAL thread truncates after a commit, and before the next one.
     for _ in 0..2 {
         ingester.change(|_| Effects::default()).await.unwrap();
     }

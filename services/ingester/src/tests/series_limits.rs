@@ -1,4 +1,4 @@
-//! Limits for series in a group of three. `tests/e2e` shows them in the whole program.
+//! Series limits in a group of three. `tests/e2e` tests them with the whole binary.
 
 use std::sync::Arc;
 use std::time::Duration;

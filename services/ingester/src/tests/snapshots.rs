@@ -22,7 +22,7 @@ fn magics(disk: &SimDisk) -> Vec<bytes::Bytes> {
     finished.map(|path| disk.open(path).unwrap().bytes(0, 8).unwrap()).collect()
 }
 
-/// Writes until a snapshot is due. Returns the size of the log since the last one.
+/// Writes until a snapshot is due. Returns the size of the WAL since the last one.
 async fn write_until_due(ingester: &Ingester, writer: &Writer) -> usize {
     while !ingester.snapshot_is_due() {
         let t = NOW.0 + i64::try_from(ingester.status().applied).unwrap();
@@ -102,7 +102,7 @@ async fn a_small_retention_keeps_no_log_and_no_chunks_of_ranges_that_are_long_cl
         ingester.write_snapshot().unwrap();
         start = end;
     }
-    // The log thread truncates after its next commit at the latest.
+    // The WAL thread truncates after its next commit at the latest.
     for _ in 0..2 {
         ingester.change(|_| replication::replica::Effects::default()).await.unwrap();
     }

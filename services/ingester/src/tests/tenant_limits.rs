@@ -30,7 +30,7 @@ fn open(tenants: &Tenants, memory: Memory) -> Arc<Ingester> {
     Ingester::open(Config { disk, tenants, memory, ..Config::new("/data".into()) }).unwrap()
 }
 
-/// Writes series of a job, again without those that are refused. Returns how many are stored, and why not all.
+/// Writes series of a job, again without those that are rejected. Returns how many are stored, and why not all.
 async fn write(ingester: &Ingester, tenant: &str, job: &str, numbers: Range<u32>) -> (usize, String) {
     let tenant = named(tenant);
     let labels = |n: u32| Labels::from_pairs([("__name__", "m"), ("job", job), ("n", &format!("{n:04}"))]).unwrap();

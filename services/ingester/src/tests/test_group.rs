@@ -286,7 +286,7 @@ impl TestGroup {
         replies
     }
 
-    /// Writes samples to these nodes, with definitions if a node asks for them. Returns whether all nodes accepted
+    /// Writes samples to these nodes, with definitions if a node requests them. Returns whether all nodes accepted
     /// them.
     pub(super) async fn write(&mut self, to: &[usize], samples: &[(u32, i64, f64)]) -> bool {
         let batch = self.batch(false, samples);
@@ -309,7 +309,7 @@ impl TestGroup {
         samples(selected).await
     }
 
-    /// Waits until each node has covered the logs of all others, so that all have the same samples.
+    /// Waits until each node has covered the WALs of all others, so that all have the same samples.
     pub(super) async fn settled(&self) {
         let settled = async {
             loop {

@@ -13,7 +13,7 @@ async fn a_log_thread_that_hangs_is_a_failure_until_it_goes_on() {
     let shared = ingester.shared.clone();
     let (release, released) = tokio::sync::oneshot::channel::<()>();
     std::thread::spawn(move || {
-        // The log thread needs this lock for a truncation.
+        // The WAL thread needs this lock for a truncation.
         let _held = shared.snapshot_position.lock();
         shared.request_truncation();
         released.blocking_recv().ok();

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use crate::Ingester;
 
-/// Clones share the metrics.
+/// Metrics of the upkeep rounds. Clones share them.
 #[derive(Clone, Default)]
 pub struct UpkeepMetrics {
     pub(crate) closed_ranges: Counter,

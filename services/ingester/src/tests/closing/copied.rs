@@ -1,4 +1,4 @@
-//! A data directory whose `bucket/` was copied before its log.
+//! A data directory whose `bucket/` was copied before its WAL.
 
 use std::fs;
 use std::path::{Path, PathBuf};
