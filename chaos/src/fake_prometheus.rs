@@ -1,4 +1,4 @@
-//! A small Prometheus in memory for tests of the ledger. It accepts remote write and answers range selectors.
+//! A small in-memory Prometheus for tests of the ledger. It accepts remote write and evaluates range selectors.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::serve::{Reply, Request, Server};
 
-/// The warning of answers that leave out hidden samples.
+/// The warning in responses that omit hidden samples.
 pub const WARNING: &str = "some samples cannot be read";
 
 type Labels = BTreeMap<String, String>;
@@ -17,7 +17,7 @@ type Labels = BTreeMap<String, String>;
 #[derive(Default)]
 struct State {
     series: BTreeMap<Labels, BTreeMap<i64, f64>>,
-    /// Answers leave out samples of `(start, end]` and have a warning.
+    /// Responses omit the samples in `(start, end]` and have a warning.
     hidden: Option<(i64, i64)>,
     /// The number of write requests that get status 503.
     failures: u64,
@@ -41,12 +41,12 @@ impl FakePrometheus {
         self.server.address()
     }
 
-    /// Leaves samples of `(start, end]` out of answers, with a warning.
+    /// Omits the samples in `(start, end]` from responses, with a warning.
     pub fn hide(&self, start_ms: i64, end_ms: i64) {
         lock(&self.state).hidden = Some((start_ms, end_ms));
     }
 
-    /// Answers the next write requests with status 503.
+    /// Fails the next write requests with status 503.
     pub fn fail_writes(&self, requests: u64) {
         lock(&self.state).failures = requests;
     }

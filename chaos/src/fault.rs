@@ -1,5 +1,5 @@
-//! A proxy for tests of the ledger. It changes one sample of a write request, or removes the warnings of answers. The
-//! ledger must notice each of these faults.
+//! A proxy for tests of the ledger. It changes one sample of a write request, or removes the warnings from responses.
+//! The ledger must detect each of these faults.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};

@@ -24,7 +24,7 @@ pub enum Condition {
     OnlyReleased,
     /// No feature waits for a node.
     Supported,
-    /// All features are enabled, and none of those that a file must ask for.
+    /// All automatic features are enabled, and none of the on-demand ones.
     Enabled,
 }
 

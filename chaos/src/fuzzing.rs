@@ -48,7 +48,8 @@ mod tests {
     fn no_bytes_make_a_request_panic() {
         let body = plan().request_body(0, 3);
         mutate(&body, fuzz_request);
-        // Mutates the message, because damaged compression is mostly rejected before it.
+        // Mutates the uncompressed message, because corrupt compressed data is mostly rejected before the message is
+        // decoded.
         mutate(&snap::raw::Decoder::new().decompress_vec(&body).unwrap(), |message| {
             fuzz_request(&write::compress(message).unwrap());
         });

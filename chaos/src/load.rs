@@ -183,7 +183,7 @@ impl<'a> Sender<'a> {
         }
     }
 
-    /// Sends a request until it is acknowledged or refused, or the time for retries is over.
+    /// Sends a request until it is acknowledged or rejected, or the time for retries is over.
     fn send(&mut self, body: &[u8]) -> (Outcome, u32) {
         let began = Instant::now();
         let mut pause_ms = RETRY_PAUSE_MIN_MS;

@@ -1,8 +1,8 @@
-//! Plays an ordinary life to Narthex, beside an undisturbed reference process. `chaos/README.md` describes it.
+//! Simulates everyday operation of Narthex, beside an undisturbed reference process. `chaos/README.md` describes it.
 //!
 //! The [`events`] follow from the seed. The `operator` performs them on a [`site`] and its `files`. Each site has its
-//! own `surroundings`, and `probes` send requests and measure the machine. All of them record a [`history`], which
-//! [`check`] judges.
+//! own `surroundings`, and `probes` send requests and measure the host. All of them record a [`history`], which
+//! [`check`] verifies.
 
 pub mod centre;
 pub mod check;
@@ -33,7 +33,7 @@ use site::{Layout, Site};
 const PATIENCE: Duration = Duration::from_secs(120);
 /// How long the run waits for the last samples. The checks report those that are still missing.
 const LAST_SAMPLES_WAIT: Duration = Duration::from_secs(45);
-/// Asking more often would load the machine.
+/// Polling more often would add load to the host.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Their values change only with the files.
@@ -43,7 +43,7 @@ const SUMS: [&str; 3] = ["sum by (job) (weight)", "sum by (job) (up)", "count by
 pub struct Run {
     pub layout: Layout,
     pub steps: Vec<Step>,
-    /// The program under test, as an absolute path.
+    /// The binary under test, as an absolute path.
     pub program: PathBuf,
     /// An empty folder for data and logs, as an absolute path.
     pub folder: PathBuf,

@@ -1,7 +1,8 @@
 //! Finds the client process of a TCP connection over loopback, so that a proxy can cut off a single process.
 //!
-//! A connection stands still until its owner is known. So the kernel is asked for that one socket, see sock_diag(7).
-//! Reading all of `/proc/net/tcp` takes seconds on a busy machine, which breaks new connections of links that are not cut.
+//! A connection stalls until its owner is known. So this module queries the kernel for that one socket, see
+//! sock_diag(7). Reading all of `/proc/net/tcp` takes seconds on a busy host, which breaks new connections of links
+//! that are not cut.
 
 use std::collections::BTreeMap;
 use std::io::Read;

@@ -1,8 +1,8 @@
-//! A seeded random run on a cluster with every feature switched on. `chaos/README.md` describes it.
+//! A seeded random run on a cluster with every feature enabled. `chaos/README.md` describes it.
 //!
 //! The [`schedule`] follows from the seed. The `nemesis` performs it on the `nodes`, while the `workload` writes, reads
 //! and deletes, and the `surroundings` are scraped, notified and written to. All of them record a [`history`], and the
-//! [`check`]ers judge it.
+//! [`check`]ers verify it.
 
 mod bucket;
 pub mod check;
@@ -35,7 +35,7 @@ use schedule::{Kind, Step};
 use surroundings::Surroundings;
 use workload::Workload;
 
-/// The programs of a run.
+/// The binaries that a run uses.
 #[derive(Clone, Debug)]
 pub struct Programs {
     pub narthex: PathBuf,
@@ -53,7 +53,7 @@ pub struct Programs {
 }
 
 impl Programs {
-    /// Finds the other programs as the end-to-end tests do.
+    /// Finds the third-party binaries in the same way as the end-to-end tests.
     pub fn find(narthex: &Path, earlier: Option<&Path>) -> Result<Programs> {
         let peer = |name| harness::peer::find(name)?.with_context(|| format!("{name} is missing: run tools/peers.sh"));
         let absolute = |path: &Path| path.canonicalize().with_context(|| format!("find {}", path.display()));

@@ -9,13 +9,13 @@ use harness::Client;
 
 use crate::record;
 
-/// The approximate number of samples in an answer.
+/// The approximate number of samples in a query result.
 const ANSWER_SAMPLES: u64 = 100_000;
 /// How long failed queries are repeated.
 const RETRY_FOR: Duration = Duration::from_secs(60);
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A window `(start, end]` whose answer had a warning.
+/// A window `(start, end]` whose response had a warning.
 struct IncompleteWindow {
     connection: u64,
     start_ms: i64,
@@ -69,7 +69,7 @@ fn query_connection(
     Ok(())
 }
 
-/// Runs an instant query and returns the body of the answer.
+/// Runs an instant query and returns the response body.
 fn query_body(client: &mut Client, query: &str, at_ms: i64) -> Result<Vec<u8>> {
     let began = Instant::now();
     let form = canary::query_form(query, at_ms);

@@ -1,5 +1,5 @@
-//! The ledger on disk: a file per connection with a record per request. A record has a fixed length and a checksum, and is
-//! synced before the next request is sent. A torn last record is ignored; damage before it is an error.
+//! The ledger on disk: a file per connection with a record per request. A record has a fixed length and a checksum, and
+//! is synced before the next request is sent. A torn last record is ignored; corruption before it is an error.
 //!
 //! ```text
 //! record  := kind:u8  zero:u8  status:u16  attempts:u32  request:u64  at_ms:i64  crc32c:u32    (little endian)

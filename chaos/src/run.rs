@@ -31,7 +31,7 @@ const MAIN_PORT: &str = "main";
 const AWAY_SUFFIX: &str = "away";
 
 /// Runs a scenario in `folder`, which must be empty, and passes a line for each step to `print`. `ledger` is the
-/// program `chaos-ledger`. An error means that there is no result.
+/// `chaos-ledger` binary. An error means that there is no result.
 pub fn run(scenario: &Scenario, folder: &Path, ledger: &Path, print: &mut dyn FnMut(&str)) -> Result<Row> {
     std::fs::create_dir_all(folder).with_context(|| format!("create {}", folder.display()))?;
     let system = system::find(scenario.processes[&scenario.system].program)?;
@@ -69,7 +69,7 @@ pub fn run(scenario: &Scenario, folder: &Path, ledger: &Path, print: &mut dyn Fn
     Ok(row)
 }
 
-/// The released program for each node, if the cluster starts with it.
+/// The released binary for each node, if the cluster starts with it.
 fn released_programs(scenario: &Scenario) -> Result<BTreeMap<String, FoundProgram>> {
     let Some(cluster) = scenario.cluster.as_ref().filter(|cluster| cluster.released) else {
         return Ok(BTreeMap::new());
@@ -82,7 +82,7 @@ fn released_programs(scenario: &Scenario) -> Result<BTreeMap<String, FoundProgra
 struct Runner<'a> {
     scenario: &'a Scenario,
     folder: PathBuf,
-    /// The program `chaos-ledger`.
+    /// The `chaos-ledger` binary.
     ledger: PathBuf,
     /// By process.
     programs: BTreeMap<String, FoundProgram>,

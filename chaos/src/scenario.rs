@@ -25,7 +25,7 @@ pub struct Scenario {
     pub limit_s: u64,
     #[serde(default)]
     pub expect: Expect,
-    /// The process whose program and version the table names.
+    /// The process whose binary and version the table names.
     pub system: String,
     #[serde(default)]
     pub processes: BTreeMap<String, ProcessFile>,
@@ -33,7 +33,7 @@ pub struct Scenario {
     #[serde(default)]
     pub cluster: Option<Topology>,
     pub steps: Vec<Step>,
-    /// The released program, if `cluster.released` is set. The caller of [`crate::run::run`] sets it.
+    /// The released binary, if `cluster.released` is set. The caller of [`crate::run::run`] sets it.
     #[serde(skip)]
     pub released: Option<PathBuf>,
 }
@@ -73,7 +73,7 @@ pub struct ProcessFile {
 #[serde(rename_all = "kebab-case")]
 pub enum Program {
     Narthex,
-    /// The program that `NARTHEX_PROMETHEUS` names, or Debian's.
+    /// The binary that `NARTHEX_PROMETHEUS` names, or Debian's.
     Prometheus,
     VictoriaMetrics,
 }
@@ -137,14 +137,15 @@ pub enum Step {
     Closed(String),
     /// Waits until blocks of this bucket folder are merged and their sources deleted.
     Merged(String),
-    /// Compares the ledger with the answers of a process.
+    /// Compares the ledger with the query results of a process.
     Reconcile(String),
     /// Compares the ledger with the blocks of this bucket folder.
     Blocks(String),
     Repeat(Repeat),
     /// Restarts each node of the cluster with another version, one after the other in random order.
     Exchange(Exchange),
-    /// The first of these processes that runs must answer a query over all series completely and without a warning.
+    /// The first of these processes that runs must return a complete result without a warning for a query over all
+    /// series.
     Answers(Vec<String>),
     /// Waits until a page contains a text.
     Says(Says),

@@ -1,4 +1,4 @@
-//! Runs a range of seeds for a program.
+//! Runs a range of seeds for a chaos binary.
 #![expect(clippy::print_stdout, reason = "it reports for a program")]
 
 use std::ops::RangeInclusive;

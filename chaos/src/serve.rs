@@ -52,7 +52,7 @@ impl Reply {
     }
 }
 
-/// Answers requests. `None` closes the connection without a response.
+/// Handles requests. `None` closes the connection without a response.
 pub type Handler = dyn Fn(&Request) -> Option<Reply> + Send + Sync;
 
 /// The open connections of a listener, to close them from another thread.

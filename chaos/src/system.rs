@@ -1,4 +1,4 @@
-//! Finds programs, and their names for the table of results.
+//! Finds binaries, and their names for the table of results.
 
 use std::path::PathBuf;
 
@@ -16,7 +16,7 @@ pub struct FoundProgram {
     pub is_released: bool,
 }
 
-/// Finds Narthex by `NARTHEX_BIN` or beside this program, and other programs by their variables or `tools/peers.sh`.
+/// Finds Narthex by `NARTHEX_BIN` or beside this binary, and other binaries by their variables or `tools/peers.sh`.
 pub fn find(program: Program) -> Result<FoundProgram> {
     let (kind, narthex) = match program {
         Program::Narthex => (Kind::Narthex, rig::process::binary()?),

@@ -5,7 +5,7 @@ use canary::Summary;
 /// The result of a scenario.
 #[derive(Clone, Debug, Default)]
 pub struct Row {
-    /// The program's name, version and year.
+    /// The binary's name, version and year.
     pub system: String,
     pub scenario: String,
     /// The maximum of each count over all passes.

@@ -18,7 +18,7 @@ const LATENCY: Duration = Duration::from_millis(30);
 
 struct Link {
     server: serve::Server,
-    /// How many more requests it passes on. Then it answers 503.
+    /// Number of requests that are still forwarded. Later requests fail with 503.
     requests_left: Arc<AtomicUsize>,
 }
 

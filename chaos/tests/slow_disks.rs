@@ -19,7 +19,7 @@ fn a_process_whose_syncs_hang_sends_an_alert() -> Result<()> {
     check_alert(SLOW_SYNCS, 4, push, "NarthexLogFailing")
 }
 
-/// The query writes `queries.active`, and so blocks the only shared thread. Lines of the log hang, too.
+/// The query writes `queries.active`, and so blocks the only shared thread. Log output hangs, too.
 #[test]
 fn a_process_whose_writes_hang_sends_an_alert() -> Result<()> {
     let query = |client: &mut Client| api::query(client, "m", now_ms()).map(drop);

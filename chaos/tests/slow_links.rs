@@ -1,4 +1,4 @@
-//! Ingesters whose answers take 150 ms longer.
+//! Ingesters whose responses take 150 ms longer.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -20,7 +20,7 @@ const SHOWN_MAX: usize = 3;
 
 pub struct History {
     pub scenario: Scenario,
-    /// The checks judge the time from the first fault until the rules have passed the last.
+    /// Start of the checked period, which lasts from the first fault until rule evaluation has passed the last fault.
     pub began_ms: i64,
     pub ended_ms: i64,
     pub subject: Observations,

@@ -79,7 +79,8 @@ impl Routes {
         format!("weight {}\nfault {fault}\nbuild_info{{version=\"{version}\"}} 1\n", number + 1)
     }
 
-    /// Like Prometheus, refuses a sample that is older than the newest of its series, and under 1.0 its whole request.
+    /// Like Prometheus, rejects a sample that is older than the newest of its series. Under remote write 1.0, rejects
+    /// the whole request.
     fn receive(&self, request: &Request) -> Result<Reply> {
         if self.is_destination_away.load(Ordering::SeqCst) {
             return Ok(Reply::text(503, "the destination is away"));

@@ -1,4 +1,4 @@
-//! Reads the bucket as other programs do, and keeps a block of another system in it.
+//! Reads the bucket as third-party tools do, and keeps a block of another system in it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

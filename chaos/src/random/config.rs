@@ -74,7 +74,7 @@ fn write_config(folder: &Path, surroundings: &Surroundings, window: &str) -> Res
     let targets = Vec::from_iter((0..SERIES).map(target));
     let job =
         json!({ "job_name": "chaos", "fallback_scrape_protocol": "PrometheusText0.0.4", "static_configs": targets });
-    // Prometheus would refuse these many old samples, which would hold up the others.
+    // Prometheus would reject the many old samples of the dense stream, which would hold up the other samples.
     let not_dense = json!({ "source_labels": ["__name__"], "regex": Stream::Dense.metric(), "action": "drop" });
     let config = json!({
         "global": { "scrape_interval": "2s", "scrape_timeout": "2s", "evaluation_interval": "2s" },

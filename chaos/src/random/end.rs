@@ -86,7 +86,8 @@ pub(super) fn observe_until_settled(
             let mut history = recorder.lock();
             history.reads.extend(reads.iter().cloned());
             history.end = Some(End { calm_ms, reads, received, comparisons: comparisons.clone(), bucket });
-            // Checking all earlier answers takes seconds, and shows nothing that is pending. The verdict checks them.
+            // Checking all earlier results takes seconds, and shows nothing that is pending. The final verdict checks
+            // them.
             let all_reads = std::mem::take(&mut history.reads);
             let without_reads = history.clone();
             history.reads = all_reads;
@@ -120,7 +121,7 @@ fn compare(run: &Run, querier: &(String, String), prometheus: &str) -> Result<Ve
     ensure!(raw.warnings.is_empty(), "{:?}", raw.warnings);
     let times_ms = || raw.samples.iter().map(|(id, _)| id.at_ms / 1000 * 1000);
     let (first_ms, end_ms) = times_ms().min().zip(times_ms().max()).context("no samples")?;
-    // Prometheus refuses the samples if an earlier attempt has sent them.
+    // Prometheus rejects the samples if an earlier attempt has sent them.
     workload::post_samples(prometheus, &workload::encode(Stream::Live.metric(), raw.samples.iter().copied()))?;
     // An earlier attempt that has timed out may still be under way.
     let copy = workload::read(&("prometheus".to_owned(), prometheus.to_owned()), Stream::Live, HOUR_MS, run.patience)?;

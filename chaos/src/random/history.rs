@@ -124,7 +124,7 @@ impl Write {
     }
 }
 
-/// An answer with the raw samples of a stream in `(after_ms, until_ms]`. Failed queries are not recorded.
+/// A query result with the raw samples of a stream in `(after_ms, until_ms]`. Failed queries are not recorded.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Read {
     pub querier: String,
@@ -151,7 +151,7 @@ pub struct Deletion {
     pub mint: i64,
     pub maxt: i64,
     pub sent_ms: i64,
-    /// The querier that answered with 2xx, and when.
+    /// The querier that responded with 2xx, and when.
     pub acknowledged: Option<(String, i64)>,
 }
 
@@ -199,12 +199,12 @@ pub struct Page {
     pub received_ms: i64,
 }
 
-/// A request of `remote_write` that Prometheus has answered.
+/// A `remote_write` request to which Prometheus has responded.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Forwarded {
     pub samples: Vec<SampleId>,
     pub status: u16,
-    /// Under remote write 2.0, Prometheus stores the valid samples of a request that it refuses.
+    /// Under remote write 2.0, Prometheus stores the valid samples of a request that it rejects.
     #[serde(default)]
     pub is_version_2: bool,
     pub received_ms: i64,
@@ -275,7 +275,7 @@ pub struct Refresh {
     pub window_ms: i64,
     /// When the first of the three was sent.
     pub sent_ms: i64,
-    /// When the last was answered.
+    /// When the response to the last query arrived.
     pub answered_ms: i64,
     /// The number of points.
     pub compared: usize,
@@ -285,7 +285,7 @@ pub struct Refresh {
     pub has_skeletons: bool,
 }
 
-/// A point at which the two plain answers agree, and the answer between them does not.
+/// A point at which the two plain results agree, and the result between them differs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Difference {
     pub labels: String,
@@ -330,7 +330,7 @@ pub struct Pair {
     /// The start and end of each restart of a writer that is no fault of the schedule.
     #[serde(default)]
     pub restarts_ms: Vec<(i64, i64)>,
-    /// The samples in the end, by labels. `None` without a complete answer.
+    /// The final samples, by labels. `None` without a complete result.
     pub end: Option<BTreeMap<String, Vec<(i64, f64)>>>,
 }
 
@@ -366,7 +366,7 @@ pub struct History {
     /// Whether Prometheus has read a request of remote write 2.0 as an empty one.
     #[serde(default)]
     pub receiver_lacks_version_2: bool,
-    /// For each counter of refused samples, its last known value in each process.
+    /// The last known value of each counter of rejected samples, in each process.
     #[serde(default)]
     pub refusal_counters: BTreeMap<String, BTreeMap<u32, f64>>,
     pub excesses: Vec<Excess>,

@@ -81,7 +81,7 @@ impl<'a, 'run> Nemesis<'a, 'run> {
         let mut active = Vec::new();
         while !waiting.is_empty() || !active.is_empty() {
             for step in waiting.extract_if(.., |step| now_ms() >= began_ms + step.delay_ms) {
-                // A process that ends loses its counters. During a fault, a node may not answer.
+                // A process that exits loses its counters. During a fault, a node may not respond.
                 if active.is_empty() {
                     self.nodes.record_counters();
                 }

@@ -35,8 +35,8 @@ const RESTART_DELAY_MS: i64 = 1000;
 /// Below the ports that other tests take.
 const PORT_FIRST: usize = 18_010;
 
-/// A limit on the size of files stands for a full disk. Writes beyond it must fail instead of raising a signal, and the
-/// log must pass through a process without the limit.
+/// A file size limit simulates a full disk. Writes beyond it must fail instead of raising a signal, and log output must
+/// pass through a process without the limit.
 const WRAPPER: &str = r#"trap '' XFSZ; exec env "$@" > >(exec cat) 2>&1"#;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +60,7 @@ struct Member {
     state: State,
     start_after_ms: i64,
     is_drained: bool,
-    /// The earlier program, until the node is upgraded.
+    /// The earlier binary, until the node is upgraded.
     earlier: Option<PathBuf>,
 }
 
@@ -74,7 +74,7 @@ pub(super) struct Nodes<'a> {
     voters: Vec<String>,
     /// For every second node that is added from now on.
     earlier: Option<PathBuf>,
-    /// For compactors that start from now on. `None` if the program has no such flag.
+    /// The block format for compactors that start from now on. `None` if the binary has no such flag.
     pub(super) format: Option<Format>,
     /// How often the file of tenants has got other homes. `None` in a run without homes.
     pub(super) home_changes: Option<usize>,
@@ -335,7 +335,7 @@ impl Nodes<'_> {
         Ok(())
     }
 
-    /// Restarts the nodes of the earlier program with the new one, and waits for the features of that.
+    /// Restarts the nodes that run the earlier binary with the new one, and waits until the new features are enabled.
     pub(super) fn upgrade(&mut self) -> Result<()> {
         let before = features::enabled(&self.cluster_status()?);
         self.earlier = None;
@@ -516,7 +516,7 @@ impl Nodes<'_> {
         Ok((response.status, Readiness { node: name.to_owned(), text, sent_ms }))
     }
 
-    /// Records the counters of the nodes that answer.
+    /// Records the counters of the nodes that respond.
     pub(super) fn record_counters(&self) {
         for (node_name, node) in &self.nodes {
             let Some(process) = &node.process else { continue };
@@ -538,7 +538,7 @@ impl Nodes<'_> {
         }
     }
 
-    /// Whether a node answers, and has a value above 0 for the metric.
+    /// Whether a node responds, and has a value above 0 for the metric.
     pub(super) fn has_positive(&self, name: &str, metric: &str) -> bool {
         let page = self.client(name).get("/metrics");
         let values = page.and_then(|page| metric_values(&String::from_utf8_lossy(&page.body), metric));

@@ -1,4 +1,5 @@
-//! Panels of a dashboard. Each is answered with tasks, the result cache and summaries, between two answers without them.
+//! Dashboard panels. Each is evaluated with tasks, the result cache and summaries, between two plain queries without
+//! them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -84,7 +85,7 @@ pub(super) fn refresh_with(connect: &dyn Fn() -> Client, querier: &str, panel: (
     for answer in answers {
         let all: BTreeSet<_> = before.keys().chain(answer.keys()).collect();
         compared += all.len();
-        // Where the plain answers disagree, a deletion or a write has arrived in between.
+        // Where the plain results disagree, a deletion or a write has arrived in between.
         for key in all.into_iter().filter(|key| before.get(*key) == after.get(*key)) {
             let plain = before.get(key).copied();
             let found = answer.get(key).copied();

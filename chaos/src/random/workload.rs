@@ -266,7 +266,7 @@ pub(super) fn post_samples(address: &str, body: &[u8]) -> Result<Response> {
     Client::new(address, TIMEOUT).request("POST", "/api/v1/write", &write::HEADERS, body)
 }
 
-/// Asks a server, given by name and address, for the latest raw samples of a stream.
+/// Queries a server, given by name and address, for the latest raw samples of a stream.
 pub(super) fn read(server: &(String, String), stream: Stream, length_ms: i64, timeout: Duration) -> Result<Read> {
     read_with(Client::new(&server.1, timeout), &server.0, stream, length_ms)
 }

@@ -16,13 +16,13 @@ use std::time::Duration;
 pub use session::run;
 
 pub struct Options {
-    /// The program of the nodes.
+    /// The binary that the nodes run.
     pub program: PathBuf,
     /// Nodes serve HTTP on the free ports from this address on.
     pub address: SocketAddr,
-    /// For how long faults are drawn. `None` reads commands from standard input.
+    /// How long random faults are injected. `None` reads commands from standard input.
     pub chaos: Option<Duration>,
-    /// Asks the nodes for their status.
+    /// Fetches the status of the nodes.
     pub client: httpclient::Client,
     pub canary: canary::Options,
 }
@@ -44,7 +44,7 @@ pub enum Error {
     Stopped,
 }
 
-/// For `map_err`.
+/// Returns a function for `map_err` that adds `action` to an I/O error.
 fn failed(action: &'static str) -> impl Fn(io::Error) -> Error {
     move |error| Error::Io(action, error)
 }

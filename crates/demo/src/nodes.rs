@@ -15,7 +15,7 @@ use crate::{Error, failed};
 
 pub(crate) const GROUP_SIZE: usize = 3;
 const FIRST_NODES: usize = 2 * GROUP_SIZE;
-/// Protects the memory of the machine.
+/// Maximum number of nodes. Protects the memory of the host.
 const NODES_MAX: usize = 15;
 /// HTTP uses the free ones of this many ports, and gRPC those of the next as many.
 const PORTS: u16 = 100;
@@ -31,7 +31,7 @@ pub(crate) struct Nodes {
     program: PathBuf,
     first_address: SocketAddr,
     voters: Vec<SocketAddr>,
-    /// Includes drained nodes, so that no name is used twice.
+    /// Number of nodes added so far. Includes drained nodes, so that no name is used twice.
     added: usize,
 }
 
@@ -131,7 +131,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// Fails once for each node that has ended by itself.
+    /// Fails once for each node that has exited by itself.
     pub(crate) fn check_running(&mut self) -> Result<(), Error> {
         for node in &mut self.all {
             if node.child.take_if(|child| !matches!(child.try_wait(), Ok(None))).is_some() {

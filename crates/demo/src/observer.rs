@@ -1,4 +1,4 @@
-//! Asks the nodes what the cluster does, and reports the changes.
+//! Polls the nodes for the state of the cluster, and reports the changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::nodes::{GROUP_SIZE, Node, SCRAPE_INTERVAL};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 const PAGE_BYTES_MAX: usize = 1 << 20;
-/// The samples of this time fit into a response.
+/// Longest time range in which scrapes are counted, so that its samples fit into a response.
 const COUNTED_TIME_MAX: Duration = Duration::from_secs(3 * 3600);
 
 pub(crate) struct Observer {
@@ -19,7 +19,7 @@ pub(crate) struct Observer {
     statements: BTreeMap<String, String>,
     /// The newest cluster status. A node that returns has an old one at first.
     status: Value,
-    /// Whether all members of all groups say that the next loss is survived.
+    /// Whether all members of all groups report that the cluster would survive the next loss.
     pub(crate) is_repaired: bool,
     /// A member also lacks `repaired` for a moment while it lags behind a write, which is not worth a line.
     was_disturbed: bool,

@@ -8,12 +8,13 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-/// A node that is being killed can still create a file.
+/// Kills the process group and deletes the folder. It sleeps in between, because a node that is being killed can still
+/// create a file.
 const CLEAN_UP: &str = r#"read -r line; kill -s KILL -- "-$1"; sleep 0.2; rm -rf -- "$2""#;
 
 pub(crate) struct Sandbox {
     folder: tempfile::TempDir,
-    /// Keeps the process group in being while no node runs.
+    /// Keeps the process group alive while no node runs.
     leader: Child,
     cleaner: Child,
 }

@@ -8,12 +8,12 @@ use std::time::Instant;
 use tokio::sync::mpsc;
 
 const PROMPT: &str = "\ndemo> ";
-/// An inserted row must not wrap.
+/// Assumed width of the terminal. An inserted row must not wrap.
 const COLUMNS: usize = 80;
 const SAVE_CURSOR: &str = "\x1b7";
 const RESTORE_CURSOR: &str = "\x1b8";
 const UP: &str = "\x1b[A";
-/// Keeps the column, and scrolls at the bottom.
+/// Moves the cursor down in the same column, and scrolls at the bottom.
 const DOWN: &str = "\x1bD";
 const INSERT_ROW: &str = "\x1b[L";
 const ERASE_ROW: &str = "\r\x1b[K";

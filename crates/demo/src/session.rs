@@ -12,9 +12,9 @@ use crate::screen::Screen;
 use crate::{Error, Options, failed};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// For the start, a repair or a drain.
+/// Timeout for the start, a repair or a drain.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Longer than any hold after an outage.
+/// Timeout for alerts to resolve. Longer than any hold after an outage.
 const ALERT_PATIENCE: Duration = Duration::from_secs(180);
 /// Longer than a lease, so that other nodes take over the targets and rules.
 const FAULT_DURATION: Duration = Duration::from_secs(20);
@@ -177,7 +177,7 @@ impl Session<'_> {
         let spare = self.nodes.all.iter().position(|node| self.observer.is_spare(&node.name)).ok_or_else(no_spare)?;
         let done = format!("{} has replaced {}", self.nodes.all[spare].name, self.nodes.all[index].name);
         let unfinished = |_| Error::Refused("the drain is unfinished: start all nodes".to_owned());
-        // The node ends during its drain, which is no reason for an alert.
+        // The node exits during its drain, which is no reason for an alert.
         self.nodes.write_targets(Some(&self.nodes.all[index].name))?;
         let drained = timeout(PATIENCE, self.nodes.drain(index, spare)).await;
         self.nodes.write_targets(None)?;
@@ -186,7 +186,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Prints what the cluster does. Looks at least once.
+    /// Prints the changes in the cluster for `duration`. Polls at least once.
     async fn watch(&mut self, duration: Duration) -> Result<(), Error> {
         let began = Instant::now();
         loop {
@@ -212,7 +212,7 @@ impl Session<'_> {
         }
     }
 
-    /// Includes broken nodes, so that the canary has to fail over as any client does.
+    /// Gives the canary all nodes, including broken ones, so that it has to fail over as any client does.
     fn update_servers(&self) {
         let server = |node: &Node| Server {
             write_url: format!("http://{}/api/v1/write", node.http),

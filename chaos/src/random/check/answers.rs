@@ -1,4 +1,4 @@
-//! "The same answers".
+//! Checks the promise that queries return the same results as in Prometheus.
 
 use super::Violation;
 use crate::random::history::{Comparison, Deletion, Difference, History, Refresh, Write, time_of_day};
@@ -11,7 +11,7 @@ pub const REMOTE_TASKS: &str = "narthex_querier_fanout_remote_tasks_total";
 const RELATIVE_ERROR_MAX: f64 = 1e-9;
 
 /// Expressions over the samples that went through the faults have the results that Prometheus computes. Tasks, the
-/// result cache, summaries, skeletons and Parquet blocks take part, and change no answer.
+/// result cache, summaries, skeletons and Parquet blocks take part, and change no result.
 pub(super) fn check(history: &History) -> Vec<Violation> {
     let comparisons = history.end.iter().flat_map(|end| &end.comparisons);
     let check = |one: &Comparison| Some(Violation::broken(format!("{}: {}", one.expression, difference(one)?)));
@@ -33,7 +33,7 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
     violations
 }
 
-/// Until a write is acknowledged, any answer may have its samples or lack them. No other difference is allowed.
+/// Until a write is acknowledged, any result may have its samples or lack them. No other difference is allowed.
 pub(super) fn stale(history: &History, refresh: &Refresh) -> Option<String> {
     let is_under_way = |write: &&Write| {
         write.stream == refresh.stream

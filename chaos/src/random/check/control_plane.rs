@@ -7,7 +7,8 @@ use crate::random::schedule::Kind;
 /// Only work that begins this long after the fault counts. By then the nodes have noticed that their map is old.
 const NOTICED_AFTER_MS: i64 = 16_000;
 
-/// Without a majority of rulers, writes, scrapes and complete answers continue, and so do the rules of running rulers.
+/// Without a majority of rulers, writes and scrapes continue, query results stay complete, and running rulers still
+/// evaluate their rules.
 pub(super) fn check(history: &History) -> Vec<Violation> {
     let check = |fault: &Fault| {
         let what = stalled(history, fault)?;

@@ -1,5 +1,5 @@
-//! "Only what you ask for is deleted, and it stays deleted". The checkers of the first two promises find samples that
-//! are deleted without a request.
+//! Checks the promise that only requested deletions happen, and that deleted samples stay deleted. The checkers of the
+//! first two promises find samples that are deleted without a request.
 
 use std::collections::BTreeSet;
 
@@ -10,8 +10,8 @@ use crate::random::history::{DAY_MS, Deletion, History, Read, SampleId};
 /// The compactor removes deleted samples from blocks that are older than this.
 const REWRITTEN_AFTER_MS: i64 = 2 * DAY_MS + DAY_MS / 2;
 
-/// A querier that has acknowledged a deletion, or has answered without its samples, never shows them again. In the end
-/// no querier shows them, and old blocks have neither them nor samples beyond the retention.
+/// A querier that has acknowledged a deletion, or has returned a result without the deleted samples, never shows them
+/// again. In the end no querier shows them, and old blocks have neither them nor samples beyond the retention.
 pub(super) fn check(history: &History) -> Vec<Violation> {
     let mut violations = Vec::new();
     let acknowledged = || history.deletions.iter().filter(|deletion| deletion.acknowledged.is_some());
@@ -39,7 +39,8 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
 
 fn first_return(history: &History, deletion: &Deletion) -> Option<String> {
     let (acknowledger, acknowledged_ms) = deletion.acknowledged.as_ref()?;
-    // Samples that only this deletion removes. An answer without one of them shows that the querier knows the deletion.
+    // Samples that only this deletion removes. A result that lacks one of them shows that the querier knows the
+    // deletion.
     let has_one_cause = |id: &SampleId| history.deletions.iter().filter(|other| other.covers(*id)).count() == 1;
     let covered = history.acknowledged(deletion.sent_ms).filter(|id| deletion.covers(*id));
     let witnesses: Vec<SampleId> =

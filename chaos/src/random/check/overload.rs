@@ -1,13 +1,13 @@
-//! "Overload is refused".
+//! Checks the promise that overload is shed.
 
 use super::Violation;
 use crate::random::history::{History, time_of_day};
 
-/// Counts the samples that a distributor has refused.
+/// Counts the samples that a distributor has rejected.
 pub const REJECTED_SAMPLES: &str = "narthex_distributor_rejected_samples_total";
 
-/// No process panics or ends by itself, except a replaced ingester. A request beyond a limit is refused with its cause,
-/// and counted. In the end, rules are still evaluated, which the checker of alerts sees.
+/// No process panics or exits by itself, except a replaced ingester. A request beyond a limit is rejected with its
+/// cause, and counted. In the end, rules are still evaluated, which the alert checker verifies.
 pub(super) fn check(history: &History) -> Vec<Violation> {
     let mut texts = history.panics.clone();
     for exit in history.exits.iter().filter(|exit| !exit.was_replaced) {

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use super::{Violation, count};
 use crate::random::history::{History, Read, SERIES, SampleId, Stream, Write, time_of_day};
 
-/// No answer has a sample twice, altered or invented. In the end, each querier has every acknowledged sample without a
-/// warning, and every target is scraped.
+/// No result has a duplicate, altered or invented sample. In the end, each querier returns every acknowledged sample
+/// without a warning, and every target is scraped.
 pub(super) fn check_durable(history: &History) -> Vec<Violation> {
     let sent: BTreeSet<SampleId> = history.writes.iter().flat_map(Write::samples).collect();
     let mut violations = Vec::new();
@@ -36,7 +36,7 @@ pub(super) fn check_durable(history: &History) -> Vec<Violation> {
     violations
 }
 
-/// An answer without a warning has every sample of its range that was acknowledged before the query was sent.
+/// A result without a warning has every sample of its range that was acknowledged before the query was sent.
 pub(super) fn check_complete(history: &History) -> Vec<Violation> {
     let complete = history.reads.iter().filter(|read| read.warnings.is_empty());
     let check = |read| Some(describe(read, &count("are missing without a warning", missing(history, read))?));

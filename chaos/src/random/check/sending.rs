@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Violation, count};
 use crate::random::history::{History, SampleId, Stream};
 
-/// Counts the samples that the receiver has refused.
+/// Counts the samples that the receiver has rejected.
 pub const FAILED_SAMPLES: &str = "prometheus_remote_storage_samples_failed_total";
 /// The same for samples that it may have had.
 pub const UNCONFIRMED_SAMPLES: &str = "narthex_remote_write_unconfirmed_samples_total";
@@ -14,14 +14,14 @@ pub const UNCONFIRMED_SAMPLES: &str = "narthex_remote_write_unconfirmed_samples_
 #[derive(Default)]
 struct Missing {
     never_sent: BTreeSet<SampleId>,
-    /// Prometheus could have taken them, and has refused their request.
+    /// Samples that Prometheus could have accepted, but whose whole request it rejected.
     refused_with_others: BTreeSet<SampleId>,
     /// They were too old, or behind a newer one.
     refused: BTreeSet<SampleId>,
 }
 
-/// Prometheus holds every sample, unless it has refused that very sample. One without remote write 2.0 may also lack
-/// others of its request. Refused samples are counted.
+/// Prometheus holds every sample, unless it has rejected that very sample. A Prometheus without remote write 2.0 may
+/// also lack the other samples of the same request. Rejected samples are counted.
 pub(super) fn check(history: &History) -> Vec<Violation> {
     let missing = missing(history);
     let counted = counted(history, FAILED_SAMPLES) + counted(history, UNCONFIRMED_SAMPLES);

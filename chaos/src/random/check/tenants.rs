@@ -7,7 +7,7 @@ use crate::random::history::{History, Refusal};
 pub const LIMITED: &str = "full";
 
 /// Each named tenant has exactly its own samples, although all have equal series and the default tenant deletes some. A
-/// limit refuses only its tenant, and a broken file changes nothing.
+/// limit rejects only its own tenant's writes, and a broken file changes nothing.
 pub(super) fn check(history: &History) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (name, tenant) in &history.tenants {
@@ -21,7 +21,7 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
     }
     let is_at_limit = |refusal: &Refusal| refusal.status == 400 && refusal.message.contains("max_series");
     for refusal @ Refusal { tenant, status, message } in &history.refusals {
-        // A node with a shifted clock may refuse samples with 400.
+        // A node with a shifted clock may reject samples with 400.
         if *status != 400 || is_at_limit(refusal) && tenant != LIMITED {
             violations.push(Violation::broken(format!("{tenant} got {status}: {message}")));
         }

@@ -66,7 +66,7 @@ impl Shared {
     }
 }
 
-/// Records the samples of the pair. Fails while the answer has a warning.
+/// Records the samples of the HA pair. Fails while the response has a warning.
 pub(in crate::random) fn read_all(fronts: &Fronts, timeout: Duration, recorder: &Recorder) -> Result<()> {
     let mut client = WITH_PAIR.client(&fronts.queriers[0].1, timeout);
     let response = api::query(&mut client, &format!("{METRIC}[{EVERYTHING_MS}ms]"), now_ms())?;
