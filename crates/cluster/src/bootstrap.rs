@@ -1,8 +1,8 @@
 //! Creates the cluster of `narthex all`, which has one node.
 //!
 //! The caller proposes the command that [`next_step`] returns, until there is none. The map alone decides which step is
-//! next. So a crash between two steps does no harm, and a restart with another address or a new data directory takes
-//! the same way.
+//! next. So a crash between two steps does no harm, and a restart with another address or a new data directory follows
+//! the same code path.
 
 use model::PartitionId;
 
@@ -11,7 +11,7 @@ use crate::{
     NodeState, Replica, Roles, Zone,
 };
 
-/// The node of a cluster of one.
+/// The node of a single-node cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SingleNode {
     /// Random. Used only if the cluster does not exist yet.
@@ -22,12 +22,13 @@ pub struct SingleNode {
     pub zone: Zone,
     pub address: Address,
     pub incarnation: Incarnation,
-    /// The features that the configuration needs. Earlier programs cannot read the directory once they are enabled.
+    /// The features that the configuration needs. Earlier binaries cannot read the data directory once they are
+    /// enabled.
     pub features: Features,
 }
 
 /// The next command that leads to one node with all roles, in one group of one member that owns all partitions. `None`
-/// if the map is so already.
+/// if the map is in that state already.
 ///
 /// A new data directory starts a new generation. Its member is filled at once, because there is no other member to copy
 /// from. The caller records a hole for the lost directory.

@@ -15,13 +15,13 @@ pub enum DecodeError {
     /// More bytes follow the end of the record.
     #[error("{count} bytes follow the end of the record")]
     Trailing { count: usize },
-    /// The record has a layout that this program does not know.
+    /// The record has a layout that this binary does not know.
     #[error("{record} has version {found}, which this program does not read")]
     Version { record: &'static str, found: u8 },
-    /// The cluster uses features that this program cannot read.
+    /// The cluster uses features that this binary cannot read.
     #[error("the cluster uses {unknown}, which this program does not read: run a newer version of Narthex")]
     Feature { unknown: Features },
-    /// A kind that this program does not know. A newer program wrote it, unless the bytes are damaged.
+    /// A kind that this binary does not know. A newer binary wrote it, unless the bytes are corrupt.
     #[error("{field} {found} is not known: it came with a newer version of Narthex")]
     Unknown { field: &'static str, found: u64 },
     /// The value is not valid.
@@ -36,7 +36,7 @@ pub enum DecodeError {
 }
 
 impl DecodeError {
-    /// Whether a newer program may be able to read the record.
+    /// Whether a newer binary may be able to read the record.
     pub fn is_newer(&self) -> bool {
         match self {
             DecodeError::Version { .. } | DecodeError::Feature { .. } | DecodeError::Unknown { .. } => true,
@@ -98,7 +98,7 @@ impl Encoder {
         self.out.extend_from_slice(&v.to_le_bytes());
     }
 
-    /// At most 65,535 bytes.
+    /// Writes a text of at most 65,535 bytes.
     pub fn text(&mut self, v: &str) {
         let len =
             u16::try_from(v.len()).expect("names and addresses are bounded far below 64 KiB by their constructors");
@@ -106,12 +106,12 @@ impl Encoder {
         self.out.extend_from_slice(v.as_bytes());
     }
 
-    /// The number of items that follow.
+    /// Writes the number of items that follow.
     pub fn count(&mut self, v: usize) {
         self.u32(u32::try_from(v).expect("lists in records are bounded far below 2^32"));
     }
 
-    /// Writes the length first.
+    /// Writes the length, then the bytes.
     pub fn bytes(&mut self, v: &[u8]) {
         self.count(v.len());
         self.out.extend_from_slice(v);
@@ -130,14 +130,14 @@ pub struct Decoder<'a> {
 }
 
 impl<'a> Decoder<'a> {
-    /// Reads the version byte and refuses all versions but `version`. `record` names the record in the error.
+    /// Reads the version byte and rejects all versions but `version`. `record` names the record in the error.
     pub fn new(bytes: &'a [u8], record: &'static str, version: u8) -> Result<Decoder<'a>, DecodeError> {
         let mut decoder = Decoder { bytes, at: 0 };
         let found = decoder.u8()?;
         if found == version { Ok(decoder) } else { Err(DecodeError::Version { record, found }) }
     }
 
-    /// Reads the version byte of a record that has several layouts, numbered from 1, and refuses all above `newest`.
+    /// Reads the version byte of a record that has several layouts, numbered from 1, and rejects all above `newest`.
     pub fn of_versions(bytes: &'a [u8], record: &'static str, newest: u8) -> Result<(u8, Decoder<'a>), DecodeError> {
         let mut decoder = Decoder { bytes, at: 0 };
         let found = decoder.u8()?;
@@ -216,7 +216,7 @@ impl<'a> Decoder<'a> {
         Ok(count)
     }
 
-    /// Reads the length first.
+    /// Reads a length, then that many bytes.
     pub fn bytes(&mut self) -> Result<&'a [u8], DecodeError> {
         let len = self.count(1)?;
         self.take(len)

@@ -39,13 +39,13 @@ pub enum Command {
     /// The state of a node, as heartbeats or an operator report it.
     SetNodeState {
         node: NodeId,
-        /// The data directory that is meant. A node with another one is not affected.
+        /// The data directory that the command applies to. A node with another directory is not affected.
         incarnation: Incarnation,
         state: NodeState,
     },
     /// Creates a group that owns no partitions yet.
     CreateGroup {
-        /// The next number.
+        /// The next unused group number.
         group: GroupId,
         /// As many ingesters as the replication factor, in different zones and in no other group.
         members: Vec<Replica>,
@@ -65,7 +65,7 @@ pub enum Command {
         seen: GenerationNumber,
         replica: Replica,
     },
-    /// An operator lets a group continue from one member, because a majority is lost for good. Belongs to
+    /// An operator lets a group continue from one member, because a majority is permanently lost. Belongs to
     /// [`Feature::MemberReplacement`].
     RecoverGroup {
         group: GroupId,
@@ -74,7 +74,7 @@ pub enum Command {
         survivor: Replica,
         leaving: Replica,
         joining: Replica,
-        /// The time that is not in blocks yet. Samples that only the lost members had are missing in it.
+        /// The time range that is not in blocks yet. Samples that only the lost members had are missing in it.
         hole: TimeRange,
     },
     /// New rulers take over the map of an earlier control plane, whose disks are all lost. They have no groups of their
@@ -87,18 +87,18 @@ pub enum Command {
     },
     /// Acknowledged samples of a group were lost permanently.
     RecordHole(Hole),
-    /// From this command on, the log and the map may contain the parts of this feature. It is never disabled. A leader
-    /// may propose this only if all nodes and voters have reported that they can read the feature. Others cannot even
-    /// read this command.
+    /// From this command on, the Raft log and the map may contain the parts of this feature. A feature is never
+    /// disabled. A leader may propose this only if all nodes and voters have reported that they can read the feature.
+    /// Other nodes cannot even read this command.
     EnableFeature {
         feature: Feature,
-        /// The version of the map whose nodes were checked. If a node has joined since, the command is refused.
+        /// The version of the map whose nodes were checked. If a node has joined since, the command is rejected.
         seen: MapVersion,
     },
-    /// Records which program version a node runs. Belongs to [`Feature::NodeVersions`].
+    /// Records which binary version a node runs. Belongs to [`Feature::NodeVersions`].
     RecordVersion {
         node: NodeId,
-        /// The data directory that is meant, as above.
+        /// The data directory that the command applies to. A node with another directory is not affected.
         incarnation: Incarnation,
         version: ProgramVersion,
     },
@@ -123,34 +123,36 @@ pub enum Command {
         tenant: TenantId,
         commits: Vec<RuleGroupCommit>,
     },
-    /// Samples of series are deleted. Belongs to [`Feature::Compaction`], as the next one.
+    /// Deletes samples of series. This command and the next belong to [`Feature::Compaction`].
     DeleteSeries(Deletion),
     /// No block has the samples of these deletions any more.
     ForgetDeletions {
-        /// Those that are unknown are ignored.
+        /// Unknown ids are ignored.
         ids: Vec<u64>,
     },
-    /// Partitions get another owner from a time on. Belongs to [`Feature::PartitionMoves`], as the next two.
+    /// Partitions get another owner from a time on. This command and the next two belong to
+    /// [`Feature::PartitionMoves`].
     MovePartitions {
-        /// First timestamp of the new owners. Late enough for all nodes to know it before.
+        /// First timestamp of the new owners. Late enough for all nodes to learn of the move in advance.
         since: TimestampMs,
         /// In ascending order of partitions.
         owners: Vec<(PartitionId, GroupId)>,
     },
-    /// An operator empties a group: its partitions move to others, and it gets none. Or takes that back.
+    /// An operator starts or cancels the drain of a group. The partitions of a draining group move to other groups, and
+    /// it gets no new ones.
     DrainGroup { group: GroupId, drains: bool },
     /// Past ownerships of a group that ended at this time or before are removed from the map: their samples are in
     /// blocks. A drained group that has no others left takes no part in queries any more.
     ForgetOwners { group: GroupId, before: TimestampMs },
-    /// Gives a group a learner in place of the one that it has, or none. Belongs to [`Feature::Learners`], as the next
-    /// one.
+    /// Sets, replaces or removes the learner of a group. This command and the next belong to [`Feature::Learners`].
     SetLearner {
         group: GroupId,
         /// The newest generation that the proposer knew.
         seen: GenerationNumber,
         learner: Option<Learner>,
     },
-    /// An operator takes a node out of all groups. Or takes that back: then its learner is removed, if it has one.
+    /// An operator drains a node, which takes it out of all groups, or cancels the drain. Cancelling removes the
+    /// learner that would replace the node, if there is one.
     DrainNode { node: NodeId, drains: bool },
     /// Belongs to [`Feature::HaPairs`].
     ChangePairs(Vec<PairChange>),
@@ -163,7 +165,7 @@ pub enum Command {
         seen: MapVersion,
         step: HomeStep,
     },
-    /// Reroutes the writes of a group. Belongs to [`Feature::GroupFailover`], as the next one.
+    /// Reroutes the writes of a group. This command and the next belong to [`Feature::GroupFailover`].
     FailOver(Failover),
     /// The group takes its writes again.
     EndFailover { group: GroupId, at: TimestampMs },
@@ -171,19 +173,19 @@ pub enum Command {
 
 /// Upper limit of an encoded command. Names, lists and addresses are limited.
 pub const COMMAND_BYTES_MAX: usize = 64 << 10;
-/// The same for [`Command::RestoreMap`]. A map of 1024 nodes and 256 groups has less than 1 MiB, and its
-/// pairs less than 1.5 MiB.
+/// Upper limit of an encoded [`Command::RestoreMap`]. A map of 1024 nodes and 256 groups has less than 1 MiB, and its
+/// HA pairs less than 1.5 MiB.
 const MAP_COMMAND_BYTES_MAX: usize = (5 << 19) + crate::Homes::BYTES_MAX;
 
 /// The largest commands give an owner to all partitions, with 8 bytes each.
 const _: () = assert!(ClusterMap::PARTITIONS_MAX as usize * 8 + 1024 < COMMAND_BYTES_MAX);
-/// So has a report of all rule groups.
+/// A report of all rule groups also has 8 bytes for each group.
 const _: () = assert!(RuleGroups::GROUPS_MAX * 8 + 1024 < COMMAND_BYTES_MAX);
 
 const VERSION: u8 = 1;
 
 impl Command {
-    /// The feature that must be enabled before this command may be in the log. `None` if all programs can read it.
+    /// The feature that must be enabled before this command may be in the Raft log. `None` if all binaries can read it.
     pub fn feature(&self) -> Option<Feature> {
         match self {
             Command::CreateCluster { .. }
@@ -221,12 +223,12 @@ impl Command {
         }
     }
 
-    /// Limit of the encoded command.
+    /// Maximum size of the encoded command.
     pub fn bytes_max(&self) -> usize {
         if matches!(self, Command::RestoreMap(_)) { MAP_COMMAND_BYTES_MAX } else { COMMAND_BYTES_MAX }
     }
 
-    /// Encodes the command for the log.
+    /// Encodes the command for the Raft log.
     pub fn encode(&self) -> Vec<u8> {
         let mut e = Encoder::new(VERSION);
         match self {
@@ -402,8 +404,8 @@ impl Command {
         e.finish()
     }
 
-    /// Decodes what [`Command::encode`] wrote. Impossible names and lists over their limit are refused here. Whether
-    /// the command is legal is decided when it is applied.
+    /// Decodes what [`Command::encode`] wrote. Invalid names and lists over their limit are rejected here. Whether the
+    /// command is legal is decided when it is applied.
     pub fn decode(bytes: &[u8]) -> Result<Command, DecodeError> {
         let mut d = Decoder::new(bytes, "command", VERSION)?;
         let command = match d.u8()? {
@@ -513,7 +515,8 @@ impl Command {
     }
 }
 
-/// The default tenant keeps the kind that programs without tenants read.
+/// Writes the command's kind, and the tenant if it is named. The default tenant keeps the kind that binaries without
+/// tenants can read.
 fn put_kind_of_tenant(e: &mut Encoder, tenant: &TenantId, of_default: u8, of_named: u8) {
     if tenant.is_anonymous() {
         e.u8(of_default);

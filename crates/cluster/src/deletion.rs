@@ -1,4 +1,4 @@
-//! Deletions of series: what answers leave out until no node or block has it any more.
+//! Series deletions: samples that query results omit until no node or block has them any more.
 
 use model::{TenantId, TimeRange, TimestampMs};
 
@@ -11,22 +11,22 @@ pub struct Deletion {
     pub id: u64,
     /// Owner of the series.
     pub tenant: TenantId,
-    /// A selector of PromQL. This crate does not read it.
+    /// A PromQL selector. This crate does not parse it.
     pub selector: String,
-    /// The time of the samples. Not empty.
+    /// The time range of the samples. Not empty.
     pub range: TimeRange,
     /// Blocks that are imported after this time keep their samples. Needs [`Feature::DatedDeletions`].
     pub requested: Option<TimestampMs>,
 }
 
 impl Deletion {
-    /// Longest selector.
     pub const SELECTOR_BYTES_MAX: usize = 4 << 10;
-    /// Most deletions without a date at a time. Programs that know no dates refuse a map with more.
+    /// Maximum number of pending deletions without a date. Binaries that do not support dates reject a map with more.
     pub const UNDATED_MAX: usize = 256;
-    /// Most deletions with a date at a time. Each query looks at them, and each node has them with the map.
+    /// Maximum number of pending deletions with a date. Each query checks them, and each node receives them with the
+    /// map.
     pub const DATED_MAX: usize = 4096;
-    /// Most bytes of their selectors. A map that is restored has to fit one command.
+    /// Maximum total size of the selectors of dated deletions. A restored map has to fit into one command.
     pub const DATED_BYTES_MAX: usize = 512 << 10;
 
     /// The limit that these deletions exceed, with what it counts.
@@ -48,7 +48,7 @@ impl Deletion {
         limits.into_iter().find(|(used, _, max)| used > max).map(|(_, what, max)| (what, max))
     }
 
-    /// The feature to whose part of the map it belongs.
+    /// The feature whose part of the map stores this deletion.
     pub(crate) fn feature(&self) -> Feature {
         if self.requested.is_some() { Feature::DatedDeletions } else { Feature::Compaction }
     }
@@ -65,8 +65,8 @@ impl Deletion {
 }
 
 impl ClusterMap {
-    /// Those of the deletions `ids` whose samples no ingester holds any more, or can get from another. `closed` is
-    /// what a member has last reported; one that has not may hold anything.
+    /// Filters `ids` to the deletions whose samples no ingester holds any more, or can copy from another. `closed`
+    /// returns a member's last report. A member that has not reported may hold anything.
     pub fn deletions_not_held(&self, ids: &[u64], closed: &dyn Fn(&Replica) -> Option<ClosedRanges>) -> Vec<u64> {
         let generations = self.groups_with_samples().flat_map(|group| group.generations());
         let held_since = |replica: &Replica| match closed(replica) {

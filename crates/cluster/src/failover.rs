@@ -38,7 +38,7 @@ impl Failover {
         Failover::pick(&Vec::from_iter(home.groups.iter().copied().filter(is_substitute)), partition)
     }
 
-    /// The one of these substitutes that takes a partition.
+    /// Picks the substitute that takes a partition.
     pub fn pick(substitutes: &[GroupId], partition: PartitionId) -> Option<GroupId> {
         Some(substitutes[(partition.0 as usize).checked_rem(substitutes.len())?])
     }

@@ -1,37 +1,39 @@
-//! Features: parts of the log, the map and snapshots that older programs cannot read.
+//! Features: parts of the Raft log, the map and snapshots that older binaries cannot read.
 //!
 //! A voter that finds an unknown command accepts no more entries. A node that finds an unknown part of the map keeps
 //! the map that it has. So everything new belongs to a [`Feature`]. Each node reports with its heartbeats which
 //! features it can read. When all nodes can read one, the leader enables it ([`crate::Command::EnableFeature`]). From
-//! that command on, the log and the map may contain parts of the feature. A map without features has the same bytes as
-//! in the oldest program. Some features also wait until a node asks for them ([`Features::ON_DEMAND`]).
+//! that command on, the Raft log and the map may contain parts of the feature. A map without features has the same
+//! bytes as in the oldest binary. Some features also wait until a node requests them ([`Features::ON_DEMAND`]).
 
 use std::fmt;
 
 use crate::identity::name;
 
-/// Its number identifies the feature in the log, in the map and in messages.
+/// A cluster-wide feature gate. Its number identifies it in the Raft log, in the map and in messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Feature {
-    /// The map records which program version each node runs.
+    /// The map records which binary version each node runs.
     NodeVersions = 0,
-    /// Rulers evaluate rules: the log and snapshots contain the owners of rule groups, the state of alerts, and the
-    /// rule groups that users have created.
+    /// Rulers evaluate rules: the Raft log and snapshots contain the owners of rule groups, the state of alerts, and
+    /// the rule groups that users have created.
     Rules = 1,
-    /// Blocks are merged, which ingesters must know that look for their old ones; and series can be deleted.
+    /// Blocks are merged, and series can be deleted. Ingesters must know about merging when they look for their old
+    /// blocks.
     Compaction = 2,
-    /// Lost members of groups are replaced. Ingesters then copy samples from each other, and log what they have copied.
+    /// Lost members of groups are replaced. Ingesters then copy samples from each other, and append the copies to their
+    /// WAL.
     MemberReplacement = 3,
-    /// Partitions move between groups, and groups can be emptied.
+    /// Partitions move between groups, and groups can be drained.
     PartitionMoves = 4,
     /// A deletion has the time of its request, and spares blocks that are imported later. There may be more deletions.
     DatedDeletions = 5,
     /// A spare copies the samples of a group as a learner before it replaces a member. Drained nodes stay out of groups.
     Learners = 6,
-    /// Ingesters refuse new series at their limits, with a reply that writers must read.
+    /// Ingesters reject new series at their limits, with a reply that writers must be able to read.
     SeriesLimits = 8,
-    /// The map records that tenants are on. Stored rules and the state of alerts have a tenant.
+    /// The map records that multi-tenancy is on. Stored rules and the state of alerts have a tenant.
     Tenants = 9,
     /// The map records which replica owns each HA pair.
     HaPairs = 10,
@@ -41,10 +43,10 @@ pub enum Feature {
     RetentionBySeries = 13,
     /// The map records when the cluster got the data of a single process.
     Takeover = 14,
-    /// Batches in messages and in the log, snapshots of the head, and Parquet blocks have their compact formats.
+    /// Batches in messages and in the WAL, head snapshots, and Parquet blocks have their compact formats.
     CompactFormats = 15,
-    /// Scrapers share targets by job and `instance`, and seed the times of scrapes with the cluster's id. Equal nodes each
-    /// scrape their own `localhost`.
+    /// Scrapers share targets by job and `instance`, and seed the times of scrapes with the cluster's id. All-in-one
+    /// nodes each scrape their own `localhost`.
     StableTargets = 16,
     /// The map records which tenants use only some groups.
     Homes = 17,
@@ -104,7 +106,7 @@ impl Feature {
         }
     }
 
-    /// The feature with this number. `None` if this program is older than the feature.
+    /// The feature with this number. `None` if this binary is older than the feature.
     pub fn from_number(number: u8) -> Option<Feature> {
         Feature::ALL.into_iter().find(|feature| *feature as u8 == number)
     }
@@ -119,12 +121,12 @@ impl fmt::Display for Feature {
 /// A set of features has 64 bits.
 const _: () = assert!(Feature::ALL.len() <= 64);
 
-/// A set of features. The set of another program may contain features that this program does not know.
+/// A set of features. The set of another binary may contain features that this binary does not know.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Features(u64);
 
 impl Features {
-    /// All features that this program can read.
+    /// All features that this binary can read.
     pub const ALL: Features = {
         let mut all = Features(0);
         let mut i = 0;
@@ -135,8 +137,8 @@ impl Features {
         all
     };
 
-    /// Features that are enabled only when the tenants file or a flag of a node asks for them, when stored rules need room,
-    /// or when the cluster has a second group.
+    /// Features that are enabled only when the tenants file or a flag of a node needs them, when stored rules need more
+    /// capacity, or when the cluster has a second group.
     pub const ON_DEMAND: Features = Features(0)
         .with(Feature::Tenants)
         .with(Feature::HaPairs)
@@ -180,7 +182,7 @@ impl Features {
         Features(self.0 & !other.0)
     }
 
-    /// The features that this program knows, by number.
+    /// The features that this binary knows, by number.
     pub fn iter(self) -> impl Iterator<Item = Feature> {
         Feature::ALL.into_iter().filter(move |feature| self.contains(*feature))
     }
@@ -207,15 +209,16 @@ impl fmt::Display for Features {
 }
 
 name!(
-    /// The version of a program: `a-zA-Z0-9.+-`, at most 64 bytes.
+    /// The version of a binary: `a-zA-Z0-9.+-`, at most 64 bytes.
     ProgramVersion, 64, |b| b.is_ascii_alphanumeric() || b".+-".contains(&b)
 );
 
-/// The program of a node, as the node reports it. Programs older than features report nothing, which is the default.
+/// The binary of a node, as the node reports it. Binaries that predate features report nothing, which is the default
+/// value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Program {
     pub version: Option<ProgramVersion>,
-    /// The features that it can read.
+    /// The features that the binary can read.
     pub reads: Features,
 }
 
@@ -225,25 +228,25 @@ impl Program {
     }
 }
 
-/// What a node reports about its tenants file. The default is that of a node without one.
+/// What a node reports about its tenants file. A node without the file reports the default value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TenantsReport {
     /// The features that the file needs.
     pub wanted: Features,
-    /// Of the text in force. Zero without a file.
+    /// Checksum of the active tenants file. Zero without a file.
     pub checksum: u64,
 }
 
 /// What the leader knows about the tenants files of all nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TenantsNews {
-    /// Some different checksums, or the only one.
+    /// Some of the distinct checksums that nodes report, or the only one.
     pub checksums: Vec<u64>,
     /// Whether a file enables tenants. `None` if that depends on a node that has not reported yet.
     pub are_enabled: Option<bool>,
 }
 
-/// The part of a node that has the tenants file.
+/// The component of a node that holds the tenants file.
 pub trait TenantsReporter: Send + Sync {
     fn report(&self) -> TenantsReport;
 

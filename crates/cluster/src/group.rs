@@ -5,10 +5,11 @@
 //! the unfilled one (assertion 3 of the replication protocol). So at most one member is unfilled, and always at the
 //! same place in the list.
 //!
-//! A group whose members are all filled may have a learner: a spare that copies the samples before it replaces a member.
-//! It is in no generation, so it counts in no quorum. Setting or removing it only raises the number of the generation.
+//! A group whose members are all filled may have a learner: a spare that copies the samples before it replaces a
+//! member. It is in no generation, so it counts in no quorum. Setting or removing it only raises the number of the
+//! generation.
 //!
-//! If a majority of the members is lost for good, an operator lets the group continue from one survivor. Then the
+//! If a majority of the members is permanently lost, an operator lets the group continue from one survivor. Then the
 //! oldest generation that counts has this member only.
 
 use std::fmt;
@@ -42,7 +43,7 @@ impl fmt::Display for GenerationNumber {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Member {
     pub replica: Replica,
-    /// Whether it has reported that it holds every sample acknowledged at earlier generations.
+    /// Whether the member has reported that it holds every sample acknowledged at earlier generations.
     pub filled: bool,
 }
 
@@ -182,7 +183,7 @@ impl Group {
     }
 
     /// Sets a learner that [`Group::check_learner`] has accepted, or removes it. Returns whether the group has changed.
-    /// The generation gets the next number, so that replicas adopt the entry and older proposals are refused.
+    /// The generation gets the next number, so that replicas adopt the entry and older proposals are rejected.
     pub(crate) fn set_learner(&mut self, learner: Option<Learner>) -> bool {
         if self.learner == learner {
             return false;

@@ -11,13 +11,13 @@ use model::PartitionId;
 use crate::ring::{group_ring, partition_hash};
 use crate::{ClusterMap, Command, Group, GroupId, Node, NodeId, NodeState, Replica, Role, Zone};
 
-/// Like [`next_growth_among`], if all ingesters may form groups.
+/// Like [`next_growth_among`], with all ingesters allowed to form groups.
 pub fn next_growth(map: &ClusterMap) -> Option<Command> {
     next_growth_among(map, &|_| true)
 }
 
-/// The next command, or `None` if there is nothing to do. The leader proposes it, and asks again when the map has
-/// changed. `may_form_groups` says which ingesters may be in a new group.
+/// The next command, or `None` if there is nothing to do. The leader proposes it, and calls again when the map has
+/// changed. `may_form_groups` returns whether an ingester may be in a new group.
 pub fn next_growth_among(map: &ClusterMap, may_form_groups: &dyn Fn(&NodeId) -> bool) -> Option<Command> {
     map.cluster()?;
     let placed = map.unplaced().next().is_none();
@@ -27,8 +27,8 @@ pub fn next_growth_among(map: &ClusterMap, may_form_groups: &dyn Fn(&NodeId) -> 
     next_group(map, may_form_groups).or_else(|| place_partitions(map))
 }
 
-/// For a further group whose names differ only in a final number: the first number between the previous group's and its own
-/// that no ingester has. That ingester is probably still starting.
+/// For an additional group whose node names differ only in a final number: returns the first number between the
+/// previous group's and its own that no ingester has. That ingester is probably still starting.
 pub fn missing_number(map: &ClusterMap, members: &[Replica]) -> Option<u64> {
     let (stem, _) = split_number(&members.first()?.node);
     let number_of = |id: &NodeId| match split_number(id) {
@@ -71,8 +71,8 @@ pub(crate) fn spares(map: &ClusterMap) -> BTreeMap<&Zone, Vec<Replica>> {
     by_zone
 }
 
-/// The spares that can take the place of a member in `zone`: those of that zone. If it is one machine, those of zones
-/// without a member follow.
+/// The spares that can replace a member in `zone`: the spares of that zone. If the zone is a single host, the spares of
+/// zones without a member follow.
 pub(crate) fn spares_for(map: &ClusterMap, group: &Group, zone: &Zone) -> Vec<Replica> {
     let mut by_zone = spares(map);
     let mut found = by_zone.remove(zone).unwrap_or_default();
@@ -87,8 +87,9 @@ pub(crate) fn spares_for(map: &ClusterMap, group: &Group, zone: &Zone) -> Vec<Re
     found
 }
 
-/// A new group of spares, in as many zones as the replication factor. It takes the spares with the lowest numbers, so
-/// that a StatefulSet can shrink by its last group. If that would cost a later group, it takes those of the fullest zones.
+/// Forms a new group of spares, in as many zones as the replication factor. Takes the spares with the lowest numbers,
+/// so that a StatefulSet can shrink by its last group. If that would prevent a later group, takes spares from the zones
+/// that have the most.
 fn next_group(map: &ClusterMap, may_form_groups: &dyn Fn(&NodeId) -> bool) -> Option<Command> {
     let factor = usize::from(map.replication_factor());
     if map.groups().len() >= ClusterMap::GROUPS_MAX {

@@ -1,14 +1,14 @@
 //! Decides when a learner takes the place of its member.
 //!
-//! From then until it is filled, neither of the two acknowledges writes. That takes a few seconds, because the learner
-//! has all samples but the newest. It waits for a member that restarts, without which the group would take no writes in
-//! that time.
+//! From the handover until the new member is filled, neither of the two acknowledges writes. That takes a few seconds,
+//! because the learner has all samples but the newest. The handover waits for another member that is restarting,
+//! because the group would accept no writes in that time without it.
 
 use crate::replacement::{is_gone, is_up};
 use crate::{ClusterMap, Command, Group, Learner, Obstacle, Replacements, Replica};
 
-/// The next learner that becomes a member, and why others wait. `has_caught_up` says whether a learner holds the log of a
-/// member, and can pull from it.
+/// The next learner that becomes a member, and why others wait. `has_caught_up` returns whether a learner has copied a
+/// member's WAL, and can pull from that member.
 pub fn next_handover(map: &ClusterMap, has_caught_up: &dyn Fn(&Replica, &Replica) -> bool) -> Replacements {
     let mut found = Replacements::default();
     for (group, learner) in map.groups_in_use().filter_map(|group| Some((group, group.learner()?))) {
@@ -20,7 +20,7 @@ pub fn next_handover(map: &ClusterMap, has_caught_up: &dyn Fn(&Replica, &Replica
     found
 }
 
-/// `None` while the learner copies.
+/// The command that makes the learner a member. `None` while the learner is copying.
 fn handover(
     map: &ClusterMap,
     group: &Group,

@@ -1,4 +1,4 @@
-//! Holes: time ranges in which a group has lost acknowledged samples. Answers name them forever.
+//! Holes: time ranges in which a group has lost acknowledged samples. Query responses report them forever.
 
 use std::collections::BTreeMap;
 
@@ -21,8 +21,8 @@ pub struct Holes {
 }
 
 impl Holes {
-    /// Limit of holes for each group. Above it, the two closest are merged. Then an answer may call a complete range
-    /// incomplete, but never the reverse.
+    /// Maximum number of holes per group. Above it, the two closest are merged. Then a response may report a complete
+    /// range as incomplete, but never the reverse.
     pub const PER_GROUP_MAX: usize = 64;
 
     /// All holes, by group and time.

@@ -39,13 +39,13 @@ pub struct Homes {
 /// The steps of a change, in their order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HomeStep {
-    /// Readers ask these groups, too.
+    /// Readers also query the announced groups.
     Announce(Vec<(TenantId, Vec<GroupId>)>),
     /// The announced groups own the samples from this timestamp on.
     Begin(TimestampMs),
-    /// They own late samples, too.
+    /// The announced groups own late samples, too.
     Settle,
-    /// Readers no longer ask a former group. Its blocks end at `closed_before` or earlier.
+    /// Readers no longer query a former group. Its blocks end at `closed_before` or earlier.
     Forget { group: GroupId, tenants: Vec<TenantId>, closed_before: TimestampMs },
 }
 
@@ -74,13 +74,13 @@ impl Home {
     }
 }
 
-/// The most that an entry takes, also while it changes to as many other groups. So a drain needs no further room.
+/// Maximum size of an entry, even while it changes to as many other groups. So a drain needs no further space.
 fn entry_bytes(tenant: &TenantId, width: usize) -> usize {
     tenant.as_str().len() + 52 + 2 * width
 }
 
 impl Homes {
-    /// Every node gets the whole map after each change.
+    /// Maximum size of all homes. It is limited because every node gets the whole map after each change.
     pub const BYTES_MAX: usize = 256 << 10;
 
     pub fn get(&self, tenant: &TenantId) -> Option<&Home> {
@@ -96,17 +96,18 @@ impl Homes {
         self.version
     }
 
-    /// A reader with an older map may leave out a group that has samples of a tenant with a home.
+    /// The map version of the last announced change to an existing home. A reader with an older map may omit a group
+    /// that has samples of a tenant with a home.
     pub fn widened(&self) -> MapVersion {
         self.widened
     }
 
-    /// Older samples of the tenant may be in blocks of groups that its readers do not ask.
+    /// The time before which samples of the tenant may be in blocks of groups that its readers do not query.
     pub fn listed_before(&self, tenant: &TenantId) -> Option<TimestampMs> {
         self.get(tenant).and(self.listed_before)
     }
 
-    /// Whether a group may have samples of the tenant that are not in listed blocks. Readers ask these groups.
+    /// Whether a group may have samples of the tenant that are not in listed blocks. Readers query these groups.
     pub fn may_hold(&self, tenant: &TenantId, group: GroupId) -> bool {
         self.get(tenant).is_none_or(|home| home.writes_to(group) || home.former.contains(&group))
     }

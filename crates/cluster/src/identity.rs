@@ -8,12 +8,12 @@ use std::net::IpAddr;
 pub struct ClusterId(pub u128);
 
 impl ClusterId {
-    /// The low bits of the id of a cluster that equal nodes have founded. So every copy of the map has that fact, in a
-    /// format that all versions read.
+    /// The low bits of the id of a cluster that all-in-one nodes have founded. So every copy of the map records that
+    /// fact, in a format that all versions read.
     const OF_EQUAL_NODES: u128 = 0xa11a_11a1_1a11;
     const ORIGIN_MASK: u128 = (1 << 48) - 1;
 
-    /// The id of a cluster that nodes with all roles found.
+    /// Creates the id of a cluster that all-in-one nodes found.
     pub fn of_equal_nodes(random: u128) -> ClusterId {
         ClusterId(random & !ClusterId::ORIGIN_MASK | ClusterId::OF_EQUAL_NODES)
     }
@@ -35,8 +35,8 @@ impl fmt::Display for ClusterId {
     }
 }
 
-/// Random id of a node's data directory. A new directory has a new one, because it does not hold what the old one has
-/// acknowledged.
+/// Random id of a node's data directory. A new directory has a new id, because it does not hold what the old directory
+/// has acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Incarnation(pub u64);
 
@@ -110,7 +110,7 @@ pub fn split_port(address: &str) -> (&str, &str) {
     address.split_at(colon.unwrap_or(address.len()))
 }
 
-/// Whether an address names the own machine without a look-up.
+/// Whether an address names the local host, without a DNS lookup.
 pub fn is_loopback(address: &str) -> bool {
     let (host, _) = split_port(address);
     host.eq_ignore_ascii_case("localhost")
@@ -120,12 +120,13 @@ pub fn is_loopback(address: &str) -> bool {
 impl Zone {
     const HOST_PREFIX: &str = "host.";
 
-    /// The zone of the nodes on one machine.
+    /// The zone of the nodes on one host.
     pub fn of_host(name: &str) -> Option<Zone> {
         Zone::new(&format!("{}{name}", Zone::HOST_PREFIX))
     }
 
-    /// Whether the zone is one machine. Its loss is an ordinary failure, and no spare can be started in it afterwards.
+    /// Whether the zone is a single host. Its loss is an ordinary failure, and no spare can be started in it
+    /// afterwards.
     pub fn is_host(&self) -> bool {
         self.0.starts_with(Zone::HOST_PREFIX)
     }
@@ -163,7 +164,7 @@ pub enum Role {
     Store = 3,
     /// Merges and expires blocks.
     Compactor = 4,
-    /// Answers queries.
+    /// Serves queries.
     Querier = 5,
     /// Is a voter of the control plane.
     Ruler = 6,
@@ -253,10 +254,10 @@ impl fmt::Display for Roles {
     }
 }
 
-/// Limit of names in a message.
+/// Maximum number of names in a message.
 const NAMES_MAX: usize = 8;
 
-/// The first of these names, for a message.
+/// Joins the names for a message, up to `NAMES_MAX` of them.
 pub fn names<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
     let mut nodes = nodes.into_iter();
     let first: Vec<&str> = nodes.by_ref().take(NAMES_MAX).map(NodeId::as_str).collect();

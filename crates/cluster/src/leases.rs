@@ -18,7 +18,7 @@ pub struct LeaseTimes {
     pub lost_after: Duration,
     /// After this time a node counts as having left, unless it is a member of a group, which would lose its data.
     pub forget_after: Duration,
-    /// A group that has no write quorum for this long fails over. `None` disables that.
+    /// A group that has no write quorum for this long fails over. `None` disables group failover.
     pub failover_after: Option<Duration>,
 }
 
@@ -56,7 +56,7 @@ impl JoiningNode {
 /// Why a node may not join. The state machine checks everything that concerns groups.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JoinRefusal {
-    /// Another process uses the name. It is up, or was until so recently that it may be.
+    /// Another process uses the name. That process is up, or was up so recently that it may still be running.
     #[error("node id {node} is in use by the node at {address} with directory {incarnation}")]
     InUse { node: NodeId, address: Address, incarnation: Incarnation },
     /// A member of a group cannot change its zone, because its data would count for the wrong zone.
@@ -66,7 +66,7 @@ pub enum JoinRefusal {
     OtherZone { node: NodeId, incarnation: Incarnation, recorded: Zone, asked: Zone },
 }
 
-/// How the leader answers a heartbeat.
+/// The leader's response to a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeartbeatOutcome {
     Counted,
@@ -74,8 +74,9 @@ pub enum HeartbeatOutcome {
     MustJoin,
 }
 
-/// The part of a lease that a new leader grants rulers. The ruler that led before is probably dead, and its rule groups
-/// must not wait for an election and then a full lease. Living rulers send a heartbeat to the new leader before.
+/// The fraction of a lease that a new leader grants rulers. The previous leader is probably dead, and its rule groups
+/// must not wait for an election and then a full lease. Running rulers send the new leader a heartbeat within that
+/// time.
 const RULER_GRANT: f64 = 0.5;
 
 /// The heartbeats that the leader has received.
@@ -95,7 +96,7 @@ struct LastHeartbeat {
 }
 
 impl Leases {
-    /// The record of a new leader: each known node gets a full lease.
+    /// Creates the records of a new leader, which grants each known node a lease.
     pub fn new(map: &ClusterMap, times: LeaseTimes, now: Duration) -> Leases {
         let mut leases = Leases { times, last: BTreeMap::new() };
         leases.grant_unknown(map, now);
@@ -146,8 +147,8 @@ impl Leases {
         self.last.insert(joining.node.clone(), heartbeat);
     }
 
-    /// The changes of state that are due, at most one for each node. The caller applies them and asks again until there
-    /// are none.
+    /// The changes of state that are due, at most one for each node. The caller applies them and calls again until
+    /// there are none.
     pub fn due(&mut self, map: &ClusterMap, now: Duration) -> Vec<Command> {
         self.last.retain(|id, _| map.node(id).is_some_and(|node| node.state != NodeState::Left));
         self.grant_unknown(map, now);

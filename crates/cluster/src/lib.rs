@@ -1,12 +1,12 @@
 //! The control plane as values: the cluster map, and the state machine that Raft replicates.
 //!
 //! The state machine takes commands with their index in the Raft log, and returns events. It has no clock, I/O or
-//! runtime: times and random ids are part of the commands. So all replicas that apply the same log hold the same state,
-//! byte for byte. Raft itself is in the crate `raft`.
+//! runtime: times and random ids are part of the commands. So all replicas that apply the same Raft log hold the same
+//! state, byte for byte. Raft itself is in the crate `raft`.
 //!
 //! Heartbeats are not commands. The leader counts them ([`Leases`]) and proposes the changes of state that follow. In
-//! the same way it reads off the map which group to create next ([`next_growth`]), which partitions to move
-//! ([`next_move`]) and which member to replace ([`next_replacement`]). Commands and formats that older programs cannot
+//! the same way it derives from the map which group to create next ([`next_growth`]), which partitions to move
+//! ([`next_move`]) and which member to replace ([`next_replacement`]). Commands and formats that older binaries cannot
 //! read belong to a [`Feature`], which is enabled when all nodes can read it ([`Programs`]). Consistent hashing
 //! ([`Ring`]) is here too.
 

@@ -30,7 +30,7 @@ pub enum NodeState {
     Up = 0,
     /// No heartbeat for the time of a lease. The node's targets and rule groups move to others.
     Down = 1,
-    /// Given up. An ingester has to be replaced.
+    /// The node has been silent for too long. An ingester has to be replaced.
     Lost = 2,
     /// The node has left and holds nothing that is needed. The map shows it for a while.
     Left = 3,
@@ -69,7 +69,7 @@ pub struct Ownership {
     pub group: GroupId,
 }
 
-/// What has become of a group that an operator empties.
+/// The state of a group that an operator drains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupDrain {
     /// Its partitions move to other groups, or it still has samples that are not in blocks.
@@ -93,7 +93,13 @@ pub(crate) struct FixedSettings {
     pub(crate) bootstrap_ingesters: u32,
 }
 
-/// The cluster as all its nodes see it. Empty until the cluster is created.
+/// The cluster as all its nodes see it.
+///
+/// The map is empty until [`crate::Command::CreateCluster`] sets its id and fixed settings. Nodes then join, the leader
+/// forms groups from them, and partitions get owners. Only [`crate::State::apply`] changes the map, and each change
+/// raises its version. Every other node follows a copy, and accepts only newer versions. The rulers keep the map across
+/// restarts in their Raft log and snapshots. If all of those are lost, [`crate::Command::RestoreMap`] continues from a
+/// node's copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterMap {
     pub(crate) version: MapVersion,
@@ -104,23 +110,24 @@ pub struct ClusterMap {
     /// Owners by partition. The list is empty until the partition has an owner.
     pub(crate) placement: Vec<Vec<Ownership>>,
     pub(crate) holes: Holes,
-    /// Features that all nodes can read. Their parts may be in the log and in the fields below.
+    /// Features that all nodes can read. Their parts may be in the Raft log and in the fields below.
     pub(crate) features: Features,
     /// Part of [`Feature::NodeVersions`].
     pub(crate) versions: BTreeMap<NodeId, ProgramVersion>,
-    /// Of [`Feature::Compaction`] and [`Feature::DatedDeletions`], by id.
+    /// Part of [`Feature::Compaction`] and [`Feature::DatedDeletions`]. Keyed by deletion id.
     pub(crate) deletions: BTreeMap<u64, Deletion>,
-    /// Of [`Feature::PartitionMoves`].
+    /// Part of [`Feature::PartitionMoves`].
     pub(crate) drains: BTreeMap<GroupId, GroupDrain>,
-    /// Of [`Feature::Learners`]. By name, because a node that was replaced comes back with a new data directory.
+    /// Part of [`Feature::Learners`]. Keyed by name, because a node that was replaced comes back with a new data
+    /// directory.
     pub(crate) drained_nodes: BTreeSet<NodeId>,
-    /// Of [`Feature::HaPairs`]. Copies of the map share them.
+    /// Part of [`Feature::HaPairs`]. Shared between copies of the map.
     pub(crate) pairs: Arc<Pairs>,
-    /// Of [`Feature::Takeover`].
+    /// Part of [`Feature::Takeover`].
     pub(crate) taken_over_at: Option<TimestampMs>,
-    /// Of [`Feature::Homes`]. Copies of the map share them.
+    /// Part of [`Feature::Homes`]. Shared between copies of the map.
     pub(crate) homes: Arc<Homes>,
-    /// Of [`Feature::GroupFailover`].
+    /// Part of [`Feature::GroupFailover`].
     pub(crate) failover: Option<Failover>,
 }
 
@@ -133,13 +140,11 @@ pub fn owner(tenant: &TenantId, id: SeriesId, timestamp: TimestampMs, map: &Clus
 }
 
 impl ClusterMap {
-    /// Limit of recorded nodes, those that left included.
+    /// Maximum number of recorded nodes, including those that have left.
     pub const NODES_MAX: usize = 1024;
-    /// Limit of groups.
     pub const GROUPS_MAX: usize = 256;
-    /// Limit of partitions.
     pub const PARTITIONS_MAX: u32 = 4096;
-    /// Limit of recorded owners of a partition.
+    /// Maximum number of recorded owners of one partition.
     pub const OWNERS_MAX: usize = 16;
 
     /// The index of the command that last changed the map.
@@ -147,8 +152,8 @@ impl ClusterMap {
         self.version
     }
 
-    /// The same map with a version that no map of its control plane has reached. Nodes take only newer versions, so
-    /// new rulers restore this one: a node that has not reported may hold a later map.
+    /// The same map with a version that no map of its control plane has reached. New rulers restore the result, because
+    /// nodes accept only newer versions, and a node that has not reported may hold a later map.
     #[must_use]
     pub fn ahead_of_later_versions(self) -> ClusterMap {
         ClusterMap { version: MapVersion(self.version.0.saturating_add(1 << 32)), ..self }
@@ -178,7 +183,7 @@ impl ClusterMap {
         self.nodes.iter()
     }
 
-    /// Whether there are nodes, and all are [equal](Node::is_equal). Messages then speak of machines.
+    /// Whether there are nodes, and all are [all-in-one nodes](Node::is_equal). Messages then use different wording.
     pub fn has_only_equal_nodes(&self) -> bool {
         let mut nodes = self.nodes().map(|(_, node)| node).filter(|node| node.state != NodeState::Left).peekable();
         nodes.peek().is_some() && nodes.all(Node::is_equal)
@@ -208,7 +213,8 @@ impl ClusterMap {
         self.groups.iter().filter(|group| !self.is_drained(group.id()))
     }
 
-    /// The groups that own or owned partitions, as far as their samples are not all in blocks. Queries ask these.
+    /// The groups that own or owned partitions, as far as their samples are not all in blocks. Queries read these
+    /// groups.
     pub fn groups_with_samples(&self) -> impl Iterator<Item = &Group> {
         let mut are_owners = vec![false; self.groups.len()];
         for owner in self.placement.iter().flatten() {
@@ -217,12 +223,12 @@ impl ClusterMap {
         self.groups.iter().zip(are_owners).filter(|(_, is_owner)| *is_owner).map(|(group, _)| group)
     }
 
-    /// The groups that are emptied or empty.
+    /// The groups that are draining or drained.
     pub fn drains(&self) -> impl Iterator<Item = (GroupId, GroupDrain)> {
         self.drains.iter().map(|(group, drain)| (*group, *drain))
     }
 
-    /// Whether a group is empty for good.
+    /// Whether the drain of a group has finished, which is permanent.
     pub fn is_drained(&self, group: GroupId) -> bool {
         matches!(self.drains.get(&group), Some(GroupDrain::Drained { .. }))
     }
@@ -282,7 +288,7 @@ impl ClusterMap {
         self.taken_over_at
     }
 
-    /// The program version that a node was last known to run. `None` until [`Feature::NodeVersions`] is enabled and the
+    /// The binary version that a node was last known to run. `None` until [`Feature::NodeVersions`] is enabled and the
     /// node has sent a heartbeat.
     pub fn version_of(&self, node: &NodeId) -> Option<&ProgramVersion> {
         self.versions.get(node)
@@ -308,7 +314,7 @@ impl ClusterMap {
     }
 
     /// Whether a replica was left over when its group was drained. It stays idle until it gets a new data directory.
-    /// Otherwise the machines of a drained group would form the next group.
+    /// Otherwise the nodes of a drained group would form the next group.
     pub fn is_left_over(&self, replica: &Replica) -> bool {
         let of_drained = self.groups.iter().filter(|group| self.is_drained(group.id()));
         of_drained.flat_map(|group| &group.newest().members).any(|member| member.replica == *replica)
@@ -454,7 +460,7 @@ impl FixedSettings {
 }
 
 impl Node {
-    /// Whether it runs `narthex all`. Such a node keeps these two roles when it stops.
+    /// Whether the node runs `narthex all`. Such a node keeps the ingester and ruler roles when it shuts down.
     pub fn is_equal(&self) -> bool {
         self.roles.contains(Role::Ingester) && self.roles.contains(Role::Ruler)
     }

@@ -14,13 +14,13 @@ use crate::{
     ProgramVersion, Replica, Roles, Zone,
 };
 
-/// Layout of a map without features. Released programs read it.
+/// Layout of a map without features. Released binaries read it.
 const VERSION: u8 = 1;
-/// The same, followed by the enabled features and the part of each feature, by number.
+/// The first layout, followed by the enabled features and the part of each feature, by number.
 const VERSION_WITH_FEATURES: u8 = 2;
 
 impl ClusterMap {
-    /// Equal maps have equal bytes.
+    /// Encodes the map. Equal maps have equal bytes.
     pub fn encode(&self) -> Vec<u8> {
         let mut e = Encoder::new(if self.features.is_empty() { VERSION } else { VERSION_WITH_FEATURES });
         e.u64(self.version.0);
@@ -181,7 +181,7 @@ pub(crate) fn put_deletion(e: &mut Encoder, deletion: &Deletion) {
     }
 }
 
-/// `feature` says whether it has a date.
+/// Reads a deletion. `feature` determines whether it has a date.
 pub(crate) fn get_deletion(d: &mut Decoder<'_>, feature: Feature) -> Result<Deletion, DecodeError> {
     let id = d.u64()?;
     let tenant = get_tenant(d)?;
@@ -204,7 +204,7 @@ pub(crate) fn get_named_tenant(d: &mut Decoder<'_>) -> Result<TenantId, DecodeEr
 
 /// Layout of a group on its own.
 const GROUP_VERSION: u8 = 1;
-/// The same, followed by the learner. Used only if there is one.
+/// The first layout, followed by the learner. Used only if the group has a learner.
 const GROUP_VERSION_WITH_LEARNER: u8 = 2;
 
 impl Group {
@@ -238,8 +238,8 @@ impl Group {
     }
 }
 
-/// The first layout has no field for the number of bootstrap ingesters. It is used if they are as many as one group
-/// has.
+/// Writes the fixed settings. The first layout has no field for the number of bootstrap ingesters, and is used if that
+/// number is the size of one group.
 fn put_settings(e: &mut Encoder, settings: Option<&FixedSettings>) {
     let Some(settings) = settings else { return e.u8(0) };
     let one_group = settings.bootstrap_ingesters == u32::from(settings.replication_factor);
@@ -268,7 +268,7 @@ fn get_settings(d: &mut Decoder<'_>) -> Result<Option<FixedSettings>, DecodeErro
     Ok(Some(FixedSettings { cluster, partition_count, replication_factor, bootstrap_ingesters }))
 }
 
-/// Refuses a value that has a shorter encoding, so that equal values have equal bytes.
+/// Rejects a value that has a shorter encoding, so that equal values have equal bytes.
 pub(crate) fn more_than_one_group(bootstrap_ingesters: u32, replication_factor: u8) -> Result<u32, DecodeError> {
     if bootstrap_ingesters == u32::from(replication_factor) {
         return Err(DecodeError::Rule { rule: "cluster settings have the shortest encoding" });

@@ -1,10 +1,10 @@
 //! Decides which partitions move to another group, from the map alone, and when past owners are forgotten.
 //!
-//! A partition moves by getting a new owner from a time on that all nodes will know before. Its old samples stay where
-//! they are until they are in blocks. New groups, groups that an operator empties, and uneven shares are all handled by
-//! the same rule: one partition after the other moves from the group with the most to the group with the fewest, until
-//! they differ by one at most. So a new group gets equally many from each other group, and no move is undone by a later
-//! one.
+//! A partition moves by getting a new owner from a future time on, which all nodes learn in advance. Its old samples
+//! stay where they are until they are in blocks. New groups, groups that an operator drains, and uneven shares are all
+//! handled by the same rule: one partition after the other moves from the group with the most to the group with the
+//! fewest, until they differ by one at most. So a new group gets equally many from each other group, and no move is
+//! undone by a later one.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use crate::replacement::{check_missing, is_up};
 use crate::ring::partition_hash;
 use crate::{ClusterMap, Command, Feature, Group, GroupDrain, GroupId, Obstacle, Replica};
 
-/// The part of all partitions that move at once. Their new owners have to learn the labels of all series.
+/// One in this many partitions moves at once. Their new owners have to learn the labels of all their series.
 const PART_AT_ONCE: usize = 16;
 /// The number of moves that begin within one lead time. With `PART_AT_ONCE`, half of all partitions have moved after twice
 /// the lead time.
@@ -39,12 +39,12 @@ pub enum MovesBlocked {
 pub struct ClosedRanges {
     /// All samples before this time are in blocks, and no more are accepted.
     pub before: TimestampMs,
-    /// So are all others.
+    /// Whether all later samples are in blocks too.
     pub is_empty: bool,
 }
 
-/// The next partitions to move, or `None` if there are none now. The leader proposes the command, and asks again when
-/// the map has changed. New owners begin `lead` after `now`. `is_ready` says which members have opened their data
+/// The next partitions to move, or `None` if there are none now. The leader proposes the command, and calls again when
+/// the map has changed. New owners begin `lead` after `now`. `is_ready` returns whether a member has opened its data
 /// directory.
 pub fn next_move(
     map: &ClusterMap,
@@ -56,7 +56,7 @@ pub fn next_move(
         return Ok(None);
     }
     let since = now + lead;
-    // Later starts are those of a leader whose clock was ahead.
+    // Ignores later start times, which were set by a leader whose clock was ahead.
     let starts = map.placement.iter().flatten().map(|owner| owner.since).filter(|start| *start <= since);
     if starts.max().is_some_and(|latest| latest + DurationMs(lead.0 / STEPS) > since) {
         return Ok(None);
@@ -80,7 +80,8 @@ pub fn next_move(
     Ok(Some(Command::MovePartitions { since, owners: owners.into_iter().collect() }))
 }
 
-/// How many partitions each group gains by the moves that are still to come, if `drained` is emptied too. A loss is negative.
+/// How many partitions each group gains by the moves that are still to come, if `drained` is drained too. A loss is
+/// negative.
 pub fn planned_gains(map: &ClusterMap, drained: Option<GroupId>) -> BTreeMap<GroupId, i32> {
     let mut loads = Loads::of(map);
     if let Some((group, load)) = drained.and_then(|group| loads.taking.remove_entry(&group)) {
@@ -110,7 +111,7 @@ impl Loads {
         Loads { taking, draining }
     }
 
-    /// From which group to which the next partition should move.
+    /// The source and destination groups of the next move.
     fn next(&self) -> Option<(GroupId, GroupId)> {
         let (to, fewest) = self.taking.iter().min_by_key(|(group, load)| (**load, **group))?;
         let most = |loads: &BTreeMap<GroupId, usize>| {
@@ -131,8 +132,8 @@ impl Loads {
     }
 }
 
-/// A partition of this group that can move. Those whose series `to` still holds go first, then those that have moved least.
-/// Hashing scatters them.
+/// A partition of group `from` that can move. Prefers partitions whose series `to` still holds, then those that have
+/// moved least. A hash breaks ties, which scatters the partitions.
 fn movable(
     map: &ClusterMap,
     from: GroupId,
@@ -175,14 +176,14 @@ pub fn next_forgotten(
         let ends: Vec<TimestampMs> = ended.map(|pair| pair[1].since).collect();
         let last = ends.iter().max().copied();
         let before = match map.drains.get(&id) {
-            // Queries ask the group until nothing of it is left.
+            // Queries read the group until it has no samples left.
             Some(GroupDrain::Draining) => {
                 let is_due = !is_owner && !map.homes.involve(id) && last.is_none_or(|last| last <= now);
                 let closed = is_due.then(|| closed(group)).flatten()?;
                 (closed.is_empty && last.is_none_or(|last| last <= closed.before)).then_some(now)?
             }
             Some(GroupDrain::Drained { .. }) => return None,
-            // Queries ask a group as long as it is in the map as an owner.
+            // Queries read a group as long as it is in the map as an owner.
             None if !is_owner => return None,
             None => {
                 let first = ends.iter().min()?;
@@ -193,15 +194,16 @@ pub fn next_forgotten(
     })
 }
 
-/// Partitions that move from one group to another, or have moved while the samples of before are not in blocks yet.
+/// Partitions that move from one group to another, or that have moved while their earlier samples are not in blocks
+/// yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MovedPartitions {
     pub from: GroupId,
     pub to: GroupId,
     pub partitions: usize,
-    /// When the first of them gets the new owner.
+    /// When the first of the partitions gets the new owner.
     pub first: TimestampMs,
-    /// When the last one does.
+    /// When the last of the partitions gets the new owner.
     pub last: TimestampMs,
 }
 

@@ -30,7 +30,7 @@ pub struct PairKey {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pairs {
     pairs: BTreeMap<PairKey, Pair>,
-    /// Pairs by tenant, without zeros.
+    /// Number of pairs of each tenant that has any.
     counts: BTreeMap<TenantId, usize>,
 }
 
@@ -42,10 +42,10 @@ pub struct Pair {
     pub since: TimestampMs,
     /// The time of the samples with which the pair was added.
     pub added: TimestampMs,
-    /// The version of the map that began a failover, until that has ended. Meanwhile distributors take no new samples
-    /// of the pair, and report what they have taken.
+    /// The version of the map that began a failover, until the failover ends. Meanwhile distributors accept no new
+    /// samples of the pair, and report what they have accepted.
     pub paused: Option<MapVersion>,
-    /// Oldest first.
+    /// Earlier owners, oldest first.
     past: Vec<PastOwner>,
     /// The hash of the standby that is in sync: it keeps up with the owner, so the owner waits for it after a gap.
     in_sync: Option<u64>,
@@ -53,7 +53,7 @@ pub struct Pair {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct PastOwner {
-    /// A hash keeps the map small.
+    /// Hash of the replica's name, which keeps the map smaller than the name would.
     name_hash: u64,
     range: TimeRange,
 }
@@ -67,7 +67,7 @@ pub struct PairChange {
 /// A step that does not fit the state of its pair has no effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PairStep {
-    /// The first owner owns all time.
+    /// Adds the pair. Its first owner owns all timestamps.
     Add {
         owner: PairName,
         at: TimestampMs,
@@ -95,11 +95,12 @@ pub enum PairStep {
 }
 
 impl Pairs {
-    /// Protects the map, which every node holds and gets again after each change.
+    /// Maximum number of pairs. Bounds the size of the map, which every node holds and receives again after each
+    /// change.
     pub const PAIRS_MAX: usize = 2000;
-    /// Limit of changes in a command.
+    /// Maximum number of changes in a command.
     pub const CHANGES_MAX: usize = 128;
-    /// Limit of earlier owners of a pair. Samples from before the oldest one are dropped.
+    /// Maximum number of earlier owners of a pair. Samples from before the oldest one are dropped.
     pub const PAST_OWNERS_MAX: usize = 8;
 
     pub fn get(&self, key: &PairKey) -> Option<&Pair> {
@@ -110,7 +111,7 @@ impl Pairs {
         self.pairs.iter()
     }
 
-    /// Whether a tenant may have another pair. It gets at most three quarters of the room that other tenants leave.
+    /// Whether a tenant may have another pair. It gets at most three quarters of the capacity that other tenants leave.
     pub fn has_room(&self, tenant: &TenantId) -> bool {
         let own = self.counts.get(tenant).copied().unwrap_or(0);
         crate::tenant_share::is_within_share(own + 1, self.pairs.len(), Pairs::PAIRS_MAX)

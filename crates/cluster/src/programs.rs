@@ -1,7 +1,7 @@
-//! Tracks which features the programs of all nodes can read, and enables features. Only the leader of the control plane
+//! Tracks which features the binaries of all nodes can read, and enables features. Only the leader of the control plane
 //! does this. Its records are not replicated.
 //!
-//! A new leader enables nothing until every node has reported its program. Decisions are in the Raft log. Times are as
+//! A new leader enables nothing until every node has reported its binary. Decisions are in the Raft log. Times are as
 //! in [`crate::Leases`].
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,24 +15,24 @@ use crate::{ClusterMap, Command, Feature, Features, Incarnation, NodeId, NodeSta
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingFeature {
     pub feature: Feature,
-    /// Nodes that cannot read it, or that have not reported to this leader.
+    /// Nodes that cannot read the feature, or that have not reported to this leader.
     pub missing: BTreeSet<NodeId>,
     /// If no node is missing: how long nodes can still be downgraded. The feature is enabled after that.
     pub downgrade_left: Duration,
 }
 
-/// The programs of all nodes, as reported to this leader.
+/// The binaries of all nodes, as reported to this leader.
 #[derive(Clone, Debug, Default)]
 pub struct Programs {
     reported: BTreeMap<NodeId, (Incarnation, Program)>,
     /// When all nodes became able to read a feature.
     read_since: BTreeMap<Feature, Duration>,
-    /// The features that nodes have asked for with their last heartbeats.
+    /// The features that nodes have requested with their last heartbeats.
     wanted: BTreeMap<NodeId, Features>,
 }
 
 impl Programs {
-    /// Records the program that a node reports.
+    /// Records the binary that a node reports.
     pub fn on_report(&mut self, node: &Replica, program: &Program) {
         let known = self.reported.get(&node.node);
         if known.is_none_or(|(incarnation, known)| *incarnation != node.incarnation || known != program) {
@@ -40,7 +40,7 @@ impl Programs {
         }
     }
 
-    /// Records which of [`Features::ON_DEMAND`] a node asks for.
+    /// Records which of [`Features::ON_DEMAND`] a node requests.
     pub fn on_demand(&mut self, node: &NodeId, wanted: Features) {
         if wanted.is_empty() {
             self.wanted.remove(node);
@@ -50,8 +50,8 @@ impl Programs {
     }
 
     /// The nodes that cannot read a feature or have not reported yet. All voters count, because a voter that cannot
-    /// read the log is lost to the Raft group. Other nodes do not count if they are lost or have left: they are refused
-    /// when they come back with a program that cannot read the feature.
+    /// read the Raft log is lost to the Raft group. Other nodes do not count if they are lost or have left: they are
+    /// rejected when they come back with a binary that cannot read the feature.
     pub fn missing(&self, map: &ClusterMap, voters: &BTreeSet<NodeId>, feature: Feature) -> BTreeSet<NodeId> {
         let is_expected = |state: NodeState| matches!(state, NodeState::Up | NodeState::Down);
         let nodes = map.nodes().filter(|(_, node)| is_expected(node.state)).map(|(id, _)| id);
@@ -60,8 +60,8 @@ impl Programs {
     }
 
     /// The features that are not enabled yet, and what they wait for. A feature is due when all nodes have been able to
-    /// read it for `downgrade_window`. Until then, a node can go back to an older program. A feature on demand is
-    /// listed only while a running node asks for it, and has no window: the operator has decided.
+    /// read it for `downgrade_window`. Until then, a node can be rolled back to an older binary. An on-demand feature
+    /// is listed only while a running node requests it, and has no window: the operator has decided.
     pub fn pending(
         &mut self,
         map: &ClusterMap,
@@ -77,7 +77,7 @@ impl Programs {
             if is_taking_over && map.groups().is_empty() { Duration::ZERO } else { downgrade_window };
         let mut pending = Vec::new();
         for feature in Features::ALL.except(map.features()).iter() {
-            // No operator asks for this feature, so the downgrade window applies.
+            // No operator requests this feature, so the downgrade window applies.
             let is_implied = feature == Feature::GroupFailover && map.groups_in_use().nth(1).is_some();
             let is_on_demand = Features::ON_DEMAND.contains(feature) && !is_implied;
             if is_on_demand && !self.wanted.values().any(|wanted| wanted.contains(feature)) {
@@ -96,7 +96,7 @@ impl Programs {
         pending
     }
 
-    /// Commands that record the program versions which the map does not have yet. Empty until the feature is enabled.
+    /// Commands that record the binary versions which the map does not have yet. Empty until the feature is enabled.
     pub fn versions_due(&self, map: &ClusterMap) -> Vec<Command> {
         if !map.features().contains(Feature::NodeVersions) {
             return Vec::new();

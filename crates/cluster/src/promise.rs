@@ -1,5 +1,5 @@
-//! What a cluster guarantees for an acknowledged write, and what endangers that now. `/-/ready`, the log and metrics
-//! report it. The cluster map alone decides.
+//! What a cluster guarantees for an acknowledged write, and what endangers that now. `/-/ready`, logs and metrics
+//! report it. Both are derived from the cluster map alone.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -61,7 +61,7 @@ pub enum Shortcoming {
         /// The replication factor.
         factor: usize,
     },
-    /// Partitions have no owner, so writes to them are refused.
+    /// Partitions have no owner, so writes to them are rejected.
     NotPlaced {
         partitions: usize,
     },
@@ -91,7 +91,7 @@ pub enum Shortcoming {
 }
 
 impl Shortcoming {
-    /// A fixed name for programs.
+    /// A stable, machine-readable name.
     pub fn kind(&self) -> &'static str {
         match self {
             Shortcoming::NotCreated => "not-born",
@@ -131,7 +131,7 @@ impl Shortcoming {
         }
     }
 
-    /// Whether it endangers the promise. Otherwise it is only worth knowing.
+    /// Whether the shortcoming endangers the promise. Otherwise it is only informational.
     pub fn endangers(&self) -> bool {
         !matches!(self, Shortcoming::OwnsNothing { .. })
     }
@@ -167,7 +167,7 @@ impl fmt::Display for Shortcoming {
     }
 }
 
-/// Everything that is not as it should be.
+/// Lists all shortcomings of the cluster.
 pub fn shortcomings(map: &ClusterMap) -> Vec<Shortcoming> {
     if map.cluster().is_none() {
         return vec![Shortcoming::NotCreated];

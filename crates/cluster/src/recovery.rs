@@ -1,4 +1,4 @@
-//! Decides how a group continues after most of its members are lost for good.
+//! Decides how a group continues after most of its members are permanently lost.
 //!
 //! A group without a majority cannot know what was acknowledged, so it never continues by itself. An operator names the
 //! member whose samples are left. A new member copies them, and then the group takes writes again. If no member is
@@ -48,7 +48,7 @@ pub enum NotRecovered {
         /// The zones of the lost members.
         zones: Vec<Zone>,
     },
-    /// A rule of the group does not allow it.
+    /// An invariant of the group prevents the recovery.
     #[error("group {group}: {reason}")]
     Group { group: GroupId, reason: crate::ChangeError },
 }
@@ -60,14 +60,14 @@ fn one_of(zones: &[Zone]) -> String {
 /// What an operator accepts when a group continues from a survivor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recovery {
-    /// All other members are lost.
+    /// Requires that all other members are lost.
     Safe,
-    /// Members that are silent for a short time only count as lost too.
+    /// Members that have been silent for only a short time also count as lost.
     Forced,
 }
 
-/// The command by which the group of `survivor` continues from it. `unclosed` is the time of which it has samples that
-/// are not in blocks.
+/// The command by which the group of `survivor` continues from it. `unclosed` is the time range of the survivor's
+/// samples that are not in blocks.
 pub fn recover_group(
     map: &ClusterMap,
     survivor: &NodeId,
@@ -140,8 +140,8 @@ pub(crate) fn next_member(
     found.ok_or_else(|| NotRecovered::NoSpare { group: group.id(), zones: zones() })
 }
 
-/// The ingester that takes the place of a member. A learner or an unfilled member that is up goes on. A node with a new
-/// disk takes its own place.
+/// The ingester that takes the place of a member. A learner or an unfilled member that is up continues to copy. A node
+/// with a new disk takes its own place.
 pub(crate) fn substitute(map: &ClusterMap, group: &Group, leaving: &Replica) -> Option<Replica> {
     let node = map.node(&leaving.node)?;
     let itself = (node.state == NodeState::Up).then(|| node.replica(&leaving.node));

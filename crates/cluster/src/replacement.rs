@@ -1,10 +1,10 @@
 //! Decides which member to replace, from the map and from how often nodes have joined groups lately.
 //!
 //! A member is replaced if its node is lost or has come back with another data directory, or if an operator drains it.
-//! The spare begins as a learner, so that the member acknowledges writes for as long as it can ([`crate::next_handover`]).
-//! No member is replaced automatically while a whole zone or more than a third of the ingesters is missing. Such a
-//! failure of a network or a data centre ends by itself, and copying all data would make it worse. A zone that is
-//! one machine ([`Zone::is_host`]) does not count as such.
+//! The spare begins as a learner, so that the member acknowledges writes for as long as it can
+//! ([`crate::next_handover`]). No member is replaced automatically while a whole zone or more than a third of the
+//! ingesters is missing. Such a failure of a network or a data centre ends by itself, and copying all data would make
+//! it worse. A zone that is a single host ([`Zone::is_host`]) does not count as a whole zone.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::{
     ClusterMap, Command, Feature, Group, GroupId, Learner, Node, NodeId, NodeState, PendingFeature, Replica, Role, Zone,
 };
 
-/// Why a member that has to be replaced is not.
+/// Why a necessary replacement of a member is blocked.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {
     /// The feature that replacements need is not enabled.
@@ -27,12 +27,12 @@ pub enum Obstacle {
     /// Too many ingesters are missing at once.
     #[error("{missing} of {all} ingesters are missing, more than a third")]
     TooMany {
-        /// Not up.
+        /// Number of ingesters that are not up.
         missing: usize,
-        /// Without those that have left or been replaced.
+        /// Number of ingesters, excluding those that have left or been replaced.
         all: usize,
     },
-    /// No ingester can take the place.
+    /// No ingester can take the member's place.
     #[error("group {group} has no spare {}", where_to_start(.zone, .leaving))]
     NoSpare {
         group: GroupId,
@@ -63,7 +63,7 @@ pub enum Obstacle {
         /// The member that is lost.
         leaving: Replica,
     },
-    /// A rule of the group does not allow it now.
+    /// An invariant of the group prevents the replacement for now.
     #[error("group {group}: {leaving} waits: {reason}")]
     Group {
         group: GroupId,
@@ -74,7 +74,7 @@ pub enum Obstacle {
     /// A group changes one member at a time.
     #[error("group {group}: {leaving} waits until {} has replaced {}", .learner.replica, .learner.leaving)]
     OtherLearner { group: GroupId, leaving: Replica, learner: Box<Learner> },
-    /// The name to drain is that of no ingester. The machine that was meant may still be a member.
+    /// No ingester has the name to drain. The node that the operator meant may still be a member.
     #[error("there is no ingester {node}; there are: {}", names(.ingesters))]
     UnknownIngester { node: NodeId, ingesters: Vec<NodeId> },
     /// The ingester to drain is in no group.
@@ -96,7 +96,7 @@ fn where_to_start(zone: &Zone, leaving: &Replica) -> String {
 /// What an operator accepts when a member is drained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Drain {
-    /// The group takes writes all the time.
+    /// Requires that the group accepts writes throughout the drain.
     Safe,
     /// Another member may be missing. The group may then take no writes while the new member is filled.
     Forced,
@@ -109,12 +109,13 @@ pub struct Replacements {
     pub blocked: Vec<Obstacle>,
 }
 
-/// The next replacement. `may_join` says which nodes may become members now. If the member of one group cannot be
-/// replaced, that of another group still can.
+/// The next replacement. `may_join` returns whether a node may become a member now. If the member of one group cannot
+/// be replaced, that of another group still can.
 pub fn next_replacement(map: &ClusterMap, may_join: &dyn Fn(&NodeId) -> bool) -> Replacements {
     let mut found = Replacements::default();
     for group in map.groups_in_use() {
-        // The members keep their logs for a learner, so one that is gone is removed even if there is no other spare.
+        // The members retain their WALs for a learner, so a learner that is gone is removed even if there is no other
+        // spare.
         if group.learner().is_some_and(|learner| has_to_leave(map, &learner.replica)) {
             found.next = Some(Command::SetLearner { group: group.id(), seen: group.newest().number, learner: None });
             break;
@@ -138,7 +139,7 @@ pub fn drain(map: &ClusterMap, node: &NodeId, how: Drain) -> Result<Command, Obs
     drain_to(map, node, None, how)
 }
 
-/// The same, with the spare that takes the place. With `None`, any spare will do.
+/// Like [`drain`], with `to` as the spare that replaces the member. With `None`, any spare will do.
 pub fn drain_to(map: &ClusterMap, node: &NodeId, to: Option<&NodeId>, how: Drain) -> Result<Command, Obstacle> {
     if !map.node(node).is_some_and(|known| known.roles.contains(Role::Ingester)) {
         let ingesters = map.nodes().filter(|(_, n)| n.roles.contains(Role::Ingester) && n.state != NodeState::Left);
@@ -205,7 +206,8 @@ pub(crate) fn check_missing(map: &ClusterMap) -> Result<(), Obstacle> {
     let is_member = |id: &NodeId| {
         map.group_of(id).is_some_and(|group| group.newest().members.iter().any(|m| m.replica.node == *id))
     };
-    // A lost node whose place another one has, or that was a spare, is no loss any more. Nor is a drained one.
+    // A lost node no longer counts as missing if it was replaced or was a spare. Nor does a drained node that is in no
+    // group.
     let counts = |id: &NodeId, node: &Node| match node.state {
         NodeState::Left => false,
         NodeState::Lost => is_member(id),
@@ -269,7 +271,7 @@ fn check_sources(map: &ClusterMap, group: &Group, leaving: &Replica, how: Drain)
     }
     let others = members.iter().map(|member| &member.replica).filter(|replica| *replica != leaving);
     let missing: Vec<&Replica> = others.filter(|replica| !is_up(map, replica)).collect();
-    // With the member that leaves, the others may still be enough to copy from. But writes wait.
+    // Together with the leaving member, the others may still be enough to copy from. But writes have to wait.
     let is_accepted = how == Drain::Forced && leaving_is_up && missing.len() * 2 <= members.len();
     match missing.first() {
         Some(missing) if !is_accepted => {
@@ -289,12 +291,12 @@ const REJOIN_FORGOTTEN: Duration = Duration::from_secs(2 * 3600);
 /// time, because each replacement copies all samples of a group. Only the leader of the control plane has this record.
 #[derive(Clone, Debug, Default)]
 pub struct RecentJoins {
-    /// How often, and the last time.
+    /// For each node: the number of joins, and the time of the last one.
     joins: BTreeMap<NodeId, (u32, Duration)>,
 }
 
 impl RecentJoins {
-    /// A node has replaced a member.
+    /// Records that a node has replaced a member.
     pub fn record(&mut self, node: &NodeId, now: Duration) {
         self.joins.retain(|_, (_, last)| now.saturating_sub(*last) < REJOIN_FORGOTTEN);
         let (count, last) = self.joins.entry(node.clone()).or_insert((0, now));

@@ -61,9 +61,9 @@ pub fn has_lost_all_disks(map: &ClusterMap, group: &Group) -> bool {
     members(group).filter(|member| member.filled).all(|member| is_gone(map, &member.replica))
 }
 
-/// The time of the samples that a group has lost. `in_bucket_before` is the end of its last closed range. `open` is the
-/// time for which its new member accepts samples. A group has no samples from before it owned a partition, except late
-/// ones of a home.
+/// The time range of the samples that a group has lost. `in_bucket_before` is the end of its last closed range. `open`
+/// is the time range for which its new member accepts samples. A group has no samples from before it owned a partition,
+/// except late ones of a home.
 pub fn lost_time(map: &ClusterMap, group: GroupId, in_bucket_before: TimestampMs, open: TimeRange) -> TimeRange {
     let owned = map.placement.iter().flatten().filter(|owner| owner.group == group);
     let first_owned = owned.map(|owner| owner.since).fold(open.mint, TimestampMs::min);
@@ -79,7 +79,7 @@ fn survivor<'a>(map: &ClusterMap, group: &'a Group) -> Option<&'a Replica> {
     members(group).find(|member| member.filled && is_up(map, &member.replica)).map(|member| &member.replica)
 }
 
-/// A spare names the only group without a survivor.
+/// If `named` is a spare, returns the group without a survivor, provided that there is exactly one.
 fn group_for_spare<'a>(map: &'a ClusterMap, named: &NodeId) -> Option<&'a Group> {
     spares(map).values().flatten().find(|spare| spare.node == *named)?;
     let mut lost = map.groups_in_use().filter(|group| survivor(map, group).is_none());

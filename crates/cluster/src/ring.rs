@@ -127,7 +127,7 @@ impl<T: PointOwner> Ring<T> {
         })
     }
 
-    /// Sorted.
+    /// The owners, sorted.
     pub fn owners(&self) -> &[T] {
         &self.owners
     }

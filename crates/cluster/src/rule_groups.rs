@@ -3,7 +3,7 @@
 //!
 //! Each ruler process reports the groups of its rule files. A group belongs to one of the rulers that are up and have
 //! reported it. The owner commits what it has evaluated. Each choice of an owner starts a term, and commits of earlier
-//! terms are refused, so the next owner continues from exactly what was committed.
+//! terms are rejected, so the next owner continues from exactly what was committed.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -86,12 +86,12 @@ pub struct RuleGroups {
 }
 
 impl RuleGroups {
-    /// Limit of groups in a report, so that it fits into a command.
+    /// Maximum number of groups in a report, so that it fits into a command.
     pub const GROUPS_MAX: usize = 7000;
-    /// Limit of all alerts together, so that a snapshot can be sent to other rulers.
+    /// Maximum total size of all alerts, so that a snapshot can be sent to other rulers.
     pub const ALERT_BYTES_MAX: usize = 32 << 20;
 
-    /// Changes with the reports and owners, but not with the alerts.
+    /// A version that changes with the reports and owners, but not with the alerts.
     pub fn version(&self) -> u64 {
         self.version
     }
@@ -117,7 +117,7 @@ impl RuleGroups {
         *self == RuleGroups::default()
     }
 
-    /// Records the report of a ruler. `index` is that of the command.
+    /// Records the report of a ruler. `index` is the command's index in the Raft log.
     pub(crate) fn report(&mut self, index: u64, map: &ClusterMap, ruler: &NodeId, report: &RulerReport) {
         if self.report_of(ruler) != Some(report) {
             self.reports.insert(ruler.clone(), Arc::new(report.clone()));
@@ -126,9 +126,9 @@ impl RuleGroups {
         }
     }
 
-    /// Gives each group to one of the rulers that are up, have it and do not leave: the one whose hash with the group is the highest.
-    /// So if a ruler fails, only its groups move. A group that no ruler has is deleted. If the rulers that have it are
-    /// all down, it keeps its last owner, which may still be evaluating.
+    /// Assigns each group to one of the rulers that are up, have reported it and are not leaving: the one whose hash
+    /// with the group is the highest. So if a ruler fails, only its groups move. A group that no ruler has is deleted.
+    /// If the rulers that have it are all down, it keeps its last owner, which may still be evaluating.
     pub(crate) fn assign(&mut self, index: u64, map: &ClusterMap) {
         let state = |id: &NodeId| map.node(id).filter(|n| n.roles.contains(Role::Ruler)).map(|node| node.state);
         let reports = self.reports.len();
@@ -246,7 +246,7 @@ impl RuleGroups {
         !self.of_tenants.is_empty()
     }
 
-    /// Encodes whose alerts the groups have.
+    /// Encodes the tenant of each group that has alerts of a named tenant.
     pub(crate) fn encode_tenants(&self, e: &mut Encoder) {
         e.count(self.of_tenants.len());
         for (id, (tenant, _)) in &self.of_tenants {
@@ -315,7 +315,7 @@ impl RuleGroups {
     }
 }
 
-/// The share of a ruler in a group (rendezvous hashing).
+/// The weight of a ruler for a group in rendezvous hashing.
 fn weight(ruler: &NodeId, group: RuleGroupId) -> u64 {
     let mut bytes = ruler.as_str().as_bytes().to_vec();
     bytes.extend_from_slice(&group.0.to_le_bytes());

@@ -1,7 +1,7 @@
 //! The replicated state machine: takes commands, returns events.
 //!
-//! An illegal command is refused with a reason and changes nothing. The proposer finds the reason in the outcome.
-//! Limits are constants here and not configurable, because every replica must refuse the same commands.
+//! An illegal command is rejected with a reason and changes nothing. The proposer finds the reason in the outcome.
+//! Limits are constants here and not configurable, because every replica must reject the same commands.
 
 mod failover;
 mod learners;
@@ -18,12 +18,18 @@ use crate::{
     RuleGroups, StoredRules,
 };
 
-/// The state that Raft replicates.
+/// The state that Raft replicates: the cluster map, stored rules and rule groups.
+///
+/// Each voter starts from the empty default state, or from a Raft snapshot with [`State::decode`], and passes every
+/// committed command to [`State::apply`] in order. All commands are rejected until [`Command::CreateCluster`] has been
+/// applied. From then on a command changes the map, changes the rules, has no effect, or is rejected. The state does no
+/// I/O. It survives a restart as a snapshot from [`State::encode`] plus the later entries of the Raft log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
-    /// Index in the log of the last command applied.
+    /// Raft log index of the last applied command.
     applied: u64,
-    /// How far versions of the map are ahead of the log. Zero unless the map is that of an earlier control plane.
+    /// How far versions of the map are ahead of Raft log indices. Zero unless the map was restored from an earlier
+    /// control plane.
     version_offset: u64,
     map: ClusterMap,
     /// Part of [`Feature::Rules`].
@@ -38,7 +44,7 @@ pub enum Outcome {
     Changed(Event),
     /// The map has not changed: it is already as the command wants it, or the command is about rules.
     Unchanged,
-    /// The commits of a ruler are applied, except for these groups, which it does not evaluate any more.
+    /// The commits of a ruler are applied, except for these groups, which the ruler no longer owns.
     Committed { refused: Vec<RuleGroupId> },
     /// The command is illegal. Nothing has changed.
     Refused(Refusal),
@@ -58,23 +64,23 @@ pub enum Event {
     /// Partitions got their first owners.
     Placed,
     HoleOpened(Hole),
-    /// The map is that of an earlier control plane.
+    /// The map of an earlier control plane was restored.
     Restored(ClusterId),
     FeatureEnabled(Feature),
     VersionRecorded(NodeId),
     /// Samples of series were deleted.
     SeriesDeleted(u64),
-    /// So many deletions are done.
+    /// This many completed deletions were removed from the map.
     DeletionsForgotten(usize),
     /// Partitions get other owners.
     Moved,
-    /// A group is emptied from now on, or not any more.
+    /// The drain of a group has started (`true`) or was cancelled.
     Drains(GroupId, bool),
     /// Past owners were removed from the map.
     OwnersForgotten(GroupId),
     /// A group has another learner, or none.
     LearnerSet(GroupId),
-    /// A node is drained from now on, or not any more.
+    /// The drain of a node has started (`true`) or was cancelled.
     NodeDrained(NodeId, bool),
     PairsChanged,
     TakenOver,
@@ -96,7 +102,7 @@ pub enum Refusal {
     /// A limit is reached.
     #[error("no more than {max} {what}")]
     Limit { what: &'static str, max: usize },
-    /// The tenant has much more than others can still get.
+    /// The tenant uses much more than is still free for other tenants.
     #[error("the tenant has used its share of the {what} that all tenants can have")]
     TenantShare { what: &'static str },
     #[error("the tenant may have {max} rule groups (max_rule_groups): delete or join some")]
@@ -175,11 +181,11 @@ pub enum Refusal {
     MapChanged { seen: MapVersion, current: MapVersion },
 }
 
-/// Layout of a snapshot without rules. Released programs read it.
+/// Layout of a snapshot without rules. Released binaries read it.
 const SNAPSHOT_VERSION: u8 = 1;
-/// The same, followed by the rule groups and the stored rules.
+/// The first layout, followed by the rule groups and the stored rules.
 const SNAPSHOT_VERSION_WITH_RULES: u8 = 2;
-/// After a restored map: with the offset of versions, and with rules if their feature is enabled.
+/// Layout after a map was restored: with the version offset, and with rules if their feature is enabled.
 const SNAPSHOT_VERSION_RESTORED: u8 = 3;
 
 /// By how much a restored map raises the numbers of generations. Members may know later generations than the map, and
@@ -199,13 +205,13 @@ impl State {
         &self.rule_groups
     }
 
-    /// Index in the log of the last applied command. Zero before the first.
+    /// Raft log index of the last applied command. Zero before the first.
     pub fn applied(&self) -> u64 {
         self.applied
     }
 
-    /// Applies the command at `index` of the log. Indices increase. They have gaps, because Raft has entries of its
-    /// own.
+    /// Applies the command at `index` of the Raft log. Indices increase. They have gaps, because Raft has entries of
+    /// its own.
     pub fn apply(&mut self, index: u64, command: &Command) -> Outcome {
         assert!(index > self.applied, "command {index} applied after {}", self.applied);
         self.applied = index;
@@ -249,7 +255,7 @@ impl State {
         if has_rules {
             self.rule_groups.encode(&mut e);
             self.stored_rules.encode(&mut e);
-            // No new layout: programs that cannot read this part have refused the map already.
+            // This part needs no new layout: binaries that cannot read it have rejected the map already.
             if self.map.features.contains(Feature::Tenants) {
                 self.rule_groups.encode_tenants(&mut e);
                 self.stored_rules.encode_tenants(&mut e);
@@ -370,7 +376,7 @@ impl State {
         }
     }
 
-    /// The second part of a legal command that does not change the map.
+    /// Applies a legal command that does not change the map, but may change the rules.
     fn change_rules(&mut self, index: u64, command: &Command) -> Outcome {
         let shares = if self.map.features.contains(Feature::Tenants) { Shares::On } else { Shares::Off };
         match command {

@@ -23,7 +23,7 @@ pub struct NewRuleGroup {
     pub tenant: TenantId,
     pub namespace: String,
     pub name: String,
-    /// As YAML.
+    /// The group's definition as YAML.
     pub definition: String,
     /// `max_rule_groups` of the tenant. It is part of the command, so that concurrent requests cannot exceed it. With
     /// [`Feature::MoreRules`], the tenant gets this part of all groups and bytes, however little stays free.
@@ -31,14 +31,14 @@ pub struct NewRuleGroup {
 }
 
 impl NewRuleGroup {
-    /// For a cluster with these features that gets a copy of all groups. They were within the shares of their tenants,
-    /// but in another order they may not be. So the share is unlimited.
+    /// Adapts the group for a cluster with these features that gets a copy of all groups. The groups were within the
+    /// shares of their tenants, but may exceed them when created in another order. So the share is unlimited.
     #[must_use]
     pub fn restored(self, features: Features) -> NewRuleGroup {
         NewRuleGroup { groups_max: features.contains(Feature::Tenants).then_some(u64::MAX), ..self }
     }
 
-    /// Whether programs without tenants cannot read the command.
+    /// Whether binaries without tenants cannot read the command.
     pub(crate) fn needs_tenants(&self) -> bool {
         !self.tenant.is_anonymous() || self.groups_max.is_some()
     }
@@ -55,22 +55,22 @@ pub struct StoredRules {
 
 impl StoredRules {
     pub const GROUPS_MAX: usize = 6000;
-    /// Limit of a namespace and of a name.
+    /// Maximum length of a namespace and of a name.
     pub const NAME_BYTES_MAX: usize = 1000;
-    /// Limit of a definition, so that it fits into a command.
+    /// Maximum size of a definition, so that it fits into a command.
     pub const GROUP_BYTES_MAX: usize = 60_000;
-    /// Limit of all definitions together, so that a snapshot can be sent to other rulers.
+    /// Maximum total size of all definitions, so that a snapshot can be sent to other rulers.
     pub const BYTES_MAX: usize = 20 << 20;
     /// The limits of groups and of bytes until [`Feature::MoreRules`] is enabled.
     const EARLIER_LIMITS: (usize, usize) = (2000, 8 << 20);
 
-    /// Changes with each group.
+    /// A version that changes whenever a group changes.
     pub fn version(&self) -> u64 {
         self.version
     }
 
-    /// Whether it is time for [`Feature::MoreRules`]: half of an earlier limit is used. Shares refuse groups from three
-    /// quarters on.
+    /// Whether [`Feature::MoreRules`] is needed: half of an earlier limit is used. Tenant shares reject groups from
+    /// three quarters on.
     pub fn needs_more_room(&self) -> bool {
         let (groups_max, bytes_max) = StoredRules::EARLIER_LIMITS;
         let lengths = self.tenants.values().flat_map(Groups::values).map(|definition| definition.len());
@@ -106,7 +106,7 @@ impl StoredRules {
         self.tenants.get(tenant)?.get(&(namespace.into(), name.into())).map(|definition| &**definition)
     }
 
-    /// Creates or replaces a group. `index` is that of the command.
+    /// Creates or replaces a group. `index` is the command's index in the Raft log.
     pub(crate) fn set(&mut self, index: u64, group: &NewRuleGroup, features: Features) -> Result<(), Refusal> {
         let NewRuleGroup { tenant, namespace, name, definition, groups_max } = group;
         let old = self.group(tenant, namespace, name);

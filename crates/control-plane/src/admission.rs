@@ -22,16 +22,16 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// A ruler without a leader for this long looks for voters at new addresses, and again at this interval.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A lost vote is listed until the next search has ended, even if a ruler does not reply.
+/// How long a lost vote stays listed as a problem: until the next search has ended, even if a ruler does not reply.
 const PROBLEM_DURATION: DurationMs = DurationMs::secs(15);
 
 /// Whether a ruler is a voter. `/-/ready` shows the text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Admission {
     Member,
-    /// The reason for which it waits.
+    /// The ruler is not a voter yet, for this reason.
     Waiting(String),
-    /// An equal node that is not listed, or whose vote was removed. It does the work of its other roles.
+    /// An all-in-one node that is not listed, or whose vote was removed. It does the work of its other roles.
     NoVote,
 }
 
@@ -42,7 +42,7 @@ pub(crate) struct VoterAdmission {
     pub(crate) caller: Caller,
     pub(crate) health: health::Registry,
     pub(crate) listed: Vec<String>,
-    /// For a node with all roles: the least number of nodes that found a cluster.
+    /// For an all-in-one node: the minimum number of nodes that found a cluster.
     pub(crate) founders_min: Option<usize>,
 }
 
@@ -56,8 +56,9 @@ impl VoterAdmission {
         tokio::join!(admit, self.follow_moved_voters());
     }
 
-    /// A voter that is removed gets no more entries, so it has to ask the others. An equal node continues without a
-    /// vote. Any voter reports a problem if another one with its name has replaced it.
+    /// Detects that this voter was removed. A removed voter gets no more entries, so it has to poll the others. An
+    /// all-in-one node continues without a vote. Any voter reports a problem if another one with its name has replaced
+    /// it.
     async fn notice_removal(&self, publish: &watch::Sender<Admission>) {
         let own = self.node.peer();
         let problem = vote_taken(&own);

@@ -22,7 +22,7 @@ pub(crate) struct NodeClocks {
 
 #[derive(Default)]
 struct State {
-    /// The last report of each node, with its offset in milliseconds. Older programs report no clock.
+    /// The last report of each node, with its offset in milliseconds. Older binaries report no clock.
     reports: BTreeMap<NodeId, (Instant, Option<i64>)>,
     compared: Option<(Instant, Comparison)>,
 }
@@ -68,7 +68,7 @@ fn compare(reports: &BTreeMap<NodeId, (Instant, Option<i64>)>, map: &ClusterMap)
     Comparison { is_pending: false, agreed_offset_ms: Some(agreed), wrong_rulers }
 }
 
-/// The median, if most clocks are close to it. A single clock agrees with nothing.
+/// The median offset, if most clocks are close to it. `None` for a single clock.
 fn agreed(mut offsets_ms: Vec<i64>) -> Option<i64> {
     offsets_ms.sort_unstable();
     let median = *offsets_ms.get(offsets_ms.len() / 2).filter(|_| offsets_ms.len() >= 2)?;

@@ -29,7 +29,7 @@ use crate::reset::Reset;
 use crate::restoration::Restoration;
 use crate::tenants_files::TenantsFiles;
 
-/// Limit of concurrent requests. More are refused, and their senders try again.
+/// Maximum number of concurrent requests. Further ones are rejected, and their senders retry.
 const REQUESTS_MAX: usize = 512;
 
 pub(crate) struct Control {
@@ -104,7 +104,7 @@ impl Control {
     }
 }
 
-/// Logs why a node was refused.
+/// Logs why a node was rejected.
 fn refusal_status(node: &impl std::fmt::Display, why: &DecisionError) -> Status {
     let status = status(why);
     if matches!(

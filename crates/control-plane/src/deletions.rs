@@ -6,8 +6,8 @@ use model::TimestampMs;
 use crate::leader::Leader;
 
 impl Leader {
-    /// A command that a node reports. If it forgets deletions, then without those whose samples an ingester may hold.
-    /// The compactor reports them again in each round.
+    /// Filters a command that a node reports: removes from `ForgetDeletions` the deletions whose samples an ingester
+    /// may still hold. The compactor reports them again in each round.
     pub(crate) fn without_held_deletions(&self, command: Command) -> Command {
         let Command::ForgetDeletions { ids } = command else { return command };
         let map = self.map();

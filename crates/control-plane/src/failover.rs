@@ -1,6 +1,6 @@
 //! The leader's decision that a group fails over, or takes its writes again.
 //!
-//! These records are not replicated. Times are those of the leases.
+//! These records are not replicated. Times use the same monotonic clock as leases.
 
 #[cfg(test)]
 mod tests;
@@ -49,7 +49,7 @@ pub(crate) enum FailoverObstacle {
     VotersDown,
 }
 
-/// What the leader knows.
+/// The leader's view of the cluster, from which failovers are planned.
 pub(crate) struct FailoverInputs<'a> {
     pub(crate) map: &'a ClusterMap,
     pub(crate) reports: &'a ReplicationReports,
@@ -57,7 +57,7 @@ pub(crate) struct FailoverInputs<'a> {
     pub(crate) reached: &'a BTreeSet<String>,
     pub(crate) voters: &'a BTreeSet<NodeId>,
     pub(crate) lease: Duration,
-    /// Includes the lease. `None` disables failovers.
+    /// Time without a quorum until a group fails over, including the lease. `None` disables failovers.
     pub(crate) failover_after: Option<Duration>,
 }
 
@@ -65,7 +65,7 @@ pub(crate) struct FailoverInputs<'a> {
 #[derive(Debug, Default)]
 pub(crate) struct FailoverPlanner {
     quorums: BTreeMap<GroupId, QuorumState>,
-    /// As of the last call of [`FailoverPlanner::next_command`].
+    /// Why groups cannot fail over, as of the last call of [`FailoverPlanner::next_command`].
     obstacles: BTreeMap<GroupId, FailoverObstacle>,
 }
 
@@ -208,7 +208,7 @@ impl FailoverInputs<'_> {
         Ok(())
     }
 
-    /// The members that can acknowledge writes. Slow ones can.
+    /// The members that can acknowledge writes, including slow ones.
     fn working_members<'a>(&'a self, group: &'a Group) -> impl Iterator<Item = &'a Replica> {
         let is_working = |member: &&Member| is_up(self.map, &member.replica) && self.stores_samples(member);
         group.newest().members.iter().filter(is_working).map(|member| &member.replica)
@@ -229,7 +229,8 @@ impl FailoverInputs<'_> {
             >= acks_needed(group)
     }
 
-    /// A member that has restarted since the quorum was lost is no survivor: the group's data may have killed it.
+    /// Finds a working member that was recently in sync. A member that has restarted since the quorum was lost is no
+    /// survivor: the group's data may have crashed it.
     fn survivor<'a>(&'a self, group: &'a Group) -> Option<&'a Replica> {
         self.working_members(group).find(|member| {
             let sync_age = self.reports.status_of(member).and_then(|status| status.sync_age_ms);

@@ -1,7 +1,7 @@
-//! What a node with all roles checks before it founds a cluster or asks for a vote.
+//! What an all-in-one node checks before it founds a cluster or requests to become a voter.
 //!
-//! Such nodes all get the same command, so any difference is a mistake. With lists that differ, two sets of nodes could
-//! each found a cluster.
+//! All-in-one nodes all get the same command line, so any difference is a mistake. With lists that differ, two sets of
+//! nodes could each found a cluster.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -21,7 +21,7 @@ pub(crate) enum Verdict {
     Found,
     /// The cluster exists, and this node is listed or has the name of a voter.
     AskForVote,
-    /// The cluster exists, and this node is a further one.
+    /// The cluster exists, and this node is an additional one that is not listed.
     NotListed,
 }
 
@@ -34,7 +34,8 @@ pub(crate) async fn ask(dialer: &Dialer, cluster: &str, listed: &[String]) -> Ve
     replies
 }
 
-/// In a cluster, nodes call each other at the addresses that they advertise.
+/// Fetches a node's status at its listed address, and checks its advertised address too, because nodes in a cluster
+/// call each other there.
 async fn status_at_both_addresses(dialer: &Dialer, cluster: &str, listed: &str) -> Result<StatusReply, String> {
     let reply = status(dialer, cluster, listed).await?;
     let Some(voter) = reply.voter.as_ref().filter(|voter| voter.address != listed) else { return Ok(reply) };
@@ -52,7 +53,7 @@ async fn status(dialer: &Dialer, cluster: &str, address: &str) -> Result<StatusR
     let reply = tokio::time::timeout(REPLY_TIMEOUT, client.status(StatusRequest { cluster: cluster.to_owned() })).await;
     let reply = reply.map_err(|_| "no reply in time".to_owned())?;
     reply.map(tonic::Response::into_inner).map_err(|status| {
-        // The last cause names the fault of a certificate.
+        // The innermost cause says what is wrong with a certificate.
         let cause = std::iter::successors(status.source(), |error| (*error).source()).last();
         cause.map_or_else(|| status.message().to_owned(), ToString::to_string)
     })

@@ -32,16 +32,17 @@ use crate::waiting_nodes::WaitingNodes;
 const TICK: Duration = Duration::from_millis(500);
 /// Time for a majority to confirm the leader.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
-/// No other leader can be elected so soon after a majority has answered this one.
+/// No other leader can be elected within this time after a majority has acknowledged this one.
 const ANSWER_AGE_MAX: Duration = Duration::from_secs(1);
 /// Time to commit a command. A command that times out may still be committed.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A slow leader hands over at most this often, because the disks of the others may be as slow.
 const SLOW_HANDOVER_INTERVAL: Duration = Duration::from_secs(5 * 60);
-/// Limit of commands in one check. The next check proposes the rest.
+/// Maximum number of commands in one check. The next check proposes the rest.
 const COMMANDS_MAX: usize = 64;
 
-/// Limit of compactors whose status all nodes get. Protects the leader, which replies to each node every three seconds.
+/// Maximum number of compactors whose status is sent to all nodes. Protects the leader, which replies to each node
+/// every three seconds.
 const COMPACTORS_MAX: usize = 8;
 
 /// The settings of a new cluster.
@@ -62,13 +63,14 @@ pub(crate) enum DecisionError {
     /// The request cannot be decided now. A later attempt may succeed.
     #[error("{0}")]
     Retry(String),
-    /// The state machine refused the command.
+    /// The state machine rejected the command.
     #[error(transparent)]
     Refused(#[from] Refusal),
     /// The node may not join, because of the heartbeats so far.
     #[error(transparent)]
     Join(#[from] JoinRefusal),
-    /// Equal nodes take their address from a common list, so two machines of one name have the same.
+    /// Another node has the same name. All-in-one nodes take their address from a common list, so two nodes with one
+    /// name also have the same address.
     #[error(
         "node id {0} is in use by the node at {1} with another data directory. Unless that one has just ended, give \
          each machine its own host name"
@@ -84,7 +86,7 @@ pub(crate) enum DecisionError {
     NotRestored(#[from] NotRestored),
     #[error(transparent)]
     NoRoom(#[from] NoRoom),
-    /// The node's program cannot read all enabled features.
+    /// The node's binary cannot read all enabled features.
     #[error(
         "this cluster uses {unread}, which the program of {node} does not read: run a newer version of Narthex there"
     )]
@@ -109,6 +111,13 @@ impl From<ProposeError> for DecisionError {
 }
 
 /// Decides for the control plane while this ruler leads.
+///
+/// Every ruler creates one when its control plane starts. [`Leader::run`] checks the cluster on each tick and map
+/// change until the node stops, and proposes nothing while the ruler is a follower. Once a majority confirms the
+/// leadership, it creates a `LeaderState`, grants all nodes new leases, and collects their reports from heartbeats.
+/// Each check then proposes the commands that are due. That state is discarded when the ruler stops leading, and
+/// rebuilt in a new term or after half a lease without confirmation. Only committed commands survive a restart or a
+/// change of leader.
 pub(crate) struct Leader {
     node: Arc<Node>,
     times: LeaseTimes,
@@ -118,17 +127,17 @@ pub(crate) struct Leader {
     /// How long nodes have to learn that partitions get another owner.
     pub(crate) move_lead: DurationMs,
     pub(crate) tenants: tenants::Tenants,
-    /// Whether this process found an empty log.
+    /// Whether this process started with an empty Raft log.
     started_empty: bool,
     /// Whether this process created the cluster, or formed the Raft group with the ruler that did. Then the cluster has
-    /// no older version to go back to.
+    /// no older version to roll back to.
     is_founder: AtomicBool,
     started: Instant,
     /// The lock is only held for short computations, never over an await.
     state: Mutex<Option<LeaderState>>,
     /// Locked for reading while a voter is admitted, and for writing while a feature is enabled. The set of voters that
-    /// can read the feature must not change until the command is in the log. A holder may wait for a majority, so the
-    /// others do not wait for the lock but fail.
+    /// can read the feature must not change until the command is in the Raft log. A holder may wait for a majority, so
+    /// the others do not wait for the lock but fail.
     voters_lock: Arc<RwLock<()>>,
 }
 
@@ -167,7 +176,7 @@ impl LeaderState {
     }
 
     /// Called when a majority has confirmed that this node leads. The leases stay valid if the last confirmation is
-    /// recent. Otherwise all nodes get new leases: a leader without a majority refuses heartbeats, and it may get its
+    /// recent. Otherwise all nodes get new leases: a leader without a majority rejects heartbeats, and it may get its
     /// majority back in the same term.
     fn confirm(state: &mut Option<LeaderState>, term: u64, map: &ClusterMap, times: LeaseTimes, now: Duration) {
         let is_recent = |state: &&mut LeaderState| now.saturating_sub(state.confirmed) <= times.lease / 2;
@@ -246,7 +255,8 @@ impl Leader {
                 handed_over = Some(Instant::now());
             }
             let checked = self.check_cluster().await;
-            // The other errors are waits, or have problems of their own.
+            // Only a rejected command counts as a failed round. Other errors mean waiting, or are reported as separate
+            // problems.
             let refusal = checked.as_ref().err().filter(|why| matches!(why, DecisionError::Refused(_)));
             process::rounds::record("control plane", &refusal.map_or(Ok(()), Err));
             if let Err(why) = checked {
@@ -352,10 +362,10 @@ impl Leader {
             known.state == NodeState::Up && known.address == joining.address && known.incarnation != joining.incarnation
         });
         let mut state = self.state.lock();
-        // An equal node is refused as a namesake.
+        // An all-in-one node is rejected later, with `DecisionError::Namesake`.
         let Some(state) = state.as_mut().filter(|_| is_displaced && joining.roles != Roles::ALL) else { return Ok(()) };
         state.displaced_nodes.on_report(&joining.node, self.now());
-        // A refusal would end the process. Restarted by its supervisor, it would be the newer one.
+        // A rejection would make the process exit. Restarted by its supervisor, it would be the newer process.
         Err(DecisionError::Retry(format!("a newer process has the name {}", joining.node)))
     }
 
@@ -363,8 +373,9 @@ impl Leader {
         self.state.lock().as_ref().map(|state| state.displaced_nodes.list(self.now())).unwrap_or_default()
     }
 
-    /// Checks that a node follows this cluster. One with the map of another takes no map of this one, so its work would
-    /// be wrong. If these rulers have no groups, they have lost their disks, and restore a map of these nodes.
+    /// Checks that a node follows this cluster. A node with another cluster's map accepts no map of this cluster, so
+    /// its work would be wrong. If these rulers have no groups, they have lost their disks, and restore a map from such
+    /// nodes.
     pub(crate) fn check_held_map(
         &self,
         from: &Replica,
@@ -382,16 +393,16 @@ impl Leader {
         };
         if !map.groups().is_empty() {
             state.foreign_nodes.on_report(&from.node, self.now());
-            // A refusal would stop the node, which may still serve its own cluster.
+            // A rejection would stop the node, which may still serve its own cluster.
             return Err(DecisionError::Retry(format!("{} belongs to cluster {}", from.node, held.cluster_id)));
         }
-        // An equal node with a map is also a voter, and restoring needs a feature that waits for all voters.
+        // An all-in-one node with a map is also a voter, and restoring needs a feature that waits for all voters.
         state.programs.on_report(from, program);
         state.earlier_maps.on_report(from, Report { address: address.clone(), held, is_ingester, at: self.now() });
         Err(DecisionError::Retry("the rulers are restoring the cluster map".into()))
     }
 
-    /// The nodes that are not let in, because they hold the map of another cluster.
+    /// The nodes that may not join, because they hold the map of another cluster.
     pub(crate) fn foreign_nodes(&self) -> Vec<NodeId> {
         self.state.lock().as_ref().map(|state| state.foreign_nodes.list(self.now())).unwrap_or_default()
     }
@@ -442,8 +453,8 @@ impl Leader {
             return Err(Refusal::NotEnabled(Feature::MemberReplacement).into());
         }
         let command = self.replace_member(cluster::drain_to(&map, node, to, how)?).await?;
-        // In this order, because the leader begins to replace a drained member by itself. If it fails in between, the
-        // operator's request is repeated.
+        // The drain is recorded after the replacement, because the leader begins to replace a drained member by itself.
+        // If the leader fails in between, the operator's request is repeated.
         if map.features().contains(Feature::Learners) {
             self.propose(Command::DrainNode { node: node.clone(), drains: true }).await?;
         }
@@ -508,7 +519,7 @@ impl Leader {
         self.state.lock().as_ref().map(|state| state.with_load(state.replication.news(&map)))
     }
 
-    /// The same for an operator, with all members.
+    /// The report about the replication of samples for an operator, with all members.
     pub(crate) fn replication(&self) -> Option<v1::Replication> {
         let map = self.map();
         self.state.lock().as_ref().map(|state| state.with_load(state.replication.all(&map)))
@@ -537,7 +548,7 @@ impl Leader {
         reports.map(report).collect()
     }
 
-    /// Commands that record the program versions which the map does not have.
+    /// Commands that record the binary versions which the map does not have.
     fn versions_due(&self) -> Vec<Command> {
         let map = self.map();
         let state = self.state.lock();
@@ -606,7 +617,7 @@ impl Leader {
         self.state.lock().as_ref().is_some_and(|state| has_full_substitute(map, &state.replication))
     }
 
-    /// Lets a ruler lead that hears more nodes than this one, before they count as down.
+    /// Transfers leadership to a ruler that more nodes can reach, before those nodes count as down.
     async fn hand_over_if_cut_off(&self) -> Result<(), DecisionError> {
         let own = self.node.peer().name;
         let better = self.with_reachability(|reachability, now| reachability.take_better_leader(&own, now));
@@ -616,7 +627,8 @@ impl Leader {
         self.confirm().await
     }
 
-    /// Every commit waits for the disk of the leader, but not for that of one follower. Returns whether it has tried.
+    /// Transfers leadership if this leader's disk is slow. Every commit waits for the disk of the leader, but not for
+    /// that of one follower. Returns whether a transfer was attempted.
     async fn hand_over_if_slow(&self) -> bool {
         let Some(wait) = self.node.slow_disk() else { return false };
         let raft = self.node.metrics();
@@ -656,8 +668,8 @@ impl Leader {
         Ok(())
     }
 
-    /// Like [`Leader::confirm`] without a call, if this term was confirmed before and a majority has just answered Raft's
-    /// heartbeats. Returns whether that is so.
+    /// Like [`Leader::confirm`] without an RPC, if this term was confirmed before and a majority has just acknowledged
+    /// Raft's heartbeats. Returns whether the leadership is confirmed.
     fn confirm_by_heartbeats(&self, term: u64) -> bool {
         let is_answered = self.node.map_age().is_some_and(|age| age < ANSWER_AGE_MAX);
         let now = self.now();
@@ -696,7 +708,8 @@ impl Leader {
             if let Some(known) = map.node(&joining.node).filter(is_other).filter(|_| joining.roles == Roles::ALL) {
                 return Err(DecisionError::Namesake(joining.node.clone(), known.address.clone()));
             }
-            // Before the commit too. Otherwise a check in between finds a node that is up with an expired lease.
+            // Renews the lease before the commit too. Otherwise a check in between finds a node that is up with an
+            // expired lease.
             state.leases.on_heartbeat(&map, &joining.node, joining.incarnation, &joining.address, now);
         }
         self.propose(joining.command()).await?;
@@ -741,7 +754,7 @@ pub(crate) fn joining_replica(command: &Command) -> Option<&Replica> {
     }
 }
 
-/// Logs a committed command, or returns the reason for which it was refused.
+/// Logs a committed command, or returns the reason for which it was rejected.
 fn check_outcome(command: &str, outcome: Outcome) -> Result<Vec<RuleGroupId>, DecisionError> {
     match outcome {
         Outcome::Changed(_) => tracing::info!(command, "committed"),

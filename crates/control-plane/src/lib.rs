@@ -1,8 +1,8 @@
-//! The control plane, of which each ruler is a voter. The leader among the rulers accepts joins and heartbeats, creates groups,
-//! places partitions and admits voters.
+//! The control plane, of which each ruler is a voter. The leader among the rulers accepts joins and heartbeats, creates
+//! groups, places partitions and admits voters.
 //!
 //! The replicated state machine decides everything that it can. A ruler's own state is only the times of heartbeats and
-//! the programs of nodes. The rules that a ruler evaluates are the work of the crate `rule-runner`.
+//! the binaries of nodes. The rules that a ruler evaluates are the work of the crate `rule-runner`.
 
 mod admission;
 mod clocks;

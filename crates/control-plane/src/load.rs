@@ -1,4 +1,4 @@
-//! How full each role is, and what to add.
+//! The utilisation of each role, and which capacity to add.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -11,13 +11,13 @@ use proto::v1;
 
 use crate::replication::ReplicationReports;
 
-/// From this share of a limit on, the status says what to add.
+/// From this share of a limit on, the status recommends what to add.
 const HIGH: f64 = 0.7;
 /// A role is a problem if it stays above this share for `FULL_TIME`. Catching up after a restart takes less.
 const FULL: f64 = 0.85;
 const FULL_TIME: Duration = Duration::from_secs(15 * 60);
 
-/// In the problem about a group.
+/// Maximum number of tenant names in the problem about a group.
 const TENANT_NAMES_MAX: usize = 5;
 const HOME_ADVICE: &str = "Raise `groups` of its largest tenants in --tenants.file, or add memory.";
 
@@ -25,9 +25,9 @@ const HOME_ADVICE: &str = "Raise `groups` of its largest tenants in --tenants.fi
 #[derive(Default)]
 pub(crate) struct LoadReports {
     nodes: BTreeMap<NodeId, Vec<(Limit, f64)>>,
-    /// By role.
+    /// Since when each role has been above `FULL`.
     full_since: BTreeMap<&'static str, Duration>,
-    /// As of the last update.
+    /// The load summary as of the last update.
     pub(crate) summary: v1::Load,
     pub(crate) problems: Vec<Problem>,
 }
@@ -35,14 +35,14 @@ pub(crate) struct LoadReports {
 /// What one node uses of one limit.
 struct Usage<'a> {
     node: &'a NodeId,
-    /// `None` for an equal node.
+    /// `None` for an all-in-one node.
     role: Option<Role>,
     limit: Limit,
     share: f64,
 }
 
 impl LoadReports {
-    /// Only for nodes of the map.
+    /// Records a node's utilisation. Call it only for nodes that are in the map.
     pub(crate) fn on_report(&mut self, node: &NodeId, shares: &HashMap<String, f64>) {
         let known = Limit::ALL.into_iter().filter_map(|limit| Some((limit, *shares.get(limit.as_str())?)));
         self.nodes.insert(node.clone(), known.filter(|(_, share)| (0.0..=1.0).contains(share)).collect());
@@ -91,13 +91,14 @@ impl LoadReports {
     }
 }
 
-/// The share of its memory for series that a group uses without those of moved partitions.
+/// The share of its memory for series that a group uses, excluding the series of partitions that have moved away.
 fn staying_share(map: &ClusterMap, ingesters: &ReplicationReports, group: &Group) -> Option<f64> {
     let owners = Vec::from_iter(map.owners());
     ingesters.share_of(group, |partition| owners.get(partition) == Some(&group.id()))
 }
 
-/// A group that is full, mostly of homes. A further group would take none of their series.
+/// Returns a problem if a group is full, mostly with the series of homes. An additional group would take none of those
+/// series.
 fn full_home(map: &ClusterMap, ingesters: &ReplicationReports, group: &Group) -> Option<Problem> {
     let of_homes = ingesters.share_of(group, |_| false).filter(|share| *share >= HIGH / 2.0)?;
     let share = staying_share(map, ingesters, group).filter(|share| *share >= HIGH)?;
@@ -118,9 +119,9 @@ fn full_home(map: &ClusterMap, ingesters: &ReplicationReports, group: &Group) ->
 impl Usage<'_> {
     fn is_overload(&self) -> bool {
         match (self.limit, self.role) {
-            // They have alerts of their own. Rules also take long while they wait for other nodes.
+            // These limits have their own alerts. Rules also take long while they wait for other nodes.
             (Limit::Series | Limit::Disk | Limit::Rules, _) => false,
-            // Merges take what they get.
+            // Compaction uses whatever resources are available.
             (Limit::Cpu, None) | (_, Some(Role::Compactor)) => false,
             _ => self.share >= FULL,
         }

@@ -32,7 +32,7 @@ pub(crate) fn register(metrics: &Metrics, voter: VoterStatus) {
 
 impl Collector for VoterMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        // Such a node has no leader, and that is no fault.
+        // A node without a vote has no leader, which is not an error.
         if self.0.works_without_vote() {
             return Ok(());
         }

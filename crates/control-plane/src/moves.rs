@@ -56,7 +56,8 @@ impl Leader {
         }
     }
 
-    /// Empties a group, or with `None` stops that. While the room is unknown, the drain begins and its moves wait.
+    /// Starts the drain of a group, or cancels it with `None`. While the free capacity is unknown, the drain begins and
+    /// its moves wait.
     pub(crate) async fn drain_group(&self, group: GroupId, how: Option<Drain>) -> Result<(), DecisionError> {
         self.confirm().await?;
         if !self.map().features().contains(Feature::PartitionMoves) {
@@ -119,9 +120,10 @@ impl ReplicationReports {
         })
     }
 
-    /// A group gets its first partitions only when the members of the other groups hold a map in which it can take
-    /// them. Queries ask such a group (`role_api::new_groups`), and each member tells a querier whose map is older. So no
-    /// query misses the group unawares, however late the move itself reaches queriers and members.
+    /// Plans the next move of partitions. A group gets its first partitions only when the members of the other groups
+    /// hold a map in which it can take them. Queries read such a group (`role_api::new_groups`), and each member
+    /// notifies a querier whose map is older. So no query silently misses the group, however late the move itself
+    /// reaches queriers and members.
     fn next_move(&self, map: &ClusterMap, now: TimestampMs, lead: DurationMs) -> Result<Option<Command>, MovesWait> {
         let command = next_move(map, now, lead, &|member| self.status_of(member).is_some())?;
         let Some(Command::MovePartitions { owners, .. }) = &command else { return Ok(command) };
@@ -137,7 +139,7 @@ impl ReplicationReports {
     }
 
     /// Fails while a running member of a group that loses partitions reports a backlog of `remote_write`. The new group
-    /// would send newer samples first, and a destination that needs order would then refuse the backlog.
+    /// would send newer samples first, and a destination that needs order would then reject the backlog.
     fn check_backlog(
         &mut self,
         map: &ClusterMap,

@@ -47,7 +47,7 @@ pub struct Config {
     pub downgrade_window: Duration,
     /// How long nodes have to learn that partitions get another owner.
     pub move_lead: DurationMs,
-    /// The leader gives tenants the homes that its own file asks for.
+    /// The leader gives tenants the homes that its own tenants file specifies.
     pub tenants: tenants::Tenants,
     /// Whether the process evaluates the rules that the cluster assigns to it.
     pub evaluates_rules: bool,
@@ -62,6 +62,13 @@ pub struct Config {
 #[error("cannot open the log of the control plane")]
 pub struct StartError(#[from] OpenError);
 
+/// A ruler's part of the control plane: its Raft node, its gRPC services and its leader task.
+///
+/// [`ControlPlaneNode::start`] opens the Raft log and spawns two tasks. The admission task founds the Raft group with
+/// the listed rulers, or requests a vote from an existing leader. An all-in-one node that is not listed runs without a
+/// vote. The leader task makes decisions only while this ruler leads. [`ControlPlaneNode::hand_over`] transfers
+/// leadership before a shutdown, and [`ControlPlaneNode::stop`] ends both tasks. The Raft log and the vote survive a
+/// restart, unless `narthex admin recover` has requested a reset.
 pub struct ControlPlaneNode {
     status: VoterStatus,
     stop: watch::Sender<bool>,
@@ -83,8 +90,8 @@ impl MapSource for NodeMap {
 }
 
 impl ControlPlaneNode {
-    /// Opens the log, and starts to join the Raft group. Does not wait until the node is a voter. The caller serves
-    /// `services` at the address of `config`.
+    /// Opens the Raft log, and starts to join the Raft group. Does not wait until the node is a voter. The caller
+    /// serves `services` at the address of `config`.
     pub async fn start(
         config: Config,
         services: &mut RoutesBuilder,
@@ -174,7 +181,6 @@ impl ControlPlaneNode {
         Ok(ControlPlaneNode { status, stop, admission, reset })
     }
 
-    /// The Raft node.
     pub fn node(&self) -> Arc<Node> {
         self.status.node.clone()
     }
@@ -188,7 +194,8 @@ impl ControlPlaneNode {
         &self.status
     }
 
-    /// Resolves when `narthex admin recover` asks for an empty log. The process must then stop this node, and start again.
+    /// Resolves when `narthex admin recover` requests an empty Raft log. The process must then stop this node, and
+    /// start again.
     pub async fn reset_requested(&self) {
         process::stopped(&mut self.reset.is_requested.subscribe()).await;
     }
@@ -199,7 +206,7 @@ impl ControlPlaneNode {
         self.status.node.transfer_leadership().await;
     }
 
-    /// Closes the log. The node stays a voter, because it will come back.
+    /// Closes the Raft log. The node stays a voter, because it will come back.
     pub async fn stop(&self) {
         self.admission.abort();
         self.stop.send_replace(true);

@@ -20,7 +20,7 @@ impl Leader {
     ) -> Result<Vec<OwnerProgress>, DecisionError> {
         let metrics = node.metrics();
         let map = self.map();
-        // A leader without a majority must send distributors on to the next one.
+        // A leader without a majority must redirect distributors to the next leader.
         if !metrics.is_leader || node.map_age().is_none_or(|age| age >= self.times().lease) {
             return Err(DecisionError::NotLeader(metrics.leader.filter(|_| !metrics.is_leader)));
         }

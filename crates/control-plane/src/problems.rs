@@ -1,4 +1,4 @@
-//! What does not work in a voter.
+//! The problems that a voter reports.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -10,8 +10,8 @@ use raft::{Node, Peer};
 
 use crate::stalled_voters::StalledVoters;
 
-/// Reports a problem while the voter cannot write its log, or only slowly. The leader also reports missing and
-/// stalled voters.
+/// Reports a problem while the voter cannot write its Raft log, or writes it slowly. The leader also reports missing
+/// and stalled voters.
 pub fn report_problems(node: &Arc<Node>, health: &Registry) {
     let weak = Arc::downgrade(node);
     let stalled = Mutex::new(StalledVoters::default());
@@ -53,10 +53,11 @@ fn stalled_voter(voter: &Peer) -> Problem {
     Problem::warning(ProblemName::VoterBehind, name, description, advice)
 }
 
-/// A vote outlasts its node: a spare takes only the samples, and the cluster forgets a node that is lost.
+/// Returns a problem for a voter whose node is down. A vote outlasts its node: a spare takes only the samples, and the
+/// cluster forgets a node that is lost.
 fn missing_voter(map: &ClusterMap, voter: &Peer) -> Option<Problem> {
     let name = NodeId::new(&voter.name)?;
-    // Each node lists members and separate rulers that are down.
+    // Every node already lists a problem for members and separate rulers that are down.
     let is_up_or_listed = map.node(&name).is_some_and(|node| match node.state {
         NodeState::Up => true,
         NodeState::Down | NodeState::Lost => map.group_of(&name).is_some() || !node.roles.contains(Role::Ingester),
@@ -81,7 +82,8 @@ fn missing_voter(map: &ClusterMap, voter: &Peer) -> Option<Problem> {
     )
 }
 
-/// Reported by the replaced voter. The leader misses no voter, because a node with that name is up.
+/// The problem of a voter whose vote another node with its name has taken. The replaced voter reports it. The leader
+/// misses no voter, because a node with that name is up.
 pub(crate) fn vote_taken(own: &Peer) -> Problem {
     let Peer { name, address, .. } = own;
     let description =

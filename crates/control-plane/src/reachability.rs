@@ -1,13 +1,14 @@
 //! Moves work away from nodes that send heartbeats, but are cut off from the nodes that they need.
 //!
-//! Each node reports what it lacks (`membership/src/reach.rs`). It *stands by* while another node of its role lacks
-//! less: a scraper then counts as down, a ruler gives up its rule groups, and a distributor or querier is not ready. If
-//! all lack the same, nothing moves. Older programs report nothing, so they neither stand by nor make others do so.
+//! Each node reports what it cannot reach (`membership/src/reach.rs`). It *stands by* while another node of its role
+//! reaches more: a scraper then counts as down, a ruler gives up its rule groups, and a distributor or querier is not
+//! ready. If all lack the same, nothing moves. Older binaries report nothing, so they neither stand by nor make others
+//! do so.
 //!
-//! The leader itself is cut off if more nodes look for it at another ruler than it hears (`redirects.rs`). That ruler
-//! then leads. It hears more than this one, so it does not hand back.
+//! The leader itself is cut off if more nodes look for it at another ruler than send it heartbeats (`redirects.rs`).
+//! That ruler then leads. More nodes reach it than the old leader, so it does not hand the leadership back.
 //!
-//! These records are not replicated. Times are those of the leases.
+//! These records are not replicated. Times use the same monotonic clock as leases.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,7 +29,7 @@ const HANDOVER_PAUSE: Duration = Duration::from_secs(30);
 /// What the leader knows about the connections of nodes.
 pub(crate) struct Reachability {
     nodes: BTreeMap<NodeId, Report>,
-    /// A new leader has received no heartbeats yet, and other rulers have redirected all nodes.
+    /// Delays handovers. A new leader has received no heartbeats yet, and other rulers have redirected all nodes.
     no_handover_before: Duration,
 }
 
@@ -39,7 +40,7 @@ struct Report {
     first_at: Duration,
     replica: Replica,
     roles: Roles,
-    /// Groups, and whether stores are lacking. Less is better.
+    /// The number of groups that the node cannot reach, and whether it lacks stores. Less is better.
     lacking: Option<(u32, bool)>,
     reached_ingesters: Vec<String>,
     redirected_nodes: u32,
@@ -112,7 +113,7 @@ impl Reachability {
         }
     }
 
-    /// The ruler that should lead instead of `own`, because it hears more nodes.
+    /// The ruler that should lead instead of `own`, because more nodes reach it.
     pub(crate) fn take_better_leader(&mut self, own: &str, now: Duration) -> Option<NodeId> {
         self.forget_silent(now);
         let heard = self.nodes.values().filter(|report| !report.roles.contains(Role::Ruler)).count();

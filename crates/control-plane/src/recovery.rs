@@ -11,7 +11,7 @@ use crate::leader::{DecisionError, Leader, joining_replica};
 /// How a group continues.
 pub(crate) struct RecoveredGroup {
     pub(crate) hole: Hole,
-    /// If no member was left: the one with which the group begins again.
+    /// The member with which the group restarts, if no member was left.
     pub(crate) first_member: Option<NodeId>,
     /// The second member. A group of one has none.
     pub(crate) joining: Option<NodeId>,
@@ -28,7 +28,7 @@ impl Leader {
             return Err(DecisionError::Retry("the rulers do not know yet which nodes of the restored map run".into()));
         }
         let unsettled = || DecisionError::Retry("this ruler has just become the leader".into());
-        // Ends, because each command gives up a member or makes the first one.
+        // The loop ends, because each command gives up a member or creates the first one.
         loop {
             self.with_settled_reports(|_| ()).ok_or_else(unsettled)?;
             match restart_group(&self.map(), named, how)? {
@@ -43,7 +43,7 @@ impl Leader {
         let map = self.map();
         let replica = map.node(survivor).map(|node| node.replica(survivor));
         let open = self.with_settled_reports(|reports| reports.open_time(&replica?)).flatten();
-        // Without a report there is no member to continue from, which is the better reason.
+        // A missing report is checked afterwards. If there is no member to continue from, that error is more useful.
         let range = open.unwrap_or(TimeRange::new(TimestampMs::MIN, TimestampMs::MAX));
         let command = recover_group(&map, survivor, range, how)?;
         if open.is_none() {
@@ -66,13 +66,13 @@ impl Leader {
     ) -> Result<RecoveredGroup, DecisionError> {
         let hole = Hole { group, range: self.lost_time(group, &replica)? };
         tracing::warn!(%group, member = %replica, lost = %hole.range, "an operator lets a group continue from the bucket");
-        // In this order, so that no answer of the new member seems complete.
+        // Records the hole before the member is filled, so that no response of the new member seems complete.
         self.propose(Command::RecordHole(hole)).await?;
         self.propose(Command::ReportFilled { group, seen, replica: replica.clone() }).await?;
         let map = self.map();
         let joining = match map.group(group).filter(|_| map.replication_factor() > 1) {
             Some(group) => match self.add_second_member(continue_from(&map, group, &replica, hole.range)?).await {
-                // A group of two repairs itself from one member, and that was quicker.
+                // A group of two repairs itself from one member, and that repair came first.
                 Err(DecisionError::Refused(Refusal::Group { change: ChangeError::Stale { .. }, .. })) => None,
                 added => added?,
             },
@@ -81,7 +81,7 @@ impl Leader {
         Ok(RecoveredGroup { hole, first_member: Some(replica.node), joining })
     }
 
-    /// The time that is not in the bucket, by the report of the first member.
+    /// The time range that is not in the bucket, according to the first member's report.
     fn lost_time(&self, group: GroupId, first: &Replica) -> Result<TimeRange, DecisionError> {
         let reported =
             self.with_settled_reports(|reports| reports.status_of(first).cloned().zip(reports.open_time(first)));

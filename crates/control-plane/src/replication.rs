@@ -12,10 +12,10 @@ use cluster::{
 use model::{TimeRange, TimestampMs};
 use proto::v1;
 
-/// Limit of members and reasons in a reply to a heartbeat. Protects the leader, which replies to each node every three
-/// seconds.
+/// Maximum number of members and of reasons in a reply to a heartbeat. Protects the leader, which replies to each node
+/// every three seconds.
 const NEWS_MAX: usize = 16;
-/// Limit of members in a reply to an operator. Keeps the message small.
+/// Maximum number of members in a reply to an operator. Keeps the message small.
 const MEMBERS_MAX: usize = 512;
 /// How long a further group waits for ingesters with lower numbers.
 const NUMBER_WAIT_MAX: Duration = Duration::from_secs(5 * 60);
@@ -23,17 +23,17 @@ const NUMBER_WAIT_MAX: Duration = Duration::from_secs(5 * 60);
 #[derive(Debug, Default)]
 pub(crate) struct ReplicationReports {
     ingesters: BTreeMap<NodeId, (Incarnation, v1::IngesterStatus)>,
-    /// The version of the map that each of them has reported with its last heartbeat.
+    /// The map version that each ingester has reported with its last heartbeat.
     map_versions: BTreeMap<Replica, MapVersion>,
     joins: RecentJoins,
     blocked: Vec<Obstacle>,
-    /// Why partitions and homes do not move that should.
+    /// Why pending moves of partitions and homes are blocked.
     moves_blocked: Vec<String>,
     /// When a move of the current rebalance was first and last due, by the leader's monotonic clock.
     pub(crate) rebalance: Option<(Duration, Duration)>,
     /// The number of the ingester for which a new group waits, and since when it waits.
     awaited: Option<(u64, Duration)>,
-    /// Groups that are drained although the others lack room.
+    /// Groups that are drained although the other groups lack capacity.
     pub(crate) forced_drains: BTreeSet<GroupId>,
     /// Members of drained groups that are to become spares.
     pub(crate) readmitted: BTreeSet<Replica>,
@@ -133,19 +133,19 @@ impl ReplicationReports {
         self.blocked.iter().map(ToString::to_string).chain(self.moves_blocked.clone()).chain(group)
     }
 
-    /// A node has replaced a member.
+    /// Records that a node has replaced a member.
     pub(crate) fn on_replaced(&mut self, joining: &Replica, now: Duration) {
         self.joins.record(&joining.node, now);
     }
 
-    /// The time of which a member has samples that are not in blocks. `None` if it has not reported to this leader.
+    /// The time range of a member's samples that are not in blocks. `None` if it has not reported to this leader.
     pub(crate) fn open_time(&self, member: &Replica) -> Option<TimeRange> {
         let status = self.status_of(member)?;
         let range = TimeRange::new(TimestampMs(status.open_mint), TimestampMs(status.open_maxt));
         (range.mint < range.maxt).then_some(range)
     }
 
-    /// For all nodes: members that are not repaired.
+    /// The report for all nodes, which lists the members that are not repaired.
     pub(crate) fn news(&self, map: &ClusterMap) -> v1::Replication {
         let is_noteworthy = |status: &v1::MemberStatus| !status.repaired;
         let waiting = self.waiting().take(NEWS_MAX).collect();
@@ -159,13 +159,13 @@ impl ReplicationReports {
         }
     }
 
-    /// For an operator: all members.
+    /// The report for an operator, which lists all members.
     pub(crate) fn all(&self, map: &ClusterMap) -> v1::Replication {
         let waiting = self.waiting().collect();
         v1::Replication { members: self.members(map, |_| true, MEMBERS_MAX), waiting, ..self.news(map) }
     }
 
-    /// The bucket that was accepted last. Of several, one with history, then that of most members.
+    /// The bucket that was accepted last. Ties go to a bucket with blocks, then to the bucket of most members.
     fn bucket(&self) -> Option<v1::BoundBucket> {
         let members = self.ingesters.values().filter(|(_, status)| status.member.is_some());
         let reported = members.filter_map(|(_, status)| status.bucket.as_ref());
@@ -178,7 +178,8 @@ impl ReplicationReports {
         best.cloned()
     }
 
-    /// The oldest time that a member has reported. 0 if there is a group of which none has.
+    /// The time before which all groups have their samples in blocks: the minimum over the members' reports. 0 if no
+    /// member of some group has reported.
     fn in_blocks_before_ms(&self, map: &ClusterMap) -> i64 {
         let of_group = |group: &Group| {
             let reports = group.newest().members.iter().filter_map(|member| self.status_of(&member.replica));

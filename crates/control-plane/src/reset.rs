@@ -1,5 +1,6 @@
-//! Lets the one equal node that has kept its disk found the control plane anew with the empty ones. Its Raft log can never get
-//! a majority again, so the node moves it away and restarts. The new leader then restores the node's cluster map.
+//! Lets the one all-in-one node that has kept its disk found a new control plane with the empty nodes. Its Raft log can
+//! never get a majority again, so the node moves it away and restarts. The new leader then restores the node's cluster
+//! map.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -26,7 +27,7 @@ pub(crate) struct Reset {
 }
 
 impl Reset {
-    /// The error says why the node keeps its log.
+    /// Requests the reset. The error says why the node keeps its Raft log.
     pub(crate) async fn request(&self, id: u64) -> Result<(), String> {
         let own = self.node.peer();
         if !self.has_all_roles {
@@ -60,7 +61,7 @@ impl Reset {
         Ok(())
     }
 
-    /// Moves the log away, if that was requested. The Raft node must have stopped.
+    /// Moves the Raft log away, if that was requested. The Raft node must have stopped.
     pub(crate) fn finish(&self) {
         if !*self.is_requested.borrow() {
             return;

@@ -16,15 +16,16 @@ use crate::leader::{DecisionError, Leader};
 
 /// How often the leader checks whether it has to restore the cluster map.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Time for further nodes to report, after the last ingester that was new. Nodes report every three seconds at least.
+/// Time for further nodes to report, after the last new ingester has reported. Nodes report at least every three
+/// seconds.
 const REPORTS_TIMEOUT: Duration = Duration::from_secs(5);
 /// A report counts for this long, so that a node that was stopped does not hold up a new cluster.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(15);
 
-/// A restored map shows nodes as up until their leases have run out.
+/// Time until the node states of a restored map are current. It shows nodes as up until their leases have expired.
 const STATES_SETTLE_AFTER: Duration = Duration::from_secs(15);
 
-/// Why an operator cannot have the map restored.
+/// Why an operator's request to restore the map is rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NotRestored {
     #[error("the rulers have a cluster map with groups, so there is none to restore")]
@@ -47,9 +48,9 @@ pub(crate) enum Restoration {
 /// The maps that nodes hold of a cluster that these rulers do not know. Times are as in [`cluster::Leases`].
 #[derive(Default)]
 pub(crate) struct EarlierMaps {
-    /// At most as many as a cluster can have nodes.
+    /// The last report of each node, for at most as many nodes as a cluster can have.
     reports: BTreeMap<Replica, Report>,
-    /// When an ingester last reported for the first time.
+    /// When the most recently arrived ingester sent its first report.
     last_arrival: Duration,
     /// The newest map that was read, and its node.
     newest: Option<(NodeId, Arc<ClusterMap>)>,

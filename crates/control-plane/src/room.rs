@@ -8,7 +8,7 @@ use proto::v1::{GroupLoad, SeriesMemory};
 
 use crate::replication::ReplicationReports;
 
-/// Above this share of its memory for series, an ingester may refuse the series of a large metric.
+/// Above this share of its memory for series, an ingester may reject the series of a large metric.
 pub(crate) const SHARE_MAX: f64 = 0.8;
 const MIB: f64 = 1024.0 * 1024.0;
 
@@ -25,7 +25,7 @@ pub(crate) enum NoRoom {
 }
 
 impl ReplicationReports {
-    /// Checks all moves that are still to come, if `drained` is emptied too.
+    /// Checks all moves that are still to come, if `drained` is drained too.
     pub(crate) fn check_room(&self, map: &ClusterMap, drained: Option<GroupId>) -> Result<(), NoRoom> {
         let gains = planned_gains(map, drained);
         let gain = |group: GroupId| gains.get(&group).copied().unwrap_or(0);
@@ -48,7 +48,7 @@ impl ReplicationReports {
         let arriving_homes = self.arriving_home_bytes(map, &drains);
         let owned_by_givers = map.owners().filter(|owner| gain(*owner) < 0).count() as f64;
         for group in map.groups().iter().filter(|group| gain(group.id()) > 0) {
-            // Which of the givers' partitions it gets is not decided yet.
+            // It is not decided yet which of the givers' partitions this group gets.
             let chance = |owner: GroupId| match gain(owner) {
                 _ if owner == group.id() => 1.0,
                 ..0 => f64::from(gain(group.id())) / owned_by_givers,
@@ -87,7 +87,8 @@ impl ReplicationReports {
         self.series_in(group).filter(|member| member.bytes_max > 0).map(share).reduce(f64::max)
     }
 
-    /// What a group gets of the homes in drained groups: an even share, but at least the largest.
+    /// The bytes of series that a group receives from the homes in draining groups: an even share, but at least the
+    /// largest home.
     fn arriving_home_bytes(&self, map: &ClusterMap, drains: &BTreeSet<GroupId>) -> f64 {
         let takers = BTreeSet::from_iter(map.owners()).difference(drains).count().max(1);
         let fullest = |group: &GroupId| self.series_in(map.group(*group)?).max_by_key(|member| member.home_bytes);
@@ -96,7 +97,8 @@ impl ReplicationReports {
         leaving.iter().map(|member| member.largest_home_bytes as f64).fold(even, f64::max)
     }
 
-    /// The most that any group holds of each partition. Its new owner may not have got its series yet.
+    /// The size of each partition: the most bytes that any member holds of it. Its new owner may not have its series
+    /// yet.
     fn partition_bytes(&self, map: &ClusterMap) -> Vec<u64> {
         let mut sizes = vec![0; map.owners().count()];
         for member in map.groups_in_use().flat_map(|group| self.series_in(group)) {
@@ -154,7 +156,8 @@ impl<'a> FailoverCapacity<'a> {
         None
     }
 
-    /// What each substitute gets of the tenants with a home in `failed`, if these are of equal size.
+    /// The bytes of series that each substitute receives from the tenants with a home in `failed`, assuming that the
+    /// tenants are of equal size.
     fn rerouted_home_bytes(&self, failed: GroupId, substitutes: &[GroupId]) -> BTreeMap<GroupId, f64> {
         let members = self.map.group(failed).into_iter().flat_map(|group| self.reports.series_in(group));
         let bytes = members.map(|member| member.home_bytes).max().unwrap_or(0) as f64;

@@ -17,7 +17,7 @@ use tracing::{info, warn};
 const NODE: &str = "all";
 /// Stored in the cluster map when the data directory is created; later changes have no effect.
 const PARTITION_COUNT: u32 = 16;
-/// For the only voter to elect itself and commit.
+/// Timeout for the only voter to elect itself and commit.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const ENABLE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
@@ -56,7 +56,7 @@ pub async fn open(storage: &Path, incarnation: Incarnation, mut features: Featur
         node.initialize_single().await.map_err(|e| Error::Start(e.into()))?;
     }
     node.wait_for_recovery(RECOVERY_TIMEOUT).await.map_err(|e| Error::Start(e.into()))?;
-    // No earlier version has used a new directory, so it needs no way back.
+    // No earlier version has used a new directory, so it needs no rollback.
     if node.map().borrow().groups().is_empty() {
         features = features.with(Feature::CompactFormats);
     }
@@ -91,8 +91,8 @@ pub async fn propose(node: &Node, command: Command) -> Result<(), Error> {
     }
 }
 
-/// Applies a command that needs features. Enables them first. One of many rule groups also needs
-/// [`Feature::MoreRules`].
+/// Enables `features`, then applies a command that needs them. Storing a rule group also enables [`Feature::MoreRules`]
+/// if there are many groups.
 pub async fn propose_with(node: &Node, features: &[Feature], command: Command) -> Result<(), Error> {
     enable(node, features).await?;
     if matches!(command, Command::SetRuleGroup(_)) && node.stored_rules().borrow().needs_more_room() {

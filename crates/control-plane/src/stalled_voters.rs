@@ -1,4 +1,4 @@
-//! Finds voters that are behind the leader's log and make no progress.
+//! Finds voters that are behind the leader's Raft log and make no progress.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -13,7 +13,7 @@ use crate::admission::Admission;
 use crate::metrics::has_leader;
 use crate::redirects::Redirects;
 
-/// A ruler without contact to the leader for longer would not receive its request to take over.
+/// A ruler whose last contact with the leader is older than this would not receive the leader's request to take over.
 const CONTACT_AGE_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Clone)]
@@ -42,7 +42,7 @@ impl VoterStatus {
         *self.admission.borrow() == Admission::NoVote
     }
 
-    /// How many nodes look for the leader here, for heartbeats.
+    /// The number of nodes that look for the leader at this ruler. The ruler reports it with its heartbeats.
     pub fn redirected_nodes(&self) -> u32 {
         let count = self.redirects.count();
         if self.node.map_age().is_some_and(|age| age < CONTACT_AGE_MAX) { count } else { 0 }

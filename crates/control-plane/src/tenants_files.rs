@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 /// A report counts for three heartbeats.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(10);
-/// Limit of names in the description.
+/// Maximum number of names in the description.
 const NAMES_MAX: usize = 16;
 
 /// The last report of each node, with its time.

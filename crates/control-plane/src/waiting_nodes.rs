@@ -1,4 +1,5 @@
-//! Nodes that ask to join and are not let in: they hold the map of another cluster, or a newer process has their name.
+//! Nodes that request to join and are not admitted: they hold the map of another cluster, or a newer process has their
+//! name.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,11 +10,11 @@ use health::{Problem, ProblemName, Registry};
 
 use crate::leader::Leader;
 
-/// A node is listed when it has asked for this long, and until it has been silent for as long. Right after a
-/// restoration, nodes hold the empty map of the new rulers for a moment.
+/// A node is listed when it has been trying to join for this long, and until it has been silent for as long. Right
+/// after a restoration, nodes hold the empty map of the new rulers for a moment.
 const SETTLING_TIME: Duration = Duration::from_secs(10);
 
-/// The first and the last request of each node, in the time of the leases.
+/// The times of the first and the last request of each node, on the same monotonic clock as leases.
 #[derive(Default)]
 pub(crate) struct WaitingNodes(BTreeMap<NodeId, (Duration, Duration)>);
 
@@ -33,7 +34,7 @@ impl WaitingNodes {
     }
 }
 
-/// Reports a problem while there are such nodes.
+/// Reports a problem while nodes are waiting to be admitted.
 pub(crate) fn report(leader: &Arc<Leader>, health: &Registry) {
     let weak = Arc::downgrade(leader);
     health.add_source(move || {

@@ -217,7 +217,7 @@ async fn three_rulers_create_a_cluster_that_survives_its_leader() {
     let mut followed = members[0].follower.held().map();
     tokio::time::timeout(PATIENCE, followed.wait_for(|map| map.version() >= version)).await.unwrap().unwrap();
 
-    // The nodes learn why they are refused.
+    // The nodes learn why they are rejected.
     let stranger = member(&rulers, "another", "x", "z0", "x:1", 1).await;
     stranger.wait_for_standing(&JoinState::Refused("this is cluster \"c\", not \"another\"".into())).await;
     let reused = member(&rulers, "c", "a", "z0", "elsewhere:1", 2).await;
@@ -339,7 +339,7 @@ async fn a_leader_that_hears_no_node_hands_over_to_the_ruler_that_does() {
     rulers.stop_all().await;
 }
 
-/// Lets a member answer with its map, as every node does, until the result is dropped.
+/// Lets a member serve its map, as every node does, until the result is dropped.
 async fn serve_map(member: &Member, address: &str) -> watch::Sender<bool> {
     let (running, stop) = watch::channel(false);
     let mut routes = Routes::builder();

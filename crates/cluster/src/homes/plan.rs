@@ -10,14 +10,14 @@ use crate::{COMMAND_BYTES_MAX, ClusterMap, Command, Feature, Group, GroupId, Map
 /// The least share of a group's memory that a tenant is expected to take. It spreads tenants that have no series yet.
 const TENANT_LOAD_MIN: f64 = 0.01;
 
-/// What a filled member reports about a map that is on its disk, and by which it refuses samples.
+/// A filled member's report about the map that is on its disk, and by which it rejects samples.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HomesReport {
     /// [`Homes::version`] of that map.
     pub version: MapVersion,
-    /// Some tenants that have left its group, and of which its head has no samples.
+    /// Some tenants that have left the member's group, and of which its head has no samples.
     pub vacated: BTreeSet<TenantId>,
-    /// The end of the newest range that it has dropped.
+    /// The end of the newest range that the member has dropped.
     pub closed_before: TimestampMs,
 }
 
@@ -30,7 +30,7 @@ pub enum HomesBlocked {
     Full,
 }
 
-/// What the leader knows.
+/// Plans changes of homes from the leader's view of the cluster.
 pub struct HomePlanner<'a> {
     pub map: &'a ClusterMap,
     /// The number of groups that each tenant should have. With `None`, homes keep their sizes.
@@ -49,7 +49,7 @@ impl HomePlanner<'_> {
         }
         let homes = self.map.homes();
         if let Some(since) = homes.changing().find_map(|home| home.since) {
-            // A much later start is that of a leader whose clock was ahead.
+            // A start far in the future was set by a leader whose clock was ahead.
             let is_due = since + lead <= now || now + lead + lead < since;
             // The old groups may be the only substitutes of the new ones.
             let is_due = is_due && self.map.failover().is_none();
@@ -60,14 +60,15 @@ impl HomePlanner<'_> {
             (_, Some(_)) => HomeStep::Begin(now + lead),
             (changes, None) => return changes.map(|_| None),
         };
-        // One member can answer for its group, so each must be able to tell a reader that its map is old.
+        // One member can serve a read for its whole group, so each member must be able to notify a reader that its map
+        // is stale.
         for group in self.map.groups_with_samples() {
             self.reports_of(group)?;
         }
         Ok(Some(self.command(step)))
     }
 
-    /// The next former group that readers of some tenants need not ask any more.
+    /// The next former group that readers of some tenants no longer need to query.
     pub fn next_forgotten(&self) -> Option<Command> {
         self.map.groups_with_samples().find_map(|group| {
             let reports = self.reports_of(group).ok()?;
@@ -136,7 +137,8 @@ impl HomePlanner<'_> {
     }
 }
 
-/// How full the groups are that can take homes. Each home adds a mean tenant, because its series may not be there yet.
+/// Utilisation of the groups that can take homes. Each home adds the load of an average tenant, because its series may
+/// not have arrived yet.
 struct Loads {
     by_group: BTreeMap<GroupId, f64>,
     per_tenant: f64,

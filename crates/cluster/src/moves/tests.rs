@@ -251,7 +251,7 @@ proptest! {
         let shares = moving.shares();
         prop_assert_eq!(moving.settle().0, vec![]);
         prop_assert_eq!(shares, moving.shares());
-        // A group without partitions remains a past owner, so that queries still ask it.
+        // A group without partitions remains a past owner, so that queries still read it.
         let has_idle_group = moving.shares().contains(&0);
         prop_assert!(has_idle_group || moving.map().placement.iter().all(|owners| owners.len() == 1));
     }

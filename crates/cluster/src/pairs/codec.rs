@@ -1,4 +1,4 @@
-//! Encodes pairs for the map, and their changes for the log.
+//! Encodes HA pairs for the map, and their changes for the Raft log.
 
 use model::{TenantId, TimeRange, TimestampMs};
 

@@ -44,7 +44,7 @@ fn a_feature_waits_for_all_nodes_and_then_for_the_downgrade_window() {
     for name in ["i", "q"] {
         report(&mut programs, &cluster, name, &Program::this());
     }
-    // A released program reports nothing.
+    // A released binary reports nothing.
     report(&mut programs, &cluster, "r", &Program::default());
     assert_eq!(pending(&mut programs, &cluster, "r", 10), ("r".to_owned(), 3600));
     report(&mut programs, &cluster, "r", &Program::this());
@@ -151,7 +151,7 @@ fn without_the_feature_its_commands_are_refused_and_the_old_format_is_written() 
     assert_eq!(version(&cluster), (2, 1));
     assert_eq!(State::decode(&cluster.0.encode()).as_ref(), Ok(&cluster.0));
     assert_eq!(cluster.map().version_of(&node("i")).map(ProgramVersion::as_str), Some("2.0.0"));
-    // A part of the map that is newer than this program.
+    // A part of the map that is newer than this binary.
     let mut map = cluster.map().encode();
     let at = map.len() - (8 + 4 + 2 + 1 + 2 + 5);
     assert_eq!(map[at], 1, "the enabled features");

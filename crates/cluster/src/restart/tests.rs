@@ -27,7 +27,8 @@ fn wipe(cluster: &mut TestCluster, names: &[&str]) {
     }
 }
 
-/// Takes all steps as the leader does. Expects the members, with those in brackets that are not filled, or the refusal.
+/// Takes all steps as the leader does. Expects the members, with those in brackets that are not filled, or the
+/// rejection.
 fn check(cluster: &TestCluster, named: &str, how: Recovery, expected: &str) {
     let mut cluster = cluster.clone();
     let before = cluster.map().clone();

@@ -84,7 +84,7 @@ impl State {
     }
 }
 
-/// The owners without those times of a group that ended until `before`. The next owner takes the time over.
+/// Removes the ownerships of `group` that ended at or before `before`. The next owner takes over their time range.
 fn without_past(owners: &[Ownership], group: GroupId, before: TimestampMs) -> Vec<Ownership> {
     let mut kept = Vec::<Ownership>::with_capacity(owners.len());
     let mut taken_over = None;

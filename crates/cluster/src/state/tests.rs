@@ -117,7 +117,7 @@ fn dated_deletion(id: u64, selector: &str) -> Command {
     Command::DeleteSeries(Deletion { id, tenant, selector, range, requested: Some(TimestampMs(3)) })
 }
 
-/// Applies one more command. Returns what happened, or the reason of the refusal.
+/// Applies one more command. Returns what happened, or the reason for the rejection.
 fn apply(state: &mut State, command: &Command) -> String {
     let before = state.clone();
     let outcome = state.apply(before.applied + 1, command);
@@ -735,7 +735,7 @@ proptest! {
         for (index, command) in (1..).zip(&commands) {
             let outcome = whole.apply(index, command);
             if index == u64::try_from(cut).unwrap() + 1 {
-                // A snapshot of the state so far, followed by the rest of the log, leads to the same outcomes.
+                // A snapshot of the state so far, followed by the rest of the Raft log, leads to the same outcomes.
                 let mut before = State::default();
                 for (index, command) in (1..).zip(&commands[..cut]) {
                     before.apply(index, command);

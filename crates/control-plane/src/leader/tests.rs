@@ -207,7 +207,7 @@ async fn a_node_that_returns_has_a_lease_before_its_join_is_committed() {
     assert_eq!(leader.state.lock().as_mut().unwrap().leases.due(&map, expired_at), []);
 }
 
-/// Retries, because a majority may answer slowly on a busy machine.
+/// Retries, because a majority may respond slowly on a busy host.
 async fn check_cluster(leader: &Leader) {
     let checked = async {
         while leader.check_cluster().await.is_err() {

@@ -48,7 +48,7 @@ impl Cluster {
         self.reachability = Reachability::new(self.now);
     }
 
-    /// Lets nodes send heartbeats for `seconds`, each with the groups that it lacks. `None` is an older program.
+    /// Lets nodes send heartbeats for `seconds`, each with the groups that it lacks. `None` is an older binary.
     fn run(&mut self, seconds: u64, nodes: &[(&str, Option<u32>)]) {
         for _ in 0..seconds / 3 {
             self.now += Duration::from_secs(3);
