@@ -1,4 +1,4 @@
-//! Calls to the control plane. Only the ruler that leads can answer them. The caller finds it by asking any ruler.
+//! Calls to the control plane. Only the ruler that leads can serve them. The caller finds the leader through any ruler.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::Pin;
@@ -13,12 +13,12 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-/// Time for one ruler to answer, if the call does not set less. Admitting a voter takes longest.
+/// Timeout for one ruler to respond, if the call does not set less. Admitting a voter takes longest.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause before a command is sent again that the control plane has not accepted.
 pub const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Limit of rulers asked in one call, including those that only name the leader.
+/// Maximum number of rulers tried in one call, including those that only name the leader.
 const ATTEMPTS_MAX: usize = 16;
 
 /// How long the search for a leader reuses a connection. Behind a load balancer, a new one may reach another ruler.
@@ -27,28 +27,29 @@ const REUSE_TIME: Duration = Duration::from_secs(10);
 /// Why a call failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
-    /// The control plane refused the request. Another attempt would be refused, too.
+    /// The control plane rejected the request. Another attempt would be rejected, too.
     #[error("the control plane refuses: {}", .0.message())]
     Refused(Status),
-    /// No leading ruler answered. The request may still have been processed, unless the whole control plane is down.
+    /// No leading ruler responded. The request may still have been processed, unless the whole control plane is down.
     #[error("no leading ruler of the control plane answered{}", as_cause(.0.as_ref()))]
     Unavailable(Option<Status>),
 }
 
-/// Only the message: a `Status` prints itself with the debug form of its sources.
+/// Formats only the message, because a `Status` prints itself with the debug form of its sources.
 fn as_cause(status: Option<&Status>) -> String {
     status.map(|status| format!(": {}", status.message())).unwrap_or_default()
 }
 
-/// What to do with a leader that did not answer in time.
+/// What to do with a leader that did not respond in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SlowLeader {
-    /// Do not ask it again. For cheap calls that are repeated soon.
+    /// Do not call it again. For cheap calls that are repeated soon.
     Skip,
-    /// Leave the request to the first slow ruler open, and wait for the response once more after all others. For heartbeats,
-    /// because they wait behind queries at the port of an equal node.
+    /// Leave the request to the first slow ruler open, and wait for the response once more after all others. For
+    /// heartbeats, because they wait behind queries at the port of an all-in-one node.
     KeepOpen,
-    /// If others name it, ask it once more after all others, with [`CALL_TIMEOUT`]. It may hang, or a slow disk may delay its commits.
+    /// If other rulers name it, call it once more after all others, with [`CALL_TIMEOUT`]. It may hang, or a slow disk
+    /// may delay its commits.
     RetryLast,
 }
 
@@ -58,13 +59,13 @@ pub struct Caller {
     dialer: Dialer,
     configured: Arc<[String]>,
     map: watch::Receiver<Arc<ClusterMap>>,
-    /// The ruler that answered last. The lock guards a copy, and is never held over an await.
+    /// The ruler that responded last. The lock guards a copy, and is never held over an await.
     leader: Arc<Mutex<Option<(String, Channel)>>>,
     /// Connections of the search for a leader, and when each was opened. Without them, all nodes would make TLS handshakes
     /// with all rulers each second of an election. The lock is never held over an await.
     candidates: Arc<Mutex<BTreeMap<String, (Channel, Instant)>>>,
-    /// Rulers that did not answer in time when they were last asked. A process that hangs can only be found this way.
-    /// The lock is never held over an await.
+    /// Rulers whose last call timed out. A process that hangs can only be found this way. The lock is never held over
+    /// an await.
     unresponsive: Arc<Mutex<BTreeSet<String>>>,
 }
 
@@ -81,7 +82,7 @@ impl Caller {
         }
     }
 
-    /// Makes a call until the leader answers. Asks each ruler once, including those that others name as the leader.
+    /// Makes a call until the leader responds. Tries each ruler once, including those that others name as the leader.
     pub async fn call<T, F>(&self, call: impl FnMut(ControlPlaneClient<Channel>) -> F) -> Result<T, CallError>
     where
         F: Future<Output = Result<tonic::Response<T>, Status>>,
@@ -118,7 +119,8 @@ impl Caller {
             let client = ControlPlaneClient::new(channel.clone()).max_decoding_message_size(SMALL_BYTES_MAX);
             let timeout = if retried.contains(&address) { CALL_TIMEOUT } else { timeout };
             let mut request = open.map_or_else(|| Box::pin(call(client)), |(.., request)| request);
-            // Cancel-safe because a ruler that does not answer may have processed the request, as when a reply is lost.
+            // Cancel-safe because a ruler that does not respond may have processed the request, as when a reply is
+            // lost.
             let Ok(reply) = tokio::time::timeout(timeout, &mut request).await else {
                 self.leader.lock().take_if(|(known, _)| *known == address);
                 self.candidates.lock().remove(&address);
@@ -147,7 +149,7 @@ impl Caller {
                             queue.retain(|other| other != named);
                             queue.push_front(named.to_owned());
                         }
-                        // Ask it last. Another ruler may lead by then.
+                        // Retries the slow leader last. Another ruler may lead by then.
                         Some(named) if slow_leader == SlowLeader::RetryLast && retried.insert(named.to_owned()) => {
                             queue.push_back(named.to_owned());
                         }
@@ -171,7 +173,7 @@ impl Caller {
         Some(proto::v1::HeldMap { cluster_id: map.cluster()?.to_string(), version: map.version().0 })
     }
 
-    /// The ruler that answered last, the configured ones, and those in the map. Unresponsive ones are last.
+    /// The ruler that responded last, the configured ones, and those in the map. Unresponsive ones are last.
     fn addresses(&self) -> VecDeque<String> {
         let leader = self.leader.lock().as_ref().map(|(address, _)| address.clone());
         let map = self.map.borrow().clone();
@@ -246,7 +248,8 @@ mod tests {
         let (_, map) = watch::channel(Arc::default());
         let rulers = ["a:1", "b:1", "c:1"].map(str::to_owned);
         let caller = Caller::new(Dialer::default(), &rulers, map);
-        // The number of calls that hang before one answers, the leader that this finds, and the order of the next call.
+        // The number of calls that hang before one responds, the leader that this finds, and the order of the next
+        // call.
         for (hanging, leader, expected) in
             [(1, "b:1", ["b:1", "c:1", "a:1"]), (1, "c:1", ["c:1", "a:1", "b:1"]), (2, "b:1", ["b:1", "a:1", "c:1"])]
         {
@@ -344,7 +347,7 @@ mod tests {
         for (status, expected) in [
             (Status::permission_denied("another cluster"), true),
             (Status::unimplemented("frame of version 9"), true),
-            // For example an ingester that is asked among others.
+            // For example an ingester that is called among others.
             (Status::unimplemented(""), false),
             (Status::unavailable("follower"), false),
         ] {

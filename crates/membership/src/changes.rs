@@ -64,7 +64,7 @@ fn log(change: &Change) {
     }
 }
 
-/// A shortcoming goes on if only its numbers or the state of its member change.
+/// Whether two shortcomings are the same one. They are if only their numbers or the state of their member differ.
 fn is_same(a: &Shortcoming, b: &Shortcoming) -> bool {
     (a.kind(), a.group(), a.member()) == (b.kind(), b.group(), b.member())
 }

@@ -9,13 +9,14 @@ use parking_lot::Mutex;
 use proto::v1::Clocks;
 use tokio::time::Instant;
 
-/// A clock that differs from the others by more is off. With this offset, `rate(x[1m])` begins to lack samples.
+/// A clock that differs from the others by more than this is wrong. With this offset, `rate(x[1m])` begins to lack
+/// samples.
 pub const CLOCK_OFFSET_MAX: DurationMs = DurationMs::secs(30);
 
 /// A reply that took longer has an outdated time.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(5);
-/// After so long without a reply, a clock that was right is trusted again: the monotonic clock stands still while a
-/// machine is suspended.
+/// After this long without a reply, a clock that was right is trusted again: the monotonic clock stands still while a
+/// host is suspended.
 const AGREEMENT_AGE_MAX: Duration = Duration::from_secs(5 * 60);
 
 /// The wall clock of this node while it is right, and otherwise the time of the cluster. Clones share it.

@@ -25,7 +25,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 const AGE_MAX: Duration = Duration::from_secs(5);
 /// How long to follow a peer whose map is that old before trying another.
 const STALE_PEER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause between two peers, so that a cluster in which no one answers is not asked without end.
+/// Pause between two peers, so that the follower does not busy-loop while no peer responds.
 const PAUSE: Duration = Duration::from_millis(200);
 /// Timeout for opening a stream. Afterwards, `SILENCE_MAX` applies.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -71,8 +71,8 @@ enum WatchError {
 }
 
 impl Follower {
-    /// Starts to follow the map, from the copy on disk if there is one. A damaged copy is logged and ignored. `clock`
-    /// is the wall clock, for the age of the copy. The node `own` does not ask itself.
+    /// Starts to follow the map, from the copy on disk if there is one. A corrupt copy is logged and ignored. `clock`
+    /// is the wall clock, for the age of the copy. The node `own` does not follow itself.
     #[inline(never)]
     pub fn start<'a>(
         cluster: &'a str,
@@ -95,7 +95,8 @@ impl Follower {
         })
     }
 
-    /// Also takes the maps of a voter in this process. Its peers may be nodes that only pass on what they hold.
+    /// Also adopts the maps of a voter in this process. The follower's peers may be nodes that only pass on what they
+    /// hold.
     pub fn follow_voter(&mut self, voter: Arc<dyn MapSource>) {
         self.tasks
             .push(task::spawn_owned("cluster map of the voter", Arc::clone(&self.follow_task).follow_voter(voter)));
@@ -175,7 +176,7 @@ impl FollowTask {
         let mut maps = voter.map();
         loop {
             let map = maps.borrow_and_update().clone();
-            // The leader lists a node that holds the map of another cluster.
+            // Errors are ignored here, because the leader lists a node that holds the map of another cluster.
             if let Some(age) = voter.age()
                 && self.held.adopt(ClusterMap::clone(&map), age) == Ok(true)
             {
@@ -204,8 +205,8 @@ impl FollowTask {
                     peers = self.peers();
                     peers.retain(|peer| *peer != address);
                 } else if matches!(error, WatchError::Stale) {
-                    // While the rulers are down, each peer has an old map and takes seconds. If a follower asked all
-                    // of them first, it would miss the return of the rulers for minutes.
+                    // While the rulers are down, each peer has an old map and takes seconds. If a follower tried all of
+                    // them first, it would miss the return of the rulers for minutes.
                     let mut rulers = self.configured_rulers();
                     if !rulers.is_empty() && !rulers.contains(&address) {
                         peers.push_front(rulers.swap_remove(ruler_turn % rulers.len()));
@@ -234,7 +235,7 @@ impl FollowTask {
         }
     }
 
-    /// The peers to ask: the configured control plane, then the rulers in the map, then all other nodes that are up.
+    /// The peers to try: the configured control plane, then the rulers in the map, then all other nodes that are up.
     fn peers(&self) -> VecDeque<String> {
         let map = self.held.map().borrow().clone();
         let others = |(id, node): &(&NodeId, &Node)| **id != self.own && node.state == NodeState::Up;

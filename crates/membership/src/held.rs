@@ -16,13 +16,13 @@ pub trait MapSource: Send + Sync + 'static {
     /// How long ago the control plane is known to have had this map. `None` without a map.
     fn age(&self) -> Option<Duration>;
 
-    /// After a restart, the node has at least this version.
+    /// The map version that is on disk. After a restart, the node has at least this version.
     fn saved(&self) -> MapVersion {
         MapVersion::default()
     }
 }
 
-/// Why a map was refused.
+/// Why a map was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AdoptError {
     #[error("the map belongs to cluster {found}, but this node is in cluster {own}")]
@@ -85,7 +85,7 @@ impl HeldMap {
         Ok(newer)
     }
 
-    /// The control plane had this version `age` ago. This counts only if it is the current version.
+    /// Records that the control plane had this version `age` ago. Has no effect unless it is the current version.
     pub fn confirm(&self, version: MapVersion, age: Duration) {
         if self.map.borrow().version() != version {
             return;

@@ -1,4 +1,4 @@
-//! One row for each equal node, for the page *Cluster* and `narthex admin status`.
+//! One row for each all-in-one node, for the Cluster page and `narthex admin status`.
 
 use cluster::{ClusterMap, Node, NodeId, NodeState, ProgramVersion, Roles};
 use proto::v1::NodeSummary;
@@ -15,7 +15,7 @@ pub struct Machine<'a> {
 }
 
 impl Machine<'_> {
-    /// The beginning of the digest of its files. It is equal on machines that have loaded the same.
+    /// The beginning of the digest of the node's files. It is equal on nodes that have loaded the same files.
     pub fn configuration(&self) -> Option<String> {
         self.summary.map(|summary| format!("{:08x}", summary.files_digest >> 32))
     }
@@ -36,7 +36,7 @@ impl Machine<'_> {
     }
 }
 
-/// The equal nodes that have not left, by name.
+/// The all-in-one nodes that have not left, by name.
 pub fn machines<'a>(map: &'a ClusterMap, summaries: &'a [NodeSummary]) -> impl Iterator<Item = Machine<'a>> {
     let equal = map.nodes().filter(|(_, node)| node.is_equal() && node.state != NodeState::Left);
     equal.map(|(name, node)| {
@@ -51,7 +51,7 @@ pub fn machines<'a>(map: &'a ClusterMap, summaries: &'a [NodeSummary]) -> impl I
     })
 }
 
-/// Adds the machines to the data of `/api/v1/status/cluster`.
+/// Adds the all-in-one nodes to the data of `/api/v1/status/cluster`.
 pub fn add_machines(data: &mut Value, map: &ClusterMap, summaries: &[NodeSummary]) {
     data["machines"] = machines(map, summaries).map(|machine| machine.as_json()).collect();
 }

@@ -13,9 +13,9 @@ use crate::caller::{CallError, SlowLeader};
 use crate::presence::{ANSWER_TIMEOUT, Reporter};
 use crate::wire;
 
-/// Limit of the reports in one call. The rest of the message is the node.
+/// Maximum size of the reports in one call. The rest of the message identifies the node.
 const CALL_BYTES_MAX: usize = SMALL_BYTES_MAX - 4096;
-/// The most that a pair or a replica takes in a message, beside its names.
+/// Maximum size of a pair or a replica in a message, excluding its names.
 const FIELD_BYTES_MAX: usize = 104;
 
 impl Reporter {

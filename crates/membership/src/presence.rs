@@ -30,7 +30,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Time for one ruler to commit a report, or to reply that it has no majority.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The same for reports about rules. Alerts wait for them.
+/// Like [`REPORT_TIMEOUT`], for reports about rules. Alerts wait for these reports.
 const RULES_REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 const _: () = assert!(3 * ANSWER_TIMEOUT.as_millis() < CALL_TIMEOUT.as_millis(), "three rulers are asked in one call");
@@ -56,12 +56,12 @@ impl Identity {
 /// The state of a node, as the control plane reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JoinState {
-    /// The node has not joined yet, or has been asked to join again.
+    /// The node has not joined yet, or the leader requires it to join again.
     Joining,
     Joined,
-    /// The control plane refuses the node, for this reason. The node keeps trying.
+    /// The control plane rejects the node, for this reason. The node keeps trying.
     Refused(String),
-    /// The node has joined, but no ruler answers now. The node continues with the map that it has.
+    /// The node has joined, but no ruler responds now. The node continues with the map that it has.
     Unanswered,
 }
 
@@ -120,7 +120,7 @@ pub struct RoleStatus {
     pub ingester: Option<IngesterStatus>,
     /// `None` for other roles.
     pub compactor: Option<CompactorStatus>,
-    /// The features on demand that the role needs.
+    /// The on-demand features that the role needs.
     pub wanted: Features,
     /// For a ruler that does not lead: the nodes that have just looked for the leader there.
     pub redirected_nodes: u32,
@@ -150,6 +150,12 @@ struct News {
 }
 
 /// Keeps a node in the cluster. Dropping it stops the heartbeats.
+///
+/// A node creates one with [`Presence::start`] or [`Presence::start_with_status`]. Its task retries the join until the
+/// leader accepts it, and then sends a heartbeat every three seconds. [`JoinState`] shows whether the node is joining,
+/// has joined, is rejected, or reaches no ruler. The task keeps retrying after a failure, and joins again if a reply
+/// requires that. At shutdown, [`Presence::leave`] or [`Presence::keep_roles`] hands the node's work over at once.
+/// Without them, the node counts as up until its lease expires. Nothing is stored: a restarted node joins again.
 pub struct Presence {
     reporter: Reporter,
     status: StatusSource,
@@ -245,12 +251,12 @@ impl Presence {
         self.reach.get_or_init(|| reach);
     }
 
-    /// The node's state, with a notification of each change and of each repeated refusal.
+    /// The node's state, with a notification of each change and of each repeated rejection.
     pub fn join_state(&self) -> watch::Receiver<JoinState> {
         self.join_state.clone()
     }
 
-    /// The leader's last report of features that wait for older nodes. `None` if there is none. Older programs send
+    /// The leader's last report of features that wait for older nodes. `None` if there is none. Older binaries send
     /// none.
     pub fn upgrade(&self) -> watch::Receiver<Option<Upgrade>> {
         self.upgrade.clone()
@@ -266,7 +272,7 @@ impl Presence {
         self.compactors.clone()
     }
 
-    /// The leader's last report of what rulers and equal nodes do.
+    /// The leader's last report of what rulers and all-in-one nodes do.
     pub fn summaries(&self) -> watch::Receiver<Vec<NodeSummary>> {
         self.summaries.clone()
     }
@@ -318,7 +324,8 @@ impl Presence {
     }
 }
 
-/// Of two processes with one name and address, the one that joins for the first time is the newer.
+/// Whether this process has joined before. Of two processes with one name and address, the one that joins for the first
+/// time is the newer.
 #[derive(Clone, Copy, PartialEq)]
 enum Join {
     First,
@@ -343,7 +350,7 @@ async fn run(
     }
 }
 
-/// Returns when the node has joined.
+/// Retries the join until it succeeds.
 async fn join(
     identity: &Identity,
     kind: Join,
@@ -407,14 +414,14 @@ async fn send_join(caller: &Caller, request: &JoinRequest) -> Result<JoinReply, 
     reply.await
 }
 
-/// Under an older leader, each node obeys its own file.
+/// Decodes the leader's news about tenants files. Under an older leader, each node follows its own file.
 fn tenants_news(files: Option<proto::v1::TenantsFiles>) -> TenantsNews {
     let Some(files) = files else { return TenantsNews { checksums: Vec::new(), are_enabled: Some(false) } };
     let are_enabled = (files.are_enabled || files.is_complete).then_some(files.are_enabled);
     TenantsNews { checksums: files.checksums, are_enabled }
 }
 
-/// Returns when the node has to join again.
+/// Sends heartbeats. Returns when the node has to join again.
 async fn heartbeat(
     identity: &Identity,
     caller: &Caller,

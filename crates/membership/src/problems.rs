@@ -1,5 +1,6 @@
-//! The problems of a cluster. Each node judges the cluster map itself (`judge.rs`), so that it needs no leader for
-//! that. It sends its own problems with each heartbeat, and the leader (`reports.rs`) replies with those of all nodes.
+//! The problems of a cluster. Each node derives problems from the cluster map itself (`judge.rs`), so that it needs no
+//! leader for that. It sends its own problems with each heartbeat, and the leader (`reports.rs`) replies with those of
+//! all nodes.
 
 mod flags;
 mod judge;
@@ -27,11 +28,12 @@ pub use reports::ProblemReports;
 
 /// A report of the leader counts for this long. An election and the next heartbeat take less.
 pub(crate) const REPORT_AGE_MAX: Duration = Duration::from_secs(15);
-/// The default lookback of queries. With a clock that is further off, they miss the newest samples.
+/// A clock offset of at least this is critical. It is the default lookback of queries, which miss the newest samples
+/// beyond it.
 const OFFSET_CRITICAL: DurationMs = DurationMs::mins(5);
-/// Limit of the texts in a message. Protects the leader, which replies to each node every three seconds.
+/// Maximum total size of the texts in a message. Protects the leader, which replies to each node every three seconds.
 const TEXT_BYTES_MAX: usize = 32 << 10;
-/// Limit of problems in a message, for those without texts.
+/// Maximum number of problems in a message, which bounds problems without texts.
 const PROBLEMS_MAX: usize = 256;
 
 /// What a node knows about the problems of its cluster.
@@ -49,7 +51,7 @@ struct View {
 }
 
 struct State {
-    /// When a leader last answered, or the node started.
+    /// When a leader last responded, or the node started.
     answered: Instant,
     of_others: Vec<ListedProblem>,
     onsets: Onsets,
@@ -156,7 +158,7 @@ fn clock_wrong(offset: DurationMs) -> Problem {
     }
 }
 
-/// The worst problems that fit into a message. It has ages, not times, because clocks may differ.
+/// Encodes the worst problems that fit into a message. The message has ages, not times, because clocks may differ.
 pub fn encode_problems(list: &[ListedProblem], now: TimestampMs) -> Vec<v1::Problem> {
     let mut bytes = 0;
     let messages = list.iter().take(PROBLEMS_MAX).map_while(|listed| {
@@ -177,7 +179,7 @@ pub fn encode_problems(list: &[ListedProblem], now: TimestampMs) -> Vec<v1::Prob
     messages.collect()
 }
 
-/// Severities of later programs count as warnings.
+/// Decodes problems. Severities that only later binaries know count as warnings.
 pub fn decode_problems(messages: Vec<v1::Problem>, now: TimestampMs) -> Vec<ListedProblem> {
     let decode = |v1::Problem { name, severity, subject, description, advice, node, age_ms, reporters, facts }| {
         let severity = Severity::from_name(&severity).unwrap_or(Severity::Warning);

@@ -1,8 +1,8 @@
-//! Which of the nodes that this node needs it cannot reach.
+//! Tracks which of the nodes that this node needs are unreachable.
 //!
 //! The node probes them, also while it has no work, so it notices when they are back. It lists those that are up and do
-//! not answer as a problem, and reports what it lacks with each heartbeat. The leader compares the nodes of
-//! each role, and replies which of them stand by (`control-plane/src/reachability.rs`).
+//! not respond as a problem, and reports what it lacks with each heartbeat. The leader compares the nodes of each role,
+//! and replies which of them stand by (`control-plane/src/reachability.rs`).
 
 mod probe;
 
@@ -24,10 +24,10 @@ use crate::problems::REPORT_AGE_MAX;
 
 /// A node is unreachable after this many failed probes in a row.
 const UNREACHABLE_AFTER: u32 = 3;
-/// It is a problem this long after the first of them. That is longer than a lease, so that a dead node is only listed
-/// as down.
+/// An unreachable node is listed as a problem this long after the first failed probe. That is longer than a lease, so
+/// that a dead node is only listed as down.
 const LISTED_AFTER: Duration = Duration::from_secs(11);
-/// Limit of the nodes that a problem names.
+/// Maximum number of nodes that a problem names.
 const NAMES_MAX: usize = 8;
 
 /// What a node does, and so which nodes it needs.
@@ -36,7 +36,7 @@ pub enum Job {
     Of(Role),
     /// A ruler that evaluates no rules.
     Voter,
-    /// A node with all roles.
+    /// An all-in-one node.
     All,
 }
 
@@ -54,7 +54,8 @@ impl Job {
         if self == Job::All { "node" } else { self.role().as_str() }
     }
 
-    /// Every node needs all rulers, because each may lead. Ingesters learn about their peers when they pull.
+    /// The roles that such a node needs. Every node needs all rulers, because each may lead. Ingesters learn about
+    /// their peers when they pull.
     fn needs(self) -> &'static [Role] {
         match self {
             Job::Voter | Job::Of(Role::Ingester | Role::Compactor) => &[Role::Ruler],
@@ -89,7 +90,7 @@ struct Shared {
 struct State {
     /// Rounds of probes so far.
     rounds: u32,
-    /// The nodes that have not answered their last probe.
+    /// The nodes that have not responded to their last probe.
     failures: BTreeMap<NodeId, Failures>,
     /// The leader's last reply, and when it arrived.
     standby: Option<(v1::Standby, Instant)>,
@@ -99,7 +100,7 @@ struct State {
 #[derive(Clone, Copy, Default)]
 struct Failures {
     count: u32,
-    /// The first of them since the node is up.
+    /// The time of the first failed probe since the node is up in the map.
     first_while_up: Option<Instant>,
 }
 
@@ -199,7 +200,8 @@ impl Reach {
         }
     }
 
-    /// Whether this node reaches no other at all, although its role has others. No leader can tell it to stand by.
+    /// Whether this node reaches no other node at all, although its role has others. No leader can make it stand by
+    /// then.
     fn is_isolated(&self) -> bool {
         let map = self.map();
         let state = self.0.state.lock();
@@ -240,7 +242,7 @@ impl Reach {
             let more = names.split_off(NAMES_MAX).len();
             names.push(format!("and {more} more"));
         }
-        // What it would lack anyway, because nodes are down, is another problem.
+        // What this node would lack anyway, because nodes are down, is reported as another problem.
         let anyway = describe(&self.lacking(&map, |node| map.is_node_up(node)));
         let lacking = report.as_ref().and_then(describe).filter(|lacking| Some(lacking) != anyway.as_ref());
         let role = self.0.job.name();
@@ -267,7 +269,7 @@ impl State {
     }
 }
 
-/// Completes "it reaches". `None` if the node lacks nothing.
+/// Describes what the node lacks, as the end of a sentence that begins with "it reaches". `None` if it lacks nothing.
 fn describe(reach: &v1::Reach) -> Option<String> {
     let groups = match reach.lacking_groups {
         0 => return reach.lacks_stores.then(|| "no store".to_owned()),

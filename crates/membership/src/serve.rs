@@ -16,11 +16,11 @@ use tonic::{Request, Response, Status};
 
 use crate::MapSource;
 
-/// Limit of an encoded map. The largest possible map is smaller.
+/// Maximum size of an encoded map. The largest possible map is smaller.
 pub const MAP_BYTES_MAX: usize = 4 << 20;
 /// Each stream sends a message at least this often, with the age of the map.
 pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
-/// Limit of concurrent streams. If it is reached, a follower asks another peer.
+/// Maximum number of concurrent streams. If it is reached, a follower tries another peer.
 const STREAMS_MAX: usize = 1024;
 
 /// Serves the map to followers.

@@ -9,9 +9,9 @@ use tonic::Status;
 use crate::caller::CallError;
 use crate::presence::Reporter;
 
-/// Limit of the groups in one reply.
+/// Maximum total size of the groups in one reply.
 const PAGE_BYTES_MAX: usize = SMALL_BYTES_MAX - 4096;
-/// The most that a group takes in a message, beside its texts.
+/// Maximum size of a group in a message, excluding its texts.
 const FIELD_BYTES_MAX: usize = 32;
 
 /// Each page has at least one group.

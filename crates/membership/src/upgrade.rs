@@ -1,11 +1,11 @@
-//! Features that are not enabled yet, because older programs cannot read them. The leader sends them in its replies to
+//! Features that are not enabled yet, because older binaries cannot read them. The leader sends them in its replies to
 //! heartbeats, so that each node can show them.
 
 use cluster::{ClusterMap, Features, PendingFeature};
 use proto::v1;
 use serde_json::{Value, json};
 
-/// Limit of node names in a message and on a page. If there are more, only their number is given.
+/// Maximum number of node names in a message and in the web UI. If there are more, only their number is given.
 const NAMES_MAX: usize = 16;
 
 /// Encodes the features that wait.
@@ -31,7 +31,7 @@ pub(crate) fn features_as_json(map: &ClusterMap, upgrade: Option<&v1::Upgrade>) 
     enabled.chain(pending).chain(unreported).collect()
 }
 
-/// The map may be newer than the leader's last reply.
+/// Whether the map has the feature enabled. The map may be newer than the leader's last reply.
 fn is_enabled(map: &ClusterMap, name: &str) -> bool {
     map.features().iter().any(|feature| feature.as_str() == name)
 }

@@ -6,7 +6,7 @@ use cluster::{
 use proto::v1;
 use tonic::Status;
 
-/// Refuses requests for another cluster.
+/// Rejects requests for another cluster.
 pub fn check_cluster(own: &str, asked: &str) -> Result<(), Status> {
     if own == asked {
         return Ok(());
@@ -36,7 +36,7 @@ pub fn sender(node: Option<v1::Node>) -> Result<Sender, Status> {
     Ok(Sender { replica, address, program: program(node.program) })
 }
 
-/// Decodes the program of a node or a voter. Older programs send none.
+/// Decodes the description of a node's or voter's binary. Older binaries send none.
 pub fn program(message: Option<v1::Program>) -> Program {
     let decode = |message: v1::Program| Program {
         version: ProgramVersion::new(&message.version),

@@ -1,4 +1,4 @@
-//! Starts a new Raft group: an empty voter asks all voters that should form the group first.
+//! Starts a new Raft group: an empty voter first contacts all voters that should form the group.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ pub enum Bootstrap {
         /// The address of that voter.
         address: String,
         reason: String,
-        /// Whether the voter refused to reply. Then a flag is wrong. Otherwise the voter may not have started yet.
+        /// Whether the voter rejected the request. Then a flag is wrong. Otherwise the voter may not have started yet.
         refused: bool,
     },
     /// The list of first voters does not contain this node, or contains one twice.

@@ -20,7 +20,7 @@ const LOG_ID_VERSION: u8 = 1;
 const SNAPSHOT_VERSION: u8 = 1;
 const MESSAGE_VERSION: u8 = 1;
 
-/// Limit of voters in a membership, old and new ones together.
+/// Maximum number of voters in a membership, old and new ones together.
 const VOTERS_MAX: usize = 64;
 
 /// A snapshot as it is stored and sent: what it covers, and the encoded state.
@@ -61,7 +61,7 @@ pub(crate) fn decode_entry(bytes: &[u8]) -> Result<Entry, DecodeError> {
     Ok(Entry { log_id, payload })
 }
 
-/// Decodes only the log id of an entry.
+/// Decodes only the [`LogId`] of an entry.
 pub(crate) fn decode_entry_log_id(bytes: &[u8]) -> Result<LogId, DecodeError> {
     get_log_id(&mut Decoder::new(bytes, "log entry", ENTRY_VERSION)?)
 }
@@ -110,8 +110,8 @@ pub(crate) fn decode_snapshot_meta(bytes: &[u8]) -> Result<SnapshotMeta, DecodeE
     get_snapshot_meta(&mut Decoder::new(bytes, "stored snapshot", SNAPSHOT_VERSION)?)
 }
 
-/// A request between voters. `target` is the voter that the sender means. A voter with a wiped directory is another
-/// voter, and must not answer for the one that has voted.
+/// Encodes a request between voters. `target` is the voter that the sender means. A voter with a wiped directory is
+/// another voter, and must not respond in place of the one that has voted.
 pub(crate) fn encode_request(target: u64, put: impl FnOnce(&mut Encoder)) -> Bytes {
     let mut e = Encoder::new(MESSAGE_VERSION);
     e.u64(target);
@@ -227,7 +227,7 @@ pub(crate) fn get_snapshot_request(d: &mut Decoder<'_>) -> Result<(Vote, StoredS
     let vote = get_vote(d)?;
     let meta = get_snapshot_meta(d)?;
     let snapshot = StoredSnapshot { meta, data: Bytes::copy_from_slice(d.rest()) };
-    // Refuse a snapshot that cannot be installed here. In the state machine, an error would stop the node.
+    // Reject a snapshot that cannot be installed here. In the state machine, an error would stop the node.
     crate::machine::decode_state(&snapshot.meta, &snapshot.data)?;
     Ok((vote, snapshot))
 }

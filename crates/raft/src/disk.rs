@@ -1,11 +1,11 @@
 //! The directory of a Raft node: a RocksDB database, and a lock that keeps other processes out.
 //!
 //! `lock` is an empty file, locked while the node runs. `db/` is RocksDB. It is created under another name, and renamed
-//! when it contains the voter's id. So a `db/` without its files is damage, never a new directory: a voter must not
+//! when it contains the voter's id. So a `db/` without its files is corrupt, never a new directory: a voter must not
 //! forget its votes. The column family `meta` has the format, the voter's id, the vote, the committed and purged log
 //! ids, and the newest snapshot. The column family `log` has the entries by index, in big-endian order.
 //!
-//! The version of RocksDB depends on the machine that builds the program. Each C function that this file reaches must be in
+//! The version of RocksDB depends on the host that builds the binary. Each C function that this file reaches must be in
 //! `tools/build/rocksdb-functions.txt`, against which `tools/build/rocksdb.sh` checks a distribution's library.
 
 use std::fs::{self, File, TryLockError};
@@ -34,7 +34,7 @@ pub(crate) const KEY_COMMITTED: &str = "committed";
 pub(crate) const KEY_PURGED: &str = "purged";
 pub(crate) const KEY_SNAPSHOT: &str = "snapshot";
 
-/// The layout of the directory. All others are refused.
+/// The layout of the directory. All others are rejected.
 const FORMAT: u8 = 1;
 
 /// The format of table files. RocksDB 7.8, the oldest that a Narthex links, reads no later one, and newer versions write 6 or 7
@@ -48,11 +48,11 @@ const AFTER_LAST: [u8; 9] = [0xff; 9];
 /// are never written to a table file.
 const WRITE_BUFFER_BYTES: usize = 4 << 20;
 
-/// Limit of all write-ahead logs of RocksDB together. Above it, RocksDB flushes column families to delete old logs.
+/// Maximum total size of RocksDB's write-ahead logs. Above it, RocksDB flushes column families to delete old ones.
 const WAL_BYTES_MAX: u64 = 32 << 20;
 
-/// Room that must be free before RocksDB is opened. It then writes some 40 KiB to its file `LOG`, and a build with
-/// assertions, such as Debian's, aborts the process if that fails.
+/// Disk space that must be free before RocksDB is opened. It then writes some 40 KiB to its file `LOG`, and a build
+/// with assertions, such as Debian's, aborts the process if that fails.
 const OPEN_ROOM_BYTES: usize = 256 << 10;
 
 /// Why a Raft directory cannot be used.
@@ -89,14 +89,14 @@ pub enum OpenError {
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// The directory has records that only newer programs can read.
+    /// The directory has records that only newer binaries can read.
     #[error("raft directory {dir} was written by a newer version of Narthex: run that version, or a later one")]
     Newer {
         dir: PathBuf,
         #[source]
         source: DecodeError,
     },
-    /// Another version of the program wrote the directory with another layout.
+    /// Another version of the binary wrote the directory with another layout.
     #[error("raft directory {dir} has format {found}, this program reads {FORMAT}")]
     Format { dir: PathBuf, found: u8 },
     /// The settings contradict each other, or a thread cannot be started.
@@ -158,7 +158,7 @@ impl Db {
         self.rocks.get_cf(meta(&self.rocks), key).map_err(to_io)
     }
 
-    /// Makes all changes of a batch together.
+    /// Applies all changes of a batch atomically.
     pub(crate) fn apply(&self, batch: &Batch) -> io::Result<()> {
         let mut all = WriteBatch::default();
         for change in &batch.0 {
@@ -193,7 +193,7 @@ impl Db {
     }
 }
 
-/// Changes that are made together or not at all.
+/// Changes that are applied atomically.
 #[derive(Default)]
 pub(crate) struct Batch(Vec<Change>);
 
@@ -238,7 +238,7 @@ fn with_index((key, value): (Box<[u8]>, Box<[u8]>)) -> io::Result<(u64, Box<[u8]
     Ok((u64::from_be_bytes(key), value))
 }
 
-/// The error for bytes that this program cannot have written.
+/// The error for bytes that this binary cannot have written.
 pub(crate) fn invalid(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }
@@ -263,7 +263,8 @@ enum Existence {
     MustNot,
 }
 
-/// Writes a file and deletes it. Unlike the free space of the file system, this also finds quotas.
+/// Checks for free space by writing a file and deleting it. Unlike the free space of the file system, this also finds
+/// quotas.
 fn check_room(dir: &Path) -> Result<(), OpenError> {
     let path = dir.join("probe");
     let written = File::create(&path).and_then(|mut file| file.write_all(&vec![0; OPEN_ROOM_BYTES]));
@@ -274,20 +275,21 @@ fn check_room(dir: &Path) -> Result<(), OpenError> {
 }
 
 fn open_rocks(path: &Path, existing: Existence) -> Result<DB, rocksdb::Error> {
-    // By default RocksDB allocates 9 MiB in advance, so that a nearly full disk has no room for the start.
+    // By default RocksDB allocates 9 MiB in advance, so that a nearly full disk has no space for the start.
     let mut options = Options::default().get_options_from_string("allow_fallocate=false")?;
     let create = matches!(existing, Existence::MustNot);
     options.create_if_missing(create);
     options.create_missing_column_families(create);
     options.set_error_if_exists(create);
     options.set_paranoid_checks(true);
-    // A crash can leave a torn record at the end, which was never acknowledged. A bad record before the end is damage.
-    // RocksDB's default would silently restore the state before it, and the voter would have forgotten a vote.
+    // A crash can leave a torn record at the end, which was never acknowledged. A bad record before the end is
+    // corruption. RocksDB's default would silently restore the state before it, and the voter would have forgotten a
+    // vote.
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     options.set_max_total_wal_size(WAL_BYTES_MAX);
     options.set_max_open_files(64);
     options.set_max_background_jobs(2);
-    // The least there is. A message that does not fit on the disk aborts a build with assertions.
+    // The least verbose level. A message that does not fit on the disk aborts a build with assertions.
     options.set_log_level(LogLevel::Header);
     options.set_keep_log_file_num(2);
     options.set_max_log_file_size(1 << 20);
@@ -342,7 +344,7 @@ fn identify(dir: &Path, rocks: &DB) -> Result<VoterId, OpenError> {
 
 fn classify(dir: &Path, error: rocksdb::Error) -> OpenError {
     match error.kind() {
-        // RocksDB reports a missing file as an I/O error. For the user it is damage.
+        // RocksDB reports a missing file as an I/O error. For the user it is corruption.
         ErrorKind::IOError if !error.as_ref().contains("No such file") => {
             OpenError::Io { dir: dir.into(), source: io::Error::other(error) }
         }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 const SYNCS: usize = 3;
 const SLOW_SYNC: Duration = Duration::from_secs(1);
 const HUNG: Duration = Duration::from_secs(5);
-/// Older syncs say nothing about the disk.
+/// The recorded syncs no longer count once the last one is this old.
 const SYNCS_COUNT_FOR: Duration = Duration::from_secs(60);
 
 #[derive(Default)]

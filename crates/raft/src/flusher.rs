@@ -12,7 +12,7 @@ use crate::disk::Batch;
 use crate::store::{Store, WriteOutcome};
 use crate::types::{IoFlushed, TypeConfig};
 
-/// Writes that may wait for an fsync at once. More writers wait until there is room.
+/// Maximum number of writes that wait for an fsync at once. Further writers wait for a free slot.
 const CALLBACKS_MAX: usize = 1024;
 
 /// Writes, and queues callbacks until writes are durable. Clones share the thread, which ends when the last clone is dropped.

@@ -15,16 +15,16 @@ use tonic::{Code, Request, Status};
 
 use crate::transport::{Call, Peer, Transport, TransportError};
 
-/// Limit of a request or reply, except for snapshots: 1 MiB of entries, and one more entry.
+/// Maximum size of a request or reply, except for snapshots: 1 MiB of entries, and one more entry.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 4 << 20;
-/// Limit of a snapshot. The map takes 4 MiB, stored rule groups with their names 33 MiB, and alerts 32 MiB without
-/// their lengths. Programs without [`cluster::Feature::MoreRules`] accept 64 MiB.
+/// Maximum size of a snapshot. The map takes 4 MiB, stored rule groups with their names 33 MiB, and alerts 32 MiB
+/// without their lengths. Binaries without [`cluster::Feature::MoreRules`] accept 64 MiB.
 pub(crate) const SNAPSHOT_BYTES_MAX: usize = 96 << 20;
 /// Bytes of a snapshot in one message.
 const CHUNK_BYTES: usize = 256 << 10;
 /// Timeout of a connection. It is longer than the timeout of any call.
 const CHANNEL_TIMEOUT: Duration = Duration::from_secs(60);
-/// Limit of addresses with open connections. Above it, all connections are closed and opened again on demand.
+/// Maximum number of addresses with open connections. Above it, all connections are closed and opened again on demand.
 const PEERS_MAX: usize = 64;
 
 /// Sends requests to the [`crate::RaftService`] of peers.

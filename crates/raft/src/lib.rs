@@ -1,5 +1,5 @@
-//! The Raft node that replicates the control plane's state machine (`cluster::State`). It keeps the log, the vote and
-//! snapshots on disk, takes part in elections, and replicates through a [`Transport`].
+//! The Raft node that replicates the control plane's state machine (`cluster::State`). It keeps the Raft log, the vote
+//! and snapshots on disk, takes part in elections, and replicates through a [`Transport`].
 //!
 //! No other crate uses openraft or RocksDB, and neither appears in this crate's interface. Bytes on disk and in
 //! messages have a layout of our own (`codec`), so a new version of openraft needs no migration of data. The crate does

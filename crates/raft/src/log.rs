@@ -1,4 +1,4 @@
-//! Stores the log, the vote and the committed log id for openraft.
+//! Stores the Raft log, the vote and the committed log id for openraft.
 //!
 //! A write goes to RocksDB's write-ahead log immediately and in order, and can be read immediately. The flush thread
 //! reports when it is durable. The write-ahead log is sequential, so when a write is durable, all earlier ones are,
@@ -21,7 +21,7 @@ use crate::types::{Entry, IoFlushed, LogId, TypeConfig, Vote};
 /// Bytes of entries in one request to a follower. The last entry may exceed it.
 const READ_BYTES_MAX: usize = 1 << 20;
 
-/// The log of a voter. Clones are the same log.
+/// The Raft log of a voter. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Log {
     store: Arc<Store>,

@@ -1,7 +1,7 @@
 //! The state machine for openraft: the control plane's state in memory, and snapshots on disk.
 //!
-//! The state is not written with each command. After a restart, the node reads the newest snapshot and applies the log
-//! again, up to the last committed entry.
+//! The state is not written with each command. After a restart, the node reads the newest snapshot and replays the Raft
+//! log, up to the last committed entry.
 
 use std::io;
 use std::sync::{Arc, MutexGuard, PoisonError};
@@ -38,7 +38,7 @@ pub(crate) struct StateWatches {
 }
 
 impl Machine {
-    /// A state machine that has applied nothing. openraft passes it the newest snapshot and the log.
+    /// A state machine that has applied nothing. openraft passes it the newest snapshot and the Raft log.
     pub(crate) fn new(store: Arc<Store>, flusher: Flusher, published: StateWatches) -> Machine {
         Machine {
             last_applied: None,
@@ -90,7 +90,7 @@ pub(crate) fn decode_state(meta: &SnapshotMeta, data: &[u8]) -> Result<State, De
     Ok(state)
 }
 
-/// Finds out whether a directory cannot be read because a newer program wrote it. `None` if there is another reason.
+/// Finds out whether a directory cannot be read because a newer binary wrote it. `None` if there is another reason.
 pub(crate) fn newer_record(db: &Db) -> Option<DecodeError> {
     let in_snapshot = || {
         let bytes = db.get(KEY_SNAPSHOT).ok()??;

@@ -1,5 +1,5 @@
-//! Finds voters that have another address than the log says. Only a leader can change the log, so after most voters
-//! have moved, they must first find each other to elect one.
+//! Finds voters whose address differs from the one in the Raft log. Only a leader can change the Raft log, so after
+//! most voters have moved, they must first find each other to elect one.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -17,9 +17,10 @@ type AddressInLog = Box<dyn Fn(VoterId) -> Option<String> + Send + Sync>;
 /// The current addresses of voters. Clones share them.
 #[derive(Clone, Default)]
 pub(crate) struct MovedVoters {
-    /// New addresses, by the id of the voter and its address in the log.
+    /// New addresses, by the id of the voter and its address in the Raft log.
     found: Arc<Mutex<BTreeMap<(VoterId, String), String>>>,
-    /// openraft keeps the links of a leader for its whole term, also when the log changes an address.
+    /// Looks up a voter's address in the Raft log. openraft keeps the links of a leader for its whole term, even when
+    /// an entry changes an address.
     in_log: Arc<OnceLock<AddressInLog>>,
 }
 
@@ -38,8 +39,8 @@ impl MovedVoters {
 }
 
 impl Node {
-    /// Asks the rulers at these addresses who they are. Requests to a voter among them go to the address that it names,
-    /// until the log changes its address. Returns whether the log has an outdated address.
+    /// Fetches the identities of the rulers at these addresses. Requests to a voter among them go to the address that
+    /// it names, until its address in the Raft log changes. Returns whether the Raft log has an outdated address.
     #[inline(never)]
     pub fn find_moved_voters<'a>(
         &'a self,

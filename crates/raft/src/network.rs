@@ -144,7 +144,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         self.call(Call::Vote, &option, put, codec::get_vote_response).await
     }
 
-    // openraft's default would grant each pre-vote without asking the peer.
+    // openraft's default would grant each pre-vote without contacting the peer.
     async fn pre_vote(&mut self, rpc: VoteRequest, option: RPCOption) -> Result<VoteResponse, RpcError> {
         let put = |e: &mut Encoder| codec::put_vote_request(e, &rpc);
         self.call(Call::PreVote, &option, put, codec::get_vote_response).await

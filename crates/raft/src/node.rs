@@ -1,4 +1,4 @@
-//! A voter of the control plane's Raft group, as the rest of the program uses it.
+//! A voter of the control plane's Raft group, as the rest of the binary uses it.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -43,7 +43,7 @@ const HEARTBEAT_MS: u64 = 500;
 const ELECTION_MS: std::ops::Range<u64> = 2000..4000;
 
 /// A leader without a majority stops sending heartbeats for this long, then sends them for this long, and so on.
-/// Otherwise followers that receive its heartbeats, but cannot answer them, would never elect another leader.
+/// Otherwise followers that receive its heartbeats, but cannot respond to them, would never elect another leader.
 const SILENCE_MS: u64 = 2 * ELECTION_MS.end;
 
 /// Time to send and install a whole snapshot. The call gets three quarters of it: 2 MiB a second for the largest.
@@ -68,7 +68,13 @@ pub struct Options {
     pub address: Address,
 }
 
-/// A running voter. Dropping it stops it in the background. [`Node::shutdown`] waits until it has stopped.
+/// A running voter.
+///
+/// [`Node::open`] locks the directory, and restores the state from the newest snapshot and the committed part of the
+/// Raft log. A node with a new directory belongs to no group until [`Node::initialize`] forms one, or a leader adds it
+/// with [`Node::admit_voter`], first as a learner. Elections then make it a follower or the leader. If its disk fails,
+/// the node pauses until it can write again. Dropping it stops it in the background, and [`Node::shutdown`] waits until
+/// it has stopped. Its id, vote, Raft log and snapshot survive a restart. With a wiped directory it is another voter.
 pub struct Node {
     pub(crate) raft: Raft,
     pub(crate) id: VoterId,
@@ -88,7 +94,7 @@ pub struct Node {
     running: Mutex<Option<NodeResources>>,
 }
 
-/// What ends with the node.
+/// The resources that are released when the node stops.
 struct NodeResources {
     runtime: OwnRuntime,
     store: Arc<Store>,
@@ -110,11 +116,11 @@ pub struct Metrics {
     pub initialized: bool,
     /// Whether the group still has the voters that it was initialised with, and this voter is one of them.
     pub is_first_voter: bool,
-    /// By id.
+    /// The voters, sorted by id.
     pub voters: Vec<Peer>,
-    /// Members that receive the log and do not vote. New voters start as learners.
+    /// Members that receive the Raft log and do not vote. New voters start as learners.
     pub learners: Vec<Peer>,
-    /// Index of the last entry in the log.
+    /// Index of the last entry in the Raft log.
     pub last_log: Option<u64>,
     /// Index of the last entry that this voter knows to be committed.
     pub committed: Option<u64>,
@@ -122,9 +128,9 @@ pub struct Metrics {
     pub last_applied: Option<u64>,
     /// Index of the last entry in the newest snapshot.
     pub snapshot: Option<u64>,
-    /// Index of the last entry that was removed from the log.
+    /// Index of the last entry that was removed from the Raft log.
     pub purged: Option<u64>,
-    /// False once the node has stopped, on request or because its log cannot be read.
+    /// False once the node has stopped, on request or because its Raft log cannot be read.
     pub running: bool,
 }
 
@@ -147,17 +153,17 @@ pub enum ProposeError {
     /// Another node leads, or none does. The command was not written.
     #[error("this node does not lead the control plane")]
     NotLeader {
-        /// The leader to ask instead, if known.
+        /// The leader to call instead, if known.
         leader: Option<Peer>,
     },
-    /// This node leads, but no majority has answered it for a while, or not yet since the election. The command was not
-    /// written. A later attempt may succeed here or at another node.
+    /// This node leads, but no majority has acknowledged it for a while, or not yet since the election. The command was
+    /// not written. A later attempt may succeed here or at another node.
     #[error("the leader of the control plane reaches no majority")]
     NoMajority,
     /// Leadership was lost after the command was sent. It may or may not be applied.
     #[error("leadership was lost; whether the command was applied is unknown")]
     Unknown {
-        /// The leader to ask instead, if known.
+        /// The leader to call instead, if known.
         leader: Option<Peer>,
     },
     /// No legal command is so large.
@@ -166,7 +172,7 @@ pub enum ProposeError {
     /// Some voters may not be able to read the command. It was not written.
     #[error("{0} is not enabled: some nodes cannot read it, or have not sent a heartbeat yet")]
     NotEnabled(Feature),
-    /// The node has stopped, on request or because its log cannot be read. The command may be in its log.
+    /// The node has stopped, on request or because its Raft log cannot be read. The command may be in its Raft log.
     #[error("the raft node has stopped")]
     Stopped(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// The node pauses until it can write. A command that was under way may be applied then.
@@ -175,7 +181,7 @@ pub enum ProposeError {
 }
 
 impl ProposeError {
-    /// For an error of [`Node::on_own_threads`].
+    /// Converts an error of [`Node::on_own_threads`].
     pub(crate) fn interrupted(error: Box<dyn std::error::Error + Send + Sync>) -> ProposeError {
         error.downcast().map_or_else(ProposeError::Stopped, |error| ProposeError::Disk(*error))
     }
@@ -210,8 +216,8 @@ pub enum HandleError {
 }
 
 impl Node {
-    /// Opens the directory and restores the state up to the last entry that the log knows to be committed. A voter of
-    /// an initialised group takes part in it from now on.
+    /// Opens the directory and restores the state up to the last entry that the Raft log records as committed. A voter
+    /// of an initialised group takes part in it from now on.
     #[inline(never)]
     pub fn open(options: Options, transport: Arc<dyn Transport>) -> BoxFuture<'static, Result<Node, OpenError>> {
         Box::pin(async move {
@@ -243,7 +249,7 @@ impl Node {
             let network = Network::new(id, transport, disk.clone(), moved.clone());
             let raft = task::spawn_short_on(&threads, async move {
                 let raft = Raft::new(id.0, config, network, log, machine).await?;
-                // The metrics are empty until openraft's own task has started. It answers only then.
+                // The metrics are empty until openraft's own task has started. This call returns only then.
                 raft.is_initialized().await.map_err(RaftError::Fatal)?;
                 Ok(raft)
             });
@@ -327,7 +333,7 @@ impl Node {
         })
     }
 
-    /// Waits until the node has applied everything that its log contained when the group first committed something
+    /// Waits until the node has applied everything that its Raft log contained when the group first committed something
     /// after the start. From then on the node does not show an older state than before the restart. Fails without a
     /// majority.
     #[inline(never)]
@@ -346,7 +352,7 @@ impl Node {
     /// Replicates a command. Returns its outcome when the command is durable on a majority, and this node, the leader,
     /// has applied it. Waits while there is no majority. A caller that stops waiting does not cancel the command.
     ///
-    /// A command that belongs to a feature is refused until the feature is enabled. A voter that cannot read an entry
+    /// A command that belongs to a feature is rejected until the feature is enabled. A voter that cannot read an entry
     /// would accept no more entries.
     #[inline(never)]
     pub fn propose(&self, command: Command) -> BoxFuture<'_, Result<Outcome, ProposeError>> {
@@ -419,17 +425,17 @@ impl Node {
         self.last_leader_contact.lock().unwrap_or_else(PoisonError::into_inner).map(|at| at.elapsed())
     }
 
-    /// Why the node cannot write its log. Meanwhile it takes no part in its group.
+    /// Why the node cannot write its Raft log. Meanwhile it takes no part in its group.
     pub fn disk_error(&self) -> Option<DiskError> {
         self.disk.error()
     }
 
-    /// The age of the write or sync of the log that is under way.
+    /// How long the current write or sync of the Raft log has been running.
     pub fn disk_wait(&self) -> Duration {
         self.disk_delay.lock().wait(Instant::now())
     }
 
-    /// How long writes to the log take, if its disk is slow or hangs.
+    /// How long writes to the Raft log take, if its disk is slow or hangs.
     pub fn slow_disk(&self) -> Option<Duration> {
         self.disk_delay.lock().excessive(Instant::now())
     }
@@ -496,7 +502,7 @@ impl Node {
             let raft = self.raft.clone();
             let running = self.running.lock().unwrap_or_else(PoisonError::into_inner).take();
             let Some(NodeResources { runtime, store, flush_thread, core_watch }) = running else { return };
-            // openraft logs an error if it is asked after its stop.
+            // openraft logs an error if it is called after it has stopped.
             core_watch.abort();
             store.stop_waiting();
             drop(store);
@@ -508,7 +514,7 @@ impl Node {
     }
 
     /// Runs a future on the node's own threads, where openraft's timers are. Fails with a [`DiskError`] as soon as the
-    /// disk has failed, because openraft then answers nothing.
+    /// disk has failed, because openraft then responds to no call.
     pub(crate) async fn on_own_threads<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,

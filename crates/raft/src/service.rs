@@ -13,7 +13,7 @@ use crate::grpc::{MESSAGE_BYTES_MAX, SNAPSHOT_BYTES_MAX};
 use crate::node::{HandleError, Node};
 use crate::transport::{Call, Peer, VoterId};
 
-/// Requests that are handled at once. More are refused, and their senders try again.
+/// Maximum number of concurrent requests. Further ones are rejected, and their senders retry.
 const REQUESTS_MAX: usize = 256;
 
 /// The service to which [`crate::GrpcTransport`] sends requests. It should run on the node's own threads
@@ -149,5 +149,5 @@ impl RaftRpc for RaftService {
     }
 }
 
-/// Limit of a `Describe` reply.
+/// Maximum size of a `Describe` reply.
 pub(crate) const DESCRIBE_BYTES_MAX: usize = SMALL_BYTES_MAX;

@@ -1,8 +1,9 @@
 //! The database of a running node, which outlives failures of the disk.
 //!
-//! openraft stops for good after a failed write, so it never sees one. The store closes the database, and reads and
-//! writes wait until the flush thread has opened it again and repeated all writes since the last sync. For Raft this is
-//! a pause. Meanwhile the node neither sends nor answers requests, so that the others elect another leader.
+//! openraft stops permanently after a failed write, so the store hides failures from it. The store closes the database,
+//! and reads and writes wait until the flush thread has opened it again and repeated all writes since the last sync.
+//! For Raft this is a pause. Meanwhile the node neither sends nor serves requests, so that the others elect another
+//! leader.
 
 use std::io;
 use std::sync::Arc;
@@ -130,7 +131,8 @@ impl Store {
         false
     }
 
-    /// The database may have any part of `unsynced`. Making all of these changes again gives the same result.
+    /// Opens the database again, and repeats `unsynced`. The database may have any part of these changes already, and
+    /// repeating all of them gives the same result.
     fn reopen(&self, unsynced: &Batch) -> io::Result<()> {
         let db = Db::open_existing(Arc::clone(&self.directory)).map_err(|error| match error {
             OpenError::Io { source, .. } | OpenError::NoRoom { source, .. } => source,
@@ -145,7 +147,7 @@ impl Store {
         Ok(())
     }
 
-    /// Shows the latest error, and logs the first.
+    /// Publishes the latest error, and logs only the first.
     fn report(&self, error: io::Error) {
         let error = Arc::new(error);
         if self.error.send_replace(Some(DiskError(Arc::clone(&error)))).is_none() {

@@ -37,17 +37,17 @@ pub struct Peer {
 /// behind snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Call {
-    /// Appends entries to the log.
+    /// Appends entries to the Raft log.
     AppendEntries,
     /// Appends few entries or none. Must arrive in time.
     Heartbeat,
-    /// Asks for a vote.
+    /// Requests a vote.
     Vote,
-    /// Asks whether the peer would vote for the sender.
+    /// Checks whether the peer would vote for the sender.
     PreVote,
     /// Sends a whole snapshot.
     FullSnapshot,
-    /// Asks the peer to become the leader.
+    /// Requests that the peer become the leader.
     TransferLeader,
 }
 
@@ -79,7 +79,7 @@ pub enum TransportError {
     /// No reply arrived in time.
     #[error("no reply within {timeout:?}")]
     TimedOut { timeout: Duration },
-    /// The peer refused the request. It is for another voter or cannot be decoded, or the peer is stopping.
+    /// The peer rejected the request. It is for another voter or cannot be decoded, or the peer is stopping.
     #[error("the peer refused the request")]
     Refused(#[source] Box<dyn std::error::Error + Send + Sync>),
 }

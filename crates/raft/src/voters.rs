@@ -13,10 +13,10 @@ use crate::node::{Node, ProposeError, leader};
 use crate::transport::{Peer, VoterId};
 use crate::types::{Raft, TypeConfig, VoterRecord};
 
-/// Limit of voters. More would slow down each decision and hardly make the group safer.
+/// Maximum number of voters. More would slow down each decision and hardly make the group safer.
 pub const VOTERS_MAX: usize = 7;
 
-/// How long a new voter may take to catch up with the log.
+/// How long a new voter may take to catch up with the Raft log.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long a follower may take to become the leader.
@@ -32,22 +32,22 @@ pub enum ChangeVotersError {
     Propose(#[from] ProposeError),
     #[error("another change of voters is under way")]
     InProgress,
-    /// The new voter did not receive the whole log in time.
+    /// The new voter did not receive the whole Raft log in time.
     #[error("{peer} did not catch up with the log within {timeout:?}")]
     Lagging {
         peer: String,
-        /// The time that it had.
+        /// The time that the voter had to catch up.
         timeout: Duration,
     },
-    /// The leader has had no answer from the new voter.
+    /// The leader has had no response from the new voter.
     #[error("{peer} gets no vote: the leader does not reach it at {address}; check its --grpc.advertise-address")]
     Unreachable { peer: String, address: String },
-    /// A voter with this name answered the leader recently.
+    /// A voter with this name responded to the leader recently.
     #[error("node id {name} is in use by voter {id}, which answered {silence:?} ago")]
     InUse {
         name: String,
         id: VoterId,
-        /// Time since its last answer.
+        /// Time since its last response.
         silence: Duration,
     },
     #[error("there are {VOTERS_MAX} voters, which is the maximum")]
@@ -89,9 +89,9 @@ impl Node {
         })
     }
 
-    /// Makes a peer a voter. The peer first receives the log, and gets a vote when it holds the log. If another voter
-    /// has the same name, its directory must be gone, and the same step removes it. So a node never counts twice. Call
-    /// this on the leader.
+    /// Makes a peer a voter. The peer first receives the Raft log, and gets a vote when it has caught up. If another
+    /// voter has the same name, its directory must be gone, and the same step removes it. So a node never counts twice.
+    /// Call this on the leader.
     #[inline(never)]
     pub fn admit_voter<'a>(
         &'a self,
@@ -119,7 +119,7 @@ impl Node {
             for id in namesakes.intersection(&voters) {
                 let last_answer = metrics.heartbeat.as_ref().and_then(|answers| answers.get(id).copied().flatten());
                 let silence = last_answer.map(|at| at.elapsed());
-                // If the voter has never answered this leader, it was gone before the election.
+                // If the voter has never responded to this leader, it was gone before the election.
                 if let Some(silence) = silence.filter(|silence| *silence < in_use_for) {
                     return Err(ChangeVotersError::InUse { name: peer.name.clone(), id: VoterId(*id), silence });
                 }
@@ -172,8 +172,8 @@ impl Node {
         })
     }
 
-    /// If this node leads, transfers leadership to the follower with the longest log. Without this, the others elect a
-    /// leader a little later.
+    /// If this node leads, transfers leadership to the follower with the longest Raft log. Without this, the others
+    /// elect a leader a little later.
     #[inline(never)]
     pub fn transfer_leadership(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
@@ -205,7 +205,8 @@ impl Node {
         }
     }
 
-    /// The voters that lack entries of this node's log, with the last index that each has. Empty unless this node leads.
+    /// The voters that lack entries of this node's Raft log, with the last index that each has. Empty unless this node
+    /// leads.
     pub fn lagging_voters(&self) -> BTreeMap<VoterId, Option<u64>> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let replicated = metrics.replication.into_iter().flatten();
@@ -213,8 +214,9 @@ impl Node {
         indexes.filter(|(id, index)| *id != self.id && *index < metrics.last_log_index).collect()
     }
 
-    /// Sends the log to a peer that does not vote yet, and waits until the peer holds the entry that added it. openraft's
-    /// own wait ends thousands of entries earlier, so in a young group even for a peer that has received nothing.
+    /// Sends the Raft log to a peer that does not vote yet, and waits until the peer holds the entry that added it.
+    /// openraft's own wait ends thousands of entries earlier, so in a young group even for a peer that has received
+    /// nothing.
     async fn add_learner(&self, peer: &Peer, timeout: Duration) -> Result<(), ChangeVotersError> {
         let id = peer.id.0;
         let record = VoterRecord { name: peer.name.clone(), address: peer.address.clone() };

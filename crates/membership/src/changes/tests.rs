@@ -1,4 +1,4 @@
-//! The log of a cluster that is created, loses a member and gets it back.
+//! Log output of a cluster that is created, loses a member and gets it back.
 
 use cluster::{
     Address, ClusterId, Command, Incarnation, NodeId, NodeState, Outcome, Role, Roles, State, Zone, next_growth,

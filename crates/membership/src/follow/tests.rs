@@ -79,7 +79,7 @@ async fn each_newer_map_arrives_and_is_saved() {
     })
     .await;
     drop(follower);
-    // If no peer answers, the follower has the copy, with its age.
+    // If no peer responds, the follower has the copy, with its age.
     peer.stop.send_replace(true);
     let without_peers = follow(&["127.0.0.1:1"], Some(MapFile::of(dir.path()))).await;
     assert_eq!(without_peers.held().map().borrow().version(), MapVersion(7));
@@ -98,7 +98,7 @@ async fn a_new_node_gets_the_map_from_a_follower_that_is_not_configured() {
     other.held.adopt(map_at(6, &other.address), Duration::ZERO).unwrap();
     ruler.stop.send_replace(true);
     wait_for_version(&follower, 6).await;
-    // A new follower that can only ask another follower gets the map, too.
+    // A new follower that can only reach another follower gets the map, too.
     let serving = Peer::start("c", follower.held()).await;
     wait_for_version(&follow(&["127.0.0.1:1", &serving.address], None).await, 6).await;
 }

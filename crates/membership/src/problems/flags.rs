@@ -6,7 +6,7 @@ use cluster::{ClusterMap, NodeId, NodeState};
 use health::{Problem, ProblemName};
 use proto::v1::{GivenFlags, UnusedFlag};
 
-/// Limit of the nodes that the advice names.
+/// Maximum number of nodes that the advice names.
 const NAMED_MAX: usize = 8;
 
 /// All of these flags in one line. `None` if there is none.
@@ -23,12 +23,12 @@ pub fn flags_notice<'a>(flags: impl IntoIterator<Item = &'a UnusedFlag>) -> Opti
     Some(Vec::from_iter(sentences).join(" ")).filter(|line| !line.is_empty())
 }
 
-/// The problem of a process that is no node of a cluster.
+/// The problem about unused flags of a process that is not in a cluster.
 pub fn flags_problem(flags: &[UnusedFlag]) -> Option<Problem> {
     Some(problem(flags_notice(flags)?, "Remove such flags from the command line.".to_owned()))
 }
 
-/// One problem for all nodes that are up.
+/// One problem about the unused flags of all nodes that are up.
 pub(super) fn of_cluster(map: &ClusterMap, reports: &BTreeMap<NodeId, GivenFlags>) -> Option<Problem> {
     let up = Vec::from_iter(map.nodes().filter(|(_, node)| node.state == NodeState::Up).map(|(id, _)| id));
     let known = Vec::from_iter(up.iter().filter_map(|id| Some((id.as_str(), reports.get(*id)?))));

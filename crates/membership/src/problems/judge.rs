@@ -18,10 +18,11 @@ pub fn groups_without_quorum(map: &ClusterMap) -> Vec<GroupId> {
     map.groups_in_use().filter(lacks).map(Group::id).collect()
 }
 
-/// For a node whose configuration has jobs. The map alone does not show that a scraper is needed, unless one has failed.
+/// Returns a problem if no scraper runs. Call it on a node whose configuration has jobs: the map alone does not show
+/// that a scraper is needed, unless one has failed.
 pub fn scraper_missing(map: &ClusterMap) -> Option<Problem> {
     let is_missing = !map.groups().is_empty() && nodes(map, Role::Scraper).all(|(_, state)| state == NodeState::Left);
-    // Equal nodes give up that role when they stop.
+    // All-in-one nodes give up the scraper role when they stop.
     let is_missing = is_missing && !map.has_only_equal_nodes();
     let description = "The configuration has jobs, but no scraper runs: no target is scraped.";
     is_missing.then(|| Problem::critical(ROLE_DOWN, "scraper", description, "Start a scraper."))
@@ -58,7 +59,8 @@ fn idle_ingesters(map: &ClusterMap) -> Option<Problem> {
     Some(Problem::info(ProblemName::IngestersIdle, "", description, advice))
 }
 
-/// Members are judged with their groups, and voters by the leader.
+/// Problems of failed all-in-one nodes that are in no group. Members are checked with their groups, and voters by the
+/// leader.
 fn of_machines(map: &ClusterMap) -> Vec<Problem> {
     let problem = |id: &NodeId| {
         let description = format!("The node {id} is down. It holds no samples, and the others do its work.");
@@ -136,7 +138,7 @@ fn of_group(map: &ClusterMap, group: &Group, short: &[Shortcoming]) -> Option<Pr
     }
 }
 
-/// For a group without a quorum.
+/// Advice for a group without a quorum.
 fn recovery_advice(map: &ClusterMap, group: &Group) -> Advice {
     let mut members = group.generations().iter().flat_map(|generation| &generation.members);
     let survivor = members.find(|member| member.filled && cluster::is_up(map, &member.replica));
@@ -155,7 +157,7 @@ fn recovery_advice(map: &ClusterMap, group: &Group) -> Advice {
     }
 }
 
-/// For a group that lacks a replica.
+/// Advice for a group that lacks a replica.
 fn repair_advice(map: &ClusterMap, group: &Group) -> Advice {
     let mut members = group.newest().members.iter().map(|member| &member.replica.node);
     match members.find(|node| !map.is_node_up(node)) {
@@ -177,7 +179,8 @@ fn nodes(map: &ClusterMap, role: Role) -> impl Iterator<Item = (&NodeId, NodeSta
     map.nodes().filter(move |(_, node)| node.roles.contains(role)).map(|(id, node)| (id, node.state))
 }
 
-/// The nodes of a role that have failed. Members are judged with their groups, and a drained ingester may be switched off.
+/// The nodes of a role that have failed. Members are checked with their groups, and a drained ingester may be shut
+/// down.
 fn failed(map: &ClusterMap, role: Role) -> Vec<&NodeId> {
     let has_failed = |(id, state): &(&NodeId, NodeState)| {
         matches!(state, NodeState::Down | NodeState::Lost) && map.group_of(id).is_none() && !map.is_idle(id)
@@ -188,7 +191,7 @@ fn failed(map: &ClusterMap, role: Role) -> Vec<&NodeId> {
 fn of_role(map: &ClusterMap, role: Role) -> Vec<Problem> {
     let failed = failed(map, role);
     let is_up = nodes(map, role).any(|(_, state)| state == NodeState::Up);
-    // A node with all roles is listed once. The map does not show whether it votes, so the leader reports that.
+    // An all-in-one node is listed once. The map does not show whether it votes, so the leader reports that.
     let is_listed =
         |id: &&NodeId| role == Role::Ingester || map.node(id).is_some_and(|node| !node.roles.contains(Role::Ingester));
     match Outage::of(role).filter(|_| !is_up) {
@@ -220,9 +223,9 @@ fn node_down(role: Role, node: &NodeId) -> Problem {
 /// What it means if no node of a role is up.
 struct Outage {
     effect: &'static str,
-    /// If a node has failed.
+    /// Severity if a node has failed.
     failed: Severity,
-    /// If all were stopped, which may be on purpose.
+    /// Severity if all nodes were stopped, which may be on purpose.
     left: Severity,
     /// Whether a cluster that never had the role lacks something.
     is_expected: bool,

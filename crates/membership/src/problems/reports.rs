@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::work::{self, WorkReports};
 use super::{REPORT_AGE_MAX, decode_problems, encode_problems, flags};
 
-/// How long one list answers all heartbeats. Protects the leader of a large cluster.
+/// How long one cached list serves all heartbeats. Protects the leader of a large cluster.
 const LIST_AGE_MAX: Duration = Duration::from_millis(500);
 
 /// What the nodes have reported with their last heartbeats.
@@ -25,7 +25,7 @@ pub struct ProblemReports(Mutex<Reports>);
 struct Reports {
     /// Only nodes of the cluster map, each with the time of its report.
     nodes: BTreeMap<NodeId, (Instant, Vec<ListedProblem>)>,
-    /// Of the same nodes.
+    /// The flags of the nodes in `nodes`.
     flags: BTreeMap<NodeId, v1::GivenFlags>,
     work: WorkReports,
     onsets: Onsets,
@@ -44,7 +44,7 @@ impl ProblemReports {
         self.0.lock().nodes.insert(node.clone(), (Instant::now(), problems));
     }
 
-    /// Records the flags of such a node.
+    /// Records the flags of a node whose heartbeat counts.
     pub fn record_flags(&self, node: &NodeId, flags: Option<v1::GivenFlags>) {
         let mut reports = self.0.lock();
         match flags {
@@ -53,7 +53,7 @@ impl ProblemReports {
         };
     }
 
-    /// Records what such a node has loaded and scrapes.
+    /// Records the loaded files and scraped targets of a node whose heartbeat counts.
     pub fn record_work(&self, node: &NodeId, work: Option<v1::Work>) {
         let nodes = &mut self.0.lock().work.nodes;
         match work {
@@ -62,7 +62,7 @@ impl ProblemReports {
         };
     }
 
-    /// What rulers and equal nodes have reported about their work.
+    /// What rulers and all-in-one nodes have reported about their work.
     pub fn summaries(&self, map: &ClusterMap) -> Vec<v1::NodeSummary> {
         self.0.lock().work.summaries(map)
     }

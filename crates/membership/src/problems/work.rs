@@ -10,7 +10,7 @@ use proto::v1::{JobTargets, NodeSummary, Work};
 
 const FILES_DIFFER: ProblemName = ProblemName::ConfigurationDiffers;
 
-/// A change reaches all nodes in less time, unless it is left half done.
+/// A configuration change reaches all nodes within this time, unless it is left half done.
 const ROLLOUT_TIME: DurationMs = DurationMs::mins(1);
 
 /// Limits of the lists in a heartbeat, and of the names in them. They keep it below the limit of messages.
@@ -18,9 +18,10 @@ const JOBS_MAX: usize = 400;
 const FILES_MAX: usize = 64;
 const TENANTS_MAX: usize = 16;
 const NAME_BYTES_MAX: usize = 128;
-/// Limit of the summaries in the reply to a heartbeat. Nodes with rule groups come first: others may send their alerts.
+/// Maximum number of summaries in the reply to a heartbeat. Nodes with rule groups come first: others may send their
+/// alerts.
 const SUMMARIES_MAX: usize = 64;
-/// Limit of the files or scrapers that a description names.
+/// Maximum number of files or scrapers that a description names.
 const NAMED_MAX: usize = 8;
 
 /// Shortens the lists of a report to their limits.
@@ -37,7 +38,7 @@ pub(crate) fn clipped(mut work: Work) -> Work {
 #[derive(Default)]
 pub(super) struct WorkReports {
     pub(super) nodes: BTreeMap<NodeId, Work>,
-    /// By job.
+    /// The current shortfall of each job that has one.
     pub(super) shortfalls: BTreeMap<String, Shortfall>,
 }
 
@@ -51,7 +52,7 @@ pub(super) struct Shortfall {
 }
 
 impl WorkReports {
-    /// The summaries of rulers and equal nodes that are up.
+    /// The summaries of rulers and all-in-one nodes that are up.
     pub(super) fn summaries(&self, map: &ClusterMap) -> Vec<NodeSummary> {
         let is_ruler = |id: &NodeId| map.node(id).is_some_and(|node| node.roles.contains(Role::Ruler));
         let rulers = self.nodes.iter().filter(|(id, _)| map.is_node_up(id) && is_ruler(id));
@@ -98,7 +99,7 @@ impl WorkReports {
         Some(Problem::info(FILES_DIFFER, subject, description, advice))
     }
 
-    /// `nodes` have the same files.
+    /// Returns a problem if `nodes`, which have the same files, load their rule files from different paths.
     fn differing_paths(&self, nodes: &[&NodeId], subject: &str) -> Option<Problem> {
         let digest = |id: &NodeId| self.nodes[id].rule_paths_digest;
         let known = Vec::from_iter(nodes.iter().copied().filter(|id| digest(id) != 0));
@@ -152,7 +153,7 @@ impl WorkReports {
 }
 
 impl Shortfall {
-    /// `None` if all targets are scraped.
+    /// Continues or starts a shortfall with new counts. `None` if all targets are scraped.
     fn next(before: Option<&Shortfall>, known: u32, scraped: u32, now: TimestampMs) -> Option<Shortfall> {
         let continued = before.map(|before| Shortfall {
             since: before.since.min(now),

@@ -1,7 +1,7 @@
-//! Probes other nodes. A probe asks for the age of their cluster map, which every role of every version serves.
+//! Probes other nodes. A probe requests the age of their cluster map, which every role of every version serves.
 //!
-//! Any answered call counts as a probe. Of the nodes that are merely quiet, a round probes a fixed number, so the probes
-//! of a healthy cluster grow with its nodes and not with their square.
+//! Any call that gets a response counts as a probe. Of the nodes that are merely quiet, a round probes a fixed number,
+//! so the probes of a healthy cluster grow with its nodes and not with their square.
 
 use std::collections::BTreeMap;
 use std::sync::Weak;
@@ -19,7 +19,7 @@ use super::{Reach, Shared, UNREACHABLE_AFTER};
 
 /// The least time from one round of probes to the next, and the timeout of each probe.
 pub(super) const INTERVAL: Duration = Duration::from_secs(2);
-/// A node is probed when it has answered nothing for this long.
+/// A node is probed when it has sent no response for this long.
 pub(super) const QUIET_MAX: Duration = Duration::from_secs(5);
 /// Quiet nodes that a round probes. Each node that has just begun to fail adds as many to the next round.
 pub(super) const QUIET_PROBES_MAX: usize = 16;
@@ -43,7 +43,7 @@ pub async fn probe_nodes(map: &ClusterMap, cluster: &str, dialer: &Dialer) -> BT
 
 /// Probes until the last [`Reach`] is dropped.
 pub(super) async fn run(shared: Weak<Shared>, cluster: String, dialer: Dialer) {
-    // Only connections that have answered their last probe. Others may hang for longer than the network is away.
+    // Keeps only connections whose last probe succeeded. Others may hang for longer than the network outage lasts.
     let mut channels: BTreeMap<Address, Channel> = BTreeMap::new();
     let mut next = Instant::now();
     loop {
@@ -114,7 +114,7 @@ impl Reach {
     }
 }
 
-/// Returns the connection if the node answers in time.
+/// Returns the connection if the node responds in time.
 async fn probe(channel: Option<Channel>, cluster: String) -> Option<Channel> {
     let channel = channel?;
     let mut client = ClusterMapClient::new(channel.clone()).max_decoding_message_size(SMALL_BYTES_MAX);

@@ -139,7 +139,7 @@ async fn a_querier_is_not_ready_only_if_another_does_better() {
     assert_eq!(cut_off("distributor1", NODES, "").not_ready_reason(), None, "it is the only one");
 }
 
-/// Runs the probes of `reach` for some seconds. Nodes in `cut` answer nothing, and those in `busy` get other calls.
+/// Runs the probes of `reach` for some seconds. Nodes in `cut` never respond, and those in `busy` get other calls.
 /// Returns the number of probes.
 async fn run_probes(
     reach: &Reach,

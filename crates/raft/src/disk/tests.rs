@@ -1,4 +1,4 @@
-//! Directories that are new, in use, incomplete, of another format, or damaged.
+//! Directories that are new, in use, incomplete, of another format, or corrupt.
 
 use tempfile::TempDir;
 

@@ -1,4 +1,4 @@
-//! Mutated records and messages are refused or decoded as other valid values. They never cause a panic.
+//! Mutated records and messages are rejected or decoded as other valid values. They never cause a panic.
 
 use super::seeds::{entries, log_id, meta, responses};
 use super::*;

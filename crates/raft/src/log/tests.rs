@@ -1,4 +1,4 @@
-//! openraft's own test suite for the log and the state machine, and cases that it does not have.
+//! openraft's own test suite for the Raft log and the state machine, and cases that it does not have.
 
 use std::cell::RefCell;
 use std::thread::JoinHandle;

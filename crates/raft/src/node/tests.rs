@@ -128,7 +128,7 @@ impl ThreeNodes {
         let wait = async move { raft.wait(Some(PATIENCE)).metrics(known, "a leader").await.unwrap() };
         node.on_own_threads(wait).await.unwrap();
         let name = node.metrics().leader.unwrap().name;
-        // The leader accepts proposals once a majority has answered it.
+        // The leader accepts proposals once a majority has acknowledged it.
         let raft = self.node(&name).raft.clone();
         let answered = |m: &openraft::RaftMetrics<TypeConfig>| m.state.is_leader() && m.last_quorum_acked.is_some();
         let wait = async move { raft.wait(Some(PATIENCE)).metrics(answered, "an answer").await.unwrap() };
@@ -435,7 +435,7 @@ async fn a_wiped_voter_is_another_voter_and_does_not_count() {
     std::fs::remove_dir_all(three.dirs[wiped].path().join("raft")).unwrap();
     let new = three.open(wiped).await;
     assert_ne!(new.peer().id, old);
-    // A request for the old voter is refused. The two others continue.
+    // A request for the old voter is rejected. The two others continue.
     let request = codec_request(old);
     let refused = new.handle(Call::Vote, request).await;
     assert!(matches!(refused, Err(HandleError::OtherVoter { meant, .. }) if meant == old), "{refused:?}");

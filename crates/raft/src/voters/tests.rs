@@ -299,7 +299,7 @@ async fn one_voter_initialises_the_group_and_only_if_all_are_empty() {
     let group = Group::empty(&THREE).await;
     let dialer = Dialer::default();
     let mut listed: Vec<String> = THREE.iter().map(|name| group.addresses[name].clone()).collect();
-    // One listed voter does not answer, so none initialises the group.
+    // One listed voter does not respond, so none initialises the group.
     let absent = [listed.clone(), vec![free_address().unwrap()]].concat();
     for name in THREE {
         let outcome = group.node(name).try_bootstrap("c", &dialer, &absent).await.unwrap();
@@ -335,7 +335,7 @@ async fn a_majority_continues_a_minority_refuses_and_a_returning_voter_disturbs_
     let first = group.leader(&THREE).await;
     let rest = group.others(&first);
 
-    // The leader is disconnected. The others elect a leader, and the old one refuses commands.
+    // The leader is disconnected. The others elect a leader, and the old one rejects commands.
     group.set_connected(&first, false);
     group.commit(&rest, join("without-first")).await;
     let alone = group.node(&first);
@@ -524,7 +524,7 @@ async fn spoiled_messages_end_the_call_and_change_nothing() {
         (request(Some(Frame { version: 2, ..good.clone() })), Code::Unimplemented),
         (request(Some(Frame { crc32c: 1, ..good.clone() })), Code::DataLoss),
         (request(Some(Frame { payload: good.payload.slice(1..), ..good.clone() })), Code::DataLoss),
-        // Undamaged, but not a valid request.
+        // The frame is intact, but is not a valid request.
         (request(Some(good.clone())), Code::InvalidArgument),
         (request(Some(seal(Bytes::from_static(b"\x09nonsense")))), Code::InvalidArgument),
         // For the voter that was here before.
