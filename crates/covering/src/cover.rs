@@ -13,7 +13,7 @@ use crate::transport::{Confirmation, IN_FLIGHT, JobDigests};
 /// Scrapers cover a peer's targets within this time after its last confirmation.
 pub(crate) const COVERED_WITHIN: DurationMs = DurationMs::secs(3);
 
-/// A time in which a peer does not confirm.
+/// A period in which a peer sends no confirmations.
 #[derive(Debug)]
 pub(crate) struct Silence {
     pub(crate) peer: NodeId,
@@ -36,7 +36,7 @@ impl Silence {
         self.is_applied() && !self.has_missed_scrape.load(Ordering::SeqCst)
     }
 
-    /// Logs the first cause.
+    /// Marks the silence as not completely covered. Logs only the first cause.
     pub(crate) fn record_missed_scrape(&self, cause: &str) {
         if !self.has_missed_scrape.swap(true, Ordering::SeqCst) {
             warn!(peer = %self.peer, cause, "covering misses scrapes");
@@ -130,7 +130,7 @@ impl CoveredTarget {
         if is_in_time { CatchUp::ScrapeLastTick } else { CatchUp::WaitForNextTick }
     }
 
-    /// Makes rulers treat the failure as an outage.
+    /// Records that covering has missed a scrape, which makes rulers treat the failure as an outage.
     pub fn record_missed_scrape(&self, cause: &str) {
         for silence in &self.skipped {
             silence.record_missed_scrape(cause);

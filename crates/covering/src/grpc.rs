@@ -20,9 +20,9 @@ use crate::node::Covering;
 use crate::transport::{Confirmation, CoveredPeers, JobDigests, Transport, WatchResponse};
 use crate::unwritten::UnwrittenCounts;
 
-/// For the start of a response. A later report would be outdated.
+/// Timeout for the start of a response. A later report would be outdated.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// Enough for 100,000 jobs.
+/// Maximum message size, which is enough for 100,000 jobs.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 
 /// Opens a connection for each call. Calls are rare or long, and must not queue behind other traffic.
@@ -107,7 +107,7 @@ impl CoveringService {
         CoveringServer::new(CoveringService { own, covering }).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    /// Another node may have got the address of the one that the caller means.
+    /// Checks that this node is the recipient. It may have been given the address of the node that the caller means.
     fn check(&self, recipient: &CoveringRequest) -> Result<(), Status> {
         if *recipient == self.own {
             return Ok(());
@@ -152,7 +152,7 @@ impl covering_server::Covering for CoveringService {
     }
 }
 
-/// Omits the jobs if they are `sent_jobs`, which it updates.
+/// Encodes a confirmation. Omits the jobs if they equal `sent_jobs`, and updates `sent_jobs`.
 fn encode(confirmation: &Confirmation, sent_jobs: &mut Option<JobDigests>) -> ScrapeConfirmation {
     let Confirmation { process, at, jobs } = confirmation;
     let are_new = sent_jobs.replace(jobs.clone()).as_ref() != Some(jobs);
@@ -160,7 +160,7 @@ fn encode(confirmation: &Confirmation, sent_jobs: &mut Option<JobDigests>) -> Sc
     ScrapeConfirmation { process: *process, time_ms: at.0, jobs }
 }
 
-/// `jobs` are those of the previous message, and are updated.
+/// Decodes a confirmation. `jobs` holds the jobs of the previous message, and is updated.
 fn decode(message: ScrapeConfirmation, jobs: &mut JobDigests) -> Confirmation {
     if let Some(new) = message.jobs {
         *jobs = Arc::new(new.digests.into_iter().collect());
@@ -168,7 +168,7 @@ fn decode(message: ScrapeConfirmation, jobs: &mut JobDigests) -> Confirmation {
     Confirmation { process: message.process, at: decode_time(message.time_ms), jobs: jobs.clone() }
 }
 
-/// Sums and differences of times must not overflow.
+/// Clamps a received time, so that sums and differences of times cannot overflow.
 fn decode_time(at_ms: i64) -> TimestampMs {
     TimestampMs(at_ms.clamp(0, i64::MAX / 2))
 }

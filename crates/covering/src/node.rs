@@ -21,11 +21,11 @@ use crate::transport::{Confirmation, CoveredPeers, JobDigests, Transport, WatchR
 use crate::unwritten::UnwrittenScrapes;
 use crate::verdict::covered_since;
 
-/// Also the pause before a failed stream is opened again.
+/// Interval between confirmations, and the pause before a failed stream is opened again.
 const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(500);
 /// The pause before a peer of an earlier version is called again.
 const UNSUPPORTED_RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// An older map may lack failures, because there is no Raft leader.
+/// A map older than this may not show failed nodes as down, because there is no Raft leader.
 const MAP_AGE_MAX: Duration = Duration::from_secs(5);
 
 const _: () = assert!(3 * CONFIRMATION_INTERVAL.as_millis() < SILENT_AFTER.as_millis(), "two may be late");
@@ -41,6 +41,12 @@ pub struct CoveringInputs {
 }
 
 /// Covering for one scraper. Clones share it.
+///
+/// A scraper creates one with [`Covering::new`]. [`Covering::run`] then tracks each watched peer as unknown, confirming
+/// or silent. A peer turns silent after two seconds without a confirmation, after a restart, or on another watcher's
+/// report. Its targets are covered until it confirms again or the cluster map reassigns them. Covering stops early if
+/// only the link to the peer is broken, or if more than half of all scrapers are silent. [`Covering::stop`] ends the
+/// task and its streams. Nothing survives a restart.
 ///
 /// [`Covering::run`] needs a thread without heavy work. It confirms while the map shows the scraper as up, so the node
 /// must serve [`Covering::confirmations`] only once its loops run. The scraper starts loops for each new
@@ -59,17 +65,17 @@ struct Shared {
     cover: watch::Sender<Cover>,
     stopped: watch::Sender<bool>,
     pauses: Mutex<Pauses>,
-    /// When peers were last asked whether they have covered for this scraper, and since which tick they have.
+    /// When this scraper last checked whether peers have covered for it, and since which tick they have.
     own_verdict: tokio::sync::Mutex<Option<(Instant, Option<TimestampMs>)>>,
     unwritten: UnwrittenScrapes,
 }
 
-/// Shows when this process stood still.
+/// Detects when this process was paused.
 #[derive(Clone, Copy)]
 struct Pauses {
     /// When `run` last woke up.
     awake_at: Instant,
-    /// When it last woke up after such a long pause that peers may have covered.
+    /// When `run` last woke up after such a long pause that peers may have covered.
     resumed_at: Option<Instant>,
 }
 
@@ -108,8 +114,8 @@ impl Covering {
         self.0.peers.lock().problems(Instant::now())
     }
 
-    /// Whether peers have scraped a tick of this scraper while it was paused. Its late values would replace theirs. Waits
-    /// only after a pause.
+    /// Whether peers have scraped a tick of this scraper while it was paused. This scraper's late values would replace
+    /// the peers' values. Waits only after a pause.
     pub async fn was_scraped_by_peers(&self, tick: TimestampMs) -> bool {
         let age = (self.0.inputs.clock)() - tick;
         if age <= COVERED_WITHIN {
@@ -122,7 +128,7 @@ impl Covering {
         self.own_covered_since().await.is_some_and(|since| since <= tick)
     }
 
-    /// A time in which peers have scraped all ticks of this scraper, because it was cut off until lately.
+    /// A time range in which peers have scraped all ticks of this scraper, because it was cut off until recently.
     pub async fn time_scraped_by_peers(&self) -> Option<TimeRange> {
         let listed_for = LISTED_AFTER_RETURN + SILENT_AFTER;
         let until = (self.0.inputs.clock)() - DurationMs::secs(listed_for.as_secs().cast_signed());
@@ -169,7 +175,7 @@ impl Covering {
         self.0.peers.lock().covered()
     }
 
-    /// Returns after [`Covering::stop`].
+    /// Sends confirmations, watches peers and publishes the cover. Returns after [`Covering::stop`].
     pub async fn run(self) {
         let mut map = self.0.inputs.map.map();
         map.mark_changed();
@@ -220,7 +226,7 @@ impl Covering {
         }
     }
 
-    /// The timer was set for `due`.
+    /// Handles the timer, which was set for `due`. Any delay beyond that counts as a pause of this process.
     fn on_timer(&self, due: Instant, now: Instant) -> Vec<Arc<Silence>> {
         {
             let mut pauses = self.0.pauses.lock();

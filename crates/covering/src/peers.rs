@@ -18,7 +18,8 @@ use crate::watchers::watched_by;
 
 /// A peer is silent if it has not confirmed for this long.
 pub(crate) const SILENT_AFTER: Duration = Duration::from_secs(2);
-/// A failed peer is down in a current map long before. So after this time, only the link to the peer is broken.
+/// If a silent peer is still up in a current map after this time, only the link to it is broken. A failed peer would be
+/// down long before.
 const BROKEN_AFTER: Duration = Duration::from_secs(30);
 /// A watcher continues this long after a new map has relieved it, until its successor has a confirmation.
 const WATCH_OVERLAP: Duration = Duration::from_secs(5);
@@ -28,7 +29,7 @@ pub(crate) const LISTED_AFTER_RETURN: Duration = Duration::from_secs(15);
 pub(crate) struct Peers {
     me: NodeId,
     map: Arc<ClusterMap>,
-    /// Empty unless this scraper is one of them.
+    /// The scrapers that are up. Empty unless this scraper is one of them.
     live: BTreeSet<NodeId>,
     watched: BTreeSet<NodeId>,
     followed: BTreeMap<NodeId, Peer>,
@@ -37,7 +38,7 @@ pub(crate) struct Peers {
 
 struct EndedSilence {
     silence: Arc<Silence>,
-    /// `None` while the map shows the peer as failed.
+    /// When the peer returned. `None` while the map shows it as failed.
     returned_at: Option<Instant>,
 }
 
@@ -129,7 +130,7 @@ impl Peers {
         let is_older = |silence: &Silence| silence.last.at < last.at;
         let is_news = match self.followed.get(id).map(|peer| &peer.state) {
             None | Some(PeerState::Unknown) => self.ended.get(id).is_none_or(|ended| is_older(&ended.silence)),
-            // This scraper notices a failure by itself.
+            // This scraper watches the peer, so it notices a failure by itself.
             Some(PeerState::Confirming { .. }) => false,
             Some(PeerState::Silent(silent)) => !silent.is_covering && is_older(&silent.silence),
         };
@@ -138,7 +139,7 @@ impl Peers {
         }
     }
 
-    /// Leaves a pause of this scraper out of the peers' time, because their confirmations may wait unread.
+    /// Extends the peers' deadlines by a pause of this scraper, because their confirmations may be waiting unread.
     pub(crate) fn on_pause(&mut self, pause: Duration, now: Instant) {
         for peer in self.followed.values_mut() {
             match &mut peer.state {
@@ -149,7 +150,7 @@ impl Peers {
         }
     }
 
-    /// An outdated map shows failed peers as up, so it proves no broken link.
+    /// Restarts the timers for broken links. An outdated map shows failed peers as up, so it proves no broken link.
     pub(crate) fn on_outdated_map(&mut self, now: Instant) {
         for silent in self.silent_mut() {
             silent.up_since = now;
@@ -232,7 +233,8 @@ impl Peers {
             PeerState::Silent(SilentPeer { silence: silence.clone(), is_covering: true, up_since: now });
         // Peers that are back must cover their part of this silence, so they no longer count as skipped.
         self.ended.retain(|other, ended| other != id && ended.returned_at.is_none());
-        // The rest could not bear the load. Of three scrapers, this one is more likely cut off.
+        // The remaining scrapers could not bear the load. With three scrapers, it is more likely that this one is cut
+        // off.
         if 2 * self.silent().count() > self.live.len() {
             for silent in self.silent_mut() {
                 silent.stop_covering("more than half of all scrapers are silent");
@@ -261,7 +263,7 @@ impl SilentPeer {
         now >= self.up_since + BROKEN_AFTER
     }
 
-    /// Covering does not resume during this silence: it would replace the owner's samples with late ones.
+    /// Stops covering for the rest of this silence. Resuming would replace the owner's samples with late ones.
     fn stop_covering(&mut self, reason: &str) {
         if std::mem::take(&mut self.is_covering) {
             self.silence.record_missed_scrape(reason);

@@ -24,7 +24,7 @@ pub type CoveredPeers = BTreeMap<NodeId, TimestampMs>;
 pub struct Confirmation {
     /// Random for each start, so that watchers notice a quick restart.
     pub process: u64,
-    /// By the clock that schedules the sender's scrapes.
+    /// The time of the confirmation, by the clock that schedules the sender's scrapes.
     pub at: TimestampMs,
     pub jobs: JobDigests,
 }

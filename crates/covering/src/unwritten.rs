@@ -6,7 +6,7 @@ use std::sync::Arc;
 use model::TenantId;
 use parking_lot::Mutex;
 
-/// Has only the tenants with such scrapes.
+/// The number of unwritten scrapes of each tenant that has any.
 pub type UnwrittenCounts = BTreeMap<TenantId, u64>;
 
 /// Clones share the counts. No other lock is taken while they are locked.

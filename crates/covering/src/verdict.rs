@@ -1,4 +1,4 @@
-//! Asks the remaining scrapers whether a failure has lost any scrape.
+//! Checks with the remaining scrapers whether a failure has lost any scrape.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use model::TimestampMs;
 
 use crate::transport::{CoveredPeers, IN_FLIGHT, Transport};
 
-/// Rulers take over no rule group while they wait.
+/// Timeout for the scrapers' responses. Rulers take over no rule group while they wait.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The time from which the other scrapers have scraped each tick of the `failed` ones. `None` if they have not, or do

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::{ClusterMap, NodeId, Zone, live_scrapers};
 
-/// One of them may fail together with the scraper.
+/// Number of watchers of each scraper. One of them may fail together with the scraper.
 const WATCHERS: usize = 2;
 
 /// The live scrapers that `me` watches.

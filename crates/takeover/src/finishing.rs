@@ -18,9 +18,10 @@ use crate::{Node, Remainder, Takeover, log_end, record_file};
 
 const PROBLEM: ProblemName = ProblemName::Takeover;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Attempts before the takeover is listed as waiting. An ordinary one takes fewer.
+/// Number of attempts before the takeover is listed as waiting. An ordinary takeover needs fewer.
 const QUIET_ATTEMPTS: u32 = 15;
-/// The cluster takes no samples while it waits for the alerts, so they are given up after so many attempts.
+/// Maximum number of attempts to hand over the alerts, after which they are given up. The cluster accepts no samples
+/// while it waits for them.
 const ALERT_ATTEMPTS_MAX: u32 = 120;
 
 /// What the takeover waits for.
@@ -45,7 +46,8 @@ enum Obstacle {
 }
 
 impl Takeover {
-    /// Ends the takeover, and lists the files of the process while they exist. Can be cancelled at any step.
+    /// Finishes the takeover, and lists the files of the single process as a problem while they exist. Can be cancelled
+    /// at any step.
     pub async fn run(self: Arc<Takeover>, node: Node) {
         let remainder = self.remainder.lock().clone();
         if let Some(remainder) = remainder {
@@ -67,7 +69,7 @@ impl Takeover {
             info!(predecessor = self.record.cluster, "the cluster has taken over the single process");
         }
         while !self.old_folders().is_empty() {
-            // The bucket has a problem of its own if it cannot be read.
+            // An unreadable bucket is reported as a separate problem.
             if let Ok(clusters) = self.bucket.clusters(&[]).await {
                 let is_adopted = clusters.successor(&self.record.cluster) != self.record.cluster;
                 let has_run_since = log_end(&self.storage).is_some_and(|end| Some(end) != self.record.log_end);
@@ -117,8 +119,8 @@ impl Takeover {
         Ok(written.map_err(data_dir::Error::io("write", &file))?)
     }
 
-    /// Nodes with another bucket would answer without the history, and without a warning. A node records its retention in
-    /// its bucket when it joins.
+    /// Checks that all nodes use the same bucket. Nodes with another bucket would serve queries without the old blocks,
+    /// and without a warning. A node records its retention in its bucket when it joins.
     async fn check_shared_bucket(&self, cluster: &str, map: &ClusterMap, own: NodeId) -> Result<(), Obstacle> {
         let up = || map.nodes().filter(|(_, node)| node.state == NodeState::Up);
         let ingesters = up().filter(|(_, node)| node.roles.contains(Role::Ingester)).count();
@@ -154,7 +156,8 @@ impl Takeover {
     }
 }
 
-/// Replaces no group that exists. Returns false if one is refused: the compactor then repeats it, and lists the cause.
+/// Adds the rule groups that do not exist yet. Returns false if one is rejected: the compactor then retries it, and
+/// lists the cause.
 async fn add_rule_groups(groups: impl Iterator<Item = NewRuleGroup>, node: &Node) -> Result<bool, CallError> {
     let existing = node.reporter.stored_rule_groups().await?.unwrap_or_default();
     let mut has_all = true;

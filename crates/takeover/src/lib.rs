@@ -47,19 +47,19 @@ pub enum Error {
     PutBack,
 }
 
-/// A copy of the log and the head of the process, whose samples are to be cut into blocks.
+/// A copy of the WAL and the head of the single process, whose samples are to be cut into blocks.
 pub struct CopiedLog {
     pub storage: PathBuf,
-    /// The map of the process.
+    /// The cluster map of the single process.
     pub map: Arc<ClusterMap>,
     /// The folder for the blocks.
     pub blocks: PathBuf,
 }
 
-/// What that log has shown.
+/// What the copied WAL has shown.
 pub struct LogSummary {
     pub newest_manifest: Option<ManifestId>,
-    /// The time in which it has lost samples.
+    /// The time range in which the WAL has lost samples.
     pub lost: Option<TimeRange>,
 }
 
@@ -72,31 +72,38 @@ pub struct Node {
 }
 
 /// The takeover of a directory, in progress or ended.
+///
+/// An all-in-one node creates one at startup if [`Takeover::concerns`] its directory. [`Takeover::prepare`] marks the
+/// directory and puts all samples into the bucket. The takeover is then unfinished, and the node helps to form no
+/// group. [`Takeover::run`] retries until the control plane has the deletions, rule groups and alerts, records the
+/// adoption in the bucket, and writes `takeover.json`. A restart before that repeats all steps. After it,
+/// [`Takeover::ended`] loads the record, and `run` only lists the old folders as a problem while they exist.
 pub struct Takeover {
     storage: PathBuf,
     bucket: Bucket,
     record: Record,
-    /// `None` once the cluster has it.
+    /// What the control plane has yet to get. `None` once it has everything.
     remainder: Mutex<Option<Arc<Remainder>>>,
 }
 
 #[derive(Serialize, Deserialize)]
 struct Record {
-    /// That of the process.
+    /// The cluster id of the single process.
     cluster: String,
     /// The folders of the process that nothing needs afterwards.
     removable: Vec<String>,
-    /// It changes if a version that does not know the marker runs on the directory.
+    /// The end of the single process's WAL. It changes if a version that does not know the marker runs on the
+    /// directory.
     log_end: Option<LogEnd>,
 }
 
-/// The name and the size in bytes of the last segment of a log.
+/// The name and the size in bytes of the last segment of a WAL.
 #[derive(PartialEq, Serialize, Deserialize)]
 struct LogEnd(String, u64);
 
 /// What the control plane has yet to get.
 struct Remainder {
-    /// As the bucket has it.
+    /// The state of the single process, as it is stored in the bucket.
     state: ClusterState,
     alerts: SavedStates,
     features: Features,
@@ -110,7 +117,7 @@ impl Takeover {
         has("raft") && has("log") && !has("map") || record_file(storage).exists()
     }
 
-    /// `None` if the takeover has not ended.
+    /// Loads the record of a finished takeover. `None` if the takeover has not ended.
     pub fn ended(storage: &Path, bucket: &Bucket) -> Result<Option<Takeover>, Error> {
         let file = record_file(storage);
         let record = match fs::read(&file) {
@@ -123,12 +130,13 @@ impl Takeover {
         Ok(Some(Takeover { storage: storage.to_owned(), bucket: bucket.clone(), record, remainder: Mutex::default() }))
     }
 
-    /// While this is true, the node must help to form no group. The cluster then answers no query without its history.
+    /// While this is true, the node must not help to form a group. So the cluster serves no query before it has the old
+    /// data.
     pub fn is_unfinished(&self) -> bool {
         self.remainder.lock().is_some()
     }
 
-    /// The features that the node asks for.
+    /// The features that the node requests.
     pub fn wanted_features(&self) -> Features {
         self.remainder.lock().as_ref().map(|remainder| remainder.features).unwrap_or_default()
     }

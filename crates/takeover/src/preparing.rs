@@ -18,16 +18,16 @@ use tracing::{info, warn};
 
 use crate::{Cause, CopiedLog, Error, LogSummary, Record, Remainder, Takeover, log_end};
 
-/// In the folder of the node.
+/// Folder for temporary copies, inside the folder of the node.
 const SCRATCH: &str = "takeover";
-/// Opening these changes them, so it needs copies.
+/// The files and folders that are copied, because opening them changes them.
 const OPENED: [&str; 6] = ["owner", "raft", "log", "chunks", "alerts", "remote_write.json"];
 /// The folders of a single process, without its bucket and the snapshots of users.
 const FOLDERS: [&str; 8] = ["raft", "log", "chunks", "alerts", "cut", "merging", "page-cache", "uploads"];
 
 impl Takeover {
-    /// `storage` is locked, and [`Takeover::concerns`] it. If this fails before the node has ever run, a single process can
-    /// use the directory again.
+    /// Marks the directory, and puts all samples into the bucket. `storage` must be locked, and [`Takeover::concerns`]
+    /// must be true for it. If this fails before the node has ever run, a single process can use the directory again.
     pub async fn prepare(
         storage: &Path,
         incarnation: Incarnation,
@@ -35,7 +35,7 @@ impl Takeover {
         cut: impl AsyncFnOnce(CopiedLog) -> Result<LogSummary, Cause>,
     ) -> Result<Takeover, Error> {
         let node = storage.join(NODE_FOLDER);
-        // The folder of the node is the marker that a single process refuses.
+        // The folder of the node is the marker that makes a single process reject the directory.
         drop(DataDir::open(&node)?);
         info!(directory = %storage.display(), "taking over the data of a single process");
         let stored = store(storage, incarnation, &bucket, cut).await;
@@ -79,7 +79,7 @@ async fn store(
         return Err(Error::PutBack);
     }
     state.holes.extend(lost.map(|range| (range.mint.0, range.maxt.0)));
-    // Before the blocks, which have deleted samples.
+    // Writes the state before the blocks, because they still contain deleted samples.
     bucket.set_state(&state).await?;
     // An import keeps blocks in `uploads/` until the object store has them.
     for folder in [storage.join("uploads"), blocks].into_iter().filter(|folder| folder.is_dir()) {
@@ -99,7 +99,7 @@ async fn store(
     Ok((record, Remainder { state, alerts, features, stored_at: clock::now() }))
 }
 
-/// The state of a process that has ended. It names no group, so its successor finds no lost hours.
+/// The final state of the single process. It names no group, so its successor finds no lost hours.
 fn last_state(map: &ClusterMap, rules: &StoredRules, stored: Option<ClusterState>) -> ClusterState {
     let now = clock::now().0;
     let mut state = stored.unwrap_or(ClusterState { since: now, ..ClusterState::default() });
@@ -107,7 +107,7 @@ fn last_state(map: &ClusterMap, rules: &StoredRules, stored: Option<ClusterState
     state.written = now;
     state.groups.clear();
     state.holes = map.holes().iter().map(|hole| (hole.range.mint.0, hole.range.maxt.0)).collect();
-    // A directory that was put back can have passed the versions, and lack later deletions.
+    // A directory that was restored from a copy can have passed the stored versions, and still lack later deletions.
     state.deletions.extend(map.deletions().map(StoredDeletion::new));
     state.deletions.sort_by(|a, b| a.id.cmp(&b.id));
     state.deletions.dedup();
@@ -121,7 +121,7 @@ fn copy_opened(storage: &Path, scratch: &Path) -> io::Result<()> {
     for name in OPENED.into_iter().filter(|name| storage.join(name).exists()) {
         copy(&storage.join(name), &scratch.join(name))?;
     }
-    // Earlier versions kept the snapshots of the head here. The folders are those of users.
+    // Earlier versions kept the snapshots of the head here, as files. The folders are users' snapshots.
     for entry in fs::read_dir(storage.join("snapshots")).into_iter().flatten() {
         let entry = entry?;
         if entry.path().is_file() {
