@@ -1,4 +1,4 @@
-//! A gRPC connection whose calls carry the id and trace of the current request, and show whether the peer answers.
+//! A gRPC connection whose calls carry the id and trace of the current request, and show whether the peer responds.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
@@ -27,9 +27,9 @@ pub struct Channel {
 /// What the calls of this process have shown of a peer.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Contact {
-    /// When it last began an answer that was no error.
+    /// When the peer last began a response that was not an error.
     pub answered: Option<Instant>,
-    /// The first call since then.
+    /// The time of the first call since that response.
     pub waits_since: Option<Instant>,
 }
 

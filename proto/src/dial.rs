@@ -15,10 +15,10 @@ use tower::ServiceExt as _;
 use crate::channel::{SharedContact, lock};
 use crate::{CallCounts, Channel, ClientTls, Contact, UnknownMethods};
 
-/// For TCP and TLS together.
+/// Timeout for the TCP and TLS handshakes together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Ping a connection with open calls that was silent for the first duration, and close it if no answer comes within the
-/// second. So a node that was cut off is reachable soon after the network is back.
+/// Ping a connection with open calls that was silent for the first duration, and close it if no response comes within
+/// the second. So a node that was cut off is reachable soon after the network is back.
 const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(3));
 /// Flow control window of a stream, in bytes. HTTP/2's default of 64 KiB slows down large messages.
 const STREAM_WINDOW: u32 = 1 << 20;
@@ -37,7 +37,7 @@ pub struct Dialer {
     tls: Option<Arc<dyn Fn() -> ClientTls + Send + Sync>>,
     /// By address. Locked before a contact.
     contacts: Arc<Mutex<BTreeMap<String, SharedContact>>>,
-    /// Without one, a connection belongs to the runtime that dials.
+    /// The runtime that serves the connections. With `None`, a connection belongs to the runtime that dials.
     runtime: Option<Handle>,
     pub calls: CallCounts,
 }
@@ -56,7 +56,7 @@ impl Dialer {
         tls.map_or_else(Dialer::default, |tls| Dialer::renewing(move || tls.clone()))
     }
 
-    /// Asks `current` for the certificates whenever a connection is opened. Open connections stay.
+    /// Calls `current` for the certificates whenever a connection is opened. Open connections stay.
     pub fn renewing(current: impl Fn() -> ClientTls + Send + Sync + 'static) -> Dialer {
         Dialer { tls: Some(Arc::new(current)), ..Dialer::default() }
     }
@@ -107,7 +107,7 @@ impl Dialer {
         Ok(channel(endpoint.origin(origin).connect_timeout(CONNECT_TIMEOUT).connect_with_connector_lazy(connector)))
     }
 
-    /// Also forgets the addresses without connections.
+    /// Returns the contact of an address. Also forgets the addresses without connections.
     fn shared_contact(&self, address: &str) -> SharedContact {
         let mut contacts = lock(&self.contacts);
         contacts.retain(|_, contact| Arc::strong_count(contact) > 1);

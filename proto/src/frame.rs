@@ -18,12 +18,12 @@ pub const SMALL_BYTES_MAX: usize = 128 << 10;
 pub enum FrameError {
     #[error("the message has no frame")]
     Missing,
-    /// A newer or older program wrote the frame.
+    /// A newer or older binary wrote the frame.
     #[error("frame of version {found}, this program reads version {VERSION}")]
     Version { found: u32 },
     #[error("frame of {bytes} bytes, at most {max} are allowed")]
     TooLarge { bytes: usize, max: usize },
-    /// The payload was damaged on the way.
+    /// The payload was corrupted in transit.
     #[error("frame with checksum {found:08x}, its bytes have {computed:08x}")]
     Checksum { found: u32, computed: u32 },
 }

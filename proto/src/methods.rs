@@ -36,7 +36,8 @@ impl CallCounts {
 pub struct UnknownMethods(Arc<Mutex<BTreeMap<&'static str, Instant>>>);
 
 impl UnknownMethods {
-    /// Makes the call, unless the peer has lately answered `method` with UNIMPLEMENTED. Then it gives that answer again.
+    /// Makes the call, unless the peer has recently responded to `method` with UNIMPLEMENTED. Then it returns that
+    /// status again.
     pub async fn call<T>(
         &self,
         method: &'static str,

@@ -1,4 +1,4 @@
-//! Follows a call until its response is read, for the log of slow queries and for traces.
+//! Follows a call until its response is read, for the slow query log and for traces.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -38,7 +38,7 @@ impl CallTimes {
         TIMES.scope(self, work)
     }
 
-    /// Has only calls that have ended or were cancelled.
+    /// The time of each node, slowest first. Includes only calls that have ended or were cancelled.
     pub fn slowest_first(&self) -> Vec<(Arc<str>, NodeTime)> {
         let mut nodes = Vec::from_iter(lock(&self.0).clone());
         nodes.sort_by_key(|(_, time)| std::cmp::Reverse(time.waited));

@@ -175,7 +175,7 @@ impl Link {
         if is_unknown { Ok(None) } else { reply.map(Some) }
     }
 
-    /// Calls a method that answers several requests. A node that lacks it answers none.
+    /// Calls a method that responds to several requests at once. Returns no responses if the node lacks the method.
     async fn many<R: Record>(
         &self,
         method: &'static str,
@@ -277,7 +277,7 @@ impl Messages {
 pub(crate) struct ResponseReader {
     link: Arc<Link>,
     messages: Messages,
-    /// Of the fields of the head.
+    /// Taken from the reply fields of the response's head.
     held_alerts: Vec<proto::v1::HeldAlerts>,
     loaded_rule_groups: Vec<u32>,
     source_tenants: Vec<proto::v1::SourceTenants>,

@@ -22,7 +22,8 @@ use crate::{Limits, Traffic};
 /// earlier generations still refer to the old incarnation.
 const INCARNATIONS_MAX: usize = 4;
 
-/// A node that is down in the map, but reachable, responds to probes more often (`membership/src/reach/probe.rs`).
+/// A node that is not up in the map counts as dead after this time without a response. A reachable node responds to
+/// probes more often (`membership/src/reach/probe.rs`).
 const SILENCE_MAX: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// Connections to the nodes of a cluster. Each node of the map has one, and an ingester a second one for writes and

@@ -1,6 +1,6 @@
-//! The deliveries of alerts are no part of the record of an alert, which released versions read.
+//! Carries the deliveries of alerts. They are not part of the record of an alert, which released versions read.
 //!
-//! A querier asks for them with a header. A ruler that knows it wraps its reply: [`MARK`], then a record of the
+//! A querier requests them with a header. A ruler that knows the header wraps its reply: [`MARK`], then a record of the
 //! deliveries in the order of the alerts, and of the reply that it would have sent otherwise.
 
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::record::{VERSION, decode, encode};
 
 const HEADER: &str = "narthex-deliveries";
 
-/// No record starts with it.
+/// First byte of a wrapped reply. No record starts with it.
 const MARK: u8 = 0;
 const _: () = assert!(MARK != VERSION);
 

@@ -1,7 +1,8 @@
-//! The empty selectors and diagnoses of rules are no part of the record of a rule, which released versions read.
+//! Carries the empty selectors and diagnoses of rules. They are not part of the record of a rule, which released
+//! versions read.
 //!
-//! A querier asks for them with a header. A ruler that knows it starts its reply with `false` instead of `true`, and
-//! sends a [`FullStatus`]. Version 0.5 neither sends nor reads its last part.
+//! A querier requests them with a header. A ruler that knows the header starts its reply with `false` instead of
+//! `true`, and sends a [`FullStatus`]. Version 0.5 neither sends nor reads its last part.
 
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ pub(crate) type FullStatus = (Vec<RulerStatus>, Vec<Vec<EmptySelector>>, Vec<Opt
 #[derive(Clone, Copy)]
 pub(crate) enum Extras {
     EmptySelectors,
-    /// Empty selectors too.
+    /// Diagnoses and empty selectors.
     Diagnoses,
 }
 

@@ -1,7 +1,7 @@
 //! Refers to generation entries by name, so that a push need not contain the entry itself.
 //!
-//! A name contains the generation and a checksum of the entry, because a recreated control plane starts again with
-//! the first generation. A restarted receiver has no entries. It asks for the entry, and the sender sends it.
+//! A name contains the generation and a checksum of the entry, because a recreated control plane starts again with the
+//! first generation. A restarted receiver has no entries. It requests the entry, and the sender sends it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

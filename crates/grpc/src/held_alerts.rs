@@ -1,4 +1,4 @@
-//! Why alerts are held. That is no part of the record of an alert, which released versions read.
+//! Carries the reasons why alerts are held. They are not part of the record of an alert, which released versions read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,9 +8,9 @@ use role_api::RulerStatus;
 
 use crate::{MESSAGE_BYTES_MAX, deliveries};
 
-/// The reasons are a part of one message. Further alerts are shown without theirs.
+/// Maximum size of all reasons, which are part of one message. Further alerts are shown without their reason.
 const BYTES_MAX: usize = MESSAGE_BYTES_MAX / 2;
-/// An index, and at most the framing of a reason.
+/// Upper bound of the size of an alert's index and the framing of a reason.
 const ALERT_BYTES: usize = 16;
 
 pub(crate) fn collect(status: &[RulerStatus]) -> Vec<HeldAlerts> {

@@ -1,4 +1,5 @@
-//! Members name their cluster map in their answers to reads. Up to version 0.6 it is a header: `VERSION GROUP GROUP …`.
+//! Members name their cluster map in their responses to reads. Up to version 0.6 it is a header:
+//! `VERSION GROUP GROUP …`.
 
 use std::sync::Arc;
 

@@ -46,7 +46,7 @@ pub(crate) trait Record: Sized {
 pub(crate) struct Source<'a> {
     pub(crate) decoder: Decoder<'a>,
     whole: &'a Bytes,
-    /// Patterns that may take long are errors.
+    /// Whether decoding fails for patterns that may be slow to compile.
     refuses_slow_patterns: bool,
 }
 

@@ -6,16 +6,18 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use batch::ShortIdBytes;
 use tonic::metadata::MetadataMap;
 
-/// Enough for any head and any order of series. A response to a fetch is large, and is repeated as a whole.
+/// Length of ids in responses to fetches. It is enough for any head and any order of series, because such a response is
+/// large, and is repeated as a whole.
 pub(crate) const FETCHED: ShortIdBytes = ShortIdBytes::new(6);
 
-/// A caller up to version 0.6 asks for compact batches in this header of a fetch.
+/// A caller up to version 0.6 requests compact batches in this header of a fetch.
 const HEADER: &str = "narthex-id-bytes";
 
-/// A further byte costs as much as repeating one push in twenty. Ids grow if more than one in this many is repeated.
+/// Points for a miss; a hit subtracts one. A further byte costs as much as repeating one push in twenty. Ids grow if
+/// more than one push in this many is repeated.
 const MISS_POINTS: usize = 32;
 const POINTS_PER_BYTE: usize = 4 * MISS_POINTS;
-/// Misses beyond that come from unknown series, for which longer ids do not help.
+/// Caps the points. Further misses come from unknown series, for which longer ids do not help.
 const POINTS_MAX: usize = (FETCHED.get() - ShortIdBytes::MIN.get()) * POINTS_PER_BYTE - 1;
 
 /// The length of ids in pushes to one member. It grows with misses, and shrinks with other pushes.

@@ -1,4 +1,5 @@
-//! The sources of federated rule groups. They are no part of the record of a group, which released versions read.
+//! Carries the source tenants of federated rule groups. They are not part of the record of a group, which released
+//! versions read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +10,8 @@ use role_api::RulerStatus;
 
 use crate::MESSAGE_BYTES_MAX;
 
-/// The names share one message with the reasons of held alerts. Further groups are shown without theirs.
+/// Maximum size of all names, which share one message with the reasons of held alerts. Further groups are shown without
+/// their source tenants.
 const BYTES_MAX: usize = MESSAGE_BYTES_MAX / 4;
 /// At most the size of an index, or of the framing of a name.
 const ITEM_BYTES: usize = 8;

@@ -1,12 +1,13 @@
-//! A request for series names its windows in a header: `FIRST_END STEP COUNT WIDTH SKELETONS`. The message itself asks for
-//! all samples, and older stores return those. So only nodes that can read skeletons get any.
+//! A request for series names its windows in a header: `FIRST_END STEP COUNT WIDTH SKELETONS`. The message itself
+//! requests all samples, and older stores return those. So only nodes that can read skeletons get any.
 
 use storage::{SkeletonUse, StepWindows, WantedSamples};
 use tonic::metadata::MetadataMap;
 
 const HEADER: &str = "narthex-windows";
 
-/// By their number in the header. It also stands for the layout of skeletons: another layout needs other numbers.
+/// The uses of skeletons, by their number in the header. The number also stands for the layout of skeletons: another
+/// layout needs other numbers.
 const USES: [SkeletonUse; 4] = [SkeletonUse::Never, SkeletonUse::Newest, SkeletonUse::Summary, SkeletonUse::Falls];
 
 pub(crate) fn write(samples: WantedSamples, headers: &mut MetadataMap) {

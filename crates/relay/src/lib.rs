@@ -1,7 +1,7 @@
-//! Passes the routes of a compactor on from a querier, so that clients need one address.
+//! Forwards the routes of a compactor from a querier, so that clients need one address.
 //!
-//! The querier checks the rights of a request. It then sends the request to the compactor's gRPC port as plain HTTP/2,
-//! below the path of a service, and names the tenant in a header. Bodies are streamed in both directions.
+//! The querier checks the permissions of a request. It then sends the request to the compactor's gRPC port as plain
+//! HTTP/2, below the path of a service, and names the tenant in a header. Bodies are streamed in both directions.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
 mod receiver;
@@ -19,12 +19,13 @@ use serde_json::json;
 use tenant_access::Denial;
 
 const SERVICE: &str = "narthex.v1.Relay";
-/// The node and its incarnation. Another process at that address refuses the request.
+/// Header with the recipient's node and incarnation. Another process at that address rejects the request.
 const RECIPIENT_HEADER: &str = "narthex-recipient";
-/// The stored name of the tenant.
+/// Header with the stored name of the tenant.
 const TENANT_HEADER: &str = "narthex-tenant";
 
-/// The text is for the client, which may be any tenant. Sources name addresses, and go only to the log.
+/// Why a request is not forwarded. The text is for the client, which may be any tenant. Sources name addresses, and go
+/// only to the logs.
 #[derive(Debug, thiserror::Error)]
 enum Error {
     #[error(transparent)]

@@ -1,4 +1,4 @@
-//! The querier's side: which routes are passed on, and to which compactor.
+//! The querier's side: which routes are forwarded, and to which compactor.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,13 +29,14 @@ const BACKUP_ROUTES: [&str; 6] = [
     "/api/v1/backup/complete",
     "/api/v1/status/tenants/unlisted",
 ];
-/// No other header is passed on: credentials stay at the querier, and a client cannot name a tenant to the compactor.
+/// The only headers that are forwarded: credentials stay at the querier, and a client cannot name a tenant to the
+/// compactor.
 const PASSED_HEADERS: [&str; 2] = ["content-type", "x-narthex-accept-retention"];
 
-/// Requests at a time. Each takes one of the compactor's connections, which other nodes need too.
+/// Maximum number of concurrent requests. Each takes one of the compactor's connections, which other nodes need too.
 pub(crate) const REQUESTS_MAX: usize = 64;
-/// Until the head of the response, so it includes the upload of a file. The compactor has shorter limits, and pings
-/// notice a dead one.
+/// Timeout until the head of the response, so it includes the upload of a file. The compactor has shorter limits, and
+/// pings detect a dead compactor.
 const RESPONSE_TIMEOUT: Duration = Duration::from_hours(24);
 
 /// The flags of the querier. The compactor needs them too.
@@ -60,7 +61,7 @@ pub struct Relay {
     pub dialer: Dialer,
 }
 
-/// Which compactor can answer a route.
+/// Which compactor can serve a route.
 #[derive(Clone, Copy)]
 enum Answerer {
     Any,
@@ -119,7 +120,7 @@ impl Relay {
         let channel = self.dialer.dial(address.as_str(), RESPONSE_TIMEOUT).map_err(|e| unreachable(e.into()))?;
         let relayed = wrap(request, &replica, tenant)?.map(tonic::body::Body::new);
         let (head, body) = channel.clone().oneshot(relayed).await.map_err(|e| unreachable(e.into()))?.into_parts();
-        // gRPC answers a service that it does not know with status 200.
+        // gRPC responds to a call of an unknown service with status 200.
         if head.headers.contains_key("grpc-status") {
             return Err(Error::EarlierVersion(replica.node));
         }

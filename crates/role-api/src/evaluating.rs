@@ -25,7 +25,8 @@ pub struct RulerStatus {
     pub groups: Vec<Arc<GroupStatus>>,
     /// The Alertmanagers to which it sends alerts.
     pub alertmanagers: AlertmanagerUrls,
-    /// How many groups it has loaded, including those that other rulers evaluate. `None` if it does not say.
+    /// How many groups the ruler has loaded, including those that other rulers evaluate. `None` if it does not report
+    /// that.
     pub loaded_groups: Option<NonZeroU32>,
 }
 
@@ -34,7 +35,7 @@ pub struct RulerStatus {
 pub struct RulesApiRequest {
     /// Such as `POST`.
     pub method: String,
-    /// As the client has escaped it.
+    /// The path, as the client has escaped it.
     pub path: String,
     /// The header `Origin`, which browsers send.
     pub origin: Option<String>,
@@ -59,7 +60,7 @@ pub trait EvaluatingNode: Send + Sync + 'static {
     fn status(&self, tenants: &[TenantId]) -> Answer<Vec<RulerStatus>>;
     /// Sends the external URL of a querier to the ruler. Returns whether the ruler has the rules API.
     fn announce(&self, querier_url: String) -> Answer<bool>;
-    /// Answers a request of the rules API. `None` if the ruler does not have that API.
+    /// Handles a request of the rules API. `None` if the ruler does not have that API.
     fn configure(&self, tenant: &TenantId, request: RulesApiRequest) -> Answer<Option<RulesApiResponse>>;
 }
 

@@ -1,10 +1,10 @@
-//! The interfaces between the roles of a cluster, as traits: a member of a group of ingesters ([`Member`]), a store
-//! of blocks ([`Store`]), a scraper ([`ScrapingNode`]) and a ruler ([`EvaluatingNode`]), and how to find them
+//! The interfaces between the roles of a cluster, as traits: a member of a group of ingesters ([`Member`]), a store of
+//! blocks ([`Store`]), a scraper ([`ScrapingNode`]) and a ruler ([`EvaluatingNode`]), and how to find them
 //! ([`Members`], [`Stores`], [`ScrapingNodes`], [`EvaluatingNodes`]).
 //!
-//! Each has an implementation in the process (the ingester itself, say) and one over gRPC, so that `narthex all` and a
-//! cluster are the same program. No transport, no clock and no decision lives here: what the answers mean is
-//! `replication`'s.
+//! Each has an in-process implementation, such as the ingester itself, and one over gRPC, so that `narthex all` and a
+//! cluster run the same code. This crate has no transport, no clock and no decisions: `replication` interprets the
+//! responses.
 #![warn(missing_docs)]
 
 mod evaluating;

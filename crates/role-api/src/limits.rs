@@ -1,8 +1,8 @@
-//! How much of its limits for series an ingester uses.
+//! How much of its series limits an ingester uses.
 
 use model::{TenantId, TimestampMs};
 
-/// The series of an ingester and their limits. A limit of 0 is none.
+/// The series of an ingester and their limits. A limit of 0 means unlimited.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LimitStatus {
     /// Series in the partitions that its group owns.
@@ -13,7 +13,7 @@ pub struct LimitStatus {
     pub bytes: u64,
     /// The memory that its series may take.
     pub bytes_max: u64,
-    /// The most refused first.
+    /// Metrics with rejected series, the most rejected first.
     pub refused: Vec<RefusedMetric>,
 }
 
@@ -28,11 +28,11 @@ pub struct TenantStatus {
     pub exemplars: u64,
     /// Metric families with metadata.
     pub metadata: u64,
-    /// The most refused first.
+    /// Metrics with rejected series, the most rejected first.
     pub refused: Vec<RefusedMetric>,
 }
 
-/// A metric of a job whose new series were refused lately.
+/// A metric of a job whose new series were rejected recently.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RefusedMetric {
     /// The value of the label `job`.
@@ -41,11 +41,11 @@ pub struct RefusedMetric {
     pub metric: String,
     /// The label with the most values. Empty if none has many.
     pub label: String,
-    /// Series that the ingester holds of it.
+    /// Number of the metric's series that the ingester holds.
     pub series: u64,
-    /// How often one of its series was refused.
+    /// How often one of the metric's series was rejected.
     pub refusals: u64,
-    /// When that last happened.
+    /// When a series was last rejected.
     pub last_refused: TimestampMs,
     /// The message that senders get.
     pub why: String,

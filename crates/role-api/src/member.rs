@@ -14,10 +14,10 @@ use storage::{HeadChanges, LabelQuery, LogMark, PartitionSet, SelectError, Selec
 
 use crate::{Answer, SendingStatus, TaskNode, Unanswered};
 
-/// Asks a member for batches that the caller's log lacks.
+/// Requests batches that the caller's WAL lacks from a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchRequest {
-    /// The group whose log holds the batches.
+    /// The group whose WAL holds the batches.
     pub group: GroupId,
     /// Positions of the batches, ascending.
     pub positions: Vec<Position>,
@@ -25,8 +25,8 @@ pub struct FetchRequest {
     pub define: Vec<SeriesId>,
 }
 
-/// Batches with definitions and no samples. Each has a name of its own and respects the size limit of a batch. Any
-/// node may log and apply them like other batches, any number of times.
+/// Batches with definitions and no samples. Each has a name of its own and respects the size limit of a batch. Any node
+/// may append them to its WAL and apply them like other batches, any number of times.
 pub type Definitions = Vec<Batch>;
 
 /// The reply to a [`FetchRequest`].
@@ -58,7 +58,7 @@ pub struct SelectReply {
     pub series: BoxStream<'static, Result<SeriesBatch, SelectError>>,
 }
 
-/// Asks what a head has got since an earlier reply.
+/// Requests what a head has received since an earlier reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChangesRequest {
     /// Owner of the samples.
@@ -76,11 +76,11 @@ pub struct ChangesReply {
     pub reply: ReadReply,
     /// As in [`SelectReply`].
     pub vouched: Vec<(ReplicaId, ReadReply)>,
-    /// It counts every batch that [`Member::select_alone`] would return.
+    /// The changes of the head. They count every batch that [`Member::select_alone`] would return.
     pub head: HeadChanges,
 }
 
-/// Asks for label names or label values.
+/// Requests label names or label values.
 #[derive(Clone, Debug)]
 pub struct LabelRequest {
     /// The label whose values to return; `None` returns label names.
@@ -98,7 +98,7 @@ pub struct LabelReply {
     pub values: Vec<String>,
 }
 
-/// What the head of a replica holds, for those who ask what makes it large.
+/// Cardinality statistics of a replica's head, which show what makes it large.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cardinality {
     /// Number of series.
@@ -123,11 +123,11 @@ pub trait Member: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
 
-    /// Lists the log after the position `after`. `puller` has stored everything up to there durably. Fails if the
+    /// Lists the WAL after the position `after`. `puller` has stored everything up to there durably. Fails if the
     /// replica belongs to another group.
     fn list(&self, puller: ReplicaId, entry: Entry, after: Position) -> Answer<ListReply>;
 
-    /// Returns batches of the log; `None` if the log no longer holds the first of them.
+    /// Returns batches of the WAL; `None` if the WAL no longer holds the first of them.
     fn fetch(&self, fetch: FetchRequest) -> Answer<Option<FetchReply>>;
 
     /// Like `fetch`, for a caller that has most of the series in `known`. That saves bytes between nodes.
@@ -163,15 +163,15 @@ pub trait Member: Send + Sync + 'static {
     /// ([`replication::alone`]).
     fn select_alone(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply>;
 
-    /// Vouches for a peer that holds this replica's log up to the position `after`.
+    /// Vouches for a peer that holds this replica's WAL up to the position `after`.
     fn vouch(&self, entry: Entry, range: TimeRange, after: Position) -> Answer<Voucher>;
 
-    /// Says what has changed, for the result cache. `None` if the member's version cannot.
+    /// Returns what has changed, for the result cache. `None` if the member's version does not support that.
     fn changes(&self, _entry: Entry, _request: ChangesRequest) -> Answer<Option<ChangesReply>> {
         Box::pin(std::future::ready(Ok(None)))
     }
 
-    /// Exchanges how far `remote_write` has come. `None` if the member's version does not report that.
+    /// Exchanges the progress of `remote_write`. `None` if the member's version does not report that.
     fn sending(&self, _status: SendingStatus) -> Answer<Option<SendingStatus>> {
         Box::pin(std::future::ready(Ok(None)))
     }
@@ -195,7 +195,7 @@ pub trait Member: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(None)))
     }
 
-    /// Exemplars of series of which one of the sets of matchers holds.
+    /// Returns the exemplars of series that match one of the sets of matchers.
     fn exemplars(&self, tenant: TenantId, range: TimeRange, sets: Vec<Vec<Matcher>>) -> Answer<Vec<ExemplarSeries>>;
 
     /// Returns metadata by the name of the metric family.
@@ -204,12 +204,13 @@ pub trait Member: Send + Sync + 'static {
     /// Counts series, chunks and label values of the head.
     fn cardinality(&self, tenant: TenantId) -> Answer<Cardinality>;
 
-    /// How much of its limits for series it uses. By default it has none.
+    /// How much of its series limits the member uses. By default it has no limits.
     fn limits(&self) -> Answer<crate::LimitStatus> {
         Box::pin(std::future::ready(Ok(crate::LimitStatus::default())))
     }
 
-    /// What it holds of these tenants, or of all if the list is empty. A tenant of which it has nothing may be missing.
+    /// What the member holds of these tenants, or of all if the list is empty. A tenant of which it has nothing may be
+    /// missing.
     fn tenant_limits(&self, _tenants: Vec<TenantId>) -> Answer<Vec<crate::TenantStatus>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
@@ -217,7 +218,7 @@ pub trait Member: Send + Sync + 'static {
 
 /// Finds members.
 pub trait Members: Send + Sync + 'static {
-    /// The member, if its address is known. Another incarnation may answer at that address; the call then fails.
+    /// The member, if its address is known. Another incarnation may respond at that address; the call then fails.
     fn member(&self, replica: &ReplicaId) -> Option<Arc<dyn Member>>;
 
     /// Whether the cluster map shows the member as down, and it does not respond to this node either.
@@ -235,7 +236,7 @@ pub trait Members: Send + Sync + 'static {
         None
     }
 
-    /// The newest cluster map that a member had when it answered a read. `None` if none has said so.
+    /// The newest cluster map that a member had when it served a read. `None` if no member has reported its map.
     fn newest_map(&self) -> Option<Arc<MapSummary>> {
         None
     }
@@ -246,7 +247,7 @@ pub trait Members: Send + Sync + 'static {
 pub struct MapSummary {
     /// The version of the map.
     pub version: MapVersion,
-    /// The groups that queries ask.
+    /// The groups that queries read.
     pub groups: Vec<GroupId>,
     /// See [`cluster::Homes::widened`].
     pub homes_widened: MapVersion,
@@ -260,7 +261,7 @@ impl MapSummary {
     }
 }
 
-/// The groups that queries ask.
+/// The groups that queries read.
 pub fn groups_to_read(map: &ClusterMap) -> impl Iterator<Item = &Group> {
     map.groups_with_samples().chain(new_groups(map))
 }

@@ -1,8 +1,8 @@
 //! The reads of one request, or of one evaluation of a rule group.
 //!
 //! They must contain what was acknowledged before the scope began. A replica for which peers have vouched since then
-//! holds all of that, so it answers every selector without asking them again. The scope belongs to the task, because
-//! the stores between a query and the cluster know nothing of it. A read outside of a scope asks for its own quorum.
+//! holds all of that, so it serves every selector without calling them again. The scope belongs to the task, because
+//! the stores between a query and the cluster know nothing of it. A read outside of a scope needs its own quorum.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -19,20 +19,20 @@ tokio::task_local! {
     static CURRENT: Arc<ReadScope>;
 }
 
-/// Who reads in a scope.
+/// The kind of work that reads in a scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reads {
-    /// Its selectors are read at the same time.
+    /// A request, whose selectors are read concurrently.
     OfRequest,
-    /// Its rules are evaluated one after another.
+    /// A rule group, whose rules are evaluated one after another.
     OfRuleGroup,
 }
 
 /// What the reads of a scope share.
 pub struct ReadScope {
-    /// Who reads.
+    /// The kind of work that reads in this scope.
     pub reads: Reads,
-    /// Selects the replicas that all its reads ask first.
+    /// Selects the replicas that all reads of the scope try first.
     pub turn: OnceLock<usize>,
     /// No other lock is taken while it is held.
     pub barriers: Mutex<Barriers>,
@@ -52,15 +52,15 @@ pub struct Barriers {
 /// A request that a replica catch up with a quorum of its group.
 #[derive(Clone)]
 pub struct Barrier {
-    /// The replica that was asked.
+    /// The replica that received the request.
     pub replica: ReplicaId,
-    /// The group as it was asked.
+    /// The group's entry in the request.
     pub entry: Entry,
     /// The time range for which the peers name their dropped ranges.
     pub range: TimeRange,
-    /// When the replica was asked.
+    /// When the request was sent.
     pub asked: Instant,
-    /// `None` if the replica has not answered.
+    /// Resolves to `None` if the replica has not responded.
     pub vouched: Shared<BoxFuture<'static, Option<Vouched>>>,
 }
 

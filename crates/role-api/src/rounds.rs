@@ -9,15 +9,15 @@ use futures::future::{BoxFuture, Shared, WeakShared};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-/// The newest round of requests `Q` with the answer `A`. Only requests with equal keys share a round.
+/// The newest round of requests `Q` with the response `A`. Only requests with equal keys share a round.
 pub struct Rounds<K, Q, A>(Mutex<Option<Round<K, Q, A>>>);
 
 /// When a round is sent.
 #[derive(Clone, Copy, Debug)]
 pub struct RoundLimits {
-    /// How long it waits for the answer to the round before it.
+    /// How long a round waits for the response to the previous round.
     pub wait_max: Duration,
-    /// A further request begins another round.
+    /// Maximum number of requests in a round. A further request begins another round.
     pub requests_max: usize,
 }
 
@@ -34,8 +34,8 @@ impl<K, Q, A> Default for Rounds<K, Q, A> {
 }
 
 impl<K: PartialEq + Send + 'static, Q: Send + 'static, A: Clone + Send + Sync + 'static> Rounds<K, Q, A> {
-    /// Returns the answer of a round that is not sent yet, and the position of `request` in it. The round is dropped with its
-    /// last read.
+    /// Adds `request` to a round that is not sent yet. Returns the round's response, and the position of `request` in
+    /// it. The round is dropped with its last read.
     pub async fn join(
         &self,
         key: K,
@@ -44,7 +44,7 @@ impl<K: PartialEq + Send + 'static, Q: Send + 'static, A: Clone + Send + Sync + 
         send: impl FnOnce(K, Vec<Q>) -> BoxFuture<'static, A> + Send + 'static,
     ) -> (A, usize) {
         let (answer, position) = self.add(key, request, limits, send);
-        // Meanwhile the task begins its other reads. The first poll of the answer starts the round.
+        // Meanwhile the task begins its other reads. The first poll of the response starts the round.
         tokio::task::yield_now().await;
         (answer.await, position)
     }
@@ -66,7 +66,7 @@ impl<K: PartialEq + Send + 'static, Q: Send + 'static, A: Clone + Send + Sync + 
                     requests.push(request);
                     return (answer, requests.len() - 1);
                 }
-                // A round behind an unsent one would wait for two answers.
+                // A round behind an unsent one would wait for two responses.
                 Some(_) => {}
                 None => open = (!limits.wait_max.is_zero()).then_some(answer),
             }

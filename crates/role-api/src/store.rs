@@ -45,8 +45,8 @@ pub struct ManifestReply {
 pub struct IndexEntry {
     /// The name under which it is requested from a store.
     pub block: BlockName,
-    /// For a block that an ingester wrote: its group, and the start of the range. `None` for blocks from other
-    /// programs, which belong to every answer about their time.
+    /// For a block that an ingester wrote: its group, and the start of the range. `None` for blocks from other systems,
+    /// which are part of every query of their time range.
     pub origin: Option<(GroupId, TimestampMs)>,
     /// The time range of the block.
     pub range: TimeRange,
@@ -72,8 +72,8 @@ pub struct Index {
     pub foreign: Vec<ForeignBlocks>,
 }
 
-/// What a querier needs to know of a block to place it on a store and in a task. It holds for good. For a block that was
-/// merged, it may be that of the merged block.
+/// What a querier needs to know of a block to place it on a store and in a task. It stays valid permanently. For a
+/// block that was merged, it may be the outline of the merged block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlockOutline {
     /// The block has no series of other partitions.
@@ -95,7 +95,8 @@ pub trait Store: Send + Sync + 'static {
     /// Returns a manifest by its name. Fails if it does not exist.
     fn manifest(&self, tenant: TenantId, name: String) -> Answer<ManifestReply>;
 
-    /// Returns manifests with their names, to save calls. The caller asks [`Store::manifest`] for those that are missing.
+    /// Returns manifests with their names, to save calls. The caller uses [`Store::manifest`] for those that are
+    /// missing.
     fn manifests(&self, _tenant: TenantId, _names: Vec<String>) -> Answer<Vec<(String, ManifestReply)>> {
         Box::pin(async { Ok(Vec::new()) })
     }
@@ -111,7 +112,7 @@ pub trait Store: Send + Sync + 'static {
 
 /// Finds stores.
 pub trait Stores: Send + Sync + 'static {
-    /// The stores that have not left, sorted by name. One that is down may still answer.
+    /// The stores that have not left, sorted by name. One that is down may still respond.
     fn stores(&self) -> Vec<(NodeId, Arc<dyn Store>)>;
 
     /// The store as a node that runs tasks.

@@ -34,7 +34,7 @@ pub struct TaskRequest {
 /// The sources of a task.
 #[derive(Clone, Debug)]
 pub enum TaskInput {
-    /// For an ingester: its own head, if it can answer for a quorum of its group.
+    /// For an ingester: its own head, if it can respond on behalf of a quorum of its group.
     Head(HeadInput),
     /// For a store.
     Blocks {
@@ -50,9 +50,9 @@ pub enum TaskInput {
 pub struct HeadInput {
     /// The group.
     pub entry: Entry,
-    /// The starts of the ranges that it had dropped.
+    /// The starts of the ranges that the head had dropped.
     pub dropped: Vec<TimestampMs>,
-    /// It had dropped all ranges before this time.
+    /// The head had dropped all ranges before this time.
     pub watermark: TimestampMs,
 }
 
@@ -69,7 +69,7 @@ pub enum TaskMessage {
         state_bytes: usize,
         /// What the task cost.
         cost: TaskCost,
-        /// Descriptions of data that is lost for good.
+        /// Descriptions of data that is permanently lost.
         lost: Vec<String>,
     },
     /// This node does not complete the task, for this reason. Another may.

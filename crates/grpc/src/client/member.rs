@@ -36,7 +36,7 @@ pub(crate) struct RemoteMember(Arc<Remote>);
 
 struct Remote {
     link: Arc<Link>,
-    /// For writes and calls between members. Waiting reads can take all streams of the other connection.
+    /// The connection for writes and calls between members. Waiting reads can take all streams of the other connection.
     replication_link: Arc<Link>,
     map: watch::Receiver<Arc<ClusterMap>>,
     traffic: Traffic,
@@ -192,7 +192,7 @@ impl Remote {
         if messages.iter().map(|message| Batch::plain_len(message)).sum::<usize>() > bytes_max {
             return Err(link.unanswered(&ReadError::TooLarge { bytes_max }));
         }
-        // The index takes the locks of the head.
+        // Decodes on a blocking thread, because the series index takes the locks of the head.
         let read = move || {
             let batches = messages.into_iter().map(|message| Batch::from_message(message, known.as_deref()));
             let mut batches = batches.collect::<Result<Vec<Batch>, ParseError>>()?;
@@ -230,7 +230,7 @@ impl Member for RemoteMember {
 
     fn fetch_known(&self, fetch: FetchRequest, known: Arc<dyn SeriesIndex>) -> Answer<Option<FetchReply>> {
         let remote = self.0.clone();
-        // A caller that asks for definitions lacks some of the series.
+        // A caller that requests definitions lacks some of the series.
         let known = fetch.define.is_empty().then_some(known);
         Box::pin(async move { remote.fetch(fetch, known).await })
     }

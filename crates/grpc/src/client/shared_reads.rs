@@ -15,7 +15,7 @@ use super::Link;
 use super::member::client;
 use crate::{MESSAGE_BYTES_MAX, SELECTIONS_MAX, narrowed_by};
 
-/// How long a round waits for the answer to the round before it, if the cluster has several groups.
+/// How long a round waits for the response to the previous round, if the cluster has several groups.
 const WAIT_MAX: Duration = Duration::from_millis(50);
 
 /// Larger matchers get a call of their own. A round must fit a message, and the replica compiles all its patterns first.

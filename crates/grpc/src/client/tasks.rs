@@ -36,7 +36,7 @@ impl TaskNode for RemoteTaskNode {
     }
 }
 
-/// A stream that breaks ends with a refusal.
+/// Decodes the messages of a task. A stream that breaks ends with a rejection.
 fn task_messages(messages: Messages) -> BoxStream<'static, TaskMessage> {
     let next = |messages: Option<Messages>| async move {
         let mut messages = messages?;

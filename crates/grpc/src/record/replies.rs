@@ -23,7 +23,7 @@ pub(crate) enum PushResponse {
     SendFullIds,
 }
 
-/// The reply of a replica that also answers for others, with the replies of these.
+/// The reply of a replica that also responds on behalf of other replicas, with their replies.
 pub(crate) type ReadReplies = (ReadReply, Vec<(Replica, ReadReply)>);
 
 /// Declares the layout of an enum: a byte for the variant, then its fields.

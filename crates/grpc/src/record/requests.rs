@@ -34,7 +34,7 @@ impl Record for Matcher {
         if matcher.regexp().is_none() || matcher.memory() <= SMALL_PATTERN_BYTES {
             return Ok(matcher);
         }
-        // Otherwise the first label would compile it, under a lock of the head.
+        // Compiles the pattern now. Otherwise matching the first label would compile it, under a lock of the head.
         let compile = || Matcher::new(matcher.name(), matcher.op(), matcher.value()).map_err(|_| INVALID_PATTERN);
         let has_other_threads = Handle::try_current().is_ok_and(|h| h.runtime_flavor() == RuntimeFlavor::MultiThread);
         if has_other_threads { block_in_place(compile) } else { compile() }

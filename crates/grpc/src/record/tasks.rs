@@ -1,4 +1,4 @@
-//! Tasks, their responses, and what queriers ask before they make them.
+//! Tasks, their responses, and the requests that queriers send before they create tasks.
 
 use std::time::Duration;
 

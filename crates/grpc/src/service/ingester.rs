@@ -41,9 +41,9 @@ const _: () = assert!(SELECTIONS_MAX * SMALL_RESPONSE_BYTES_MAX <= MESSAGE_BYTES
 /// Serves a [`Member`].
 pub struct IngesterService {
     gate: Gate,
-    /// For calls between members, so that waiting reads do not refuse them.
+    /// Admits calls between members, so that waiting reads do not cause them to be rejected.
     replication_gate: Gate,
-    /// For `PushMany`, whose calls pile up while the disk hangs.
+    /// Admits `PushMany` calls, which pile up while the disk hangs.
     push_gate: Gate,
     member: Arc<dyn Member>,
     known: ReceivedEntries,
@@ -88,7 +88,7 @@ impl IngesterService {
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    /// Names this node's cluster map in the answer to a read.
+    /// Names this node's cluster map in the response to a read.
     fn with_map(&self, mut call: AdmittedCall) -> AdmittedCall {
         if let Some(map) = self.map.as_ref().map(|map| map.borrow().clone()) {
             map_header::write(&map, &mut call);
@@ -125,7 +125,8 @@ impl IngesterService {
         within(deadline, self.member.push(entry, batch)).await.map(PushResponse::Replied)
     }
 
-    /// `None` for a batch that cannot be stored as it is. Its own call finds the reason.
+    /// Decodes a batch and reserves memory for it. `None` if the batch cannot be stored as it is. A separate call for
+    /// that batch then finds the reason.
     fn accept(&self, entry: &Entry, message: Bytes) -> Option<(Batch, SemaphorePermit<'_>)> {
         let bytes = Some(Batch::plain_len(&message)).filter(|bytes| *bytes <= BATCH_BYTES_MAX)?;
         let permit = self.push_bytes.try_acquire_many(u32::try_from(bytes).ok()?).ok()?;
@@ -141,7 +142,8 @@ fn check_round<Q>(requests: &[Q]) -> Result<(), Status> {
     Ok(())
 }
 
-/// The messages of a response. Empty if it is large or the member refuses: the caller then sends a call of its own.
+/// The messages of a response. Empty if it is large or the member rejects the request: the caller then sends a separate
+/// call.
 async fn small_response(member: &dyn Member, entry: Entry, request: SelectRequest) -> Vec<Bytes> {
     let labels = request.labels.clone();
     let Ok(SelectReply { reply, series, .. }) = member.select(entry, request).await else { return Vec::new() };
@@ -268,7 +270,7 @@ impl Ingester for IngesterService {
         let mut voucher = call.wait(self.member.vouch(entry, range, after)).await?;
         if let Some(Page { to, end }) = voucher.page {
             call.reply_fields.get_or_insert_default().voucher_page = Some(VoucherPage { to, end });
-            // A released caller would take a page for the whole list.
+            // A caller of a released version would mistake one page for the whole list.
             if to < end && call.request_fields.is_none() {
                 voucher.holds = None;
             }
@@ -285,7 +287,7 @@ impl Ingester for IngesterService {
     async fn changes_many(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
         let (call, (entry, requests)) = self.gate.admit::<(Entry, Vec<ChangesRequest>)>(request)?;
         check_round(&requests)?;
-        // At the same time, so that a peer vouches once for all.
+        // Runs the requests concurrently, so that a peer vouches once for all of them.
         let answers =
             FuturesOrdered::from_iter(requests.into_iter().map(|one| self.member.changes(entry.clone(), one)));
         let replies = answers.map(Result::unwrap_or_default).collect::<Vec<_>>();

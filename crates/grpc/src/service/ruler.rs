@@ -1,4 +1,4 @@
-//! The service `Rules`: what queriers ask of a ruler.
+//! The service `Rules`: the requests that queriers send to a ruler.
 
 use std::sync::Arc;
 

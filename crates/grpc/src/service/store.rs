@@ -91,7 +91,7 @@ impl StoreRpc for StoreService {
     async fn index(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
         let (call, (tenant, range)) = self.gate.admit::<(TenantId, TimeRange)>(request)?;
         let Index { mut entries, age, foreign, .. } = call.wait(self.store.index(tenant, range)).await?;
-        // Queriers that call this know external labels only, and take such blocks for unreadable.
+        // Queriers that call this method support only external labels, so they must treat these blocks as unreadable.
         let unreadable = |blocks: ForeignBlocks| IndexEntry {
             block: blocks.block,
             origin: None,

@@ -42,7 +42,7 @@ async fn pushes_and_replies_arrive_unchanged() {
         assert_eq!(member.push(entry.clone(), batch.clone()).await.as_ref(), Ok(reply));
         assert_eq!(fake.pushed.lock().pop(), Some((entry.clone(), batch.bytes().clone())));
     }
-    // An unanswered call is reported with the name of the member and the reason.
+    // A failed call is reported with the name of the member and the reason.
     fake.push_replies.lock().push_back(PushReply::Full { limit_bytes: 0 });
     let Err(Unanswered(why)) = member.push(entry, batch(9, 3)).await else { panic!("the log is closed") };
     assert_eq!(why, format!("a at {}: the log is closed", node.address));

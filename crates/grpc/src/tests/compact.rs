@@ -24,7 +24,7 @@ fn scrape() -> Batch {
     Batch::parse(bytes.into()).unwrap()
 }
 
-/// Answers with the first series that fits.
+/// Returns the first series that fits.
 struct Known(Vec<SeriesId>);
 
 impl SeriesIndex for Known {

@@ -32,7 +32,7 @@ async fn nodes_are_found_by_role_and_state() {
     cluster.set("u", NodeState::Left);
     cluster.set("x", NodeState::Down);
     say.send_replace(cluster.map());
-    // A store or member that is down may still answer. One that left cannot.
+    // A store or member that is down may still respond. One that left cannot.
     assert_eq!((names(found.stores()), names(found.scrapers())), ("s t".into(), String::new()));
     assert!(found.member(&replica("t", 1)).is_some());
     assert!(found.member(&replica("u", 1)).is_none());

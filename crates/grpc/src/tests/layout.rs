@@ -1,4 +1,4 @@
-//! Tests damaged messages, and fragments at their limits.
+//! Tests corrupt messages, and fragments at their limits.
 
 use std::sync::Arc;
 

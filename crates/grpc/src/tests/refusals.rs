@@ -199,7 +199,7 @@ async fn a_caller_with_fields_gets_the_map_in_a_field_and_a_released_one_in_a_he
 #[tokio::test]
 async fn a_released_caller_gets_the_whole_list_of_a_voucher_or_none() {
     let node = TestNode::plain(&Arc::new(Fake::default()));
-    // The log of the fake ends at 9, and a page has one position.
+    // The WAL of the fake ends at 9, and a page has one position.
     for (after, has_list) in [(7_u64, false), (8, true)] {
         let frame = Some(proto::seal(encode(&(group_of_a("x:1").1, select_request().range, after))));
         let reply = raw(&node).await.vouch(PeerRequest { to: to_a(), frame, fields: None }).await.unwrap();

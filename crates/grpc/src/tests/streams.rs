@@ -17,8 +17,8 @@ async fn streams_follow_their_reader_and_stop_when_dropped() {
     let (far, entry) = member_at(&node.address, Limits::default());
     let mut selected = far.select(entry.clone(), select_request()).await.unwrap();
     assert_eq!(selected.series.next().await.unwrap().unwrap().len(), 1);
-    // While nobody reads, other calls on the connection are answered, and only as much is produced as fits into the
-    // flow control windows.
+    // While nobody reads, other calls on the connection are served, and only as much is produced as fits into the flow
+    // control windows.
     for seq in 0..200 {
         far.push(entry.clone(), batch(seq, 100)).await.unwrap();
     }

@@ -370,7 +370,7 @@ impl Member for Fake {
     }
 }
 
-/// The replies of the replicas for which the member answers.
+/// The replies of the replicas on whose behalf the member responds.
 pub(super) fn vouched(entry: &Entry) -> Vec<(Replica, ReadReply)> {
     let other = entry.newest().members[0].replica.clone();
     vec![(other.clone(), held()), (other, ReadReply::Stale(entry.clone()))]

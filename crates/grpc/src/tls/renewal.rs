@@ -20,7 +20,7 @@ use rustls::{DigitallySignedStruct, DistinguishedName, ServerConfig, SignatureSc
 use super::{Credentials, Error, load};
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
-/// The end of a certificate is a problem this long before.
+/// A certificate is reported as a problem this long before it expires.
 const EXPIRY_NOTICE: DurationMs = DurationMs::hours(14 * 24);
 
 /// TLS for the listener of a node, and for its calls to others. No lock is held over I/O.
