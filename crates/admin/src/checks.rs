@@ -97,8 +97,8 @@ impl ControlPlane {
     }
 }
 
-/// The members that lack samples of their peers. Under load, each member lags for moments, so `caught_up` remembers
-/// those that were complete in an earlier round.
+/// Describes the members that lack samples of their peers. Under load, each member lags briefly, so `caught_up`
+/// remembers the members that were complete in an earlier round.
 fn lagging_members(snapshot: &Snapshot, caught_up: &mut BTreeSet<NodeId>) -> Vec<String> {
     let Snapshot { map, replication, .. } = snapshot;
     let mut lines = Vec::new();

@@ -15,7 +15,7 @@ use crate::Error;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The rulers of a cluster.
+/// A client for the rulers of a cluster.
 pub struct ControlPlane {
     pub(crate) cluster: String,
     pub(crate) dialer: Dialer,
@@ -31,7 +31,7 @@ pub(crate) struct RulerReply {
 }
 
 impl ControlPlane {
-    /// One living ruler among `addresses` is enough. `timeout` is how long the control plane may take for a request.
+    /// One running ruler among `addresses` is enough. `timeout` is how long the control plane may take for a request.
     pub fn new(cluster: &str, addresses: &[String], dialer: Dialer, timeout: Duration) -> ControlPlane {
         // Without a cluster map, the caller uses these addresses and the leader that they name.
         let (_, map) = watch::channel(Arc::default());
@@ -39,8 +39,8 @@ impl ControlPlane {
         ControlPlane { cluster: cluster.to_owned(), dialer, caller, timeout, addresses: addresses.to_vec() }
     }
 
-    /// Fails with the cause for each address, unless a ruler answers within `timeout`. Later calls wait much longer, for
-    /// an election or a restart, which would only hide a wrong address.
+    /// Fails with the cause for each address, unless a ruler responds within `timeout`. Later calls wait much longer,
+    /// for an election or a restart, which would only hide a wrong address.
     pub async fn check_addresses(&self, timeout: Duration) -> Result<(), Error> {
         let started = Instant::now();
         loop {
@@ -80,7 +80,7 @@ impl ControlPlane {
         Ok(self.status_within(self.timeout).await?.status)
     }
 
-    /// Tries each address at least once.
+    /// Fetches the leader's status, and retries for `patience`. Tries each address at least once.
     pub(crate) async fn status_within(&self, patience: Duration) -> Result<RulerReply, Error> {
         let started = Instant::now();
         loop {
@@ -111,7 +111,7 @@ impl ControlPlane {
         }
     }
 
-    /// Calls the leader until it replies. The inner error is its refusal.
+    /// Calls the leader until it replies. The inner error is the leader's rejection.
     pub(crate) async fn request<T, F>(
         &self,
         mut call: impl FnMut(ControlPlaneClient<Channel>) -> F,
@@ -129,7 +129,7 @@ impl ControlPlane {
         }
     }
 
-    /// Waits before the next attempt. Fails with the error of the last one if the time is over.
+    /// Waits before the next attempt. After the timeout, fails with the error of the last attempt.
     pub(crate) async fn wait_to_retry(&self, started: Instant, last: Option<tonic::Status>) -> Result<(), Error> {
         self.wait_within(self.timeout, started, last).await
     }
@@ -149,7 +149,8 @@ impl ControlPlane {
     }
 }
 
-/// Why there is no ruler at an address, and what to do. `None` if there may be one, which is slow or refuses the call.
+/// Explains why there is no ruler at an address, and what to do. `None` if there may be a ruler that is slow or rejects
+/// the call.
 fn cause(status: &tonic::Status) -> Option<String> {
     let Some(source) = status.source() else {
         return (status.code() == tonic::Code::Unimplemented).then(|| {

@@ -12,7 +12,7 @@ const WITHOUT_LEARNERS: &str = "the feature `learners` is not enabled yet: write
     one is filled, and the drained ingester is a spare if it is started again";
 
 impl ControlPlane {
-    /// Replaces an ingester with the spare `to`, or with any of its zone, and prints the progress.
+    /// Replaces an ingester with the spare `to`, or with any spare in its zone, and prints the progress.
     pub async fn drain_node(&self, node: &NodeId, to: Option<&NodeId>, safety: Safety) -> Result<(), Error> {
         let id = self.begin_drain(node, to, safety).await?;
         let mut last = String::new();
@@ -73,7 +73,7 @@ impl ControlPlane {
         print(&format!("{node} ends, and is a spare after its next start"))
     }
 
-    /// Asks for the replacement, unless it has begun already. Returns the group.
+    /// Requests the replacement, unless it has begun already. Returns the group.
     async fn begin_drain(&self, leaving: &NodeId, to: Option<&NodeId>, safety: Safety) -> Result<GroupId, Error> {
         let to = to.map(NodeId::to_string).unwrap_or_default();
         let node = leaving.to_string();
@@ -99,7 +99,7 @@ impl ControlPlane {
         Ok(group)
     }
 
-    /// The inner error is the refusal of the leader.
+    /// Sends a drain request. The inner error is the leader's rejection.
     pub(crate) async fn request_drain(&self, request: DrainRequest) -> Result<Result<DrainReply, CallError>, Error> {
         let request = DrainRequest { cluster: self.cluster.clone(), ..request };
         self.request(|mut client| {
@@ -122,8 +122,8 @@ fn progress(snapshot: &Snapshot, group: &Group, node: &NodeId) -> Result<String,
     Ok(copy_progress(snapshot, group))
 }
 
-/// Why the samples of a group are not known to be safe without the node that has left it. `None` if a majority of its
-/// members runs with all of them, and none still copies. The map alone does not show that.
+/// Explains why a group's samples are not known to be safe without the node that has left it. `None` if a majority of
+/// the members is running with all samples, and no member is still copying. The map alone does not show that.
 pub(crate) fn missing_copies(snapshot: &Snapshot, id: GroupId) -> Option<String> {
     let Snapshot { map, replication, .. } = snapshot;
     let Some(group) = map.group(id) else { return Some(format!("waiting: the rulers do not know group {id}")) };
@@ -143,7 +143,8 @@ pub(crate) fn missing_copies(snapshot: &Snapshot, id: GroupId) -> Option<String>
     (complete < replication::acks_needed(group)).then(|| lines.join("\n"))
 }
 
-/// An ingester that is only down keeps its data directory, and is idle again after its next start.
+/// Whether the replica has left the cluster. Being down is not enough: such an ingester keeps its data directory, and
+/// is idle again after its next start.
 fn has_left(map: &ClusterMap, replica: &Replica) -> bool {
     map.node(&replica.node).is_none_or(|node| node.state == NodeState::Left || node.incarnation != replica.incarnation)
 }

@@ -11,7 +11,7 @@ use crate::ingesters::PROGRESS_INTERVAL;
 use crate::{ControlPlane, Error, Safety, print};
 
 impl ControlPlane {
-    /// Empties a group, and shows the progress until its machines can be switched off.
+    /// Drains a group, and shows the progress until its nodes can be shut down.
     pub async fn drain_group(&self, group: GroupId, safety: Safety) -> Result<(), Error> {
         let force = safety == Safety::Force;
         self.request_drain(DrainRequest { group: Some(group.0), force, ..DrainRequest::default() }).await??;
@@ -35,7 +35,7 @@ impl ControlPlane {
         }
     }
 
-    /// Lets a group keep its partitions.
+    /// Cancels the drain of a group, which then keeps its partitions.
     pub async fn cancel_group_drain(&self, group: GroupId) -> Result<(), Error> {
         self.request_drain(DrainRequest { group: Some(group.0), cancel: true, ..DrainRequest::default() }).await??;
         print(&format!("group {group} takes partitions again"))
@@ -77,7 +77,7 @@ fn progress(map: &ClusterMap, group: GroupId, replication: &Replication, now: Ti
 
 fn switched_off(map: &ClusterMap, group: GroupId) -> String {
     let members = map.group(group).map(|group| &group.newest().members[..]).unwrap_or_default();
-    // With a new data directory, a machine may have joined another group since.
+    // With a new data directory, a node may have joined another group since.
     let idle = members.iter().map(|member| &member.replica.node).filter(|node| map.group_of(node).is_none());
     let nodes: Vec<&str> = idle.map(cluster::NodeId::as_str).collect();
     if nodes.is_empty() {

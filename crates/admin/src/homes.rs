@@ -8,7 +8,7 @@ use proto::v1::Replication;
 
 use crate::ingesters::aligned;
 
-/// In one row. `--json` has all.
+/// Maximum number of tenant names in one row. `--json` lists all.
 const NAMES_MAX: usize = 10;
 
 /// A paragraph in which tenants with equal homes share a row. Empty without homes.

@@ -52,7 +52,7 @@ impl ControlPlane {
     /// Adds the cluster map to the status of a ruler.
     pub(crate) async fn snapshot_of(&self, reply: RulerReply, timeout: Duration) -> Result<Snapshot, Error> {
         let RulerReply { address, status } = reply;
-        // That ruler comes first, because one that hangs can use up the timeout.
+        // The ruler that has just responded comes first, because a hung ruler can use up the timeout.
         let addresses = [vec![address], self.addresses.clone()].concat();
         let own = NodeId::new("admin").expect("a short name");
         let follower = Follower::start(&self.cluster, own, &addresses, self.dialer.clone(), None, clock::now).await;
@@ -116,7 +116,7 @@ pub(crate) fn as_table(snapshot: &Snapshot) -> String {
         let replicas = replication::live_members(group).into_iter().chain(learner);
         for replica in replicas.filter(|replica| listed.insert(replica.node.clone())) {
             let Some(node) = map.node(&replica.node) else { continue };
-            // With a new data directory, a machine of an empty group is a spare or a member of another group.
+            // With a new data directory, a node of a drained group is a spare or a member of another group.
             if map.is_drained(group.id()) && node.incarnation != replica.incarnation {
                 continue;
             }
@@ -161,7 +161,7 @@ fn load(replication: &Replication) -> String {
     if rows.len() > 1 { format!("\n{}", aligned(&rows)) } else { String::new() }
 }
 
-/// A paragraph with a row for each equal node. Empty if there is none.
+/// A paragraph with a row for each all-in-one node. Empty if there is none.
 fn equal_nodes(snapshot: &Snapshot) -> String {
     let row = |machine: Machine<'_>| {
         let disk = machine.summary.filter(|summary| summary.disk_bytes > 0);
@@ -200,7 +200,7 @@ fn formats(compactors: &[CompactorReport]) -> String {
     compactors.iter().filter_map(line).collect()
 }
 
-/// A line for each version of the program. Nodes are named only if they differ.
+/// A line for each binary version. Nodes are named only if their versions differ.
 fn versions(map: &ClusterMap) -> String {
     let mut by_version = BTreeMap::<&str, Vec<&str>>::new();
     for (id, _) in map.nodes().filter(|(_, node)| node.state != NodeState::Left) {
@@ -211,7 +211,7 @@ fn versions(map: &ClusterMap) -> String {
     format!("\n{}", lines.collect::<String>())
 }
 
-/// A paragraph with the nodes of single roles that are no ingesters, by role. Empty if there is none.
+/// A paragraph with the single-role nodes other than ingesters, by role. Empty if there is none.
 fn other_nodes(snapshot: &Snapshot) -> String {
     let map = &snapshot.map;
     let mut rows = vec![["ROLE", "NODE", "ZONE", "STATE", "ADDRESS"].map(str::to_owned)];
@@ -241,7 +241,7 @@ pub(crate) fn aligned<const N: usize>(rows: &[[String; N]]) -> String {
     rows.iter().map(line).collect()
 }
 
-/// How far the new member of a group is, and what replacements wait for.
+/// Describes the progress of a group's new member, and what replacements wait for.
 pub(crate) fn copy_progress(snapshot: &Snapshot, group: &Group) -> String {
     let Snapshot { map, replication, .. } = snapshot;
     let joining = group.joining().and_then(|joining| {
@@ -252,7 +252,7 @@ pub(crate) fn copy_progress(snapshot: &Snapshot, group: &Group) -> String {
     if lines.is_empty() { "waiting for a spare".to_owned() } else { lines.join("\n") }
 }
 
-/// What a member holds, in words.
+/// Describes which samples a member holds.
 pub(crate) fn samples(
     map: &ClusterMap,
     group: &Group,
@@ -272,7 +272,7 @@ pub(crate) fn samples(
         return "lost: it came back with an empty directory".to_owned();
     }
     if node.state != NodeState::Up {
-        // Its last report is outdated.
+        // The last report of a node that is not up is outdated.
         return "unknown".to_owned();
     }
     match reported_status(replication, replica) {

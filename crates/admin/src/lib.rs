@@ -1,7 +1,8 @@
-//! The commands of `narthex admin`: they show and change the groups of ingesters and the voters of the control plane,
-//! with gRPC calls to the rulers, and print to standard output.
+//! The commands of `narthex admin`: they show and change the ingester groups and the voters of the control plane, with
+//! gRPC calls to the rulers, and print to standard output.
 //!
-//! It refuses to remove a voter if most of the others do not answer. The leader validates all other changes.
+//! This crate rejects the removal of a voter unless most of the other voters respond. The leader validates all other
+//! changes.
 
 mod checks;
 mod control_plane;
@@ -32,7 +33,6 @@ pub enum Safety {
     Force,
 }
 
-/// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
@@ -41,7 +41,7 @@ pub enum Error {
     Denied(String),
     #[error("the control plane did not do it within {timeout:?}: {last}")]
     Timeout { timeout: Duration, last: String },
-    /// Each address with its cause.
+    /// Each address, with the reason why it is unreachable.
     #[error("no ruler answers at {}", .0.join("\nnor at "))]
     Unreachable(Vec<String>),
     #[error("no ruler sent the cluster map")]

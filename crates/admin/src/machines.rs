@@ -1,4 +1,5 @@
-//! `narthex admin recover` and `replace`: the commands for equal nodes. Each skips the steps that are done, so it can be repeated.
+//! `narthex admin recover` and `replace`: the commands for all-in-one nodes. Each skips the steps that are done, so it
+//! can be repeated.
 
 use std::time::{Duration, Instant};
 
@@ -20,7 +21,7 @@ impl ControlPlane {
         let started = Instant::now();
         loop {
             if !is_raft_intact {
-                // The leader refuses this if it has a map with groups already.
+                // The leader rejects the restore if its map has groups already.
                 match self.restore_map(Safety::Force).await {
                     Err(Error::Call(CallError::Refused(_))) => {}
                     restored => has_begun = restored.map(|()| true)?,
@@ -44,7 +45,8 @@ impl ControlPlane {
         }
     }
 
-    /// Makes the survivor restart with an empty Raft log, unless that is done. Returns false if another node has a log too.
+    /// Makes the survivor restart with an empty Raft log, unless that is done. Returns false if another node has a Raft
+    /// log too.
     async fn reset_voter(&self, survivor: &NodeId) -> Result<bool, Error> {
         let mut nodes = Vec::<(Voter, StatusReply)>::new();
         let mut addresses = self.addresses.clone();
@@ -70,7 +72,7 @@ impl ControlPlane {
         let reply = async { self.client(&voter.address, self.timeout)?.reset_voter(request).await }.await;
         reply.map_err(|status| Error::Denied(format!("{survivor} keeps its Raft log: {}", status.message())))?;
         print(&format!("{survivor} restarts with an empty Raft log, and keeps its samples"))?;
-        // Until then it may still call itself the leader.
+        // Until its restart, the survivor may still report itself as the leader.
         let started = Instant::now();
         while !self.ruler_status(&voter.address).await.is_ok_and(|now| now.voter.is_some_and(|new| new.id != voter.id))
         {
@@ -99,7 +101,7 @@ impl ControlPlane {
             return Err(Error::BothVote { old: old.clone(), new: new.clone() });
         }
         if map.group_of(old).is_some() {
-            // A machine that was replaced earlier comes back.
+            // `new` may be a node that was replaced earlier and now returns.
             if map.is_node_drained(new) && map.group_of(new).is_none() {
                 self.cancel_node_drain(new).await?;
             }
@@ -123,7 +125,7 @@ impl ControlPlane {
         ))
     }
 
-    /// Removes a node that is gone from the cluster map. One that runs leaves by itself.
+    /// Removes a stopped node from the cluster map. A running node leaves by itself.
     async fn forget(&self, name: &NodeId) -> Result<(), Error> {
         let map = self.snapshot().await?.map;
         let is_gone = |node: &&cluster::Node| matches!(node.state, NodeState::Down | NodeState::Lost);

@@ -1,5 +1,5 @@
-//! `narthex admin recover-group` and `restore-map`: the ways on after a group of ingesters or the rulers have lost their
-//! disks.
+//! `narthex admin recover-group` and `restore-map`: disaster recovery after an ingester group or the rulers have lost
+//! their disks.
 
 use cluster::{Group, GroupId, Member, NodeId};
 use model::{TimeRange, TimestampMs};
@@ -40,7 +40,7 @@ impl ControlPlane {
         ))
     }
 
-    /// Asks for the recovery, unless it has begun already. Returns the group.
+    /// Requests the recovery, unless it has begun already. Returns the group.
     async fn request_recovery(&self, survivor: &NodeId, safety: Safety) -> Result<GroupId, Error> {
         let cluster = self.cluster.clone();
         let force = safety == Safety::Force;
@@ -77,7 +77,7 @@ impl ControlPlane {
     }
 }
 
-/// What a group waits for. `None` if it takes writes.
+/// Describes what a group waits for. `None` if it accepts writes.
 pub(crate) fn progress(snapshot: &Snapshot, id: GroupId) -> Option<String> {
     let Snapshot { map, .. } = snapshot;
     let group = map.group(id)?;

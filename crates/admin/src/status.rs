@@ -38,7 +38,8 @@ impl ControlPlane {
         print(&format!("{data:#}"))
     }
 
-    /// Prints the overview at once. The rows follow only if the wait fails, so that scripts never get them twice.
+    /// Waits for a leader, and prints the overview at once. The detail rows follow only if the wait fails, so that
+    /// scripts never get them twice.
     async fn wait_for_leader(&self, grpc_config_file: Option<PathBuf>) -> Result<RulerReply, Error> {
         let mut rows = String::new();
         if let Some(reply) = self.newest_status().await {
@@ -57,7 +58,7 @@ impl ControlPlane {
         status
     }
 
-    /// Prefers a ruler that has kept its disk.
+    /// The newest status of any ruler. Prefers a ruler that has kept its disk.
     #[expect(clippy::disallowed_methods, reason = "bounded by the addresses on the command line")]
     async fn newest_status(&self) -> Option<RulerReply> {
         let calls = self.addresses.iter().map(|address| async move {

@@ -1,4 +1,4 @@
-//! Shows and changes who votes in the control plane.
+//! Shows and changes the voters of the control plane.
 
 use std::time::Instant;
 
@@ -9,12 +9,11 @@ use raft::VoterId;
 use crate::{ControlPlane, Error, Safety};
 
 impl ControlPlane {
-    /// Prints who votes.
     pub async fn print_voters(&self) -> Result<(), Error> {
         print(&self.status().await?)
     }
 
-    /// Makes a voter of the ruler that answers at `address`.
+    /// Adds the ruler at `address` as a voter.
     pub async fn add_voter(&self, address: &str) -> Result<(), Error> {
         print(&self.admit_voter(address).await?)
     }
@@ -36,7 +35,7 @@ impl ControlPlane {
         self.status_when(|voters| voters.iter().any(|voter| voter.id == id)).await
     }
 
-    /// Takes the vote from the ruler with this name or id.
+    /// Removes the voter with this name or id.
     pub async fn remove_voter(&self, voter: &str, safety: Safety) -> Result<(), Error> {
         let status = self.status().await?;
         let id = find(&status.voters, voter)?;
@@ -80,7 +79,7 @@ impl ControlPlane {
         }
     }
 
-    /// Fails unless most of the remaining voters answer, because they could not elect a leader.
+    /// Fails unless a majority of the remaining voters responds, because they could not elect a leader otherwise.
     async fn check_majority_answers(&self, remaining: &[&Voter]) -> Result<(), Error> {
         let mut silent = Vec::new();
         for voter in remaining {

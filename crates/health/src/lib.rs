@@ -1,9 +1,8 @@
 //! What does not work in a process or a cluster, as a list of problems. `/-/ready`, `/api/v1/status/problems`, the web
-//! page, `narthex admin status`, the metric `narthex_problems` and the alerts named `Narthex…` all show this list,
-//! and judge nothing themselves.
+//! UI, `narthex admin status`, the metric `narthex_problems` and the alerts named `Narthex…` all show this list, and
+//! run no checks themselves.
 //!
-//! Each process has one [`Registry`], in `process::Process`. A component reports in one of two
-//! ways:
+//! Each process has one [`Registry`], in `process::Process`. A component reports in one of two ways:
 //!
 //! ```
 //! # use std::sync::Arc;
@@ -11,7 +10,7 @@
 //! # use health::{Problem, ProblemName, Registry};
 //! # use model::{DurationMs, TimestampMs};
 //! # let (health, now, failed) = (Registry::default(), TimestampMs(0), Arc::new(AtomicBool::new(true)));
-//! // A state: the registry asks the source every few seconds, and for each request.
+//! // A state: the registry polls the source every few seconds, and for each request.
 //! health.add_source(move || {
 //!     let problem = || Problem::critical(ProblemName::LogFailing, "", "The log takes no samples.", "Free space.");
 //!     failed.load(Ordering::Relaxed).then(problem)
@@ -25,7 +24,8 @@
 //! - A source must be quick, and must not wait for I/O. It lives as long as the process, so it holds a `Weak` of a
 //!   component that has to be dropped.
 //! - Report only the problems of this process, without its name. Heartbeats take them to the other nodes.
-//! - A new kind of problem needs a [`ProblemName`]. The compiler then asks whether nodes share it, and what it affects.
+//! - A new kind of problem needs a [`ProblemName`]. The compiler then requires you to specify whether nodes share it,
+//!   and what it affects.
 //! - Rulers send critical problems to the Alertmanagers after 30 seconds, and warnings after 5 minutes. Each name needs
 //!   a section in `docs/runbooks.md`. If `deploy/mixin/alerts.yml` has an alert for the same thing, use its name.
 //! - The registry cuts long texts, and folds many problems of one name into one.

@@ -1,4 +1,4 @@
-//! Lists of problems: since when each lasts, their order and their length.
+//! Lists of problems: their start times, their order and their length.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,14 +7,14 @@ use model::TimestampMs;
 
 use crate::{Problem, ProblemName};
 
-/// Limit of problems with one name. A thousand failing rule groups must not hide a full disk.
+/// Maximum number of problems with one name. A thousand failing rule groups must not hide a full disk.
 const PER_NAME_MAX: usize = 10;
 /// The subject of the problem that stands for those beyond the limit.
 const OTHERS: &str = "others";
 
 /// The value of `node` for a problem that nodes have in common, however many of them report it.
 const CLUSTER: &str = "cluster";
-/// Limit of the reporters of one problem. Keeps heartbeats small.
+/// Maximum number of reporters of one problem. Keeps heartbeats small.
 const REPORTERS_MAX: usize = 32;
 
 /// A problem in a list.
@@ -45,7 +45,7 @@ impl ListedProblem {
     }
 }
 
-/// One line for people.
+/// One human-readable line.
 impl fmt::Display for ListedProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Problem { name, severity, description, advice, .. } = &self.problem;
@@ -58,7 +58,7 @@ impl fmt::Display for ListedProblem {
     }
 }
 
-/// Remembers since when problems last.
+/// Remembers when each problem began.
 #[derive(Debug, Default)]
 pub struct Onsets(BTreeMap<(ProblemName, String), TimestampMs>);
 
@@ -112,7 +112,7 @@ pub fn sort_and_fold(list: Vec<ListedProblem>) -> Vec<ListedProblem> {
     list
 }
 
-/// The text is that of the worst report, and then of the oldest.
+/// Merges the reports of each shared problem into one. The text is that of the worst report, and then of the oldest.
 fn merge_shared(list: Vec<ListedProblem>) -> Vec<ListedProblem> {
     let is_shared = |listed: &ListedProblem| listed.node.is_some() && listed.problem.name.is_shared();
     let (mut shared, mut list): (Vec<_>, Vec<_>) = list.into_iter().partition(is_shared);

@@ -9,7 +9,7 @@ macro_rules! problem_names {
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub enum ProblemName {
             $($name,)*
-            /// Reported by a node of another version. Has the whole name.
+            /// A problem reported by a node of another version, with its full name.
             Unknown(String),
         }
 

@@ -7,10 +7,10 @@ const SUBJECT_BYTES_MAX: usize = 256;
 const SENTENCE_BYTES_MAX: usize = 1024;
 const COMMANDS_MAX: usize = 4;
 
-/// How much a problem hurts. The worst sorts first.
+/// The impact of a problem. The worst sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Severity {
-    /// Samples or alerts are being lost or refused.
+    /// Samples or alerts are being lost or rejected.
     Critical,
     /// Something that the user has configured does not work, or the next failure loses data.
     Warning,
@@ -40,8 +40,8 @@ impl Severity {
 pub struct Problem {
     pub name: ProblemName,
     pub severity: Severity,
-    /// The node, group or job that it is about; with the name, its identity. It does not change while the problem
-    /// lasts. Empty if a process has at most one of this name.
+    /// The node, group or job that the problem is about. Together with the name, it identifies the problem, and does
+    /// not change while the problem lasts. Empty if a process has at most one problem of this name.
     pub subject: String,
     /// What does not work, in a sentence.
     pub description: String,
@@ -50,7 +50,7 @@ pub struct Problem {
     pub facts: Facts,
 }
 
-/// What the health summary needs to know about a problem. The texts tell people the same.
+/// What the health summary needs to know about a problem. The texts give users the same information.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Facts {
     /// The ingester group that the problem is about.
@@ -126,7 +126,8 @@ impl Problem {
     }
 }
 
-/// Descriptions often end with the text of an error, and the advice follows them on the same line.
+/// Ends the text with a full stop. Descriptions often end with the text of an error, and the advice follows them on the
+/// same line.
 fn with_full_stop(text: &str) -> String {
     let text = text.trim();
     if text.is_empty() || text.ends_with(['.', '?', '!', '…']) { text.to_owned() } else { format!("{text}.") }

@@ -2,7 +2,8 @@
 
 use crate::{ListedProblem, Severity};
 
-/// Probes look for these words in the text of an ingester. Problems can be those of other nodes.
+/// Probes look for these words in the text of an ingester. They are replaced in problems, which can be those of other
+/// nodes.
 const OF_A_SPARE: &str = "of no group";
 
 /// The text of a process that can do its job. Critical problems and warnings come before its `lines`, so that it does

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use crate::{ListedProblem, Onsets, Problem, ProblemName, sort_and_fold};
 
-/// Limit of reported events with one name. Their subjects can come from input, such as the names of jobs.
+/// Maximum number of reported events with one name. Their subjects can come from input, such as the names of jobs.
 const EVENTS_PER_NAME_MAX: usize = 100;
 
 type Source = Arc<dyn Fn() -> Vec<Problem> + Send + Sync>;
@@ -38,7 +38,7 @@ struct Event {
 }
 
 impl Event {
-    /// Also ends if the clock was set back.
+    /// Whether the event still lasts. It also expires if the clock was set back.
     fn is_current(&self, now: TimestampMs) -> bool {
         self.at - self.lasts < now && now < self.at + self.lasts
     }
@@ -58,7 +58,7 @@ impl Registry {
         self.0.mask.get_or_init(|| mask);
     }
 
-    /// Another text for users, without the secrets that the mask removes.
+    /// Removes secrets from any other text for users, with the same mask.
     pub fn masked(&self, text: &str) -> String {
         self.0.mask.get().map_or_else(|| text.to_owned(), |mask| mask(text))
     }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-/// Embedded, because the web UI contacts no other server.
+/// The runbooks are embedded, because the web UI contacts no other server.
 const RUNBOOKS: &str = include_str!("../../../docs/runbooks.md");
 
 /// The flags with which `narthex admin` reaches this cluster.

@@ -8,12 +8,12 @@ use health::{Facts, ListedProblem, Problem, ProblemName, Severity};
 use crate::table::{self, NODE_FAILURES};
 use crate::{AdminFlags, Observation};
 
-/// Keeps a card short. Its problems have the rest.
+/// Maximum number of impacts of a cause. Keeps its card short; its problems have the rest.
 const IMPACTS_MAX: usize = 3;
 
 pub(crate) struct Cause {
     pub(crate) title: String,
-    /// The worst of its problems.
+    /// The worst severity of the cause's problems.
     pub(crate) severity: Severity,
     pub(crate) impacts: Vec<String>,
     /// The problem whose advice and runbook apply.
@@ -36,7 +36,7 @@ struct Finder<'a> {
     missing: Vec<(&'a NodeId, &'a Node)>,
 }
 
-/// Each problem is in exactly one cause. The worst cause is first.
+/// Groups the problems, so that each is in exactly one cause. The worst cause is first.
 pub(crate) fn find(observation: &Observation<'_>, flags: &AdminFlags) -> Vec<Cause> {
     let finder = Finder { observation, missing: observation.missing_nodes() };
     let mut by_root = BTreeMap::<Root<'_>, Vec<ListedProblem>>::new();

@@ -7,7 +7,7 @@ use cluster::{ClusterMap, Group, GroupId, Node, NodeId, NodeState};
 use health::{ListedProblem, Problem, ProblemName, Severity};
 use proto::v1::NodeSummary;
 
-/// An older cluster map is unconfirmed. An election takes less.
+/// A cluster map older than this is unconfirmed. An election takes less.
 const MAP_AGE_MAX: Duration = Duration::from_secs(15);
 
 pub struct Observation<'a> {
@@ -41,7 +41,8 @@ impl Observation<'_> {
             && self.problems.iter().all(|listed| listed.problem.name != ProblemName::NoLeader)
     }
 
-    /// Only a leader declares a node down. Without one, the observer may be the node that is cut off.
+    /// The liveness of each node. Only a leader declares a node down. Without a leader, the observer may be the node
+    /// that is cut off.
     pub(crate) fn nodes(&self) -> BTreeMap<NodeId, Liveness> {
         let is_confirmed = self.is_confirmed();
         let liveness = |id: &NodeId| match is_confirmed {
@@ -79,7 +80,7 @@ impl Observation<'_> {
         self.probes.get(id) == Some(&false)
     }
 
-    /// Excludes nodes that were removed on purpose.
+    /// The nodes that should be up. Excludes nodes that were removed on purpose.
     fn expected_nodes(&self) -> impl Iterator<Item = (&NodeId, &Node)> {
         self.map.nodes().filter(|(id, node)| match node.state {
             NodeState::Up => true,

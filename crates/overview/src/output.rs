@@ -49,8 +49,8 @@ fn cause_as_json(cause: &Cause) -> Value {
     })
 }
 
-/// The summary, and a paragraph for each cause that is more than a notice. It omits what the lines of the problems
-/// have, because scripts count those, except for advice whose command needs flags.
+/// Writes the summary, and a paragraph for each cause that is more than a notice. It omits text that the problem lines
+/// already have, because scripts count those lines. The exception is advice whose command needs flags.
 impl fmt::Display for Overview {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (service, status) in &self.services {

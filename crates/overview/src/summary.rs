@@ -149,7 +149,7 @@ pub(crate) fn has_spare_vote(observation: &Observation<'_>, is_up: impl Fn(&Node
             let ids = voters.iter().filter_map(|name| NodeId::new(name));
             ids.filter(is_up).count() > voters.len() / 2 + 1
         }
-        // Only a missing voter makes this problem a warning.
+        // Only a missing voter raises `NodeDown` to a warning.
         None => {
             running(map, Role::Ruler) >= 3
                 && observation.serious_problems().all(|problem| problem.name != ProblemName::NodeDown)

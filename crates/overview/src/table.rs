@@ -12,7 +12,7 @@ use crate::summary::Service::{self, Alerting, Queries, Writes};
 pub(crate) const NODE_FAILURES: [ProblemName; 6] =
     [NoLeader, GroupWithoutQuorum, RoleDown, GroupNotRepaired, NodeDown, NodesUnreachable];
 
-/// With one of these, a replica or a voter is out of service.
+/// The problems that take a replica or a voter out of service.
 pub(crate) const REMOVE_REDUNDANCY: [ProblemName; 8] = [
     ClusterIncomplete,
     GroupNotRepaired,
@@ -24,7 +24,7 @@ pub(crate) const REMOVE_REDUNDANCY: [ProblemName; 8] = [
     VoterBehind,
 ];
 
-/// With one of these, a voter is up and does not count towards the Raft quorum.
+/// The problems with which a voter is up, but does not count towards the Raft quorum.
 pub(crate) const DISABLE_VOTER: [ProblemName; 2] = [RaftLogFailing, VoterBehind];
 
 /// Each consequence with its possible causes, the most likely first. A cause has its own row, if any, further up, so there
@@ -203,7 +203,7 @@ pub(crate) fn title(problem: &Problem) -> String {
     title.to_owned()
 }
 
-/// Replaces the descriptions that quote raw errors or internal IDs.
+/// The impact of a problem for users. Replaces the descriptions that quote raw errors or internal IDs.
 pub(crate) fn impact(problem: &Problem) -> String {
     let group = problem.facts.group.map_or("further groups".to_owned(), |group| format!("group {group}"));
     match &problem.name {

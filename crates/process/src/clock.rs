@@ -1,4 +1,4 @@
-//! The wall clock. Only the edges of the program read it; engines take the time as an argument.
+//! The wall clock. Only the edges of the binary read it; engines take the time as an argument.
 
 mod settled;
 

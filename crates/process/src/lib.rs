@@ -22,7 +22,7 @@ pub use metrics::{Metrics, ProcessStats, Summary, SummaryFamily};
 pub use pool::{ComputePool, Priority, STACK_BYTES};
 pub use timers::Timers;
 
-/// Clones share everything. The default has no limit of memory.
+/// The facilities that all components of a process share. Clones share everything. The default has no memory limit.
 #[derive(Clone)]
 pub struct Process {
     pub metrics: Metrics,
@@ -31,7 +31,6 @@ pub struct Process {
     /// The problems that the status shows.
     pub health: health::Registry,
     pub load: Load,
-    /// The wall clock.
     pub clock: Clock,
     pub timers: Timers,
 }

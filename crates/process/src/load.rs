@@ -46,7 +46,7 @@ impl Limit {
 
 type Source = Box<dyn FnMut() -> Option<f64> + Send>;
 
-/// Clones share the sources and their readings.
+/// The utilisation of each limit of a process. Clones share the sources and their readings.
 #[derive(Clone, Default)]
 pub struct Load {
     /// Sources that were added since the last reading. Adding one must not wait for a disk that hangs.
@@ -55,12 +55,13 @@ pub struct Load {
 }
 
 impl Load {
-    /// `read` returns the share that is used now. It may block. Without a limit, it returns `None` or divides by 0.
+    /// Adds the source for a limit. `read` returns the share that is used now, and may block. Without a limit, it
+    /// returns `None` or divides by 0.
     pub fn add(&self, limit: Limit, read: impl FnMut() -> Option<f64> + Send + 'static) {
         self.added.lock().insert(limit, Box::new(read));
     }
 
-    /// For a limit of time. `busy` returns how long all `threads` have worked so far.
+    /// Adds the source for a limit on busy time. `busy` returns how long all `threads` have worked so far.
     pub fn add_time(&self, limit: Limit, threads: f64, busy: impl Fn() -> Duration + Send + 'static) {
         let mut last = (Instant::now(), busy());
         self.add(limit, move || {
@@ -70,7 +71,7 @@ impl Load {
         });
     }
 
-    /// Smoothed, from 0 to 1.
+    /// The smoothed utilisation of each limit, from 0 to 1.
     pub fn shares(&self) -> BTreeMap<Limit, f64> {
         self.shares.lock().clone()
     }

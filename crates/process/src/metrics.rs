@@ -1,4 +1,4 @@
-//! The program's own metrics.
+//! The metrics of the process itself.
 
 mod budgets;
 mod load;

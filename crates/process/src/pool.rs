@@ -22,8 +22,8 @@ const CLIENTS_NICENESS: i32 = 5;
 
 /// After this time, a running job lets the next one start on a spare thread.
 const LONG_JOB: Duration = Duration::from_millis(50);
-/// Spare threads for each regular one. A query can have a long job on each regular thread, so two such queries leave
-/// room. More threads would take the cores from rules and writes.
+/// Spare threads for each regular one. A query can have a long job on each regular thread, so two such queries still
+/// leave free threads. More threads would take the cores from rules and writes.
 const SPARE_FACTOR: usize = 2;
 
 type Job = Box<dyn FnOnce() + Send>;
@@ -52,8 +52,8 @@ impl Priority {
     }
 }
 
-/// A pool of compute threads. Jobs wait in a bounded queue; when it is full, `run` waits for room. The threads end when
-/// the last clone is dropped and all jobs are done.
+/// A pool of compute threads. Jobs wait in a bounded queue; when it is full, `run` waits for a free slot. The threads
+/// end when the last clone is dropped and all jobs are done.
 #[derive(Clone)]
 pub struct ComputePool {
     /// One for each priority.

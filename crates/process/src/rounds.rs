@@ -1,7 +1,7 @@
 //! Lists a loop whose rounds keep failing as a problem. A loop calls [`record`] with the result of each round.
 //!
 //! The state is global, as that of [`crate::task`] is, so that a loop needs no wiring. Times are those of the monotonic
-//! clock: a stop or a sleep of the machine is no time of failure.
+//! clock, so the time in which the host is stopped or suspended does not count as failure.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 /// A problem needs this many failures in a row, and this time between the first and the last.
 const FAILURES_MIN: u32 = 3;
 const FAILING_TIME_MIN: Duration = Duration::from_mins(15);
-/// A loop that has not tried again for so long has no more work. The slowest one, that of snapshots, tries each hour.
+/// A loop that has not retried for this long has no more work. The slowest loop, that of snapshots, runs each hour.
 const PAUSE_MAX: Duration = Duration::from_mins(75);
 
 static FAILING: Mutex<FailingLoops> = Mutex::new(FailingLoops(BTreeMap::new()));
@@ -28,7 +28,8 @@ struct Failures {
     last_error: String,
 }
 
-/// `name` says what the loop does, such as `closing ranges`. Waiting for something that is expected is no error.
+/// Records the result of a round. `name` says what the loop does, such as `closing ranges`. Waiting for something that
+/// is expected is no error.
 pub fn record<T, E: Error>(name: &'static str, round: &Result<T, E>) {
     FAILING.lock().record(name, round.as_ref().err().map(|error| describe(error)), Instant::now());
 }

@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::error;
 
-/// Keeps work that always panics from taking a core.
+/// Pause before a restart, so that work that always panics does not occupy a core.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 const RESTART_LISTED_FOR: Duration = Duration::from_hours(1);
 
@@ -37,7 +37,7 @@ pub enum Failure {
     Ended { task: String },
 }
 
-/// Dropping it cancels the task.
+/// A handle that cancels its task when it is dropped.
 #[derive(Debug)]
 #[must_use]
 pub struct Owned(JoinHandle<()>);
@@ -83,7 +83,7 @@ pub fn spawn_on<T: Send + 'static>(
     name: &'static str,
     work: impl Future<Output = T> + Send + 'static,
 ) -> JoinHandle<T> {
-    // Otherwise the task would have room for `work` twice.
+    // Without the box, the task would hold space for `work` twice.
     let work = work.boxed();
     spawn_short_on(runtime, async move { caught(name, work).await.unwrap_or_else(|panic| escalate(name, panic)) })
 }
@@ -100,7 +100,7 @@ pub fn spawn_thread(name: &str, work: impl FnOnce() + Send + 'static) -> std::io
     })
 }
 
-/// Starts a part of one request, connection or write. A panic fails only that.
+/// Starts a task that is part of one request, connection or write. A panic fails only that operation.
 pub fn spawn_short<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     spawn_short_on(&Handle::current(), work)
 }
@@ -153,7 +153,7 @@ pub fn inject_panic(name: String) {
     *INJECTED_PANIC.lock() = Some(name);
 }
 
-/// When a runtime shuts down, Tokio unwinds the threads and tasks that wait for its timers. That is no fault.
+/// When a runtime shuts down, Tokio unwinds the threads and tasks that wait for its timers. That is not a failure.
 pub fn is_cancellation(panic: &dyn Any) -> bool {
     message(panic).contains("it is being shutdown")
 }

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-/// Tests shorten these. No guarantee may depend on their length.
+/// Intervals that tests shorten. No guarantee may depend on their length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timers {
-    /// Between two rounds in which an ingester closes ranges.
+    /// Interval between two rounds in which an ingester closes ranges.
     pub upkeep: Duration,
-    /// Between two rounds of a compactor that has nothing to do.
+    /// Interval between two rounds of an idle compactor.
     pub compaction: Duration,
-    /// How long a node that stops answers queries at least after it has ceased to be ready. With its defaults, HAProxy
-    /// takes six seconds to notice that.
+    /// Minimum time for which a stopping node serves queries after it has ceased to be ready. With its defaults,
+    /// HAProxy takes six seconds to notice that.
     pub serving: Duration,
 }
 

@@ -1,4 +1,4 @@
-//! What a ruler does for queriers: shows its rules, answers the rules API, and leads the links of alerts to them.
+//! What a ruler does for queriers: shows its rules, serves the rules API, and points the links of alerts to a querier.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -25,7 +25,7 @@ use crate::rules_api::Owner;
 /// Links lead to another querier after so long without an announcement. Queriers announce themselves every few seconds.
 const QUERIER_SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// The parts are set after the gRPC listener has started.
+/// Serves the requests of queriers. The rules and the rules API are set after the gRPC listener has started.
 pub(crate) struct ForQueriers {
     voter: VoterStatus,
     pub(crate) rules: OnceLock<Arc<Manager>>,
@@ -71,7 +71,7 @@ impl EvaluatingNode for ForQueriers {
         if !self.voter.has_vote() {
             return ready(Err(Unanswered("a node without a vote lacks the stored rule groups".to_owned()))).boxed();
         }
-        // This ruler would not know the limit for a new group. The querier asks the next one.
+        // This ruler would not know the limit for a new group. The querier tries the next ruler.
         let needs_limit = request.method == "POST";
         if !self.rules.get().is_some_and(|rules| !needs_limit || rules.tenants().current().runs(tenant)) {
             return ready(Err(Unanswered("--tenants.file of this ruler does not have the tenant".to_owned()))).boxed();
@@ -99,7 +99,7 @@ async fn answer(api: Router, tenant: TenantId, request: RulesApiRequest) -> Resu
     })
 }
 
-/// Redirects links with an expression to a querier, because a ruler answers no queries. Templates make such links from
+/// Redirects links with an expression to a querier, because a ruler serves no queries. Templates make such links from
 /// `$externalURL`, and alerts have them until a querier has announced itself.
 pub(crate) async fn redirect_graphs(State(ruler): State<Arc<ForQueriers>>, request: Request, next: Next) -> Response {
     let path = request.uri().path();

@@ -44,14 +44,15 @@ pub(crate) struct RuleStore {
     pub(crate) options: Box<dyn Fn() -> LoadOptions + Send + Sync>,
     /// Parses and prints groups.
     pub(crate) pool: ComputePool,
-    /// For the threads of `pool`. Queries are parsed there too, and must not wait behind the groups of a tenant.
+    /// Shares the threads of `pool` fairly. Queries are parsed there too, and must not wait behind the groups of a
+    /// tenant.
     pub(crate) turns: FairSemaphore,
-    /// For lists until they are sent.
+    /// Memory budget for lists of groups until they are sent.
     pub(crate) answers: Budget,
     pub(crate) tenants: Tenants,
 }
 
-/// Limit of the labels of a group times its rules. Each rule has a copy of them.
+/// Maximum size of a group's labels times its number of rules. Each rule has a copy of the labels.
 const SHARED_LABEL_BYTES_MAX: usize = 1 << 20;
 
 /// Applies commands to the only voter.

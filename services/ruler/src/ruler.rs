@@ -23,9 +23,9 @@ use crate::for_queriers::{ForQueriers, redirect_graphs};
 use crate::rule_store::{self, RuleStore};
 use crate::rules_api;
 
-/// A ruler without contact to the leader for longer gives up its rule groups. An election takes less.
+/// A ruler without contact to the leader for longer than this gives up its rule groups. An election takes less.
 const MAP_AGE_MAX: Duration = Duration::from_secs(20);
-/// A ruler without contact to the leader for longer may be cut off. The leader sends two heartbeats a second.
+/// A ruler without contact to the leader for longer than this may be cut off. The leader sends two heartbeats a second.
 const SILENCE_MAX: Duration = Duration::from_millis(1500);
 
 /// A running ruler.
@@ -48,7 +48,7 @@ impl Ruler {
         Ok(Ruler { control_plane, for_queriers })
     }
 
-    /// For a querier in the same process.
+    /// The ruler's interface for a querier in the same process.
     pub fn evaluating_node(&self) -> Arc<dyn EvaluatingNode> {
         self.for_queriers.clone()
     }
@@ -82,7 +82,7 @@ impl Ruler {
         })
     }
 
-    /// Lets queriers ask for the state of these rules.
+    /// Lets queriers read the state of these rules.
     pub fn set_rules(&self, rules: Arc<Manager>) {
         assert!(self.for_queriers.rules.set(rules).is_ok(), "a ruler has one manager of rules");
     }
@@ -97,7 +97,7 @@ impl Ruler {
         routes.layer(axum::middleware::from_fn_with_state(self.for_queriers.clone(), redirect_graphs))
     }
 
-    /// The routes of the rules API. From now on the ruler also answers the requests that queriers pass on.
+    /// The routes of the rules API. From now on the ruler also serves the requests that queriers forward.
     pub fn rules_api(&self, reporter: Reporter, rules: Arc<Manager>, config: Arc<ActiveConfig>) -> Router {
         let propose = rule_store::propose_by(reporter);
         self.for_queriers.rules_api.get_or_init(|| rules_api(self.stored_rules(), propose, rules, config)).clone()

@@ -135,7 +135,8 @@ async fn delete_group(
     }
 }
 
-/// Any page that a user opens in a browser can send requests to this server. Only browsers set `Origin`.
+/// Rejects requests from web pages, because any page that a user opens in a browser can send requests to this server.
+/// Only browsers set `Origin`.
 fn refuse_web_pages(headers: &HeaderMap) -> Option<Response> {
     let problem = "web pages may not change rules";
     headers.contains_key(header::ORIGIN).then(|| text(StatusCode::FORBIDDEN, problem))

@@ -73,7 +73,8 @@ const SINCE_BOOT: ClockId = ClockId::CLOCK_BOOTTIME;
 #[cfg(not(all(target_os = "linux", not(feature = "portable"))))]
 const SINCE_BOOT: ClockId = ClockId::CLOCK_MONOTONIC;
 
-/// The time since the machine booted, including suspend. Read through libc like the wall clock, so that libfaketime can let a day pass.
+/// The time since the host booted, including suspend. Read through libc like the wall clock, so that libfaketime can
+/// let a day pass.
 fn monotonic() -> TimestampMs {
     let since_boot = clock_gettime(SINCE_BOOT).expect("the system has this clock");
     TimestampMs(since_boot.tv_sec().saturating_mul(1000).saturating_add(since_boot.tv_nsec() / 1_000_000))

@@ -1,4 +1,4 @@
-//! Use and limit of each budget of memory.
+//! Usage and limit of each memory budget.
 
 use std::fmt;
 

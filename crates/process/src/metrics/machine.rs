@@ -1,4 +1,4 @@
-//! What the process sees of its machine: the clock, and the space for its data directory. Read at each request to
+//! What the process sees of its host: the clock, and the space for its data directory. Read at each request to
 //! `/metrics`.
 
 use std::fmt;
@@ -17,7 +17,7 @@ struct MachineMetrics {
 }
 
 impl Metrics {
-    /// Registers the metrics of the machine. `storage` is the data directory, if the role has one.
+    /// Registers the metrics of the host. `storage` is the data directory, if the role has one.
     pub fn register_machine(&self, storage: Option<&Path>) {
         let collector = MachineMetrics { storage: storage.map(Path::to_owned) };
         self.register(|r| r.register_collector(Box::new(collector)));
@@ -30,7 +30,7 @@ impl Collector for MachineMetrics {
         let name = "narthex_clock_timestamp_seconds";
         let help = "Time of the clock of this machine";
         now.encode(encoder.encode_descriptor(name, help, None, now.metric_type())?)?;
-        // Without a value nothing is exported, because a disk without free space would be an alarm.
+        // Without a value nothing is exported, because a free space of 0 would fire an alert.
         let Some(Ok(disk)) = self.storage.as_ref().map(rustix::fs::statvfs) else { return Ok(()) };
         let mut gauge = |name: &str, help: &str, blocks: u64| {
             let bytes = blocks.saturating_mul(disk.f_frsize);

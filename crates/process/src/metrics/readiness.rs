@@ -12,7 +12,8 @@ use super::Metrics;
 struct Readiness(Box<dyn Fn() -> bool + Send + Sync>);
 
 impl Metrics {
-    /// To be called once, with what answers `/-/ready`. The registry does not keep `status` alive.
+    /// Registers the metric. Call it once, with the status that serves `/-/ready`. The registry does not keep `status`
+    /// alive.
     pub fn register_readiness<T: Send + Sync + 'static>(&self, status: &Arc<T>, is_ready: fn(&T) -> bool) {
         let status = Arc::downgrade(status);
         let readiness = Readiness(Box::new(move || status.upgrade().is_some_and(|status| is_ready(&status))));
